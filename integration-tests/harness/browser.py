@@ -44,12 +44,19 @@ class Browser:
     def find(self, selector):
         return self.driver.find_elements(By.CSS_SELECTOR, selector)
 
+    def first(self, selector):
+        """The first such element, as soon as there is one: scripts draw some of them after a click."""
+        until(f"{selector} on the page", lambda: self.find(selector))
+        return self.find(selector)[0]
+
     def text(self):
         return self.driver.find_element(By.TAG_NAME, "body").text
 
-    def wait_for(self, text, seconds=30):
-        """Waits until the page shows a text; it looks again by itself."""
-        until(f"{text!r} on the page, which shows {self.text()[:2000]!r}", lambda: text in self.text(), seconds)
+    def wait_for(self, text, seconds=30, or_else=None):
+        """Waits until the page shows a text, or another one; it looks again by itself."""
+        wanted = [text, or_else or text]
+        until(f"{text!r} on the page, which shows {self.text()[:2000]!r}",
+              lambda: any(one in self.text() for one in wanted), seconds)
 
     def row(self, first):
         """The cells of the table's row that begins with a text."""
@@ -67,7 +74,7 @@ class Browser:
         raise AssertionError(f"nothing to click says {text!r}")
 
     def type(self, name, text):
-        field = self.find(f"[name={name}]")[0]
+        field = self.first(f"[name={name}]")
         field.clear()
         field.send_keys(text)
 
