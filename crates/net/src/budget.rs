@@ -47,7 +47,7 @@ impl MemoryBudget {
         Self { free: Arc::new(free), overdraft: Arc::new(overdraft), total }
     }
 
-    /// A budget that is never exhausted (`queued.max.request.bytes=-1`).
+    /// A budget that is never exhausted, and counts nothing (`queued.max.request.bytes=-1`).
     #[must_use]
     pub fn unlimited() -> Self {
         Self::new(Semaphore::MAX_PERMITS)
@@ -100,7 +100,9 @@ impl Share {
         (budget, bytes): (&MemoryBudget, usize),
         waiting: &mut Option<Waiting>,
     ) -> Poll<()> {
-        if waiting.is_none() {
+        if budget.total == Semaphore::MAX_PERMITS {
+            self.bytes = bytes;
+        } else if waiting.is_none() {
             match budget.take(bytes.saturating_sub(self.bytes), self.bytes > 0) {
                 Ok(granted) => {
                     self.add(granted);
@@ -134,6 +136,9 @@ impl Share {
 
     /// `frame`, which gives this share back when its last slice is dropped.
     pub(crate) fn attach(self, frame: Bytes) -> Bytes {
+        if self.permit.is_none() && self.overdraft.is_none() {
+            return frame;
+        }
         Bytes::from_owner(Charged { frame, _share: self })
     }
 }

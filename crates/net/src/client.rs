@@ -13,7 +13,10 @@ use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-/// Read from the socket at a time over TLS; `rustls` asks for 4 KiB.
+/// Read from the socket at a time: an answer with a batch of 16 KiB, and its size, takes one system call.
+const READ_BYTES: usize = 20 << 10;
+
+/// The same over TLS; `rustls` asks for 4 KiB.
 const TLS_READ_BYTES: usize = 64 << 10;
 
 /// Bounds of a client.
@@ -78,7 +81,7 @@ pub struct Client {
 
 #[derive(Debug)]
 enum Stream {
-    Plain(TcpStream),
+    Plain(BufReader<TcpStream>),
     Tls(Box<TlsStream<BufReader<TcpStream>>>),
 }
 
@@ -125,7 +128,7 @@ impl Client {
             stream.set_nodelay(true)?;
             match &options.tls {
                 Some(config) => shake_hands(stream, host, Arc::clone(config)).await,
-                None => Ok(Stream::Plain(stream)),
+                None => Ok(Stream::Plain(BufReader::with_capacity(READ_BYTES, stream))),
             }
         };
         let connected = timeout(options.connect_timeout, connect).await;

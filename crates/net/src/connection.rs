@@ -73,6 +73,10 @@ pub trait Connection: Send + 'static {
     /// given back when the last slice of `frame` is dropped: copy what outlives the request.
     fn frame(&mut self, frame: Bytes, now: Instant);
 
+    /// The next frame has another one right behind it. [`Connection::poll`] follows the last of them that is
+    /// taken, so that work which they have in common may be left until then.
+    fn begin_burst(&mut self) {}
+
     /// Something may have changed: the [`Waker`] was used or [`Connection::deadline`] passed.
     fn poll(&mut self, now: Instant);
 

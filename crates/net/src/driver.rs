@@ -22,6 +22,7 @@ use crate::listener::Settings;
 use crate::log_limit::LogLimit;
 use crate::metrics::{NetMetrics, add};
 use crate::outbox::{Outbox, Written};
+use crate::task::Task;
 use crate::transport::Transport;
 use crate::wake::Waker;
 
@@ -82,6 +83,8 @@ pub(crate) struct Driver {
     unread: usize,
     /// When the frame that has begun must be complete.
     frame_deadline: Option<(Instant, Duration)>,
+    /// The connection is owed the poll that ends a burst.
+    is_in_burst: bool,
     ended: bool,
     info: ConnectionInfo,
     reason: Option<CloseReason>,
@@ -128,11 +131,17 @@ impl Driver {
             blocked_since: None,
             unread: 0,
             frame_deadline: None,
+            is_in_burst: false,
             ended: false,
             info,
             reason: None,
             _slot: slot,
         }
+    }
+
+    /// The task that serves the connection on the current runtime.
+    pub(crate) fn into_task(self) -> Task {
+        Task::new(self, tokio::runtime::Handle::current().id())
     }
 
     /// Does all that can be done now.
@@ -210,6 +219,21 @@ impl Driver {
     /// Hands over frames already received and collects answers.
     fn hand_over(&mut self, cx: &mut Context<'_>, now: Instant) -> Result<Stopped, CloseReason> {
         loop {
+            let stopped = self.hand_over_frames(cx, now);
+            if !std::mem::take(&mut self.is_in_burst) {
+                return stopped;
+            }
+            self.connection.poll(now);
+            stopped?;
+        }
+    }
+
+    fn hand_over_frames(
+        &mut self,
+        cx: &mut Context<'_>,
+        now: Instant,
+    ) -> Result<Stopped, CloseReason> {
+        loop {
             self.collect();
             if self.outbox.is_full() {
                 return Ok(Stopped::OutboxFull);
@@ -230,6 +254,10 @@ impl Driver {
                 Next::Frame(frame) => {
                     add(&self.shared.metrics.frames_in, 1);
                     self.frame_deadline = None;
+                    if self.inbox.has_another() {
+                        self.is_in_burst = true;
+                        self.connection.begin_burst();
+                    }
                     self.connection.frame(frame, now);
                 }
                 Next::NeedBytes => return Ok(Stopped::NeedBytes),
@@ -309,8 +337,10 @@ impl Driver {
         let next = tokio::time::Instant::from_std(next.max(now + TIMER_MIN));
         let timer = match &mut self.timer {
             Some(timer) => {
-                // A timer that fires too early is cheaper than one that is moved at every request.
-                if timer.is_elapsed() || timer.deadline() > next {
+                // A timer that fires too early is cheaper than one that is moved at every request. One that is
+                // about to is moved: setting it anew afterwards would cost a system call.
+                let at = timer.deadline();
+                if at > next || at.into_std() < now + TIMER_MIN || timer.is_elapsed() {
                     timer.as_mut().reset(next);
                 }
                 timer

@@ -14,6 +14,7 @@ use crate::connection::{Acceptor, ConnectionInfo};
 use crate::driver::{Driver, Shared};
 use crate::limits::Slot;
 use crate::metrics::add;
+use crate::task::Task;
 use crate::tls::{HandshakeError, Session, shake_hands};
 use crate::transport::Transport;
 use crate::wake::Waker;
@@ -35,12 +36,12 @@ impl Greeting {
     /// Shakes hands, and then serves the connection until it ends.
     pub(crate) async fn run(self, config: Arc<ServerConfig>) {
         // What the handshake needs is freed when it is done: only the connection itself is kept.
-        if let Some(driver) = Box::pin(self.greet(config)).await {
-            driver.await;
+        if let Some(task) = Box::pin(self.greet(config)).await {
+            task.await;
         }
     }
 
-    async fn greet(mut self, config: Arc<ServerConfig>) -> Option<Driver> {
+    async fn greet(mut self, config: Arc<ServerConfig>) -> Option<Task> {
         let (session, certificate) = match self.shake_hands(config).await {
             Ok(shaken) => shaken,
             Err(error) => {
@@ -54,7 +55,7 @@ impl Greeting {
         info.certificate = None;
         add(&shared.metrics.accepted, 1);
         let transport = Transport::new(stream, Some(Box::new(session)));
-        Some(Driver::new((transport, waker), (connection, info), shared, slot))
+        Some(Driver::new((transport, waker), (connection, info), shared, slot).into_task())
     }
 
     async fn shake_hands(

@@ -68,6 +68,12 @@ impl Inbox {
         }
     }
 
+    /// Whether a complete frame is behind the one that [`Inbox::next`] just gave.
+    pub(crate) fn has_another(&self) -> bool {
+        let next = self.buf.split_first_chunk::<SIZE_BYTES>();
+        next.is_some_and(|(size, rest)| u32::from_be_bytes(*size) as usize <= rest.len())
+    }
+
     /// Whether the frame that has begun waits for memory.
     pub(crate) fn is_waiting(&self) -> bool {
         self.waiting.is_some()

@@ -162,8 +162,9 @@ impl Outbox {
         // More follows at once: the kernel may fill the packet with it.
         let more = self.parts.len() > count;
         let flags = SendFlags::NOSIGNAL | if more { SendFlags::MORE } else { SendFlags::empty() };
-        let sent = ready!(poll_socket(cx, stream, || {
-            rustix::net::sendmsg(stream, slices, &mut SendAncillaryBuffer::default(), flags)
+        let sent = ready!(poll_socket(cx, stream, || match slices {
+            [only] => rustix::net::send(stream, only, flags),
+            _ => rustix::net::sendmsg(stream, slices, &mut SendAncillaryBuffer::default(), flags),
         }));
         let sent = sent.map_err(|error| CloseReason::Socket(error.into()))?;
         written.bytes += sent;

@@ -184,7 +184,8 @@ impl Accepting {
                 let connection = self.acceptor.accept(&info, waker.clone());
                 add(&self.shared.metrics.accepted, 1);
                 let transport = Transport::new(stream, None);
-                tokio::spawn(Driver::new((transport, waker), (connection, info), shared, slot))
+                let driver = Driver::new((transport, waker), (connection, info), shared, slot);
+                tokio::spawn(driver.into_task())
             }
             Some(tls) => {
                 let config = tls.current();

@@ -1,6 +1,7 @@
-//! What `wake.rs` is made of. `tests/wake_model.rs` compiles that file with a model checker's versions
-//! in their place.
+//! What `wake.rs` and `task.rs` are made of. `tests/wake_model.rs` compiles those files with a model checker's
+//! versions in their place.
 
 pub(crate) use std::sync::atomic::{AtomicBool, Ordering};
+pub(crate) use std::thread_local;
 
 pub(crate) use parking_lot::Mutex;

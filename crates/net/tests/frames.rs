@@ -86,3 +86,22 @@ async fn a_bad_size_closes_the_connection_after_the_answers_before_it() {
     }
     assert_eq!(running.metrics.read().bad_frames, 5);
 }
+
+#[tokio::test]
+async fn frames_that_arrive_together_are_followed_by_one_poll() {
+    let (running, _) = support::start_scripted(
+        Settings::default(),
+        ottla_net::MemoryBudget::unlimited(),
+        |connection| {
+            connection.frames_max = 3;
+            connection.on_poll = |connection, _| {
+                let together: Vec<u8> = connection.frames.drain(..).flatten().collect();
+                connection.answer(&together);
+            };
+        },
+    );
+    let mut client = connect(running.address).await;
+    send(&mut client, &[b"a", b"b", b"c", b"d", b"e"].map(|body| framed(body)).concat()).await;
+    assert_eq!(receive(&mut client).await, "abc", "as many as the connection takes");
+    assert_eq!(receive(&mut client).await, "de");
+}

@@ -1,7 +1,11 @@
-//! The waker of a connection, model-checked: every interleaving of its task and those who wake it.
+//! The waker and the task of a connection, model-checked: every interleaving of tasks and those who wake them.
 #![allow(clippy::unwrap_used, reason = "a test that panics has failed")]
 
+use std::future::poll_fn;
+use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU32;
+use std::task::{Context, Poll};
 
 use loom::thread;
 
@@ -9,9 +13,36 @@ use loom::thread;
 #[allow(dead_code, unreachable_pub, reason = "compiled here for its own sake")]
 mod wake;
 
-/// The model checker's versions of what the file under test uses.
+#[path = "../src/task.rs"]
+mod task;
+
+/// Without a clock every poll is short.
+mod load {
+    pub(crate) struct Stopwatch;
+
+    impl Stopwatch {
+        pub(crate) fn start() -> Self {
+            Self
+        }
+
+        pub(crate) fn lap_was_short(&mut self) -> bool {
+            true
+        }
+
+        pub(crate) fn has_time(&self) -> bool {
+            true
+        }
+    }
+
+    pub(crate) fn is_busy() -> bool {
+        false
+    }
+}
+
+/// The model checker's versions of what the files under test use.
 mod sync {
     pub(crate) use loom::sync::atomic::{AtomicBool, Ordering};
+    pub(crate) use loom::thread_local;
 
     #[derive(Default)]
     pub(crate) struct Mutex<T>(loom::sync::Mutex<T>);
@@ -82,4 +113,106 @@ fn a_wake_after_the_close_does_nothing() {
         other.join().unwrap();
         assert!(!runtime.0.load(Ordering::Acquire));
     });
+}
+
+/// A connection with its task, as a runtime holds it.
+struct Spawned {
+    task: task::Task,
+    runtime: Arc<Runtime>,
+    mailbox: Arc<Mailbox>,
+}
+
+/// How often a connection was woken, and of how many wakes its last poll knew.
+#[derive(Default)]
+struct Mailbox {
+    waker: std::sync::OnceLock<std::task::Waker>,
+    sent: sync::Mutex<u32>,
+    seen: AtomicU32,
+}
+
+impl Mailbox {
+    fn send(&self) {
+        *self.sent.lock() += 1;
+        self.waker.get().unwrap().wake_by_ref();
+    }
+
+    fn seen(&self) -> u32 {
+        self.seen.load(Ordering::Relaxed)
+    }
+}
+
+impl Spawned {
+    fn new(id: tokio::runtime::Id) -> Self {
+        Self::with(id, |_| Poll::Pending)
+    }
+
+    /// `then` ends each poll, given the number of wakes.
+    fn with(id: tokio::runtime::Id, then: fn(u32) -> Poll<()>) -> Self {
+        let mailbox = Arc::new(Mailbox::default());
+        let own = Arc::clone(&mailbox);
+        let work = poll_fn(move |cx| {
+            own.waker.get_or_init(|| cx.waker().clone());
+            own.seen.store(*own.sent.lock(), Ordering::Relaxed);
+            then(own.seen())
+        });
+        let runtime = Arc::new(Runtime(AtomicBool::new(true)));
+        let mut spawned = Self { task: task::Task::new(work, id), runtime, mailbox };
+        spawned.run();
+        spawned
+    }
+
+    /// Polls the task if the runtime was asked to.
+    fn run(&mut self) -> Option<Poll<()>> {
+        let waker = std::task::Waker::from(self.runtime.clone());
+        let poll = || Pin::new(&mut self.task).poll(&mut Context::from_waker(&waker));
+        self.runtime.0.swap(false, Ordering::AcqRel).then(poll)
+    }
+}
+
+fn runtime_id() -> tokio::runtime::Id {
+    tokio::runtime::Builder::new_current_thread().build().unwrap().handle().id()
+}
+
+#[test]
+fn connections_that_one_thread_wakes_share_a_task_up_to_a_bound_and_within_a_runtime() {
+    let (ours, other) = (runtime_id(), runtime_id());
+    loom::model(move || {
+        let mut all: Vec<_> = [ours; 11].into_iter().chain([other]).map(Spawned::new).collect();
+        all.iter().for_each(|one| one.mailbox.send());
+        let ran = all.iter_mut().enumerate().filter_map(|(at, one)| one.run().map(|_| at));
+        assert_eq!(ran.collect::<Vec<_>>(), [0, 9, 11]);
+        assert!(all.iter().all(|one| one.mailbox.seen() == 1));
+    });
+}
+
+#[test]
+fn a_queued_connection_that_ends_or_panics_ends_its_own_task_and_no_other() {
+    let id = runtime_id();
+    loom::model(move || {
+        let ends = Spawned::with(id, |n| if n > 0 { Poll::Ready(()) } else { Poll::Pending });
+        let panics = Spawned::with(id, |n| if n > 0 { panic!("a defect") } else { Poll::Pending });
+        let mut all = [Spawned::new(id), ends, panics, Spawned::new(id)];
+        all.iter().for_each(|one| one.mailbox.send());
+        let ended = Some(Poll::Ready(()));
+        assert_eq!(all.each_mut().map(Spawned::run), [Some(Poll::Pending), ended, ended, None]);
+        assert!(all.iter().all(|one| one.mailbox.seen() == 1));
+    });
+}
+
+#[test]
+fn no_wake_is_lost_while_another_thread_runs_or_aborts_the_head_of_the_queue() {
+    let id = runtime_id();
+    for aborts in [false, true] {
+        loom::model(move || {
+            let (mut head, mut next) = (Spawned::new(id), Spawned::new(id));
+            head.mailbox.send();
+            let other = thread::spawn(move || (!aborts && head.run().is_some()).then_some(head));
+            next.mailbox.send();
+            next.mailbox.send();
+            next.run();
+            let _head = other.join().unwrap();
+            while next.run().is_some() {}
+            assert_eq!(next.mailbox.seen(), 2);
+        });
+    }
 }

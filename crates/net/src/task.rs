@@ -1,0 +1,174 @@
+//! Connections that one thread wakes run on that thread, one after the other.
+//!
+//! The runtime wakes a second thread as soon as two tasks are ready. That costs more than a small request, and two are
+//! ready all the time: a record is awaited by followers and consumers, and their next fetches arrive together. So only
+//! the first connection that a thread wakes is given to the runtime. The others queue behind it, and its task polls them.
+//!
+//! Every connection still has a task of its own, which polls it whenever other threads are worth waking: its last poll was
+//! long, the queue has run for long, or the thread has hardly any pause (`load.rs`).
+
+use std::cell::RefCell;
+use std::collections::VecDeque;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::pin::Pin;
+use std::sync::{Arc, Weak};
+use std::task::{Context, Poll, Wake, Waker};
+
+use tokio::runtime;
+
+use crate::load::{self, Stopwatch};
+use crate::sync::{Mutex, thread_local};
+
+/// Most connections behind one. The next one begins another queue, which another thread may take.
+const QUEUE_MAX: usize = 8;
+
+thread_local! {
+    /// The task behind which connections queue that this thread wakes.
+    static HEAD: RefCell<Weak<Shared>> = RefCell::default();
+}
+
+type Work = Pin<Box<dyn Future<Output = ()> + Send>>;
+
+/// The future that the runtime is given for a connection. Dropping it ends the connection.
+pub(crate) struct Task(Arc<Shared>);
+
+/// The waker of a connection.
+struct Shared {
+    /// No connection runs on threads of another runtime: the controller has its own.
+    runtime: runtime::Id,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    /// Absent while it is polled, and after its end.
+    work: Option<Work>,
+    /// A poll is owed: the connection is in a queue, its own task is woken, or the thread that polls it will do that.
+    is_woken: bool,
+    is_done: bool,
+    /// Its last poll was short.
+    is_light: bool,
+    /// Has the runtime poll the [`Task`].
+    own: Option<Waker>,
+    /// Its task runs or is about to, and will look at `queue`.
+    is_head: bool,
+    queue: VecDeque<Arc<Shared>>,
+}
+
+impl Task {
+    /// A task for `work`, to be spawned on `runtime`.
+    pub(crate) fn new(
+        work: impl Future<Output = ()> + Send + 'static,
+        runtime: runtime::Id,
+    ) -> Self {
+        let state = State { work: Some(Box::pin(work)), is_woken: true, ..State::default() };
+        Self(Arc::new(Shared { runtime, state: Mutex::new(state) }))
+    }
+}
+
+impl Future for Task {
+    type Output = ();
+
+    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
+        let shared = &self.0;
+        {
+            let mut state = shared.state.lock();
+            state.own.get_or_insert_with(|| cx.waker().clone()).clone_from(cx.waker());
+            shared.become_head(&mut state);
+        }
+        let mut stopwatch = Stopwatch::start();
+        shared.run(&mut stopwatch);
+        loop {
+            let mut state = shared.state.lock();
+            let Some(next) = state.queue.pop_front() else {
+                state.is_head = false;
+                return if state.is_done { Poll::Ready(()) } else { Poll::Pending };
+            };
+            drop(state);
+            if stopwatch.has_time() { next.run(&mut stopwatch) } else { next.wake_own() }
+        }
+    }
+}
+
+impl Drop for Task {
+    fn drop(&mut self) {
+        let ended = State { is_done: true, ..State::default() };
+        let before = std::mem::replace(&mut *self.0.state.lock(), ended);
+        before.queue.iter().for_each(|next| next.wake_own());
+    }
+}
+
+impl Wake for Shared {
+    fn wake(self: Arc<Self>) {
+        self.wake_by_ref();
+    }
+
+    fn wake_by_ref(self: &Arc<Self>) {
+        let is_light = {
+            let mut state = self.state.lock();
+            if std::mem::replace(&mut state.is_woken, true) || state.work.is_none() {
+                return;
+            }
+            state.is_light
+        };
+        if !(is_light && self.join_queue()) {
+            self.become_head(&mut self.state.lock());
+            self.wake_own();
+        }
+    }
+}
+
+impl Shared {
+    /// Lets others queue behind this connection, whose task the caller polls or wakes next.
+    fn become_head(self: &Arc<Self>, state: &mut State) {
+        if state.is_light && !load::is_busy() {
+            state.is_head = true;
+            // An error is the end of the thread.
+            let _ = HEAD.try_with(|head| head.replace(Arc::downgrade(self)));
+        }
+    }
+
+    /// Queues behind this thread's head, if there is one with room.
+    fn join_queue(self: &Arc<Self>) -> bool {
+        let Ok(Some(head)) = HEAD.try_with(|head| head.borrow().upgrade()) else { return false };
+        let mut state = head.state.lock();
+        let joins = state.is_head && state.queue.len() < QUEUE_MAX && head.runtime == self.runtime;
+        if joins {
+            state.queue.push_back(Arc::clone(self));
+        }
+        joins
+    }
+
+    fn wake_own(&self) {
+        let own = self.state.lock().own.clone();
+        if let Some(own) = own {
+            own.wake();
+        }
+    }
+
+    /// Polls the connection if a poll is owed and no other thread is at it.
+    fn run(self: &Arc<Self>, stopwatch: &mut Stopwatch) {
+        let mut state = self.state.lock();
+        let is_woken = state.is_woken;
+        let Some(mut work) = state.work.take_if(|_| is_woken) else { return };
+        state.is_woken = false;
+        drop(state);
+        let waker = Waker::from(Arc::clone(self));
+        let poll = move || {
+            work.as_mut().poll(&mut Context::from_waker(&waker)).is_pending().then_some(work)
+        };
+        // A panic drops this connection alone, not the one whose task polls it.
+        let mut work = catch_unwind(AssertUnwindSafe(poll)).ok().flatten();
+        let is_light = stopwatch.lap_was_short();
+        let mut state = self.state.lock();
+        state.is_done |= work.is_none();
+        if !state.is_done {
+            (state.work, state.is_light) = (work.take(), is_light);
+        }
+        let is_wanted = state.is_woken || state.is_done;
+        drop(state);
+        if is_wanted {
+            self.wake_own();
+        }
+    }
+}
