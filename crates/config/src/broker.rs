@@ -16,7 +16,8 @@ use crate::properties;
 use crate::value::Value;
 
 /// What a node without configuration file runs with: one broker and controller on this machine, as
-/// in the `server.properties` Kafka is packaged with. The data directory is the caller's choice.
+/// in the `server.properties` Kafka is packaged with. The data directory is the caller's choice, and the sizes of
+/// socket buffers are the kernel's.
 pub const PACKAGED: &[(&str, &str)] = &[
     ("process.roles", "broker,controller"),
     ("node.id", "1"),
@@ -31,8 +32,6 @@ pub const PACKAGED: &[(&str, &str)] = &[
     ),
     ("num.network.threads", "3"),
     ("num.io.threads", "8"),
-    ("socket.send.buffer.bytes", "102400"),
-    ("socket.receive.buffer.bytes", "102400"),
     ("socket.request.max.bytes", "104857600"),
     ("num.partitions", "1"),
     ("num.recovery.threads.per.data.dir", "2"),

@@ -241,6 +241,8 @@ mod tests {
                 ("listeners", "PLAINTEXT://127.0.0.1:19792,CONTROLLER://127.0.0.1:19842"),
                 ("advertised.listeners", "PLAINTEXT://127.0.0.1:19792"),
                 ("log.dirs", "data"),
+                ("socket.send.buffer.bytes", "102400"),
+                ("socket.receive.buffer.bytes", "102400"),
             ],
         )
         .unwrap();

@@ -194,8 +194,12 @@ fn per_ip_overrides(config: &BrokerConfig) -> BTreeMap<IpAddr, u32> {
 
 fn settings(config: &BrokerConfig, listener: &str) -> Settings {
     let own = |key: &str| config.listener_number(listener, key);
-    // -1 leaves a socket buffer to the kernel.
-    let buffer = |key: &str, general: i32| u32::try_from(own(key).unwrap_or(general.into())).ok();
+    // -1 leaves a socket buffer to the kernel, and so does no setting: through Kafka's 100 KiB a batch of 1 MB
+    // takes ten trips.
+    let buffer = |key: &str, general: i32| {
+        let bytes = own(key).or_else(|| config.is_set(key).then_some(general.into()))?;
+        u32::try_from(bytes).ok()
+    };
     let idle =
         own("connections.max.idle.ms").unwrap_or_else(|| config.get(keys::CONNECTIONS_MAX_IDLE_MS));
     let defaults = Settings::default();
@@ -216,5 +220,26 @@ fn settings(config: &BrokerConfig, listener: &str) -> Settings {
         is_exempt: listener == config.inter_broker_listener()
             && config.broker_listeners().len() > 1,
         ..defaults
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn socket_buffers_are_the_kernels_unless_they_are_set() {
+        for (set, want) in [
+            (("socket.send.buffer.bytes", "102400"), (Some(102_400), None)),
+            (("socket.receive.buffer.bytes", "4096"), (None, Some(4096))),
+            (("socket.receive.buffer.bytes", "-1"), (None, None)),
+        ] {
+            let settings = settings(&BrokerConfig::load(None, &[set]).unwrap().0, "PLAINTEXT");
+            assert_eq!(
+                (settings.send_buffer_bytes, settings.receive_buffer_bytes),
+                want,
+                "{set:?}"
+            );
+        }
     }
 }

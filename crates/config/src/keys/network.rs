@@ -84,14 +84,14 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::int(
         "socket.send.buffer.bytes",
         Is("102400"),
-        "SO_SNDBUF of accepted sockets; -1 leaves it to the system.",
+        "SO_SNDBUF of accepted sockets. Unless it is set, or with -1, the system sizes it.",
     )
     .high()
     .read(),
     KeyDef::int(
         "socket.receive.buffer.bytes",
         Is("102400"),
-        "SO_RCVBUF of accepted sockets; -1 leaves it to the system.",
+        "SO_RCVBUF of accepted sockets. Unless it is set, or with -1, the system sizes it.",
     )
     .high()
     .read(),
