@@ -13,7 +13,7 @@ use ottla_protocol::messages::create_topics_request::CreatableTopic;
 use ottla_protocol::messages::{AllocateProducerIdsRequest, CreateTopicsRequest};
 use ottla_security::principal::ANONYMOUS;
 use ottla_storage::dirs::LogDirs;
-use ottla_storage::{Disk, OpenFiles};
+use ottla_storage::{Disk, LogDisk};
 use parking_lot::Mutex;
 
 use crate::changes::{Asked, Changes, Teller};
@@ -68,8 +68,8 @@ pub struct Broker {
     /// Who waits for the next image.
     pub(crate) image_waiters: Mutex<WaitList>,
     pub(crate) directories: Vec<Arc<Directory>>,
-    /// The files that logs hold open.
-    pub(crate) open_files: Arc<OpenFiles>,
+    /// The same disk with the bounds that logs share.
+    pub(crate) log_disk: LogDisk,
     /// What the last run left, by directory.
     pub(crate) leftovers: Vec<Leftovers>,
     /// Logs that are to be synced before they are served, while the node starts.

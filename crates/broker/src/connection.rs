@@ -18,9 +18,11 @@ use bytestring::ByteString;
 use ottla_protocol::ApiKey;
 use ottla_protocol::ids::{BrokerId, Monotonic, Now, Timestamp};
 use ottla_security::sasl::Login;
+use parking_lot::Mutex;
 
 use crate::Broker;
 use crate::api::{self, ErasedReply, ErasedWait};
+use crate::burst::Burst;
 use crate::clients::Trail;
 use crate::context::{Context, RequestInfo};
 use crate::listener::{Endpoint, Listener, ListenerKind};
@@ -165,6 +167,8 @@ pub struct Connection {
     wake: Arc<dyn Wake>,
     in_flight: VecDeque<InFlight>,
     held: Option<Routed>,
+    /// From [`Connection::begin_burst`] until the next poll.
+    burst: Option<Arc<Mutex<Burst>>>,
     /// Until when nothing is started, if the client is over a quota.
     paused_until: Option<Monotonic>,
     /// Until when nothing would come of the client's next request, unless the waiter fires.
@@ -199,6 +203,7 @@ impl Connection {
             refusal: None,
             in_flight: VecDeque::new(),
             held: None,
+            burst: None,
             paused_until: None,
             rest: None,
             fetches: 0,
@@ -217,7 +222,26 @@ impl Connection {
             && self.refusal.is_none()
             && self.paused_until.is_none()
             && self.in_flight.len() < IN_FLIGHT_MAX
-            && self.in_flight.iter().all(InFlight::may_be_passed)
+            && self.may_be_passed()
+    }
+
+    /// Several frames have arrived together. Produce requests among them are appended together by the next
+    /// [`Connection::poll`], which the caller owes once it has handed over those that it may.
+    pub fn begin_burst(&mut self) {
+        self.burst.get_or_insert_default();
+    }
+
+    /// Appends what a burst has gathered, before a request that is no part of it has any effect. Returns whether
+    /// the connection goes on.
+    fn end_burst(&mut self, now: Now) -> bool {
+        if self.burst.is_some() {
+            self.poll(now);
+        }
+        self.closing.is_none()
+    }
+
+    fn batches_in_burst(&self) -> usize {
+        self.burst.as_ref().map_or(0, |burst| burst.lock().len())
     }
 
     /// The largest frame accepted now: strangers get little.
@@ -232,8 +256,14 @@ impl Connection {
             self.judge(handshake, now, |log_in, ctx| log_in.take_bare(ctx, &frame));
             return;
         }
-        match router::route(&self.info.listener, frame) {
-            Ok(routed) if self.is_for_log_in(&routed, now) => {
+        let routed = router::route(&self.info.listener, frame);
+        let is_for_log_in = routed.as_ref().is_ok_and(|routed| self.is_for_log_in(routed, now));
+        let is_pipelined = routed.as_ref().is_ok_and(|routed| routed.request.row.pipelined);
+        if (is_for_log_in || !is_pipelined) && !self.end_burst(now) {
+            return;
+        }
+        match routed {
+            Ok(routed) if is_for_log_in => {
                 let (request, body) = (routed.request.clone(), routed.body.clone());
                 if self.judge(request, now, |log_in, ctx| log_in.take(ctx, body)) {
                     self.start(routed, now);
@@ -342,7 +372,7 @@ impl Connection {
 
     /// Looks again at the parked requests whose event happened or whose deadline passed.
     pub fn poll(&mut self, now: Now) {
-        self.rest = None;
+        (self.rest, self.burst) = (None, None);
         if self.paused_until.is_some_and(|until| until <= now.monotonic) {
             self.paused_until = None;
         }
@@ -407,9 +437,16 @@ impl Connection {
     }
 
     fn may_start(&self, routed: &Routed) -> bool {
-        let pipelined = routed.request.row.pipelined;
-        let passes = |r: &InFlight| !r.is_parked() || (pipelined && r.may_be_passed());
-        self.paused_until.is_none() && self.in_flight.iter().all(passes)
+        self.paused_until.is_none()
+            && match routed.request.row.pipelined {
+                true => self.may_be_passed(),
+                false => !self.in_flight.iter().any(InFlight::is_parked),
+            }
+    }
+
+    /// Whether a request of a pipelined API may start. The last one decides: it has passed the others.
+    fn may_be_passed(&self) -> bool {
+        self.in_flight.back().is_none_or(InFlight::may_be_passed)
     }
 
     fn start(&mut self, routed: Routed, now: Now) {
@@ -428,7 +465,9 @@ impl Connection {
             self.info.trail.name(&self.info.principal, &self.client_id);
         }
         let waiter = Interest::new(&self.wake);
-        let context = Context::new(&self.broker, &self.info, &request, now, &waiter.0);
+        let batches_before = self.batches_in_burst();
+        let mut context = Context::new(&self.broker, &self.info, &request, now, &waiter.0);
+        context.burst = self.burst.as_ref();
         context.count_request();
         let reply = match (forwarded, body) {
             (Some(frame), _) => Ok(peers::forward(&context, frame)),
@@ -438,6 +477,10 @@ impl Connection {
         let usage = context.used();
         drop(context);
         self.pause(usage.pause_until, now);
+        let is_in_burst = self.batches_in_burst() > batches_before;
+        if !is_in_burst && !self.end_burst(now) {
+            return;
+        }
         match reply {
             Ok(ErasedReply::Ready(response)) => {
                 let (state, arrived) = (State::Ready(response), now.monotonic);
@@ -453,6 +496,9 @@ impl Connection {
                 let state = State::Parked(Parked { wait, deadline });
                 let arrived = now.monotonic;
                 let mut parked = InFlight { request, state, waiter, usage, arrived };
+                if is_in_burst {
+                    return self.in_flight.push_back(parked);
+                }
                 // Park registers, then checks once more: the event may have happened in between.
                 match parked.poll_now(&self.broker, &self.info, &self.wake, now) {
                     Ok(()) => {

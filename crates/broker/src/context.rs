@@ -10,9 +10,11 @@ use ottla_protocol::ids::{BrokerId, Monotonic, Now, PartitionIndex};
 use ottla_protocol::messages::RequestHeader;
 use ottla_protocol::{ErrorCode, Records, Uuid};
 use ottla_storage::LogSlice;
+use parking_lot::Mutex;
 
 use crate::Broker;
 use crate::api::Row;
+use crate::burst::Burst;
 use crate::connection::ConnectionInfo;
 use crate::listener::Endpoint;
 use crate::partition::Partition;
@@ -76,6 +78,8 @@ pub struct Context<'a> {
     pub image: Arc<Image>,
     /// Registered where the request waits. Valid for this poll only.
     pub waiter: &'a Arc<Waiter>,
+    /// The batches of the Produce requests that arrived together with this one, if there are such.
+    pub(crate) burst: Option<&'a Arc<Mutex<Burst>>>,
     slices: RefCell<Vec<LogSlice>>,
     /// When this call began, by a clock read for it alone: `now` may be that of a whole round.
     pub(crate) began: Monotonic,
@@ -95,7 +99,7 @@ impl<'a> Context<'a> {
         let image = broker.image();
         let (slices, usage) = (RefCell::default(), Cell::default());
         let began = broker.env().monotonic();
-        Self { broker, connection, request, now, image, waiter, slices, began, usage }
+        Self { broker, connection, request, now, image, waiter, burst: None, slices, began, usage }
     }
 
     /// Time since this call began, in microseconds.
@@ -181,9 +185,12 @@ impl<'a> Context<'a> {
     }
 
     /// Puts a log slice into the response: the value stands for it in a `records` field, and its
-    /// bytes follow from the file when the response is written.
+    /// bytes follow from the file when the response is written. A few fresh bytes come from memory.
     #[must_use]
     pub fn attach(&self, slice: LogSlice) -> Records {
+        if let Some(bytes) = slice.cached() {
+            return Records::Bytes(bytes);
+        }
         let mut slices = self.slices.borrow_mut();
         let token = slices.len() as u64;
         let len = slice.len;

@@ -9,8 +9,10 @@
 //! What is absent: sockets, files (only `ottla_storage::Disk`), clocks, threads, tokio.
 
 pub mod api;
+mod append;
 mod assignments;
 mod broker;
+mod burst;
 mod changes;
 mod checkpoints;
 mod cleaner;

@@ -20,7 +20,7 @@ use std::sync::Arc;
 use ottla_protocol::Uuid;
 use ottla_protocol::ids::{Monotonic, Offset, PartitionIndex};
 use ottla_storage::dirs::{self, LogKind, PartitionMetadata};
-use ottla_storage::{AppendError, Log, LogDisk, OpenLog, StorageError, checkpoint};
+use ottla_storage::{AppendError, Log, OpenLog, StorageError, checkpoint};
 use parking_lot::Mutex;
 
 use crate::Broker;
@@ -380,8 +380,7 @@ impl Broker {
             now: self.env().now(),
         };
         let config = partition.log_config();
-        let disk =
-            LogDisk { disk: Arc::clone(&self.disk), open_files: Arc::clone(&self.open_files) };
+        let disk = self.log_disk.clone();
         // What was recovered is synced before the copy counts, with all the rest.
         let (mut log, _) = Log::open(disk, path.clone(), config, options)
             .map_err(|error| self.copy_failed(&copy.target, error))?;

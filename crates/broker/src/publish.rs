@@ -13,7 +13,7 @@ use ottla_metadata::{Image, PartitionImage, TopicImage};
 use ottla_protocol::Uuid;
 use ottla_protocol::ids::{Offset, PartitionIndex};
 use ottla_storage::dirs::{self, PartitionMetadata};
-use ottla_storage::{Log, LogDisk, OpenLog, RecoveryReport, StorageError};
+use ottla_storage::{Log, OpenLog, RecoveryReport, StorageError};
 use parking_lot::Mutex;
 
 use crate::Broker;
@@ -254,8 +254,7 @@ impl Broker {
         let options = OpenLog { recovery_point, log_start_offset, clean, now };
         let config = self.config();
         let log_config = topics::log_config(topic_config, &config, self.env().random());
-        let disk =
-            LogDisk { disk: Arc::clone(&self.disk), open_files: Arc::clone(&self.open_files) };
+        let disk = self.log_disk.clone();
         let (mut log, mut report) = Log::open(disk, path.clone(), log_config, options)?;
         leftovers.forget(&topic.name, index);
         report_recovery(&topic.name, index, &report);

@@ -23,7 +23,7 @@ use ottla_raft::Endpoint;
 use ottla_security::SuperUsersError;
 use ottla_storage::checkpoint;
 use ottla_storage::dirs::{DirsError, LogDirs};
-use ottla_storage::{Disk, OpenFiles};
+use ottla_storage::{Disk, LogDisk, OpenFiles};
 use parking_lot::Mutex;
 
 use crate::broker::{Broker, Identity};
@@ -180,7 +180,6 @@ impl Broker {
             image_waiters: Mutex::default(),
             directories,
             leftovers,
-            open_files,
             recovered: Mutex::default(),
             dirs: Mutex::new(Some(dirs)),
             epoch: AtomicI64::new(-1),
@@ -191,6 +190,7 @@ impl Broker {
             opened: AtomicBool::new(false),
             postponed: Postponed::default(),
             env,
+            log_disk: LogDisk::new(Arc::clone(&disk), open_files),
             disk,
             quorum,
             partitions: Partitions::default(),

@@ -27,6 +27,7 @@ use ottla_protocol::messages::{
 use ottla_protocol::records::{BatchBuilder, BatchOptions};
 
 use ottla_broker::Env;
+use ottla_testkit::OpKind;
 use support::{Client, Node, formatted};
 
 const PARTITIONS: i32 = 20;
@@ -189,4 +190,19 @@ fn a_consumer_that_keeps_up_is_listened_to_when_there_is_more() {
     consumer.settle(&node);
     assert_eq!(found(&consumer.answer::<FetchRequest>(11).unwrap()), [0]);
     assert!(!consumer.connection.rests());
+}
+
+#[test]
+fn a_consumer_that_keeps_up_is_answered_without_a_read_of_the_file() {
+    let disk = formatted();
+    let node = Node::start(&disk).unwrap();
+    let mut client = node.connect();
+    assert_eq!(client.call(&node, 7, &create()).topics[0].error_code, 0);
+    for offset in 0..500 {
+        client.call(&node, 9, &produce());
+        let before = disk.count(OpKind::Read);
+        let next = FetchRequest { min_bytes: 1, ..fetch(&[offset]) };
+        assert_eq!(found(&client.call(&node, 11, &next)), [0]);
+        assert_eq!(disk.count(OpKind::Read) - before, u64::from(offset == 0), "at {offset}");
+    }
 }

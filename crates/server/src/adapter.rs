@@ -16,6 +16,7 @@ use ottla_security::tls::{MappingRules, Names};
 use ottla_storage::LogSlice;
 
 use crate::clock::Clock;
+use crate::lanes::with_commits_here;
 
 /// Makes the broker's side of every connection of one listener.
 pub struct BrokerAcceptor {
@@ -30,6 +31,7 @@ pub struct BrokerAcceptor {
 }
 
 struct Adapter {
+    broker: Arc<Broker>,
     connection: Connection,
     clock: Clock,
 }
@@ -64,7 +66,7 @@ impl Acceptor for BrokerAcceptor {
             trail: Default::default(),
         };
         let connection = Connection::new(Arc::clone(&self.broker), info, Arc::new(NetWake(waker)));
-        Box::new(Adapter { connection, clock: self.clock })
+        Box::new(Adapter { broker: Arc::clone(&self.broker), connection, clock: self.clock })
     }
 
     fn refused(&self, peer: SocketAddr, why: Refusal) {
@@ -147,7 +149,11 @@ impl ottla_net::Connection for Adapter {
     }
 
     fn frame(&mut self, frame: Bytes, now: Instant) {
-        self.connection.frame(frame, self.clock.at(now));
+        with_commits_here(&self.broker, || self.connection.frame(frame, self.clock.at(now)));
+    }
+
+    fn begin_burst(&mut self) {
+        self.connection.begin_burst();
     }
 
     fn poll(&mut self, now: Instant) {

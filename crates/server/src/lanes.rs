@@ -9,14 +9,15 @@
 //! partition one load, every periodic job is one entry, and there is one removal per deleted
 //! segment or directory. A report is asked for by another node, which waits for it before it asks again.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::{Arc, OnceLock, Weak};
 use std::thread;
 
 use ottla_broker::Broker;
+use ottla_broker::groups::OFFSETS_TOPIC;
 use ottla_broker::jobs::{Job, Lane};
 use parking_lot::{Condvar, Mutex};
 
@@ -33,11 +34,22 @@ const INLINE_BYTES: usize = 64 << 10;
 thread_local! {
     /// Whether this thread takes in small answers of leaders itself, instead of waking another one.
     static REPLICATES: Cell<bool> = const { Cell::new(false) };
+    /// The jobs that this thread runs itself after the request that it is handling; `None` outside of one.
+    static AFTER_REQUEST: RefCell<Option<Vec<Job>>> = const { RefCell::new(None) };
 }
 
 /// From now on this thread takes in small answers of leaders itself.
 pub(crate) fn replicate_here() {
     REPLICATES.set(true);
+}
+
+/// Handles a request. If that is a follower's fetch which commits records of groups, their members are answered
+/// from this thread: no other one is woken for that. Not in the middle of the request, which may hold a shard's lock.
+pub(crate) fn with_commits_here(broker: &Broker, handle: impl FnOnce()) {
+    AFTER_REQUEST.set(Some(Vec::new()));
+    let handled = catch_unwind(AssertUnwindSafe(handle));
+    AFTER_REQUEST.take().into_iter().flatten().for_each(|job| run(broker, job));
+    handled.unwrap_or_else(|panic| resume_unwind(panic));
 }
 
 /// The threads, and what waits for them.
@@ -99,6 +111,12 @@ impl Lanes {
             && let Some(broker) = self.broker.get().and_then(Weak::upgrade)
         {
             return run(&broker, job);
+        }
+        // Not those of transactions: they write markers, to any number of partitions.
+        if matches!(&job, Job::Committed(partition) if partition.name.topic == OFFSETS_TOPIC)
+            && AFTER_REQUEST.with_borrow(Option::is_some)
+        {
+            return AFTER_REQUEST.with_borrow_mut(|jobs| jobs.get_or_insert_default().push(job));
         }
         let worker = match job.lane() {
             Lane::Quorum => &self.quorum,

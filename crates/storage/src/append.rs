@@ -85,6 +85,50 @@ impl Log {
         self.append_placed(batch.header_bytes(), batch.payload(), leader_epoch, now)
     }
 
+    /// Appends several batches of a client with one write, to the same effect as [`Log::append_as_leader`] of each.
+    /// Returns nothing, and changes nothing, where one of them needs a decision of its own: it does not continue the
+    /// one before, is a duplicate or refused, or the segment or the disk has no room for all.
+    ///
+    /// # Errors
+    /// What the disk says.
+    pub fn append_together(
+        &mut self,
+        batches: &[ValidatedBatch<'_>],
+        leader_epoch: LeaderEpoch,
+        now: Now,
+    ) -> Result<Vec<Appended>, AppendError> {
+        self.begin_change()?;
+        let [first, _, ..] = batches else { return Ok(Vec::new()) };
+        let is_run = batches.is_sorted_by(|before, next| next.continues(before));
+        if !is_run || !self.producers.takes_run(first.header()) {
+            return Ok(Vec::new());
+        }
+        let (mut headers, mut run) = (Vec::with_capacity(batches.len()), None);
+        let mut offset = self.next_offset;
+        for batch in batches {
+            let (placed, parsed) = place(batch.header_bytes(), offset, leader_epoch)?;
+            (offset, run) = (parsed.next_offset(), Some(Run::with(run, &parsed)));
+            headers.push((placed, parsed));
+        }
+        let Some(run) = run else { return Ok(Vec::new()) };
+        let must_roll = self.must_roll(&run, u32::try_from(batches.len()).unwrap_or(u32::MAX), now);
+        // The first batch of a segment says when that is rolled.
+        if self.watch(must_roll)? || self.active_segment()?.size == 0 {
+            return Ok(Vec::new());
+        }
+        let all = headers.iter().zip(batches);
+        let parts = all.clone().flat_map(|((placed, _), batch)| [placed, batch.payload()]);
+        let mut position = match self.write(&parts.map(IoSlice::new).collect::<Vec<_>>(), run.len) {
+            Err(AppendError::Storage(error)) if !error.is_fatal() => return Ok(Vec::new()),
+            written => written?,
+        };
+        for ((_, parsed), batch) in all {
+            self.settle_parsed(position, parsed, batch.payload(), now)?;
+            position += u32::try_from(batch.size()).unwrap_or(0); // Bounded by the segment size.
+        }
+        Ok(headers.iter().map(|(_, parsed)| self.appended(parsed, false)).collect())
+    }
+
     /// Appends one batch that the leader made itself: a leader change, the records of a coordinator
     /// or of the controller. Its base offset and leader epoch are set here. Records that belong to a
     /// client's transaction need a guard as [`Log::append_as_leader`] does.
@@ -179,31 +223,25 @@ impl Log {
         leader_epoch: LeaderEpoch,
         now: Now,
     ) -> Result<Appended, AppendError> {
-        let placed = patch_header(header, self.next_offset, leader_epoch);
-        let parsed =
-            BatchHeader::parse(&placed).map_err(|e| AppendError::Corrupt(e.to_string()))?;
-        if self.next_offset.0.checked_add(i64::from(parsed.last_offset_delta)).is_none() {
-            return Err(AppendError::OffsetsExhausted(self.next_offset));
-        }
-        let run = Run {
-            base_offset: parsed.base_offset,
-            last_offset: parsed.last_offset(),
-            len: BATCH_HEADER_LEN + payload.len(),
-            max_timestamp: parsed.max_timestamp,
-        };
+        let (placed, parsed) = place(header, self.next_offset, leader_epoch)?;
+        let run = Run::of(&parsed);
         let rolled = self.make_room(&run, now)?;
         self.foresee_abort(&parsed, payload)?;
         let position = self.write(&[IoSlice::new(&placed), IoSlice::new(payload)], run.len)?;
         self.settle_parsed(position, &parsed, payload, now)?;
-        let append_time = parsed.timestamp_type() == TimestampType::LogAppendTime;
-        Ok(Appended {
-            base_offset: run.base_offset,
-            last_offset: run.last_offset,
-            log_append_time: append_time.then_some(parsed.max_timestamp),
+        Ok(self.appended(&parsed, rolled))
+    }
+
+    fn appended(&self, header: &BatchHeader, rolled: bool) -> Appended {
+        let append_time = header.timestamp_type() == TimestampType::LogAppendTime;
+        Appended {
+            base_offset: header.base_offset,
+            last_offset: header.last_offset(),
+            log_append_time: append_time.then_some(header.max_timestamp),
             log_start_offset: self.log_start,
             duplicate: false,
             rolled,
-        })
+        }
     }
 
     /// Checks a follower's records as a whole.
@@ -223,15 +261,7 @@ impl Log {
                     header.last_offset_delta, header.base_offset
                 )));
             }
-            let run = run.get_or_insert(Run {
-                base_offset: header.base_offset,
-                last_offset: header.base_offset,
-                len: 0,
-                max_timestamp: header.max_timestamp,
-            });
-            run.last_offset = header.last_offset();
-            run.len += batch.size();
-            run.max_timestamp = run.max_timestamp.max(header.max_timestamp);
+            run = Some(Run::with(run, header));
         }
         Ok(run)
     }
@@ -244,7 +274,7 @@ impl Log {
                 segment_bytes: self.config.segment_bytes,
             });
         }
-        let must = self.must_roll(run, now);
+        let must = self.must_roll(run, 1, now);
         if !self.watch(must)? {
             return Ok(false);
         }
@@ -254,7 +284,8 @@ impl Log {
         Ok(true)
     }
 
-    fn must_roll(&self, run: &Run, now: Now) -> Result<bool, StorageError> {
+    /// Whether the active segment is no place for `run`, which needs so many `entries` of each index.
+    fn must_roll(&self, run: &Run, entries: u32, now: Now) -> Result<bool, StorageError> {
         let segment = self.active_segment()?;
         let config = &self.config;
         let too_far = run.last_offset.0.saturating_sub(segment.base.0) > i64::from(i32::MAX);
@@ -274,9 +305,12 @@ impl Log {
         if waited > config.segment_ms.saturating_sub(config.segment_jitter_ms) {
             return Ok(true);
         }
+        // Read now, which may fail for lack of descriptors: after the write nothing may.
+        segment.time_index.last(&self.home)?;
         // One slot of the time index stays free for the entry at sealing.
-        Ok(segment.index.len(&self.home)? >= config.segment_index_bytes / 8
-            || segment.time_index.len(&self.home)? + 1 >= config.segment_index_bytes / 12)
+        Ok(segment.index.len(&self.home)?.saturating_add(entries) > config.segment_index_bytes / 8
+            || segment.time_index.len(&self.home)?.saturating_add(entries)
+                >= config.segment_index_bytes / 12)
     }
 
     /// Begins a new segment at the log end. Nothing happens if the active one is empty.
@@ -344,6 +378,7 @@ impl Log {
             self.active.dirty_end = segment.cut_log(&self.home).is_err();
         }
         self.watch(written)?;
+        self.active.tail.written(position, parts);
         Ok(position)
     }
 
@@ -480,6 +515,39 @@ struct Run {
     last_offset: Offset,
     len: usize,
     max_timestamp: Timestamp,
+}
+
+impl Run {
+    fn of(header: &BatchHeader) -> Self {
+        Self {
+            base_offset: header.base_offset,
+            last_offset: header.last_offset(),
+            len: header.size_in_bytes(),
+            max_timestamp: header.max_timestamp,
+        }
+    }
+
+    /// The batches `before`, and one more.
+    fn with(before: Option<Self>, header: &BatchHeader) -> Self {
+        let next = Self::of(header);
+        let Some(before) = before else { return next };
+        let max_timestamp = before.max_timestamp.max(next.max_timestamp);
+        Self { base_offset: before.base_offset, len: before.len + next.len, max_timestamp, ..next }
+    }
+}
+
+/// A header with its place in the log: as it is written, and parsed.
+fn place(
+    header: &[u8; BATCH_HEADER_LEN],
+    offset: Offset,
+    leader_epoch: LeaderEpoch,
+) -> Result<([u8; BATCH_HEADER_LEN], BatchHeader), AppendError> {
+    let placed = patch_header(header, offset, leader_epoch);
+    let parsed = BatchHeader::parse(&placed).map_err(|e| AppendError::Corrupt(e.to_string()))?;
+    if offset.0.checked_add(i64::from(parsed.last_offset_delta)).is_none() {
+        return Err(AppendError::OffsetsExhausted(offset));
+    }
+    Ok((placed, parsed))
 }
 
 /// Bytes of the batches before the next abort; one at the very start is among them.

@@ -12,6 +12,7 @@ use crate::cold::{Around, CachedFile};
 use crate::disk::{Disk, DiskFile, OpenMode};
 use crate::error::{Context, StorageError};
 use crate::open_files::{LazyFile, OpenFiles};
+use crate::tail_cache::TailCache;
 
 /// Suffixes of the files of a segment.
 pub(crate) mod ext {
@@ -26,19 +27,29 @@ pub(crate) mod ext {
 /// Ends the names of a compacted segment's files until those it was made of are gone.
 pub(crate) const SWAP: &str = ".swap";
 
-/// The disk of many logs, with their common bound on open files.
+/// The disk of many logs, with their common bounds on open files and memory.
 #[derive(Clone)]
 pub struct LogDisk {
     /// The disk.
     pub disk: Arc<dyn Disk>,
     /// What is open.
     pub open_files: Arc<OpenFiles>,
+    /// The logs whose last bytes are in memory.
+    tail_cache: Arc<TailCache>,
+}
+
+impl LogDisk {
+    /// Logs that are opened on clones of this value share its bounds.
+    #[must_use]
+    pub fn new(disk: Arc<dyn Disk>, open_files: Arc<OpenFiles>) -> Self {
+        Self { disk, open_files, tail_cache: Arc::default() }
+    }
 }
 
 impl<D: Disk> From<Arc<D>> for LogDisk {
     /// Without a bound on open files.
     fn from(disk: Arc<D>) -> Self {
-        Self { disk, open_files: OpenFiles::new(usize::MAX) }
+        Self::new(disk, OpenFiles::new(usize::MAX))
     }
 }
 
@@ -49,6 +60,7 @@ pub(crate) struct Home {
     pub(crate) dir: Arc<Path>,
     /// Bounds the files that are open.
     pub(crate) open_files: Arc<OpenFiles>,
+    pub(crate) tail_cache: Arc<TailCache>,
     /// Whether reads may wait for the disk.
     waits: bool,
     /// Base offset of the segment whose files may have `.swap` names still, -1 if there is none.
@@ -75,10 +87,10 @@ impl Directory {
 
 impl Home {
     pub(crate) fn new(disk: LogDisk, dir: PathBuf) -> Self {
-        let LogDisk { disk, open_files } = disk;
+        let LogDisk { disk, open_files, tail_cache } = disk;
         let swapping = Arc::new(AtomicI64::new(-1));
         let directory = Arc::new(Mutex::new(Directory { ours: true, epochs: 0 }));
-        Self { disk, dir: dir.into(), open_files, waits: true, swapping, directory }
+        Self { disk, dir: dir.into(), open_files, tail_cache, waits: true, swapping, directory }
     }
 
     /// The same, for reads that do not wait for the disk.

@@ -32,6 +32,7 @@ mod search;
 mod segment;
 mod swap;
 mod tail;
+mod tail_cache;
 mod txn_index;
 mod validate;
 

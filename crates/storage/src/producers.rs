@@ -245,6 +245,13 @@ impl Producers {
         }
     }
 
+    /// Whether [`Self::check`] lets this batch in, and after it every batch that continues it.
+    pub(crate) fn takes_run(&self, first: &BatchHeader) -> bool {
+        !first.has_producer_id()
+            || (matches!(self.check(first, false), Ok(Sequenced::Next))
+                && !self.verifying.contains_key(&first.producer_id))
+    }
+
     /// Whether a coordinator's records may be appended in a client's transaction: as [`Self::check`]
     /// without sequence numbers.
     ///

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
+use bytes::Bytes;
 use ottla_protocol::ids::{Offset, Timestamp};
 
 use crate::disk::DiskFile;
@@ -11,6 +12,7 @@ use crate::home::Home;
 use crate::log::Log;
 use crate::search::FoundTimestamp;
 use crate::segment::Segment;
+use crate::tail_cache::TailBytes;
 use crate::txn_index::{self, AbortedTxn};
 
 /// A range of one segment file. It pins the file: renames and removals do not disturb it.
@@ -30,6 +32,7 @@ pub struct LogSlice {
     pub first_batch_incomplete: bool,
     /// It goes as far as the reader may see.
     pub is_last: bool,
+    tail: Option<Arc<TailBytes>>,
     truncations: Arc<AtomicU32>,
     truncations_seen: u32,
 }
@@ -40,6 +43,12 @@ impl LogSlice {
     #[must_use]
     pub fn is_intact(&self) -> bool {
         self.truncations.load(Ordering::Acquire) == self.truncations_seen
+    }
+
+    /// The bytes, if they are among the last ones of the log and still in memory (`tail_cache.rs`).
+    #[must_use]
+    pub fn cached(&self) -> Option<Bytes> {
+        self.tail.as_ref()?.read(self.position, self.len).filter(|_| self.is_intact())
     }
 
     /// Reads the bytes.
@@ -212,6 +221,9 @@ impl LogReader<'_> {
         slice.recent = hot.is_some();
         slice.first_batch_incomplete = slice.len < first_len;
         slice.is_last = last && slice.len == end - position;
+        if last {
+            slice.tail = self.log.active.tail.bytes(&self.home.tail_cache, segment.size - position);
+        }
         Ok(Some(slice))
     }
 
@@ -253,6 +265,7 @@ impl LogReader<'_> {
             recent: false,
             first_batch_incomplete: false,
             is_last: false,
+            tail: None,
             truncations: Arc::clone(&self.log.truncations),
             truncations_seen: self.log.truncations.load(Ordering::Acquire),
         })

@@ -1,6 +1,11 @@
 //! Where the newest batches are, so that a reader at the log's end needs no index and no header.
 
+use std::io::IoSlice;
+use std::sync::{Arc, OnceLock};
+
 use ottla_protocol::ids::Offset;
+
+use crate::tail_cache::{LOG_BYTES_MAX, TailBytes, TailCache};
 
 /// Batches remembered.
 const KEPT: usize = 16;
@@ -32,6 +37,8 @@ struct Ring {
     places: [Place; KEPT],
     /// Batches ever pushed; the newest is at `(pushed - 1) % KEPT`.
     pushed: usize,
+    /// Made by the first reader.
+    bytes: OnceLock<Arc<TailBytes>>,
 }
 
 impl Tail {
@@ -42,6 +49,21 @@ impl Tail {
             *place = Place { base_offset, last_offset, position };
         }
         ring.pushed += 1;
+    }
+
+    /// Takes in the bytes that were just written at `position`, if a reader is likely to want them.
+    pub(crate) fn written(&self, position: u32, parts: &[IoSlice<'_>]) {
+        if let Some(bytes) = self.ring.as_ref().and_then(|ring| ring.bytes.get()) {
+            bytes.written(position, parts);
+        }
+    }
+
+    /// The bytes in memory, for a reader who is `behind` the end by so many.
+    pub(crate) fn bytes(&self, cache: &TailCache, behind: u32) -> Option<Arc<TailBytes>> {
+        let ring = self.ring.as_ref().filter(|_| behind as usize <= LOG_BYTES_MAX)?;
+        let bytes = ring.bytes.get_or_init(Arc::default);
+        cache.admit(bytes);
+        Some(Arc::clone(bytes))
     }
 
     /// The first batch that ends at or after `offset`, if it is known to be a remembered one.

@@ -216,6 +216,17 @@ impl ValidatedBatch<'_> {
     pub fn size(&self) -> usize {
         BATCH_HEADER_LEN + self.payload.len()
     }
+
+    /// Whether this is the batch that the producer of `before` sends next, outside of a transaction.
+    #[must_use]
+    pub fn continues(&self, before: &Self) -> bool {
+        let (next, before) = (&self.header, &before.header);
+        let is_in_sequence = next.producer_epoch == before.producer_epoch
+            && before.last_sequence().checked_add(1) == Some(next.base_sequence);
+        next.producer_id == before.producer_id
+            && (is_in_sequence || !next.has_producer_id())
+            && !(next.is_transactional() || before.is_transactional())
+    }
 }
 
 /// Checks the records that a Produce request has for one partition, as Kafka's request check and

@@ -12,7 +12,7 @@ use ottla_protocol::records::{BatchBuilder, BatchOptions};
 use ottla_storage::{
     AppendError, Disk, Log, LogConfig, LogDisk, OpenFiles, OpenMode, StorageError,
 };
-use ottla_testkit::{Fault, MemDisk, OpKind};
+use ottla_testkit::{Errno, Fault, MemDisk, OpKind, Rng};
 
 #[test]
 fn appended_records_are_read_back_across_segments_and_reopening() {
@@ -248,7 +248,7 @@ fn a_flush_tells_what_was_lost_while_the_file_was_closed() {
     let disk = MemDisk::with_dirs(&["/data"]);
     let open_files = OpenFiles::new(1);
     let open = |name: &str| {
-        let disk = LogDisk { disk: Arc::new(disk.clone()), open_files: Arc::clone(&open_files) };
+        let disk = LogDisk::new(Arc::new(disk.clone()), Arc::clone(&open_files));
         Log::open(disk, Path::new("/data").join(name), small(), clean()).unwrap().0
     };
     let (mut log, mut other) = (open("t-0"), open("u-0"));
@@ -337,4 +337,36 @@ fn flushes_and_truncations_at_once_do_not_take_each_others_files() {
         }
         done.store(true, std::sync::atomic::Ordering::SeqCst);
     });
+}
+
+#[test]
+fn bytes_from_memory_are_those_of_the_file_across_rolls_truncations_and_failed_writes() {
+    let (mut reads, mut hits) = (0, 0);
+    for seed in 0..20 {
+        let mut rng = Rng::new(seed);
+        let disk = MemDisk::with_dirs(&["/data"]);
+        let config = LogConfig { segment_bytes: 200_000, ..LogConfig::default() };
+        let (mut log, _) = open(&disk, &config, clean()).unwrap();
+        for step in 0..300 {
+            let back = |log: &Log, by: u64| Offset((log.log_end_offset().0 - by as i64).max(0));
+            match rng.below(40) {
+                0 => log.truncate_to(back(&log, rng.below(4))).unwrap(),
+                1 => disk.fail(
+                    Fault::on(OpKind::Write).path("*.log").short(9).error(Errno::NoSpace).times(1),
+                ),
+                _ => {}
+            }
+            let most = if rng.below(20) == 0 { 6000 } else { 600 };
+            let value = format!("{step:03} ").repeat(rng.below(most) as usize);
+            let _refused = append(&mut log, &batch(step, &[&value]));
+            let (from, bytes_max) = (back(&log, 1 + rng.below(3)), 1 + rng.below(9000) as u32);
+            let slice = log.read(from, bytes_max, log.log_end_offset(), false).unwrap();
+            reads += 1;
+            if let Some(bytes) = slice.cached() {
+                hits += 1;
+                assert_eq!(bytes, slice.read().unwrap(), "seed {seed}, step {step}");
+            }
+        }
+    }
+    assert!(hits * 2 > reads, "{hits} of {reads} reads came from memory");
 }

@@ -105,10 +105,12 @@ impl Handler for Fetch {
 /// A consumer's rack, if it may be sent to a follower there: another one than this broker's
 /// (`replica.selector.class`, KIP-392).
 fn rack(ctx: &Context<'_>, request: &FetchRequest) -> Option<ByteString> {
+    if request.rack_id.is_empty() {
+        return None;
+    }
     let config = ctx.broker.config();
     let selector = config.get(keys::REPLICA_SELECTOR_CLASS).unwrap_or_default();
-    let is_elsewhere =
-        !request.rack_id.is_empty() && config.get(keys::BROKER_RACK) != Some(&*request.rack_id);
+    let is_elsewhere = config.get(keys::BROKER_RACK) != Some(&*request.rack_id);
     (is_elsewhere && selector.ends_with("RackAwareReplicaSelector"))
         .then(|| ByteString::from(request.rack_id.to_string()))
 }
@@ -131,7 +133,7 @@ enum SessionUse {
     Incremental(i32, Arc<Mutex<Session>>),
 }
 
-type Wanted = IndexMap<FetchKey, SessionPartition, crate::Hasher>;
+type Wanted = Vec<(FetchKey, SessionPartition)>;
 
 fn open_session(
     ctx: &Context<'_>,
@@ -149,7 +151,8 @@ fn open_session(
             return Ok(SessionUse::None(wanted));
         }
         let now = ctx.now.monotonic;
-        let created = sessions.create(wanted.clone(), by_id, now, || ctx.broker.env().random());
+        let created = sessions
+            .create(wanted.iter().cloned().collect(), by_id, now, || ctx.broker.env().random());
         // Without room for a session the client is told id 0 and goes on with full requests.
         return Ok(match created {
             Some((id, session)) => SessionUse::New(id, session),
@@ -179,8 +182,9 @@ fn open_session(
     Ok(SessionUse::Incremental(id, session))
 }
 
+/// The partitions of a request, each once: in its first place, with what is said of it last.
 fn wanted(ctx: &Context<'_>, request: &FetchRequest) -> Wanted {
-    let mut wanted = Wanted::default();
+    let mut wanted = Vec::with_capacity(request.topics.iter().map(|t| t.partitions.len()).sum());
     for topic in &request.topics {
         // Copied: a session outlives the frame that the name is a slice of.
         let name = ByteString::from(topic.topic.to_string());
@@ -196,10 +200,13 @@ fn wanted(ctx: &Context<'_>, request: &FetchRequest) -> Wanted {
                 last_fetched_epoch: p.last_fetched_epoch,
             };
             let topic = known.map(|known| Arc::clone(&known.name));
-            wanted.insert(key, SessionPartition { topic, want, told: Told::NOTHING });
+            wanted.push((key, SessionPartition { topic, want, told: Told::NOTHING }));
         }
     }
-    wanted
+    if wanted.len() < 2 {
+        return wanted;
+    }
+    IndexMap::<_, _, crate::Hasher>::from_iter(wanted).into_iter().collect()
 }
 
 impl SessionUse {
@@ -217,7 +224,7 @@ impl SessionUse {
             joins: Cell::new(None),
         };
         match self {
-            Self::None(wanted) => wanted.iter().map(resolve).collect(),
+            Self::None(wanted) => wanted.iter().map(|(key, one)| resolve((key, one))).collect(),
             Self::New(_, session) | Self::Incremental(_, session) => {
                 let session = session.lock();
                 let all = &session.partitions;
@@ -351,8 +358,10 @@ impl Wait<FetchResponse> for FetchWait {
         self.hold = Hold::No;
         let expired = expired && ctx.now.monotonic >= self.deadline;
         for target in &self.targets {
-            if let Ok(partition) = &target.found {
-                partition.on_append(ctx.waiter);
+            match &target.found {
+                Ok(partition) if self.follower.is_some() => partition.on_append(ctx.waiter),
+                Ok(partition) => partition.on_commit(ctx.waiter),
+                Err(_) => {}
             }
         }
         if self.follower.is_some() {
@@ -398,7 +407,7 @@ impl FetchWait {
         let mut pass = Pass { results, bytes: 0, urgent: false, cold: 0 };
         let mut left = self.bytes_max;
         // An answer holds the files open that it is sent from.
-        let mut files = (ctx.broker.open_files.max() / FILES_OF_AN_ANSWER).max(1);
+        let mut files = (ctx.broker.log_disk.open_files.max() / FILES_OF_AN_ANSWER).max(1);
         for target in &self.targets {
             let bytes_max = left.min(u32::try_from(target.want.bytes_max).unwrap_or(0));
             let result = self.read_one(ctx, target, bytes_max, pass.bytes == 0);

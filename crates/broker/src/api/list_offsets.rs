@@ -77,7 +77,7 @@ impl Wait<ListOffsetsResponse> for Lookup {
     fn poll(&mut self, ctx: &Context<'_>, _expired: bool) -> Option<ListOffsetsResponse> {
         for (name, index) in named(&self.request) {
             if let Ok(partition) = ctx.partition(name, index) {
-                partition.on_append(ctx.waiter);
+                partition.on_commit(ctx.waiter);
             }
         }
         self.answer(ctx)

@@ -119,8 +119,6 @@ mod verify;
 mod vote;
 mod write_txn_markers;
 
-pub(crate) use produce::append_batch;
-
 /// One API: its request type, the versions that work, who may call it, and what it does.
 pub trait Handler: 'static {
     /// The request; its type names the API key and the response.

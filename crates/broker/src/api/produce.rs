@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytestring::ByteString;
 use ottla_metadata::names::is_internal_topic;
-use ottla_protocol::ids::{LeaderEpoch, Monotonic, Now, Offset};
+use ottla_protocol::ids::{LeaderEpoch, Monotonic, Offset};
 use ottla_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use ottla_protocol::messages::produce_response::{
     BatchIndexAndErrorMessage, LeaderIdAndEpoch, NodeEndpoint, PartitionProduceResponse,
@@ -14,14 +14,15 @@ use ottla_protocol::messages::produce_response::{
 use ottla_protocol::messages::{ProduceRequest, ProduceResponse};
 use ottla_protocol::{ErrorCode, Records};
 use ottla_security::Resource;
-use ottla_storage::{ProduceError, VerificationGuard, validate};
+use ottla_storage::VerificationGuard;
+use parking_lot::Mutex;
 
 use super::produce_txn::{self, Guards};
 use super::verify::Verification;
 use super::{Handler, Operation, Reply, Rule, Wait};
-use crate::Broker;
+use crate::append::{Failure, append_batch};
+use crate::burst::{Burst, Outcome, Ticket};
 use crate::context::Context;
-use crate::jobs::Job;
 use crate::partition::{AppendOutcome, Partition, PartitionError};
 
 /// The Produce API.
@@ -54,9 +55,14 @@ impl Handler for Produce {
             return refuse_all(request, error);
         }
         let acks = request.acks;
-        let step = match transactional {
-            None => Step::append(ctx, request, Guards::default()),
-            Some(producer) => match produce_txn::begin(ctx, &request, producer) {
+        if let Some(burst) = ctx.burst.filter(|_| transactional.is_some()) {
+            // A transaction's batches go by themselves, after those that came before.
+            burst.lock().append(ctx.broker, ctx.now);
+        }
+        let step = match (transactional, ctx.burst) {
+            (None, None) => Step::append(ctx, request, Guards::default()),
+            (None, Some(burst)) => Step::InBurst(InBurst::new(ctx, request, burst)),
+            (Some(producer), _) => match produce_txn::begin(ctx, &request, producer) {
                 (guards, None) => Step::append(ctx, request, guards),
                 (guards, Some(verification)) => {
                     let verifying = Verifying { request, guards, verification };
@@ -82,6 +88,8 @@ struct Appending {
 enum Step {
     /// The transaction is being verified: nothing is appended yet.
     Verifying(Box<Verifying>),
+    /// The next poll appends its batches, with those of the requests that arrived with it.
+    InBurst(InBurst),
     /// Everything that was not refused is appended.
     Acknowledging(Acknowledge),
 }
@@ -92,19 +100,56 @@ struct Verifying {
     verification: Verification,
 }
 
+struct InBurst {
+    request: ProduceRequest,
+    burst: Arc<Mutex<Burst>>,
+    /// In the order of the request.
+    parts: Vec<Part>,
+}
+
+impl InBurst {
+    fn new(ctx: &Context<'_>, request: ProduceRequest, burst: &Arc<Mutex<Burst>>) -> Self {
+        let topics = request.topic_data.iter().enumerate();
+        let places =
+            topics.flat_map(|(position, topic)| places(topic, position, request.acks == -1));
+        let parts =
+            places.map(|place| place.append(ctx, Ok(None), Some(&mut burst.lock()))).collect();
+        Self { request, burst: Arc::clone(burst), parts }
+    }
+
+    /// Appends the burst, unless a request before this one has.
+    fn append(&mut self, ctx: &Context<'_>) -> Step {
+        let mut burst = self.burst.lock();
+        burst.append(ctx.broker, ctx.now);
+        let mut parts = self.parts.drain(..);
+        Step::acknowledging(ctx, &self.request, |_| match parts.next()? {
+            Part::InBurst(partition, ticket) => Some(Part::Done(partition, burst.take(ticket)?)),
+            ended => Some(ended),
+        })
+    }
+}
+
 impl Step {
     /// Appends every part of a request.
     fn append(ctx: &Context<'_>, request: ProduceRequest, mut guards: Guards) -> Self {
-        let mut parts = Parts { all: request.acks == -1, ..Parts::default() };
+        Self::acknowledging(ctx, &request, |place| {
+            Some(place.append(ctx, guards.take(place.at), None))
+        })
+    }
+
+    /// Makes the answer of what became of each part.
+    fn acknowledging(
+        ctx: &Context<'_>,
+        request: &ProduceRequest,
+        mut part: impl FnMut(&Place<'_>) -> Option<Part>,
+    ) -> Self {
+        let all = request.acks == -1;
+        let mut parts = Parts::default();
         let mut responses = Vec::with_capacity(request.topic_data.len());
         for topic in &request.topic_data {
-            let partitions = topic.partition_data.iter();
-            let at = |position| (responses.len(), position);
-            let answers = partitions.enumerate().map(|(i, data)| {
-                let place = Place { topic, data, at: at(i), guard: guards.take(at(i)) };
-                parts.append(ctx, place)
-            });
-            let partition_responses = answers.collect();
+            let places = places(topic, responses.len(), all);
+            let partition_responses =
+                places.map(|place| parts.answer(ctx, &place, part(&place))).collect();
             responses.push(TopicProduceResponse {
                 name: topic.name.clone(),
                 topic_id: topic.topic_id,
@@ -114,7 +159,7 @@ impl Step {
         }
         Self::Acknowledging(Acknowledge {
             response: ProduceResponse { responses, ..ProduceResponse::default() },
-            all: parts.all,
+            all,
             failed: parts.failed,
             waits: if request.acks == 0 { Vec::new() } else { parts.waits },
             deadline: ctx.deadline(request.timeout_ms),
@@ -127,7 +172,7 @@ impl Step {
             Self::Acknowledging(acknowledge) if acknowledge.waits.is_empty() => {
                 Some(with_leaders(ctx, std::mem::take(&mut acknowledge.response)))
             }
-            Self::Acknowledging(_) => None,
+            Self::Acknowledging(_) | Self::InBurst(_) => None,
             Self::Verifying(_) => self.poll(ctx, false),
         }
     }
@@ -140,8 +185,11 @@ impl Step {
             guards.judge(verdict);
             *self = Self::append(ctx, request, guards);
         }
+        if let Self::InBurst(in_burst) = self {
+            *self = in_burst.append(ctx);
+        }
         match self {
-            Self::Verifying(_) => None,
+            Self::Verifying(_) | Self::InBurst(_) => None,
             Self::Acknowledging(acknowledge) => acknowledge.poll(ctx, expired),
         }
     }
@@ -156,6 +204,7 @@ impl Wait<ProduceResponse> for Appending {
     fn deadline(&self) -> Monotonic {
         match &self.step {
             Step::Verifying(verifying) => verifying.verification.deadline(),
+            Step::InBurst(_) => Monotonic(0),
             Step::Acknowledging(acknowledge) => acknowledge.deadline,
         }
     }
@@ -218,40 +267,89 @@ struct Pending {
 /// What became of the parts of a request.
 #[derive(Default)]
 struct Parts {
-    /// The producer waits for all replicas in sync (`acks=all`).
-    all: bool,
     failed: bool,
     waits: Vec<Pending>,
+}
+
+/// How far a partition's part of a request has come.
+enum Part {
+    /// There is no such partition here for this client.
+    NotFound(ErrorCode),
+    /// Its transaction's coordinator does not know of it.
+    Unverified(ErrorCode),
+    /// Its batch waits for the others of a burst.
+    InBurst(Arc<Partition>, Ticket),
+    Done(Arc<Partition>, Outcome),
 }
 
 /// A partition's part of a request.
 struct Place<'a> {
     topic: &'a TopicProduceData,
     data: &'a PartitionProduceData,
+    /// The producer waits for all replicas in sync (`acks=all`).
+    all: bool,
     /// Its position in the request, and in the response.
     at: (usize, usize),
-    /// What its verification led to, if it needed one.
-    guard: Result<Option<VerificationGuard>, ErrorCode>,
+}
+
+impl Place<'_> {
+    /// Appends the batch, or adds it to `burst`. `guard` is what its verification led to, if it needed one.
+    fn append(
+        &self,
+        ctx: &Context<'_>,
+        guard: Result<Option<VerificationGuard>, ErrorCode>,
+        burst: Option<&mut Burst>,
+    ) -> Part {
+        let (partition, guard) = match (find(ctx, self.topic, self.data.index), guard) {
+            (Err(error), _) => return Part::NotFound(error),
+            (Ok(_), Err(error)) => return Part::Unverified(error),
+            (Ok(partition), Ok(guard)) => (partition, guard),
+        };
+        if self.all
+            && let Err(error) = partition.check_in_sync()
+        {
+            return Part::Done(partition, Err(Arc::new(Failure::Refused(error))));
+        }
+        let records = self.data.records.as_ref().and_then(Records::as_bytes);
+        if let (Some(burst), Some(records)) = (burst, records) {
+            let ticket = burst.add(Arc::clone(&partition), records.clone(), ctx.version());
+            return Part::InBurst(partition, ticket);
+        }
+        let batch = (records.map_or(&[][..], |bytes| bytes), ctx.version());
+        let outcome = append_batch(ctx.broker, &partition, batch, guard, ctx.now);
+        Part::Done(partition, outcome.map_err(Arc::new))
+    }
+}
+
+/// The parts of a request that go to the topic at this position.
+fn places(topic: &TopicProduceData, position: usize, all: bool) -> impl Iterator<Item = Place<'_>> {
+    let partitions = topic.partition_data.iter().enumerate();
+    partitions.map(move |(i, data)| Place { topic, data, all, at: (position, i) })
 }
 
 impl Parts {
-    fn append(&mut self, ctx: &Context<'_>, place: Place<'_>) -> PartitionProduceResponse {
-        let Place { topic, data, at, guard } = place;
-        let answer = match (find(ctx, topic, data.index), guard) {
-            (Err(error), _) => refused(data.index, error),
-            (Ok(_), Err(error)) => produce_txn::unverified(data.index, error),
-            (Ok(partition), Ok(guard)) => match self.try_append(ctx, &partition, (data, guard)) {
-                Ok(outcome) => {
-                    let answer = appended(data.index, &outcome);
-                    if !(if self.all { outcome.committed } else { outcome.taken }) {
-                        let end = outcome.appended.last_offset.plus(1);
-                        let epoch = outcome.epoch;
-                        self.waits.push(Pending { partition, epoch, end, at });
-                    }
-                    answer
+    fn answer(
+        &mut self,
+        ctx: &Context<'_>,
+        place: &Place<'_>,
+        part: Option<Part>,
+    ) -> PartitionProduceResponse {
+        let &Place { topic, data, all, at } = place;
+        let answer = match part {
+            Some(Part::NotFound(error)) => refused(data.index, error),
+            Some(Part::Unverified(error)) => produce_txn::unverified(data.index, error),
+            Some(Part::Done(partition, Ok(outcome))) => {
+                if !(if all { outcome.committed } else { outcome.taken }) {
+                    let end = outcome.appended.last_offset.plus(1);
+                    self.waits.push(Pending { partition, epoch: outcome.epoch, end, at });
                 }
-                Err(failure) => failure.answer(ctx, &partition, data.index),
-            },
+                appended(data.index, &outcome)
+            }
+            Some(Part::Done(partition, Err(failure))) => {
+                failure.answer(ctx, &partition, data.index)
+            }
+            // A defect: a burst has an outcome for every ticket.
+            Some(Part::InBurst(..)) | None => refused(data.index, ErrorCode::UnknownServerError),
         };
         if answer.error_code != 0 {
             self.failed = true;
@@ -259,18 +357,6 @@ impl Parts {
             ctx.tell_partition(&topic.name, topic.topic_id, (data.index, answer.error_code));
         }
         answer
-    }
-
-    fn try_append(
-        &self,
-        ctx: &Context<'_>,
-        partition: &Arc<Partition>,
-        part: (&PartitionProduceData, Option<VerificationGuard>),
-    ) -> Result<AppendOutcome, Failure> {
-        if self.all {
-            partition.check_in_sync().map_err(Failure::Refused)?;
-        }
-        append(ctx, partition, part)
     }
 }
 
@@ -296,52 +382,6 @@ pub(super) fn find(
 
 /// The client id with which Kafka lets a client write to internal topics.
 const ADMIN_CLIENT: &str = "__admin_client";
-
-/// A batch was refused.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum Failure {
-    /// It must not be in the log.
-    #[error(transparent)]
-    Invalid(ProduceError),
-    /// The partition cannot take it now.
-    #[error(transparent)]
-    Refused(PartitionError),
-}
-
-fn append(
-    ctx: &Context<'_>,
-    partition: &Arc<Partition>,
-    (data, guard): (&PartitionProduceData, Option<VerificationGuard>),
-) -> Result<AppendOutcome, Failure> {
-    let bytes = data.records.as_ref().and_then(Records::as_bytes).map_or(&[][..], |bytes| bytes);
-    append_batch(ctx.broker, partition, (bytes, ctx.version()), guard, ctx.now)
-}
-
-/// Appends a batch as a Produce request of this version brings it.
-pub(crate) fn append_batch(
-    broker: &Broker,
-    partition: &Arc<Partition>,
-    (bytes, version): (&[u8], i16),
-    guard: Option<VerificationGuard>,
-    now: Now,
-) -> Result<AppendOutcome, Failure> {
-    let rules = partition.produce_rules(version);
-    let batch = validate(bytes, &rules, now).map_err(Failure::Invalid)?;
-    let outcome = partition.append(&batch, guard, now).map_err(Failure::Refused)?;
-    let metrics = &broker.metrics;
-    if !outcome.appended.duplicate {
-        let (first, last) = (outcome.appended.base_offset.0, outcome.appended.last_offset.0);
-        let messages = u64::try_from(last - first + 1).unwrap_or(0);
-        metrics.bytes_in.add(bytes.len() as u64);
-        metrics.messages_in.add(messages);
-        partition.traffic.bytes_in.add(bytes.len() as u64);
-        partition.traffic.messages_in.add(messages);
-    }
-    if outcome.flush {
-        broker.env().submit(Job::Flush(Arc::clone(partition)));
-    }
-    Ok(outcome)
-}
 
 fn appended(index: i32, outcome: &AppendOutcome) -> PartitionProduceResponse {
     let appended = &outcome.appended;
@@ -429,7 +469,7 @@ fn with_leaders(ctx: &Context<'_>, mut response: ProduceResponse) -> ProduceResp
 
 struct Acknowledge {
     response: ProduceResponse,
-    /// As in [`Parts`].
+    /// As in [`Place`].
     all: bool,
     /// A part was refused.
     failed: bool,

@@ -3,6 +3,7 @@
 //! Role, leader epoch and configuration are checked here, under the lock; the metadata image only
 //! routes. The lock is never held across a wait, and wakes are delivered after its release.
 
+mod append;
 mod directory;
 mod error;
 mod flush;
@@ -20,11 +21,12 @@ use ottla_protocol::ids::{LeaderEpoch, Monotonic, Now, Offset, PartitionIndex};
 use ottla_protocol::records::{Compression, TimestampType};
 use ottla_replication::Leader;
 use ottla_storage::{
-    AbortedTxn, AppendError, Appended, ColdRead, Log, LogConfig, LogSlice, ProduceRules, ReadError,
-    StorageError, TxnMarker, Unverified, ValidatedBatch, VerificationGuard,
+    AbortedTxn, AppendError, ColdRead, Log, LogConfig, LogSlice, ProduceRules, ReadError,
+    StorageError,
 };
 use parking_lot::Mutex;
 
+pub use append::AppendOutcome;
 pub use directory::Directory;
 pub(crate) use directory::NodeDirs;
 pub use error::{GivenUp, PartitionError};
@@ -121,20 +123,6 @@ impl ReadOutcome {
     }
 }
 
-/// An append and what must follow it, after the lock is released.
-pub struct AppendOutcome {
-    /// Where the batch is.
-    pub appended: Appended,
-    /// The leader epoch in which it was appended: in another one it may be gone.
-    pub epoch: LeaderEpoch,
-    /// Whether everything up to the batch's end is committed already.
-    pub committed: bool,
-    /// Whether the leader has it as safe as it makes it: what `acks=1` waits for.
-    pub taken: bool,
-    /// Whether the caller must submit [`crate::jobs::Job::Flush`] for this partition.
-    pub flush: bool,
-}
-
 /// A partition of this broker.
 pub struct Partition {
     /// Which one.
@@ -224,104 +212,6 @@ impl Partition {
         self.directory.load_full()
     }
 
-    /// Appends a validated batch as leader. The first batch of a transaction needs the guard that
-    /// [`Partition::begin_verification`] gave before its coordinator was asked.
-    ///
-    /// # Errors
-    /// Not leader, directory offline, or the log refuses ([`AppendError`]). The log is unchanged.
-    pub fn append(
-        &self,
-        batch: &ValidatedBatch<'_>,
-        guard: Option<VerificationGuard>,
-        now: Now,
-    ) -> Result<AppendOutcome, PartitionError> {
-        self.append_with(now, |log, epoch| log.append_as_leader(batch, guard, epoch, now))
-    }
-
-    /// Appends a batch that this broker made itself: a coordinator's records. Those that belong to a
-    /// client's transaction need a guard.
-    ///
-    /// # Errors
-    /// As [`Partition::append`].
-    pub fn append_own(
-        &self,
-        batch: &[u8],
-        guard: Option<VerificationGuard>,
-        now: Now,
-    ) -> Result<AppendOutcome, PartitionError> {
-        self.append_with(now, |log, epoch| log.append_own(batch, guard, epoch, now))
-    }
-
-    /// Appends the marker that ends a transaction; see [`Log::append_marker`].
-    ///
-    /// # Errors
-    /// As [`Partition::append`].
-    pub fn append_marker(
-        &self,
-        marker: &TxnMarker,
-        bumped: bool,
-        now: Now,
-    ) -> Result<AppendOutcome, PartitionError> {
-        self.append_with(now, |log, epoch| log.append_marker(marker, bumped, epoch, now))
-    }
-
-    /// Says what the first batch of a transaction needs; `None` if no guard is needed.
-    ///
-    /// # Errors
-    /// Not leader, directory offline.
-    pub fn begin_verification(
-        &self,
-        batch: &Unverified,
-        now: Now,
-    ) -> Result<Option<VerificationGuard>, PartitionError> {
-        self.check_online()?;
-        let mut state = self.state.lock();
-        state.check_leader(None)?;
-        Ok(state.log.begin_verification(batch, now.wall))
-    }
-
-    fn append_with(
-        &self,
-        now: Now,
-        append: impl FnOnce(&mut Log, LeaderEpoch) -> Result<Appended, AppendError>,
-    ) -> Result<AppendOutcome, PartitionError> {
-        self.check_online()?;
-        let mut wakes = Wakes::default();
-        let outcome = {
-            let mut state = self.state.lock();
-            state.check_leader(None)?;
-            let epoch = state.leader_epoch;
-            let appended =
-                append(&mut state.log, epoch).map_err(|error| self.append_failed(error))?;
-            state.advance_high_watermark(&mut wakes);
-            state.appended.take_into(&mut wakes);
-            state.gathered += 1;
-            if state.gathered >= GATHERED {
-                state.gathered = 0;
-                state.gathering.take_into(&mut wakes);
-            }
-            let committed = state.high_watermark > appended.last_offset;
-            let flush = self.after_append(&mut state, appended.rolled, now);
-            let taken = committed || !state.synced_acks;
-            AppendOutcome { appended, epoch, committed, taken, flush }
-        };
-        self.directory.load().changed.high_watermark();
-        wakes.deliver();
-        Ok(outcome)
-    }
-
-    /// Sees to it that what was appended is synced some time. Whether the caller must submit a flush.
-    fn after_append(&self, state: &mut State, rolled: bool, now: Now) -> bool {
-        // A segment that was rolled is synced behind the producers' backs: it bounds recovery.
-        let wanted = state.awaits_sync() || rolled || state.log.needs_flush(now);
-        let flush = wanted && state.begin_flush();
-        if !flush && !state.synced_acks && state.unsynced_since.is_none() {
-            state.unsynced_since = Some(now.monotonic);
-            self.directory.load().add_unsynced((self.name.topic_id, self.name.index));
-        }
-        flush
-    }
-
     /// Reads from the log.
     ///
     /// # Errors
@@ -369,7 +259,7 @@ impl Partition {
     }
 
     /// Whether the caller is to fetch what a read found cold: one does at a time. Who registered with
-    /// [`Partition::on_append`] is woken when it is done.
+    /// [`Partition::on_append`] or [`Partition::on_commit`] is woken when it is done.
     pub(crate) fn begin_fetch(&self) -> bool {
         !self.is_fetching.swap(true, Ordering::AcqRel)
     }
@@ -592,7 +482,8 @@ impl Partition {
         (start > first || state.log.is_retiring()).then_some(start)
     }
 
-    /// Registers for the next append, or anything else that changes what a fetch would answer.
+    /// Registers for the next append, or anything else that changes what a follower's fetch would answer. The
+    /// high watermark does not: followers hear of it with their next records.
     pub fn on_append(&self, waiter: &Arc<Waiter>) {
         self.state.lock().appended.register(waiter);
     }
@@ -602,7 +493,8 @@ impl Partition {
         self.state.lock().gathering.register(waiter);
     }
 
-    /// Registers for the next advance of the high watermark.
+    /// Registers for the next advance of the high watermark, or anything else that changes what a consumer's fetch
+    /// would answer.
     pub fn on_commit(&self, waiter: &Arc<Waiter>) {
         self.state.lock().committed.register(waiter);
     }
@@ -822,7 +714,7 @@ impl State {
         if committed > self.high_watermark {
             self.high_watermark = committed;
             self.log.on_high_watermark(committed);
-            self.take_readers(wakes);
+            self.committed.take_into(wakes);
         }
     }
 

@@ -160,7 +160,7 @@ fn open_log(
 ) -> Result<Log, QuorumError> {
     let options =
         OpenLog { recovery_point: Offset::ZERO, log_start_offset: Offset::ZERO, clean: false, now };
-    let files = LogDisk { disk: Arc::clone(disk), open_files: OpenFiles::new(usize::MAX) };
+    let files = LogDisk::new(Arc::clone(disk), OpenFiles::new(usize::MAX));
     let (mut log, report) = Log::open(files, dir.to_owned(), log_config(config), options)?;
     if report.must_sync {
         log.sync(now)?;

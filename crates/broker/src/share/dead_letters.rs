@@ -23,7 +23,7 @@ use ottla_protocol::{ErrorCode, Records};
 
 use super::{SharedPartition, settings};
 use crate::Broker;
-use crate::api::append_batch;
+use crate::append::append_batch;
 use crate::jobs::Job;
 use crate::partition::{Isolation, Partition, Read};
 use crate::peers::Line;

@@ -403,7 +403,7 @@ impl SharedPartition {
                 }
             }
             state.waiting.register(waiter);
-            self.partition.on_append(waiter);
+            self.partition.on_commit(waiter);
             let records = match &mut state.progress {
                 Progress::Failed(error) => return Err(*error),
                 Progress::Loading | Progress::New => return Ok(None),

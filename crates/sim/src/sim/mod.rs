@@ -432,7 +432,11 @@ impl<'a> Sim<'a> {
     fn received(&mut self, id: u64, frame: Bytes) {
         let Some(wire) = self.wires.get_mut(&id) else { return };
         wire.inbox.push_back(frame);
-        self.pump(id);
+        // Frames that arrive at the same moment are read together.
+        match self.queue.first_key_value() {
+            Some((key, Event::ToServer(next, _))) if (key.0, *next) == (self.now, id) => {}
+            _ => self.pump(id),
+        }
     }
 
     fn poll(&mut self, id: u64) {
@@ -450,17 +454,23 @@ impl<'a> Sim<'a> {
         let now = now_at(self.now, self.wall_offset_ms);
         let Some(wire) = self.wires.get_mut(&id) else { return };
         let Some(server) = &mut wire.server else { return };
-        let mut answered = 0;
+        let (mut answered, mut is_in_burst) = (0, false);
         loop {
             while let Some(response) = server.take_response() {
                 wire.outbox.push_back(response);
                 answered += 1;
             }
-            if !server.ready_for_frame() {
-                break;
+            match wire.inbox.pop_front_if(|_| server.ready_for_frame()) {
+                Some(frame) => {
+                    if !wire.inbox.is_empty() {
+                        is_in_burst = true;
+                        server.begin_burst();
+                    }
+                    server.frame(frame, now);
+                }
+                None if std::mem::take(&mut is_in_burst) => server.poll(now),
+                None => break,
             }
-            let Some(frame) = wire.inbox.pop_front() else { break };
-            server.frame(frame, now);
         }
         let deadline = server.deadline().0;
         let closing = server.should_close().map(str::to_owned);
