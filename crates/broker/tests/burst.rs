@@ -54,6 +54,9 @@ impl Side {
             if !self.client.connection.ready_for_frame() {
                 self.settle();
             }
+            if self.client.connection.should_close().is_some() {
+                break;
+            }
             if at + 1 < frames.len() {
                 self.client.connection.begin_burst();
             }
@@ -206,12 +209,12 @@ fn a_disk_that_fills_up_takes_the_batches_that_fit() {
 }
 
 #[test]
-fn requests_before_one_that_closes_the_connection_are_appended_and_answered() {
+fn requests_before_one_that_closes_the_connection_are_answered_and_those_behind_it_dropped() {
     let cut_short = run(9..10, &[0])[0].slice(..40);
     let refused = frame(9, &produce(0, vec![(0, vec![2; 100])]));
-    for last in [Bytes::from_static(&[0xff; 12]), cut_short, refused] {
+    for bad in [Bytes::from_static(&[0xff; 12]), cut_short, refused] {
         let mut sides = [Side::new(&[]), Side::new(&[])];
-        compare(&mut sides, &[run(0..3, &[0]), vec![last]].concat(), "closed");
+        compare(&mut sides, &[run(0..3, &[0]), vec![bad], run(3..5, &[0])].concat(), "closed");
         assert!(sides[0].client.connection.should_close().is_some());
     }
 }

@@ -22,7 +22,7 @@ use crate::listener::Settings;
 use crate::log_limit::LogLimit;
 use crate::metrics::{NetMetrics, add};
 use crate::outbox::{Outbox, Written};
-use crate::task::Task;
+use crate::task::{self, Task};
 use crate::transport::Transport;
 use crate::wake::Waker;
 
@@ -31,6 +31,8 @@ const POLL_BYTES: usize = 2 << 20;
 /// Rounds of handing over, writing and reading in one poll. A round of small frames is at most one
 /// outbox of answers (32 or 64) or one read buffer of unanswered ones.
 const POLL_ROUNDS: usize = 16;
+/// No other connection waits behind one that has received so many bytes in a poll, or in a frame.
+const LARGE_BYTES: usize = 64 << 10;
 /// The shortest timer. A protocol side that forgets to move a deadline does not spin.
 const TIMER_MIN: Duration = Duration::from_millis(1);
 
@@ -172,6 +174,9 @@ impl Driver {
         (received, written): (&mut usize, &mut Written),
     ) -> Result<Waits, CloseReason> {
         for _ in 0..POLL_ROUNDS {
+            if self.inbox.unfinished().map_or(0, |(len, _)| len).max(*received) >= LARGE_BYTES {
+                task::release_queue();
+            }
             let stopped = self.hand_over(cx, now)?;
             match self.outbox.poll_write(cx, &mut self.transport, (POLL_BYTES, written)) {
                 Poll::Ready(result) => result?,

@@ -5,7 +5,8 @@
 //! the first connection that a thread wakes is given to the runtime. The others queue behind it, and its task polls them.
 //!
 //! Every connection still has a task of its own, which polls it whenever other threads are worth waking: its last poll was
-//! long, the queue has run for long, or the thread has hardly any pause (`load.rs`).
+//! long, the queue has run for long, or the thread has hardly any pause (`load.rs`). A poll that is long without
+//! warning, as on a stalled disk, holds up the [`QUEUE_MAX`] connections behind it.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -64,6 +65,13 @@ impl Task {
         let state = State { work: Some(Box::pin(work)), is_woken: true, ..State::default() };
         Self(Arc::new(Shared { runtime, state: Mutex::new(state) }))
     }
+}
+
+/// The connection that this thread polls has long work ahead: those behind it are given to the runtime.
+pub(crate) fn release_queue() {
+    let Some(head) = HEAD.with(RefCell::take).upgrade() else { return };
+    let queue = std::mem::take(&mut head.state.lock().queue);
+    queue.iter().for_each(|next| next.wake_own());
 }
 
 impl Future for Task {

@@ -186,6 +186,24 @@ fn connections_that_one_thread_wakes_share_a_task_up_to_a_bound_and_within_a_run
 }
 
 #[test]
+fn a_connection_with_long_work_ahead_gives_those_behind_it_to_the_runtime() {
+    let id = runtime_id();
+    loom::model(move || {
+        let long = |_| {
+            task::release_queue();
+            Poll::Pending
+        };
+        let (mut head, mut next) = (Spawned::with(id, long), Spawned::new(id));
+        head.mailbox.send();
+        next.mailbox.send();
+        head.run();
+        assert_eq!(next.mailbox.seen(), 0);
+        next.run();
+        assert_eq!(next.mailbox.seen(), 1);
+    });
+}
+
+#[test]
 fn a_queued_connection_that_ends_or_panics_ends_its_own_task_and_no_other() {
     let id = runtime_id();
     loom::model(move || {

@@ -5,6 +5,7 @@
 
 use std::collections::VecDeque;
 use std::io::IoSlice;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
@@ -14,12 +15,16 @@ use parking_lot::Mutex;
 pub(crate) const LOG_BYTES_MAX: usize = 16 << 10;
 /// Logs whose bytes are kept: 4 MiB in all.
 const LOGS_MAX: usize = 256;
+/// Beyond that only one of so many reads gets its log in: logs that are read in turn would push each other out.
+const ADMITS_EVERY: usize = 64;
 
 /// The bound on the logs of a node whose last bytes are in memory.
 #[derive(Default)]
 pub(crate) struct TailCache {
-    /// Oldest first. One that is pushed out comes back with its next read.
+    /// Oldest first.
     admitted: Mutex<VecDeque<Weak<TailBytes>>>,
+    /// Reads of logs that were not admitted.
+    misses: AtomicUsize,
 }
 
 /// The last bytes of an active segment; `None` unless admitted. A roll or a truncation begins another one.
@@ -40,7 +45,13 @@ impl TailCache {
     pub(crate) fn admit(&self, tail: &Arc<TailBytes>) {
         match &mut *tail.0.lock() {
             Some(buffer) => return buffer.unread = 0,
-            absent => *absent = Some(Buffer::default()),
+            absent => {
+                let misses = self.misses.fetch_add(1, Ordering::Relaxed);
+                if misses >= LOGS_MAX && !misses.is_multiple_of(ADMITS_EVERY) {
+                    return;
+                }
+                *absent = Some(Buffer::default());
+            }
         }
         let mut admitted = self.admitted.lock();
         if admitted.len() >= LOGS_MAX
@@ -94,6 +105,21 @@ mod tests {
     }
 
     #[test]
+    fn more_logs_than_fit_do_not_push_each_other_out() {
+        let cache = TailCache::default();
+        let tails: Vec<Arc<TailBytes>> = (0..4 * LOGS_MAX).map(|_| Arc::default()).collect();
+        let mut hits = 0;
+        for position in 0..=10 {
+            for tail in &tails {
+                tail.written(position, &[IoSlice::new(&[7])]);
+                cache.admit(tail);
+                hits += usize::from(tail.read(position.into(), 1).is_some());
+            }
+        }
+        assert!(hits >= 9 * LOGS_MAX, "{hits} reads of ten rounds came from memory");
+    }
+
+    #[test]
     fn memory_is_bounded_for_a_log_and_for_all_and_given_back_without_readers() {
         let cache = TailCache::default();
         let tails: Vec<Arc<TailBytes>> = (0..2 * LOGS_MAX).map(|_| Arc::default()).collect();
@@ -101,7 +127,7 @@ mod tests {
             tail.written(number * 3000, &[IoSlice::new(&[7; 3000])])
         };
         for tail in &tails {
-            for number in 0..20 {
+            for number in 0..80 {
                 cache.admit(tail);
                 write(tail, number);
             }
@@ -109,7 +135,7 @@ mod tests {
         }
         assert_eq!(tails.iter().map(|tail| held(tail)).sum::<usize>(), LOGS_MAX * LOG_BYTES_MAX);
         for tail in &tails {
-            (20..30).for_each(|number| write(tail, number));
+            (80..90).for_each(|number| write(tail, number));
             assert_eq!(held(tail), 0);
         }
     }

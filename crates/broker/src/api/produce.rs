@@ -24,6 +24,7 @@ use crate::append::{Failure, append_batch};
 use crate::burst::{Burst, Outcome, Ticket};
 use crate::context::Context;
 use crate::partition::{AppendOutcome, Partition, PartitionError};
+use crate::quotas::Quota;
 
 /// The Produce API.
 pub(super) struct Produce;
@@ -55,11 +56,15 @@ impl Handler for Produce {
             return refuse_all(request, error);
         }
         let acks = request.acks;
-        if let Some(burst) = ctx.burst.filter(|_| transactional.is_some()) {
-            // A transaction's batches go by themselves, after those that came before.
+        // A request that decides whether the next ones may start goes by itself, after those that came before: a
+        // verification holds them, a refusal with acks=0 closes the connection, a quota on time pauses it.
+        let mut burst = ctx.burst;
+        let goes_alone =
+            || transactional.is_some() || acks == 0 || ctx.broker.quotas.is_set(Quota::Request);
+        if let Some(burst) = burst.take_if(|_| goes_alone()) {
             burst.lock().append(ctx.broker, ctx.now);
         }
-        let step = match (transactional, ctx.burst) {
+        let step = match (transactional, burst) {
             (None, None) => Step::append(ctx, request, Guards::default()),
             (None, Some(burst)) => Step::InBurst(InBurst::new(ctx, request, burst)),
             (Some(producer), _) => match produce_txn::begin(ctx, &request, producer) {
