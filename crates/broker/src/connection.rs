@@ -456,7 +456,6 @@ impl Connection {
         let is_fetch = request.row.key == ApiKey::Fetch;
         self.fetches = if is_fetch { self.fetches.saturating_add(1) } else { 0 };
         self.has_asked |= request.row.key != ApiKey::ApiVersions;
-        self.only_versions = (!self.has_asked).then(|| request.client_id.clone());
         self.broker.metrics.count_request(request.row.key);
         self.info.trail.request(request.size, now);
         if request.client_id != self.client_id {
@@ -464,6 +463,7 @@ impl Connection {
             self.client_id = ByteString::from(&*request.client_id);
             self.info.trail.name(&self.info.principal, &self.client_id);
         }
+        self.only_versions = (!self.has_asked).then(|| self.client_id.clone());
         let waiter = Interest::new(&self.wake);
         let batches_before = self.batches_in_burst();
         let mut context = Context::new(&self.broker, &self.info, &request, now, &waiter.0);

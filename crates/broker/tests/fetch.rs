@@ -206,3 +206,14 @@ fn a_consumer_that_keeps_up_is_answered_without_a_read_of_the_file() {
         assert_eq!(disk.count(OpKind::Read) - before, u64::from(offset == 0), "at {offset}");
     }
 }
+
+#[test]
+fn an_idle_connection_holds_no_read_buffer() {
+    let node = Node::start(&formatted()).unwrap();
+    let mut client = node.connect();
+    let request = ottla_protocol::messages::ApiVersionsRequest::default();
+    let buffer = encode_request(0, 5, Some(&"idle".into()), &request).unwrap().bytes;
+    client.send(&node, buffer.slice(4..));
+    assert!(client.response().is_some());
+    assert!(buffer.is_unique(), "a slice of the frame is kept");
+}
