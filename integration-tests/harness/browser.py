@@ -52,11 +52,9 @@ class Browser:
     def text(self):
         return self.driver.find_element(By.TAG_NAME, "body").text
 
-    def wait_for(self, text, seconds=30, or_else=None):
-        """Waits until the page shows a text, or another one; it looks again by itself."""
-        wanted = [text, or_else or text]
-        until(f"{text!r} on the page, which shows {self.text()[:2000]!r}",
-              lambda: any(one in self.text() for one in wanted), seconds)
+    def wait_for(self, text, seconds=30):
+        """Waits until the page shows a text; it looks again by itself."""
+        until(f"{text!r} on the page, which shows {self.text()[:2000]!r}", lambda: text in self.text(), seconds)
 
     def row(self, first):
         """The cells of the table's row that begins with a text."""

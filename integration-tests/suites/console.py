@@ -93,8 +93,7 @@ def each_view_shows_what_kafkas_tools_show():
     run_tool(node.address, "kafka-configs", "--alter", "--entity-type", "clients", "--entity-name", "batch",
              "--add-config", "consumer_byte_rate=1048576")
     address = admin_address(node)
-    # The disk of this machine may be nearly full, which the console tells.
-    browser.open(address).wait_for("Everything works.", or_else="MiB free of")
+    browser.open(address).wait_for("Everything works.")
     browser.wait_for("billing")
     browser.open(address, "topics").wait_for("orders")
     described = run_tool(node.address, "kafka-topics", "--describe", "--topic", "orders")
