@@ -64,10 +64,9 @@ fn an_answer_that_is_never_written() {
 
 #[test]
 fn a_disk_that_does_not_sync_records_of_transactions() {
-    let what = first_failure(Mutation::IgnoreSyncs("*/journal-*.log"), 1);
+    let what = first_failure(Mutation::IgnoreSyncs("*/journal-*.log"), 3);
     assert!(
-        // Where records were there may be zeros.
-        ["had to survive", "is corrupt", "cannot be fetched", "message format 0"]
+        ["had to survive", "is corrupt", "cannot be fetched"]
             .iter()
             .any(|words| what.contains(words)),
         "{what}"
@@ -84,9 +83,8 @@ fn a_disk_that_does_not_sync_decisions() {
 
 #[test]
 fn a_transactional_producer_that_repeats_a_batch_under_another_sequence() {
-    let what = first_failure(Mutation::NewSequenceOnRetry, 1);
-    let twice = ["is at offset", "visible twice", "of the same producer"];
-    assert!(twice.iter().any(|words| what.contains(words)), "{what}");
+    let what = first_failure(Mutation::NewSequenceOnRetry, 3);
+    assert!(what.contains("is at offset") || what.contains("visible twice"), "{what}");
 }
 
 #[test]
