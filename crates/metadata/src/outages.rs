@@ -4,19 +4,21 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use ottla_protocol::MetadataRecord;
 use ottla_protocol::ids::{BrokerId, PartitionIndex, Timestamp};
+use ottla_protocol::{MetadataRecord, Uuid};
 
 use crate::image::Image;
 use crate::image::replay::NO_LEADER_CHANGE;
 use crate::recovery::PartitionId;
 
-/// Bounded by the fenced brokers and the leaderless partitions.
+/// Bounded by the registered brokers and the leaderless partitions.
 #[derive(Debug, Default)]
 pub(crate) struct Outages {
     /// For a broker that is fenced in a snapshot, the time of the snapshot.
     fenced: BTreeMap<BrokerId, Timestamp>,
     offline: BTreeMap<PartitionId, Timestamp>,
+    /// Each broker's online log directories, and since when they are unchanged.
+    directories: BTreeMap<BrokerId, (Vec<Uuid>, Timestamp)>,
 }
 
 impl Outages {
@@ -26,6 +28,12 @@ impl Outages {
         let written = Some(before.provenance().timestamp).filter(|time| time.0 > 0).unwrap_or(at);
         for broker in before.brokers().filter(|broker| broker.fenced) {
             self.fenced.entry(broker.id).or_insert(written);
+        }
+        self.directories.retain(|id, (online, _)| {
+            before.broker(*id).is_some_and(|broker| broker.log_dirs == *online)
+        });
+        for broker in before.brokers() {
+            self.directories.entry(broker.id).or_insert_with(|| (broker.log_dirs.clone(), written));
         }
         for record in records {
             match record {
@@ -47,9 +55,21 @@ impl Outages {
         }
     }
 
-    /// How long a broker that is still fenced had been fenced when the partition went offline; zero if unknown.
-    pub(crate) fn absence(&self, broker: BrokerId, partition: PartitionId) -> Duration {
-        let times = self.fenced.get(&broker).zip(self.offline.get(&partition));
+    /// How long a replica had been absent when the partition went offline; zero if unknown. A replica is absent while
+    /// its broker is fenced or its log directory is offline.
+    pub(crate) fn absence(
+        &self,
+        image: &Image,
+        broker: BrokerId,
+        partition: PartitionId,
+    ) -> Duration {
+        let state = image.partition(partition.topic, partition.index);
+        let has_lost = state.is_some_and(|state| image.has_lost(state, broker));
+        let online = image.broker(broker).map(|broker| &broker.log_dirs);
+        let lost =
+            self.directories.get(&broker).filter(|(known, _)| has_lost && Some(known) == online);
+        let since = self.fenced.get(&broker).into_iter().chain(lost.map(|(_, since)| since)).min();
+        let times = since.zip(self.offline.get(&partition));
         let millis = times.map_or(0, |(fenced, offline)| offline.0.saturating_sub(fenced.0));
         Duration::from_millis(u64::try_from(millis).unwrap_or(0))
     }

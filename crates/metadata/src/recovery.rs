@@ -278,10 +278,10 @@ impl Scan<'_> {
         winners.iter().copied().find(is_active).ok_or_else(|| Obstacle::Absent(raw_ids(&winners)))
     }
 
-    /// Whether the wait is over for a replica that was fenced long before the partition went offline. The others have
+    /// Whether the wait is over for a replica that was absent long before the partition went offline. The others have
     /// flushed its records since.
     fn is_long_absent(&self, broker: BrokerId, id: PartitionId, offline: &Offline) -> bool {
         self.now >= offline.since.plus(ABSENT_TIMEOUT)
-            && self.outages.absence(broker, id) >= ABSENT_TIMEOUT
+            && self.outages.absence(self.image, broker, id) >= ABSENT_TIMEOUT
     }
 }

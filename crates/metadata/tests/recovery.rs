@@ -158,6 +158,27 @@ fn only_a_replica_that_was_fenced_long_before_the_outage_is_skipped() {
 }
 
 #[test]
+fn a_live_replica_whose_directory_failed_long_before_the_outage_is_skipped() {
+    for (failed_ms, want) in [(600_000, 1), (1000, -1)] {
+        let mut cluster = Cluster::brokers(&[1]);
+        let log_dirs = vec![dir(3), dir(30)];
+        cluster.run(m::BrokerRegistrationRequest { log_dirs, ..unclean(&cluster, 3) });
+        cluster.beat(3, false, false);
+        cluster.create("t", &[&[1, 3]]);
+        cluster.assign(3, dir(30));
+        let offline_log_dirs = vec![dir(30)];
+        cluster.run(m::BrokerHeartbeatRequest { offline_log_dirs, ..cluster.heartbeat(3) });
+        cluster.millis += failed_ms;
+        cluster.beat(1, true, false);
+        restart(&mut cluster, &[1]);
+        send(&mut cluster, 3, &[]);
+        assert_eq!(report(&mut cluster, 1, 100), -1);
+        cluster.millis += 300_000;
+        assert_eq!(report(&mut cluster, 1, 100), want, "{failed_ms}");
+    }
+}
+
+#[test]
 fn an_empty_last_leader_alone_does_not_replace_long_absent_replicas() {
     for mut cluster in crashed_apart(600_000) {
         restart(&mut cluster, &[3]);
