@@ -60,6 +60,9 @@ pub enum Command {
     DescribeShareGroups(Vec<ByteString>),
     /// Where a share group stands.
     LookAtShareGroup(ByteString),
+    /// Precedes the deletion of an empty share group's states: its partitions count as uninitialized again, so a
+    /// deletion that fails halfway leaves a working group. The response is that of [`Command::LookAtShareGroup`].
+    UninitializeShareGroup(ByteString),
     /// States of an empty share group were made or deleted. It is created if need be.
     ChangeShareGroup {
         /// The group.
@@ -220,7 +223,9 @@ impl Command {
             Self::DescribeStreamsGroups(groups) => Response::DescribeStreamsGroups(
                 groups.iter().map(|id| crate::streams::undescribed(id, code)).collect(),
             ),
-            Self::LookAtShareGroup(_) => Response::ShareGroup(Err(coordinator_error(error))),
+            Self::LookAtShareGroup(_) | Self::UninitializeShareGroup(_) => {
+                Response::ShareGroup(Err(coordinator_error(error)))
+            }
             Self::DescribeShareGroups(groups) => Response::DescribeShareGroups(
                 groups.iter().map(|id| crate::share::undescribed_share(id, code)).collect(),
             ),

@@ -159,6 +159,10 @@ impl Machine for GroupShard {
                 let found = self.look_at_share_group(&id);
                 out.complete(ticket, Response::ShareGroup(found));
             }
+            Command::UninitializeShareGroup(id) => {
+                let found = self.uninitialize_share_group(&id, ctx.now, &mut out);
+                out.complete(ticket, Response::ShareGroup(found));
+            }
             Command::ChangeShareGroup { group, begun, ended } => {
                 let changed = self.change_share_group(&group, (&begun, &ended), &mut out);
                 let error = changed.err().unwrap_or(ErrorCode::None);

@@ -46,6 +46,22 @@ fn ask(ctx: &Context<'_>, key: ShareKey, ask: ShareStateAsk) -> Arc<Promise<Shar
     promise
 }
 
+/// Deletes the state of a share partition, without retries.
+pub(super) fn delete_state(ctx: &Context<'_>, key: ShareKey) -> Arc<Promise<ShareState>> {
+    ask(ctx, key, ShareStateAsk::Delete)
+}
+
+/// The error of a group whose state was not deleted. Clients retry COORDINATOR_NOT_AVAILABLE.
+pub(super) const fn deletion_error(error: ErrorCode) -> ErrorCode {
+    match error {
+        ErrorCode::NetworkException | ErrorCode::RequestTimedOut => {
+            ErrorCode::CoordinatorNotAvailable
+        }
+        error if is_early(error) => ErrorCode::CoordinatorNotAvailable,
+        error => error,
+    }
+}
+
 fn words(error: ErrorCode) -> Option<ByteString> {
     (error != ErrorCode::None).then(|| error.to_string().into())
 }
@@ -354,7 +370,7 @@ fn delete(
         let missing = of_topic.is_empty().then_some(ErrorCode::UnknownTopicOrPartition);
         topics.push((topic.topic_name, id, refused.or(missing)));
         for key in of_topic {
-            promises.push(ask(ctx, key.clone(), ShareStateAsk::Delete));
+            promises.push(delete_state(ctx, key.clone()));
             keys.push(key);
         }
     }
@@ -362,7 +378,7 @@ fn delete(
         let mut failed: BTreeMap<ottla_protocol::Uuid, ErrorCode> = BTreeMap::new();
         let mut ended = Vec::new();
         for (key, state) in keys.into_iter().zip(states) {
-            match state.error {
+            match deletion_error(state.error) {
                 ErrorCode::None => ended.push(key),
                 error => drop(failed.insert(key.topic_id, error)),
             }
@@ -374,6 +390,9 @@ fn delete(
                 Some(Response::ShareBegun(error)) => error,
                 _ => ErrorCode::UnknownServerError,
             };
+            if failed.values().any(|error| is_early(*error)) {
+                return not_deleted(ErrorCode::CoordinatorNotAvailable);
+            }
             let topics = topics.into_iter().map(|(topic_name, topic_id, refused)| {
                 let error = refused.or(failed.get(&topic_id).copied()).unwrap_or(error);
                 let (error_code, error_message) = (error.code(), words(error));

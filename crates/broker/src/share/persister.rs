@@ -74,8 +74,10 @@ impl Persister {
                 }
             }
         }
-        let deadline = broker.env().monotonic().plus_millis(RETRY_FOR_MS);
-        self.enqueue(broker, command, Some(deadline), Box::new(on_response));
+        // No epoch fences a deletion, so a late retry could remove the state of a recreated group.
+        let is_retried = !matches!(command.ask, ShareStateAsk::Delete);
+        let deadline = is_retried.then(|| broker.env().monotonic().plus_millis(RETRY_FOR_MS));
+        self.enqueue(broker, command, deadline, Box::new(on_response));
     }
 
     /// Sends a command that the caller repeats periodically. It fails while another one is in progress.

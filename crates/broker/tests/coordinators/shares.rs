@@ -182,3 +182,40 @@ fn a_write_to_a_silent_coordinator_times_out_early_enough_for_two_retries() {
     // Retries end after 20 s.
     assert!((write.timeout * 3).as_secs() < 20, "{:?}", write.timeout);
 }
+
+fn delete_group(cluster: &mut Cluster) -> ErrorCode {
+    let request = m::DeleteGroupsRequest { groups_names: vec!["g".into()], ..Default::default() };
+    code(cluster.call(1, 2, &request).results[0].error_code)
+}
+
+fn stored_start_offset(cluster: &mut Cluster) -> i64 {
+    use m::read_share_group_state_summary_request::ReadStateSummaryData;
+    let (topic_id, partitions) = (topic_id(cluster), vec![Default::default()]);
+    let topics = vec![ReadStateSummaryData { topic_id, partitions, ..Default::default() }];
+    let request =
+        m::ReadShareGroupStateSummaryRequest { group_id: "g".into(), topics, ..Default::default() };
+    cluster.call(2, 0, &request).results[0].partitions[0].start_offset
+}
+
+#[test]
+fn a_group_is_deleted_only_after_its_state() {
+    let mut cluster = start();
+    cluster.broken = |link| link.line == Line::Transactions;
+    assert_eq!(delete_group(&mut cluster), ErrorCode::CoordinatorNotAvailable);
+    assert_eq!(stored_start_offset(&mut cluster), 0);
+    cluster.broken = |_| false;
+    assert_eq!(delete_group(&mut cluster), ErrorCode::None);
+    assert_eq!(stored_start_offset(&mut cluster), -1);
+    assert_eq!(delete_group(&mut cluster), ErrorCode::GroupIdNotFound);
+}
+
+#[test]
+fn a_failed_deletion_is_not_retried_behind_the_state_of_a_new_group() {
+    let mut cluster = start();
+    cluster.broken = |link| link.line == Line::Transactions;
+    delete_group(&mut cluster);
+    initialize(&mut cluster, 1500, 7);
+    cluster.broken = |_| false;
+    cluster.pass(300);
+    assert_eq!(stored_start_offset(&mut cluster), 7);
+}

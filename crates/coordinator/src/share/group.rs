@@ -582,11 +582,38 @@ impl GroupShard {
         }
     }
 
-    /// The records that take an empty group away, and the states that go with it.
+    /// Implements [`crate::Command::UninitializeShareGroup`].
+    pub(crate) fn uninitialize_share_group(
+        &mut self,
+        id: &ByteString,
+        now: Now,
+        out: &mut Output,
+    ) -> Result<ShareGroupState, ErrorCode> {
+        let state = self.look_at_share_group(id)?;
+        if !state.is_empty || state.partitions.is_empty() {
+            return Ok(state);
+        }
+        let group = self.shares.get_mut(id).ok_or(ErrorCode::GroupIdNotFound)?;
+        group.begun.clear();
+        let mut initializing = group.initializing.clone();
+        for (topic, partitions) in &group.initialized {
+            initializing.entry(*topic).or_default().extend(partitions);
+        }
+        let mut records = Records { group: id, to: &mut out.records };
+        records.group(group.epoch.saturating_add(1), group.metadata_hash);
+        records.states(&self.topics.image(), &initializing, &<_>::default());
+        let retry_at = now.monotonic.plus_millis(RETRY_MS);
+        self.timers.set(Timer::ShareStates(detach(id)), retry_at);
+        Ok(state)
+    }
+
+    /// Deletes an empty group. The broker has deleted its states before, except those initialized since.
     pub(crate) fn delete_share_group(&self, id: &ByteString, out: &mut Output) {
         let Some(group) = self.shares.get(id) else { return };
         Records { group: id, to: &mut out.records }.group_gone();
-        out.actions.extend(group.keys(id).into_iter().map(GroupAction::EndShare));
+        let keys = group.keys(id).into_iter();
+        let initialized = keys.filter(|key| group.initialized.contains_key(&key.topic_id));
+        out.actions.extend(initialized.map(GroupAction::EndShare));
     }
 
     /// Where a group stands.
