@@ -384,6 +384,7 @@ impl Connection {
         }
         self.end_log_in(now.monotonic);
         if self.stuck_at().is_some_and(|at| at <= now.monotonic) {
+            self.transaction.on_disconnect(&self.broker);
             self.close(
                 "librdkafka may be stuck after AddOffsetsToTxn; reconnecting wakes it".to_owned(),
             );
@@ -476,12 +477,6 @@ impl Connection {
 
     /// Updates the metrics and what is known of the client.
     fn track(&mut self, request: &RequestInfo, now: Now) {
-        self.transaction.on_request(
-            &self.broker,
-            &self.info.software,
-            request.row.key,
-            now.monotonic,
-        );
         let is_fetch = request.row.key == ApiKey::Fetch;
         self.fetches = if is_fetch { self.fetches.saturating_add(1) } else { 0 };
         self.has_asked |= request.row.key != ApiKey::ApiVersions;
@@ -503,6 +498,8 @@ impl Connection {
         }
         let forwarded = forwarded.filter(|_| !self.broker.quorum.is_alone());
         self.track(&request, now);
+        let sent = (&request, body.as_ref());
+        self.transaction.on_request(&self.broker, &self.info.software, sent, now.monotonic);
         let waiter = Interest::new(&self.wake);
         let batches_before = self.batches_in_burst();
         let mut context = Context::new(&self.broker, &self.info, &request, now, &waiter.0);

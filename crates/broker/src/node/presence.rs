@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use super::probe::Probes;
 use crate::Broker;
 use crate::connection::ConnectionInfo;
-use crate::librdkafka::FencedBrokers;
+use crate::librdkafka::{DisconnectedProducers, FencedBrokers};
 use crate::listener::ListenerKind;
 use crate::peers::CallError;
 
@@ -29,6 +29,7 @@ pub(crate) struct Presence {
     broken: Mutex<BTreeMap<BrokerId, Monotonic>>,
     pub(crate) probes: Probes,
     pub(crate) fenced: FencedBrokers,
+    pub(crate) disconnected: DisconnectedProducers,
 }
 
 impl Presence {

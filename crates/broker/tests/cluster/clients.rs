@@ -70,6 +70,7 @@ fn librdkafka_is_disconnected_when_it_stalls_in_a_transaction_after_a_fencing() 
     ] {
         let mut cluster = Cluster::start(2);
         let mut client = connect(&cluster, software);
+        client.call(cluster.node(1), 0, &m::AddOffsetsToTxnRequest::default());
         client.call(cluster.node(1), 1, &m::EndTxnRequest::default());
         if is_fenced {
             cluster.kill(2);
@@ -81,5 +82,20 @@ fn librdkafka_is_disconnected_when_it_stalls_in_a_transaction_after_a_fencing() 
             client.settle(cluster.node(1));
             assert_eq!(client.connection.should_close().is_some(), want, "{software}, {is_fenced}");
         }
+    }
+}
+
+#[test]
+fn a_transaction_without_offsets_shows_progress_only_after_a_forced_reconnect() {
+    let mut cluster = Cluster::start(2);
+    for (id, is_closed) in [("slow", true), ("slow", false), ("other", true)] {
+        let mut client = connect(&cluster, "librdkafka");
+        let end = m::EndTxnRequest { transactional_id: id.into(), ..Default::default() };
+        client.call(cluster.node(1), 3, &end);
+        let add = m::AddOffsetsToTxnRequest { transactional_id: id.into(), ..Default::default() };
+        client.call(cluster.node(1), 0, &add);
+        cluster.run_for(2100);
+        client.settle(cluster.node(1));
+        assert_eq!(client.connection.should_close().is_some(), is_closed, "{id}");
     }
 }
