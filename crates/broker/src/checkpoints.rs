@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytestring::ByteString;
 use ottla_protocol::ids::{Now, Offset, PartitionIndex};
-use ottla_storage::dirs::CleanShutdown;
+use ottla_storage::dirs::{CleanShutdown, log_dir_name};
 use ottla_storage::{StorageError, checkpoint};
 
 use crate::Broker;
@@ -88,7 +88,15 @@ impl Broker {
         let here = all.filter(|partition| partition.directory().id == directory.id);
         let said: Vec<_> = here.filter_map(|p| offset(&p).map(|offset| (p, offset))).collect();
         let entries = said.iter().map(|(p, offset)| (&*p.name.topic, p.name.index, *offset));
-        match checkpoint::write(self.disk(), &directory.path, name, entries) {
+        let postponed = self.publisher.postponed.names(&self.image());
+        let mut all = self.directories.iter().zip(&self.leftovers);
+        let leftovers = all.find(|(other, _)| other.id == directory.id).map(|(_, left)| left);
+        // A log that could not be opened yet keeps its entry, or its deleted records would return.
+        let kept = postponed.iter().filter_map(|(topic, index)| {
+            Some((&**topic, *index, leftovers?.entry(name, topic, *index)?))
+        });
+        let entries: Vec<_> = entries.chain(kept).collect();
+        match checkpoint::write(self.disk(), &directory.path, name, entries.into_iter()) {
             Ok(()) => Some(said),
             Err(error) => {
                 checkpoint_failed(directory, &error);
@@ -100,7 +108,17 @@ impl Broker {
     /// Closes every log and writes the checkpoints.
     pub(crate) fn close_partitions(&self, now: Now) {
         let all = self.partitions.all();
+        let postponed = self.publisher.postponed.names(&self.image());
         for directory in &self.directories {
+            let is_here = |(topic, index): &(Arc<str>, PartitionIndex)| {
+                self.disk()
+                    .exists(&directory.path.join(log_dir_name(topic, *index)))
+                    .unwrap_or(true)
+            };
+            if postponed.iter().any(is_here) {
+                // That log was never recovered.
+                directory.leave_unclean();
+            }
             let here: Vec<_> = all.iter().filter(|p| p.directory().id == directory.id).collect();
             if directory.offline().is_none()
                 && let Err(error) = self.close_together(directory, &here, now)

@@ -370,7 +370,8 @@ impl Broker {
         }
         let path = copy.target.path.join(&copy.dir_name);
         let found = self.directories.iter().position(|directory| directory.id == copy.target.id);
-        let was_closed = found.and_then(|at| self.leftovers.get(at)).is_some_and(|left| left.clean);
+        let was_closed =
+            found.and_then(|at| self.leftovers.get(at)).is_some_and(|left| left.is_clean());
         let is_new = copy.end_max.is_none();
         let (start, _, _) = partition.read_to_copy(Offset::ZERO, 0)?;
         let options = OpenLog {
@@ -493,6 +494,9 @@ impl Broker {
         let target = partition.directory();
         target.changed.everything();
         old.changed.everything();
+        // The leader's fetch session may still describe the old directory as full.
+        target.changed.condition();
+        self.env().schedule(self.env().monotonic());
         if let Err(error) = self.disk().sync_dir(&target.path) {
             target.take_offline(&format!("{}: {error}", target.path.display()));
             return Ok(true);

@@ -33,6 +33,13 @@ impl Postponed {
         self.partitions.lock().is_empty()
     }
 
+    /// The topic names and indexes of those replicas.
+    pub(crate) fn names(&self, image: &Image) -> Vec<(Arc<str>, PartitionIndex)> {
+        let name =
+            |&(id, index): &PartitionId| Some((Arc::clone(&image.topic_by_id(id)?.name), index));
+        self.partitions.lock().iter().filter_map(name).collect()
+    }
+
     /// Leaves a new replica of a tiered topic without a log.
     pub(crate) fn skip_tiered(&self, topic: &TopicImage, index: PartitionIndex) {
         if self.partitions.lock().insert((topic.id, index)) {
@@ -164,10 +171,11 @@ impl Broker {
             read => read?.map(|metadata| metadata.topic_id),
         };
         let is_foreign = found.is_some_and(|id| id != topic.id);
-        // If the topic was created while this node was down, records without a topic id may be a deleted topic's, and
+        // Records without a topic id may be a deleted topic's, unless the metadata log rules that out, and
         // a replica that cannot be elected fetches them again. Otherwise they stay: they may be the last copy, because
         // the leader in the metadata may have crashed too.
-        let is_unknown = found.is_none() && !self.publisher.inherited_topics.contains(&topic.id);
+        let is_unknown =
+            found.is_none() && !self.quorum.known_topics.identifies(topic.id, directory.id);
         let me = self.node_id();
         let is_redundant =
             state.leader().is_some() && !state.isr.contains(&me) && !state.elr.contains(&me);
@@ -204,7 +212,7 @@ impl Broker {
         let (recovery_point, log_start_offset) = leftovers.offsets(&topic.name, index);
         let high_watermark = leftovers.high_watermark(&topic.name, index);
         // The last shutdown does not cover a log created since: a full disk may have interrupted its creation.
-        let clean = leftovers.clean && !self.opened.load(Ordering::Acquire);
+        let clean = leftovers.is_clean() && !self.opened.load(Ordering::Acquire);
         let now = self.env().now();
         let options = OpenLog { recovery_point, log_start_offset, clean, now };
         let config = self.config();
@@ -316,7 +324,7 @@ impl Broker {
     /// Removes what earlier runs renamed to `-delete`, sets logs aside that are not this broker's any
     /// more, and reports directories that are no logs.
     pub(crate) fn remove_leftover_directories(&self) {
-        for directory in &self.directories {
+        for (directory, leftovers) in self.directories.iter().zip(&self.leftovers) {
             if directory.offline().is_some() {
                 continue;
             }
@@ -339,9 +347,40 @@ impl Broker {
                         let why = "is not assigned to this broker, probably after a deletion or reassignment";
                         self.set_aside(directory, (&log.topic, log.partition), why);
                     }
+                    dirs::LogKind::Future if self.is_abandoned(directory, log) => {
+                        leftovers.require_recovery();
+                        self.promote(directory, log);
+                    }
                     dirs::LogKind::Normal | dirs::LogKind::Future | dirs::LogKind::Stray => {}
                 }
             }
+        }
+    }
+
+    /// Whether a future log is all that is left of a replica: the controller recorded the move, and the source
+    /// directory failed before the switch.
+    fn is_abandoned(&self, directory: &Directory, future: &dirs::FoundLog) -> bool {
+        let image = self.image();
+        let Some(topic) = image.topic(&future.topic) else { return false };
+        let assigned =
+            topic.partition(future.partition).and_then(|p| p.directory_of(self.node_id()));
+        let stored = PartitionMetadata::read(self.disk(), &directory.path.join(&future.dir_name));
+        let name = dirs::log_dir_name(&future.topic, future.partition);
+        let mut online = self.directories.iter().filter(|other| other.offline().is_none());
+        assigned == Some(directory.id)
+            && stored.is_ok_and(|stored| stored.is_some_and(|stored| stored.topic_id == topic.id))
+            && !online.any(|other| self.disk().exists(&other.path.join(&name)).unwrap_or(true))
+    }
+
+    /// Makes a future log the replica's log.
+    fn promote(&self, directory: &Directory, future: &dirs::FoundLog) {
+        let name = dirs::log_dir_name(&future.topic, future.partition);
+        match dirs::rename_log(self.disk(), &directory.path, &future.dir_name, &name) {
+            Ok(()) => tracing::warn!(
+                "the source directory of the move of {name} is gone; using the future log in {}",
+                directory.path.display()
+            ),
+            Err(error) => directory.take_offline(&error.to_string()),
         }
     }
 

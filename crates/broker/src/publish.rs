@@ -29,20 +29,12 @@ pub(crate) struct Publisher {
     pub(crate) postponed: Postponed,
     pub(crate) assignments: Assignments,
     pub(crate) leaderless: Leaderless,
-    /// The topics that the previous process of this node knew. They identify a log whose topic id a crash lost.
-    pub(crate) inherited_topics: BTreeSet<Uuid>,
 }
 
 impl Publisher {
-    pub(crate) fn new(image: &Arc<Image>, inherited_topics: BTreeSet<Uuid>) -> Self {
+    pub(crate) fn new(image: &Arc<Image>) -> Self {
         let (postponed, assignments, leaderless) = <_>::default();
-        Self {
-            applied: Mutex::new(Arc::clone(image)),
-            postponed,
-            assignments,
-            leaderless,
-            inherited_topics,
-        }
+        Self { applied: Mutex::new(Arc::clone(image)), postponed, assignments, leaderless }
     }
 }
 

@@ -7,7 +7,7 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
 use arc_swap::ArcSwap;
 use ottla_config::{BrokerConfig, TopicConfig, keys};
@@ -22,7 +22,9 @@ use ottla_protocol::messages::{
 use ottla_raft::Endpoint;
 use ottla_security::SuperUsersError;
 use ottla_storage::checkpoint;
-use ottla_storage::dirs::{DirsError, Listing, LogDirs, LogKind, list_logs, log_dir_name};
+use ottla_storage::dirs::{
+    CleanShutdown, DirsError, Listing, LogDirs, LogKind, list_logs, log_dir_name,
+};
 use ottla_storage::{Disk, LogDisk, OpenFiles};
 use parking_lot::Mutex;
 
@@ -110,8 +112,8 @@ impl std::fmt::Debug for OpenTask {
 /// What the last run left in a directory.
 #[derive(Default)]
 pub(crate) struct Leftovers {
-    /// `.kafka_cleanshutdown` was there.
-    pub(crate) clean: bool,
+    /// `.kafka_cleanshutdown` was there, and covers every log.
+    clean: AtomicBool,
     /// A log with records was removed while the broker was down. The broker then registers as after an unclean
     /// shutdown, or the controller might elect the empty replica.
     lacks_log: bool,
@@ -121,6 +123,26 @@ pub(crate) struct Leftovers {
 }
 
 impl Leftovers {
+    pub(crate) fn is_clean(&self) -> bool {
+        self.clean.load(Ordering::Relaxed)
+    }
+
+    /// Has every log of the directory recovered, despite a clean shutdown.
+    pub(crate) fn require_recovery(&self) {
+        self.clean.store(false, Ordering::Relaxed);
+    }
+
+    /// The entry of a log that is not open yet in the checkpoint file `name`.
+    pub(crate) fn entry(&self, name: &str, topic: &str, index: PartitionIndex) -> Option<Offset> {
+        let offsets = match name {
+            checkpoint::RECOVERY_POINT => &self.recovery_points,
+            checkpoint::LOG_START => &self.log_starts,
+            checkpoint::HIGH_WATERMARK => &self.high_watermarks,
+            _ => return None,
+        };
+        offsets.lock().get(&(topic.to_owned(), index)).copied()
+    }
+
     /// The high watermark that the last run wrote down.
     pub(crate) fn high_watermark(&self, topic: &str, index: PartitionIndex) -> Offset {
         let known = self.high_watermarks.lock();
@@ -185,7 +207,7 @@ impl Broker {
             share_states: ShareStates::new(&image),
             shares: Shares::default(),
             transactions: Transactions::new(&image),
-            publisher: Publisher::new(&image, quorum.stored_topic_ids()),
+            publisher: Publisher::new(&image),
             image: ArcSwap::new(image),
             image_waiters: Mutex::default(),
             directories,
@@ -239,6 +261,9 @@ impl Broker {
             self.life = Some(Life::new(registration.clone()));
         }
         if !self.quorum.is_alone() {
+            if !self.config().is_broker() {
+                self.remove_clean_shutdown_markers();
+            }
             return Ok((Arc::new(self), Vec::new()));
         }
         self.lead_own_cluster(registration)?;
@@ -275,8 +300,19 @@ impl Broker {
             // `serve` reports it.
             return Vec::new();
         }
+        self.remove_clean_shutdown_markers();
         self.remove_leftover_directories();
         self.tasks()
+    }
+
+    /// Runs as late as possible, before the first log changes. A start that is interrupted earlier still counts as
+    /// following a clean shutdown, so the broker stays an eligible leader replica (KIP-966).
+    fn remove_clean_shutdown_markers(&self) {
+        for directory in self.directories.iter().filter(|directory| directory.offline().is_none()) {
+            if let Err(error) = CleanShutdown::delete(self.disk(), &directory.path) {
+                directory.take_offline(&error.to_string());
+            }
+        }
     }
 
     /// Opens one log. Errors take its directory offline and are logged; the broker goes on with the
@@ -328,7 +364,7 @@ impl Broker {
             self.timers.add(now.monotonic.plus_millis(after_ms), due);
         }
         for (directory, left) in self.directories.iter().zip(&self.leftovers) {
-            if !left.clean {
+            if !left.is_clean() {
                 // What was recovered is synced: a start after the next crash need not read it again.
                 directory.changed.everything();
                 self.env().submit(Job::CheckpointRecoveryPoints);
@@ -565,7 +601,7 @@ fn all_leftovers(
         if !dir.is_online() {
             return Ok(Leftovers::default());
         }
-        match read_leftovers(disk, dirs, directory) {
+        match read_leftovers(disk, directory) {
             Err(StartError::Dirs(error)) if !error.is_temporary() && directory.is_dispensable() => {
                 directory.take_offline(&error.to_string());
                 Ok(Leftovers::default())
@@ -576,11 +612,7 @@ fn all_leftovers(
     dirs.dirs().iter().zip(directories).map(read).collect()
 }
 
-fn read_leftovers(
-    disk: &dyn Disk,
-    dirs: &LogDirs,
-    directory: &Directory,
-) -> Result<Leftovers, StartError> {
+fn read_leftovers(disk: &dyn Disk, directory: &Directory) -> Result<Leftovers, StartError> {
     let read = |name| -> Result<checkpoint::Offsets, DirsError> {
         let found = checkpoint::read(disk, &directory.path, name)?;
         if let Some(damage) = found.damage {
@@ -598,7 +630,7 @@ fn read_leftovers(
         recovery_points: Mutex::new(recovery_points),
         log_starts: Mutex::new(read(checkpoint::LOG_START)?),
         high_watermarks: Mutex::new(read(checkpoint::HIGH_WATERMARK)?),
-        clean: dirs.take_clean_shutdown(&directory.path)?.is_some(),
+        clean: CleanShutdown::read(disk, &directory.path)?.is_some().into(),
     })
 }
 

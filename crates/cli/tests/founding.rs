@@ -178,6 +178,16 @@ fn the_first_node_of_a_quorum_that_grew_does_not_found_it_again() {
 }
 
 #[test]
+fn the_only_voter_does_not_found_the_cluster_again_while_a_broker_fetches_from_it() {
+    let [mut controller, mut broker, _] = Node::three("only-voter");
+    let own = controller.controller.clone();
+    controller.container(&own, &[]).serves();
+    let listeners = format!("KAFKA_LISTENERS=PLAINTEXT://{}", broker.broker);
+    broker.container(&own, &["KAFKA_PROCESS_ROLES=broker", &listeners]).serves();
+    controller.wipe().container(&own, &[]).is_rejected("contacts this node as a voter");
+}
+
+#[test]
 fn a_single_node_that_lost_only_its_metadata_volume_does_not_start_a_new_cluster() {
     let [mut node, ..] = Node::three("metadata-volume");
     let dirs = format!("KAFKA_LOG_DIRS={0}/data,{0}/more", node.dir.display());

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use ottla_protocol::ids::{Now, Offset};
 
+use crate::dirs::PARTITION_METADATA;
 use crate::disk::{Disk, DiskFile, OpenMode};
 use crate::error::{Context, StorageError, is_full};
 use crate::home::{Directory, Home, ext};
@@ -102,6 +103,9 @@ impl FlushWork {
         if let Some(file) = self.small.write_epochs(&directory)? {
             file.sync().map_err(never_full)?;
         }
+        if self.sync_parent {
+            sync_topic_id(home)?;
+        }
         let (snapshot, named) = self.small.name(&mut directory)?;
         if let Some(file) = snapshot {
             file.sync().map_err(never_full)?;
@@ -114,6 +118,16 @@ impl FlushWork {
             Some(parent) if self.sync_parent => home.disk.sync_dir(parent).map_err(never_full),
             _ => Ok(()),
         }
+    }
+}
+
+/// Syncs `partition.metadata`, which a new log gets without an fsync. Without it, flushed records could be taken for
+/// those of a later topic with the same name.
+fn sync_topic_id(home: &Home) -> io::Result<()> {
+    match home.disk.open(&home.dir.join(PARTITION_METADATA), OpenMode::Read) {
+        Ok(file) => file.sync().map_err(never_full),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        Err(error) => Err(error),
     }
 }
 

@@ -13,7 +13,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use common::*;
+use ottla_protocol::Uuid;
 use ottla_protocol::ids::{Offset, ProducerId};
+use ottla_storage::dirs::PartitionMetadata;
 use ottla_storage::{AppendError, Disk, Log, LogConfig, SharedFlush, StorageError, is_temporary};
 use ottla_testkit::{Errno, Fault, MemDisk, OpKind, Rng};
 
@@ -400,4 +402,15 @@ fn cut_until_dead(ops: u64) -> bool {
         assert!(kept.iter().any(whole), "operation {ops}, crash {crash}: {:?}", left.tree());
     }
     died
+}
+
+#[test]
+fn the_first_flush_makes_the_topic_id_durable() {
+    let disk = MemDisk::with_dirs(&["/data"]);
+    let (mut log, _) = open(&disk, &config(), clean()).unwrap();
+    let id = PartitionMetadata { topic_id: Uuid::from_u128(7777) };
+    id.write_unsynced(&disk, DIR.as_ref()).unwrap();
+    append(&mut log, &batch(0, &["a"])).unwrap();
+    flush(&mut log);
+    assert_eq!(PartitionMetadata::read(&disk.crash_drop_all(), DIR.as_ref()).unwrap(), Some(id));
 }

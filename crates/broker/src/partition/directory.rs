@@ -105,6 +105,11 @@ impl Changed {
         self.recovery_points.load(Ordering::Relaxed)
     }
 
+    /// The followers in the directory have to report its condition again.
+    pub(crate) fn condition(&self) {
+        set(&self.condition);
+    }
+
     pub(crate) fn take_condition(&self) -> bool {
         self.condition.swap(false, Ordering::AcqRel)
     }

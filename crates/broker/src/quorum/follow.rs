@@ -155,7 +155,15 @@ impl MetadataQuorum {
         match follow {
             Follow::Ignore => Ok(()),
             Follow::Append => state.append_followed(&records, answer.high_watermark, now, todo),
-            Follow::Truncate(epoch, end) => state.cut(epoch, end, todo),
+            Follow::Truncate(epoch, end) => {
+                let (_, ours) = state.log.end_offset_for_epoch(epoch);
+                let end = if ours < Offset::ZERO { end } else { end.min(ours) };
+                let committed = state.committed_end();
+                if end < committed {
+                    return Err(super::divergence::record(&*self.disk, &self.dir, end, committed));
+                }
+                state.cut(end, todo)
+            }
             Follow::Load(id) => {
                 let Some((from, epoch)) = state.raft.leader_address() else {
                     state.raft.fetch_failed(number, FetchFailure::Other, now);
@@ -252,16 +260,8 @@ impl State {
     }
 
     /// Removes what the leader's log does not have. Nothing of it was committed.
-    fn cut(&mut self, epoch: LeaderEpoch, end: Offset, todo: &mut Todo) -> Result<(), QuorumError> {
-        let (_, ours) = self.log.end_offset_for_epoch(epoch);
-        let end = if ours < Offset::ZERO { end } else { end.min(ours) };
+    fn cut(&mut self, end: Offset, todo: &mut Todo) -> Result<(), QuorumError> {
         let committed = self.committed_end();
-        if end < committed {
-            return Err(QuorumError::Damaged {
-                offset: end,
-                reason: format!("the leader has other records here, but {committed} is committed"),
-            });
-        }
         let cut = self.log.truncate_to(end);
         if cut.is_err() && self.log.log_end_offset() > end {
             return Ok(cut?);
@@ -281,7 +281,7 @@ impl State {
     /// Replays the log from `start` on. It is committed later.
     fn replay_from(&mut self, start: Offset) -> Result<(), QuorumError> {
         let Self { log, controller, raft, .. } = self;
-        open::replay(log, start, controller, &mut |at, voters| {
+        open::replay(log, start, controller, &mut |at, voters, _| {
             if let Some(voters) = voters {
                 raft.replace_voters(at.offset, voters);
             }

@@ -8,10 +8,12 @@
 
 mod ask;
 mod decisions;
+mod divergence;
 mod drive;
 mod files;
 mod follow;
 mod followers;
+mod known_topics;
 mod open;
 mod retention;
 mod session_clock;
@@ -153,6 +155,7 @@ pub struct MetadataQuorum {
     /// When a failure to follow the log is logged again; it repeats with every fetch.
     follow_error_at: Mutex<Monotonic>,
     in_flight: Mutex<ask::InFlight>,
+    pub(crate) known_topics: known_topics::KnownTopics,
 }
 
 struct State {

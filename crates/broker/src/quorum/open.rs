@@ -1,6 +1,6 @@
 //! Starting the metadata quorum: snapshot, log, and for the only voter its election.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use std::time::Duration;
 use ottla_config::{BrokerConfig, keys};
 use ottla_metadata::batch::decode_batch;
 use ottla_metadata::{Controller, ControllerConfig, Image, Provenance, VersionedRecord};
-use ottla_protocol::Uuid;
+use ottla_protocol::MetadataRecord;
 use ottla_protocol::ids::{BrokerId, LeaderEpoch, Monotonic, Now, Offset};
 use ottla_protocol::records::batches;
 use ottla_raft::{
@@ -21,7 +21,7 @@ use parking_lot::Mutex;
 use super::drive::Todo;
 use super::{
     Committed, DecisionLog, MetadataQuorum, QuorumError, SessionClock, State, StateLock,
-    WriteHealth, files,
+    WriteHealth, divergence, files, known_topics,
 };
 use crate::partition::Directory;
 use crate::wait::WaitList;
@@ -65,6 +65,7 @@ impl MetadataQuorum {
         let dir = open.directory.path.join("__cluster_metadata-0");
         let disk = open.disk;
         disk.create_dir_all(&dir).map_err(|error| QuorumError::io("create", &dir, error))?;
+        divergence::check(&*disk, &dir)?;
         let History { image, mut voters, bootstrap } =
             History::read(&*disk, &dir, open.static_voters)?;
         let start = image.provenance().offset.plus(1);
@@ -80,14 +81,17 @@ impl MetadataQuorum {
         if !config.is_set("metadata.max.idle.interval.ms") {
             settings.idle_interval = Duration::ZERO;
         }
+        let mut topics = known_topics::Replay::new(image.clone());
         let mut controller = Controller::new(settings, image);
         let mut before = None;
-        replay(&log, start, &mut controller, &mut |at, found| {
+        replay(&log, start, &mut controller, &mut |at, found, records| {
+            topics.observe(records);
             if let Some(found) = found {
                 let earlier = std::mem::replace(&mut voters, VoterSource::Log(found));
                 before = Some((at.offset, earlier));
             }
         })?;
+        let known_topics = topics.finish(controller.speculative(), open.node_id);
         let last_epoch = controller.speculative().provenance().epoch.max(LeaderEpoch(0));
         let start = Start {
             quorum_state: read_quorum_state(&*disk, &dir)?,
@@ -110,6 +114,7 @@ impl MetadataQuorum {
             decisions: DecisionLog::default(),
             follow_error_at: Mutex::default(),
             in_flight: Mutex::default(),
+            known_topics,
         };
         quorum.begin(now)?;
         Ok(quorum)
@@ -119,11 +124,6 @@ impl MetadataQuorum {
     #[must_use]
     pub fn image(&self) -> ottla_metadata::Image {
         self.state.lock().controller.image().clone()
-    }
-
-    /// The topics at the end of the local metadata log, committed or not.
-    pub(crate) fn stored_topic_ids(&self) -> BTreeSet<Uuid> {
-        self.state.lock().controller.speculative().topics().map(|topic| topic.id).collect()
     }
 
     /// The first step, and those that it leads to without other nodes: on this thread, for nothing can be
@@ -231,13 +231,15 @@ impl History {
     }
 }
 
-/// Replays the log into the controller, and tells of each batch: where it is, and which voters it names,
-/// if it does.
+/// Receives a replayed batch: its position, the voters that it names, and its metadata records.
+type OnBatch<'a> = dyn FnMut(Provenance, Option<VoterSet>, &[MetadataRecord]) + 'a;
+
+/// Replays the log into the controller.
 pub(super) fn replay(
     log: &Log,
     start: Offset,
     controller: &mut Controller,
-    told: &mut dyn FnMut(Provenance, Option<VoterSet>),
+    on_batch: &mut OnBatch<'_>,
 ) -> Result<(), QuorumError> {
     let (mut at, end) = (start.max(log.log_start_offset()), log.log_end_offset());
     while at < end {
@@ -269,7 +271,7 @@ pub(super) fn replay(
                 decode_batch(&batch).map_err(|error| damaged(&error))?
             };
             controller.replay(provenance, &records).map_err(QuorumError::replay)?;
-            told(provenance, voters);
+            on_batch(provenance, voters, &records);
         }
         if next == at {
             return Err(damaged(&"no whole batch can be read here"));

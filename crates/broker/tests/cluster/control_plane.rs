@@ -37,6 +37,16 @@ fn heartbeats_have_their_own_connection_and_time_out_within_the_session() {
 }
 
 #[test]
+fn a_voter_change_does_not_share_a_connection_with_other_forwarded_requests() {
+    let mut cluster = Cluster::start(2);
+    cluster.holds = |_, call| is_api(call, ApiKey::Envelope);
+    cluster.node(2).connect().ask(cluster.node(2), 0, &m::AddRaftVoterRequest::default());
+    cluster.node(2).connect().ask(cluster.node(2), 5, &CreateTopicsRequest::default());
+    cluster.step(10);
+    assert_ne!(cluster.held[0].1.channel, cluster.held[1].1.channel);
+}
+
+#[test]
 fn controller_socket_timeout_limits_one_attempt() {
     let mut cluster = Cluster::start(2);
     cluster.restart_with(2, "controller.socket.timeout.ms", "700");

@@ -89,3 +89,30 @@ fn a_log_of_a_known_topic_is_kept_when_a_crash_loses_its_topic_id() {
     assert!(!cluster.disks[1].tree().iter().any(|path| path.contains("-stray")));
     assert_eq!(cluster.log_end(2, "t").0, 1);
 }
+
+#[test]
+fn a_log_that_a_failed_directory_kept_is_not_taken_for_the_recreated_topic() {
+    let mut cluster = Cluster::start(2);
+    cluster.create("first", &[2, 1]);
+    support::add_directory(&cluster.disks[1], 2, "/more");
+    cluster.restart_with(2, "log.dirs", "/data,/more");
+    cluster.create("t", &[1, 2]);
+    (0..3).for_each(|offset| assert_eq!(cluster.produce(1, "t", "old"), Some((0, offset))));
+    cluster.disks[1].fail(Fault::on(OpKind::Rename).path("/more/*").error(Errno::Io));
+    recreate(&cluster, "t", &[1, 2]);
+    cluster.run_for(1000);
+    cluster.kill(2);
+    cluster.until(|cluster| cluster.is_fenced(2), "without broker 2");
+    // A power failure loses the old log's topic id and the whole new log.
+    cluster.disks[1].clear_faults();
+    cluster.disks[1].put("/more/t-0/partition.metadata", b"");
+    cluster.disks[1].remove_dir_all(Path::new("/data/t-0")).unwrap();
+    (0..4).for_each(|offset| assert_eq!(cluster.produce(1, "t", "new"), Some((0, offset))));
+    cluster.start_node(2);
+    cluster.until(|cluster| cluster.isr("t") == [1, 2], "in sync");
+    let [leader, follower] = [1, 2].map(|id| {
+        let path = cluster.replica(id, "t").directory().path.join("t-0/00000000000000000000.log");
+        cluster.disks[id as usize - 1].get(path)
+    });
+    assert_eq!(leader, follower);
+}

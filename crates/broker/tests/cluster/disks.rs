@@ -17,6 +17,18 @@ fn with_two_directories() -> Cluster {
     cluster
 }
 
+/// Moves broker 2's replica of topic `t` to its first directory.
+fn begin_move(cluster: &mut Cluster) {
+    use m::alter_replica_log_dirs_request::{AlterReplicaLogDir, AlterReplicaLogDirTopic};
+    let topics = vec![AlterReplicaLogDirTopic {
+        name: "t".into(),
+        partitions: vec![0],
+        ..Default::default()
+    }];
+    let dirs = vec![AlterReplicaLogDir { path: support::DIR.into(), topics, ..Default::default() }];
+    cluster.ask(2, 2, &m::AlterReplicaLogDirsRequest { dirs, ..Default::default() }).unwrap();
+}
+
 fn serves_clients(cluster: &Cluster, id: i32) -> bool {
     let mut client = cluster.node(id).connect();
     client.ask(cluster.node(id), 12, &MetadataRequest::default());
@@ -211,7 +223,6 @@ fn the_metadata_directory_gets_no_new_replicas_and_keeps_its_old_ones() {
 
 #[test]
 fn a_move_between_directories_drops_what_the_follower_truncated() {
-    use m::alter_replica_log_dirs_request::{AlterReplicaLogDir, AlterReplicaLogDirTopic};
     let mut cluster = with_two_directories();
     cluster.create("t", &[2, 1]);
     assert_eq!(cluster.produce(2, "t", "committed"), Some((0, 0)));
@@ -221,13 +232,7 @@ fn a_move_between_directories_drops_what_the_follower_truncated() {
     };
     cluster.run_for(1000);
     assert_eq!(cluster.produce(2, "t", "truncated"), None);
-    let topics = vec![AlterReplicaLogDirTopic {
-        name: "t".into(),
-        partitions: vec![0],
-        ..Default::default()
-    }];
-    let dirs = vec![AlterReplicaLogDir { path: support::DIR.into(), topics, ..Default::default() }];
-    cluster.ask(2, 2, &m::AlterReplicaLogDirsRequest { dirs, ..Default::default() }).unwrap();
+    begin_move(&mut cluster);
     cluster.run_for(100);
     cluster.silent.push(1);
     cluster.until(|cluster| cluster.leader("t") == 1, "led by broker 1");
@@ -315,4 +320,70 @@ fn a_replica_that_was_removed_after_a_clean_shutdown_is_not_elected() {
     cluster.start_nodes([2, 3]);
     cluster.until(|cluster| cluster.isr("t").len() == 2, "in sync");
     assert_eq!(cluster.log_end(2, "t"), Offset(1));
+}
+
+#[test]
+fn an_interrupted_start_keeps_the_clean_shutdown() {
+    let mut cluster = Cluster::start(3);
+    cluster.create("t", &[2, 3]);
+    for id in [3, 2] {
+        cluster.node(id).broker.shut_down();
+        cluster.kill(id);
+        cluster.until(|cluster| cluster.is_fenced(id), "without the broker");
+    }
+    cluster.prepare(2);
+    cluster.kill(2);
+    cluster.start_node(2);
+    cluster.until(|cluster| cluster.leader("t") == 2, "led by broker 2");
+    assert_eq!(cluster.disks[1].get("/data/.kafka_cleanshutdown"), None);
+}
+
+#[test]
+fn a_follower_that_is_moved_off_a_full_disk_rejoins_the_isr() {
+    let mut cluster = with_two_directories();
+    cluster.create("t", &[1, 2]);
+    cluster.disks[1].set_full_dir(Some(Path::new(MORE)));
+    assert_eq!(cluster.produce(1, "t", "x"), Some((0, 0)));
+    cluster.run_for(3000);
+    assert_eq!(cluster.isr("t"), [1]);
+    begin_move(&mut cluster);
+    cluster.until(|cluster| cluster.isr("t") == [1, 2], "in sync");
+}
+
+#[test]
+fn the_future_log_of_a_move_replaces_a_log_whose_disk_failed() {
+    let mut cluster = with_two_directories();
+    cluster.create("t", &[2]);
+    assert_eq!(cluster.produce(2, "t", "only copy"), Some((0, 0)));
+    cluster.holds = |_, call| is_api(call, ApiKey::AssignReplicasToDirs);
+    begin_move(&mut cluster);
+    cluster.run_for(200);
+    // The controller records the new directory, and the broker dies before it switches.
+    let held = std::mem::take(&mut cluster.held);
+    cluster.kill(2);
+    for (_, call) in held {
+        cluster.node(1).connect_controller().send(cluster.node(1), call.frame.slice(4..));
+    }
+    cluster.heal();
+    cluster.disks[1].fail(Fault::on(OpKind::Open).path("/more/*").error(Errno::Io));
+    cluster.start_node(2);
+    assert_eq!(cluster.log_end(2, "t"), Offset(1));
+}
+
+#[test]
+fn a_log_that_could_not_be_opened_keeps_its_checkpoints_and_is_recovered_later() {
+    let mut cluster = Cluster::start(2);
+    cluster.create("t", &[2]);
+    (0..3).for_each(|offset| assert_eq!(cluster.produce(2, "t", "x"), Some((0, offset))));
+    assert_eq!(cluster.delete_records(2, "t", 2), (0, 2));
+    cluster.node(2).broker.run(ottla_broker::jobs::Job::CheckpointRecoveryPoints);
+    cluster.kill(2);
+    cluster.disks[1].fail(Fault::on(OpKind::Open).path("/data/t-0/*").error(Errno::NoSpace));
+    cluster.start_node(2);
+    cluster.node(2).broker.shut_down();
+    cluster.kill(2);
+    assert_eq!(cluster.disks[1].get("/data/.kafka_cleanshutdown"), None);
+    cluster.disks[1].clear_faults();
+    cluster.start_node(2);
+    assert_eq!(cluster.log_start(2, "t"), 2);
 }

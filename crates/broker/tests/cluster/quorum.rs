@@ -270,3 +270,22 @@ fn a_majority_of_empty_voters_founds_a_cluster_without_the_others() {
     cluster.start_nodes(1..=2);
     assert_eq!(cluster.ask(1, 5, &creation("t")).unwrap().topics[0].error_code, 0);
 }
+
+#[test]
+fn a_broker_does_not_adopt_the_metadata_of_a_controller_that_lost_its_log() {
+    let mut cluster = Cluster::start(2);
+    cluster.create("t", &[2]);
+    cluster.kill(1);
+    cluster.disks[0] = formatted();
+    cluster.start_node(1);
+    cluster.until(|cluster| cluster.node(2).world.gave_up().is_some(), "without broker 2");
+    cluster.kill(2);
+    let settings = settings(2, 1, false);
+    let settings: Vec<_> = settings.iter().map(|(key, value)| (*key, value.as_str())).collect();
+    let restart = || Node::prepare(&cluster.disks[1], &settings, usize::MAX).map(drop);
+    let error = restart().unwrap_err().to_string();
+    let marker = "/data/__cluster_metadata-0/controller-diverged";
+    assert!(error.contains(marker), "{error}");
+    cluster.disks[1].remove_file(Path::new(marker)).unwrap();
+    restart().unwrap();
+}

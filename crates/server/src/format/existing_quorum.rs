@@ -9,13 +9,12 @@ use std::time::Duration;
 use ottla_broker::peers::Line;
 use ottla_config::{BrokerConfig, Server};
 use ottla_net::client::{Client, ClientOptions};
+use ottla_protocol::ApiKey;
 use ottla_protocol::codec::Request;
-use ottla_protocol::frame::{decode_response, encode_request};
+use ottla_protocol::frame::{RequestFrame, decode_response, encode_request};
 use ottla_protocol::ids::BrokerId;
 use ottla_protocol::messages::describe_quorum_request::{PartitionData, TopicData};
-use ottla_protocol::messages::{
-    BeginQuorumEpochRequest, DescribeClusterRequest, DescribeQuorumRequest, VoteRequest,
-};
+use ottla_protocol::messages::{DescribeClusterRequest, DescribeQuorumRequest, FetchRequest};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
@@ -87,7 +86,7 @@ pub(super) fn find(
     })
 }
 
-/// Whether a controller of `cluster_id` treats this node's address as a voter's. This is the only trace of
+/// Whether a node of `cluster_id` treats this node's address as a voter's. This is the only trace of
 /// a quorum that the configuration does not name, and only a PLAINTEXT listener shows it.
 pub(super) fn is_contacted_as_voter(
     config: &BrokerConfig,
@@ -111,14 +110,21 @@ pub(super) fn is_contacted_as_voter(
 }
 
 async fn is_request_to_voter(stream: &TcpStream, cluster_id: &str) -> bool {
-    // Both requests begin with the cluster id, in every version.
-    let mut start = [0; 256];
-    let is_read = stream.peek(&mut start).await.is_ok();
-    let [_, _, _, _, high, low, ..] = start;
-    let keys = [VoteRequest::KEY.key(), BeginQuorumEpochRequest::KEY.key()];
-    is_read
-        && keys.contains(&i16::from_be_bytes([high, low]))
-        && String::from_utf8_lossy(&start).contains(cluster_id)
+    let mut start = [0; 1024];
+    let Ok(len) = stream.peek(&mut start).await else { return false };
+    let received = start.get(size_of::<i32>()..len).unwrap_or_default();
+    let Ok(frame) = RequestFrame::parse(received.to_vec().into()) else { return false };
+    let is_about_a_log = match frame.key {
+        ApiKey::Vote | ApiKey::BeginQuorumEpoch => true,
+        // The brokers of a new cluster fetch from offset 0.
+        ApiKey::Fetch => frame.decode::<FetchRequest>().is_ok_and(|fetch| {
+            let mut partitions = fetch.topics.iter().flat_map(|topic| &topic.partitions);
+            partitions.any(|partition| partition.fetch_offset > 0)
+        }),
+        _ => false,
+    };
+    // All three requests carry the cluster id.
+    is_about_a_log && String::from_utf8_lossy(received).contains(cluster_id)
 }
 
 async fn describe_all(way: &Arc<Way>, servers: &[Server]) -> Vec<View> {

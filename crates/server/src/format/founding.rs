@@ -113,7 +113,7 @@ fn check_founding(config: &BrokerConfig, plan: &Format) -> Result<(), StartError
     match &plan.cluster_id {
         Some(id) if existing_quorum::is_contacted_as_voter(config, id)? => {
             Err(StartError::Format(format!(
-                "{} is empty, but a controller of cluster {id} contacts this node as a voter. Mount \
+                "{} is empty, but a node of cluster {id} contacts this node as a voter. Mount \
                  the node's volume, or add the other controllers to {BOOTSTRAP_SERVERS} to join them",
                 config.metadata_log_dir()
             )))

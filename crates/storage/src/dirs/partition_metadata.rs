@@ -38,9 +38,8 @@ impl PartitionMetadata {
         files::replace(disk, &log_dir.join(PARTITION_METADATA), text.as_bytes())
     }
 
-    /// Writes the file of a new log without syncing it: a crash may take it back or cut it, and who
-    /// opens the log then writes it again. Two syncs for each of thousands of new partitions would
-    /// be most of the time that their creation takes.
+    /// Writes the file of a new log without syncing it: the log's first flush does that. Two fsyncs for each of
+    /// thousands of new partitions would be most of the time that their creation takes.
     ///
     /// # Errors
     /// A disk operation failed.
