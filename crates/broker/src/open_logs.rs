@@ -174,9 +174,9 @@ impl Broker {
         // Records without a topic id may be a deleted topic's, unless the metadata log rules that out, and
         // a replica that cannot be elected fetches them again. Otherwise they stay: they may be the last copy, because
         // the leader in the metadata may have crashed too.
-        let is_unknown =
-            found.is_none() && !self.quorum.known_topics.identifies(topic.id, directory.id);
         let me = self.node_id();
+        let is_unknown = found.is_none()
+            && !self.quorum.known_topics.identifies(topic.id, directory.id, state.directory_of(me));
         let is_redundant =
             state.leader().is_some() && !state.isr.contains(&me) && !state.elr.contains(&me);
         let is_doubtful = !is_new && is_unknown && is_redundant && self.log_bytes(path) > 0;

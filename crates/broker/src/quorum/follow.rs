@@ -281,7 +281,7 @@ impl State {
     /// Replays the log from `start` on. It is committed later.
     fn replay_from(&mut self, start: Offset) -> Result<(), QuorumError> {
         let Self { log, controller, raft, .. } = self;
-        open::replay(log, start, controller, &mut |at, voters, _| {
+        open::replay(log, start, controller, &mut |at, voters| {
             if let Some(voters) = voters {
                 raft.replace_voters(at.offset, voters);
             }

@@ -8,7 +8,6 @@ use std::time::Duration;
 use ottla_config::{BrokerConfig, keys};
 use ottla_metadata::batch::decode_batch;
 use ottla_metadata::{Controller, ControllerConfig, Image, Provenance, VersionedRecord};
-use ottla_protocol::MetadataRecord;
 use ottla_protocol::ids::{BrokerId, LeaderEpoch, Monotonic, Now, Offset};
 use ottla_protocol::records::batches;
 use ottla_raft::{
@@ -19,9 +18,10 @@ use ottla_storage::{Disk, Log, LogConfig, LogDisk, OpenFiles, OpenLog};
 use parking_lot::Mutex;
 
 use super::drive::Todo;
+use super::known_topics::KnownTopics;
 use super::{
     Committed, DecisionLog, MetadataQuorum, QuorumError, SessionClock, State, StateLock,
-    WriteHealth, divergence, files, known_topics,
+    WriteHealth, divergence, files,
 };
 use crate::partition::Directory;
 use crate::wait::WaitList;
@@ -81,17 +81,15 @@ impl MetadataQuorum {
         if !config.is_set("metadata.max.idle.interval.ms") {
             settings.idle_interval = Duration::ZERO;
         }
-        let mut topics = known_topics::Replay::new(image.clone());
         let mut controller = Controller::new(settings, image);
         let mut before = None;
-        replay(&log, start, &mut controller, &mut |at, found, records| {
-            topics.observe(records);
+        replay(&log, start, &mut controller, &mut |at, found| {
             if let Some(found) = found {
                 let earlier = std::mem::replace(&mut voters, VoterSource::Log(found));
                 before = Some((at.offset, earlier));
             }
         })?;
-        let known_topics = topics.finish(controller.speculative(), open.node_id);
+        let known_topics = KnownTopics::new(controller.speculative(), open.node_id);
         let last_epoch = controller.speculative().provenance().epoch.max(LeaderEpoch(0));
         let start = Start {
             quorum_state: read_quorum_state(&*disk, &dir)?,
@@ -231,15 +229,13 @@ impl History {
     }
 }
 
-/// Receives a replayed batch: its position, the voters that it names, and its metadata records.
-type OnBatch<'a> = dyn FnMut(Provenance, Option<VoterSet>, &[MetadataRecord]) + 'a;
-
-/// Replays the log into the controller.
+/// Replays the log into the controller, and tells of each batch: where it is, and which voters it names,
+/// if it does.
 pub(super) fn replay(
     log: &Log,
     start: Offset,
     controller: &mut Controller,
-    on_batch: &mut OnBatch<'_>,
+    told: &mut dyn FnMut(Provenance, Option<VoterSet>),
 ) -> Result<(), QuorumError> {
     let (mut at, end) = (start.max(log.log_start_offset()), log.log_end_offset());
     while at < end {
@@ -271,7 +267,7 @@ pub(super) fn replay(
                 decode_batch(&batch).map_err(|error| damaged(&error))?
             };
             controller.replay(provenance, &records).map_err(QuorumError::replay)?;
-            on_batch(provenance, voters, &records);
+            told(provenance, voters);
         }
         if next == at {
             return Err(damaged(&"no whole batch can be read here"));

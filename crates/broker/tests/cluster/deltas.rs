@@ -77,6 +77,8 @@ fn a_topic_that_is_recreated_while_a_broker_is_down_inherits_nothing() {
 fn a_log_of_a_known_topic_is_kept_when_a_crash_loses_its_topic_id() {
     let mut cluster = Cluster::start(2);
     cluster.create("t", &[1, 2]);
+    recreate(&cluster, "t", &[1, 2]);
+    cluster.run_for(200);
     assert_eq!(cluster.produce(1, "t", "kept"), Some((0, 0)));
     cluster.kill(2);
     cluster.until(|cluster| cluster.is_fenced(2), "without broker 2");
