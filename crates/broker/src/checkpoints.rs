@@ -96,7 +96,7 @@ impl Broker {
             Some((&**topic, *index, leftovers?.entry(name, topic, *index)?))
         });
         let entries: Vec<_> = entries.chain(kept).collect();
-        match checkpoint::write(self.disk(), &directory.path, name, entries.into_iter()) {
+        match checkpoint::write(self.disk(), &directory.path, name, entries) {
             Ok(()) => Some(said),
             Err(error) => {
                 checkpoint_failed(directory, &error);

@@ -156,8 +156,7 @@ impl Machine for GroupShard {
                 out.complete(ticket, Response::DescribeShareGroups(groups));
             }
             Command::LookAtShareGroup(id) => {
-                let found = self.look_at_share_group(&id);
-                out.complete(ticket, Response::ShareGroup(found));
+                out.complete(ticket, Response::ShareGroup(self.look_at_share_group(&id)));
             }
             Command::UninitializeShareGroup(id) => {
                 let found = self.uninitialize_share_group(&id, ctx.now, &mut out);
@@ -165,8 +164,7 @@ impl Machine for GroupShard {
             }
             Command::ChangeShareGroup { group, begun, ended } => {
                 let changed = self.change_share_group(&group, (&begun, &ended), &mut out);
-                let error = changed.err().unwrap_or(ErrorCode::None);
-                out.complete(ticket, Response::ShareBegun(error));
+                out.complete(ticket, Response::ShareBegun(changed.err().unwrap_or_default()));
             }
             Command::OffsetCommit(request) => return self.offset_commit(ticket, &request, ctx),
             Command::TxnOffsetCommit(request) => {
