@@ -83,6 +83,8 @@ pub(crate) struct Link {
     leader: Option<(BrokerId, Option<Address>)>,
     /// The request that is on its way, or whose answer is being worked on.
     asked: Option<u64>,
+    /// The recipient of the last fetch.
+    asked_at: Option<Address>,
     /// What was appended is synced before the next fetch, which says that it is here.
     is_syncing: bool,
     next_at: Monotonic,
@@ -116,6 +118,7 @@ impl Quorum {
         };
         self.requests += 1;
         self.link.asked = Some(self.requests);
+        self.link.asked_at = Some(to.clone());
         Some(FetchOrder {
             number: self.requests,
             to,
@@ -199,7 +202,7 @@ impl Quorum {
     fn judge(&mut self, number: u64, answer: &Fetched, now: Now, out: &mut Vec<Action>) -> Follow {
         if answer.epoch < self.state.epoch {
             // Of a node that knows less than this one.
-            self.fetch_failed(number, FetchFailure::Other, now);
+            self.link.back_off(now, self.config.timing.retry_backoff);
             self.link.ask_others();
             return Follow::Ignore;
         }
@@ -259,6 +262,10 @@ impl Quorum {
                 // That they still name it is no sign of life.
                 self.timeout = timeout;
             }
+        }
+        if !is_told_by_others && self.link.leader_address().is_none() {
+            // A leader that removes itself is in no voter set, but only the leader responds without an error.
+            self.link.leader = Some((leader, self.link.asked_at.clone()));
         }
     }
 

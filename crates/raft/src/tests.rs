@@ -465,6 +465,52 @@ fn a_leader_that_leads_no_longer_is_not_asked_for_ever() {
     assert!(asked.contains(&9001) && asked.contains(&9002), "{asked:?}");
 }
 
+/// An observer in epoch 4 with two bootstrap servers.
+fn observer() -> Quorum {
+    let servers = [9001, 9002].map(|port| Address { host: "localhost".into(), port }).into();
+    let config = QuorumConfig { is_controller: false, servers, ..config() };
+    let start = start(VoterSource::Log(VoterSet::default()), 4, 9);
+    let mut quorum = Quorum::new(config, start).unwrap();
+    quorum.step(Input::Start, at(0)).unwrap();
+    quorum
+}
+
+#[test]
+fn a_snapshot_is_loaded_from_a_leader_that_is_not_in_the_voter_set() {
+    let (mut quorum, epoch) = (observer(), LeaderEpoch(5));
+    let order = quorum.fetch_due(at(0)).unwrap();
+    let snapshot = SnapshotKey { end: Offset(99), epoch };
+    let response = Fetched {
+        error: ErrorCode::None,
+        leader: Some(BrokerId(7)),
+        epoch,
+        address: None,
+        high_watermark: Offset(100),
+        place: FetchPlace::Snapshot(snapshot),
+    };
+    assert_eq!(quorum.fetched(order.number, &response, at(1)).1, crate::Follow::Load(snapshot));
+    assert_eq!(quorum.leader_address(), Some((order.to, epoch)));
+}
+
+#[test]
+fn a_controller_in_an_older_epoch_is_not_the_only_one_asked() {
+    let mut quorum = observer();
+    let response = Fetched {
+        error: ErrorCode::UnknownLeaderEpoch,
+        leader: None,
+        epoch: LeaderEpoch(3),
+        address: None,
+        high_watermark: Offset::NONE,
+        place: FetchPlace::Here,
+    };
+    let ports = [60_000, 60_100].map(|millis| {
+        let order = quorum.fetch_due(at(millis)).unwrap();
+        quorum.fetched(order.number, &response, at(millis));
+        order.to.port
+    });
+    assert_ne!(ports[0], ports[1]);
+}
+
 #[test]
 fn a_fetch_goes_on_where_the_logs_agree() {
     let key = |end, epoch| SnapshotKey { end: Offset(end), epoch: LeaderEpoch(epoch) };

@@ -275,6 +275,12 @@ impl Leader {
         self.proposed.is_some() && self.state.partition_epoch == partition_epoch
     }
 
+    /// Whether the controller may have changed the ISR without this leader's knowledge.
+    #[must_use]
+    pub const fn has_undecided_proposal(&self) -> bool {
+        self.proposed.is_some()
+    }
+
     /// Drops the proposal after a definite rejection. After a timeout the controller may have committed it, so
     /// it must stay in the maximal ISR.
     pub fn refused(&mut self) {

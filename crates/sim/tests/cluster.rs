@@ -50,6 +50,11 @@ fn seeds_0_to_99_hold() {
 }
 
 #[test]
+fn a_leader_with_frozen_metadata_is_fenced_after_it_expands_the_isr() {
+    play(31_225_304_507..31_225_304_508, &Options::default());
+}
+
+#[test]
 fn clusters_at_the_levels_of_kafka_3_9_hold() {
     play(0..25, &Options { is_3_9: true, ..Options::default() });
 }

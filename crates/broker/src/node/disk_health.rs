@@ -122,11 +122,18 @@ fn report_hung(broker: &Broker, directory: &Directory, is_hung: bool, now: Now) 
 /// Whether clients gain from leaving this broker: another one can lead one of its partitions, or it has none.
 fn is_replaceable(broker: &Broker, image: &Image) -> bool {
     let me = broker.node_id();
-    let all = image.topics().flat_map(|topic| topic.partitions());
-    let mut local = all.filter(|(_, state)| state.replicas.contains(&me)).peekable();
+    let all = image
+        .topics()
+        .flat_map(|topic| topic.partitions().map(|(index, state)| (topic.id, index, state)));
+    let mut local = all.filter(|(_, _, state)| state.replicas.contains(&me)).peekable();
     if local.peek().is_none() {
         return image.brokers().any(|other| other.id != me && image.is_alive(other.id));
     }
-    // The disk may have frozen this image, so a fenced ELR member may be back.
-    local.any(|(_, state)| state.isr.iter().chain(&state.elr).any(|id| *id != me))
+    // The disk may have frozen this image, so a fenced ELR member may be back, and the controller may have accepted
+    // an ISR expansion.
+    local.any(|(topic, index, state)| {
+        let replica = broker.partitions.get(topic, index.0);
+        state.isr.iter().chain(&state.elr).any(|id| *id != me)
+            || replica.is_some_and(|replica| replica.has_undecided_isr_proposal())
+    })
 }

@@ -165,6 +165,12 @@ impl Partition {
         self.state.lock().proposing_leader(leader_epoch, partition_epoch).is_some()
     }
 
+    /// Whether any ISR proposal is undecided. Does not wait for the lock, which a hung write may hold.
+    pub(crate) fn has_undecided_isr_proposal(&self) -> bool {
+        let state = self.state.try_lock();
+        state.is_some_and(|state| state.leader.as_ref().is_some_and(Leader::has_undecided_proposal))
+    }
+
     /// Drops the ISR proposal that is based on these epochs: the controller definitely rejected it.
     pub(crate) fn isr_rejected(&self, leader_epoch: LeaderEpoch, partition_epoch: i32) {
         let mut wakes = Wakes::default();
