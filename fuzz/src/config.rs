@@ -1,9 +1,29 @@
 //! Configuration text of any kind: a configuration or one sentence.
 
+use std::path::{Path, PathBuf};
+
 use ottla_config::{
     BrokerConfig, ClientMetricsConfig, GroupConfig, Kind, PACKAGED, Settings, TopicConfig,
     describe_broker, parse_override, properties, refuse_unsafe, validate_group, validate_topic,
 };
+use ottla_security::jaas::Section;
+
+/// Every file has the text under test, and every variable its own name.
+struct FakeHost<'a>(&'a str);
+
+impl ottla_config::providers::Host for FakeHost<'_> {
+    fn read(&self, _: &Path) -> Result<Vec<u8>, String> {
+        Ok(self.0.as_bytes().to_vec())
+    }
+
+    fn real_path(&self, path: &Path) -> Result<PathBuf, String> {
+        Ok(path.to_path_buf())
+    }
+
+    fn variable(&self, name: &str) -> Option<String> {
+        Some(name.to_owned())
+    }
+}
 
 /// `mode, text`: bit 0 of the mode puts the packaged settings below the text.
 pub fn config(data: &[u8]) {
@@ -12,6 +32,8 @@ pub fn config(data: &[u8]) {
     if let Ok((key, _)) = parse_override(&text) {
         assert!(!key.is_empty());
     }
+    let _ = Section::parse(&text);
+    let _ = Section::find_in_file(&text, &["KafkaServer"], &|name| name.get(1..).map(str::to_owned));
     let Ok(properties) = properties::parse(&text) else { return };
     let pairs: Vec<_> = properties.iter().map(|p| (p.key.as_str(), p.value.as_str())).collect();
     let again = properties::parse(&properties::render(pairs.iter().copied()));
@@ -20,7 +42,7 @@ pub fn config(data: &[u8]) {
     assert_eq!(again, pairs);
     let loaded = match mode & 1 {
         0 => BrokerConfig::load(Some(&text), &[]),
-        _ => BrokerConfig::load(None, &pairs),
+        _ => BrokerConfig::load_with_providers(None, &pairs, &FakeHost(&text)),
     };
     let Ok((broker, _)) = loaded else { return };
     let _ = refuse_unsafe(&broker);
@@ -53,6 +75,8 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
     for text in [
         "listeners=A://h:1,B://:2,C://[::1]:3\nlistener.security.protocol.map=A:PLAINTEXT,B:SSL,C:SASL_SSL,CONTROLLER:PLAINTEXT\n",
         "controller.quorum.voters=1@h:1,2@[::1]:2,3@x:3\ncontroller.quorum.bootstrap.servers=\n",
+        "KafkaServer { /* a */ ScramLoginModule required; PlainLoginModule required user_a=\"${a.b}${/}\" b='\\''; // c\n};",
+        "config.providers=f,e\nconfig.providers.f.class=org.apache.kafka.common.config.provider.FileConfigProvider\nconfig.providers.f.param.allowed.paths=/a\nconfig.providers.e.class=org.apache.kafka.common.config.provider.EnvVarConfigProvider\nconfig.providers.e.param.allowlist.pattern=A.*\nssl.key.password=${f:/a/b:broker.rack}\nbroker.rack=${e:AB}\n",
         "log.dirs=/a, /b ,/c\nmetadata.log.dir=/b\n",
         "leader.replication.throttled.replicas=0:1,3:2\ncleanup.policy=compact, delete\n",
         "listener.name.a.ssl.keystore.type = PEM\nkey\\ with\\:\\u00e9 : value \\\n   continued\n! note\n# note\n",

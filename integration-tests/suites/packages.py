@@ -58,6 +58,7 @@ def install(steps):
 def the_debian_package_is_installed_and_runs():
     install(r"""
         dpkg --install /packages/ottla_*.deb
+        test "$(stat -c '%U:%G %a' /etc/ottla/server.properties)" = "root:ottla 640"
         unit=/usr/lib/systemd/system/ottla.service
         completions=/usr/share/bash-completion/completions/ottla
         """ + USE + r"""
@@ -78,8 +79,8 @@ def the_archive_is_installed_and_runs():
         tar xf ottla-*.tar.gz
         cd ottla-*/
         cp -r bin lib share /usr/local/
-        install -D -m 644 server.properties /etc/ottla/server.properties
-        useradd --system ottla
+        useradd --system --user-group ottla
+        install -D -m 640 -g ottla server.properties /etc/ottla/server.properties
         install -d -o ottla /var/lib/ottla
         runuser -u ottla -- ottla storage format --standalone --config /etc/ottla/server.properties
         unit=/usr/local/lib/systemd/system/ottla.service

@@ -242,7 +242,7 @@ const OF_REPLICATION: &[&str] =
     &["leader.replication.throttled.replicas", "follower.replication.throttled.replicas"];
 
 /// Settings that are refused when they would change anything.
-const REFUSED: &[&str] = &["listeners", "listener.security.protocol.map"];
+const REFUSED: &[&str] = &["config.providers", "listeners", "listener.security.protocol.map"];
 
 /// Settings of groups, which their coordinators look up.
 const OF_OTHER_GROUPS: &[&str] = &[
@@ -275,12 +275,13 @@ const OF_KEYS: &[&str] = &[
     "ssl.truststore.type",
 ];
 
-/// Settings of the log-in, which count from the next start on; COMPATIBILITY says so.
+/// SASL settings, which listeners read only from the configuration file; COMPATIBILITY says so.
 const OF_LOG_IN: &[&str] = &[
     "sasl.enabled.mechanisms",
     "sasl.jaas.config",
     "sasl.kerberos.principal.to.local.rules",
     "sasl.kerberos.service.name",
+    "sasl.login.refresh.window.factor",
     "sasl.mechanism.inter.broker.protocol",
 ];
 

@@ -2,10 +2,9 @@
 //!
 //! The names are those of Kafka's Java clients and of librdkafka: people have files for both.
 
-use std::path::PathBuf;
 use std::sync::Arc;
 
-use ottla_security::jaas::Module;
+use ottla_security::jaas::{Module, Section};
 use ottla_security::sasl::Mechanism;
 use ottla_security::sasl::client::Credentials;
 use rustls::ClientConfig;
@@ -37,8 +36,6 @@ pub(super) struct Login {
 #[derive(Debug)]
 enum Source {
     Known(Credentials),
-    /// The file of a bearer token, which somebody else renews.
-    Token(PathBuf),
     /// Who gives bearer tokens.
     Provider(Provider),
     /// Who has tickets.
@@ -115,23 +112,20 @@ impl Login {
     pub(super) async fn credentials(&self, host: &str) -> Outcome<Credentials> {
         let token = match &self.source {
             Source::Known(credentials) => return Ok(credentials.clone()),
-            Source::Provider(provider) => provider.token(),
+            Source::Provider(provider) => provider.token().await,
             Source::Kerberos(user) => {
                 return user.credentials(host).await.map_err(Failure::Access);
             }
-            Source::Token(path) => match std::fs::read_to_string(path) {
-                Ok(text) if text.trim().is_empty() => Err("it is empty".to_owned()),
-                text => text.map(|text| text.trim().into()).map_err(|error| error.to_string()),
-            }
-            .map_err(|why| format!("the token in {}: {why}", path.display())),
         };
         token.map(Credentials::Bearer).map_err(Failure::Access)
     }
 
     /// A server did not let the client in.
     pub(super) fn refused(&self) {
-        if let Source::Kerberos(user) = &self.source {
-            user.refused();
+        match &self.source {
+            Source::Kerberos(user) => user.refused(),
+            Source::Provider(provider) => provider.rejected(),
+            Source::Known(_) => {}
         }
     }
 
@@ -149,7 +143,7 @@ impl Login {
 }
 
 fn password(mechanism: Mechanism, settings: &Properties) -> Result<Credentials, String> {
-    if let Some(module) = module(settings)? {
+    if let Some(module) = module(mechanism, settings)? {
         return Credentials::from_module(mechanism, &module).map_err(|error| {
             format!("sasl.jaas.config: {error}: add {}=\"...\" before the semicolon", error.option)
         });
@@ -172,12 +166,10 @@ fn password(mechanism: Mechanism, settings: &Properties) -> Result<Credentials, 
 
 fn bearer(settings: &Properties) -> Result<Source, String> {
     if let Some(url) = settings.first(&["sasl.oauthbearer.token.endpoint.url"]) {
-        if let Some(path) = url.strip_prefix("file:") {
-            return Ok(Source::Token(path.strip_prefix("//").unwrap_or(path).into()));
-        }
-        return Provider::new(url, settings, module(settings)?.as_ref()).map(Source::Provider);
+        let module = module(Mechanism::OauthBearer, settings)?;
+        return Provider::new(url, settings, module.as_ref()).map(Source::Provider);
     }
-    if let Some(module) = module(settings)? {
+    if let Some(module) = module(Mechanism::OauthBearer, settings)? {
         let credentials = Credentials::from_module(Mechanism::OauthBearer, &module);
         return credentials.map(Source::Known).map_err(|_| NO_TOKEN.to_owned());
     }
@@ -193,7 +185,7 @@ fn bearer(settings: &Properties) -> Result<Source, String> {
 fn ticket_holder(settings: &Properties) -> Result<kerberos::User, String> {
     let service = settings.first(&["sasl.kerberos.service.name"]);
     let tickets = Arc::default();
-    if let Some(module) = module(settings)? {
+    if let Some(module) = module(Mechanism::Gssapi, settings)? {
         let user = kerberos::User::from_module(&module, service, tickets);
         return user.map_err(|error| format!("sasl.jaas.config: {error}"));
     }
@@ -210,7 +202,7 @@ const NO_TOKEN: &str = "a log-in with OAUTHBEARER needs a token: write it to a f
     sasl.oauthbearer.token.endpoint.url=file:///PATH";
 
 /// The login module that the settings have, or that Java's clients are pointed to.
-fn module(settings: &Properties) -> Result<Option<Module>, String> {
+fn module(mechanism: Mechanism, settings: &Properties) -> Result<Option<Module>, String> {
     if let Some(text) = settings.first(&["sasl.jaas.config"]) {
         return Module::parse(text).map(Some).map_err(|error| format!("sasl.jaas.config: {error}"));
     }
@@ -220,7 +212,9 @@ fn module(settings: &Properties) -> Result<Option<Module>, String> {
     let Some(path) = java::file("java.security.auth.login.config") else { return Ok(None) };
     let wrong = |why: &dyn std::fmt::Display| format!("{}: {why}", path.display());
     let text = std::fs::read_to_string(&path).map_err(|error| wrong(&error))?;
-    Module::find_in_file(&text, &["KafkaClient"]).map_err(|error| wrong(&error))
+    let section = Section::find_in_file(&text, &["KafkaClient"], &java::property);
+    let section = section.map_err(|error| wrong(&error))?;
+    Ok(section.and_then(|section| section.for_client(mechanism).cloned()))
 }
 
 #[cfg(test)]

@@ -3,28 +3,23 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use ottla_security::jaas::Module;
 use rustls::crypto::ring;
 use ureq::Agent;
+use ureq::config::ConfigBuilder;
 use ureq::tls::{PemItem, RootCerts, TlsConfig, parse_pem};
+use ureq::typestate::AgentScope;
 
-use crate::tls::system_authorities;
+use crate::properties::Properties;
+use crate::{https, java, tls};
+
+/// How long an identity provider may take to respond.
+const ENDPOINT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Makes requests that are answered within this time, and whose answers may be refusals.
-#[allow(deprecated, reason = "ring lacks key exchanges that nobody asks for yet")]
 #[must_use]
 pub fn agent(within: Duration) -> Agent {
-    let provider = Arc::new(ring::default_provider());
-    let mut tls = TlsConfig::builder().unversioned_rustls_crypto_provider(provider);
-    // A company's services often have a certificate of the company.
-    if let Some(file) = system_authorities().and_then(|path| std::fs::read(path).ok()) {
-        let certificates = parse_pem(&file).filter_map(|item| match item {
-            Ok(PemItem::Certificate(certificate)) => Some(certificate),
-            _ => None,
-        });
-        tls = tls.root_certs(RootCerts::Specific(Arc::new(certificates.collect())));
-    }
-    let config = Agent::config_builder().timeout_global(Some(within));
-    config.http_status_as_error(false).tls_config(tls.build()).build().new_agent()
+    with_system_trust(builder(within))
 }
 
 /// Reads the body of an answer, at most `bytes_max`.
@@ -37,13 +32,148 @@ pub fn get(
     login: Option<&str>,
     bytes_max: u64,
 ) -> Result<Vec<u8>, String> {
-    let failed = |error: ureq::Error| format!("{url}: {error}");
+    body(agent, url, login, bytes_max)
+        .map_err(|error| format!("{}: {error}", without_credentials(url)))
+}
+
+/// A URL for messages. A password may contain `/`, so everything up to the last `@` is removed.
+#[must_use]
+pub fn without_credentials(url: &str) -> String {
+    match url.rsplit_once('@') {
+        Some((before, after)) => match before.split_once("://") {
+            Some((scheme, _)) => format!("{scheme}://{after}"),
+            None => after.to_owned(),
+        },
+        None => url.to_owned(),
+    }
+}
+
+/// The JWKS or token endpoint of an identity provider, with its TLS settings.
+#[derive(Clone)]
+pub struct Endpoint {
+    url: String,
+    /// `None` trusts the system's authorities.
+    tls: Option<Properties>,
+}
+
+impl Endpoint {
+    /// As in Kafka, the TLS settings are the `ssl.*` options of the login module. Without a trust store there, the
+    /// system property `javax.net.ssl.trustStore` names one.
+    ///
+    /// # Errors
+    /// A store cannot be used.
+    pub fn new(url: &str, module: Option<&Module>) -> Result<Self, String> {
+        let mut settings = Properties::default();
+        let options = module.into_iter().flat_map(Module::options);
+        let options = options.filter(|(name, _)| name.starts_with("ssl."));
+        settings.extend(options.map(|(name, value)| (name.to_owned(), value.to_owned())));
+        if settings.first(&["ssl.truststore.location", "ssl.truststore.certificates"]).is_none() {
+            let names = [("location", ""), ("password", "Password"), ("type", "Type")];
+            settings.extend(names.into_iter().filter_map(|(setting, suffix)| {
+                let value = java::property(&format!("javax.net.ssl.trustStore{suffix}"))?;
+                Some((format!("ssl.truststore.{setting}"), value))
+            }));
+        }
+        let is_used = url.starts_with("https:") && settings.clone().into_iter().next().is_some();
+        let endpoint = Self { url: url.to_owned(), tls: is_used.then_some(settings) };
+        endpoint.agent()?;
+        Ok(endpoint)
+    }
+
+    /// Reads the body of the response to a GET request. The error does not repeat the URL.
+    ///
+    /// # Errors
+    /// As for [`get`].
+    pub fn get(&self, bytes_max: u64) -> Result<Vec<u8>, String> {
+        body(&self.agent()?, &self.url, None, bytes_max)
+    }
+
+    pub(crate) fn url(&self) -> &str {
+        &self.url
+    }
+
+    /// Reads the stores again for each request, so that a renewed certificate needs no restart.
+    pub(crate) fn agent(&self) -> Result<Agent, String> {
+        // A redirect must not lead from HTTPS to HTTP.
+        let mut builder = builder(ENDPOINT_TIMEOUT).https_only(self.url.starts_with("https:"));
+        if is_loopback(&self.url) {
+            // As in Java: a proxy cannot reach this machine's loopback interface.
+            builder = builder.proxy(None);
+        }
+        let Some(settings) = &self.tls else { return Ok(with_system_trust(builder)) };
+        let tls = tls::config(settings)
+            .map_err(|error| format!("the TLS settings for the identity provider: {error}"))?;
+        Ok(https::agent(builder.build(), tls))
+    }
+}
+
+impl std::fmt::Debug for Endpoint {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&without_credentials(&self.url))
+    }
+}
+
+/// Why a request failed, without the URL, which some of `ureq`'s errors repeat.
+pub(crate) fn describe(error: ureq::Error) -> String {
+    match error {
+        ureq::Error::BadUri(_) => "the URL is malformed".to_owned(),
+        ureq::Error::RequireHttpsOnly(_) => "the server redirects from HTTPS to HTTP".to_owned(),
+        other => other.to_string(),
+    }
+}
+
+fn is_loopback(url: &str) -> bool {
+    let Ok(uri) = url.parse::<ureq::http::Uri>() else { return false };
+    let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
+    host == "localhost" || host.parse().is_ok_and(|ip: std::net::IpAddr| ip.is_loopback())
+}
+
+fn builder(within: Duration) -> ConfigBuilder<AgentScope> {
+    Agent::config_builder().timeout_global(Some(within)).http_status_as_error(false)
+}
+
+/// Trusts the authorities in `SSL_CERT_FILE`, else those of the system, else Mozilla's.
+#[allow(deprecated, reason = "ring lacks key exchanges that nobody asks for yet")]
+fn with_system_trust(builder: ConfigBuilder<AgentScope>) -> Agent {
+    let provider = Arc::new(ring::default_provider());
+    let mut tls = TlsConfig::builder().unversioned_rustls_crypto_provider(provider);
+    let named = std::env::var_os("SSL_CERT_FILE").filter(|path| !path.is_empty());
+    if let Some(path) = named.or_else(|| tls::system_authorities().map(Into::into)) {
+        // If the file cannot be read, nobody is trusted.
+        let file = std::fs::read(path).unwrap_or_default();
+        let certificates = parse_pem(&file).filter_map(|item| match item {
+            Ok(PemItem::Certificate(certificate)) => Some(certificate),
+            _ => None,
+        });
+        tls = tls.root_certs(RootCerts::Specific(Arc::new(certificates.collect())));
+    }
+    builder.tls_config(tls.build()).build().new_agent()
+}
+
+fn body(agent: &Agent, url: &str, login: Option<&str>, bytes_max: u64) -> Result<Vec<u8>, String> {
     let mut request = agent.get(url);
     if let Some(login) = login {
         request = request.header("Authorization", format!("Basic {}", crate::base64(login)));
     }
-    let mut response = request.call().map_err(failed)?;
+    let mut response = request.call().map_err(describe)?;
     let status = response.status();
-    let body = response.body_mut().with_config().limit(bytes_max).read_to_vec().map_err(failed)?;
-    if status.is_success() { Ok(body) } else { Err(format!("{url}: {status}")) }
+    let body =
+        response.body_mut().with_config().limit(bytes_max).read_to_vec().map_err(describe)?;
+    if status.is_success() { Ok(body) } else { Err(status.to_string()) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn messages_have_no_credentials_of_a_url() {
+        for (url, want) in [
+            ("https://me:a/b@c@host/keys", "https://host/keys"),
+            ("me:secret@host", "host"),
+            ("http://host/keys", "http://host/keys"),
+        ] {
+            assert_eq!(without_credentials(url), want);
+        }
+    }
 }

@@ -5,21 +5,41 @@ use std::path::PathBuf;
 /// The value of a system property, such as `java.security.auth.login.config`.
 #[must_use]
 pub fn property(name: &str) -> Option<String> {
-    find(&std::env::var("KAFKA_OPTS").ok()?, name)
+    let options = std::env::var("KAFKA_OPTS").unwrap_or_default();
+    find(&options, name).or_else(|| predefined(name))
 }
 
 /// The file that a system property names.
 #[must_use]
 pub fn file(name: &str) -> Option<PathBuf> {
-    property(name).map(PathBuf::from)
+    property(name).map(|value| path(&value))
 }
 
+/// Java also accepts a second `=`, which means "only this file", and a `file:` URL.
+fn path(value: &str) -> PathBuf {
+    let value = value.strip_prefix('=').unwrap_or(value);
+    value.strip_prefix("file://").or_else(|| value.strip_prefix("file:")).unwrap_or(value).into()
+}
+
+/// As in Java, the last definition wins.
 fn find(options: &str, name: &str) -> Option<String> {
     let value = |word: &str| {
         let value = word.strip_prefix("-D")?.strip_prefix(name)?.strip_prefix('=')?;
-        Some(value.trim_matches(['"', '\'']).to_owned())
+        let unquoted = |mark: char| value.strip_prefix(mark)?.strip_suffix(mark);
+        Some(unquoted('"').or_else(|| unquoted('\'')).unwrap_or(value).to_owned())
     };
-    options.split_whitespace().find_map(value)
+    options.split_whitespace().rev().find_map(value)
+}
+
+/// The properties that a JVM defines itself and that JAAS files use in paths.
+fn predefined(name: &str) -> Option<String> {
+    match name {
+        "file.separator" => Some("/".to_owned()),
+        "user.dir" => std::env::current_dir().ok()?.into_os_string().into_string().ok(),
+        "user.home" => std::env::home_dir()?.into_os_string().into_string().ok(),
+        "user.name" => std::env::var("USER").ok(),
+        _ => None,
+    }
 }
 
 #[cfg(test)]
@@ -32,5 +52,9 @@ mod tests {
         let found = find(options, "java.security.auth.login.config");
         assert_eq!(found.as_deref(), Some("/etc/jaas.conf"));
         assert_eq!((find(options, "a").as_deref(), find("-Xmx1G", "a")), (Some("b"), None));
+        assert_eq!(find("-Da=first -Da=it's'", "a").as_deref(), Some("it's'"));
+        for value in ["/a", "=/a", "file:/a", "=file:///a"] {
+            assert_eq!(path(value), PathBuf::from("/a"), "{value}");
+        }
     }
 }

@@ -4,9 +4,10 @@ use std::fmt;
 use std::path::Path;
 
 use ottla_config::properties::Property;
-use ottla_config::{ConfigError, properties};
+use ottla_config::{ConfigError, Settings, properties, providers};
 
 use crate::failure::{Failure, Outcome, file_error};
+use crate::providers::LocalHost;
 
 /// Only librdkafka knows this setting, for which a backslash is a sign like any other.
 const OF_LIBRDKAFKA: &str = "sasl.password";
@@ -21,6 +22,25 @@ impl Properties {
         let bytes = std::fs::read(path).map_err(|error| file_error(path, &error))?;
         let pairs = pairs(&bytes);
         pairs.map(Self).map_err(|error| Failure::Failed(format!("{}: {error}", path.display())))
+    }
+
+    /// Replaces placeholders with the providers of `config.providers`, as Kafka's clients do.
+    ///
+    /// # Errors
+    /// A provider cannot supply a value, or a credential names a provider that is not declared.
+    pub fn resolved(self) -> Outcome<Self> {
+        let written: Settings = self.0.iter().cloned().collect();
+        let resolve = |(key, _): (String, String)| {
+            let expanded = providers::expand(&written, &key, &LocalHost)?;
+            let is_credential =
+                ["password", "secret", "jaas.config"].iter().any(|end| key.ends_with(end));
+            if is_credential && expanded.unresolved.iter().any(|inner| inner.contains(':')) {
+                return Err(providers::unresolved_credential(&key));
+            }
+            Ok((key, expanded.text))
+        };
+        let pairs: Result<_, ConfigError> = self.0.into_iter().map(resolve).collect();
+        pairs.map(Self).map_err(|error| Failure::Failed(error.to_string()))
     }
 
     /// The value of a key.
@@ -95,6 +115,30 @@ mod tests {
         }
         let error = pairs(b"\xff\xfec\0=\x001\0").unwrap_err().to_string();
         assert!(error.contains("UTF-16"), "{error}");
+    }
+
+    #[test]
+    fn providers_read_files_but_only_within_the_allowed_paths() {
+        let dir = ottla_testkit::scratch("client-providers");
+        std::fs::create_dir_all(dir.join("allowed")).unwrap();
+        std::fs::write(dir.join("allowed/secrets"), "key=secret").unwrap();
+        std::fs::write(dir.join("private"), "key=private").unwrap();
+        std::os::unix::fs::symlink(dir.join("private"), dir.join("allowed/link")).unwrap();
+        let password = |provider: &str, file: &str| {
+            let text = format!(
+                "config.providers=f\nconfig.providers.f.param.allowed.paths={0}/allowed\n\
+                 config.providers.f.class=org.apache.kafka.common.config.provider.FileConfigProvider\n\
+                 sasl.password=${{{provider}:{0}/allowed/{file}:key}}",
+                dir.display()
+            );
+            let resolved = Properties::from(text.as_str()).resolved().ok()?;
+            resolved.get("sasl.password").map(str::to_owned)
+        };
+        assert_eq!(password("f", "secrets").as_deref(), Some("secret"));
+        for (provider, file) in [("f", "../private"), ("f", "link"), ("undeclared", "secrets")] {
+            assert_eq!(password(provider, file), None, "{provider} {file}");
+        }
+        std::fs::remove_dir_all(dir).unwrap();
     }
 
     #[test]

@@ -1,108 +1,253 @@
 //! Bearer tokens from a provider: OAuth 2.0's client credentials, RFC 6749 section 4.4.
 
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ottla_security::Secret;
 use ottla_security::jaas::Module;
 use serde_json::Value;
 use ureq::Agent;
 
+use crate::backoff::Backoff;
+use crate::http::{self, Endpoint};
 use crate::properties::Properties;
-use crate::{base64, http};
+use crate::{base64, now_millis};
 
-/// How long a provider may take to answer.
-const ANSWER_WITHIN: Duration = Duration::from_secs(10);
-/// Largest answer that is read.
-const ANSWER_BYTES_MAX: u64 = 1 << 20;
-/// A token that ends sooner is not used again.
-const LEFT: Duration = Duration::from_secs(30);
+/// Largest response that is read.
+const RESPONSE_BYTES_MAX: u64 = 1 << 20;
+/// A token that claims a longer lifetime is renewed as if it had this one.
+const LIFETIME_MAX: Duration = Duration::from_hours(24);
+/// The part of its lifetime for which a token is used. The rest is left for authentication.
+const USED_PART: f64 = 0.95;
+/// Shortest time from fetching a token to replacing it because a server rejected it.
+const REJECTED_INTERVAL: Duration = Duration::from_secs(10);
 
-/// A provider, and what it knows this client by.
+/// Where tokens come from: a token endpoint, or a file that another process renews.
 #[derive(Debug)]
-pub(super) struct Provider {
-    url: String,
+pub struct Provider(Source);
+
+#[derive(Debug)]
+enum Source {
+    File(String),
+    Endpoint(Arc<Grant>),
+}
+
+/// The client credentials for a token endpoint, and the last token.
+#[derive(Debug)]
+struct Grant {
+    endpoint: Endpoint,
     id: String,
-    secret: Secret,
+    /// The value of the `Authorization` header.
+    authorization: Secret,
     scope: Option<String>,
-    /// The last token, and until when it is used.
-    last: Mutex<Option<(Secret, Instant)>>,
+    /// The part of a token's lifetime after which it is renewed.
+    renew_part: f64,
+    backoff: Backoff,
+    cache: Mutex<Cache>,
+    /// Held during a request, so that concurrent callers share it.
+    fetching: Mutex<()>,
+}
+
+#[derive(Debug, Default)]
+struct Cache {
+    /// The last token, when it was fetched, and until when it is used.
+    token: Option<(Secret, Instant, Instant)>,
+    /// No request is sent before this time.
+    next_fetch: Option<Instant>,
+    failures: u32,
+    error: String,
 }
 
 impl Provider {
     /// From the settings of Java's clients, old and new, or of librdkafka.
     ///
     /// # Errors
-    /// What is missing.
-    pub(super) fn new(
-        url: &str,
-        settings: &Properties,
-        module: Option<&Module>,
-    ) -> Result<Self, String> {
-        let find = |names: [&str; 2], option: &str| {
-            let of_module = || module.and_then(|module| module.option(option));
-            settings.first(&names).or_else(of_module).map(str::to_owned)
+    /// What is missing or cannot be used.
+    pub fn new(url: &str, settings: &Properties, module: Option<&Module>) -> Result<Self, String> {
+        Ok(Self(match url.strip_prefix("file:") {
+            Some(path) => Source::File(path.strip_prefix("//").unwrap_or(path).to_owned()),
+            None => Source::Endpoint(Arc::new(Grant::new(url, settings, module)?)),
+        }))
+    }
+
+    /// Who the client is, for messages.
+    pub(super) fn client(&self) -> &str {
+        match &self.0 {
+            Source::File(_) => "the bearer of the token",
+            Source::Endpoint(grant) => &grant.id,
+        }
+    }
+
+    /// A token. A valid one is returned at once, and renewed in the background when that is due. No I/O runs on
+    /// the caller's thread.
+    ///
+    /// # Errors
+    /// There is no valid token, and the provider issues none.
+    pub async fn token(&self) -> Result<Secret, String> {
+        let task = match &self.0 {
+            Source::File(path) => {
+                let path = path.clone();
+                tokio::task::spawn_blocking(move || read_token(&path))
+            }
+            Source::Endpoint(grant) => {
+                let renew = || {
+                    let grant = Arc::clone(grant);
+                    tokio::task::spawn_blocking(move || grant.renew())
+                };
+                let (valid, is_due) = grant.cache().look(Instant::now());
+                if let Some(token) = valid {
+                    if is_due && grant.fetching.try_lock().is_ok() {
+                        renew();
+                    }
+                    return Ok(token);
+                }
+                renew()
+            }
+        };
+        task.await.map_err(|error| error.to_string())?
+    }
+
+    /// A server rejected the token, so it is renewed early: the provider may have withdrawn its key.
+    pub fn rejected(&self) {
+        let Source::Endpoint(grant) = &self.0 else { return };
+        let mut cache = grant.cache();
+        if let (Some((_, fetched, _)), 0) = (&cache.token, cache.failures) {
+            let early = *fetched + REJECTED_INTERVAL;
+            cache.next_fetch = cache.next_fetch.map(|next| next.min(early));
+        }
+    }
+}
+
+impl Cache {
+    /// The token if it is valid, and whether a request is due.
+    fn look(&self, now: Instant) -> (Option<Secret>, bool) {
+        let valid = self.token.as_ref().filter(|(_, _, until)| now < *until);
+        (valid.map(|(token, ..)| token.clone()), self.next_fetch.is_none_or(|next| next <= now))
+    }
+}
+
+impl Grant {
+    fn new(url: &str, settings: &Properties, module: Option<&Module>) -> Result<Self, String> {
+        let find = |names: &[&str], option: &str| {
+            settings.first(names).or_else(|| module.and_then(|module| module.option(option)))
         };
         let id = find(
-            ["sasl.oauthbearer.client.credentials.client.id", "sasl.oauthbearer.client.id"],
+            &["sasl.oauthbearer.client.credentials.client.id", "sasl.oauthbearer.client.id"],
             "clientId",
         );
         let secret = find(
-            ["sasl.oauthbearer.client.credentials.client.secret", "sasl.oauthbearer.client.secret"],
+            &[
+                "sasl.oauthbearer.client.credentials.client.secret",
+                "sasl.oauthbearer.client.secret",
+            ],
             "clientSecret",
         );
         let (Some(id), Some(secret)) = (id, secret) else {
             return Err(format!(
-                "{url} gives tokens to clients that it knows: set sasl.oauthbearer.client.id and \
-                 sasl.oauthbearer.client.secret"
+                "the token endpoint {} requires client credentials: set \
+                 sasl.oauthbearer.client.credentials.client.id and .client.secret, or clientId and \
+                 clientSecret in the login module",
+                http::without_credentials(url)
             ));
         };
-        let scope = find(["sasl.oauthbearer.scope"; 2], "scope");
-        let secret = secret.as_str().into();
-        Ok(Self { url: url.to_owned(), id, secret, scope, last: Mutex::default() })
+        // RFC 6749, section 2.3.1, requires the encoding. Not all providers decode it, so it is an option in Kafka.
+        let encodes = settings.first(&["sasl.oauthbearer.header.urlencode"]);
+        let encode = |text: &str| match encodes.is_some_and(|is| is.eq_ignore_ascii_case("true")) {
+            true => form_urlencoded::byte_serialize(text.as_bytes()).collect(),
+            false => text.to_owned(),
+        };
+        let basic = base64(format!("{}:{}", encode(id.trim()), encode(secret.trim())));
+        let factor = settings.first(&["sasl.login.refresh.window.factor"]);
+        let factor =
+            factor.and_then(|text| text.parse::<f64>().ok()).filter(|part| part.is_finite());
+        Ok(Self {
+            endpoint: Endpoint::new(url, module)?,
+            id: id.to_owned(),
+            authorization: format!("Basic {basic}").into_bytes().into(),
+            scope: find(&["sasl.oauthbearer.scope"], "scope").map(str::to_owned),
+            renew_part: factor.unwrap_or(0.8).clamp(0.5, USED_PART),
+            backoff: Backoff::read("sasl.login.retry.backoff", |key| {
+                settings.first(&[key])?.parse().ok()
+            }),
+            cache: Mutex::default(),
+            fetching: Mutex::default(),
+        })
     }
 
-    /// What it knows this client by.
-    pub(super) fn client(&self) -> &str {
-        &self.id
+    fn cache(&self) -> MutexGuard<'_, Cache> {
+        self.cache.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A token: the last one as long as it holds.
-    ///
-    /// # Errors
-    /// The provider gives none.
-    pub(super) fn token(&self) -> Result<Secret, String> {
-        let now = Instant::now();
-        let mut last = self.last.lock().map_err(|error| error.to_string())?;
-        if let Some((token, _)) = last.as_ref().filter(|(_, until)| now < *until) {
-            return Ok(token.clone());
+    /// Requests a token, unless another caller just did or the backoff after a failure has not passed. Blocks.
+    fn renew(&self) -> Result<Secret, String> {
+        let _fetching = self.fetching.lock().unwrap_or_else(PoisonError::into_inner);
+        let started = Instant::now();
+        let (valid, is_due) = self.cache().look(started);
+        if !is_due {
+            return valid.ok_or_else(|| self.cache().error.clone());
         }
-        let (token, lifetime) = self.fetch(&http::agent(ANSWER_WITHIN))?;
-        *last = Some((token.clone(), now + lifetime.saturating_sub(LEFT)));
-        Ok(token)
+        let fetched = self.endpoint.agent().and_then(|agent| self.fetch(&agent));
+        let mut cache = self.cache();
+        match fetched {
+            Ok((token, lifetime)) => {
+                *cache = Cache {
+                    token: Some((token.clone(), started, started + lifetime.mul_f64(USED_PART))),
+                    next_fetch: Some(started + lifetime.mul_f64(self.renew_part)),
+                    ..Cache::default()
+                };
+                Ok(token)
+            }
+            Err(error) => {
+                let url = http::without_credentials(self.endpoint.url());
+                cache.failures = cache.failures.saturating_add(1);
+                cache.next_fetch = Some(Instant::now() + self.backoff.after(cache.failures));
+                cache.error = format!("{url}: {error}");
+                Err(cache.error.clone())
+            }
+        }
     }
 
     fn fetch(&self, agent: &Agent) -> Result<(Secret, Duration), String> {
-        let url = &self.url;
-        let known = [self.id.as_bytes(), b":", self.secret.reveal()].concat();
         let mut form = vec![("grant_type", "client_credentials")];
         form.extend(self.scope.as_deref().map(|scope| ("scope", scope)));
-        let request = agent.post(url).header("Accept", "application/json");
-        let request = request.header("Authorization", format!("Basic {}", base64(known)));
-        let failed = |error: ureq::Error| format!("{url}: {error}");
-        let mut response = request.send_form(form).map_err(failed)?;
+        let request = agent.post(self.endpoint.url()).header("Accept", "application/json");
+        let request = request.header("Authorization", self.authorization.reveal());
+        let mut response = request.send_form(form).map_err(http::describe)?;
         let status = response.status();
-        let body = response.body_mut().with_config().limit(ANSWER_BYTES_MAX).read_to_vec();
-        let answer: Value = serde_json::from_slice(&body.map_err(failed)?).unwrap_or_default();
-        let text = |name: &str| answer.get(name).and_then(Value::as_str);
+        let body = response.body_mut().with_config().limit(RESPONSE_BYTES_MAX).read_to_vec();
+        let body: Value =
+            serde_json::from_slice(&body.map_err(http::describe)?).unwrap_or_default();
+        let text = |name: &str| body.get(name).and_then(Value::as_str);
         let Some(token) = text("access_token").filter(|_| status.is_success()) else {
             let why =
                 text("error_description").or_else(|| text("error")).unwrap_or("no reason given");
-            return Err(format!("{url} gives no token to {}: {why} ({status})", self.id));
+            let why: String = why.chars().filter(|c| !c.is_control()).take(300).collect();
+            return Err(format!("the provider issues no token to {}: {why} ({status})", self.id));
         };
-        let seconds = answer.get("expires_in").and_then(Value::as_u64).unwrap_or(0);
-        Ok((token.into(), Duration::from_secs(seconds)))
+        // Some providers send the number as a string, and some omit it.
+        let stated =
+            body.get("expires_in").and_then(|it| it.as_u64().or_else(|| it.as_str()?.parse().ok()));
+        let lifetime = stated.map(Duration::from_secs).into_iter().chain(time_left(token)).min();
+        Ok((token.into(), lifetime.unwrap_or_default().min(LIFETIME_MAX)))
     }
+}
+
+/// The time until the `exp` claim of a JWT, if that is in the future by this machine's clock.
+fn time_left(token: &str) -> Option<Duration> {
+    let claims = URL_SAFE_NO_PAD.decode(token.split('.').nth(1)?).ok()?;
+    let expires_s = serde_json::from_slice::<Value>(&claims).ok()?.get("exp")?.as_i64()?;
+    let millis = expires_s.saturating_mul(1000).saturating_sub(now_millis());
+    u64::try_from(millis).ok().map(Duration::from_millis)
+}
+
+fn read_token(path: &str) -> Result<Secret, String> {
+    match std::fs::read_to_string(path) {
+        Ok(text) if text.trim().is_empty() => Err("it is empty".to_owned()),
+        text => text.map(|text| text.trim().into()).map_err(|error| error.to_string()),
+    }
+    .map_err(|why| format!("the token in {path}: {why}"))
 }
 
 #[cfg(test)]
@@ -134,11 +279,12 @@ mod tests {
         (url, asked)
     }
 
-    fn fetched(answer: &'static str) -> (Result<(Secret, Duration), String>, String) {
+    fn fetched(answer: &'static str, more: &str) -> (Result<(Secret, Duration), String>, String) {
         let (url, asked) = provider(answer);
         let settings = "sasl.oauthbearer.client.id=me\nsasl.oauthbearer.client.secret=s:1\n\
                         sasl.oauthbearer.scope=a b\n";
-        let provider = Provider::new(&url, &Properties::from(settings), None).unwrap();
+        let settings = Properties::from(format!("{settings}{more}").as_str());
+        let provider = Grant::new(&url, &settings, None).unwrap();
         let agent: Agent =
             Agent::config_builder().proxy(None).http_status_as_error(false).build().into();
         (provider.fetch(&agent), asked.join().unwrap())
@@ -146,14 +292,40 @@ mod tests {
 
     #[test]
     fn a_provider_gives_a_token_or_says_why_not() {
-        let (token, request) = fetched(r#"200 {"access_token":"abc","expires_in":60}"#);
+        let (token, request) = fetched(r#"200 {"access_token":"abc","expires_in":60}"#, "");
         let (token, lifetime) = token.unwrap();
         assert!(token.is(b"abc") && lifetime == Duration::from_secs(60));
         let basic = format!("Basic {}", base64("me:s:1"));
         assert!(request.contains(&basic) && request.contains("scope=a+b"), "{request}");
-        let (refused, _) = fetched(r#"401 {"error":"invalid_client"}"#);
+        let (refused, _) = fetched(r#"401 {"error":"invalid_client"}"#, "");
         let refused = refused.unwrap_err();
         assert!(refused.contains("no token to me: invalid_client (401"), "{refused}");
         assert!(Provider::new("http://h/", &Properties::default(), None).is_err());
+    }
+
+    #[test]
+    fn a_failed_renewal_keeps_the_valid_token_and_backs_off() {
+        let (url, requested) = provider(r#"503 {"error":"down"}"#);
+        let settings = "sasl.oauthbearer.client.id=me\nsasl.oauthbearer.client.secret=s\n\
+                        sasl.login.retry.backoff.ms=600000\nsasl.login.retry.backoff.max.ms=600000";
+        let grant = Grant::new(&url, &Properties::from(settings), None).unwrap();
+        let now = Instant::now();
+        grant.cache().token = Some(("old".into(), now, now + LIFETIME_MAX));
+        assert!(grant.renew().unwrap_err().contains("down"));
+        requested.join().unwrap();
+        assert!(grant.renew().unwrap().is(b"old"));
+        grant.cache().token = None;
+        assert!(
+            grant.renew().unwrap_err().contains("down"),
+            "no request is sent during the backoff"
+        );
+    }
+
+    #[test]
+    fn credentials_are_form_encoded_on_request_and_the_lifetime_may_be_a_string() {
+        let response = r#"200 {"access_token":"abc","expires_in":"60"}"#;
+        let (token, request) = fetched(response, "sasl.oauthbearer.header.urlencode=true");
+        assert_eq!(token.unwrap().1, Duration::from_secs(60));
+        assert!(request.contains(&base64("me:s%3A1")), "{request}");
     }
 }

@@ -6,26 +6,29 @@ use crate::broker::{BrokerConfig, Settings};
 use crate::def::Support;
 use crate::error::Warning;
 use crate::keys::{Kind, find_broker};
+use crate::providers;
+use crate::secrets::Provided;
 use crate::value::{Value, trim};
 
-/// Keys of `StandardAuthorizer`, which Kafka does not declare either.
-const AUTHORIZER_KEYS: [&str; 2] = ["super.users", "allow.everyone.if.no.acl.found"];
+/// Settings that are read although Kafka does not declare them as broker keys.
+const UNDECLARED: [&str; 3] =
+    ["super.users", "allow.everyone.if.no.acl.found", "sasl.oauthbearer.header.urlencode"];
 
 /// Keys whose values are paths.
 const PATHS: [&str; 3] = ["log.dirs", "log.dir", "metadata.log.dir"];
 
 /// What to say about settings that somebody gave: names nobody declared, keys without effect here, and
-/// variables, which no properties file replaces.
-pub(crate) fn about(given: &Settings) -> Vec<Warning> {
-    let known = |name: &str| find_broker(name).is_some() || AUTHORIZER_KEYS.contains(&name);
-    let unknown = given.keys().filter(|name| !known(name)).map(|name| {
+/// variables that no config provider replaced.
+pub(crate) fn about(given: &Settings, provided: &Provided) -> Vec<Warning> {
+    let unknown = given.keys().filter(|name| !is_known(name)).map(|name| {
         let advice = advice(name).map_or_else(String::new, |advice| format!(". {advice}"));
         Warning(format!("{name} is not a broker configuration key; ignored{advice}"))
     });
-    let literal = given.iter().filter(|(name, text)| has_variable(name, text)).map(|(name, _)| {
+    let written = given.iter().filter(|(name, _)| is_known(name) && !provided.contains(name));
+    let literal = written.filter(|(name, text)| has_variable(name, text)).map(|(name, _)| {
         Warning(format!(
-            "{name} has a variable or ~ in its value, which is taken as it is written: nothing is \
-             replaced in a properties file"
+            "{name} has a variable or ~ in its value, which is taken as it is written: only the \
+             placeholders of config.providers are replaced"
         ))
     });
     let idle = |name: &&String| {
@@ -36,6 +39,11 @@ pub(crate) fn about(given: &Settings) -> Vec<Warning> {
     let idle = (!idle.is_empty())
         .then(|| Warning(format!("set, but without effect in this release: {}", idle.join(", "))));
     unknown.chain(literal).chain(idle).collect()
+}
+
+/// Whether a name is that of a broker setting.
+pub(crate) fn is_known(name: &str) -> bool {
+    find_broker(name).is_some() || UNDECLARED.contains(&name) || providers::is_setting(name)
 }
 
 impl BrokerConfig {
@@ -101,7 +109,7 @@ pub(crate) fn did_you_mean(kind: Kind, name: &str) -> Option<String> {
 }
 
 /// What to do about a name that is no key of a broker.
-fn advice(name: &str) -> Option<String> {
+pub(crate) fn advice(name: &str) -> Option<String> {
     let of_topic = Kind::Topic.find(name).and_then(|row| row.synonyms.first());
     match of_topic {
         Some(broker) => Some(format!("It is a topic's key; {broker} is the default of all topics")),
@@ -130,7 +138,7 @@ mod tests {
 
     fn said(pairs: &[(&str, &str)]) -> Vec<String> {
         let given = pairs.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect();
-        about(&given).iter().map(ToString::to_string).collect()
+        about(&given, &Provided::default()).iter().map(ToString::to_string).collect()
     }
 
     #[test]

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::broker::{BrokerConfig, Settings, parse_dynamic};
+use crate::broker::{BrokerConfig, Settings, parse_dynamic, rejected_dynamic};
 use crate::checks;
 use crate::client_metrics::ClientMetricsConfig;
 use crate::def::{KeyDef, Type, UpdateMode};
@@ -137,6 +137,9 @@ pub fn apply_broker(
     let empty = Settings::new();
     let existing = current.layer(source).unwrap_or(&empty);
     let after = changed(Kind::Broker, existing, changes)?;
+    if let Some(problem) = after.iter().find_map(|(name, text)| rejected_dynamic(name, text)) {
+        return Err(AlterError::InvalidRequest(problem));
+    }
     check_update_modes(layer, &after)?;
     let other = match layer {
         BrokerLayer::OneBroker => current.layer(crate::Source::DynamicDefaultBroker),
@@ -149,7 +152,7 @@ pub fn apply_broker(
     };
     let (candidate, warnings) = candidate;
     if let Some(problem) = warnings.into_iter().find(|w| w.0.starts_with("the listeners")) {
-        return Err(AlterError::InvalidRequest(problem.0));
+        return Err(AlterError::InvalidRequest(current.redact(&problem.0)));
     }
     if !candidate.has_listeners_of(current) {
         return Err(AlterError::InvalidRequest(
@@ -157,9 +160,19 @@ pub fn apply_broker(
                 .to_owned(),
         ));
     }
-    checks::check(&candidate).map_err(|e| AlterError::InvalidRequest(e.to_string()))?;
+    checks::check(&candidate)
+        .map_err(|e| AlterError::InvalidRequest(current.provided().redact_error(e).to_string()))?;
     check_threads(current, &candidate)?;
     let mut delta = delta(existing, &after);
+    // A rejected setting is stored but in no layer, and it must be possible to delete it.
+    let is_rejected =
+        |name: &str| current.rejected().contains_key(name) && !existing.contains_key(name);
+    let deleted = changes.iter().filter(|change| change.operation == Operation::Delete);
+    delta.extend(
+        deleted
+            .filter(|change| is_rejected(change.name))
+            .map(|change| (change.name.to_owned(), None)),
+    );
     // Setting a value again makes brokers read files anew, for example a renewed certificate.
     for change in changes {
         let same = existing

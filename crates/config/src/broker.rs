@@ -6,13 +6,15 @@ use std::fmt;
 
 use crate::advice;
 use crate::checks;
+use crate::classes;
 use crate::def::{Default, KeyDef, UpdateMode};
 use crate::error::{ConfigError, Warning};
 use crate::key::{Key, KeyType};
 use crate::keys::{self, Kind, find_broker};
 use crate::listener::{Listener, SecurityProtocol, Server, Voter, server, voter};
 use crate::network::{Input, Network};
-use crate::properties;
+use crate::providers::{self, Host};
+use crate::secrets::{self, Provided};
 use crate::value::Value;
 
 /// What a node without configuration file runs with: one broker and controller on this machine, as
@@ -79,6 +81,9 @@ pub struct BrokerConfig {
     /// Effective values, by [`Key::index`].
     values: Vec<Value>,
     network: Network,
+    provided: Provided,
+    /// Stored dynamic settings that [`rejected_dynamic`] rejects. They are in no layer.
+    rejected: Settings,
 }
 
 /// Shows names only: the values may be passwords.
@@ -96,6 +101,7 @@ impl fmt::Debug for BrokerConfig {
 impl BrokerConfig {
     /// Reads `server.properties` (its text; `None` means the packaged configuration) and settings
     /// that win over it, such as those of the command line. Keys nobody declared are warnings.
+    /// Placeholders stay as they are; [`Self::load_with_providers`] resolves them.
     ///
     /// # Errors
     /// The first line, value or combination of keys that cannot be used.
@@ -103,19 +109,45 @@ impl BrokerConfig {
         file: Option<&str>,
         overrides: &[(&str, &str)],
     ) -> Result<(Self, Vec<Warning>), ConfigError> {
-        let mut given: Settings = match file {
-            Some(text) => properties::parse(text)?.into_iter().map(|p| (p.key, p.value)).collect(),
-            None => Settings::new(),
-        };
+        Self::read(file, overrides, None)
+    }
+
+    /// Like [`Self::load`], and resolves placeholders with the providers of `config.providers`.
+    ///
+    /// # Errors
+    /// As for [`Self::load`], or a provider cannot supply a value.
+    pub fn load_with_providers(
+        file: Option<&str>,
+        overrides: &[(&str, &str)],
+        host: &dyn Host,
+    ) -> Result<(Self, Vec<Warning>), ConfigError> {
+        Self::read(file, overrides, Some(host))
+    }
+
+    fn read(
+        file: Option<&str>,
+        overrides: &[(&str, &str)],
+        host: Option<&dyn Host>,
+    ) -> Result<(Self, Vec<Warning>), ConfigError> {
+        let (mut given, stray) = secrets::settings_of_file(file.unwrap_or_default())?;
         given.extend(owned(overrides));
-        for (name, text) in &given {
+        let provided = host.map(|host| Provided::resolve(&mut given, host)).transpose()?;
+        let provided = provided.unwrap_or_default();
+        let warnings = stray.into_iter().chain(advice::about(&given, &provided)).collect();
+        let mut settings = if file.is_some() { Settings::new() } else { owned(PACKAGED) };
+        settings.append(&mut given);
+        match Self::new(settings) {
+            Ok(config) => Ok((Self { provided, ..config }, warnings)),
+            Err(error) => Err(provided.redact_error(error)),
+        }
+    }
+
+    fn new(mut settings: Settings) -> Result<Self, ConfigError> {
+        for (name, text) in &settings {
             if let Some(row) = find_broker(name) {
                 row.parse(text)?;
             }
         }
-        let warnings = advice::about(&given);
-        let mut settings = if file.is_some() { Settings::new() } else { owned(PACKAGED) };
-        settings.append(&mut given);
         spell_node_id(&mut settings);
         for row in Kind::Broker.keys().filter(|row| row.default == Default::Required) {
             if !settings.contains_key(row.name) {
@@ -136,9 +168,11 @@ impl BrokerConfig {
             broker: Settings::new(),
             values,
             network,
+            provided: Provided::default(),
+            rejected: Settings::new(),
         };
         checks::check(&config)?;
-        Ok((config, warnings))
+        Ok(config)
     }
 
     /// The same file with other dynamic settings: those of all brokers, and those of this one. A
@@ -146,7 +180,14 @@ impl BrokerConfig {
     /// leaving it out could delete records, one that keeps them takes its place.
     pub fn with_dynamic(&self, cluster: Settings, broker: Settings) -> (Self, Vec<Warning>) {
         let mut warnings = Vec::new();
+        let mut rejected = Settings::new();
         let mut usable = |mut settings: Settings, per_broker: bool| {
+            settings.retain(|name, text| {
+                let Some(problem) = rejected_dynamic(name, text) else { return true };
+                warnings.push(Warning(format!("a dynamic setting is not used: {problem}")));
+                rejected.insert(name.clone(), text.clone());
+                false
+            });
             settings.retain(|name, text| match dynamic_problem(name, text, per_broker) {
                 None => true,
                 Some((problem, instead)) => {
@@ -175,8 +216,22 @@ impl BrokerConfig {
             warnings.push(Warning(format!("the listeners stay as they are: {problem}")));
             self.network.clone()
         });
-        let file = self.file.clone();
-        (Self { file, cluster: use_cluster, broker: use_broker, values, network }, warnings)
+        let (file, provided) = (self.file.clone(), self.provided.clone());
+        let (cluster, broker) = (use_cluster, use_broker);
+        (Self { file, cluster, broker, values, network, provided, rejected }, warnings)
+    }
+
+    /// A message without the values that config providers supplied.
+    pub fn redact(&self, message: &str) -> String {
+        self.provided.redact(message)
+    }
+
+    pub(crate) fn provided(&self) -> &Provided {
+        &self.provided
+    }
+
+    pub(crate) fn rejected(&self) -> &Settings {
+        &self.rejected
     }
 
     /// The effective value of a key.
@@ -197,6 +252,22 @@ impl BrokerConfig {
     pub fn listener_text(&self, listener: &str, key: &str) -> Option<&str> {
         let prefixed = format!("listener.name.{}.{key}", listener.to_ascii_lowercase());
         self.text(&prefixed).or_else(|| self.text(key))
+    }
+
+    /// A setting for one SASL mechanism of a listener, else the listener's, else the general one.
+    pub fn mechanism_text(&self, listener: &str, mechanism: &str, key: &str) -> Option<&str> {
+        let prefix = format!("listener.name.{listener}.{mechanism}").to_ascii_lowercase();
+        self.text(&format!("{prefix}.{key}")).or_else(|| self.listener_text(listener, key))
+    }
+
+    /// Like [`Self::mechanism_text`] for a whole number, with the key's default if nobody set it.
+    pub fn mechanism_number(&self, listener: &str, mechanism: &str, key: &str) -> Option<i64> {
+        let row = Kind::Broker.find(key)?;
+        let text = self.mechanism_text(listener, mechanism, key).or(row.default.text())?;
+        match row.parse(text) {
+            Ok(Value::Integer(number)) => Some(number),
+            _ => None,
+        }
     }
 
     /// A number that is set for one listener alone; `None` if there is none.
@@ -351,6 +422,22 @@ pub fn parse_override(text: &str) -> Result<(&str, &str), ConfigError> {
     match text.split_once('=') {
         Some((key, value)) if !key.trim().is_empty() => Ok((key.trim(), value.trim())),
         _ => Err(ConfigError::conflict(format!("{text}: KEY=VALUE is expected"))),
+    }
+}
+
+/// Why Ottla never accepts a dynamic setting. Clients write these settings, so a placeholder would let a client
+/// read the node's files and environment.
+pub(crate) fn rejected_dynamic(name: &str, text: &str) -> Option<String> {
+    let is_placeholder = |inner: &str| inner.contains(':') || secrets::is_credential(name);
+    if providers::is_setting(name) {
+        Some(format!("{name} can be set only in the node's configuration file"))
+    } else if providers::placeholders(text).any(is_placeholder) && advice::is_known(name) {
+        Some(format!(
+            "{name} has a ${{...}} placeholder, and config providers do not apply to dynamic \
+             settings. Send the value itself, or move the setting to the configuration file"
+        ))
+    } else {
+        classes::problem(name, text)
     }
 }
 

@@ -4,6 +4,7 @@ use crate::broker::{BrokerConfig, Settings, Source};
 use crate::def::{KeyDef, UpdateMode};
 use crate::group;
 use crate::keys::{Kind, find_broker};
+use crate::secrets::is_url_with_credentials;
 use crate::topic;
 
 /// One configuration entry of an answer.
@@ -17,7 +18,7 @@ pub struct Entry {
     pub source: Source,
     /// True for broker keys that cannot change at run time.
     pub read_only: bool,
-    /// True for passwords, and for names nobody declared.
+    /// True for passwords, values from config providers, URLs with credentials, and names nobody declared.
     pub sensitive: bool,
     /// `ConfigType` on the wire; 0 for names nobody declared.
     pub ty: i8,
@@ -124,7 +125,9 @@ pub fn describe_broker_defaults(broker: &BrokerConfig) -> Vec<Entry> {
 
 fn broker_entry(name: &str, value: Option<String>, synonyms: Vec<Synonym>) -> Entry {
     let row = find_broker(name);
-    let sensitive = row.is_none_or(KeyDef::sensitive);
+    // The first synonym is the effective setting. It has no value if that is a secret.
+    let is_secret = synonyms.first().is_some_and(|effective| effective.value.is_none());
+    let sensitive = is_secret || row.is_none_or(KeyDef::sensitive);
     Entry {
         name: name.to_owned(),
         value: value.filter(|_| !sensitive),
@@ -174,7 +177,10 @@ fn broker_synonyms(name: &str, broker: &BrokerConfig) -> Vec<Synonym> {
     for source in [Source::DynamicBroker, Source::DynamicDefaultBroker, Source::StaticBroker] {
         for spelling in &spellings {
             if let Some(value) = broker.layer(source).and_then(|layer| layer.get(*spelling)) {
-                let value = Some(value.clone()).filter(|_| !sensitive);
+                let is_secret = sensitive
+                    || is_url_with_credentials(spelling, value)
+                    || (source == Source::StaticBroker && broker.provided().contains(spelling));
+                let value = Some(value.clone()).filter(|_| !is_secret);
                 all.push(Synonym { name: (*spelling).to_owned(), value, source });
             }
         }

@@ -107,7 +107,7 @@ fn nearest(kind: &str, key: &str) -> String {
 }
 
 /// A message must not grow with what a client sent.
-fn shorten(value: &str) -> String {
+pub(crate) fn shorten(value: &str) -> String {
     const CHARS_MAX: usize = 200;
     match value.char_indices().nth(CHARS_MAX) {
         Some((end, _)) => format!("{}...", value.get(..end).unwrap_or_default()),

@@ -156,9 +156,10 @@ fn unescape(text: &str, line: usize) -> Result<String, ConfigError> {
 fn unicode_escape(chars: &mut std::str::Chars<'_>, line: usize) -> Result<u16, ConfigError> {
     let digits: String = chars.take(4).collect();
     let valid = digits.len() == 4 && digits.bytes().all(|b| b.is_ascii_hexdigit());
+    // The error does not repeat the characters, which may be a part of a password.
     u16::from_str_radix(&digits, 16).ok().filter(|_| valid).ok_or_else(|| ConfigError::Syntax {
         line,
-        problem: format!("four hexadecimal digits are expected after \\u, not {digits:?}"),
+        problem: "four hexadecimal digits are expected after \\u".to_owned(),
     })
 }
 
@@ -227,10 +228,7 @@ mod tests {
     #[test]
     fn an_error_names_the_line() {
         let error = parse("a=b\nc=\\\n\\u12g4").unwrap_err();
-        assert_eq!(
-            error.to_string(),
-            "line 2: four hexadecimal digits are expected after \\u, not \"12g4\""
-        );
+        assert_eq!(error.to_string(), "line 2: four hexadecimal digits are expected after \\u");
         assert!(parse("a=\\uD83D").unwrap_err().to_string().starts_with("line 1: "));
     }
 

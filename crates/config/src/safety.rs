@@ -1,9 +1,9 @@
 //! Refusing to start where ignoring a key would be less safe than what was asked for.
 
-use crate::broker::BrokerConfig;
+use crate::broker::{BrokerConfig, Source};
 use crate::error::ConfigError;
-use crate::keys;
 use crate::listener::SecurityProtocol;
+use crate::{classes, keys, providers, secrets};
 
 /// Something Kafka does for safety that a configuration may ask for.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -21,28 +21,19 @@ pub enum Feature {
 /// What is implemented. A feature that gets done is added here, and its refusal is gone.
 pub const IMPLEMENTED: &[Feature] = &[Feature::Authorizer, Feature::Sasl, Feature::Tls];
 
-const STANDARD_AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
-const DEFAULT_PRINCIPAL_BUILDER: &str =
-    "org.apache.kafka.common.security.authenticator.DefaultKafkaPrincipalBuilder";
-
 /// Refuses a configuration that asks for protection this build does not have.
 ///
 /// # Errors
 /// One sentence with the key and what to do.
 pub fn refuse_unsafe(config: &BrokerConfig) -> Result<(), ConfigError> {
-    refuse_without(config, IMPLEMENTED)
+    refuse_without(config, IMPLEMENTED).map_err(|error| config.provided().redact_error(error))
 }
 
 fn refuse_without(config: &BrokerConfig, implemented: &[Feature]) -> Result<(), ConfigError> {
     let has = |feature: Feature| implemented.contains(&feature);
     let refuse = |sentence: String| Err(ConfigError::Unsafe(sentence));
     let authorizer = config.get(keys::AUTHORIZER_CLASS_NAME).trim();
-    if !authorizer.is_empty() && authorizer != STANDARD_AUTHORIZER {
-        return refuse(format!(
-            "authorizer.class.name={authorizer}: Java classes cannot be loaded; use \
-             {STANDARD_AUTHORIZER}, or remove the key to let everyone do everything"
-        ));
-    }
+    refuse_classes_and_placeholders(config)?;
     if !authorizer.is_empty() && !has(Feature::Authorizer) {
         return refuse(format!(
             "authorizer.class.name={authorizer}: access rules are not enforced yet; remove the key \
@@ -70,27 +61,32 @@ fn refuse_without(config: &BrokerConfig, implemented: &[Feature]) -> Result<(), 
                 .to_owned(),
         );
     }
-    refuse_classes(config)
+    Ok(())
 }
 
-/// Java classes that protect something and cannot be loaded.
-fn refuse_classes(config: &BrokerConfig) -> Result<(), ConfigError> {
-    let providers = config.get(keys::CONFIG_PROVIDERS).join(",");
-    let classes = [
-        ("config.providers", Some(providers.as_str())),
-        ("create.topic.policy.class.name", config.get(keys::CREATE_TOPIC_POLICY_CLASS_NAME)),
-        ("alter.config.policy.class.name", config.get(keys::ALTER_CONFIG_POLICY_CLASS_NAME)),
-        ("client.quota.callback.class", config.get(keys::CLIENT_QUOTA_CALLBACK_CLASS)),
-        (
-            "principal.builder.class",
-            Some(config.get(keys::PRINCIPAL_BUILDER_CLASS))
-                .filter(|class| *class != DEFAULT_PRINCIPAL_BUILDER),
-        ),
-    ];
-    match classes.into_iter().find_map(|(key, class)| Some((key, class.filter(|c| !c.is_empty())?)))
-    {
-        Some((key, class)) => Err(ConfigError::Unsafe(format!(
-            "{key}={class}: Java classes cannot be loaded; remove the key if you can do without it"
+/// Rejects classes that Ottla does not implement, and credentials that are unresolved placeholders.
+fn refuse_classes_and_placeholders(config: &BrokerConfig) -> Result<(), ConfigError> {
+    let Some(file) = config.layer(Source::StaticBroker) else { return Ok(()) };
+    providers::check_classes(file)?;
+    for (name, text) in file {
+        if let Some(problem) = classes::problem(name, text) {
+            return Err(ConfigError::Unsafe(problem));
+        }
+        let is_written = !config.provided().contains(name);
+        if is_written
+            && providers::placeholders(text).next().is_some()
+            && secrets::is_credential(name)
+        {
+            return Err(providers::unresolved_credential(name));
+        }
+    }
+    // Only a running node can delete a dynamic setting, so the file must be able to override it.
+    let mut stored = config.rejected().iter().filter(|(name, _)| !file.contains_key(*name));
+    match stored.find_map(|(name, text)| Some((name, classes::problem(name, text)?))) {
+        Some((name, problem)) => Err(ConfigError::Unsafe(format!(
+            "the cluster metadata has the dynamic setting {problem}. To start without the class, \
+             add the line `{name}=` to the configuration file, then delete the dynamic setting \
+             with kafka-configs"
         ))),
         None => Ok(()),
     }
@@ -113,6 +109,8 @@ fn protocols_in_use(config: &BrokerConfig) -> Vec<(String, SecurityProtocol)> {
 mod tests {
     use super::*;
 
+    const STANDARD_AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+
     fn refused(pairs: &[(&str, &str)], implemented: &[Feature]) -> Option<String> {
         let (config, _) = BrokerConfig::load(None, pairs).unwrap();
         refuse_without(&config, implemented).err().map(|e| e.to_string())
@@ -132,7 +130,11 @@ mod tests {
             (("alter.config.policy.class.name", "com.example.Mine"), None),
             (("client.quota.callback.class", "com.example.Mine"), None),
             (("principal.builder.class", "com.example.Mine"), None),
-            (("config.providers", "file"), None),
+            (
+                ("listener.name.a.plain.sasl.server.callback.handler.class", "com.example.Mine"),
+                None,
+            ),
+            (("ssl.key.password", "${file:/secrets:password}"), None),
         ] {
             let sentence = refused(&[pair], &[]).unwrap_or_else(|| panic!("{pair:?} starts"));
             assert!(sentence.len() > 60, "{sentence}");

@@ -68,6 +68,7 @@ fn alterations_answer_as_observed() {
         (TOPIC, "t", vec![("retention.ms", SET, Some("1")), ("retention.ms", SET, Some("2"))], 42),
         (BROKER, "1", set("node.id", "3"), 42),
         (BROKER, "", set("ssl.keystore.location", "x"), 42),
+        (BROKER, "1", set("listener.name.a.plain.sasl.jaas.config", "a.Ldap required;"), 42),
         (BROKER, "1", set("no.such.key", "x"), 0),
         (BROKER, "1", set("log.cleaner.threads", "x"), 42),
         (BROKER, "99", set("log.cleaner.threads", "2"), 42),

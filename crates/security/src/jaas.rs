@@ -2,8 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::iter::Peekable;
 use std::str::Chars;
+
+use crate::sasl::Mechanism;
+
+/// Looks up a Java system property.
+pub type SystemProperties<'a> = &'a dyn Fn(&str) -> Option<String>;
 
 /// One login module with its options.
 #[derive(Clone, PartialEq, Eq)]
@@ -12,6 +16,10 @@ pub struct Module {
     pub class: String,
     options: BTreeMap<String, String>,
 }
+
+/// The login modules of a listener or a client. Ottla implements all of them.
+#[derive(Debug, Clone)]
+pub struct Section(Vec<Module>);
 
 /// What does not read as JAAS. The text may hold passwords: no message repeats it.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -58,32 +66,144 @@ impl Module {
     }
 
     /// Reads a file of sections, each with a name and modules in braces, and gives that of the first name
-    /// that has one.
+    /// that has one. [`Section::find_in_file`] also takes several modules and system properties.
     ///
     /// # Errors
-    /// As for [`Module::parse`]. Nothing found is no error.
+    /// As for [`Module::parse`], or a value has a placeholder. Nothing found is no error.
     pub fn find_in_file(text: &str, names: &[&str]) -> Result<Option<Self>, JaasError> {
-        let mut sections: BTreeMap<String, Vec<Self>> = BTreeMap::new();
-        let mut tokens = Tokens::new(text);
-        while let Some(token) = tokens.next() {
-            let Token::Text(name) = token else { return tokens.expected("the name of a section") };
-            tokens.sign('{')?;
-            let modules = sections.entry(name).or_default();
-            loop {
-                match tokens.next() {
-                    Some(Token::Sign('}')) => break,
-                    Some(token) => modules.push(tokens.module(token)?),
-                    None => return tokens.expected("}"),
-                }
-            }
-            tokens.sign(';')?;
-        }
-        match names.iter().find_map(|name| sections.remove(*name)) {
+        match read_section(text, names, &|_| None)? {
             None => Ok(None),
             Some(mut modules) if modules.len() == 1 => Ok(modules.pop()),
             Some(modules) => Err(JaasError::Modules(modules.len())),
         }
     }
+
+    /// Whether this is Kafka's login module for a mechanism. The package may be omitted.
+    fn serves(&self, mechanism: Mechanism) -> bool {
+        let class = module_class(mechanism);
+        self.class == class || class.rsplit('.').next() == Some(self.class.as_str())
+    }
+}
+
+impl Section {
+    /// Reads the value of a `sasl.jaas.config`.
+    ///
+    /// # Errors
+    /// As for [`Module::parse`], or Ottla does not implement the module.
+    pub fn parse(text: &str) -> Result<Self, JaasError> {
+        Self::new(vec![Module::parse(text)?])
+    }
+
+    /// Reads a JAAS file and returns the section of the first name that has one. As in Java, `${name}` in a value
+    /// stands for a system property.
+    ///
+    /// # Errors
+    /// The syntax is wrong, or the section has an undefined property or a module that Ottla does not implement.
+    pub fn find_in_file(
+        text: &str,
+        names: &[&str],
+        properties: SystemProperties<'_>,
+    ) -> Result<Option<Self>, JaasError> {
+        read_section(text, names, properties)?.map(Self::new).transpose()
+    }
+
+    fn new(modules: Vec<Module>) -> Result<Self, JaasError> {
+        let is_known = |module: &Module| Mechanism::ALL.into_iter().any(|one| module.serves(one));
+        match modules.iter().find(|module| !is_known(module)) {
+            Some(Module { class, .. }) => Err(JaasError::Expected {
+                expected: "PlainLoginModule, ScramLoginModule, OAuthBearerLoginModule or Krb5LoginModule",
+                place: format!("instead of {class}: Java classes cannot be loaded"),
+            }),
+            None if modules.is_empty() => Err(JaasError::Modules(0)),
+            None => Ok(Self(modules)),
+        }
+    }
+
+    /// The modules for a mechanism, in the order of the file.
+    pub fn modules(&self, mechanism: Mechanism) -> impl Iterator<Item = &Module> {
+        self.0.iter().filter(move |module| module.serves(mechanism))
+    }
+
+    /// The module with a client's credentials. As in Kafka, PLAIN and SCRAM can use each other's user name.
+    #[must_use]
+    pub fn for_client(&self, mechanism: Mechanism) -> Option<&Module> {
+        let own = || self.modules(mechanism).next();
+        match mechanism {
+            Mechanism::OauthBearer | Mechanism::Gssapi => own(),
+            Mechanism::Plain | Mechanism::Scram(_) => {
+                let mut all = self.modules(mechanism).chain(&self.0);
+                all.find(|module| module.option("username").is_some()).or_else(own)
+            }
+        }
+    }
+}
+
+const fn module_class(mechanism: Mechanism) -> &'static str {
+    match mechanism {
+        Mechanism::Plain => "org.apache.kafka.common.security.plain.PlainLoginModule",
+        Mechanism::Scram(_) => "org.apache.kafka.common.security.scram.ScramLoginModule",
+        Mechanism::OauthBearer => {
+            "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule"
+        }
+        Mechanism::Gssapi => "com.sun.security.auth.module.Krb5LoginModule",
+    }
+}
+
+/// The modules in the section of the first name that has one, with system properties expanded.
+fn read_section(
+    text: &str,
+    names: &[&str],
+    properties: SystemProperties<'_>,
+) -> Result<Option<Vec<Module>>, JaasError> {
+    let mut sections: BTreeMap<String, Vec<Module>> = BTreeMap::new();
+    let mut tokens = Tokens::new(text);
+    while let Some(token) = tokens.next() {
+        let Token::Text(name) = token else { return tokens.expected("the name of a section") };
+        tokens.sign('{')?;
+        let modules = sections.entry(name).or_default();
+        loop {
+            match tokens.next() {
+                Some(Token::Sign('}')) => break,
+                Some(token) => modules.push(tokens.module(token)?),
+                None => return tokens.expected("}"),
+            }
+        }
+        tokens.sign(';')?;
+    }
+    let mut found = names.iter().find_map(|name| sections.remove(*name));
+    for (option, value) in found.iter_mut().flatten().flat_map(|module| &mut module.options) {
+        *value = expand(option, value, properties)?;
+    }
+    Ok(found)
+}
+
+/// Replaces each `${name}` in the value of an option. Java rejects an undefined property and an empty result too.
+fn expand(
+    option: &str,
+    value: &str,
+    properties: SystemProperties<'_>,
+) -> Result<String, JaasError> {
+    let undefined = |name: &str| JaasError::Expected {
+        expected: "a system property with a value",
+        // Braces in the middle of a value may be a part of a password.
+        place: match value.starts_with(&format!("${{{name}}}")) {
+            true => format!("for ${{{name}}} in {option}: add -D{name}=VALUE to KAFKA_OPTS"),
+            false => format!("for each ${{NAME}} in {option}: add -DNAME=VALUE to KAFKA_OPTS"),
+        },
+    };
+    let (mut expanded, mut rest) = (String::new(), value);
+    while let Some((before, tail)) = rest.split_once("${")
+        && let Some((name, after)) = tail.split_once('}')
+    {
+        let property = if name == "/" { Some("/".to_owned()) } else { properties(name) };
+        expanded.push_str(before);
+        expanded.push_str(&property.ok_or_else(|| undefined(name))?);
+        if expanded.is_empty() && after.is_empty() {
+            return Err(undefined(name));
+        }
+        rest = after;
+    }
+    Ok(expanded + rest)
 }
 
 /// Options hold passwords.
@@ -100,25 +220,29 @@ enum Token {
 }
 
 struct Tokens<'a> {
-    chars: Peekable<Chars<'a>>,
-    /// How many there were: what messages call a place.
-    count: usize,
-    last_name: String,
+    text: &'a str,
+    chars: Chars<'a>,
+    /// Where the last token starts, in bytes.
+    start: usize,
 }
 
 const FLAGS: [&str; 4] = ["required", "requisite", "sufficient", "optional"];
 
 impl<'a> Tokens<'a> {
     fn new(text: &'a str) -> Self {
-        Self { chars: text.chars().peekable(), count: 0, last_name: String::new() }
+        Self { text, chars: text.chars(), start: 0 }
     }
 
+    /// The error has only a position: after a stray quotation mark or space, any word may be a part of a password.
     fn expected<T>(&self, expected: &'static str) -> Result<T, JaasError> {
-        let place = match self.last_name.as_str() {
-            "" => format!("as word {}", self.count.max(1)),
-            name => format!("after {name}"),
-        };
-        Err(JaasError::Expected { expected, place })
+        let before = self.text.get(..self.start).unwrap_or_default();
+        let line = before.matches('\n').count() + 1;
+        let column = before.chars().rev().take_while(|c| *c != '\n').count() + 1;
+        Err(JaasError::Expected { expected, place: format!("at line {line}, column {column}") })
+    }
+
+    fn peek(&self) -> Option<char> {
+        self.chars.clone().next()
     }
 
     fn sign(&mut self, sign: char) -> Result<(), JaasError> {
@@ -135,7 +259,6 @@ impl<'a> Tokens<'a> {
     /// The module that begins with `class`.
     fn module(&mut self, class: Token) -> Result<Module, JaasError> {
         let Token::Text(class) = class else { return self.expected("a login module") };
-        self.last_name.clone_from(&class);
         match self.next() {
             Some(Token::Text(flag)) if FLAGS.iter().any(|one| one.eq_ignore_ascii_case(&flag)) => {}
             _ => return self.expected("required, requisite, sufficient or optional"),
@@ -145,7 +268,6 @@ impl<'a> Tokens<'a> {
             match self.next() {
                 Some(Token::Sign(';')) => return Ok(Module { class, options }),
                 Some(Token::Text(name)) => {
-                    self.last_name.clone_from(&name);
                     self.sign('=')?;
                     let Some(Token::Text(value)) = self.next() else {
                         return self.expected("a value, in quotation marks if it has signs,");
@@ -159,7 +281,7 @@ impl<'a> Tokens<'a> {
 
     fn skip_blanks(&mut self) {
         loop {
-            match self.chars.peek() {
+            match self.peek() {
                 Some(c) if c.is_whitespace() => {
                     self.chars.next();
                 }
@@ -208,7 +330,7 @@ impl Iterator for Tokens<'_> {
 
     fn next(&mut self) -> Option<Token> {
         self.skip_blanks();
-        self.count += 1;
+        self.start = self.text.len() - self.chars.as_str().len();
         let first = self.chars.next()?;
         if matches!(first, '=' | ';' | '{' | '}') {
             return Some(Token::Sign(first));
@@ -218,7 +340,8 @@ impl Iterator for Tokens<'_> {
         }
         let mut text = String::from(first);
         let ends = |c: &char| c.is_whitespace() || matches!(c, '=' | ';' | '{' | '}' | '"' | '\'');
-        while let Some(c) = self.chars.next_if(|c| !ends(c)) {
+        while let Some(c) = self.peek().filter(|c| !ends(c)) {
+            self.chars.next();
             text.push(c);
         }
         Some(Token::Text(text))
@@ -227,7 +350,11 @@ impl Iterator for Tokens<'_> {
 
 #[cfg(test)]
 mod tests {
+    use proptest::prelude::*;
+    use proptest::test_runner::RngSeed;
+
     use super::*;
+    use crate::sasl::Hash;
 
     #[test]
     fn a_value_is_one_module_as_kafka_reads_it() {
@@ -260,6 +387,9 @@ mod tests {
             "A required password=;",
             "A required; B required;",
             "A required password=\"hidden;",
+            "A required password=\"a\"hidden\";",
+            "A required password=a hidden;",
+            "A required password=a;hidden;",
         ] {
             let error = Module::parse(text).unwrap_err().to_string();
             assert!(!error.contains("hidden"), "{text}: {error}");
@@ -276,5 +406,62 @@ mod tests {
         assert_eq!(find(&["internal.KafkaServer", "KafkaServer"]).as_deref(), Some("A"));
         assert_eq!(find(&["KafkaClient"]), None);
         assert!(Module::find_in_file("KafkaServer { A required;", &[]).is_err());
+    }
+
+    fn section(modules: &str) -> Result<Section, JaasError> {
+        let properties = |name: &str| match name {
+            "a.b" => Some("x${y}".to_owned()),
+            "empty" => Some(String::new()),
+            _ => None,
+        };
+        let file = format!("Client {{ Digest required a=\"${{unused}}\"; }}; S {{ {modules} }};");
+        Section::find_in_file(&file, &["S"], &properties).map(Option::unwrap)
+    }
+
+    #[test]
+    fn a_file_expands_system_properties_and_rejects_undefined_ones() {
+        for (value, want) in [
+            ("${a.b}", Ok("x${y}")),
+            ("1${/}${empty}${a.b}$2${", Ok("1/x${y}$2${")),
+            ("", Ok("")),
+            ("${other}", Err("-Dother=VALUE")),
+            ("${empty}", Err("-Dempty=VALUE")),
+            ("a${hidden}", Err("in user_a: add -DNAME=VALUE")),
+        ] {
+            let got = section(&format!("PlainLoginModule required user_a=\"{value}\";"));
+            match want {
+                Ok(want) => assert_eq!(got.unwrap().0[0].option("user_a"), Some(want)),
+                Err(want) => assert!(got.unwrap_err().to_string().contains(want), "{value}"),
+            }
+        }
+        assert!(Module::find_in_file("S { A required a=\"${b}\"; };", &["S"]).is_err());
+    }
+
+    #[test]
+    fn each_mechanism_takes_its_own_module_and_unknown_modules_are_rejected() {
+        let both =
+            section("ScramLoginModule required username=s; PlainLoginModule required username=p;");
+        let (both, scram) = (both.unwrap(), Mechanism::Scram(Hash::Sha512));
+        let user =
+            |mechanism| both.for_client(mechanism).and_then(|module| module.option("username"));
+        assert_eq!(
+            [Mechanism::Plain, scram, Mechanism::Gssapi].map(user),
+            [Some("p"), Some("s"), None]
+        );
+        let error = section("PlainLoginModule required; com.example.PlainLoginModule required;");
+        assert!(error.unwrap_err().to_string().contains("com.example.PlainLoginModule"));
+        assert!(Section::parse("com.example.Ldap required;").is_err() && section("").is_err());
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(34), ..ProptestConfig::default() })]
+
+        #[test]
+        fn no_error_repeats_a_part_of_a_password(password in r#"(hidden|[ "';={}/*\\\né]|\$\{){0,10}"#) {
+            let module = format!("PlainLoginModule required user_a=\"x{password}\";");
+            for error in [Section::parse(&module).err(), Module::find_in_file(&module, &[]).err()] {
+                prop_assert!(!error.is_some_and(|error| error.to_string().contains("hidden")));
+            }
+        }
     }
 }

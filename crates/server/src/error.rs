@@ -3,7 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use ottla_config::ConfigError;
+use ottla_config::{BrokerConfig, ConfigError};
 use ottla_storage::dirs::DirsError;
 
 /// Why a node does not start, or a directory is not formatted.
@@ -85,6 +85,17 @@ impl StartError {
     pub(crate) fn config(file: Option<&Path>, error: ConfigError) -> Self {
         let place = file.map_or_else(|| "configuration".to_owned(), |p| p.display().to_string());
         Self::Config { place, error }
+    }
+
+    /// The error without the values that config providers supplied.
+    pub(crate) fn redacted(self, config: &BrokerConfig) -> Self {
+        match self {
+            Self::LogIn { listener, error } => {
+                Self::LogIn { listener, error: config.redact(&error) }
+            }
+            Self::Tls(message) => Self::Tls(config.redact(&message)),
+            other => other,
+        }
     }
 
     pub(crate) fn system(what: &'static str) -> impl FnOnce(io::Error) -> Self {

@@ -22,6 +22,7 @@ mod error;
 mod format;
 mod gauges;
 mod join;
+mod jwks;
 mod lanes;
 mod latency;
 mod listen;
@@ -41,6 +42,7 @@ mod signals;
 mod standalone;
 mod timer;
 mod tls;
+mod tokens;
 mod way;
 
 pub use adapter::BrokerAcceptor;

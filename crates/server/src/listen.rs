@@ -56,6 +56,7 @@ pub(crate) fn bind(loaded: &Loaded, keys: &Keys) -> Result<AllBound, StartError>
             (!loaded.advertises_reached || is_written(told)) && !told.server.host.is_empty()
         })
     };
+    sasl::check_login_modules(config)?;
     let login_file = sasl::login_file()?;
     let sasl_of = |listener| sasl::of_listener(config, listener, login_file.as_deref());
     let mut broker = Vec::new();

@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
+use ottla_client::providers::LocalHost;
 use ottla_config::properties::{self, Decoded};
 use ottla_config::{BrokerConfig, ConfigError, PACKAGED, Warning, refuse_unsafe};
 use ottla_protocol::messages::alter_user_scram_credentials_request::ScramCredentialUpsertion;
@@ -72,7 +73,8 @@ impl Options {
         let chosen = readings.iter().map(|(key, paths, _)| (key.as_str(), paths.as_str()));
         let given = overrides.iter().map(|(k, v)| (k.as_str(), v.as_str()));
         let pairs: Vec<_> = chosen.chain(given).collect();
-        let (config, mut warnings) = BrokerConfig::load(text.as_deref(), &pairs).map_err(fail)?;
+        let (config, mut warnings) =
+            BrokerConfig::load_with_providers(text.as_deref(), &pairs, &LocalHost).map_err(fail)?;
         warnings.extend(readings.into_iter().map(|(_, _, warning)| warning));
         refuse_unsafe(&config).map_err(fail)?;
         let is_named = |name: &str| self.overrides.iter().any(|(key, _)| key == name);

@@ -9,7 +9,6 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use ottla_broker::Broker;
 use ottla_broker::peers::{Call, CallError, Channel, Line};
-use ottla_client::kerberos::Tickets;
 use ottla_config::{BrokerConfig, keys};
 use ottla_net::client::{Client, ClientError, ClientOptions};
 use ottla_raft::Address;
@@ -20,7 +19,7 @@ use tokio::sync::mpsc;
 use crate::names::Names;
 use crate::probe::{Prober, is_gone};
 use crate::tls::Keys;
-use crate::way::{LoginFailure, Way};
+use crate::way::{CredentialCache, LoginFailure, Way};
 
 /// How long a connection without requests is kept.
 const IDLE: Duration = Duration::from_mins(1);
@@ -37,7 +36,7 @@ pub(crate) struct Peers {
     broker: OnceLock<Weak<Broker>>,
     names: Arc<Names>,
     prober: Arc<Prober>,
-    tickets: Arc<Tickets>,
+    credentials: Arc<CredentialCache>,
     state: Mutex<State>,
 }
 
@@ -83,7 +82,7 @@ impl Peers {
             broker: OnceLock::new(),
             names: Arc::default(),
             prober: Arc::default(),
-            tickets: Arc::default(),
+            credentials: Arc::default(),
             state: Mutex::default(),
         }
     }
@@ -127,7 +126,7 @@ impl Peers {
             keys: Arc::clone(&self.keys),
             names: Arc::clone(&self.names),
             prober: Arc::clone(&self.prober),
-            tickets: Arc::clone(&self.tickets),
+            credentials: Arc::clone(&self.credentials),
             client: None,
             until: None,
             told: None,
@@ -182,7 +181,7 @@ struct Link {
     keys: Arc<Keys>,
     names: Arc<Names>,
     prober: Arc<Prober>,
-    tickets: Arc<Tickets>,
+    credentials: Arc<CredentialCache>,
     client: Option<Client>,
     /// When the log-in is to be renewed, which is done by another connection.
     until: Option<Instant>,
@@ -250,11 +249,12 @@ impl Link {
         let config = broker.upgrade().map(|broker| broker.config());
         let connect_timeout =
             config.as_ref().map_or(IDLE, |config| setup_timeout(config, self.failed_connects));
-        let way = config.map_or_else(
+        let redact = |why: String| config.as_ref().map(|config| config.redact(&why)).unwrap_or(why);
+        let way = config.as_ref().map_or_else(
             || Ok(Way::default()),
-            |config| Way::of(&config, (&self.keys, &self.tickets), self.line),
+            |config| Way::of(config, (&self.keys, &self.credentials), self.line),
         );
-        let way = way.map_err(|why| self.not_let_in(why))?;
+        let way = way.map_err(|why| self.not_let_in(redact(why)))?;
         let look_up = self.names.find(&self.to.host, self.to.port);
         // The call's own timeout bounds the request.
         let options = ClientOptions {
@@ -275,7 +275,7 @@ impl Link {
         })?;
         let holds = way.log_in(&mut client, &self.to.host).await.map_err(|error| match error {
             LoginFailure::Connection(error) => failed(error),
-            LoginFailure::Refused(why) => self.not_let_in(why),
+            LoginFailure::Refused(why) => self.not_let_in(redact(why)),
         })?;
         // Once it is over the other side closes the connection at the next request.
         self.until = holds.map(|holds| Instant::now() + holds / 10 * 8);
@@ -364,7 +364,7 @@ mod tests {
                 keys: Arc::new(Keys::open(&config).unwrap()),
                 names: Arc::default(),
                 prober: Arc::default(),
-                tickets: Arc::default(),
+                credentials: Arc::default(),
                 client: None,
                 until: None,
                 told: None,

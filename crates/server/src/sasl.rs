@@ -4,19 +4,15 @@ use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, SystemTime};
 
-use ottla_broker::security::{Machine, Sasl};
+use ottla_broker::security::{Machine, Sasl, login_modules};
 use ottla_client::{http, java, kerberos};
-use ottla_config::{BrokerConfig, SecurityProtocol, Value};
+use ottla_config::{BrokerConfig, ConfigError, SecurityProtocol, Source, keys};
+use ottla_security::jaas::{Module, Section};
 use ottla_security::kerberos::Keytab;
-use ottla_security::sasl::Keys;
+use ottla_security::sasl::{Keys, Mechanism};
 
 use crate::error::StartError;
-
-/// Largest document with a provider's keys.
-const KEYS_BYTES_MAX: u64 = 1 << 20;
-
-/// How long a provider may take to answer.
-const ANSWER_WITHIN: Duration = Duration::from_secs(10);
+use crate::jwks::Jwks;
 
 /// How often a file with keys is looked at.
 const FILE_LOOK: Duration = Duration::from_secs(5);
@@ -28,13 +24,37 @@ pub(crate) fn login_file() -> Result<Option<String>, StartError> {
     text.map(Some).map_err(|error| StartError::ConfigFile { path, error })
 }
 
+/// Rejects the login modules that no listener of this node reads at startup: those of other listeners, and those
+/// for connections to the controllers.
+pub(crate) fn check_login_modules(config: &BrokerConfig) -> Result<(), StartError> {
+    let failed = |message: String| StartError::config(None, ConfigError::Unsafe(message));
+    for (key, text) in config.layer(Source::StaticBroker).into_iter().flatten() {
+        let is_own = key.starts_with("listener.name.") || key == "sasl.jaas.config";
+        if is_own && key.ends_with("sasl.jaas.config") && Module::parse(text).is_ok() {
+            Section::parse(text).map_err(|error| failed(format!("{key}: {error}")))?;
+        }
+    }
+    let mechanism = Mechanism::from_name(config.get(keys::SASL_MECHANISM_CONTROLLER_PROTOCOL));
+    let listener = config.controller_listener_names().first();
+    let listener = listener.filter(|name| config.protocol(name).is_some_and(has_sasl));
+    if let (Some(listener), Some(mechanism)) = (listener, mechanism) {
+        login_modules(config, (listener, mechanism), login_file()?.as_deref(), &java::property)
+            .map_err(|error| failed(error.to_string()))?;
+    }
+    Ok(())
+}
+
+fn has_sasl(protocol: SecurityProtocol) -> bool {
+    matches!(protocol, SecurityProtocol::SaslPlaintext | SecurityProtocol::SaslSsl)
+}
+
 /// How clients log in at a listener; `None` where they need not.
 pub(crate) fn of_listener(
     config: &BrokerConfig,
     listener: &ottla_config::Listener,
     login_file: Option<&str>,
 ) -> Result<Option<Arc<Sasl>>, StartError> {
-    if !matches!(listener.protocol, SecurityProtocol::SaslPlaintext | SecurityProtocol::SaslSsl) {
+    if !has_sasl(listener.protocol) {
         return Ok(None);
     }
     let name = &listener.name;
@@ -42,7 +62,8 @@ pub(crate) fn of_listener(
     let realms = kerberos::realms();
     let realm = realms.as_ref().ok().and_then(|realms| realms.default.as_deref());
     let machine = Machine { login_file, realm };
-    let sasl = Sasl::new(config, name, machine).map_err(|error| failed(error.to_string()))?;
+    let sasl = Sasl::with_properties(config, name, machine, &java::property)
+        .map_err(|error| failed(error.to_string()))?;
     if sasl.kerberos().is_some() {
         realms.map_err(failed)?;
     }
@@ -53,64 +74,47 @@ pub(crate) fn of_listener(
         );
     }
     let sasl = Arc::new(sasl);
-    let tokens = sasl.keys_url().map(Source::parse).transpose().map_err(failed)?;
-    let keytab = sasl.kerberos().map(|kerberos| kerberos::keytab_path(kerberos.keytab_option()));
-    for source in tokens.into_iter().chain(keytab.map(Source::Keytab)) {
-        if !matches!(source, Source::Http(_)) {
-            // What is on this machine is there, or the node does not start.
-            source.load(&sasl).map_err(failed)?;
+    let mut files = Vec::new();
+    if let Some(url) = sasl.keys_url() {
+        if let Some(path) = url.strip_prefix("file:") {
+            files.push(KeyFile::Jwks(path.strip_prefix("//").unwrap_or(path).into()));
+        } else if url.starts_with("https://") || url.starts_with("http://") {
+            let jwks = Jwks::new(config, name, &sasl, url).map_err(failed)?;
+            jwks.load_first(&sasl).map_err(failed)?;
+            jwks.spawn(&sasl).map_err(StartError::system("start a thread"))?;
+        } else {
+            return Err(failed(format!(
+                "sasl.oauthbearer.jwks.endpoint.url={}: an address with https:, http: or file: is \
+                 expected",
+                http::without_credentials(url)
+            )));
         }
-        let refresh = match config.value("sasl.oauthbearer.jwks.endpoint.refresh.ms") {
-            Some(Value::Integer(ms)) => u64::try_from(*ms).unwrap_or(0),
-            _ => 0,
-        };
-        let refresh = Duration::from_millis(refresh.max(1000));
+    }
+    let keytab = sasl.kerberos().map(|kerberos| kerberos::keytab_path(kerberos.keytab_option()));
+    for file in files.into_iter().chain(keytab.map(KeyFile::Keytab)) {
+        let modified = file.modified();
+        file.load(&sasl).map_err(failed)?;
         let weak = Arc::downgrade(&sasl);
         std::thread::Builder::new()
             .name("ottla-keys".to_owned())
-            .spawn(move || refresh_keys(&weak, &source, refresh))
+            .spawn(move || watch(&weak, &file, modified))
             .map_err(StartError::system("start a thread"))?;
     }
     Ok(Some(sasl))
 }
 
-/// Where keys are.
-enum Source {
+/// A file with keys.
+enum KeyFile {
     /// Those of a provider of bearer tokens.
-    File(PathBuf),
-    Http(String),
+    Jwks(PathBuf),
     /// Those of this service, for tickets.
     Keytab(PathBuf),
 }
 
-impl Source {
-    fn parse(url: &str) -> Result<Self, String> {
-        if let Some(path) = url.strip_prefix("file:") {
-            let path = path.strip_prefix("//").unwrap_or(path);
-            return Ok(Self::File(path.into()));
-        }
-        match url.split_once("://") {
-            Some(("http" | "https", _)) => Ok(Self::Http(url.to_owned())),
-            _ => Err(format!(
-                "sasl.oauthbearer.jwks.endpoint.url={url}: an address with https:, http: or file: is \
-                 expected"
-            )),
-        }
-    }
-}
-
-impl Source {
+impl KeyFile {
     /// Reads the keys and puts them in force. Returns what the log says of them.
     fn load(&self, sasl: &Sasl) -> Result<String, String> {
-        let path = match self {
-            Self::Http(url) => {
-                let keys = fetch(url)?;
-                let told = format!("the keys of bearer tokens were read: {keys:?}");
-                sasl.set_keys(keys);
-                return Ok(told);
-            }
-            Self::File(path) | Self::Keytab(path) => path,
-        };
+        let (Self::Jwks(path) | Self::Keytab(path)) = self;
         let failed = |error: &dyn std::fmt::Display| format!("{}: {error}", path.display());
         let file = std::fs::read(path).map_err(|error| failed(&error))?;
         if let (Self::Keytab(_), Some(kerberos)) = (self, sasl.kerberos()) {
@@ -118,52 +122,34 @@ impl Source {
             kerberos.set_keytab(keytab).map_err(|error| failed(&error))?;
             return Ok(format!("the keys for Kerberos tickets were read from {}", path.display()));
         }
-        let keys = Keys::parse(&file).map_err(|error| failed(&error))?;
-        let told = format!("the keys of bearer tokens were read: {keys:?}");
+        let keys = Keys::parse_set(&file).map_err(|error| failed(&error))?;
+        let count = keys.len();
+        // An empty set withdraws the old keys.
         sasl.set_keys(keys);
-        Ok(told)
+        match count {
+            0 => Err(failed(&"the JWKS has no public key for signatures")),
+            _ => Ok(format!("read {count} keys for bearer tokens from {}", path.display())),
+        }
     }
 
-    /// When its file was changed.
     fn modified(&self) -> Option<SystemTime> {
-        let (Self::File(path) | Self::Keytab(path)) = self else { return None };
+        let (Self::Jwks(path) | Self::Keytab(path)) = self;
         std::fs::metadata(path).and_then(|about| about.modified()).ok()
     }
 }
 
-fn fetch(url: &str) -> Result<Keys, String> {
-    let body = http::get(&http::agent(ANSWER_WITHIN), url, None, KEYS_BYTES_MAX)?;
-    Keys::parse(&body).map_err(|error| format!("{url}: {error}"))
-}
-
-/// Puts new keys in force for as long as the listener is there. Old ones hold while none can be had.
-fn refresh_keys(sasl: &Weak<Sasl>, source: &Source, refresh: Duration) {
-    let is_file = !matches!(source, Source::Http(_));
-    let mut pause = if is_file { FILE_LOOK } else { Duration::ZERO };
-    let mut changed = source.modified();
-    let mut is_told = false;
+/// Reads the file again when it changes, for as long as the listener exists.
+fn watch(sasl: &Weak<Sasl>, file: &KeyFile, mut modified: Option<SystemTime>) {
     loop {
-        std::thread::sleep(pause);
+        std::thread::sleep(FILE_LOOK);
         let Some(sasl) = sasl.upgrade() else { return };
-        if is_file {
-            let now = source.modified();
-            if now == changed {
-                continue;
-            }
-            changed = now;
+        let now = file.modified();
+        if std::mem::replace(&mut modified, now) == now {
+            continue;
         }
-        match source.load(&sasl) {
-            Ok(told) => {
-                tracing::info!("{told}");
-                is_told = false;
-                pause = if is_file { FILE_LOOK } else { refresh };
-            }
-            Err(error) => {
-                if !std::mem::replace(&mut is_told, true) {
-                    tracing::warn!("the keys of log-ins stay as they are: {error}");
-                }
-                pause = (pause * 2).clamp(Duration::from_secs(1), refresh);
-            }
+        match file.load(&sasl) {
+            Ok(message) => tracing::info!("{message}"),
+            Err(error) => tracing::warn!("cannot reload the keys for authentication: {error}"),
         }
     }
 }

@@ -7,7 +7,7 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use ottla_broker::{Broker, Env, Stage, StartBroker};
-use ottla_config::{BrokerConfig, keys};
+use ottla_config::{BrokerConfig, keys, refuse_unsafe};
 use ottla_net::{MemoryBudget, NetMetrics, NetServer};
 use ottla_protocol::ids::BrokerId;
 use ottla_storage::dirs::{DirsError, LogDirs, OpenDirs};
@@ -132,7 +132,8 @@ pub fn run_loaded(
         .block_on(async { Ok::<_, StartError>(Signals::new()?.stop(Arc::clone(&is_ready))) })?;
     let manager = Manager::of_process();
     let starting = manager.take_time(&runtime);
-    let node = Node::start(loaded, &runtime, Arc::clone(&is_ready))?;
+    let node = Node::start(loaded, &runtime, Arc::clone(&is_ready))
+        .map_err(|error| error.redacted(&loaded.config))?;
     starting.abort();
     let addresses: Vec<_> =
         node.addresses.iter().map(|(name, at)| format!("{name} {at}")).collect();
@@ -249,6 +250,8 @@ impl Node {
         }
         broker.serve()?;
         join::wait_for(&broker, Stage::Serving)?;
+        // Only now are the dynamic settings known.
+        refuse_unsafe(&broker.config()).map_err(|error| StartError::config(None, error))?;
         if config.is_broker() && broker.quorum.is_alone() {
             warn_of_replication(&broker);
         }

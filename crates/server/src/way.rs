@@ -4,10 +4,12 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use ottla_broker::peers::Line;
+use ottla_broker::security::login_modules;
+use ottla_client::java;
 use ottla_client::kerberos::{self, Tickets};
+use ottla_client::token::Provider;
 use ottla_config::{BrokerConfig, SecurityProtocol};
 use ottla_net::client::{Client, ClientError};
-use ottla_security::jaas::Module;
 use ottla_security::login::{LoginRequests, Next};
 use ottla_security::sasl::Mechanism;
 use ottla_security::sasl::client::Credentials;
@@ -16,6 +18,14 @@ use rustls::ClientConfig;
 use crate::env::random_bytes;
 use crate::sasl;
 use crate::tls::Keys;
+use crate::tokens::Tokens;
+
+/// The Kerberos tickets and OAuth tokens that all connections to other nodes share.
+#[derive(Default)]
+pub(crate) struct CredentialCache {
+    tickets: Arc<Tickets>,
+    tokens: Tokens,
+}
 
 /// What a connection begins with.
 #[derive(Default)]
@@ -29,6 +39,7 @@ pub(crate) struct Way {
 enum Source {
     Known(Credentials),
     Kerberos(kerberos::User),
+    Provider(Arc<Provider>),
 }
 
 /// Why nobody was let in.
@@ -49,7 +60,7 @@ impl Way {
     /// What the configuration lacks.
     pub(crate) fn of(
         config: &BrokerConfig,
-        (keys, tickets): (&Keys, &Arc<Tickets>),
+        (keys, cache): (&Keys, &CredentialCache),
         line: Line,
     ) -> Result<Self, String> {
         use SecurityProtocol::{SaslPlaintext, SaslSsl, Ssl};
@@ -71,7 +82,7 @@ impl Way {
         let logs_in = matches!(protocol, Some(SaslPlaintext | SaslSsl));
         Ok(Self {
             tls: has_tls.then(|| keys.client(listener)).transpose()?,
-            login: logs_in.then(|| credentials(config, (listener, key), tickets)).transpose()?,
+            login: logs_in.then(|| credentials(config, (listener, key), cache)).transpose()?,
         })
     }
 
@@ -87,10 +98,15 @@ impl Way {
             Source::Kerberos(user) => {
                 user.credentials(host).await.map_err(LoginFailure::Refused)?
             }
+            Source::Provider(provider) => {
+                Credentials::Bearer(provider.token().await.map_err(LoginFailure::Refused)?)
+            }
         };
         let refused = |error: ottla_security::login::LoginError| {
-            if let Source::Kerberos(user) = source {
-                user.refused();
+            match source {
+                Source::Kerberos(user) => user.refused(),
+                Source::Provider(provider) => provider.rejected(),
+                Source::Known(_) => {}
             }
             LoginFailure::Refused(error.0)
         };
@@ -116,7 +132,7 @@ impl Way {
 fn credentials(
     config: &BrokerConfig,
     (listener, key): (&str, &str),
-    tickets: &Arc<Tickets>,
+    cache: &CredentialCache,
 ) -> Result<(Mechanism, Source), String> {
     let name = config.text(key).unwrap_or("GSSAPI").trim();
     let mechanism = Mechanism::from_name(name).ok_or_else(|| {
@@ -124,30 +140,30 @@ fn credentials(
         format!("{key}={name}: this node cannot log in with it; it can with {known}")
     })?;
     let setting = format!("listener.name.{listener}.{name}.sasl.jaas.config").to_ascii_lowercase();
-    let module = match config.text(&setting) {
-        Some(module) => Module::parse(module).map(Some),
-        // As in Java, the section that says who may log in here also says who this node is elsewhere.
-        None => match sasl::login_file().map_err(|error| error.to_string())? {
-            Some(file) => {
-                let own = format!("{}.KafkaServer", listener.to_ascii_lowercase());
-                Module::find_in_file(&file, &[&own, "KafkaServer"])
-            }
-            None => Ok(None),
-        },
-    };
-    let module = module.map_err(|error| format!("{setting}: {error}"))?.ok_or_else(|| {
-        format!("{setting} is not set, and this node logs in at other nodes with it")
+    // As in Java, the section that says who may log in here also says who this node is elsewhere.
+    let file = if config.is_set(&setting) { Ok(None) } else { sasl::login_file() };
+    let file = file.map_err(|error| error.to_string())?;
+    let section = login_modules(config, (listener, mechanism), file.as_deref(), &java::property);
+    let section = section.map_err(|error| error.to_string())?;
+    let module = section.as_ref().and_then(|section| section.for_client(mechanism));
+    let module = module.ok_or_else(|| {
+        format!("{setting} is not set to a login module for {name}, and this node authenticates to other nodes with it")
     })?;
+    let known = || {
+        let known = Credentials::from_module(mechanism, module);
+        known.map(Source::Known).map_err(|error| error.to_string())
+    };
     let source = match mechanism {
         Mechanism::Gssapi => {
-            let service = config.text("sasl.kerberos.service.name");
-            let user = kerberos::User::from_module(&module, service, Arc::clone(tickets));
+            let service = config.mechanism_text(listener, name, "sasl.kerberos.service.name");
+            let user = kerberos::User::from_module(module, service, Arc::clone(&cache.tickets));
             user.map(Source::Kerberos)
         }
-        _ => {
-            let known = Credentials::from_module(mechanism, &module);
-            known.map(Source::Known).map_err(|error| error.to_string())
-        }
+        Mechanism::OauthBearer => match cache.tokens.provider(config, listener, module)? {
+            Some(provider) => Ok(Source::Provider(provider)),
+            None => known(),
+        },
+        Mechanism::Plain | Mechanism::Scram(_) => known(),
     };
     source.map(|source| (mechanism, source)).map_err(|error| format!("{setting}: {error}"))
 }

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::OnceLock;
 
 use arc_swap::ArcSwap;
 use ottla_config::{BrokerConfig, Value};
 use ottla_security::Secret;
-use ottla_security::jaas::{JaasError, Module};
+use ottla_security::jaas::{JaasError, Module, Section, SystemProperties};
 use ottla_security::kerberos::RuleError;
-use ottla_security::sasl::{Keys, Mechanism, Validator};
+use ottla_security::sasl::{Bearer, Keys, Mechanism, TokenError, Validator};
 
 use super::kerberos::Kerberos;
 
@@ -19,10 +20,14 @@ pub struct Sasl {
     /// The passwords of PLAIN.
     pub(super) users: BTreeMap<String, Secret>,
     /// Which bearer tokens are accepted.
-    pub(super) validator: Option<Validator>,
+    validator: Option<Validator>,
     /// Where the keys are that sign them.
     keys_url: Option<String>,
-    pub(super) keys: ArcSwap<Keys>,
+    keys: ArcSwap<Keys>,
+    /// Called for a token whose key is not in `keys`.
+    on_unknown_key: OnceLock<Box<dyn Fn() + Send + Sync>>,
+    /// The login module of OAUTHBEARER.
+    bearer_module: Option<Module>,
     /// Which tickets are accepted.
     pub(super) kerberos: Option<Kerberos>,
     /// `connections.max.reauth.ms` of each mechanism; 0 for no end.
@@ -52,8 +57,8 @@ pub enum SaslError {
     },
     /// The login module is missing.
     #[error(
-        "{key} is not set, and the listener takes {mechanism}: set it to a login module such as \
-         {example}"
+        "{key} is not set to a login module for {mechanism}, which the listener has enabled: set it \
+         to one such as {example}"
     )]
     NoModule {
         /// The setting.
@@ -111,21 +116,21 @@ pub struct Machine<'a> {
 /// Looks settings up for one mechanism of one listener, then for the listener, then for all.
 struct Settings<'a> {
     config: &'a BrokerConfig,
+    listener: &'a str,
     prefix: String,
 }
 
 impl<'a> Settings<'a> {
     fn of_mechanism(&self, mechanism: Mechanism, key: &str) -> Option<&'a str> {
-        let mechanism = mechanism.name().to_ascii_lowercase();
-        let names =
-            [format!("{}.{mechanism}.{key}", self.prefix), format!("{}.{key}", self.prefix)];
-        names.iter().find_map(|name| self.config.text(name)).or_else(|| self.config.text(key))
+        self.config.mechanism_text(self.listener, mechanism.name(), key)
     }
 
     fn number(&self, mechanism: Option<Mechanism>, key: &str) -> i64 {
-        let set = mechanism.and_then(|mechanism| self.of_mechanism(mechanism, key));
-        let set = set.and_then(|text| text.trim().parse().ok());
-        set.unwrap_or_else(|| match self.config.value(key) {
+        let own = match mechanism {
+            Some(mechanism) => self.config.mechanism_number(self.listener, mechanism.name(), key),
+            None => self.config.listener_number(self.listener, key),
+        };
+        own.unwrap_or_else(|| match self.config.value(key) {
             Some(Value::Integer(number)) => *number,
             _ => 0,
         })
@@ -142,14 +147,29 @@ impl Sasl {
         listener: &str,
         machine: Machine<'_>,
     ) -> Result<Self, SaslError> {
+        Self::with_properties(config, listener, machine, &|_| None)
+    }
+
+    /// Like [`Self::new`], with the system properties that the JAAS file may refer to.
+    ///
+    /// # Errors
+    /// As for [`Self::new`].
+    pub fn with_properties(
+        config: &BrokerConfig,
+        listener: &str,
+        machine: Machine<'_>,
+        properties: SystemProperties<'_>,
+    ) -> Result<Self, SaslError> {
         let prefix = format!("listener.name.{}", listener.to_ascii_lowercase());
-        let settings = Settings { config, prefix };
+        let settings = Settings { config, listener, prefix };
         let mechanisms = mechanisms(&settings)?;
         let mut sasl = Self {
             users: BTreeMap::new(),
             validator: None,
             keys_url: None,
             keys: ArcSwap::default(),
+            on_unknown_key: OnceLock::new(),
+            bearer_module: None,
             kerberos: None,
             sessions_ms: BTreeMap::new(),
             message_bytes_max: u32::try_from(settings.number(None, "sasl.server.max.receive.size"))
@@ -158,23 +178,31 @@ impl Sasl {
             mechanisms,
         };
         for &mechanism in &sasl.mechanisms {
-            let module = module(&settings, mechanism, (listener, machine.login_file))?;
+            let missing = || no_module(listener, mechanism);
+            let section =
+                login_modules(config, (listener, mechanism), machine.login_file, properties)?;
+            let section = section.ok_or_else(missing)?;
+            let mut modules = section.modules(mechanism);
             match mechanism {
                 Mechanism::Plain => {
-                    let user = |(name, password): (&str, &str)| {
-                        Some((name.strip_prefix("user_")?.to_owned(), Secret::from(password)))
-                    };
-                    sasl.users = module.options().filter_map(user).collect();
+                    for (option, password) in modules.flat_map(Module::options) {
+                        if let Some(user) = option.strip_prefix("user_") {
+                            // As in Kafka, the first module that has a user decides.
+                            sasl.users.entry(user.to_owned()).or_insert_with(|| password.into());
+                        }
+                    }
                 }
                 Mechanism::OauthBearer => {
                     let (validator, keys_url) = validator(&settings)?;
                     sasl.validator = Some(validator);
                     sasl.keys_url = keys_url;
+                    sasl.bearer_module = Some(modules.next().ok_or_else(missing)?.clone());
                 }
                 Mechanism::Gssapi => {
                     let key = "sasl.kerberos.principal.to.local.rules";
                     let rules = settings.of_mechanism(mechanism, key).unwrap_or("DEFAULT");
-                    let made = Kerberos::new(&module, rules, machine.realm);
+                    let made =
+                        Kerberos::new(modules.next().ok_or_else(missing)?, rules, machine.realm);
                     let failed =
                         |error: RuleError| SaslError::Kerberos { key, error: error.to_string() };
                     sasl.kerberos = Some(made.map_err(failed)?);
@@ -220,6 +248,30 @@ impl Sasl {
     pub fn set_keys(&self, keys: Keys) {
         self.keys.store(keys.into());
     }
+
+    /// The login module of OAUTHBEARER. Its options say how to connect to the provider.
+    #[must_use]
+    pub fn bearer_module(&self) -> Option<&Module> {
+        self.bearer_module.as_ref()
+    }
+
+    /// Sets what to call when a rejected token names an unknown key. It runs on a network thread and must not
+    /// block. Only the first callback is kept.
+    pub fn on_unknown_key(&self, callback: impl Fn() + Send + Sync + 'static) {
+        let _ = self.on_unknown_key.set(Box::new(callback));
+    }
+
+    /// Validates a bearer token.
+    pub(super) fn bearer(&self, token: &str, now_ms: i64) -> Result<Bearer, TokenError> {
+        let none = || TokenError("the listener takes no tokens".to_owned());
+        let keys = self.keys.load();
+        self.validator.as_ref().ok_or_else(none)?.check(&keys, token, now_ms).inspect_err(|_| {
+            if let Some(callback) = self.on_unknown_key.get().filter(|_| keys.lacks_key_for(token))
+            {
+                callback();
+            }
+        })
+    }
 }
 
 /// It has passwords.
@@ -247,23 +299,33 @@ fn mechanisms(settings: &Settings<'_>) -> Result<Vec<Mechanism>, SaslError> {
     if mechanisms.is_empty() { Err(SaslError::NoMechanism { key }) } else { Ok(mechanisms) }
 }
 
-/// The login module of a mechanism: a setting of the listener, else a section of Java's file.
-fn module(
-    settings: &Settings<'_>,
-    mechanism: Mechanism,
-    (listener, jaas_file): (&str, Option<&str>),
-) -> Result<Module, SaslError> {
-    let name = mechanism.name().to_ascii_lowercase();
-    let key = format!("{}.{name}.sasl.jaas.config", settings.prefix);
-    if let Some(text) = settings.config.text(&key) {
-        return Module::parse(text).map_err(|error| SaslError::Module { key, error });
+/// The login modules for a mechanism of a listener: its `sasl.jaas.config`, else its section of the JAAS file.
+///
+/// # Errors
+/// The modules cannot be read, or Ottla does not implement one of them.
+pub fn login_modules(
+    config: &BrokerConfig,
+    (listener, mechanism): (&str, Mechanism),
+    jaas_file: Option<&str>,
+    properties: SystemProperties<'_>,
+) -> Result<Option<Section>, SaslError> {
+    let key = jaas_key(listener, mechanism);
+    if let Some(text) = config.text(&key) {
+        return Section::parse(text).map(Some).map_err(|error| SaslError::Module { key, error });
     }
-    let section = format!("{}.KafkaServer", listener.to_ascii_lowercase());
-    let found = jaas_file.map(|file| Module::find_in_file(file, &[&section, "KafkaServer"]));
-    let found = found.transpose().map_err(|error| {
+    let Some(file) = jaas_file else { return Ok(None) };
+    let own = format!("{}.KafkaServer", listener.to_ascii_lowercase());
+    Section::find_in_file(file, &[&own, "KafkaServer"], properties).map_err(|error| {
         let key = "the file of java.security.auth.login.config".to_owned();
         SaslError::Module { key, error }
-    })?;
+    })
+}
+
+fn jaas_key(listener: &str, mechanism: Mechanism) -> String {
+    format!("listener.name.{listener}.{mechanism}.sasl.jaas.config").to_ascii_lowercase()
+}
+
+fn no_module(listener: &str, mechanism: Mechanism) -> SaslError {
     let example = match mechanism {
         Mechanism::Plain => PLAIN_MODULE,
         Mechanism::Scram(_) => "org.apache.kafka.common.security.scram.ScramLoginModule required;",
@@ -272,7 +334,7 @@ fn module(
         }
         Mechanism::Gssapi => KERBEROS_MODULE,
     };
-    found.flatten().ok_or(SaslError::NoModule { key, mechanism, example })
+    SaslError::NoModule { key: jaas_key(listener, mechanism), mechanism, example }
 }
 
 fn validator(settings: &Settings<'_>) -> Result<(Validator, Option<String>), SaslError> {
@@ -354,6 +416,22 @@ mod tests {
             let error = sasl(&pairs).unwrap_err().to_string();
             assert!(error.contains(want), "{pairs:?}: {error}");
         }
+    }
+
+    #[test]
+    fn a_jaas_file_has_a_module_for_each_mechanism_and_system_properties() {
+        let file = "KafkaServer { ScramLoginModule required user_eve=x;
+            PlainLoginModule required user_admin=\"${password}\"; PlainLoginModule required user_admin=y; };";
+        let machine = Machine { login_file: Some(file), realm: None };
+        let enabled =
+            |names| BrokerConfig::load(None, &[("sasl.enabled.mechanisms", names)]).unwrap().0;
+        let defined = |_: &str| Some("secret".to_owned());
+        let config = enabled("PLAIN,SCRAM-SHA-512");
+        let found = Sasl::with_properties(&config, "CLIENT", machine, &defined).unwrap();
+        assert!(found.users["admin"].is(b"secret") && found.users.len() == 1);
+        assert!(Sasl::new(&config, "CLIENT", machine).is_err(), "the property is undefined");
+        let unsecured = Sasl::with_properties(&enabled("OAUTHBEARER"), "CLIENT", machine, &defined);
+        assert!(matches!(unsecured, Err(SaslError::NoModule { .. })));
     }
 
     #[test]

@@ -20,7 +20,7 @@ use ottla_security::{
 use parking_lot::Mutex;
 
 pub use kerberos::Kerberos;
-pub use listener::{Machine, Sasl, SaslError};
+pub use listener::{Machine, Sasl, SaslError, login_modules};
 pub(crate) use log_in::{LogIn, Verdict};
 
 use crate::Broker;

@@ -59,10 +59,7 @@ impl Directory for Users<'_> {
     }
 
     fn bearer(&self, token: &str) -> Result<Bearer, TokenError> {
-        match &self.sasl.validator {
-            Some(validator) => validator.check(&self.sasl.keys.load(), token, self.ctx.now.wall.0),
-            None => Err(TokenError("the listener takes no tokens".to_owned())),
-        }
+        self.sasl.bearer(token, self.ctx.now.wall.0)
     }
 
     fn ticket(&self, token: &[u8]) -> Result<Accepted, KerberosError> {

@@ -25,7 +25,7 @@ const PROTOCOLS: &str = "PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTE
     PLAINTEXT_HOST:PLAINTEXT";
 
 /// Settings without which a node has no address or place; an empty value is none.
-const NEVER_EMPTY: [&str; 10] = [
+pub(super) const NEVER_EMPTY: [&str; 10] = [
     "advertised.listeners",
     "controller.listener.names",
     "controller.quorum.bootstrap.servers",

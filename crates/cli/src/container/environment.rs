@@ -61,8 +61,9 @@ const OF_IMAGES: [&str; 13] = [
     "KAFKA_VOLUME_DIR",
 ];
 
-/// What options of a JVM say about log-ins.
-const LOGIN_FILE: &str = "java.security.auth.login.config=";
+/// The starts of the system properties that the server reads from `KAFKA_OPTS`.
+const PROPERTIES: [&str; 3] =
+    ["java.security.auth.login.config=", "java.security.krb5.", "javax.net.ssl.trustStore"];
 
 /// Variables with the id of a new cluster. The image itself sets the last one.
 const CLUSTER_IDS: [&str; 3] = ["KAFKA_KRAFT_CLUSTER_ID", "KAFKA_CLUSTER_ID", "CLUSTER_ID"];
@@ -85,7 +86,7 @@ impl Environment {
                     read.set("ottla.log.level", &level(value), name);
                 }
                 // The server reads it itself.
-                "KAFKA_OPTS" if value.contains(LOGIN_FILE) => {}
+                "KAFKA_OPTS" if PROPERTIES.iter().any(|name| value.contains(name)) => {}
                 _ if is_any(&super::quorum::VARIABLES, name) => {
                     read.quorum.0.insert(name.clone(), value.clone());
                 }
@@ -160,7 +161,9 @@ const OLD: [&str; 8] = [
 ];
 
 fn is_key(key: &str) -> bool {
-    Kind::Broker.find(key).is_some() || OLD.contains(&key) || key.starts_with("listener.name.")
+    let has_prefix =
+        ["listener.name.", "config.providers."].iter().any(|prefix| key.starts_with(prefix));
+    Kind::Broker.find(key).is_some() || OLD.contains(&key) || has_prefix
 }
 
 /// The key that a variable stands for, by the rule of Kafka's images: `_` is a dot, `__` an

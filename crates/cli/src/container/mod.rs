@@ -16,10 +16,11 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use clap::Subcommand;
-use ottla_config::{BrokerConfig, Warning, properties, refuse_unsafe};
+use ottla_client::providers::LocalHost;
+use ottla_config::{BrokerConfig, Warning, properties, providers, refuse_unsafe, settings_of_file};
 use ottla_server::{FirstVoters, Loaded};
 
-use self::complete::{Place, Settings, complete};
+use self::complete::{NEVER_EMPTY, Place, Settings, complete};
 use self::environment::Environment;
 use self::security::Folders;
 use crate::failure::{Failure, Outcome, file_error};
@@ -130,14 +131,18 @@ fn make_secrets(dir: &Path, hosts: &[String], servers: &str) -> Outcome {
 fn configuration(environment: &Environment) -> Outcome<String> {
     let mut settings = Settings::new();
     if let Some((path, bytes)) = surroundings::mounted_properties() {
-        let pairs = properties::decode(&bytes)
-            .and_then(|decoded| properties::parse(&decoded.text))
+        let (mounted, warning) = properties::decode(&bytes)
+            .and_then(|decoded| settings_of_file(&decoded.text))
             .map_err(|error| Failure::Failed(format!("{path}: {error}")))?;
-        settings.extend(pairs.into_iter().map(|pair| (pair.key, pair.value)));
+        settings.extend(mounted);
         println!("ottla: {path} is read");
+        if let Some(warning) = warning {
+            println!("ottla: {path}: {warning}");
+        }
     }
     let set = environment.settings.iter();
     settings.extend(set.map(|(key, (value, _))| (key.clone(), value.clone())));
+    resolve_addresses(&mut settings)?;
     quorum::complete(&mut settings, &quorum::first_voters(&environment.quorum)?)?;
     let data_dir = surroundings::data_dir();
     let dirs = ["log.dirs", "log.dir"].map(|key| settings.get(key).cloned());
@@ -161,9 +166,22 @@ fn configuration(environment: &Environment) -> Outcome<String> {
     Ok(properties::render(settings.iter().map(|(key, value)| (key.as_str(), value.as_str()))))
 }
 
+/// Resolves the placeholders in the settings from which defaults are derived. All others stay placeholders until
+/// the node starts, so that no secret is written to the properties file.
+fn resolve_addresses(settings: &mut Settings) -> Outcome {
+    for key in NEVER_EMPTY.into_iter().chain(["node.id", "broker.id"]) {
+        let expanded = providers::expand(settings, key, &LocalHost)
+            .map_err(|error| Failure::Failed(error.to_string()))?;
+        if let Some(value) = settings.get_mut(key) {
+            *value = expanded.text;
+        }
+    }
+    Ok(())
+}
+
 /// Reads a configuration; what cannot be used, or would be less safe here, names its variables.
 fn load(text: &str, environment: &Environment) -> Outcome<(BrokerConfig, Vec<Warning>)> {
-    let (config, warnings) = BrokerConfig::load(Some(text), &[])
+    let (config, warnings) = BrokerConfig::load_with_providers(Some(text), &[], &LocalHost)
         .and_then(|(config, warnings)| refuse_unsafe(&config).map(|()| (config, warnings)))
         .map_err(|error| Failure::Failed(with_variables(&error.to_string(), environment)))?;
     Ok((config, warnings))
@@ -244,6 +262,29 @@ mod tests {
         let environment = Environment::read(&variables.iter().map(owned).collect::<Vec<_>>());
         let text = configuration(&environment).unwrap();
         load(&text, &environment).err().map(|failure| failure.to_string())
+    }
+
+    #[test]
+    fn providers_resolve_variables_and_no_secret_is_written_to_the_file() {
+        let dir = ottla_testkit::scratch("container-providers");
+        std::fs::create_dir_all(&dir).unwrap();
+        std::fs::write(dir.join("id"), "7").unwrap();
+        std::fs::write(dir.join("password"), "hunter2").unwrap();
+        let placeholder = |name: &str| format!("${{dir:{}:{name}}}", dir.display());
+        let class = "org.apache.kafka.common.config.provider.DirectoryConfigProvider";
+        let variables = [
+            ("KAFKA_CONFIG_PROVIDERS", "dir".to_owned()),
+            ("KAFKA_CONFIG_PROVIDERS_DIR_CLASS", class.to_owned()),
+            ("KAFKA_NODE_ID", placeholder("id")),
+            ("KAFKA_SSL_KEY_PASSWORD", placeholder("password")),
+        ];
+        let environment =
+            Environment::read(&variables.map(|(name, value)| (name.to_owned(), value)));
+        let text = configuration(&environment).unwrap();
+        let (config, _) = load(&text, &environment).unwrap();
+        assert_eq!((config.node_id(), config.text("ssl.key.password")), (7, Some("hunter2")));
+        assert!(!text.contains("hunter2"));
+        std::fs::remove_dir_all(dir).unwrap();
     }
 
     #[test]

@@ -23,6 +23,7 @@ impl Options {
             all.extend(Properties::read(Path::new(path))?);
         }
         all.extend(self.pairs(&PAIRS));
+        let all = all.resolved()?;
         Ok(self.client.get_or_init(|| all))
     }
 }

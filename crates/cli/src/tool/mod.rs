@@ -99,7 +99,7 @@ impl Servers {
     /// Where to connect, and how.
     pub(crate) fn target(&self, timeout: Duration) -> Outcome<Target> {
         let path = self.client_config.as_deref().filter(|path| !path.as_os_str().is_empty());
-        let settings = path.map(Properties::read).transpose()?.unwrap_or_default();
+        let settings = path.map(Properties::read).transpose()?.unwrap_or_default().resolved()?;
         let named = settings.first(&["bootstrap.servers", "metadata.broker.list"]);
         let brokers = self.brokers.as_deref().or(named).unwrap_or("localhost:9092");
         let target = Target::parse(brokers, timeout).map_err(Failure::Usage)?;

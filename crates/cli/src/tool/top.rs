@@ -60,7 +60,7 @@ pub(crate) fn run(args: &TopArgs) -> Outcome {
     let mut console = Console::new(&args.admin);
     let settings = args.client_config.as_deref().filter(|path| !path.as_os_str().is_empty());
     if let Some(settings) = settings.map(Properties::read).transpose()? {
-        console.log_in(&settings)?;
+        console.log_in(&settings.resolved()?)?;
     }
     let mut out = Out::new(args.output);
     let screen = args.output == Format::Table && std::io::stdout().is_terminal();

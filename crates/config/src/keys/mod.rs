@@ -110,9 +110,11 @@ impl Kind {
 /// a SASL mechanism before the key where it is about one.
 pub(crate) fn find_broker(name: &str) -> Option<&'static KeyDef> {
     Kind::Broker.find(name).or_else(|| {
-        let (_listener, rest) = name.strip_prefix("listener.name.")?.split_once('.')?;
-        let of_mechanism = || Kind::Broker.find(rest.split_once('.')?.1);
-        Kind::Broker.find(rest).or_else(of_mechanism)
+        /// A listener's name may have dots. Clients choose setting names, so the search is bounded.
+        const PREFIX_PARTS_MAX: usize = 8;
+        let rest = name.strip_prefix("listener.name.")?;
+        let mut dots = rest.match_indices('.').take(PREFIX_PARTS_MAX);
+        dots.find_map(|(at, _)| Kind::Broker.find(rest.get(at + 1..)?))
     })
 }
 

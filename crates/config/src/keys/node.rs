@@ -119,12 +119,14 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::list(
         "config.providers",
         Is(""),
-        "Names of Java classes that replace variables such as `${file:...}` in values. Classes \
-         cannot be loaded here; write the values themselves.",
+        "Names of the providers that replace placeholders such as `${file:PATH:KEY}` in the \
+         configuration file. The Java class in `config.providers.NAME.class` must be Kafka's \
+         `FileConfigProvider`, `DirectoryConfigProvider` or `EnvVarConfigProvider`. Dynamic \
+         changes are rejected.",
     )
     .low()
     .cluster_wide()
-    .refused(),
+    .read(),
     KeyDef::list(
         "early.start.listeners",
         Null,

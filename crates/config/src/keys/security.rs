@@ -25,10 +25,10 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::string(
         "security.providers",
         Null,
-        "Java classes that bring cryptographic algorithms. Classes cannot be loaded here.",
+        "Java classes that bring cryptographic algorithms. Any class prevents startup.",
     )
     .low()
-    .unused(),
+    .refused(),
     KeyDef::password(
         "delegation.token.secret.key",
         Null,
@@ -77,28 +77,29 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::class(
         "sasl.server.callback.handler.class",
         Null,
-        "Java class that answers a SASL server's questions. Of bearer tokens Kafka's two are known: \
-         with `OAuthBearerUnsecuredValidatorCallbackHandler` they need no signature.",
+        "Java class that verifies a client's credentials. Any class but Kafka's own prevents startup. \
+         With `OAuthBearerUnsecuredValidatorCallbackHandler` bearer tokens need no signature.",
     )
     .read(),
     KeyDef::class(
         "sasl.client.callback.handler.class",
         Null,
-        "Java class that answers a SASL client's questions. Classes cannot be loaded here.",
+        "Java class that supplies a SASL client's credentials. Any class but Kafka's own prevents startup.",
     )
-    .unused(),
+    .refused(),
     KeyDef::class(
         "sasl.login.callback.handler.class",
         Null,
-        "Java class that answers a login's questions. Classes cannot be loaded here.",
+        "Java class that obtains this node's credentials. Any class but Kafka's own prevents startup. \
+         `OAuthBearerLoginCallbackHandler` requests tokens from the token endpoint.",
     )
-    .unused(),
+    .read(),
     KeyDef::class(
         "sasl.login.class",
         Null,
-        "Java class that logs in. Classes cannot be loaded here.",
+        "Java class that logs in. Any class but Kafka's own prevents startup.",
     )
-    .unused(),
+    .refused(),
     KeyDef::int(
         "sasl.login.connect.timeout.ms",
         Null,
@@ -116,7 +117,8 @@ pub(super) const KEYS: &[KeyDef] = &[
         Is("0.8"),
         "Part of a credential's life after which it is renewed.",
     )
-    .per_broker(),
+    .per_broker()
+    .read(),
     KeyDef::double(
         "sasl.login.refresh.window.jitter",
         Is("0.05"),
@@ -140,13 +142,15 @@ pub(super) const KEYS: &[KeyDef] = &[
         Is("100"),
         "First pause after a failed login at the OAuth provider.",
     )
-    .low(),
+    .low()
+    .read(),
     KeyDef::long(
         "sasl.login.retry.backoff.max.ms",
         Is("10000"),
         "Longest pause after a failed login at the OAuth provider.",
     )
-    .low(),
+    .low()
+    .read(),
     KeyDef::int(
         "sasl.server.max.receive.size",
         Is("524288"),
@@ -250,12 +254,14 @@ pub(super) const KEYS: &[KeyDef] = &[
         "sasl.oauthbearer.client.credentials.client.id",
         Null,
         "Client id with which this node asks the OAuth provider for tokens.",
-    ),
+    )
+    .read(),
     KeyDef::password(
         "sasl.oauthbearer.client.credentials.client.secret",
         Null,
         "Secret with which this node asks the OAuth provider for tokens.",
-    ),
+    )
+    .read(),
     KeyDef::int(
         "sasl.oauthbearer.clock.skew.seconds",
         Is("30"),
@@ -280,13 +286,16 @@ pub(super) const KEYS: &[KeyDef] = &[
         Is("100"),
         "First pause after the provider's keys could not be fetched.",
     )
-    .low(),
+    .low()
+    .read(),
     KeyDef::long(
         "sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms",
         Is("10000"),
-        "Longest pause after the provider's keys could not be fetched.",
+        "Longest pause after the provider's keys could not be fetched. At startup, the time after \
+         which the node gives up.",
     )
-    .low(),
+    .low()
+    .read(),
     KeyDef::string(
         "sasl.oauthbearer.jwks.endpoint.url",
         Null,
@@ -295,16 +304,19 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::class(
         "sasl.oauthbearer.jwt.retriever.class",
         Is("org.apache.kafka.common.security.oauthbearer.DefaultJwtRetriever"),
-        "Java class that fetches tokens. Classes cannot be loaded here.",
+        "Java class that fetches tokens. Any class but `DefaultJwtRetriever`, \
+         `ClientCredentialsJwtRetriever` and `FileJwtRetriever` prevents startup.",
     )
-    .unused(),
+    .refused(),
     KeyDef::class(
         "sasl.oauthbearer.jwt.validator.class",
         Is("org.apache.kafka.common.security.oauthbearer.DefaultJwtValidator"),
-        "Java class that checks tokens. Classes cannot be loaded here.",
+        "Java class that validates tokens. Any class but `DefaultJwtValidator` and \
+         `BrokerJwtValidator` prevents startup.",
     )
-    .unused(),
-    KeyDef::string("sasl.oauthbearer.scope", Null, "Scope this node asks tokens for."),
+    .refused(),
+    KeyDef::string("sasl.oauthbearer.scope", Null, "Scope this node asks tokens for.")
+    .read(),
     KeyDef::string(
         "sasl.oauthbearer.scope.claim.name",
         Is("scope"),
@@ -321,7 +333,8 @@ pub(super) const KEYS: &[KeyDef] = &[
         "sasl.oauthbearer.token.endpoint.url",
         Null,
         "Address at which this node asks for tokens.",
-    ),
+    )
+    .read(),
     KeyDef::string(
         "ssl.keystore.location",
         Null,
@@ -413,11 +426,12 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::class(
         "ssl.engine.factory.class",
         Null,
-        "Java class that makes TLS connections. Classes cannot be loaded here.",
+        "Java class that makes TLS connections. Any class but `DefaultSslEngineFactory` prevents \
+         startup.",
     )
     .low()
     .per_broker()
-    .unused(),
+    .refused(),
     KeyDef::string("ssl.keymanager.algorithm", Is("SunX509"), "Java's choice of key manager.")
         .per_broker()
         .unused(),

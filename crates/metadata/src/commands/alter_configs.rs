@@ -10,6 +10,7 @@ use ottla_protocol::messages::{
     IncrementalAlterConfigsResponse, alter_configs_response as replace_response,
     incremental_alter_configs_response as alter_response,
 };
+use ottla_security::jaas::Section;
 
 use super::{Env, Run};
 use crate::command::ApiError;
@@ -180,9 +181,20 @@ fn alter(
         Target::Broker(layer, resource, id) => {
             let broker = effective_broker(&env.config.broker, env.image, id);
             let delta = ottla_config::apply_broker(layer, changes, &broker)?;
+            check_login_modules(&delta)?;
             records(env, &resource, &delta)
         }
     }
+}
+
+/// Rejects a `sasl.jaas.config` that is malformed or names a login module that Ottla does not implement.
+fn check_login_modules(delta: &Delta) -> Result<(), ApiError> {
+    for (key, value) in delta.iter().filter(|(key, _)| key.ends_with("sasl.jaas.config")) {
+        if let Some(Err(error)) = value.as_deref().map(Section::parse) {
+            return Err(ApiError::new(ErrorCode::InvalidRequest, format!("{key}: {error}")));
+        }
+    }
+    Ok(())
 }
 
 fn replace(

@@ -2,6 +2,7 @@
 
 mod bearer;
 pub mod client;
+mod es512;
 mod gssapi;
 mod plain;
 mod scram;

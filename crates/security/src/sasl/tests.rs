@@ -264,6 +264,40 @@ fn a_token_counts_if_the_provider_signed_it_for_us_and_it_is_not_over() {
 }
 
 #[test]
+fn es512_tokens_verify_with_a_key_in_padded_base64() {
+    use base64::Engine as _;
+    use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
+    use p521::ecdsa::signature::Signer;
+    use p521::ecdsa::{Signature, SigningKey};
+    use serde_json::json;
+    let [key, other] =
+        [1, 2].map(|seed| SigningKey::from_slice(&[&[0][..], &[seed; 65]].concat()).unwrap());
+    let point = key.verifying_key().to_sec1_point(false);
+    let (x, y) = point.as_bytes()[1..].split_at(66);
+    let [x, y] = [x, y].map(|bytes| STANDARD.encode(bytes.strip_prefix(&[0]).unwrap_or(bytes)));
+    let padded = json!({"kty": "OKP", "crv": "Ed25519", "x": STANDARD.encode([0xfb; 32])});
+    let set = json!({"keys": [{"kty": "EC", "crv": "P-521", "alg": "ES512", "kid": "one", "x": x, "y": y}, padded]});
+    let keys = Keys::parse(set.to_string().as_bytes()).unwrap();
+    assert_eq!(keys.len(), 2);
+    let validator = Validator { unsecured: false, ..unsecured() };
+    for (header, key, is_accepted, is_unknown) in [
+        (json!({"alg": "ES512", "kid": "one"}), &key, true, false),
+        (json!({"alg": "ES512", "kid": "one"}), &other, false, false),
+        (json!({"alg": "ES512", "kid": "two"}), &key, false, true),
+        (json!({"alg": "ES384", "kid": "one"}), &key, false, false),
+        (json!({"alg": "ES512", "kid": "one", "crit": ["x"], "x": 1}), &key, false, false),
+    ] {
+        let claims = json!({"sub": "alice", "exp": NOW_MS / 1000 + 60});
+        let signed =
+            [&header, &claims].map(|part| URL_SAFE_NO_PAD.encode(part.to_string())).join(".");
+        let signature: Signature = key.sign(signed.as_bytes());
+        let token = format!("{signed}.{}", URL_SAFE_NO_PAD.encode(signature.to_bytes()));
+        assert_eq!(validator.check(&keys, &token, NOW_MS).is_ok(), is_accepted, "{header}");
+        assert_eq!(keys.lacks_key_for(&token), is_unknown, "{header}");
+    }
+}
+
+#[test]
 fn keys_that_could_sign_are_not_used_to_check() {
     for keys in ["", "{}", "{\"keys\":[]}", "{\"keys\":[{\"kty\":\"oct\",\"k\":\"c2VjcmV0\"}]}"] {
         assert!(Keys::parse(keys.as_bytes()).is_err(), "{keys}");

@@ -4,9 +4,11 @@ use std::fmt;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use jsonwebtoken::jwk::{Jwk, PublicKeyUse};
+use jsonwebtoken::jwk::Jwk;
 use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey, Validation};
 use serde_json::{Map, Value};
+
+use super::es512;
 
 /// Largest token that is looked at; a request's size bounds it too.
 const TOKEN_BYTES_MAX: usize = 64 << 10;
@@ -40,8 +42,14 @@ pub struct Keys(Vec<Key>);
 #[derive(Clone)]
 struct Key {
     id: Option<String>,
-    algorithms: Vec<Algorithm>,
-    key: DecodingKey,
+    verifier: Verifier,
+}
+
+#[derive(Clone)]
+enum Verifier {
+    /// A key for one of these algorithms of `jsonwebtoken`.
+    Library(DecodingKey, Vec<Algorithm>),
+    Es512(Box<p521::ecdsa::VerifyingKey>),
 }
 
 impl Keys {
@@ -51,47 +59,82 @@ impl Keys {
     /// # Errors
     /// It is no such document, or has no usable key.
     pub fn parse(json: &[u8]) -> Result<Self, KeysError> {
+        let keys = Self::parse_set(json)?;
+        if keys.is_empty() {
+            return Err(KeysError("none is a public key for signatures".to_owned()));
+        }
+        Ok(keys)
+    }
+
+    /// Like [`Self::parse`], but the set may have no usable key: a provider can withdraw them all.
+    ///
+    /// # Errors
+    /// It is not a JWKS document.
+    pub fn parse_set(json: &[u8]) -> Result<Self, KeysError> {
         let document: Value =
             serde_json::from_slice(json).map_err(|error| KeysError(error.to_string()))?;
         let keys = document.get("keys").and_then(Value::as_array);
         let keys =
             keys.ok_or_else(|| KeysError("a JSON object with keys is expected".to_owned()))?;
-        let usable: Vec<Key> = keys.iter().take(KEYS_MAX).filter_map(Key::parse).collect();
-        if usable.is_empty() {
-            return Err(KeysError(format!(
-                "none of {} is a public key for signatures",
-                keys.len()
-            )));
-        }
-        Ok(Self(usable))
+        Ok(Self(keys.iter().take(KEYS_MAX).filter_map(Key::parse).collect()))
+    }
+
+    /// The number of usable keys.
+    #[must_use]
+    pub fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    /// Whether there is no usable key.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Whether a newer key set could verify the token: its header names none of these keys.
+    #[must_use]
+    pub fn lacks_key_for(&self, token: &str) -> bool {
+        header(token).is_some_and(|header| {
+            let id = header.get("kid").and_then(Value::as_str);
+            id.is_none() || self.0.iter().all(|key| key.id.as_deref() != id)
+        })
     }
 
     /// The claims of a token that one of the keys has signed.
     fn verified(&self, token: &str) -> Result<Claims, TokenError> {
-        let header = jsonwebtoken::decode_header(token).map_err(|_| {
-            TokenError("the token has no signature, or none by a known algorithm".to_owned())
-        })?;
-        let is_it = |key: &&Key| {
-            let is_named = header.kid.is_none() || key.id.is_none() || key.id == header.kid;
-            is_named && key.algorithms.contains(&header.alg)
-        };
-        for key in self.0.iter().filter(is_it) {
-            let mut validation = Validation::new(header.alg);
-            // Times, issuer and audience are looked at afterwards, by the clock of the caller.
-            validation.required_spec_claims.clear();
-            validation.validate_exp = false;
-            validation.validate_aud = false;
-            if let Ok(token) =
-                jsonwebtoken::decode::<Map<String, Value>>(token, &key.key, &validation)
-            {
-                return Ok(Claims(token.claims));
-            }
+        let header = header(token).unwrap_or_default();
+        let text = |name: &str| header.get(name).and_then(Value::as_str);
+        // RFC 7515, section 4.1.11: a recipient rejects critical extensions that it does not implement.
+        let is_es512 = text("alg") == Some(es512::NAME) && !header.contains_key("crit");
+        let algorithm = jsonwebtoken::decode_header(token).ok().map(|header| header.alg);
+        if algorithm.is_none() && !is_es512 {
+            let why = "the token has no signature, or none by a known algorithm";
+            return Err(TokenError(why.to_owned()));
         }
-        Err(TokenError(format!(
-            "no key of the provider has signed the token with {:?}",
-            header.alg
-        )))
+        let id = text("kid");
+        let is_named = |key: &&Key| id.is_none() || key.id.is_none() || key.id.as_deref() == id;
+        let claims = self.0.iter().filter(is_named).find_map(|key| match &key.verifier {
+            Verifier::Es512(key) => is_es512.then(|| es512::verify(key, token))?,
+            Verifier::Library(key, algorithms) => {
+                let mut validation =
+                    Validation::new(algorithm.filter(|one| algorithms.contains(one))?);
+                // Times, issuer and audience are looked at afterwards, by the clock of the caller.
+                validation.required_spec_claims.clear();
+                validation.validate_exp = false;
+                validation.validate_aud = false;
+                jsonwebtoken::decode(token, key, &validation).ok().map(|token| token.claims)
+            }
+        });
+        let name = text("alg").unwrap_or_default();
+        claims.map(Claims).ok_or_else(|| {
+            TokenError(format!("no key of the provider has signed the token with {name}"))
+        })
     }
+}
+
+fn header(token: &str) -> Option<Map<String, Value>> {
+    let (header, _) = token.split_once('.').filter(|_| token.len() <= TOKEN_BYTES_MAX)?;
+    serde_json::from_slice(&URL_SAFE_NO_PAD.decode(header).ok()?).ok()
 }
 
 impl fmt::Debug for Keys {
@@ -102,20 +145,32 @@ impl fmt::Debug for Keys {
 
 impl Key {
     fn parse(value: &Value) -> Option<Self> {
-        let jwk: Jwk = serde_json::from_value(value.clone()).ok()?;
-        if jwk.common.public_key_use.as_ref().is_some_and(|of| *of != PublicKeyUse::Signature) {
+        let mut value = value.clone();
+        // RFC 7518 requires unpadded base64url, but Kafka also accepts padding and the standard alphabet.
+        for name in ["n", "e", "x", "y"] {
+            if let Some(Value::String(number)) = value.get_mut(name) {
+                *number = number.trim_end_matches('=').replace('+', "-").replace('/', "_");
+            }
+        }
+        let text = |name: &str| value.get(name).and_then(Value::as_str);
+        if value.get("use").is_some_and(|usage| !usage.is_null() && usage != "sig") {
             return None;
         }
+        let allows = |algorithm: &str| text("alg").is_none_or(|only| only == algorithm);
+        let id = text("kid").map(str::to_owned);
+        if (text("kty"), text("crv")) == (Some("EC"), Some("P-521")) {
+            let key = es512::key(&value).filter(|_| allows(es512::NAME))?;
+            return Some(Self { id, verifier: Verifier::Es512(Box::new(key)) });
+        }
+        let jwk: Jwk = serde_json::from_value(value.clone()).ok()?;
         let key = DecodingKey::from_jwk(&jwk).ok()?;
         let family = key.family();
         if family == AlgorithmFamily::Hmac {
             return None;
         }
         let mut algorithms = family.algorithms().to_vec();
-        if let Some(only) = value.get("alg").and_then(Value::as_str) {
-            algorithms.retain(|algorithm| format!("{algorithm:?}") == only);
-        }
-        Some(Self { id: jwk.common.key_id, algorithms, key })
+        algorithms.retain(|algorithm| allows(&format!("{algorithm:?}")));
+        Some(Self { id, verifier: Verifier::Library(key, algorithms) })
     }
 }
 

@@ -1,0 +1,120 @@
+//! Keeps secrets out of messages and `DescribeConfigs`: values from config providers, passwords in URLs, and the
+//! lines of a multi-line value that lacks its backslashes.
+
+use std::collections::BTreeMap;
+
+use crate::advice;
+use crate::broker::Settings;
+use crate::def::KeyDef;
+use crate::error::{ConfigError, Warning};
+use crate::keys::find_broker;
+use crate::properties::{self, Property};
+use crate::providers::{self, Host};
+
+const HIDDEN: &str = "[hidden]";
+
+/// Shorter values, such as a node id, also occur in unrelated words and numbers of a message.
+const REDACTED_BYTES_MIN: usize = 4;
+
+/// Most line numbers in one warning.
+const LINES_MAX: usize = 5;
+
+/// What config providers returned, by the name of the setting.
+#[derive(Clone, Default)]
+pub(crate) struct Provided(BTreeMap<String, Vec<String>>);
+
+impl Provided {
+    /// Replaces the placeholders in every setting that Ottla reads.
+    pub(crate) fn resolve(settings: &mut Settings, host: &dyn Host) -> Result<Self, ConfigError> {
+        let written = settings.clone();
+        let mut provided = BTreeMap::new();
+        let is_resolved = |name: &&String| advice::is_known(name) && !providers::is_setting(name);
+        for name in written.keys().filter(is_resolved) {
+            let expanded = providers::expand(&written, name, host)?;
+            if expanded.values.is_empty() {
+                continue;
+            }
+            if is_credential(name) && !expanded.unresolved.is_empty() {
+                return Err(providers::unresolved_credential(name));
+            }
+            settings.insert(name.clone(), expanded.text);
+            provided.insert(name.clone(), expanded.values);
+        }
+        Ok(Self(provided))
+    }
+
+    pub(crate) fn contains(&self, name: &str) -> bool {
+        self.0.contains_key(name)
+    }
+
+    pub(crate) fn redact(&self, message: &str) -> String {
+        let values = self.0.values().flatten();
+        // A message may repeat one item of a list.
+        let parts = values.flat_map(|value| value.split([',', '\n']).chain([value.as_str()]));
+        let mut parts: Vec<&str> =
+            parts.map(str::trim).filter(|part| part.len() >= REDACTED_BYTES_MIN).collect();
+        parts.sort_by_key(|part| std::cmp::Reverse(part.len()));
+        parts.into_iter().fold(message.to_owned(), |message, part| message.replace(part, HIDDEN))
+    }
+
+    pub(crate) fn redact_error(&self, error: ConfigError) -> ConfigError {
+        let is_provided = |key: &str| {
+            self.0.keys().any(|name| find_broker(name).is_some_and(|row| row.name == key))
+        };
+        match error {
+            ConfigError::Value { key, allowed, .. } if is_provided(&key) => {
+                ConfigError::Value { key, value: HIDDEN.to_owned(), allowed: self.redact(&allowed) }
+            }
+            ConfigError::Conflict(message) => ConfigError::Conflict(self.redact(&message)),
+            ConfigError::Unsafe(message) => ConfigError::Unsafe(self.redact(&message)),
+            other => other,
+        }
+    }
+}
+
+/// The settings in the text of a broker's properties file. A line that does not look like a setting is left out, and
+/// the warning gives only its number: it is often a part of a private key or a password.
+///
+/// # Errors
+/// The text is not a properties file.
+pub fn settings_of_file(text: &str) -> Result<(Settings, Option<Warning>), ConfigError> {
+    let (settings, stray): (Vec<_>, Vec<_>) =
+        properties::parse(text)?.into_iter().partition(looks_like_setting);
+    let mut lines: Vec<_> = stray.iter().take(LINES_MAX).map(|one| one.line.to_string()).collect();
+    if stray.len() > LINES_MAX {
+        lines.push(format!("and {} more", stray.len() - LINES_MAX));
+    }
+    let warning = (!stray.is_empty()).then(|| {
+        Warning(format!(
+            "ignored lines that are not broker settings: {}. If a value continues on the next \
+             line, end its line with a backslash",
+            lines.join(", ")
+        ))
+    });
+    Ok((settings.into_iter().map(|one| (one.key, one.value)).collect(), warning))
+}
+
+/// Whether a setting is of type password.
+pub(crate) fn is_credential(name: &str) -> bool {
+    find_broker(name).is_some_and(KeyDef::sensitive)
+}
+
+/// Whether a setting is a URL with a user or a password. A password may contain `/`, so any `@` counts.
+pub(crate) fn is_url_with_credentials(name: &str, value: &str) -> bool {
+    name.ends_with(".url") && value.contains('@')
+}
+
+fn looks_like_setting(Property { key, value, .. }: &Property) -> bool {
+    /// Settings of old Kafka releases that have no dot.
+    const OLD: [&str; 2] = ["host", "port"];
+    let is_name = key.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte));
+    // A token on a line of its own has dots too, but capitals and no value.
+    let is_dotted = key.contains('.')
+        && (!value.trim_matches('=').is_empty() || !key.contains(char::is_uppercase));
+    advice::is_known(key)
+        || (is_name
+            && (is_dotted
+                || key.starts_with("KAFKA_")
+                || OLD.contains(&key.as_str())
+                || advice::advice(key).is_some()))
+}

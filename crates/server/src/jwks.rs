@@ -1,0 +1,119 @@
+//! Fetches the keys that sign a listener's bearer tokens from a JWKS endpoint, on a thread of its own.
+
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
+use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
+
+use ottla_broker::security::Sasl;
+use ottla_client::backoff::Backoff;
+use ottla_client::http::{self, Endpoint};
+use ottla_config::BrokerConfig;
+use ottla_security::sasl::{Keys, Mechanism};
+
+/// Largest JWKS document.
+const KEYS_BYTES_MAX: u64 = 1 << 20;
+
+/// Shortest time between two fetches that unknown key ids cause. Anybody can send such a token.
+const UNKNOWN_KEY_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The JWKS endpoint of one listener.
+pub(crate) struct Jwks {
+    /// Names the endpoint in messages, without secrets.
+    name: String,
+    endpoint: Endpoint,
+    refresh: Duration,
+    backoff: Backoff,
+}
+
+impl Jwks {
+    /// # Errors
+    /// The TLS options of the login module cannot be used.
+    pub(crate) fn new(
+        config: &BrokerConfig,
+        listener: &str,
+        sasl: &Sasl,
+        url: &str,
+    ) -> Result<Self, String> {
+        let number =
+            |key: &str| config.mechanism_number(listener, Mechanism::OauthBearer.name(), key);
+        let refresh_ms = number("sasl.oauthbearer.jwks.endpoint.refresh.ms").unwrap_or_default();
+        Ok(Self {
+            name: format!("the JWKS at {}", config.redact(&http::without_credentials(url))),
+            endpoint: Endpoint::new(url, sasl.bearer_module())?,
+            refresh: Duration::from_millis(refresh_ms.clamp(1000, i32::MAX.into()).unsigned_abs()),
+            backoff: Backoff::read("sasl.oauthbearer.jwks.endpoint.retry.backoff", number),
+        })
+    }
+
+    /// Fetches the first keys. As in Kafka, retries end once the longest backoff has passed.
+    ///
+    /// # Errors
+    /// There are no keys, so nobody could authenticate.
+    pub(crate) fn load_first(&self, sasl: &Sasl) -> Result<(), String> {
+        let started = Instant::now();
+        let mut failures = 0;
+        while let Err(error) = self.load(sasl) {
+            failures += 1;
+            let Some(left) = self.backoff.max().checked_sub(started.elapsed()) else {
+                return Err(format!(
+                    "no client could authenticate with a bearer token: {error}. Check \
+                     sasl.oauthbearer.jwks.endpoint.url, or raise \
+                     sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms to wait longer"
+                ));
+            };
+            std::thread::sleep(self.backoff.after(failures).min(left));
+        }
+        Ok(())
+    }
+
+    /// Refreshes the keys for as long as the listener exists.
+    pub(crate) fn spawn(self, sasl: &Arc<Sasl>) -> std::io::Result<()> {
+        // One pending request stands for any number of tokens.
+        let (sender, unknown_keys) = mpsc::sync_channel(1);
+        sasl.on_unknown_key(move || {
+            let _ = sender.try_send(());
+        });
+        let sasl = Arc::downgrade(sasl);
+        let thread = std::thread::Builder::new().name("ottla-jwks".to_owned());
+        thread.spawn(move || self.refresh(&sasl, &unknown_keys)).map(drop)
+    }
+
+    fn refresh(&self, sasl: &Weak<Sasl>, unknown_keys: &Receiver<()>) {
+        let mut failures: u32 = 0;
+        let mut limited_until = Instant::now();
+        loop {
+            let pause = if failures == 0 { self.refresh } else { self.backoff.after(failures) };
+            let due = Instant::now() + pause;
+            std::thread::sleep(limited_until.min(due).saturating_duration_since(Instant::now()));
+            match unknown_keys.recv_timeout(due.saturating_duration_since(Instant::now())) {
+                Ok(()) => limited_until = Instant::now() + UNKNOWN_KEY_INTERVAL,
+                Err(RecvTimeoutError::Timeout) => {}
+                Err(RecvTimeoutError::Disconnected) => return,
+            }
+            let Some(sasl) = sasl.upgrade() else { return };
+            match self.load(&sasl) {
+                Ok(()) => failures = 0,
+                Err(error) => {
+                    if failures == 0 {
+                        tracing::warn!("cannot refresh the keys for bearer tokens: {error}");
+                    }
+                    failures = failures.saturating_add(1);
+                }
+            }
+        }
+    }
+
+    /// The old keys stay in use unless the endpoint returns a key set. An empty set withdraws them all.
+    fn load(&self, sasl: &Sasl) -> Result<(), String> {
+        let name = &self.name;
+        let body = self.endpoint.get(KEYS_BYTES_MAX).map_err(|error| format!("{name}: {error}"))?;
+        let keys = Keys::parse_set(&body).map_err(|error| format!("{name}: {error}"))?;
+        let count = keys.len();
+        sasl.set_keys(keys);
+        if count == 0 {
+            return Err(format!("{name} has no public key for signatures"));
+        }
+        tracing::info!("read {count} keys for bearer tokens from {name}");
+        Ok(())
+    }
+}
