@@ -39,7 +39,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has {{ $value | humanizePercentage }} of {{ $labels.directory }} left"
       - alert: OttlaCertificateEnds
-        expr: ottla_certificate_days < 14
+        expr: ottla_certificate_days < 14 and on (instance) ottla_troubles{cause="certificate"} > 0
         labels: {severity: warning}
         annotations:
           summary: "The certificate of {{ $labels.listener }} at {{ $labels.instance }} ends in {{ $value }} days"

@@ -20,6 +20,7 @@ mod second_codec;
 #[path = "../../crates/protocol/tests/support/mod.rs"]
 #[allow(dead_code, reason = "shared with the tests of the protocol")]
 mod support;
+mod trust;
 
 pub use batches::batches;
 pub use broker::broker;
@@ -28,6 +29,7 @@ pub use files::files;
 pub use log::log;
 pub use messages::{message, request};
 pub use node::node;
+pub use trust::trust;
 
 /// One fuzz target.
 pub struct Target {
@@ -51,4 +53,5 @@ pub const TARGETS: &[Target] = &[
     Target { name: "node", run: node, seeds: node::seeds, rounds: 6_000 },
     Target { name: "broker", run: broker, seeds: broker::seeds, rounds: 3_000 },
     Target { name: "config", run: config, seeds: config::seeds, rounds: 6_000 },
+    Target { name: "trust", run: trust, seeds: trust::seeds, rounds: 10_000 },
 ];

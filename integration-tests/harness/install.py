@@ -67,6 +67,7 @@ NEEDS = {
     "scale": ["venv"],
     "quotas": ["venv", "tools"],
     "silence": [],
+    "certificates": [],
     "tls": ["venv", "kcat", "java", "go", "node", "tools", "kafka"],
     "kerberos": ["venv", "kcat", "java", "go", "kafka", "kdc"],
     "telemetry": ["venv", "tools"],

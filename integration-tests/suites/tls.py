@@ -211,8 +211,8 @@ def serial(listener="OPEN"):
     return shake_hands(NODE.at(listener))[0]["serialNumber"]
 
 
-def troubles():
-    with urllib.request.urlopen(f"http://127.0.0.1:{NODE.admin_port}/troubles", timeout=10) as answer:
+def troubles(node=NODE):
+    with urllib.request.urlopen(f"http://127.0.0.1:{node.admin_port}/troubles", timeout=10) as answer:
         return [one["sentence"] for one in json.load(answer)["troubles"] if one["cause"] == "certificate"]
 
 
@@ -274,6 +274,21 @@ def new_keys_by_a_setting_are_tried_first():
     status, out, err = alter(FILES / "next.p12")
     expect(status, 0, out + err)
     until("the new certificate", lambda: serial() != before)
+
+
+@scenario
+def a_short_lived_certificate_is_a_trouble_only_near_its_expiry():
+    needs_ottla()
+    FILES.sign("fresh", "localhost", days=1)
+    FILES.sign("due", "localhost", days=0)
+    node = Node({"FRESH": "SSL", "DUE": "SSL"}, {
+        **KEYS, **{f"listener.name.{name}.ssl.keystore.location": FILES / f"{name}.p12" for name in ("fresh", "due")}})
+    try:
+        node.start()
+        until("a trouble", lambda: troubles(node))
+        expect([sentence for sentence in troubles(node) if "listener DUE" not in sentence], [], "other troubles")
+    finally:
+        node.remove()
 
 
 @scenario

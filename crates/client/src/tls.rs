@@ -96,12 +96,22 @@ pub fn problem(error: &io::Error) -> Option<String> {
             CertificateError::NotValidForName => {
                 "its certificate is for other names: reach it by one of them".to_owned()
             }
+            CertificateError::NotValidForNameContext { expected, presented }
+                if presented.is_empty() =>
+            {
+                format!(
+                    "its certificate is not for {}: it has no subject alternative name, so reissue \
+                     it with one",
+                    expected.to_str()
+                )
+            }
             CertificateError::NotValidForNameContext { expected, presented } => format!(
                 "its certificate is not for {}, but for {}: reach it by such a name, or give it a \
                  certificate with this one",
                 expected.to_str(),
                 presented.iter().map(|name| bare(name)).collect::<Vec<_>>().join(", ")
             ),
+            CertificateError::Other(reason) => format!("its certificate is not accepted: {reason}"),
             other => format!("its certificate is not accepted: {other}"),
         },
         Error::AlertReceived(AlertDescription::CertificateRequired) => {
@@ -124,10 +134,9 @@ pub fn problem(error: &io::Error) -> Option<String> {
     })
 }
 
-/// `DnsName("localhost")` as `localhost`.
+/// `DNS:localhost` as `localhost`.
 fn bare(name: &str) -> &str {
-    let inner = name.split_once('(').map_or(name, |(_, inner)| inner);
-    inner.trim_end_matches(')').trim_matches('"')
+    name.strip_prefix("DNS:").or_else(|| name.strip_prefix("IP:")).unwrap_or(name)
 }
 
 #[cfg(test)]
@@ -138,7 +147,7 @@ mod tests {
 
     #[test]
     fn names_are_bare() {
-        for (name, want) in [("DnsName(\"a\")", "a"), ("IpAddress(0::1)", "0::1"), ("a", "a")] {
+        for (name, want) in [("DNS:a", "a"), ("IP:::1", "::1"), ("a", "a")] {
             assert_eq!(bare(name), want);
         }
     }

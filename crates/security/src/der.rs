@@ -6,6 +6,8 @@ pub(crate) const OBJECT_ID: u8 = 0x06;
 pub(crate) const INTEGER: u8 = 0x02;
 /// `[0]`, constructed.
 pub(crate) const CONTEXT_0: u8 = 0xa0;
+/// `[1]`, constructed.
+pub(crate) const CONTEXT_1: u8 = 0xa1;
 
 /// One value with its tag and length.
 pub(crate) fn value(tag: u8, content: &[u8]) -> Vec<u8> {

@@ -2,14 +2,22 @@
 #![allow(clippy::disallowed_methods, reason = "the tools write files")]
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "a test")]
 
+mod trust_inputs;
+
 use std::path::PathBuf;
 use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use ottla_security::tls::{ClientAuth, Files, MappingRules, Names, Settings, TlsError};
-use rustls::pki_types::{ServerName, UnixTime};
-use rustls::{ClientConnection, ServerConnection};
+use proptest::prelude::*;
+use proptest::sample::Index;
+use proptest::test_runner::RngSeed;
+use rustls::crypto::ring::sign::any_supported_type;
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::{ClientConfig, ClientConnection, ServerConfig, ServerConnection};
 
 /// A directory for the tools' files.
 struct Dir(PathBuf);
@@ -63,31 +71,40 @@ impl Dir {
         let server = settings.server(&files).map_err(|error| error.to_string())?;
         let (settings, files) = self.settings(client);
         let client = settings.client(&files).map_err(|error| error.to_string())?;
-        let name = ServerName::try_from(name.to_owned()).unwrap();
-        let mut client = ClientConnection::new(client, name).unwrap();
-        let mut server = ServerConnection::new(Arc::clone(&server.config)).unwrap();
-        while client.is_handshaking() || server.is_handshaking() || client.wants_write() {
-            let mut bytes = Vec::new();
-            while client.wants_write() {
-                client.write_tls(&mut bytes).unwrap();
-            }
-            let mut rest = &bytes[..];
-            while !rest.is_empty() {
-                server.read_tls(&mut rest).unwrap();
-                server.process_new_packets().map_err(|error| format!("server: {error}"))?;
-            }
-            let mut bytes = Vec::new();
-            while server.wants_write() {
-                server.write_tls(&mut bytes).unwrap();
-            }
-            let mut rest = &bytes[..];
-            while !rest.is_empty() {
-                client.read_tls(&mut rest).unwrap();
-                client.process_new_packets().map_err(|error| format!("client: {error}"))?;
-            }
-        }
-        Ok(server.peer_certificates().map(|chain| Names::of(&chain[0]).unwrap()))
+        connect(server.config, client, name)
     }
+}
+
+/// Runs a handshake in memory, and returns the names in the client's certificate.
+fn connect(
+    server: Arc<ServerConfig>,
+    client: Arc<ClientConfig>,
+    name: &str,
+) -> Result<Option<Names>, String> {
+    let name = ServerName::try_from(name.to_owned()).unwrap();
+    let mut client = ClientConnection::new(client, name).unwrap();
+    let mut server = ServerConnection::new(server).unwrap();
+    while client.is_handshaking() || server.is_handshaking() || client.wants_write() {
+        let mut bytes = Vec::new();
+        while client.wants_write() {
+            client.write_tls(&mut bytes).unwrap();
+        }
+        let mut rest = &bytes[..];
+        while !rest.is_empty() {
+            server.read_tls(&mut rest).unwrap();
+            server.process_new_packets().map_err(|error| format!("server: {error}"))?;
+        }
+        let mut bytes = Vec::new();
+        while server.wants_write() {
+            server.write_tls(&mut bytes).unwrap();
+        }
+        let mut rest = &bytes[..];
+        while !rest.is_empty() {
+            client.read_tls(&mut rest).unwrap();
+            client.process_new_packets().map_err(|error| format!("client: {error}"))?;
+        }
+    }
+    Ok(server.peer_certificates().map(|chain| Names::of(&chain[0]).unwrap()))
 }
 
 impl Drop for Dir {
@@ -317,4 +334,206 @@ fn a_subject_reads_as_in_java() {
     assert_eq!(names.subject, String::from_utf8_lossy(&java.stdout), "{java:?}");
     let rules = MappingRules::parse(r"RULE:CN=(\w+).*/$1/L").unwrap();
     assert_eq!(rules.user(&names.subject).as_deref(), Some("j\u{fc}rgen"));
+}
+
+const CA: &str = "basicConstraints=CA:TRUE";
+const LEAF: &str = "basicConstraints=CA:FALSE";
+
+impl Dir {
+    /// Writes `NAME.crt`, and `NAME.pem` with the key, the certificate and the issuer's certificate.
+    /// `options` are for `openssl req`. No extensions make a version 1 certificate.
+    fn issue(&self, name: &str, issuer: &str, extensions: &str, options: &str) {
+        self.run(&format!("openssl ecparam -name prime256v1 -genkey -noout -out {name}.key"));
+        let key = if options.contains("-newkey") { "-nodes -keyout" } else { "-key" };
+        self.run(&format!("openssl req -new {key} {name}.key -subj /CN={name} -out csr {options}"));
+        self.write("extensions", extensions);
+        let extensions = if extensions.is_empty() { "" } else { "-extfile extensions" };
+        let signer = match issuer == name {
+            true => format!("-signkey {name}.key"),
+            false => format!("-CA {issuer}.crt -CAkey {issuer}.key"),
+        };
+        self.run(&format!("openssl x509 -req -in csr -out {name}.crt {signer} {extensions}"));
+        let parts = [format!("{name}.key"), format!("{name}.crt"), format!("{issuer}.crt")];
+        self.write(&format!("{name}.pem"), &parts.map(|part| self.text(&part)).concat());
+    }
+
+    /// Authenticates `CLIENT.pem` at a listener with the key `localhost.pem` and these trust settings.
+    fn authenticate(&self, trust: &str, client: &str) -> Result<String, String> {
+        let server = format!(
+            "ssl.keystore.type=PEM ssl.keystore.location=localhost.pem ssl.client.auth=required {trust}"
+        );
+        let client = format!(
+            "{PEM} ssl.keystore.location={client}.pem ssl.truststore.location=localhost.crt"
+        );
+        Ok(self.shake_hands(&server, &client, "localhost")?.unwrap().subject)
+    }
+}
+
+fn trusting(name: &str) -> String {
+    format!("ssl.truststore.type=PEM ssl.truststore.location={name}.crt")
+}
+
+#[test]
+fn a_trusted_certificate_issues_others_only_if_it_is_a_ca() {
+    let dir = Dir::new();
+    dir.issue("localhost", "localhost", LEAF, "");
+    for (extensions, want) in [
+        (LEAF, "CN=alice signed another certificate but is not a CA"),
+        ("keyUsage=keyCertSign", "is not a CA"),
+        ("basicConstraints=CA:TRUE\nkeyUsage=digitalSignature", "lacks keyCertSign"),
+        (CA, "Ok(\"CN=admin\")"),
+    ] {
+        dir.issue("alice", "alice", extensions, "");
+        dir.issue("admin", "alice", LEAF, "");
+        assert_eq!(dir.authenticate(&trusting("alice"), "alice").unwrap(), "CN=alice");
+        let as_client = dir.authenticate(&trusting("alice"), "admin");
+        assert!(format!("{as_client:?}").contains(want), "{extensions}: {as_client:?}");
+        let server = format!("{PEM} ssl.keystore.location=admin.pem");
+        let as_server = dir.shake_hands(&server, &trusting("alice"), "admin");
+        assert_eq!(as_server.is_ok(), as_client.is_ok(), "{extensions}: {as_server:?}");
+    }
+}
+
+#[test]
+fn a_key_entry_in_a_trust_store_trusts_only_its_own_certificate() {
+    let dir = Dir::new();
+    dir.issue("ca", "ca", CA, "");
+    dir.issue("localhost", "ca", LEAF, "");
+    dir.issue("other", "ca", LEAF, "");
+    dir.run("openssl pkcs12 -export -in localhost.pem -out p12 -passout pass:secret1");
+    dir.run("openssl pkcs12 -export -in localhost.pem -out empty -passout pass:");
+    dir.run(
+        "keytool -importkeystore -srckeystore p12 -srcstorepass secret1 -destkeystore jks \
+         -deststoretype JKS -deststorepass secret1",
+    );
+    for (file, password) in [("p12", "secret1"), ("jks", "secret1"), ("empty", "")] {
+        let trust = format!("ssl.truststore.location={file} ssl.truststore.password={password}");
+        assert_eq!(dir.authenticate(&trust, "localhost").unwrap(), "CN=localhost", "{file}");
+        let error = dir.authenticate(&trust, "other").unwrap_err();
+        assert!(error.contains("UnknownIssuer"), "{file}: {error}");
+    }
+}
+
+#[test]
+fn client_certificates_are_accepted_as_in_java_and_rejected_with_the_reason() {
+    let dir = Dir::new();
+    dir.issue("localhost", "localhost", LEAF, "");
+    dir.issue("root", "root", CA, "");
+    dir.issue("ca", "root", &format!("{CA}\nnameConstraints=excluded;DNS:bad.test"), "");
+    for (extensions, options, want) in [
+        ("", "", "Ok("),
+        (CA, "", "Ok("),
+        ("certificatePolicies=critical,1.2.3.4", "", "Ok("),
+        ("1.2.3.4=critical,ASN1:NULL", "", "unsupported critical extension 1.2.3.4"),
+        ("keyUsage=keyAgreement", "", "without digitalSignature"),
+        ("extendedKeyUsage=serverAuth", "", "without clientAuth"),
+        ("subjectAltName=DNS:a.bad.test", "", "has the name DNS:a.bad.test"),
+        (LEAF, "-newkey rsa:1024", "1024 bits, which is too weak"),
+        (LEAF, "-newkey ed448", "an Ed448 key, which is not supported"),
+    ] {
+        dir.issue("alice", "ca", extensions, options);
+        let got = format!("{:?}", dir.authenticate(&trusting("root"), "alice"));
+        assert!(got.contains(want), "{extensions} {options}: {got}");
+    }
+}
+
+#[test]
+fn keys_of_keytool_work_on_both_sides() {
+    let dir = Dir::new();
+    for (index, (algorithm, protocols)) in [
+        ("EC -groupname secp256r1", &["TLSv1.2", "TLSv1.3"][..]),
+        ("EC -groupname secp521r1", &["TLSv1.2", "TLSv1.3"]),
+        ("RSASSA-PSS -keysize 2048", &["TLSv1.3"]),
+    ]
+    .into_iter()
+    .enumerate()
+    {
+        dir.run(&format!(
+            "keytool -genkeypair -keyalg {algorithm} -dname CN=localhost -keystore {index} \
+             -storepass secret1"
+        ));
+        for protocol in ["TLSv1.2", "TLSv1.3"] {
+            let settings = format!(
+                "ssl.keystore.location={index} ssl.keystore.password=secret1 ssl.client.auth=required \
+                 ssl.truststore.location={index} ssl.truststore.password=secret1 \
+                 ssl.enabled.protocols={protocol}"
+            );
+            let got = format!("{:?}", dir.shake_hands(&settings, &settings, "localhost"));
+            let want = if protocols.contains(&protocol) { "Ok(Some(" } else { "needs TLSv1.3" };
+            assert!(got.contains(want), "{algorithm}, {protocol}: {got}");
+        }
+    }
+}
+
+#[test]
+fn a_server_certificate_is_checked_for_its_host_and_usage() {
+    let dir = Dir::new();
+    dir.issue("root", "root", CA, "");
+    dir.issue("ca", "root", &format!("{CA}\nnameConstraints=permitted;DNS:kafka.test"), "");
+    for (common_name, extensions, host, is_accepted) in [
+        ("*.kafka.test", LEAF, "b1.kafka.test", true),
+        ("*.kafka.test", "", "b1.kafka.test", true),
+        ("*.kafka.test", LEAF, "a.b1.kafka.test", false),
+        ("*.kafka.test", "subjectAltName=DNS:b2.kafka.test", "b1.kafka.test", false),
+        ("*.kafka.test", "subjectAltName=IP:127.0.0.1", "b1.kafka.test", true),
+        ("*.other.test", LEAF, "b1.other.test", false),
+        ("127.0.0.1", LEAF, "127.0.0.1", false),
+        ("a", "subjectAltName=DNS:*.kafka.test,IP:::1", "::1", true),
+        ("b1.kafka.test", "extendedKeyUsage=clientAuth", "b1.kafka.test", false),
+    ] {
+        dir.issue("server", "ca", extensions, &format!("-subj /CN={common_name}"));
+        let server = format!("{PEM} ssl.keystore.location=server.pem");
+        let got = dir.shake_hands(&server, &trusting("root"), host);
+        assert_eq!(got.is_ok(), is_accepted, "{common_name}, {extensions}, {host}: {got:?}");
+    }
+}
+
+#[test]
+fn a_certificate_is_useless_without_its_private_key() {
+    let dir = Dir::new();
+    dir.issue("localhost", "localhost", LEAF, "");
+    dir.issue("thief", "thief", LEAF, "");
+    let (settings, files) = dir.settings(&format!("{PEM} ssl.keystore.location=thief.pem"));
+    let mut server = (*settings.server(&files).unwrap().config).clone();
+    let key = PrivateKeyDer::from_pem_slice(dir.text("thief.key").as_bytes()).unwrap();
+    let stolen = CertificateDer::from_pem_slice(dir.text("localhost.crt").as_bytes()).unwrap();
+    let pair = CertifiedKey::new(vec![stolen], any_supported_type(&key).unwrap());
+    server.cert_resolver = Arc::new(SingleCertAndKey::from(pair));
+    for protocol in ["TLSv1.2", "TLSv1.3"] {
+        let (settings, files) =
+            dir.settings(&format!("{} ssl.enabled.protocols={protocol}", trusting("localhost")));
+        let error =
+            connect(Arc::new(server.clone()), settings.client(&files).unwrap(), "localhost");
+        assert_eq!(error.unwrap_err(), "client: invalid peer certificate: BadSignature");
+    }
+}
+
+#[test]
+fn the_seeds_of_the_fuzz_target_are_accepted() {
+    for (index, seed) in trust_inputs::seeds().iter().enumerate() {
+        assert!(trust_inputs::run(seed), "seed {index}");
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig {
+        cases: 2000,
+        rng_seed: RngSeed::Fixed(34),
+        failure_persistence: None,
+        ..ProptestConfig::default()
+    })]
+
+    #[test]
+    fn damaged_stores_and_certificates_cause_no_panic_and_forge_nothing(
+        seed: Index,
+        changes in prop::collection::vec(any::<(Index, u8)>(), 1..4),
+        cut in prop::option::weighted(0.1, any::<Index>()),
+    ) {
+        let mut input = seed.get(&trust_inputs::seeds()).clone();
+        for (at, byte) in changes {
+            *at.get_mut(&mut input) = byte;
+        }
+        input.truncate(cut.map_or(usize::MAX, |cut| cut.index(input.len())));
+        trust_inputs::run(&input);
+    }
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use ottla_broker::Broker;
 use ottla_config::{BrokerConfig, SecurityProtocol};
 use ottla_net::ListenerTls;
-use ottla_security::tls::{Files, MappingRules, Names, Server, Settings, TlsError};
+use ottla_security::tls::{Files, Lifetime, MappingRules, Names, Server, Settings, TlsError};
 use parking_lot::Mutex;
 use rustls::ClientConfig;
 use rustls::pki_types::UnixTime;
@@ -20,7 +20,7 @@ use crate::error::StartError;
 /// a file that is being written.
 pub(crate) const LOOK_EVERY: Duration = Duration::from_secs(2);
 
-/// A certificate that ends sooner is a trouble.
+/// A certificate that expires sooner is a trouble, once it is in the last quarter of its lifetime.
 const DAYS_WARNED: i64 = 30;
 
 /// The keys of all listeners with TLS: those of this node, and those of others that it connects to.
@@ -44,6 +44,7 @@ struct State {
     /// and when they were read last.
     tried: u64,
     names: Option<Names>,
+    lifetime: Option<Lifetime>,
     client: Result<Arc<ClientConfig>, String>,
     /// Why what is there now is not used.
     problem: Option<String>,
@@ -52,6 +53,7 @@ struct State {
 /// What was made of settings and files.
 struct Made {
     server: Option<Server>,
+    lifetime: Option<Lifetime>,
     client: Result<Arc<ClientConfig>, TlsError>,
     settings: Settings,
 }
@@ -161,6 +163,7 @@ impl Kept {
             seen: source,
             tried: source,
             names: made.server.as_ref().map(|server| server.names.clone()),
+            lifetime: made.lifetime,
             client: made.client.map_err(|error| described(config, listener, &error)),
             problem: None,
         };
@@ -206,7 +209,7 @@ impl Kept {
                     let days = days_until(new.names.not_after);
                     tracing::info!(listener, days, "new connections get the new certificate");
                     tls.replace(new.config);
-                    state.names = Some(new.names);
+                    (state.names, state.lifetime) = (Some(new.names), made.lifetime);
                 }
                 state.client = made.client.map_err(|error| described(config, listener, &error));
                 (state.source, state.problem) = (now, None);
@@ -220,7 +223,8 @@ impl Kept {
     }
 
     fn ends_soon(&self) -> Option<String> {
-        let days = self.days().filter(|days| *days < DAYS_WARNED)?;
+        let is_overdue = self.state.lock().lifetime?.is_renewal_overdue(now_seconds());
+        let days = self.days().filter(|days| is_overdue && *days < DAYS_WARNED)?;
         let listener = &self.listener;
         let when = match days {
             ..0 => "has ended, and clients refuse it".to_owned(),
@@ -235,9 +239,12 @@ impl Kept {
     }
 }
 
+fn now_seconds() -> i64 {
+    i64::try_from(UnixTime::now().as_secs()).unwrap_or(i64::MAX)
+}
+
 fn days_until(seconds: i64) -> i64 {
-    let now = i64::try_from(UnixTime::now().as_secs()).unwrap_or(i64::MAX);
-    (seconds - now).div_euclid(24 * 60 * 60)
+    (seconds - now_seconds()).div_euclid(24 * 60 * 60)
 }
 
 /// The listeners of other nodes that this one connects to: those of controllers, and of brokers.
@@ -307,8 +314,9 @@ fn files(settings: &Settings) -> Result<Files, TlsError> {
 fn make(config: &BrokerConfig, listener: &str, serves: bool) -> Result<Made, TlsError> {
     let settings = settings(config, listener, &mut DefaultHasher::new())?;
     let files = files(&settings)?;
-    let server = serves.then(|| settings.server(&files)).transpose()?;
-    Ok(Made { server, client: settings.client(&files), settings })
+    let served = serves.then(|| settings.server_with_lifetime(&files)).transpose()?;
+    let (server, lifetime) = served.unzip();
+    Ok(Made { server, lifetime, client: settings.client(&files), settings })
 }
 
 /// An error with the listener, and with the key as it is written.

@@ -2,7 +2,8 @@
 
 use std::fmt::Write;
 
-use x509_parser::der_parser::asn1_rs::{Any, Tag};
+use unicode_normalization::UnicodeNormalization;
+use x509_parser::der_parser::asn1_rs::{Any, Oid, Tag};
 use x509_parser::prelude::{FromDer, GeneralName, X509Certificate, X509Name};
 use x509_parser::x509::AttributeTypeAndValue;
 
@@ -24,6 +25,73 @@ pub struct Changes {
     pub subject: bool,
     /// `ssl.allow.san.changes`.
     pub alternatives: bool,
+}
+
+/// The validity period of a certificate, in seconds since 1970.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Lifetime {
+    not_before: i64,
+    not_after: i64,
+}
+
+impl Lifetime {
+    /// Reads the period of a DER certificate; `None` if it is malformed.
+    #[must_use]
+    pub fn of(der: &[u8]) -> Option<Self> {
+        let certificate = parse(der)?;
+        let validity = certificate.validity();
+        let (not_before, not_after) = (validity.not_before, validity.not_after);
+        Some(Self { not_before: not_before.timestamp(), not_after: not_after.timestamp() })
+    }
+
+    /// Whether the certificate is in the last quarter of its lifetime at `now`, or has expired.
+    /// Automated issuers such as cert-manager renew a certificate when a third is left.
+    #[must_use]
+    pub fn is_renewal_overdue(self, now: i64) -> bool {
+        now > self.not_after - (self.not_after - self.not_before).max(0) / 4
+    }
+}
+
+/// A distinguished name in the form that Java compares: for printable and UTF-8 strings, the case,
+/// repeated spaces and the string type do not count.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct CanonicalName(Vec<Vec<(Vec<u8>, Value)>>);
+
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Value {
+    Text(String),
+    Encoded(u32, Vec<u8>),
+}
+
+impl CanonicalName {
+    pub(super) fn of(name: &X509Name<'_>) -> Self {
+        let parts = name.iter().map(|part| {
+            let mut attributes: Vec<_> = part.iter().map(canonical).collect();
+            attributes.sort();
+            attributes
+        });
+        Self(parts.collect())
+    }
+
+    pub(super) fn starts_with(&self, base: &Self) -> bool {
+        self.0.starts_with(&base.0)
+    }
+}
+
+fn canonical(attribute: &AttributeTypeAndValue<'_>) -> (Vec<u8>, Value) {
+    let (id, value) = (attribute.attr_type(), attribute.attr_value());
+    let dotted = dotted(id);
+    let is_text = matches!(value.tag(), Tag::PrintableString | Tag::Utf8String)
+        && KEYWORDS.iter().any(|(known, _)| *known == dotted);
+    let value = match string(value).filter(|_| is_text) {
+        Some(text) => {
+            let words = text.trim_matches(|c| c <= ' ').split(' ').filter(|word| !word.is_empty());
+            let text = words.collect::<Vec<_>>().join(" ");
+            Value::Text(text.to_uppercase().to_lowercase().nfkd().collect())
+        }
+        None => Value::Encoded(value.tag().0, value.data.to_vec()),
+    };
+    (id.as_bytes().to_vec(), value)
 }
 
 impl Names {
@@ -64,15 +132,24 @@ pub(super) fn parse(der: &[u8]) -> Option<X509Certificate<'_>> {
     X509Certificate::from_der(der).ok().map(|(_, certificate)| certificate)
 }
 
-/// The public key with its algorithm, in DER.
-pub(super) fn public_key(der: &[u8]) -> Option<Vec<u8>> {
-    Some(parse(der)?.public_key().raw.to_vec())
+/// An object identifier as dotted decimals. The conversion takes quadratic time, so an identifier
+/// that is longer than any real one is written as a list of bytes.
+pub(super) fn dotted(id: &Oid<'_>) -> String {
+    const BYTES_MAX: usize = 128;
+    match id.as_bytes() {
+        bytes if bytes.len() > BYTES_MAX => format!("{bytes:02x?}"),
+        _ => id.to_id_string(),
+    }
+}
+
+pub(super) fn is_self_issued(certificate: &X509Certificate<'_>) -> bool {
+    CanonicalName::of(certificate.subject()) == CanonicalName::of(certificate.issuer())
 }
 
 /// Whether `above` bears the name of the issuer of `below`.
 pub(super) fn issued(above: &[u8], below: &[u8]) -> bool {
     let (Some(above), Some(below)) = (parse(above), parse(below)) else { return false };
-    above.subject().as_raw() == below.issuer().as_raw()
+    CanonicalName::of(above.subject()) == CanonicalName::of(below.issuer())
 }
 
 pub(super) fn alternatives<'a>(certificate: &X509Certificate<'a>) -> Vec<GeneralName<'a>> {
@@ -80,7 +157,7 @@ pub(super) fn alternatives<'a>(certificate: &X509Certificate<'a>) -> Vec<General
     names.map(|names| names.value.general_names.clone()).unwrap_or_default()
 }
 
-fn text(name: &GeneralName<'_>) -> String {
+pub(super) fn text(name: &GeneralName<'_>) -> String {
     match name {
         GeneralName::DNSName(name) => format!("DNS:{name}"),
         GeneralName::IPAddress(bytes) => {
@@ -108,14 +185,14 @@ const KEYWORDS: [(&str, &str); 9] = [
 ];
 
 /// A distinguished name as `X500Principal.getName()` gives it: the last part first.
-fn subject(name: &X509Name<'_>) -> String {
+pub(super) fn subject(name: &X509Name<'_>) -> String {
     let parts: Vec<String> =
         name.iter().map(|part| part.iter().map(attribute).collect::<Vec<_>>().join("+")).collect();
     parts.into_iter().rev().collect::<Vec<_>>().join(",")
 }
 
 fn attribute(attribute: &AttributeTypeAndValue<'_>) -> String {
-    let id = attribute.attr_type().to_id_string();
+    let id = dotted(attribute.attr_type());
     let value = attribute.attr_value();
     match (KEYWORDS.iter().find(|(known, _)| *known == id), string(value)) {
         (Some((_, keyword)), Some(text)) => format!("{keyword}={}", escaped(&text)),
@@ -167,4 +244,17 @@ fn escaped(text: &str) -> String {
         out.push(c);
     }
     out
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn renewal_is_overdue_in_the_last_quarter() {
+        let day = Lifetime { not_before: 1000, not_after: 1000 + 24 * 3600 };
+        for (hour, want) in [(0, false), (16, false), (18, false), (19, true), (25, true)] {
+            assert_eq!(day.is_renewal_overdue(1000 + hour * 3600), want, "hour {hour}");
+        }
+    }
 }

@@ -11,6 +11,7 @@ pub(super) const MAGIC: [u8; 4] = [0xfe, 0xed, 0xfe, 0xed];
 pub(super) struct Jks {
     /// Keys in PKCS#8, each with its certificates.
     pub(super) keys: Vec<(Vec<u8>, Vec<Vec<u8>>)>,
+    /// The trusted certificates, and the first certificate of each key entry.
     pub(super) trusted: Vec<Vec<u8>>,
 }
 
@@ -45,9 +46,11 @@ pub(super) fn read(
             1 => {
                 let protected = rest.bytes()?;
                 let count = rest.number()?;
-                let chain: Result<_, _> = (0..count).map(|_| rest.certificate(version)).collect();
+                let chain = (0..count).map(|_| rest.certificate(version));
+                let chain: Vec<_> = chain.collect::<Result<_, _>>()?;
+                store.trusted.extend(chain.first().cloned());
                 if let Some(password) = key_password {
-                    store.keys.push((unprotect(protected, password)?, chain?));
+                    store.keys.push((unprotect(protected, password)?, chain));
                 }
             }
             2 => store.trusted.push(rest.certificate(version)?),

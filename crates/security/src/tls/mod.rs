@@ -3,16 +3,25 @@
 //! Files are handed in as bytes. What is absent: sockets and handshakes, which are `ottla-net`'s.
 
 mod certificate;
+mod extensions;
+mod host_name;
 mod jks;
 mod mapping;
+mod name_constraints;
+mod path;
 mod pem;
+mod policies;
+mod private_key;
+mod rejection;
 mod settings;
+mod signature;
 mod store;
 mod verify;
 
-pub use certificate::{Changes, Names};
+pub use certificate::{Changes, Lifetime, Names};
 pub use mapping::{MappingRules, RuleError};
 pub use settings::{ClientAuth, Files, Server, Settings};
+pub use signature::signature_schemes;
 
 /// A setting that cannot be honoured: which, and what to do. It holds no secret.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

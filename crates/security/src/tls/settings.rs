@@ -3,17 +3,22 @@
 use std::fmt;
 use std::sync::Arc;
 
+use rustls::CertificateError::{BadSignature, UnknownIssuer};
 use rustls::client::ResolvesClientCert;
 use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::UnixTime;
-use rustls::server::{ClientHello, ResolvesServerCert, WebPkiClientVerifier};
+use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
-use rustls::{ClientConfig, ServerConfig, SignatureScheme, SupportedProtocolVersion, version};
+use rustls::{
+    ClientConfig, Error, ServerConfig, SignatureScheme, SupportedProtocolVersion, version,
+};
 
-use super::TlsError;
-use super::certificate::{Changes, Names, public_key};
+use super::certificate::{Changes, Lifetime, Names};
+use super::extensions::Role;
+use super::path::Trust;
 use super::store::{self, KeyPair, Passwords};
-use super::verify::{Clients, Servers, Trust};
+use super::verify::{Clients, Servers};
+use super::{TlsError, private_key, rejection};
 use crate::Secret;
 
 /// The `ssl.*` settings of one listener, or of this node as a client there.
@@ -80,7 +85,8 @@ impl Settings {
     /// # Errors
     /// One has a value that cannot be honoured.
     pub fn read<'a>(get: impl Fn(&str) -> Option<&'a str>) -> Result<Self, TlsError> {
-        let get = |key: &str| get(key).map(str::trim).filter(|value| !value.is_empty());
+        let written = |key: &str| get(key).map(str::trim);
+        let get = |key: &str| written(key).filter(|value| !value.is_empty());
         let mut warnings = Vec::new();
         let is_true = |key: &str| get(key).is_some_and(|value| value.eq_ignore_ascii_case("true"));
         let client_auth = match get("ssl.client.auth") {
@@ -93,8 +99,8 @@ impl Settings {
             }
         };
         Ok(Self {
-            key_store: Store::read("ssl.keystore", &get)?,
-            trust_store: Store::read("ssl.truststore", &get)?,
+            key_store: Store::read("ssl.keystore", &written)?,
+            trust_store: Store::read("ssl.truststore", &written)?,
             key_password: get("ssl.key.password").map(Secret::from),
             protocols: protocols(get("ssl.enabled.protocols"), &mut warnings)?,
             suites: list(get("ssl.cipher.suites")),
@@ -127,42 +133,44 @@ impl Settings {
     /// # Errors
     /// The setting, the file, and what to do.
     pub fn server(&self, files: &Files) -> Result<Server, TlsError> {
+        self.server_with_lifetime(files).map(|(server, _)| server)
+    }
+
+    /// Like [`Self::server`], and also returns the validity period of the listener's certificate.
+    ///
+    /// # Errors
+    /// The setting, the file, and what to do.
+    pub fn server_with_lifetime(&self, files: &Files) -> Result<(Server, Lifetime), TlsError> {
         let provider = self.provider()?;
         let pairs = self.keys(files.keys.as_deref())?;
         let Some(pairs) = pairs else {
             let problem = "it is not set, and a listener with TLS needs a certificate and its key";
             return Err(TlsError::new("ssl.keystore.location", problem));
         };
-        let names = pairs.first().and_then(|pair| Names::of(pair.chain.first()?));
-        let names = names.ok_or_else(|| self.key_store.error("the certificate does not read"))?;
-        let keys = self.certified(pairs, &provider)?;
-        let builder = ServerConfig::builder_with_provider(Arc::clone(&provider))
+        let own = pairs.first().and_then(|pair| pair.chain.first());
+        let read = own.and_then(|own| Names::of(own).zip(Lifetime::of(own)));
+        let (names, lifetime) =
+            read.ok_or_else(|| self.key_store.error("the certificate does not read"))?;
+        let keys = self.certified(pairs)?;
+        let builder = ServerConfig::builder_with_provider(provider)
             .with_protocol_versions(&self.protocols)
             .map_err(|error| TlsError::new("ssl.cipher.suites", error.to_string()))?;
         let builder = match self.client_auth {
             ClientAuth::None => builder.with_no_client_auth(),
             asked => {
-                let Some(trust) = self.trust(files.trusted.as_deref(), &provider)? else {
+                let Some(trust) = self.trust(files.trusted.as_deref())? else {
                     let problem = "it is not set, and ssl.client.auth asks clients for certificates, \
                                    which are checked by it";
                     return Err(TlsError::new("ssl.truststore.location", problem));
                 };
-                let roots = Arc::clone(&trust.roots);
-                let webpki =
-                    WebPkiClientVerifier::builder_with_provider(roots, Arc::clone(&provider));
-                let webpki = match asked {
-                    ClientAuth::Required => webpki,
-                    _ => webpki.allow_unauthenticated(),
-                };
-                let webpki = webpki.build();
-                let webpki = webpki.map_err(|error| self.trust_store.error(error.to_string()))?;
-                builder.with_client_cert_verifier(Arc::new(Clients { trust, webpki }))
+                let is_required = asked == ClientAuth::Required;
+                builder.with_client_cert_verifier(Arc::new(Clients { trust, is_required }))
             }
         };
         let mut config = builder.with_cert_resolver(Arc::new(keys));
         // The connections encrypt by themselves once the handshake is done.
         config.enable_secret_extraction = true;
-        Ok(Server { config: Arc::new(config), names })
+        Ok((Server { config: Arc::new(config), names }, lifetime))
     }
 
     /// Makes the configuration for connections to other nodes.
@@ -171,12 +179,12 @@ impl Settings {
     /// The setting, the file, and what to do.
     pub fn client(&self, files: &Files) -> Result<Arc<ClientConfig>, TlsError> {
         let provider = self.provider()?;
-        let Some(trust) = self.trust(files.trusted.as_deref(), &provider)? else {
+        let Some(trust) = self.trust(files.trusted.as_deref())? else {
             let problem = "it is not set, and other nodes are trusted by it";
             return Err(TlsError::new("ssl.truststore.location", problem));
         };
         let pairs = self.keys(files.keys.as_deref())?.unwrap_or_default();
-        let keys = self.certified(pairs, &provider)?;
+        let keys = self.certified(pairs)?;
         let builder = ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(&self.protocols)
             .map_err(|error| TlsError::new("ssl.cipher.suites", error.to_string()))?;
@@ -190,16 +198,22 @@ impl Settings {
     /// # Errors
     /// They do not, or a store cannot be read.
     pub fn trust_each_other(&self, files: &Files, now: UnixTime) -> Result<(), TlsError> {
-        let provider = self.provider()?;
-        let trust = self.trust(files.trusted.as_deref(), &provider)?;
+        let trust = self.trust(files.trusted.as_deref())?;
         let pairs = self.keys(files.keys.as_deref())?.unwrap_or_default();
         let (Some(trust), Some(pair)) = (trust, pairs.first()) else { return Ok(()) };
         let Some((own, above)) = pair.chain.split_first() else { return Ok(()) };
-        trust.check_server(own, above, now).map_err(|error| {
+        trust.check(own, above, Role::Server, now).map_err(|error| {
+            let advice = match error {
+                Error::InvalidCertificate(UnknownIssuer | BadSignature) => {
+                    ": add the authority that signed it"
+                }
+                _ => "",
+            };
             self.trust_store.error(format!(
                 "it does not trust the certificate of {}, so that nodes with these settings would \
-                 refuse each other ({error}): add the authority that signed it",
-                self.key_store.place()
+                 refuse each other ({}){advice}",
+                self.key_store.place(),
+                rejection::message(&error)
             ))
         })
     }
@@ -243,11 +257,7 @@ impl Settings {
         pairs.map(Some).map_err(|problem| store.error(problem))
     }
 
-    fn trust(
-        &self,
-        file: Option<&[u8]>,
-        provider: &CryptoProvider,
-    ) -> Result<Option<Trust>, TlsError> {
+    fn trust(&self, file: Option<&[u8]>) -> Result<Option<Trust>, TlsError> {
         let store = &self.trust_store;
         let certificates = match (text(store.certificates.as_ref()), file) {
             (Some(certificates), _) => store::pem_certificates(certificates),
@@ -255,27 +265,24 @@ impl Settings {
             (None, Some(file)) if store.is_pem => {
                 store::pem_certificates(&String::from_utf8_lossy(file))
             }
-            (None, Some(file)) => store::trusted(file, text(store.password.as_ref())),
+            (None, Some(file)) => match text(store.password.as_ref()) {
+                Some("") => store::trusted(file, Some("")).map_err(|problem| {
+                    format!("{problem} (ssl.truststore.password is empty: correct or remove it)")
+                }),
+                password => store::trusted(file, password),
+            },
         };
-        let certificates = certificates.map_err(|problem| store.error(problem))?;
-        Ok(Some(Trust::new(certificates, provider.signature_verification_algorithms)))
+        certificates.and_then(Trust::new).map(Some).map_err(|problem| store.error(problem))
     }
 
-    fn certified(&self, pairs: Vec<KeyPair>, provider: &CryptoProvider) -> Result<Keys, TlsError> {
+    fn certified(&self, pairs: Vec<KeyPair>) -> Result<Keys, TlsError> {
         let mut keys = Vec::new();
         for KeyPair { key, chain } in pairs {
-            let key = provider.key_provider.load_private_key(key).map_err(|error| {
-                self.key_store.error(format!(
-                    "the private key cannot be used ({error}); RSA of 2048 bits and more, ECDSA on \
-                     P-256, P-384 and P-521, and Ed25519 can"
-                ))
-            })?;
-            let own = key.public_key();
-            let certified = chain.first().and_then(|own| public_key(own));
-            if own.is_some_and(|own| Some(own.as_ref()) != certified.as_deref()) {
-                return Err(self
-                    .key_store
-                    .error("the certificate does not belong to the private key"));
+            let own = chain.first().map_or(&[][..], |own| own);
+            let key = private_key::load(&key, own).map_err(|why| self.key_store.error(why))?;
+            if !self.protocols.contains(&&version::TLS13) && private_key::needs_tls13(&*key) {
+                let problem = "an RSASSA-PSS key needs TLSv1.3: add it to ssl.enabled.protocols";
+                return Err(self.key_store.error(problem));
             }
             keys.push(Arc::new(CertifiedKey::new(chain, key)));
         }
@@ -288,14 +295,16 @@ impl Store {
         prefix: &'static str,
         get: &impl Fn(&str) -> Option<&'a str>,
     ) -> Result<Self, TlsError> {
-        let own = |name: &str| get(&format!("{prefix}.{name}"));
+        let written = |name: &str| get(&format!("{prefix}.{name}"));
+        let own = |name: &str| written(name).filter(|value| !value.is_empty());
         let is_key_store = prefix == "ssl.keystore";
         let certificates = if is_key_store { "certificate.chain" } else { "certificates" };
         let store = Self {
             prefix,
             location: own("location").map(str::to_owned),
             is_pem: own("type").is_some_and(|kind| kind.eq_ignore_ascii_case("PEM")),
-            password: own("password").map(Secret::from),
+            // The empty password is a password, and differs from none.
+            password: written("password").map(Secret::from),
             key: own("key").filter(|_| is_key_store).map(Secret::from),
             certificates: own(certificates).map(Secret::from),
         };
@@ -315,7 +324,7 @@ impl Store {
                 "the settings hold PEM, too: remove one of both".to_owned(),
             );
         }
-        if store.is_pem && store.password.is_some() {
+        if store.is_pem && own("password").is_some() {
             let advice = "PEM has no store password; an encrypted key has ssl.key.password";
             return problem("password", format!("remove it: {advice}"));
         }

@@ -1,13 +1,16 @@
 //! Key and trust stores: PEM, PKCS#12 and JKS.
 
-use p12_keystore::Pkcs12Archive;
+use p12_keystore::{Pkcs12Archive, PrivateKeyBag};
 use rustls::pki_types::{
     CertificateDer, PrivateKeyDer, PrivatePkcs1KeyDer, PrivatePkcs8KeyDer, PrivateSec1KeyDer,
 };
 
-use super::certificate::{issued, public_key};
-use super::{jks, pem};
+use super::certificate::issued;
+use super::{jks, pem, private_key};
 use crate::der;
+
+/// The PKCS#7 content type of data that is not encrypted.
+const DATA: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 0x01, 0x07, 0x01];
 
 /// A private key and its certificate, followed by those of the authorities between it and the root.
 pub(super) struct KeyPair {
@@ -40,21 +43,17 @@ pub(super) fn keys(file: &[u8], passwords: Passwords<'_>) -> Result<Vec<KeyPair>
         store.keys.into_iter().map(pair).collect()
     } else {
         let archive = pkcs12(file, passwords.store)?;
-        let certificates: Vec<CertificateDer<'static>> =
-            archive.certs.iter().map(|bag| bag.cert.as_der().to_vec().into()).collect();
-        let mut pairs = Vec::new();
-        for bag in &archive.keys {
-            let id = bag.local_key_id.as_ref().map(AsRef::as_ref);
-            let own =
-                archive.certs.iter().find(|one| id.is_some() && one.local_key_id.as_deref() == id);
-            let key: PrivateKeyDer<'static> =
-                PrivatePkcs8KeyDer::from(bag.key.as_der().to_vec()).into();
-            let own = own.map(|one| CertificateDer::from(one.cert.as_der().to_vec()));
-            if let Some(own) = own.or_else(|| of_key(&key, &certificates)) {
-                pairs.push(KeyPair { key, chain: chain(own, &certificates) });
-            }
+        if passwords.of_key() != passwords.store {
+            return Err("ssl.key.password differs from ssl.keystore.password, which protects the \
+                        keys of this PKCS#12 file: remove ssl.key.password"
+                .to_owned());
         }
-        pairs
+        let certificates = all_certificates(&archive);
+        let pair = |bag: &PrivateKeyBag| {
+            let own = entry_certificate(&archive, bag)?;
+            Some(KeyPair { key: bag_key(bag), chain: chain(own, &certificates) })
+        };
+        archive.keys.iter().filter_map(pair).collect::<Vec<_>>()
     };
     if pairs.is_empty() {
         return Err("it holds no private key with a certificate".to_owned());
@@ -62,25 +61,51 @@ pub(super) fn keys(file: &[u8], passwords: Passwords<'_>) -> Result<Vec<KeyPair>
     Ok(pairs)
 }
 
-/// The certificates of a PKCS#12 or JKS file that others are trusted by.
+/// The certificates that a PKCS#12 or JKS trust store trusts. As in Java, these are the trusted
+/// certificate entries and the first certificate of each key entry, but not the rest of its chain.
 pub(super) fn trusted(
     file: &[u8],
     password: Option<&str>,
 ) -> Result<Vec<CertificateDer<'static>>, String> {
-    let all = if file.starts_with(&jks::MAGIC) {
-        let store = jks::read(file, password, None)?;
-        store.trusted
+    let mut all: Vec<CertificateDer<'static>> = Vec::new();
+    if file.starts_with(&jks::MAGIC) {
+        all.extend(jks::read(file, password, None)?.trusted.into_iter().map(CertificateDer::from));
     } else {
-        // Java trusts only what `keytool` marked; `openssl pkcs12 -export -nokeys` marks nothing.
         let archive = pkcs12(file, password)?;
-        let is_marked = archive.certs.iter().any(|bag| bag.trusted);
-        let counts = archive.certs.iter().filter(|bag| bag.trusted || !is_marked);
-        counts.map(|bag| bag.cert.as_der().to_vec()).collect()
-    };
+        let marked = archive.certs.iter().filter(|bag| bag.trusted);
+        all.extend(marked.map(|bag| CertificateDer::from(bag.cert.as_der().to_vec())));
+        all.extend(archive.keys.iter().filter_map(|bag| entry_certificate(&archive, bag)));
+        if all.is_empty() && archive.keys.is_empty() {
+            // `openssl pkcs12 -export -nokeys` marks nothing, and Java reads such a file as empty.
+            all = all_certificates(&archive);
+        }
+    }
     if all.is_empty() {
         return Err("it holds no trusted certificate".to_owned());
     }
-    Ok(all.into_iter().map(CertificateDer::from).collect())
+    Ok(all)
+}
+
+fn all_certificates(archive: &Pkcs12Archive) -> Vec<CertificateDer<'static>> {
+    archive.certs.iter().map(|bag| bag.cert.as_der().to_vec().into()).collect()
+}
+
+fn bag_key(bag: &PrivateKeyBag) -> PrivateKeyDer<'static> {
+    PrivatePkcs8KeyDer::from(bag.key.as_der().to_vec()).into()
+}
+
+/// The certificate of a key entry: the one with the key's id, or else the one with its public key.
+fn entry_certificate(
+    archive: &Pkcs12Archive,
+    key: &PrivateKeyBag,
+) -> Option<CertificateDer<'static>> {
+    let id = key.local_key_id.as_ref().map(AsRef::as_ref);
+    let same_id =
+        archive.certs.iter().filter(|bag| id.is_some() && bag.local_key_id.as_deref() == id);
+    match same_id.min_by_key(|bag| bag.friendly_name != key.friendly_name) {
+        Some(bag) => Some(bag.cert.as_der().to_vec().into()),
+        None => of_key(&bag_key(key), &all_certificates(archive)),
+    }
 }
 
 /// The key and the chain of a PEM text, or of two.
@@ -131,29 +156,57 @@ fn pkcs12(file: &[u8], password: Option<&str>) -> Result<Pkcs12Archive, String> 
             "it is neither a PKCS#12 nor a JKS key store".to_owned()
         });
     }
-    Pkcs12Archive::from_pkcs12(file, password.unwrap_or_default()).map_err(|error| match error {
-        p12_keystore::error::Error::MacError(_) if password.is_none() => {
-            "its password is not set".to_owned()
-        }
+    let Some(password) = password else {
+        let readable = unencrypted_part(file).ok_or("it does not read as PKCS#12")?;
+        let archive = Pkcs12Archive::from_pkcs12(&readable, "").ok();
+        return archive.filter(|archive| !archive.certs.is_empty()).ok_or_else(|| {
+            "its password is not set: set ssl.truststore.password, which may be empty".to_owned()
+        });
+    };
+    Pkcs12Archive::from_pkcs12(file, password).map_err(|error| match error {
         p12_keystore::error::Error::MacError(_) => "its password is wrong".to_owned(),
         error => format!("it does not read as PKCS#12: {error}"),
     })
 }
 
+/// A PKCS#12 file without its encrypted parts and its MAC, which is what Java reads without a password.
+fn unencrypted_part(file: &[u8]) -> Option<Vec<u8>> {
+    let (fields, _) = der::read(der::SEQUENCE, file)?;
+    let (_version, fields) = der::read(der::INTEGER, fields)?;
+    let (content, _mac) = der::read(der::SEQUENCE, fields)?;
+    let (_type, mut parts) = der::read(der::OBJECT_ID, content)?;
+    for tag in [der::CONTEXT_0, der::OCTET_STRING, der::SEQUENCE] {
+        (parts, _) = der::read(tag, parts)?;
+    }
+    let mut kept = Vec::new();
+    while !parts.is_empty() {
+        let (part, rest) = der::read(der::SEQUENCE, parts)?;
+        if der::read(der::OBJECT_ID, part)?.0 == DATA {
+            kept.extend(der::value(der::SEQUENCE, part));
+        }
+        parts = rest;
+    }
+    Some(pkcs12_of(&kept))
+}
+
+/// A PKCS#12 file of the given parts, without a MAC.
+fn pkcs12_of(parts: &[u8]) -> Vec<u8> {
+    der::value(der::SEQUENCE, &[der::value(der::INTEGER, &[3]), data(parts)].concat())
+}
+
+fn data(content: &[u8]) -> Vec<u8> {
+    typed(DATA, &der::value(der::OCTET_STRING, &der::value(der::SEQUENCE, content)))
+}
+
+fn typed(id: &[u8], content: &[u8]) -> Vec<u8> {
+    let id = der::value(der::OBJECT_ID, id);
+    der::value(der::SEQUENCE, &[id, der::value(der::CONTEXT_0, content)].concat())
+}
+
 /// Decrypts a PKCS#8 key. It stands in a file of its own as it does in a PKCS#12 store, so it is read as one.
 fn decrypt(encrypted: &[u8], password: &str) -> Result<Vec<u8>, String> {
-    const DATA: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 0x01, 0x07, 0x01];
     const SHROUDED_KEY: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 0x01, 0x0c, 0x0a, 0x01, 0x02];
-    let typed = |id: &[u8], content: &[u8]| {
-        let id = der::value(der::OBJECT_ID, id);
-        der::value(der::SEQUENCE, &[id, der::value(der::CONTEXT_0, content)].concat())
-    };
-    let data = |content: &[u8]| {
-        typed(DATA, &der::value(der::OCTET_STRING, &der::value(der::SEQUENCE, content)))
-    };
-    let version = der::value(der::INTEGER, &[3]);
-    let bag = data(&typed(SHROUDED_KEY, encrypted));
-    let store = der::value(der::SEQUENCE, &[version, data(&bag)].concat());
+    let store = pkcs12_of(&data(&typed(SHROUDED_KEY, encrypted)));
     let archive = Pkcs12Archive::from_pkcs12(&store, password);
     let key = archive.ok().and_then(|archive| Some(archive.keys.first()?.key.as_der().to_vec()));
     key.ok_or_else(|| {
@@ -168,9 +221,7 @@ fn of_key(
     key: &PrivateKeyDer<'_>,
     certificates: &[CertificateDer<'static>],
 ) -> Option<CertificateDer<'static>> {
-    let key = rustls::crypto::ring::sign::any_supported_type(key).ok()?;
-    let own = key.public_key()?;
-    certificates.iter().find(|one| public_key(one).as_deref() == Some(own.as_ref())).cloned()
+    certificates.iter().find(|one| private_key::load(key, one).is_ok()).cloned()
 }
 
 /// A certificate and those above it, up to the root or to where they end.

@@ -5,7 +5,7 @@ use std::net::{TcpStream, ToSocketAddrs};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use ottla_security::tls::Names;
+use ottla_security::tls::{Lifetime, Names, signature_schemes};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::ring;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
@@ -24,11 +24,13 @@ const SOON_MS: i64 = 14 * DAY_MS;
 
 /// What the server at `address` shows. Whether it is trusted is told by the connection that is made next.
 pub(super) fn look(address: &Address, within: Duration) -> Option<Finding> {
-    let names = Names::of(&shown(address, within).ok().flatten()?)?;
-    Some(judge(address, &names, now_millis()))
+    let certificate = shown(address, within).ok().flatten()?;
+    let now = now_millis();
+    let is_overdue = Lifetime::of(&certificate)?.is_renewal_overdue(now / 1000);
+    Some(judge(address, &Names::of(&certificate)?, now, is_overdue))
 }
 
-fn judge(address: &Address, names: &Names, now: i64) -> Finding {
+fn judge(address: &Address, names: &Names, now: i64, is_overdue: bool) -> Finding {
     let until = names.not_after.saturating_mul(1000);
     let found = format!(
         "{address} shows {} for {}, valid until {}",
@@ -38,7 +40,7 @@ fn judge(address: &Address, names: &Names, now: i64) -> Finding {
     );
     match until.saturating_sub(now) {
         ..0 => Finding::failed("certificate", found, RENEWED),
-        left @ 0..SOON_MS => {
+        left @ 0..SOON_MS if is_overdue => {
             let found = format!("{found}, {} from now", show_duration(left));
             Finding::warning("certificate", found, RENEW)
         }
@@ -55,8 +57,7 @@ fn shown(address: &Address, within: Duration) -> io::Result<Option<CertificateDe
     stream.set_read_timeout(Some(within))?;
     stream.set_write_timeout(Some(within))?;
     let provider = Arc::new(ring::default_provider());
-    let schemes = provider.signature_verification_algorithms.supported_schemes();
-    let looker = Arc::new(Looker { schemes, seen: Mutex::default() });
+    let looker = Arc::new(Looker { schemes: signature_schemes(), seen: Mutex::default() });
     let config = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .map_err(io::Error::other)?
@@ -135,12 +136,13 @@ mod tests {
             not_after: 1_797_926_556,
         };
         let end = 1_797_926_556_000;
-        for (now, want) in [
-            (end - 100 * DAY_MS, Verdict::Ok),
-            (end - 3 * DAY_MS, Verdict::Warning),
-            (end + 1, Verdict::Failed),
+        for (now, is_overdue, want) in [
+            (end - 100 * DAY_MS, true, Verdict::Ok),
+            (end - 3 * DAY_MS, false, Verdict::Ok),
+            (end - 3 * DAY_MS, true, Verdict::Warning),
+            (end + 1, true, Verdict::Failed),
         ] {
-            let finding = judge(&address, &names, now);
+            let finding = judge(&address, &names, now, is_overdue);
             assert_eq!(finding.verdict, want, "{}", finding.found);
             assert!(finding.found.contains("CN=h for DNS:h, valid until 2026-12-22"));
         }
