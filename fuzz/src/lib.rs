@@ -9,6 +9,7 @@ mod broker;
 mod config;
 mod files;
 mod input;
+mod kerberos;
 mod log;
 mod messages;
 mod node;
@@ -26,6 +27,7 @@ pub use batches::batches;
 pub use broker::broker;
 pub use config::config;
 pub use files::files;
+pub use kerberos::kerberos;
 pub use log::log;
 pub use messages::{message, request};
 pub use node::node;
@@ -54,4 +56,5 @@ pub const TARGETS: &[Target] = &[
     Target { name: "broker", run: broker, seeds: broker::seeds, rounds: 3_000 },
     Target { name: "config", run: config, seeds: config::seeds, rounds: 6_000 },
     Target { name: "trust", run: trust, seeds: trust::seeds, rounds: 10_000 },
+    Target { name: "kerberos", run: kerberos, seeds: kerberos::seeds, rounds: 20_000 },
 ];

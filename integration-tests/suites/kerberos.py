@@ -14,10 +14,13 @@ from harness.report import expect, expect_in, fresh, run_scenarios, scenario, sc
 MODULE = "com.sun.security.auth.module.Krb5LoginModule required useKeyTab=true storeKey=true"
 SERVICE = "kafka/localhost@EXAM"
 KDC_SECONDS = 20
+ENCRYPTION_TYPES = ["aes128-sha1", "aes256-sha1", "aes128-sha2", "aes256-sha2"]
+# The loopback address in a form that MIT's KDC takes for a host name with a domain, which a referral requires.
+DOTTED_HOST = "127.1"
 
 
 class Realm:
-    """A KDC with its realm, in a directory that goes with the suite."""
+    """A KDC with the realm EXAM and the realm OTHER, whose users EXAM trusts, in a temporary directory."""
 
     def __init__(self):
         self.directory = tempfile.TemporaryDirectory(prefix="realm-")
@@ -25,11 +28,13 @@ class Realm:
         port = free_ports(1)[0]
         (self.path / "krb5.conf").write_text(
             "[libdefaults]\n default_realm = EXAM\n dns_canonicalize_hostname = false\n rdns = false\n"
-            f"[realms]\n EXAM = {{\n  kdc = 127.0.0.1:{port}\n }}\n")
+            f"[realms]\n EXAM = {{\n  kdc = 127.0.0.1:{port}\n }}\n OTHER = {{\n  kdc = 127.0.0.1:{port}\n }}\n")
         (self.path / "kdc.conf").write_text(
             f"[kdcdefaults]\n kdc_listen = 127.0.0.1:{port}\n kdc_tcp_listen = 127.0.0.1:{port}\n"
             f"[realms]\n EXAM = {{\n  database_name = {self.path}/principal\n  key_stash_file = {self.path}/stash\n"
-            f"  acl_file = {self.path}/acl\n }}\n[logging]\n kdc = FILE:{self.path}/kdc.log\n")
+            f"  acl_file = {self.path}/acl\n }}\n"
+            f" OTHER = {{\n  database_name = {self.path}/other\n  key_stash_file = {self.path}/other-stash\n }}\n"
+            f"[domain_realm]\n {DOTTED_HOST} = EXAM\n[logging]\n kdc = FILE:{self.path}/kdc.log\n")
         os.environ |= {
             "KRB5_CONFIG": f"{self.path}/krb5.conf", "KRB5_KDC_PROFILE": f"{self.path}/kdc.conf",
             "KRB5CCNAME": f"FILE:{self.path}/tickets",
@@ -40,8 +45,12 @@ class Realm:
         for name in ("alice", "bob", "mallory", SERVICE):
             self.run("kadmin.local", "-q", f"addprinc -randkey {name}")
             self.new_key(name)
-        self.process = subprocess.Popen(["krb5kdc", "-n"], stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL,
-                                        stderr=subprocess.DEVNULL)
+        self.run("kadmin.local", "setstr", "krbtgt/EXAM", "session_enctypes", ",".join(ENCRYPTION_TYPES))
+        self.run("kdb5_util", "-r", "OTHER", "create", "-s", "-P", "master")
+        for realm in ("EXAM", "OTHER"):
+            self.run("kadmin.local", "-r", realm, "addprinc", "-pw", "trust", "krbtgt/EXAM@OTHER")
+        self.process = subprocess.Popen(["krb5kdc", "-n", "-r", "EXAM", "-r", "OTHER"], stdin=subprocess.DEVNULL,
+                                        stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
         until("a ticket", lambda: self.kinit("alice").returncode == 0, KDC_SECONDS)
 
     def run(self, *command):
@@ -54,6 +63,13 @@ class Realm:
     def new_key(self, name):
         """A new key, also in the keytab."""
         self.run("kadmin.local", "-q", f"ktadd -k {self.keytab(name)} {name}")
+
+    def add(self, name, keytab, *options):
+        """Adds a principal to its realm and its keys to a keytab. Returns the login module."""
+        admin = ("kadmin.local", "-r", name.split("@")[1])
+        self.run(*admin, "addprinc", "-randkey", name)
+        self.run(*admin, "ktadd", "-k", str(self.keytab(keytab)), *options, name)
+        return f'{MODULE} keyTab="{self.keytab(keytab)}" principal="{name}";'
 
     def kinit(self, name):
         return subprocess.run(["kinit", "-k", "-t", self.keytab(name), name], capture_output=True)
@@ -73,9 +89,10 @@ REALM = Realm()
 class Node(Broker):
     """A node with one more listener, where clients log in with tickets."""
 
-    def __init__(self):
+    def __init__(self, host="localhost", module=None):
         super().__init__()
-        self.login_address = f"localhost:{free_ports(1)[0]}"
+        self.login_address = f"{host}:{free_ports(1)[0]}"
+        self.module = module or REALM.module(SERVICE)
 
     def properties(self):
         found = super().properties()
@@ -84,8 +101,8 @@ class Node(Broker):
         return found | {
             "listener.security.protocol.map": "CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,TICKETS:SASL_PLAINTEXT",
             "sasl.enabled.mechanisms": "GSSAPI", "sasl.kerberos.service.name": "kafka",
-            "listener.name.tickets.gssapi.sasl.jaas.config": REALM.module(SERVICE),
-            "sasl.kerberos.principal.to.local.rules": "RULE:[1:$1](bob)s/bob/robert/,DEFAULT",
+            "listener.name.tickets.gssapi.sasl.jaas.config": self.module,
+            "sasl.kerberos.principal.to.local.rules": "RULE:[1:$1](bob)s/bob/robert/,RULE:[1:$1@$0](carol@OTHER)s/@.*//,DEFAULT",
             "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
             "super.users": "User:ANONYMOUS;User:alice;User:robert",
         }
@@ -113,15 +130,15 @@ def clients_log_in(client):
     expect(len(clients.read(client, NODE.login_address, [topic])), 3, "records")
 
 
-def ottla(*words):
+def ottla(*words, **environment):
     command = [os.environ["OTTLA_BIN"], *map(str, words)]
-    return subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True)
+    return subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True, env=os.environ | environment)
 
 
-def settings(text):
+def settings(text, node=NODE):
     path = REALM.path / "client.properties"
-    path.write_text(f"security.protocol=SASL_PLAINTEXT\nsasl.mechanism=GSSAPI\n{text}\n")
-    return "-b", NODE.login_address, "--client-config", path
+    path.write_text(f"security.protocol=SASL_PLAINTEXT\nsasl.mechanism=GSSAPI\n{text}\n", encoding="utf-8")
+    return "-b", node.login_address, "--client-config", path
 
 
 @scenario
@@ -134,6 +151,29 @@ def the_command_logs_in_with_a_keytab_or_after_kinit():
         done = ottla("topic", "list", *settings(text))
         expect(done.returncode, 0, done.stderr)
         expect_in(topic, done.stdout)
+
+
+@scenarios("encryption-type", ENCRYPTION_TYPES)
+def a_user_with_a_utf8_name_authenticates(encryption_type):
+    """The exchange with the KDC checks encryption and decryption against MIT's implementation."""
+    module = REALM.add(f"weiß-{encryption_type}@EXAM", encryption_type, "-e", f"{encryption_type}:normal")
+    done = ottla("topic", "list", *settings(f"sasl.jaas.config={module}"))
+    expect(done.returncode, 0, done.stderr)
+
+
+@scenario
+def the_command_reaches_a_service_in_another_realm():
+    node = Node(DOTTED_HOST, REALM.add(f"kafka/{DOTTED_HOST}@EXAM", "dotted"))
+    carol = settings(f"sasl.jaas.config={REALM.add('carol@OTHER', 'carol')}", node)
+    mapped = REALM.path / "mapped.conf"
+    mapped.write_text((REALM.path / "krb5.conf").read_text() + f"[domain_realm]\n {DOTTED_HOST} = EXAM\n")
+    try:
+        node.start()
+        for how, config in (("by referral", REALM.path / "krb5.conf"), ("by [domain_realm]", mapped)):
+            done = ottla("topic", "list", *carol, KRB5_CONFIG=str(config))
+            expect(done.returncode, 0, f"{how}: {done.stderr}")
+    finally:
+        node.remove()
 
 
 @scenario

@@ -9,7 +9,7 @@ use std::time::Duration;
 use ottla_net::client::{Client, ClientOptions};
 use ottla_security::jaas::Module;
 use ottla_security::kerberos::kdc::{Ask, Ticket};
-use ottla_security::kerberos::{Cache, KerberosError, Keytab, Principal, Realms};
+use ottla_security::kerberos::{Cache, KerberosError, Keytab, Principal, Realms, Route};
 use ottla_security::sasl::client::Credentials;
 
 use crate::{java, now_millis, random_text};
@@ -190,8 +190,13 @@ impl Granting {
                 })?
             }
         };
-        let seed = random_text()?;
-        ask(realms, Ask::ticket(&granting, service, (now_s, &seed)).map_err(failed)?).await
+        let mut route = Route::new(granting, service.clone());
+        loop {
+            let request = route.request((now_s, &random_text()?)).map_err(failed)?;
+            if let Some(ticket) = route.advance(ask(realms, request).await?).map_err(failed)? {
+                return Ok(ticket);
+            }
+        }
     }
 }
 

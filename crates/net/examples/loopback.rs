@@ -22,7 +22,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use ottla_net::{
     Acceptor, BoundListener, CloseReason, Connection, ConnectionInfo, FileSlice, FileSource,
-    MemoryBudget, NetServer, Part, Settings, Waker,
+    ListenerTls, MemoryBudget, NetServer, Part, Settings, Waker,
 };
 
 const ANSWER: u64 = 1 << 20;
@@ -106,9 +106,7 @@ fn cpu(name: &str) -> f64 {
 }
 
 /// A frame sent again and again with `depth` of them unanswered; returns bytes and frames moved.
-fn drive(address: SocketAddr, body: &[u8], depth: usize, until: Instant) -> (u64, u64) {
-    let mut stream = TcpStream::connect(address).unwrap();
-    stream.set_nodelay(true).unwrap();
+fn drive(mut stream: impl Read + Write, body: &[u8], depth: usize, until: Instant) -> (u64, u64) {
     let mut frame = (body.len() as u32).to_be_bytes().to_vec();
     frame.extend_from_slice(body);
     // Small frames leave in one write per window, as a client's batch of requests would.
@@ -120,6 +118,7 @@ fn drive(address: SocketAddr, body: &[u8], depth: usize, until: Instant) -> (u64
     while Instant::now() < until {
         while open + batch <= depth {
             stream.write_all(&frames).unwrap();
+            stream.flush().unwrap();
             bytes += frames.len() as u64;
             open += batch;
         }
@@ -158,7 +157,7 @@ fn floor(
     act: impl Fn(&mut TcpStream, &mut [u8]) -> io::Result<usize> + Send + 'static,
     client: impl FnOnce(TcpStream, Instant) + Send + 'static,
 ) {
-    let listener = TcpListener::bind("127.0.0.1:21990").unwrap();
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
     // A thread of the row before may still live.
     let thread = format!("floor{}", name.len());
@@ -203,6 +202,28 @@ fn write_all(mut stream: TcpStream, until: Instant) {
     while Instant::now() < until && stream.write_all(&buf).is_ok() {}
 }
 
+/// Both ends of TLS 1.3 with AES-256-GCM.
+#[allow(deprecated, reason = "the provider without post-quantum algorithms, as in production")]
+fn tls() -> (ListenerTls, Arc<rustls::ClientConfig>) {
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let signed = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
+    let key = rustls::pki_types::PrivatePkcs8KeyDer::from(signed.signing_key.serialize_der());
+    let server = rustls::ServerConfig::builder_with_provider(provider.clone())
+        .with_safe_default_protocol_versions()
+        .unwrap()
+        .with_no_client_auth()
+        .with_single_cert(vec![signed.cert.der().clone()], key.into())
+        .unwrap();
+    let mut roots = rustls::RootCertStore::empty();
+    roots.add(signed.cert.der().clone()).unwrap();
+    let client = rustls::ClientConfig::builder_with_provider(provider)
+        .with_safe_default_protocol_versions()
+        .unwrap()
+        .with_root_certificates(roots)
+        .with_no_client_auth();
+    (ListenerTls::new(Arc::new(server)), Arc::new(client))
+}
+
 fn main() {
     let seconds = std::env::args().nth(1).and_then(|arg| arg.parse().ok()).unwrap_or(3);
     let path = std::env::temp_dir().join(format!("ottla-loopback-{}", std::process::id()));
@@ -231,13 +252,20 @@ fn main() {
     let file: Arc<dyn FileSource> = Arc::new(Source(file));
     let hot = Bytes::from(vec![1; ANSWER as usize]);
     let server = NetServer::new();
-    for (port, buffers, note) in [(21991, None, ""), (21992, Some(102_400), ", 100 KiB buffers")] {
+    let (server_tls, client_tls) = tls();
+    for (tls, buffers, note) in [
+        (None, None, ""),
+        (None, Some(102_400), ", 100 KiB buffers"),
+        (Some(server_tls), None, ", TLS"),
+    ] {
+        let is_tls = tls.is_some();
         let settings = Settings {
             send_buffer_bytes: buffers,
             receive_buffer_bytes: buffers,
+            tls,
             ..Settings::default()
         };
-        let listener = BoundListener::bind("127.0.0.1", port, &settings).unwrap();
+        let listener = BoundListener::bind("127.0.0.1", 0, &settings).unwrap();
         let address = listener.local_addr();
         let _guard = runtime.enter();
         let services = Arc::new(Services(file.clone(), hot.clone()));
@@ -248,12 +276,20 @@ fn main() {
             ("receive 1 MiB frames, 1 in flight", vec![1; 1 << 20], 1),
             ("receive 16 KiB frames, 5 in flight", vec![1; 16 << 10], 5),
             ("receive 100 B frames, 1 in flight", vec![1; 100], 1),
-            ("send 1 MiB by sendfile, 2 in flight", vec![0], 2),
+            ("send 1 MiB from a file, 2 in flight", vec![0], 2),
             ("send 1 MiB from memory, 2 in flight", vec![1], 2),
         ];
         for (name, body, depth) in rows {
             row(&format!("{name}{note}"), "server", || {
-                drive(address, &body, depth, Instant::now() + Duration::from_secs(seconds))
+                let stream = TcpStream::connect(address).unwrap();
+                stream.set_nodelay(true).unwrap();
+                let until = Instant::now() + Duration::from_secs(seconds);
+                if !is_tls {
+                    return drive(stream, &body, depth, until);
+                }
+                let name = "localhost".try_into().unwrap();
+                let client = rustls::ClientConnection::new(client_tls.clone(), name).unwrap();
+                drive(rustls::StreamOwned::new(client, stream), &body, depth, until)
             });
         }
     }

@@ -1,5 +1,6 @@
 //! From answers to bytes on a socket: vectored writes, `sendfile`, few packets.
 
+use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::future::Future;
 use std::io::{self, IoSlice, IoSliceMut};
@@ -16,7 +17,7 @@ use tokio::net::TcpStream;
 use tokio::task::JoinHandle;
 
 use crate::connection::{CloseReason, FileSlice, FileSource, Part};
-use crate::tls::Session;
+use crate::tls::{Session, WRITE_BYTES};
 use crate::transport::Transport;
 
 /// Bytes of answers in memory that a connection collects before it writes them; no further frame
@@ -33,6 +34,11 @@ const READ_STEP: u64 = 128 << 10;
 /// in place of two residency probes, a `sendfile` and a packet of its own. Above, the copies cost more.
 const INLINE_BYTES_MAX: u64 = 16 << 10;
 const _: () = assert!(INLINE_BYTES_MAX < FILE_STEP);
+
+thread_local! {
+    /// Plaintext on its way to `rustls`. It is encrypted at once, so the connections of a thread share the buffer.
+    static PLAINTEXT: RefCell<Vec<u8>> = RefCell::new(vec![0; WRITE_BYTES]);
+}
 
 /// The sending half of a connection.
 #[derive(Default)]
@@ -75,8 +81,8 @@ impl Outbox {
         self.warming.is_some()
     }
 
-    /// Appends the parts of an answer. Small files are read at once if they can be sent with what
-    /// surrounds them; TLS reads all files itself.
+    /// Appends the parts of a response. With `reads_small`, it reads small file slices into memory until it holds
+    /// [`OUTBOX_BYTES`], so that they go out with the bytes around them. TLS reads all files itself.
     pub(crate) fn push(&mut self, parts: &mut VecDeque<Part>, reads_small: bool) {
         for part in parts.drain(..) {
             match &part {
@@ -84,7 +90,8 @@ impl Outbox {
                 Part::Bytes(bytes) => self.bytes += bytes.len(),
                 Part::File(slice) if slice.len == 0 => continue,
                 Part::File(slice) => {
-                    if let Some(bytes) = reads_small.then(|| read_small(slice)).flatten() {
+                    let inlines = reads_small && self.bytes < OUTBOX_BYTES;
+                    if let Some(bytes) = inlines.then(|| read_small(slice)).flatten() {
                         self.bytes += bytes.len();
                         self.parts.push_back(Part::Bytes(bytes));
                         continue;
@@ -231,7 +238,7 @@ impl Outbox {
         }
     }
 
-    /// The same over TLS: several records at a time are filled, protected and written.
+    /// The same over TLS: it encrypts the next [`WRITE_BYTES`] only when the socket has accepted the last.
     fn poll_sealed(
         &mut self,
         cx: &mut Context<'_>,
@@ -260,36 +267,21 @@ impl Outbox {
         }
     }
 
-    /// Makes records of the leading parts, as many as are written at once.
+    /// Encrypts the start of the parts. `Pending` means that their first byte is still on the disk.
     fn poll_seal(
         &mut self,
         cx: &mut Context<'_>,
         tls: &mut Session,
         written: &mut Written,
     ) -> Poll<Result<(), CloseReason>> {
-        let broken = |error| CloseReason::Socket(io::Error::other::<rustls::Error>(error));
-        tls.renew_if_worn().map_err(broken)?;
-        let files = self.parts.iter().map(|part| match part {
-            Part::Bytes(_) => 0,
-            Part::File(slice) => slice.len,
-        });
-        tls.outgoing.prepare(files.sum::<u64>().saturating_add(self.bytes as u64));
-        while !self.parts.is_empty() {
-            let room = tls.outgoing.room();
-            if room.is_empty() {
-                break;
-            }
-            let (len, waits) = self.fill(cx, room, written)?;
-            if len > 0 {
-                tls.outgoing.seal(len).map_err(broken)?;
-            }
-            if waits && tls.outgoing.unsent().is_empty() {
+        PLAINTEXT.with_borrow_mut(|plaintext| {
+            let (len, waits) = self.fill(cx, plaintext, written)?;
+            if len == 0 && waits {
                 return Poll::Pending;
-            } else if waits {
-                break;
             }
-        }
-        Poll::Ready(Ok(()))
+            let encrypted = tls.encrypt(plaintext.get(..len).unwrap_or_default());
+            Poll::Ready(encrypted.map_err(|error| CloseReason::Socket(io::Error::other(error))))
+        })
     }
 
     /// Moves the start of the parts to `room`. Returns how much, and whether the disk must be waited for.
@@ -329,9 +321,12 @@ impl Outbox {
         loop {
             ready!(self.poll_warming(cx))?;
             let Some(Part::File(slice)) = self.parts.front_mut() else { return Poll::Ready(Ok(0)) };
-            let step = slice.len.min(room.len() as u64) as usize;
+            let resident = self.resident_end.saturating_sub(slice.position);
+            // A blocking read must not go beyond the range that is known to be resident.
+            let step = if resident > 0 { resident.min(slice.len) } else { slice.len };
+            let step = step.min(room.len() as u64) as usize;
             let room = room.get_mut(..step).unwrap_or_default();
-            let read = if slice.position < self.resident_end {
+            let read = if resident > 0 {
                 Some(slice.file.read_at(room, slice.position))
             } else {
                 read_now(slice, room)
@@ -495,4 +490,30 @@ fn read_through(slice: &FileSlice) -> io::Result<()> {
 
 fn too_short(slice: &FileSlice) -> CloseReason {
     CloseReason::FileTooShort { end: slice.position, missing: slice.len }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    struct Zeros;
+
+    impl FileSource for Zeros {
+        fn fd(&self) -> Option<BorrowedFd<'_>> {
+            None
+        }
+        fn read_at(&self, buf: &mut [u8], _position: u64) -> io::Result<usize> {
+            Ok(buf.len())
+        }
+    }
+
+    #[test]
+    fn a_response_of_many_small_slices_is_inlined_only_up_to_the_outbox_limit() {
+        let slice = FileSlice { file: Arc::new(Zeros), position: 0, len: INLINE_BYTES_MAX };
+        // A fetch of 50 MiB from 3,200 partitions.
+        let mut parts = (0..3200).map(|_| Part::File(slice.clone())).collect();
+        let mut outbox = Outbox::default();
+        outbox.push(&mut parts, true);
+        assert_eq!((outbox.bytes(), outbox.parts.len()), (OUTBOX_BYTES, 3200));
+    }
 }

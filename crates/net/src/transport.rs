@@ -106,16 +106,15 @@ impl Transport {
 
     /// Why the connection has to end, once all answers are written.
     pub(crate) fn should_close(&self) -> Option<&'static str> {
-        let is_used_up = self.tls.as_ref().is_some_and(|tls| tls.outgoing.is_used_up());
+        let is_used_up = self.tls.as_ref().is_some_and(|tls| tls.is_used_up());
         is_used_up.then_some("its key has protected all it may, and TLS 1.2 cannot change it")
     }
 
     /// Ends the connection. What was written is still delivered, also if the socket is kept open by someone.
     pub(crate) fn close(&mut self) {
-        // In the middle of a record nothing else can be said.
-        if let Some(tls) = self.tls.as_mut().filter(|tls| tls.outgoing.unsent().is_empty())
-            && tls.outgoing.close().is_ok()
-        {
+        if let Some(tls) = &mut self.tls {
+            // One attempt: a client that does not read gets no alert.
+            tls.close();
             let flags = SendFlags::NOSIGNAL | SendFlags::DONTWAIT;
             let _ = rustix::net::send(&self.stream, tls.outgoing.unsent(), flags);
         }

@@ -11,10 +11,12 @@
 mod support;
 
 use std::alloc::{GlobalAlloc, Layout, System};
+use std::io;
+use std::os::fd::BorrowedFd;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use ottla_net::{ListenerTls, Settings};
+use ottla_net::{FileSlice, FileSource, ListenerTls, MemoryBudget, Part, Settings};
 use support::*;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
@@ -97,6 +99,43 @@ async fn claimed_sizes_and_idle_connections_cost_little() {
     let each = || LIVE.load(Ordering::Relaxed).saturating_sub(before) / 1000;
     until(|| each() < 6144).await;
     println!("{} bytes per idle connection over TLS", each());
+    drop(sockets);
+    until(|| running.server.connections() == 0).await;
+
+    stalled_tls_consumers_hold_one_write_each().await;
+}
+
+struct Zeros;
+
+impl FileSource for Zeros {
+    fn fd(&self) -> Option<BorrowedFd<'_>> {
+        None
+    }
+    fn read_at(&self, buf: &mut [u8], _position: u64) -> io::Result<usize> {
+        buf.fill(0);
+        Ok(buf.len())
+    }
+}
+
+async fn stalled_tls_consumers_hold_one_write_each() {
+    const CONSUMERS: usize = 20;
+    let (settings, connector) = encrypted();
+    let settings = Settings { send_buffer_bytes: Some(16 << 10), ..settings };
+    let (running, _) = start_scripted(settings, MemoryBudget::unlimited(), |connection| {
+        let slice = FileSlice { file: Arc::new(Zeros), position: 0, len: 50 << 20 };
+        connection.answers.push_back(vec![Part::File(slice)]);
+    });
+    let before = LIVE.load(Ordering::Relaxed);
+    let mut sockets = Vec::new();
+    for _ in 0..CONSUMERS {
+        let socket = connect(running.address).await;
+        let mut stream = connector.connect("localhost".try_into().unwrap(), socket).await.unwrap();
+        stream.read_exact(&mut vec![0; 200_000]).await.unwrap();
+        sockets.push(stream.into_inner().0);
+    }
+    let each = LIVE.load(Ordering::Relaxed).saturating_sub(before) / CONSUMERS;
+    println!("{each} bytes per TLS connection that does not read a response of 50 MiB");
+    assert!(each < 128 << 10, "{each}");
 }
 
 /// A listener with TLS, and who trusts it.
@@ -105,13 +144,12 @@ fn encrypted() -> (Settings, tokio_rustls::TlsConnector) {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let signed = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
     let key = rustls::pki_types::PrivatePkcs8KeyDer::from(signed.signing_key.serialize_der());
-    let mut config = rustls::ServerConfig::builder_with_provider(provider.clone())
+    let config = rustls::ServerConfig::builder_with_provider(provider.clone())
         .with_safe_default_protocol_versions()
         .unwrap()
         .with_no_client_auth()
         .with_single_cert(vec![signed.cert.der().clone()], key.into())
         .unwrap();
-    config.enable_secret_extraction = true;
     let mut roots = rustls::RootCertStore::empty();
     roots.add(signed.cert.der().clone()).unwrap();
     let client = rustls::ClientConfig::builder_with_provider(provider)

@@ -24,12 +24,21 @@ use bytes::Bytes;
 use ottla_net::client::{Client, ClientOptions};
 use ottla_net::{FileSlice, FileSource, ListenerTls, MemoryBudget, Part, Settings};
 use rcgen::{CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
+use rustls::client::{ClientConnectionData, UnbufferedClientConnection};
+use rustls::crypto::cipher::{MessageEncrypter, OutboundPlainMessage};
 use rustls::crypto::{CryptoProvider, ring};
+use rustls::kernel::KernelConnection;
 use rustls::pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
 use rustls::server::WebPkiClientVerifier;
-use rustls::{ClientConfig, RootCertStore, ServerConfig, SupportedProtocolVersion, version};
+use rustls::unbuffered::ConnectionState;
+use rustls::{
+    ClientConfig, ConnectionTrafficSecrets, ContentType, RootCertStore, ServerConfig,
+    SupportedProtocolVersion, version,
+};
 use support::*;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio_rustls::client::TlsStream;
 
 /// An authority, and what it signs.
 struct Authority(CertifiedIssuer<'static, KeyPair>);
@@ -60,13 +69,12 @@ impl Authority {
     fn server(&self, name: &str) -> Arc<ServerConfig> {
         let roots = WebPkiClientVerifier::builder_with_provider(self.roots(), provider(None));
         let (chain, key) = self.sign(name);
-        let mut config = ServerConfig::builder_with_provider(provider(None))
+        let config = ServerConfig::builder_with_provider(provider(None))
             .with_safe_default_protocol_versions()
             .unwrap()
             .with_client_cert_verifier(roots.allow_unauthenticated().build().unwrap())
             .with_single_cert(chain, key)
             .unwrap();
-        config.enable_secret_extraction = true;
         Arc::new(config)
     }
 
@@ -284,10 +292,7 @@ async fn a_handshake_that_does_not_end_is_ended() {
 async fn keys_change_while_data_flows() {
     let authority = Authority::new();
     let (running, log) = start_echo(settings(authority.server("server")).0);
-    let config = authority.client(NEW).tls.unwrap();
-    let name = rustls::pki_types::ServerName::try_from("127.0.0.1").unwrap();
-    let socket = connect(running.address).await;
-    let mut stream = tokio_rustls::TlsConnector::from(config).connect(name, socket).await.unwrap();
+    let mut stream = handshake(&running, authority.client(NEW)).await;
     let mut sent = VecDeque::new();
     for round in 0..20_u8 {
         let body = vec![round; usize::from(round) * 3000 + 1];
@@ -310,7 +315,164 @@ async fn keys_change_while_data_flows() {
     let mut rest = Vec::new();
     let read = tokio::time::timeout(PATIENCE, stream.read_to_end(&mut rest)).await;
     assert!(read.is_ok() && rest.is_empty(), "the connection stays open");
-    assert!(log.wait_closed(1).await[0].contains("say nothing"));
+    assert!(log.wait_closed(1).await[0].contains("TooManyKeyUpdateRequests"));
+}
+
+async fn handshake(running: &Running, options: ClientOptions) -> TlsStream<TcpStream> {
+    let name = rustls::pki_types::ServerName::try_from("127.0.0.1").unwrap();
+    let connector = tokio_rustls::TlsConnector::from(options.tls.unwrap());
+    connector.connect(name, connect(running.address).await).await.unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn close_notify_follows_the_responses_to_all_earlier_requests() {
+    let authority = Authority::new();
+    let (running, _) = start_echo(settings(authority.server("server")).0);
+    for version in [&version::TLS12, &version::TLS13] {
+        let mut stream = handshake(&running, authority.client(How { version, ..NEW })).await;
+        let requests = [framed(b"first"), framed(&[7; 40_000]), framed(b"last")].concat();
+        stream.write_all(&requests).await.unwrap();
+        stream.get_mut().1.send_close_notify();
+        stream.flush().await.unwrap();
+        let mut responses = Vec::new();
+        // Without the server's close_notify this fails with UnexpectedEof.
+        let read = tokio::time::timeout(PATIENCE, stream.read_to_end(&mut responses)).await;
+        read.unwrap().unwrap();
+        assert!(responses == requests, "{version:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_corrupt_record_gets_a_fatal_alert() {
+    let authority = Authority::new();
+    let (running, log) = start_echo(settings(authority.server("server")).0);
+    let mut stream = handshake(&running, authority.client(NEW)).await;
+    stream.write_all(&framed(b"one")).await.unwrap();
+    stream.read_exact(&mut [0; 7]).await.unwrap();
+    send(stream.get_mut().0, &[&[23, 3, 3, 0, 40][..], &[1; 40]].concat()).await;
+    let error = stream.read_u8().await.unwrap_err().to_string();
+    assert!(error.contains("BadRecordMac"), "{error}");
+    assert!(log.wait_closed(1).await[0].contains("cannot decrypt"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_handshake_message_in_tiny_records_is_limited() {
+    let authority = Authority::new();
+    let (running, _) = start_echo(settings(authority.server("server")).0);
+    // A ClientHello that claims 60,000 bytes, one byte per record: 120 kB carry a third of it.
+    let message = [1, 0, 0xea, 0x60].into_iter().chain([0; 20_000]);
+    let records: Vec<u8> = message.flat_map(|byte| [22, 3, 3, 0, 1, byte]).collect();
+    let mut stream = connect(running.address).await;
+    let _ = stream.write_all(&records).await;
+    let closed = tokio::time::timeout(ottla_net::HANDSHAKE_MAX / 2, receive_all(&mut stream));
+    closed.await.expect("the size limit applies before the time limit");
+}
+
+/// A TLS 1.3 client that writes records which no library produces.
+struct RawClient {
+    socket: TcpStream,
+    keys: KernelConnection<ClientConnectionData>,
+    encrypter: Box<dyn MessageEncrypter>,
+    sequence: u64,
+}
+
+impl RawClient {
+    const KEY_UPDATE: [u8; 5] = [24, 0, 0, 1, 0];
+
+    async fn connect(running: &Running, authority: &Authority) -> Self {
+        let options = authority.client(How { suite: Some("AES_128"), ..NEW });
+        let mut config = Arc::unwrap_or_clone(options.tls.unwrap());
+        config.enable_secret_extraction = true;
+        let name = rustls::pki_types::ServerName::try_from("127.0.0.1").unwrap();
+        let mut client = UnbufferedClientConnection::new(Arc::new(config), name).unwrap();
+        let (mut socket, mut received) = (connect(running.address).await, Vec::new());
+        loop {
+            let status = client.process_tls_records(&mut received);
+            let mut is_blocked = false;
+            match status.state.unwrap() {
+                ConnectionState::EncodeTlsData(mut message) => {
+                    let mut record = [0; 4096];
+                    let len = message.encode(&mut record).unwrap();
+                    send(&mut socket, &record[..len]).await;
+                }
+                ConnectionState::TransmitTlsData(message) => message.done(),
+                ConnectionState::BlockedHandshake => is_blocked = true,
+                _ => break,
+            }
+            received.drain(..status.discard);
+            if is_blocked {
+                assert!(socket.read_buf(&mut received).await.unwrap() > 0);
+            }
+        }
+        let (secrets, keys) = client.dangerous_into_kernel_connection().unwrap();
+        let (sequence, secrets) = secrets.tx;
+        Self { socket, keys, encrypter: Self::encrypter(secrets), sequence }
+    }
+
+    fn encrypter(secrets: ConnectionTrafficSecrets) -> Box<dyn MessageEncrypter> {
+        let ConnectionTrafficSecrets::Aes128Gcm { key, iv } = secrets else { panic!("the suite") };
+        ring::cipher_suite::TLS13_AES_128_GCM_SHA256.tls13().unwrap().aead_alg.encrypter(key, iv)
+    }
+
+    fn record(&mut self, typ: ContentType, payload: &[u8]) -> Vec<u8> {
+        let version = rustls::ProtocolVersion::TLSv1_2;
+        let message = OutboundPlainMessage { typ, version, payload: payload.into() };
+        self.sequence += 1;
+        self.encrypter.encrypt(message, self.sequence - 1).unwrap().encode()
+    }
+
+    fn update_key(&mut self) {
+        let (sequence, secrets) = self.keys.update_tx_secret().unwrap();
+        (self.sequence, self.encrypter) = (sequence, Self::encrypter(secrets));
+    }
+}
+
+/// `rustls` panics if a write does not pass it the fragments that it has retained.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn responses_go_out_between_the_fragments_of_a_key_update() {
+    let authority = Authority::new();
+    let (running, _) = start_echo(settings(authority.server("server")).0);
+    let mut client = RawClient::connect(&running, &authority).await;
+    let request = framed(&[1; 2000]);
+    let mut rest = Vec::new();
+    for split in 1..RawClient::KEY_UPDATE.len() {
+        let (first, second) = RawClient::KEY_UPDATE.split_at(split);
+        let mut records = rest;
+        records.extend(client.record(ContentType::ApplicationData, &request));
+        records.extend(client.record(ContentType::Handshake, first));
+        rest = client.record(ContentType::Handshake, second);
+        client.update_key();
+        // The buffer also ends in an incomplete record.
+        records.extend(rest.drain(..split * 3));
+        send(&mut client.socket, &records).await;
+        // Session tickets are shorter than the response.
+        loop {
+            let mut header = [0; 5];
+            client.socket.read_exact(&mut header).await.unwrap();
+            let mut body = vec![0; u16::from_be_bytes([header[3], header[4]]).into()];
+            client.socket.read_exact(&mut body).await.unwrap();
+            if body.len() > request.len() {
+                break;
+            }
+        }
+    }
+    assert_eq!(running.metrics.read().frames_in, 4);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn key_updates_between_empty_records_are_limited() {
+    let authority = Authority::new();
+    let (running, log) = start_echo(settings(authority.server("server")).0);
+    let mut client = RawClient::connect(&running, &authority).await;
+    let mut records = Vec::new();
+    for _ in 0..1500 {
+        records.extend(client.record(ContentType::ApplicationData, &[]));
+        records.extend(client.record(ContentType::Handshake, &RawClient::KEY_UPDATE));
+        client.update_key();
+    }
+    let _ = client.socket.write_all(&records).await;
+    let reason = &log.wait_closed(1).await[0];
+    assert!(reason.contains("without application data"), "{reason}");
 }
 
 /// What a client would say first.
@@ -360,10 +522,7 @@ async fn garbage_in_place_of_records_is_no_defect() {
         receive_all(&mut stream).await;
         // After a handshake, too.
         if round % 10 == 0 {
-            let name = rustls::pki_types::ServerName::try_from("127.0.0.1").unwrap();
-            let connector = tokio_rustls::TlsConnector::from(options.tls.unwrap());
-            let socket = connect(running.address).await;
-            let mut stream = connector.connect(name, socket).await.unwrap();
+            let mut stream = handshake(&running, options).await;
             let socket = stream.get_mut().0;
             let len = [0, 1, 16, 17, 30, 20_000][random(6)];
             let kind = 20 + random(5) as u8;

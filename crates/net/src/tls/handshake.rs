@@ -1,21 +1,15 @@
 //! The handshake, before anybody else hears of a connection.
 
+use std::future::poll_fn;
 use std::io;
 use std::sync::Arc;
 
 use rustls::ServerConfig;
 use rustls::server::UnbufferedServerConnection;
-use rustls::unbuffered::{ConnectionState, EncodeError, UnbufferedStatus};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 
 use super::Session;
-use super::record::HEADER;
-
-/// The first buffer: a client's first message has 200 to 1,800 bytes.
-const READ_MIN: usize = 2 << 10;
-/// Most bytes of a client that are kept: `rustls` takes messages of up to 64 KiB, in records of 16.
-const RECEIVED_MAX: usize = 96 << 10;
 
 /// Why hands were not shaken.
 #[derive(Debug, thiserror::Error)]
@@ -64,117 +58,26 @@ fn explained(error: &rustls::Error) -> String {
     format!("{why} ({error})")
 }
 
-/// Shakes hands with a client. Returns the protection of the connection and the client's certificate.
+/// Runs the handshake. Returns the session and the client's certificate.
 pub(crate) async fn shake_hands(
     stream: &mut TcpStream,
     config: Arc<ServerConfig>,
 ) -> Result<(Session, Option<Vec<u8>>), HandshakeError> {
-    // Nothing is held for those who say nothing.
+    // A client that sends nothing costs no TLS state.
     stream.readable().await?;
-    let mut connection = UnbufferedServerConnection::new(config)?;
-    let mut received = Vec::with_capacity(READ_MIN);
-    let (mut answer, mut early) = (Vec::new(), Vec::new());
-    // How much of what was received `rustls` has seen and keeps: the beginning of a long message.
-    let mut seen = 0;
-    loop {
-        // One record at a time, and none after the last of the handshake: a change of keys, for instance, is
-        // the session's business.
-        let end = match connection.is_handshaking() {
-            true => end_of_record(&received, seen),
-            false => Some(0),
-        };
-        let shown = end.unwrap_or(received.len());
-        let before = received.len();
-        let done = step(&mut connection, (&mut received, shown), (&mut answer, &mut early));
-        let dropped = before - received.len();
-        seen = seen.saturating_sub(dropped);
-        match done {
-            Ok(Step::Again) => {}
-            Ok(Step::Send) => {
-                stream.write_all(&answer).await?;
-                answer.clear();
-            }
-            Ok(Step::Receive) if end.is_some_and(|end| end < before) => {
-                seen = shown.saturating_sub(dropped);
-            }
-            Ok(Step::Receive) if received.len() >= RECEIVED_MAX => {
-                return Err(io::Error::other("the client's handshake is too long").into());
-            }
-            Ok(Step::Receive) => {
-                if end.is_some() {
-                    seen = shown.saturating_sub(dropped);
-                }
-                received.reserve(READ_MIN);
-                if stream.read_buf(&mut received).await? == 0 {
-                    return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into());
-                }
-            }
-            Ok(Step::Done) => break,
-            Err(error) => {
-                // The client is told why, if it still listens. Nothing more may be read after an error.
-                while connection.wants_write()
-                    && step(&mut connection, (&mut received, 0), (&mut answer, &mut early)).is_ok()
-                {
-                }
-                let _ = stream.write_all(&answer).await;
-                return Err(error.into());
-            }
+    let mut session = Session::new(UnbufferedServerConnection::new(config)?);
+    while session.connection.is_handshaking() {
+        if poll_fn(|cx| session.incoming.poll_receive(cx, stream)).await? == 0 {
+            return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into());
         }
+        let processed = session.process_handshake();
+        // After an error this sends the alert.
+        let written = stream.write_all(session.outgoing.unsent()).await;
+        session.outgoing.release();
+        processed?;
+        written?;
     }
-    let certificate = connection.peer_certificates().and_then(|chain| chain.first());
+    let certificate = session.connection.peer_certificates().and_then(|chain| chain.first());
     let certificate = certificate.map(|certificate| certificate.to_vec());
-    Ok((Session::new(connection, (early, &received))?, certificate))
-}
-
-/// Where the record ends that begins at `start`, if all of it is there.
-fn end_of_record(received: &[u8], start: usize) -> Option<usize> {
-    let &[_, _, _, high, low] = received.get(start..)?.first_chunk::<HEADER>()?;
-    let end = start + HEADER + usize::from(u16::from_be_bytes([high, low]));
-    (end <= received.len()).then_some(end)
-}
-
-enum Step {
-    Again,
-    Send,
-    Receive,
-    Done,
-}
-
-fn step(
-    connection: &mut UnbufferedServerConnection,
-    (received, shown): (&mut Vec<u8>, usize),
-    (answer, early): (&mut Vec<u8>, &mut Vec<u8>),
-) -> Result<Step, rustls::Error> {
-    let UnbufferedStatus { discard, state } =
-        connection.process_tls_records(received.get_mut(..shown).unwrap_or_default());
-    let step = match state? {
-        ConnectionState::EncodeTlsData(mut message) => {
-            let start = answer.len();
-            let len = match message.encode(&mut []) {
-                Err(EncodeError::InsufficientSize(needed)) => needed.required_size,
-                Err(EncodeError::AlreadyEncoded) => 0,
-                Ok(len) => len,
-            };
-            answer.resize(start + len, 0);
-            let room = answer.get_mut(start..).unwrap_or_default();
-            message.encode(room).map_err(|error| super::broken(&error.to_string()))?;
-            Step::Again
-        }
-        ConnectionState::TransmitTlsData(message) => {
-            message.done();
-            Step::Send
-        }
-        ConnectionState::BlockedHandshake => Step::Receive,
-        ConnectionState::WriteTraffic(_) => Step::Done,
-        // A client's first request may come with the end of its handshake.
-        ConnectionState::ReadTraffic(mut traffic) => {
-            while let Some(record) = traffic.next_record() {
-                early.extend_from_slice(record?.payload);
-            }
-            Step::Again
-        }
-        _ => return Err(super::broken("the client closed the connection during the handshake")),
-    };
-    received.drain(..discard);
-    Ok(step)
+    Ok((session, certificate))
 }

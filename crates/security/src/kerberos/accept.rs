@@ -2,12 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use rasn_kerberos::{
-    ApRep, ApReq, Authenticator, EncApRepPart, EncTicketPart, EncryptedData, KerberosFlags,
-};
+use rasn_kerberos::{ApRep, EncApRepPart, EncryptedData, KerberosFlags};
 
 use super::context::{self, Context, Inside, Side};
 use super::crypto::Key;
+use super::messages::{ApReq, Authenticator, EncTicketPart};
 use super::{Chance, KerberosError, Keytab, LocalNames, Principal, SKEW_S, decode, encode};
 
 /// Most log-ins that are remembered; more within [`SKEW_S`] are refused.
@@ -94,7 +93,10 @@ impl Service {
         let authenticator = session.decrypt(USAGE_AUTHENTICATOR, sealed)?;
         let authenticator: Authenticator =
             decode(&authenticator, "what comes with the ticket cannot be read")?;
-        if (&authenticator.cname, &authenticator.crealm) != (&ticket.cname, &ticket.crealm) {
+        // The name type is only a hint and is not compared (RFC 4120, section 6.2).
+        if authenticator.cname.string != ticket.cname.string
+            || authenticator.crealm != ticket.crealm
+        {
             return refused(format!("somebody else came with the ticket of {principal}"));
         }
         let made_s = authenticator.ctime.0.timestamp();
@@ -138,28 +140,32 @@ impl Service {
         Ok(Accepted { user, context, proof })
     }
 
-    /// The part of the ticket that is for the service only.
+    /// Decrypts the ticket.
+    ///
+    /// As in Java, the key decides whether a ticket is for this service. The service name in a ticket is not
+    /// authenticated, and Active Directory issues tickets under every name of an account, in the client's spelling.
     fn open(&self, keytab: &Keytab, request: &ApReq) -> Result<EncTicketPart, KerberosError> {
-        let service = Principal::of(&request.ticket.sname, &request.ticket.realm);
-        if let Some(own) = self.principal.as_ref().filter(|own| **own != service) {
-            return refused(format!(
-                "the ticket is for {service}, this is {own}: clients make the name of \
-                 sasl.kerberos.service.name and the host that they connect to"
-            ));
-        }
+        let named = Principal::of(&request.ticket.sname, &request.ticket.realm);
+        let own = self.principal.as_ref().unwrap_or(&named);
         let part = &request.ticket.enc_part;
-        let mut failure = KerberosError::NoKey { principal: service.to_string(), kind: part.etype };
-        for key in keytab.of_ticket(&service, (part.etype, part.kvno)) {
+        let mut failure = KerberosError::NoKey { principal: own.to_string(), kind: part.etype };
+        for key in keytab.of_ticket(own, (part.etype, part.kvno)) {
             match key.decrypt(USAGE_TICKET, &part.cipher) {
                 Ok(plain) => return decode(&plain, "the ticket cannot be read"),
                 Err(error) => failure = error,
             }
         }
+        if !own.eq_ignore_case(&named) {
+            return refused(format!(
+                "the ticket is for {named}, this is {own}: clients make the name of \
+                 sasl.kerberos.service.name and the host that they connect to"
+            ));
+        }
         Err(failure)
     }
 }
 
-/// Whether a ticket holds now.
+/// Checks that a ticket is valid now. Like Kafka, it ignores the client addresses in a ticket, which NAT invalidates.
 fn check(ticket: &EncTicketPart, principal: &Principal, now_s: i64) -> Result<(), KerberosError> {
     const INVALID: usize = 7;
     const PATH_CHECKED: usize = 12;
@@ -169,11 +175,6 @@ fn check(ticket: &EncTicketPart, principal: &Principal, now_s: i64) -> Result<()
     }
     if ticket.end_time.0.timestamp() < now_s - SKEW_S {
         return refused(format!("the ticket of {principal} has expired"));
-    }
-    if ticket.caddr.as_ref().is_some_and(|addresses| !addresses.is_empty()) {
-        return refused(format!(
-            "the ticket of {principal} is bound to addresses: set noaddresses = true in krb5.conf"
-        ));
     }
     if !ticket.transited.contents.is_empty() && !has(&ticket.flags.0, PATH_CHECKED) {
         return refused(format!("nobody checked the realms on the way of {principal}"));

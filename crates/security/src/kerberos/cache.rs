@@ -49,8 +49,7 @@ impl Cache {
     #[must_use]
     pub fn granting(&self, now_s: i64) -> Option<&Ticket> {
         let realm = &self.client.realm;
-        let parts = vec!["krbtgt".to_owned(), realm.clone()];
-        self.ticket(&Principal { parts, realm: realm.clone() }, now_s)
+        self.ticket(&Principal::granting(realm, realm), now_s)
     }
 }
 

@@ -2,14 +2,16 @@
 
 use rasn::types::{BitString, Integer};
 use rasn_kerberos::{
-    ApOptions, ApReq, AsRep, AsReq, Authenticator, Checksum, EncAsRepPart, EncKdcRepPart,
-    EncTgsRepPart, EncryptedData, EncryptionKey, KdcOptions, KdcRep, KdcReq, KdcReqBody, KrbError,
-    PaData, PaEncTsEnc, TgsRep, TgsReq,
+    ApOptions, Checksum, EncryptedData, EncryptionKey, KdcOptions, PaData, PaEncTsEnc,
 };
 
 use super::accept::{AP_REQ, GSS_CHECKSUM, USAGE_AUTHENTICATOR, VERSION};
 use super::context::{self, Context, Inside, Side};
 use super::crypto::{Key, Kind};
+use super::messages::{
+    self, ApReq, AsRep, AsReq, Authenticator, EncAsRepPart, EncKdcRepPart, EncTgsRepPart, KdcRep,
+    KdcReq, KdcReqBody, KerberosString, KrbError, PrincipalName, TgsRep, TgsReq,
+};
 use super::{Chance, KerberosError, Keytab, Principal, decode, encode, time};
 
 const AS_REQ: i32 = 10;
@@ -21,6 +23,10 @@ const USAGE_TGS_AUTHENTICATOR: u32 = 7;
 const USAGE_TGS_REP: u32 = 8;
 const PA_TGS_REQ: i32 = 1;
 const PA_TIMESTAMP: i32 = 2;
+/// The KDC option that allows a referral to another realm (RFC 6806, section 3).
+const CANONICALIZE: usize = 15;
+/// The name type NT-SRV-HST. MIT's KDC issues referrals only for such names.
+const HOST_BASED: i32 = 3;
 /// For how long a ticket is asked for. The KDC gives what it allows.
 const LIFETIME_S: i64 = 24 * 3600;
 
@@ -33,7 +39,7 @@ pub struct Ticket {
     pub service: Principal,
     /// Until when it holds, in seconds of the wall clock.
     pub ends_s: i64,
-    pub(super) ticket: rasn_kerberos::Ticket,
+    pub(super) ticket: messages::Ticket,
     pub(super) key: Key,
 }
 
@@ -71,23 +77,20 @@ impl Ask {
         let etype = key.kind().number();
         let proof = EncryptedData { etype, kvno: None, cipher: proof.into() };
         let proof = PaData { r#type: PA_TIMESTAMP, value: encode(&proof)?.into() };
-        let service = Principal {
-            parts: vec!["krbtgt".to_owned(), client.realm.clone()],
-            realm: client.realm.clone(),
-        };
+        let service = Principal::granting(&client.realm, &client.realm);
         let kinds = keys.iter().map(|key| key.kind()).collect::<Vec<_>>();
         let nonce = chance.number("nonce");
-        let mut body = body(&service, &kinds, (now_s, nonce))?;
-        body.cname = Some(client.name()?);
+        let mut body = body(&service, &kinds, (now_s, nonce));
+        body.cname = Some(client.name());
         let request = encode(&AsReq(request(AS_REQ, proof, body)))?;
         let (realm, client) = (client.realm.clone(), client.clone());
         Ok(Self { realm, request, client, keys, nonce, is_first: true })
     }
 
-    /// Asks for a ticket for a service.
+    /// Asks for a ticket for a service. The response may be a referral, which [`super::Route`] follows.
     ///
     /// # Errors
-    /// A name that Kerberos does not take.
+    /// The message cannot be encoded.
     pub fn ticket(
         granting: &Ticket,
         service: &Principal,
@@ -95,17 +98,21 @@ impl Ask {
     ) -> Result<Self, KerberosError> {
         let chance = Chance::new(seed);
         let nonce = chance.number("nonce");
-        let body = body(service, &Kind::ALL, (now_s, nonce))?;
+        let mut body = body(service, &Kind::ALL, (now_s, nonce));
+        if service.grants_for().is_none() {
+            body.kdc_options.0.set(CANONICALIZE, true);
+            body.sname = Some(PrincipalName { r#type: HOST_BASED, ..service.name() });
+        }
         let key = &granting.key;
         let sum = key.checksum(USAGE_TGS_SUM, &[&encode(&body)?]);
         let sum = Checksum { r#type: key.kind().checksum_number(), checksum: sum.into() };
-        let mut authenticator = granting.authenticator(now_s)?;
+        let mut authenticator = granting.authenticator(now_s);
         authenticator.cksum = Some(sum);
         let shown = granting.show(&authenticator, USAGE_TGS_AUTHENTICATOR, &chance)?;
         let shown = PaData { r#type: PA_TGS_REQ, value: encode(&shown)?.into() };
         let request = encode(&TgsReq(request(TGS_REQ, shown, body)))?;
         let (client, keys) = (granting.client.clone(), vec![key.clone()]);
-        let realm = granting.service.realm.clone();
+        let realm = granting.kdc_realm().to_owned();
         Ok(Self { realm, request, client, keys, nonce, is_first: false })
     }
 
@@ -162,8 +169,7 @@ impl Ask {
                 "this clock and that of the KDC of {realm} differ by more than five minutes"
             ),
             code => {
-                let text = error.e_text.as_ref().map(|text| text.as_bytes().to_vec());
-                let text = String::from_utf8_lossy(&text.unwrap_or_default()).into_owned();
+                let text = error.e_text.as_ref().map(KerberosString::text).unwrap_or_default();
                 format!(
                     "the KDC of {realm} gives {client} no ticket for {service}: error {code} {text}"
                 )
@@ -176,45 +182,41 @@ fn request(kind: i32, data: PaData, req_body: KdcReqBody) -> KdcReq {
     KdcReq { pvno: VERSION.into(), msg_type: kind.into(), padata: Some(vec![data]), req_body }
 }
 
-fn body(
-    service: &Principal,
-    kinds: &[Kind],
-    (now_s, nonce): (i64, u32),
-) -> Result<KdcReqBody, KerberosError> {
-    Ok(KdcReqBody {
+fn body(service: &Principal, kinds: &[Kind], (now_s, nonce): (i64, u32)) -> KdcReqBody {
+    KdcReqBody {
         kdc_options: KdcOptions(no_flags()),
         cname: None,
-        realm: service.realm()?,
-        sname: Some(service.name()?),
-        from: None,
+        realm: service.realm(),
+        sname: Some(service.name()),
         till: time(now_s + LIFETIME_S),
-        rtime: None,
         nonce,
         etype: kinds.iter().map(|kind| kind.number()).collect(),
-        addresses: None,
-        enc_authorization_data: None,
-        additional_tickets: None,
-    })
+    }
 }
 
 /// 32 of them, as the standard wants.
-fn no_flags() -> BitString {
+pub(super) fn no_flags() -> BitString {
     BitString::from_element(0).repeat(4)
 }
 
 impl Ticket {
-    fn authenticator(&self, now_s: i64) -> Result<Authenticator, KerberosError> {
-        Ok(Authenticator {
+    /// The realm whose KDC accepts this ticket-granting ticket.
+    pub(super) fn kdc_realm(&self) -> &str {
+        self.service.grants_for().unwrap_or(&self.service.realm)
+    }
+
+    fn authenticator(&self, now_s: i64) -> Authenticator {
+        Authenticator {
             authenticator_vno: VERSION.into(),
-            crealm: self.client.realm()?,
-            cname: self.client.name()?,
+            crealm: self.client.realm(),
+            cname: self.client.name(),
             cksum: None,
             cusec: Integer::from(0),
             ctime: time(now_s),
             subkey: None,
             seq_number: None,
             authorization_data: None,
-        })
+        }
     }
 
     fn show(
@@ -238,7 +240,7 @@ impl Ticket {
     /// The first token for the service, and in what the client believes it from then on. `seed` is random text.
     ///
     /// # Errors
-    /// A name that Kerberos does not take.
+    /// The message cannot be encoded.
     pub fn present(&self, (now_s, seed): (i64, &str)) -> Result<(Vec<u8>, Context), KerberosError> {
         /// Messages are signed, and no other may come between.
         const FLAGS: u8 = 0x20 | 0x08 | 0x04;
@@ -250,7 +252,7 @@ impl Ticket {
         let mut about = [0; 24];
         // 16 bytes would bind the log-in to a connection; then come the flags. The smallest byte is first.
         (about[0], about[20]) = (16, FLAGS);
-        let mut authenticator = self.authenticator(now_s)?;
+        let mut authenticator = self.authenticator(now_s);
         authenticator.cksum = Some(Checksum { r#type: GSS_CHECKSUM, checksum: about.into() });
         let value = own.reveal().into();
         authenticator.subkey = Some(EncryptionKey { r#type: kind.number(), value });

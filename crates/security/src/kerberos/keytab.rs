@@ -49,13 +49,22 @@ impl Keytab {
     /// Whether there is a key of a principal.
     #[must_use]
     pub fn has(&self, principal: &Principal) -> bool {
-        self.0.iter().any(|entry| entry.principal == *principal)
+        self.entries(principal).next().is_some()
+    }
+
+    /// The entries of a principal or, if it has none, those whose name differs only in case.
+    fn entries(&self, principal: &Principal) -> impl Iterator<Item = &Entry> {
+        let has_exact = self.0.iter().any(|entry| entry.principal == *principal);
+        self.0.iter().filter(move |entry| match has_exact {
+            true => entry.principal == *principal,
+            false => entry.principal.eq_ignore_case(principal),
+        })
     }
 
     /// The newest key of each type, the strongest first.
     pub(super) fn keys(&self, principal: &Principal) -> Vec<&Key> {
         let newest = |kind: Kind| {
-            let own = self.0.iter().filter(|entry| entry.principal == *principal);
+            let own = self.entries(principal);
             own.filter(|entry| entry.key.kind() == kind).max_by_key(|entry| entry.version)
         };
         Kind::ALL.into_iter().filter_map(newest).map(|entry| &entry.key).collect()
@@ -67,10 +76,8 @@ impl Keytab {
         principal: &Principal,
         (kind, version): (i32, Option<u32>),
     ) -> impl Iterator<Item = &Key> {
-        let fits = move |entry: &&Entry| {
-            entry.principal == *principal && entry.key.kind().number() == kind
-        };
-        let mut found: Vec<_> = self.0.iter().filter(fits).collect();
+        let fits = |entry: &&Entry| entry.key.kind().number() == kind;
+        let mut found: Vec<_> = self.entries(principal).filter(fits).collect();
         found.sort_by_key(|entry| (Some(entry.version) != version, u32::MAX - entry.version));
         found.into_iter().map(|entry| &entry.key)
     }
@@ -108,28 +115,17 @@ fn read(mut entry: &[u8]) -> Option<Option<Entry>> {
 }
 
 #[cfg(test)]
-pub(super) mod tests {
+mod tests {
     use super::*;
+    use crate::kerberos::sample::keytab_file as file;
 
-    /// A file with keys, each of a principal, a version and a type.
-    pub(in crate::kerberos) fn file(keys: &[(&str, u32, i32, &[u8])]) -> Vec<u8> {
-        let text = |text: &str| [&(text.len() as u16).to_be_bytes()[..], text.as_bytes()].concat();
-        let mut file = FORMAT.to_vec();
-        for (principal, version, kind, key) in keys {
-            let principal = Principal::parse(principal, "");
-            let mut entry = (principal.parts.len() as u16).to_be_bytes().to_vec();
-            entry.extend(text(&principal.realm));
-            principal.parts.iter().for_each(|part| entry.extend(text(part)));
-            entry.extend([0; 8]);
-            entry.push(*version as u8);
-            entry.extend((*kind as u16).to_be_bytes());
-            entry.extend((key.len() as u16).to_be_bytes());
-            entry.extend(*key);
-            entry.extend(version.to_be_bytes());
-            file.extend((entry.len() as u32).to_be_bytes());
-            file.extend(entry);
-        }
-        file
+    #[test]
+    fn a_name_in_another_case_matches_only_without_an_exact_match() {
+        let file = file(&[("Alice@EXAM", 2, 17, &[1; 16]), ("alice@EXAM", 1, 17, &[2; 16])]);
+        let keytab = Keytab::parse(&file).unwrap();
+        let key =
+            |name| keytab.keys(&Principal::parse(name, "")).first().map(|key| key.reveal()[0]);
+        assert_eq!(["alice@EXAM", "ALICE@exam", "alice/x@EXAM"].map(key), [Some(2), Some(1), None]);
     }
 
     #[test]

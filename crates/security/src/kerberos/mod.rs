@@ -9,8 +9,12 @@ mod context;
 mod crypto;
 pub mod kdc;
 mod keytab;
+mod messages;
 mod names;
 mod realms;
+mod route;
+#[doc(hidden)]
+pub mod sample;
 
 pub use accept::{Accepted, Replays, Service};
 pub use cache::Cache;
@@ -18,6 +22,7 @@ pub use context::Context;
 pub use keytab::Keytab;
 pub use names::{LocalNames, Principal, RuleError};
 pub use realms::Realms;
+pub use route::Route;
 
 #[cfg(test)]
 mod tests;

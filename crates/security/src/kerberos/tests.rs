@@ -1,10 +1,10 @@
 use proptest::prelude::*;
-use rasn_kerberos::{EncTicketPart, EncryptedData, EncryptionKey, TicketFlags, TransitedEncoding};
+use rasn_kerberos::HostAddress;
 
-use super::accept::{USAGE_TICKET, VERSION};
-use super::crypto::{Key, Kind};
+use super::crypto::Kind;
 use super::kdc::Ticket;
-use super::keytab::tests::file;
+use super::messages::EncTicketPart;
+use super::sample::{HOUR, NOW_S, SERVICE, SERVICE_KEY, keytab_file as file};
 use super::*;
 use crate::Secret;
 use crate::sasl::client::{Client, Credentials};
@@ -12,38 +12,9 @@ use crate::sasl::{
     Bearer, Directory, Exchange, Hash, Login, Mechanism, ScramKeys, Step, TokenError, TokenLogin,
 };
 
-const SERVICE: &str = "kafka/host@EXAM";
-const NOW_S: i64 = 1_000_000_000;
-const HOUR: i64 = 3600;
-
 /// What a KDC gives.
 fn issue(kind: Kind, client: &str, change: impl FnOnce(&mut EncTicketPart)) -> Ticket {
-    let (client, service) = (Principal::parse(client, ""), Principal::parse(SERVICE, ""));
-    let session = Key::new(kind.number(), &vec![5; kind.key_bytes()]).unwrap();
-    let value = session.reveal().into();
-    let mut part = EncTicketPart {
-        flags: TicketFlags(rasn::types::BitString::from_element(0).repeat(4)),
-        key: EncryptionKey { r#type: kind.number(), value },
-        crealm: client.realm().unwrap(),
-        cname: client.name().unwrap(),
-        transited: TransitedEncoding { r#type: 0, contents: vec![].into() },
-        auth_time: time(NOW_S - HOUR),
-        start_time: None,
-        end_time: time(NOW_S + HOUR),
-        renew_till: None,
-        caddr: None,
-        authorization_data: None,
-    };
-    change(&mut part);
-    let own = Key::new(18, &[3; 32]).unwrap();
-    let cipher = own.encrypt(USAGE_TICKET, [0; 16], &encode(&part).unwrap()).into();
-    let ticket = rasn_kerberos::Ticket {
-        tkt_vno: VERSION.into(),
-        realm: service.realm().unwrap(),
-        sname: service.name().unwrap(),
-        enc_part: EncryptedData { etype: 18, kvno: Some(2), cipher },
-    };
-    Ticket { client, service, ends_s: NOW_S + HOUR, ticket, key: session }
+    sample::ticket(kind.number(), client, change).unwrap()
 }
 
 struct Node {
@@ -119,11 +90,67 @@ fn a_client_with_a_ticket_logs_in_whatever_the_type_of_its_key() {
 }
 
 #[test]
+fn names_are_utf8() {
+    // Their encodings have bytes from 0x80 to 0xA0.
+    for user in ["weiß", "voilà", "Ärger", "иван", "山田"] {
+        let ticket = issue(Kind::Aes256Sha1, &format!("{user}@EXAM"), |_| {});
+        let login = log_in(&Node::new(SERVICE, SERVICE_KEY), ticket).unwrap();
+        assert_eq!(login.principal, format!("User:{user}"));
+    }
+    let encoded = encode(&messages::KerberosString::new("ß")).unwrap();
+    assert_eq!(encoded, [27, 2, 0xc3, 0x9f], "a GeneralString");
+}
+
+#[test]
+fn addresses_and_name_types_in_a_ticket_are_ignored() {
+    let ticket = issue(Kind::Aes256Sha1, "alice/admin@EXAM", |part| {
+        part.caddr = Some(vec![HostAddress { addr_type: 2, address: vec![192, 0, 2, 1].into() }]);
+        part.cname.r#type = 1;
+    });
+    assert_eq!(log_in(&Node::new(SERVICE, SERVICE_KEY), ticket).unwrap().principal, "User:alice");
+}
+
+#[test]
+fn the_key_decides_whether_a_ticket_is_for_this_service() {
+    let ticket = || issue(Kind::Aes256Sha1, "alice@EXAM", |_| {});
+    for name in ["KAFKA/HOST@EXAM", "kafka/host@exam", "kafka/alias@EXAM"] {
+        log_in(&Node::new(name, SERVICE_KEY), ticket()).expect(name);
+        log_in(&Node::new(name, [4; 32]), ticket()).expect_err(name);
+    }
+    // The key of another service in the same keytab does not count.
+    let mut node = Node::new("kafka/other@EXAM", [4; 32]);
+    let keys =
+        [("kafka/other@EXAM", 2, 18, &[4; 32][..]), ("kafka/HOST@EXAM", 2, 18, &SERVICE_KEY)];
+    node.keytab = Keytab::parse(&file(&keys)).unwrap();
+    assert!(log_in(&node, ticket()).unwrap_err().contains("the ticket is for kafka/host"));
+    // It does with principal="*".
+    node.service.principal = None;
+    log_in(&node, ticket()).unwrap();
+}
+
+#[test]
+fn a_credential_cache_yields_its_ticket_until_that_expires() {
+    let file = sample::cache_file("weiß@EXAM").unwrap();
+    let (cache, service) = (Cache::parse(&file).unwrap(), Principal::parse(SERVICE, ""));
+    let ticket = cache.ticket(&service, NOW_S).unwrap().clone();
+    assert_eq!(log_in(&Node::new(SERVICE, SERVICE_KEY), ticket).unwrap().principal, "User:weiß");
+    assert!(cache.ticket(&service, NOW_S + HOUR).is_none());
+    for len in 0..file.len() {
+        let cut = Cache::parse(&file[..len]);
+        assert!(!cut.is_ok_and(|cut| cut.ticket(&service, NOW_S).is_some()), "{len}");
+    }
+}
+
+#[test]
 fn a_ticket_that_does_not_hold_lets_nobody_in() {
     let node = |principal| Node::new(principal, [3; 32]);
     let kind = Kind::Aes256Sha1;
     for (node, ticket, why) in [
-        (node("kafka/other@EXAM"), issue(kind, "a@EXAM", |_| {}), "the ticket is for kafka/host"),
+        (
+            Node::new("kafka/other@EXAM", [4; 32]),
+            issue(kind, "a@EXAM", |_| {}),
+            "the ticket is for kafka/host",
+        ),
         (Node::new(SERVICE, [4; 32]), issue(kind, "a@EXAM", |_| {}), "the key does not fit"),
         (node(SERVICE), issue(kind, "a@OTHER", |_| {}), "no rule of"),
         (
@@ -176,6 +203,25 @@ fn a_log_in_holds_once_and_while_the_clocks_agree() {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig {
+        rng_seed: proptest::test_runner::RngSeed::Fixed(34),
+        ..ProptestConfig::default()
+    })]
+
+    /// The holder of a ticket can encrypt any authenticator.
+    #[test]
+    fn a_changed_authenticator_never_yields_another_user(etype in 17..=20, at: usize, byte: u8) {
+        let [ticket, mut authenticator] = sample::plaintexts(etype, "a@EXAM").unwrap();
+        let accept = |authenticator: &[u8]| {
+            let token = sample::token(etype, &ticket, authenticator).unwrap();
+            Node::new(SERVICE, SERVICE_KEY).accept(&token, NOW_S).map(|accepted| accepted.user)
+        };
+        prop_assert_eq!(accept(&authenticator), Ok("a".to_owned()));
+        let at = at % authenticator.len();
+        authenticator[at] = byte;
+        prop_assert!(accept(&authenticator).ok().is_none_or(|user| user == "a"));
+    }
+
     #[test]
     fn nothing_but_a_whole_token_is_accepted(at in 0usize..600, bit in 0u8..8, rest: Vec<u8>) {
         let node = Node::new(SERVICE, [3; 32]);

@@ -167,9 +167,7 @@ impl Settings {
                 builder.with_client_cert_verifier(Arc::new(Clients { trust, is_required }))
             }
         };
-        let mut config = builder.with_cert_resolver(Arc::new(keys));
-        // The connections encrypt by themselves once the handshake is done.
-        config.enable_secret_extraction = true;
+        let config = builder.with_cert_resolver(Arc::new(keys));
         Ok((Server { config: Arc::new(config), names }, lifetime))
     }
 

@@ -1,0 +1,112 @@
+//! The path from a client's realm to that of a service: RFC 4120, section 3.3.1, and the referrals of RFC 6806.
+
+use super::kdc::{Ask, Ticket};
+use super::{KerberosError, Principal};
+
+/// The most realms on a path, including the client's.
+const REALMS_MAX: usize = 10;
+
+/// The requests that lead from a ticket-granting ticket to a service ticket, one per step.
+#[derive(Debug)]
+pub struct Route {
+    granting: Ticket,
+    service: Principal,
+    visited: Vec<String>,
+}
+
+impl Route {
+    /// Starts at the realm of `granting`.
+    #[must_use]
+    pub fn new(granting: Ticket, service: Principal) -> Self {
+        Self { visited: vec![granting.kdc_realm().to_owned()], granting, service }
+    }
+
+    /// The next request. `seed` is random text.
+    ///
+    /// # Errors
+    /// The message cannot be encoded.
+    pub fn request(&self, (now_s, seed): (i64, &str)) -> Result<Ask, KerberosError> {
+        Ask::ticket(&self.granting, &self.target(), (now_s, seed))
+    }
+
+    /// Takes the KDC's response. Returns it if it is the service ticket, and `None` if another request is needed.
+    ///
+    /// # Errors
+    /// The referrals form a loop or pass too many realms.
+    pub fn advance(&mut self, ticket: Ticket) -> Result<Option<Ticket>, KerberosError> {
+        let Some(next) = ticket.service.grants_for() else { return Ok(Some(ticket)) };
+        if self.visited.len() >= REALMS_MAX || self.visited.iter().any(|realm| realm == next) {
+            return Err(KerberosError::Refused(format!(
+                "the referrals for {} form a loop or pass more than {REALMS_MAX} realms ({} -> {next}): \
+                 name the host's realm under [domain_realm] in krb5.conf",
+                self.service,
+                self.visited.join(" -> "),
+            )));
+        }
+        if self.is_in_service_realm() {
+            // The KDC does not have the service and names a realm that may.
+            next.clone_into(&mut self.service.realm);
+        }
+        self.visited.push(next.to_owned());
+        self.granting = ticket;
+        Ok(None)
+    }
+
+    /// Active Directory may spell a realm in another case than the client does.
+    fn is_in_service_realm(&self) -> bool {
+        self.granting.kdc_realm().eq_ignore_ascii_case(&self.service.realm)
+    }
+
+    fn target(&self) -> Principal {
+        match self.is_in_service_realm() {
+            true => self.service.clone(),
+            false => Principal::granting(&self.service.realm, self.granting.kdc_realm()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::kerberos::messages::TgsReq;
+    use crate::kerberos::{decode, sample};
+
+    fn ticket(service: &str) -> Ticket {
+        let ticket = sample::ticket(18, "alice@A", |_| {}).unwrap();
+        Ticket { service: Principal::parse(service, ""), ..ticket }
+    }
+
+    /// Returns each KDC that the client asks, with the service in the request.
+    fn follow(service: &str, responses: &[&str]) -> Result<Vec<String>, KerberosError> {
+        let mut route = Route::new(ticket("krbtgt/A@A"), Principal::parse(service, ""));
+        let mut requests = Vec::new();
+        for response in responses {
+            let ask = route.request((sample::NOW_S, "seed"))?;
+            let body = decode::<TgsReq>(&ask.request, "")?.0.req_body;
+            let service = Principal::of(&body.sname.unwrap(), &body.realm);
+            requests.push(format!("{}: {service}", ask.realm));
+            let is_done = route.advance(ticket(response))?.is_some();
+            assert_eq!(is_done, response.starts_with("kafka/"), "{response}");
+        }
+        Ok(requests)
+    }
+
+    #[test]
+    fn a_route_passes_other_realms_by_configuration_or_by_referral() {
+        assert_eq!(follow("kafka/h@A", &["kafka/h@A"]).unwrap(), ["A: kafka/h@A"]);
+        let responses = ["krbtgt/B@A", "krbtgt/C@B", "kafka/h@C"];
+        let configured = follow("kafka/h@C", &responses).unwrap();
+        assert_eq!(configured, ["A: krbtgt/C@A", "B: krbtgt/C@B", "C: kafka/h@C"]);
+        let referred = follow("kafka/h@A", &responses).unwrap();
+        assert_eq!(referred, ["A: kafka/h@A", "B: kafka/h@B", "C: kafka/h@C"]);
+    }
+
+    #[test]
+    fn endless_referrals_are_rejected() {
+        let error = follow("kafka/h@A", &["krbtgt/B@A", "krbtgt/A@B"]).unwrap_err().to_string();
+        assert!(error.contains("A -> B -> A"), "{error}");
+        let chain: Vec<_> = (0..REALMS_MAX).map(|realm| format!("krbtgt/R{realm}@X")).collect();
+        let chain: Vec<_> = chain.iter().map(String::as_str).collect();
+        assert!(follow("kafka/h@A", &chain[1..]).is_ok() && follow("kafka/h@A", &chain).is_err());
+    }
+}
