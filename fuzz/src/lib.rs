@@ -16,6 +16,7 @@ mod node;
 #[path = "../../crates/broker/tests/support/mod.rs"]
 #[allow(dead_code, reason = "shared with the tests of the broker")]
 mod node_support;
+mod records;
 #[path = "../../crates/protocol/tests/support/second_codec.rs"]
 mod second_codec;
 #[path = "../../crates/protocol/tests/support/mod.rs"]
@@ -32,6 +33,7 @@ pub use log::log;
 pub use messages::{message, request};
 pub use node::node;
 pub use trust::trust;
+pub use records::records;
 
 /// One fuzz target.
 pub struct Target {
@@ -57,4 +59,5 @@ pub const TARGETS: &[Target] = &[
     Target { name: "config", run: config, seeds: config::seeds, rounds: 6_000 },
     Target { name: "trust", run: trust, seeds: trust::seeds, rounds: 10_000 },
     Target { name: "kerberos", run: kerberos, seeds: kerberos::seeds, rounds: 20_000 },
+    Target { name: "records", run: records, seeds: records::seeds, rounds: 100_000 },
 ];

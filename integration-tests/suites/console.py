@@ -6,6 +6,7 @@ Pictures of the views are left in .build/console.
 
 import http.client
 import json
+import os
 import re
 import subprocess
 import tempfile
@@ -298,6 +299,13 @@ def who_is_not_let_in_sees_nothing_and_changes_nothing():
         status, told = ask(node, headers=headers)
         expect((status, "orders" in told), (401, False), f"{headers}")
     expect(ask(node, headers={"Host": "evil.example"})[0], 403, "another name")
+    if os.geteuid() == 0:
+        # A proxy that adds no header and speaks HTTP/1.1 differs from a local client only in its user.
+        for view, want in (("topics", "200"), ("topics/orders/messages", "401")):
+            request = rf"GET /api/v1/{view} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n"
+            script = f"exec 3<>/dev/tcp/127.0.0.1/{node.admin_port}; printf '{request}' >&3; cat <&3"
+            done = subprocess.run(["bash", "-c", script], user=65534, cwd="/", capture_output=True, text=True, timeout=30)
+            expect(done.stdout.split()[1], want, f"{view} for another user")
     body = {"value": "x"}
     path = "/api/v1/topics/orders/messages"
     expect(ask(node, "POST", path, {}, body)[0], 401, "without a log-in")

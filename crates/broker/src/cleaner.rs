@@ -106,7 +106,9 @@ impl Broker {
         }
         let now = self.env().now();
         if state.current.is_none() {
-            self.load_progress(state);
+            if !self.load_progress(state) {
+                return backoff_ms;
+            }
             state.current = self.begin(state, &config, now);
         }
         let Some(mut current) = state.current.take() else { return backoff_ms };
@@ -230,15 +232,19 @@ impl Broker {
         }
     }
 
-    /// Reads `cleaner-offset-checkpoint` of every directory, once.
-    fn load_progress(&self, state: &mut State) {
-        if std::mem::replace(&mut state.loaded, true) {
-            return;
+    /// Reads `cleaner-offset-checkpoint` of every directory, once. Returns false if it has to be retried.
+    fn load_progress(&self, state: &mut State) -> bool {
+        if state.loaded {
+            return true;
         }
         let all = self.partitions.all();
         for directory in self.directories.iter().filter(|d| d.offline().is_none()) {
             let found = match checkpoint::read(self.disk(), &directory.path, checkpoint::CLEANER) {
                 Ok(found) => found,
+                Err(error) if error.is_temporary() => {
+                    tracing::warn!("compaction waits until its checkpoint can be read: {error}");
+                    return false;
+                }
                 Err(error) => {
                     directory.take_offline(&error.to_string());
                     continue;
@@ -255,6 +261,8 @@ impl Broker {
                 }
             }
         }
+        state.loaded = true;
+        true
     }
 
     fn checkpoint_progress(&self, state: &State) {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ottla_coordinator::ShareKey;
 use ottla_raft::VoterChange;
-use ottla_storage::{ColdRead, DeleteWork, StorageError, is_temporary};
+use ottla_storage::{ColdRead, DeleteWork, StorageError, is_out_of_files, is_temporary};
 
 use crate::Broker;
 use crate::node::Probe;
@@ -269,6 +269,10 @@ impl Broker {
             Job::RemoveDirectory(path) => {
                 if let Err(error) = self.disk().remove_dir_all(&path) {
                     tracing::warn!("{} could not be removed: {error}", path.display());
+                    if is_out_of_files(&error) {
+                        let at = self.env().now().monotonic.plus_millis(DELETE_AGAIN_MS);
+                        self.run_at(at, Job::RemoveDirectory(path));
+                    }
                 }
             }
         }

@@ -245,7 +245,7 @@ impl Broker {
             let listing = match dirs::list_logs(self.disk(), &directory.path) {
                 Ok(listing) => listing,
                 Err(error) => {
-                    directory.take_offline(&error.to_string());
+                    directory.cleanup_failed("replica moves cannot be resumed", &error);
                     continue;
                 }
             };
@@ -265,7 +265,7 @@ impl Broker {
                     None => {
                         let named = (found.topic.as_str(), found.partition);
                         if let Err(error) = self.mark_deleted(directory, &found.dir_name, named) {
-                            directory.take_offline(&error.to_string());
+                            directory.cleanup_failed("a future log cannot be deleted", &error);
                         }
                     }
                 }
@@ -497,13 +497,14 @@ impl Broker {
         // The leader's fetch session may still describe the old directory as full.
         target.changed.condition();
         self.env().schedule(self.env().monotonic());
-        if let Err(error) = self.disk().sync_dir(&target.path) {
-            target.take_offline(&format!("{}: {error}", target.path.display()));
+        if let Err(error) = dirs::sync_names(self.disk(), &target.path) {
+            // The old log stays: the name of the new one is not durable.
+            target.cleanup_failed(&format!("the old log of {name} cannot be deleted"), &error);
             return Ok(true);
         }
         let from = dirs::log_dir_name(&name.topic, name.index);
         if let Err(error) = self.mark_deleted(&old, &from, (&name.topic, name.index)) {
-            old.take_offline(&format!("{name} was moved and cannot be deleted: {error}"));
+            old.cleanup_failed(&format!("{name} was moved and cannot be deleted"), &error);
         }
         tracing::info!(
             partition = %name, from = %old.path.display(), to = %target.path.display(),

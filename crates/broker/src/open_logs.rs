@@ -26,6 +26,8 @@ pub(crate) struct Postponed {
     /// A job that tries again is on its way.
     scheduled: AtomicBool,
     partitions: Mutex<BTreeSet<PartitionId>>,
+    /// Why the start cannot prepare the log directories; `serve` reports it.
+    pub(crate) start_error: Mutex<Option<dirs::DirsError>>,
 }
 
 impl Postponed {
@@ -197,7 +199,11 @@ impl Broker {
             let from = dirs::log_dir_name(&topic.name, index);
             self.mark_deleted(directory, &from, (&topic.name, index))?;
         } else if is_doubtful {
-            self.set_aside(directory, (&topic.name, index), "has no topic id and is fetched again");
+            self.try_set_aside(
+                directory,
+                (&topic.name, index),
+                "has no topic id and is fetched again",
+            )?;
         }
         Ok(found == Some(topic.id))
     }
@@ -310,26 +316,39 @@ impl Broker {
 
     /// Renames the directory of a log that does not count to `-stray`: kept, and not loaded.
     fn set_aside(&self, directory: &Directory, (topic, index): (&str, PartitionIndex), why: &str) {
+        if let Err(error) = self.try_set_aside(directory, (topic, index), why) {
+            directory.cleanup_failed(&format!("{topic}-{index} cannot be set aside"), &error);
+        }
+    }
+
+    fn try_set_aside(
+        &self,
+        directory: &Directory,
+        (topic, index): (&str, PartitionIndex),
+        why: &str,
+    ) -> Result<(), dirs::DirsError> {
         let from = dirs::log_dir_name(topic, index);
         let to = dirs::stray_dir_name(topic, index, self.random_uuid());
-        match dirs::rename_log(self.disk(), &directory.path, &from, &to) {
-            Ok(()) => tracing::warn!(
-                "{topic}-{index} {why}; its log is kept as {}: remove it if its records are not needed",
-                directory.path.join(to).display()
-            ),
-            Err(error) => directory.take_offline(&error.to_string()),
-        }
+        dirs::rename_log(self.disk(), &directory.path, &from, &to)?;
+        tracing::warn!(
+            "{topic}-{index} {why}; its log is kept as {}: remove it if its records are not needed",
+            directory.path.join(to).display()
+        );
+        Ok(())
     }
 
     /// Removes what earlier runs renamed to `-delete`, sets logs aside that are not this broker's any
     /// more, and reports directories that are no logs.
-    pub(crate) fn remove_leftover_directories(&self) {
+    ///
+    /// Fails if no file descriptor is left: a log that was not promoted would be created anew, empty.
+    pub(crate) fn remove_leftover_directories(&self) -> Result<(), dirs::DirsError> {
         for (directory, leftovers) in self.directories.iter().zip(&self.leftovers) {
             if directory.offline().is_some() {
                 continue;
             }
             let listing = match dirs::list_logs(self.disk(), &directory.path) {
                 Ok(listing) => listing,
+                Err(error) if error.is_out_of_files() => return Err(error),
                 Err(error) => {
                     directory.take_offline(&error.to_string());
                     continue;
@@ -349,12 +368,13 @@ impl Broker {
                     }
                     dirs::LogKind::Future if self.is_abandoned(directory, log) => {
                         leftovers.require_recovery();
-                        self.promote(directory, log);
+                        self.promote(directory, log)?;
                     }
                     dirs::LogKind::Normal | dirs::LogKind::Future | dirs::LogKind::Stray => {}
                 }
             }
         }
+        Ok(())
     }
 
     /// Whether a future log is all that is left of a replica: the controller recorded the move, and the source
@@ -373,15 +393,21 @@ impl Broker {
     }
 
     /// Makes a future log the replica's log.
-    fn promote(&self, directory: &Directory, future: &dirs::FoundLog) {
+    fn promote(
+        &self,
+        directory: &Directory,
+        future: &dirs::FoundLog,
+    ) -> Result<(), dirs::DirsError> {
         let name = dirs::log_dir_name(&future.topic, future.partition);
         match dirs::rename_log(self.disk(), &directory.path, &future.dir_name, &name) {
             Ok(()) => tracing::warn!(
                 "the source directory of the move of {name} is gone; using the future log in {}",
                 directory.path.display()
             ),
+            Err(error) if error.is_out_of_files() => return Err(error),
             Err(error) => directory.take_offline(&error.to_string()),
         }
+        Ok(())
     }
 
     /// Whether the metadata gives this broker a replica.

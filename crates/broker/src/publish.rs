@@ -224,7 +224,7 @@ impl Broker {
         }
         let from = dirs::log_dir_name(&name.topic, name.index);
         if let Err(error) = self.mark_deleted(&directory, &from, (&name.topic, name.index)) {
-            directory.take_offline(&format!("{name} cannot be deleted: {error}"));
+            directory.cleanup_failed(&format!("{name} cannot be deleted"), &error);
         }
     }
 
@@ -237,7 +237,15 @@ impl Broker {
         (topic, index): (&str, PartitionIndex),
     ) -> Result<(), dirs::DirsError> {
         let to = dirs::delete_dir_name(topic, index, self.random_uuid());
-        dirs::rename_log(self.disk(), &directory.path, from, &to)?;
+        let is_gone = || self.disk().exists(&directory.path.join(from)).is_ok_and(|exists| !exists);
+        match dirs::rename_log(self.disk(), &directory.path, from, &to) {
+            // Only the sync failed. If a power loss undoes the rename, the next start finds a log that is not
+            // this broker's, as after a power loss just before the rename.
+            Err(error) if error.is_out_of_files() && is_gone() => {
+                tracing::warn!("the deletion of {from} is not synced: {error}");
+            }
+            renamed => renamed?,
+        }
         let delay = self.config().get(ottla_config::keys::LOG_SEGMENT_DELETE_DELAY_MS);
         self.delete_later(Job::RemoveDirectory(directory.path.join(to)), delay);
         Ok(())

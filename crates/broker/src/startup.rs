@@ -262,7 +262,7 @@ impl Broker {
         }
         if !self.quorum.is_alone() {
             if !self.config().is_broker() {
-                self.remove_clean_shutdown_markers();
+                self.remove_clean_shutdown_markers()?;
             }
             return Ok((Arc::new(self), Vec::new()));
         }
@@ -300,19 +300,28 @@ impl Broker {
             // `serve` reports it.
             return Vec::new();
         }
-        self.remove_clean_shutdown_markers();
-        self.remove_leftover_directories();
+        let prepared =
+            self.remove_clean_shutdown_markers().and_then(|()| self.remove_leftover_directories());
+        if let Err(error) = prepared {
+            *self.publisher.postponed.start_error.lock() = Some(error);
+            return Vec::new();
+        }
         self.tasks()
     }
 
     /// Runs as late as possible, before the first log changes. A start that is interrupted earlier still counts as
     /// following a clean shutdown, so the broker stays an eligible leader replica (KIP-966).
-    fn remove_clean_shutdown_markers(&self) {
+    ///
+    /// Fails if no file descriptor is left: no log may change while its directory could still count as clean.
+    fn remove_clean_shutdown_markers(&self) -> Result<(), DirsError> {
         for directory in self.directories.iter().filter(|directory| directory.offline().is_none()) {
-            if let Err(error) = CleanShutdown::delete(self.disk(), &directory.path) {
-                directory.take_offline(&error.to_string());
+            match CleanShutdown::delete(self.disk(), &directory.path) {
+                Ok(()) => {}
+                Err(error) if error.is_out_of_files() => return Err(error),
+                Err(error) => directory.take_offline(&error.to_string()),
             }
         }
+        Ok(())
     }
 
     /// Opens one log. Errors take its directory offline and are logged; the broker goes on with the
@@ -331,9 +340,13 @@ impl Broker {
     /// this broker is ready.
     ///
     /// # Errors
-    /// The controller rejects this broker, or a log directory holds a tiered topic.
+    /// The controller rejects this broker, a log directory holds a tiered topic, or no file descriptor was left
+    /// to prepare the log directories.
     pub fn serve(self: &Arc<Self>) -> Result<(), StartError> {
         self.check_not_tiered(&self.publisher.applied.lock())?;
+        if let Some(error) = self.publisher.postponed.start_error.lock().take() {
+            return Err(error.into());
+        }
         self.sync_recovered();
         self.activate_replicas();
         // Unfenced, this broker is given its leaderships; coordinators read partitions it leads.

@@ -1,13 +1,22 @@
 //! How the process tells that a command failed.
 
 use std::fmt;
-use std::io;
+use std::io::{self, IsTerminal, Write};
 
 pub(crate) use ottla_client::failure::{Failure, Outcome, Refusal, check, file_error};
 
-/// Says on standard error why something failed; the exit code counts, also when nobody reads this.
+use crate::client::text::{escape, escape_lines};
+
+/// Says in one line on standard error why something failed; the exit code counts, also when nobody reads this.
 pub(crate) fn tell(why: impl fmt::Display) {
-    let _ = io::Write::write_fmt(&mut io::stderr(), format_args!("{why}\n"));
+    let _ = writeln!(io::stderr(), "{}", escape(&why.to_string()));
+}
+
+/// The same for Kafka's tools: byte for byte, unless it goes to a terminal.
+pub(crate) fn tell_as_kafka(why: impl fmt::Display) {
+    let (mut stderr, why) = (io::stderr(), why.to_string());
+    let why = if stderr.is_terminal() { escape_lines(&why) } else { why.as_str().into() };
+    let _ = writeln!(stderr, "{why}");
 }
 
 /// The exit code for a defect of the program.

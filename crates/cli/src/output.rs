@@ -1,10 +1,14 @@
 //! What a command prints: a table for people, JSON or YAML for programs.
+//!
+//! Clients choose the names of groups, members and users. All text passes through [`crate::client::text`] here, so
+//! none of it reaches the terminal as a control sequence. [`cell`] also keeps a name on one line.
 
 use std::io::{self, BufWriter, IsTerminal, Stdout, Write};
 
 use clap::ValueEnum;
 use serde_json::Value;
 
+use crate::client::text::{escape, escape_json, escape_lines};
 use crate::failure::{Outcome, output_error};
 
 /// The form of the output.
@@ -26,13 +30,21 @@ pub(crate) struct Out {
     to: BufWriter<Stdout>,
     /// Somebody watches: every line goes out at once.
     live: bool,
+    /// Text goes out byte for byte.
+    is_verbatim: bool,
 }
 
 impl Out {
     pub(crate) fn new(format: Format) -> Self {
         let stdout = io::stdout();
         let live = stdout.is_terminal();
-        Self { format, to: BufWriter::with_capacity(64 << 10, stdout), live }
+        Self { format, to: BufWriter::with_capacity(64 << 10, stdout), live, is_verbatim: false }
+    }
+
+    /// For Kafka's tools: scripts get Kafka's output byte for byte, a terminal gets it escaped.
+    pub(crate) fn of_kafka_tool() -> Self {
+        let out = Self::new(Format::Table);
+        Self { is_verbatim: !out.live, ..out }
     }
 
     /// Prints a list: a table of the named members of each row, or the rows as they are.
@@ -56,15 +68,20 @@ impl Out {
         if text.is_empty() {
             return Ok(());
         }
-        self.raw(text.as_bytes())?;
+        self.escaped(text)?;
         if text.ends_with('\n') { self.end_line() } else { self.line("") }
     }
 
     /// Prints a line.
     pub(crate) fn line(&mut self, text: &str) -> Outcome {
-        self.raw(text.as_bytes())?;
+        self.escaped(text)?;
         self.raw(b"\n")?;
         self.end_line()
+    }
+
+    fn escaped(&mut self, text: &str) -> Outcome {
+        let text = if self.is_verbatim { text.into() } else { escape_lines(text) };
+        self.raw(text.as_bytes())
     }
 
     /// Prints bytes as they are.
@@ -85,11 +102,15 @@ impl Out {
     /// Prints one of many items: an object a line, or an item of a YAML list.
     pub(crate) fn item(&mut self, value: &Value) -> Outcome {
         if self.format != Format::Yaml {
-            return self.line(&value.to_string());
+            let line = value.to_string();
+            // Piped records stay the lines that were produced.
+            let line = if self.live { escape_json(&line) } else { line.as_str().into() };
+            self.raw(line.as_bytes())?;
+            return self.line("");
         }
         let mut text = String::new();
         yaml(&Value::Array(vec![value.clone()]), 0, &mut text);
-        self.text(&text)
+        self.text(&escape_json(&text))
     }
 
     fn value(&mut self, value: &Value) -> Outcome {
@@ -97,11 +118,11 @@ impl Out {
             Format::Yaml => {
                 let mut text = String::new();
                 yaml(value, 0, &mut text);
-                self.text(&text)
+                self.text(&escape_json(&text))
             }
             _ => {
                 let text = serde_json::to_string_pretty(value).unwrap_or_default();
-                self.line(&text)
+                self.line(&escape_json(&text))
             }
         }
     }
@@ -147,20 +168,22 @@ pub(crate) fn table(columns: &[&str], rows: &[Value]) -> String {
     text
 }
 
-/// A value in a cell.
+/// A value in a cell, on one line.
 pub(crate) fn cell(value: Option<&Value>) -> String {
     match value {
         None | Some(Value::Null) => "-".to_owned(),
         Some(Value::String(text)) if text.is_empty() => "-".to_owned(),
-        Some(Value::String(text)) => text.clone(),
+        Some(Value::String(text)) => escape(text).into_owned(),
         Some(Value::Bool(yes)) => if *yes { "yes" } else { "no" }.to_owned(),
         Some(Value::Array(items)) => {
             let items: Vec<_> = items.iter().map(|item| cell(Some(item))).collect();
             if items.is_empty() { "-".to_owned() } else { items.join(",") }
         }
         Some(Value::Object(members)) => {
-            let members: Vec<_> =
-                members.iter().map(|(key, value)| format!("{key}={}", cell(Some(value)))).collect();
+            let members: Vec<_> = members
+                .iter()
+                .map(|(key, value)| format!("{}={}", escape(key), cell(Some(value))))
+                .collect();
             if members.is_empty() { "-".to_owned() } else { members.join(" ") }
         }
         Some(number) => number.to_string(),

@@ -179,12 +179,7 @@ pub(crate) fn to_text(
 /// Text with control characters escaped, `-` for null.
 fn show(bytes: Option<&[u8]>) -> String {
     let Some(bytes) = bytes else { return "-".to_owned() };
-    let text = String::from_utf8_lossy(bytes);
-    if !text.contains(|c: char| c.is_control()) {
-        return text.into_owned();
-    }
-    let escape = |c: char| if c.is_control() { c.escape_default().to_string() } else { c.into() };
-    text.chars().map(escape).collect()
+    crate::client::text::escape(&String::from_utf8_lossy(bytes)).into_owned()
 }
 
 #[cfg(test)]

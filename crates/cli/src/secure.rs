@@ -39,7 +39,8 @@ pub(crate) fn prepare(dir: &Path, port: Option<u16>) -> Outcome<Options> {
 /// Says where the settings for clients are.
 fn tell(dir: &Path) -> Outcome {
     let at = |name: &str| dir.join(name).display().to_string();
-    let (java, librdkafka) = (at("java.properties"), at("librdkafka.conf"));
+    let word = |name: &str| crate::client::text::shell_word(&at(name)).into_owned();
+    let (java, librdkafka) = (word("java.properties"), word("librdkafka.conf"));
     let text = format!(
         "ottla: clients log in as {USER} with what is in {}:\n  \
          ottla         ottla -C {java} topic list\n  \

@@ -31,6 +31,7 @@ pub mod providers;
 pub mod quotas;
 pub mod reassignments;
 pub mod reset;
+pub mod text;
 pub mod time;
 pub mod tls;
 pub mod token;
@@ -185,8 +186,9 @@ impl Cluster {
         let list = target.list();
         Err(Failure::Unreachable(format!(
             "cannot reach {list}: {}. Is the broker running, and is this its address? \
-             `ottla doctor -b {list}` looks into it",
-            problems.join("; ")
+             `ottla doctor -b {}` looks into it",
+            problems.join("; "),
+            text::shell_word(&list)
         )))
     }
 

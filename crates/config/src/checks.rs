@@ -149,6 +149,22 @@ fn check_own(config: &BrokerConfig) -> Result<(), ConfigError> {
              for no listener"
         ));
     }
+    let is_host = |name: &&String| {
+        name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.:[]".contains(&byte))
+    };
+    if let Some(name) = config.get(keys::OTTLA_ADMIN_HOST_NAMES).iter().find(|name| !is_host(name))
+    {
+        return fail(format!(
+            "ottla.admin.host.names has {name}: host or host:port is expected, without a scheme, a path \
+             or a wildcard"
+        ));
+    }
+    let principal = config.get(keys::OTTLA_ADMIN_TOKEN_PRINCIPAL);
+    if principal.split_once(':').is_none_or(|(kind, name)| kind.is_empty() || name.is_empty()) {
+        return fail(format!(
+            "ottla.admin.token.principal={principal}: TYPE:NAME is expected, such as User:console"
+        ));
+    }
     Ok(())
 }
 

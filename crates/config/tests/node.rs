@@ -79,6 +79,8 @@ fn a_node_that_cannot_run_says_why_in_one_sentence() {
         ("log.dirs=", "log.dirs has an empty entry"),
         ("cordoned.log.dirs=*,/tmp/kafka-logs", "cordoned.log.dirs has * beside directories"),
         ("connections.max.idle.ms=0", "connections.max.idle.ms=0 is not above connection.failed"),
+        ("ottla.admin.host.names=a,https://b", "ottla.admin.host.names has https://b: host or"),
+        ("ottla.admin.token.principal=admin", "ottla.admin.token.principal=admin: TYPE:NAME"),
         ("ottla.admin.listener=9644", "ottla.admin.listener=9644: host:port is expected"),
         ("ottla.admin.listener=:9644", "ottla.admin.listener=:9644: host:port is expected"),
         ("ottla.admin.listener=http://h:1", "ottla.admin.listener=http://h:1: host:port is"),

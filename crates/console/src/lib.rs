@@ -1,45 +1,59 @@
 //! The console: the cluster as people see it, as JSON and as a page, on the admin listener.
 //!
 //! - [`facts`]: what one node tells of itself; `cluster`: what all nodes tell, put together.
-//! - `visitor`: who looks, and how people log in. `inside`: Kafka requests in the name of a visitor.
+//! - `visitor`: who looks, and how people log in; `sessions`: for how long; `audit`: what is reported of them.
+//! - `inside`: Kafka requests in the name of a visitor.
 //! - `views`: what the API answers, one file for each view. `page`: files for browsers, which use nothing but
 //!   the API.
 //!
 //! What is absent: rights of its own. Whatever a person sees or changes is asked of brokers as that person, or
 //! checked by their access rules.
 
+mod audit;
 mod cluster;
 mod facts;
 mod inside;
 mod page;
 mod problem;
 mod schemas;
+mod sessions;
 mod strangers;
 mod views;
 mod visitor;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::Router;
-use axum::body::to_bytes;
+use axum::body::{Body, Bytes, HttpBody, to_bytes};
 use axum::extract::{ConnectInfo, Request, State};
+use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::any;
 use ottla_broker::{Broker, Listener};
 use ottla_config::keys;
+use ottla_security::{Operation, Resource};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::cluster::{Cluster, PAGE_TIME};
 use crate::problem::Problem;
 use crate::schemas::Registry;
 use crate::views::Asked;
-use crate::visitor::Door;
+use crate::visitor::{Door, Visitor};
 
 pub use facts::{Host, Process, answer};
 
 /// Most bytes of a request: a record that somebody writes is the largest.
 const BODY_BYTES_MAX: usize = 2 << 20;
+/// Bodies above this size, or of unknown size, take turns: [`LARGE_BODIES_MAX`] are in memory at most.
+const SMALL_BODY_BYTES: u64 = 64 << 10;
+const LARGE_BODIES_MAX: usize = 8;
+/// How long a client may take to send a body.
+const BODY_TIME: Duration = Duration::from_secs(10);
+/// Most requests that are handled at once. The others wait in their connections, and end with them.
+const REQUESTS_MAX: usize = 8;
 
 /// The console of one node.
 pub struct Console {
@@ -47,6 +61,8 @@ pub struct Console {
     door: Door,
     /// What knows the form of records.
     registry: Option<Registry>,
+    large_bodies: Arc<Semaphore>,
+    requests: Arc<Semaphore>,
 }
 
 impl Console {
@@ -59,18 +75,34 @@ impl Console {
         listeners: Vec<Arc<Listener>>,
         (names, port): (Vec<String>, u16),
     ) -> Arc<Self> {
-        let door = Door::new(broker, listeners, (names, port));
+        let door = Door::new(broker, Arc::clone(&host), listeners, (names, port));
         let config = broker.config();
         let url = config.get(keys::OTTLA_SCHEMA_REGISTRY_URL).trim();
         let login = config.get(keys::OTTLA_SCHEMA_REGISTRY_LOGIN);
         let registry = (!url.is_empty()).then(|| Registry::new(url, login));
-        Arc::new(Self { cluster: Cluster::new(broker, host), door, registry })
+        Arc::new(Self {
+            cluster: Cluster::new(broker, host),
+            door,
+            registry,
+            large_bodies: Arc::new(Semaphore::new(LARGE_BODIES_MAX)),
+            requests: Arc::new(Semaphore::new(REQUESTS_MAX)),
+        })
     }
 
     /// What lets the holder change things, at a node without users.
     #[must_use]
     pub fn token(&self) -> Option<&str> {
         self.door.token()
+    }
+
+    /// Whether the response to a request may name the users, addresses and topics of the node's troubles. A node
+    /// that authenticates clients or has an authorizer requires a session with Describe on the cluster.
+    #[must_use]
+    pub fn may_see_troubles(&self, peer: SocketAddr, head: &Parts) -> bool {
+        let may_describe = |visitor: Visitor| {
+            self.cluster.broker.may(&visitor.person, Operation::Describe, Resource::Cluster)
+        };
+        !self.door.is_protected() || self.door.let_in(peer, head).is_ok_and(may_describe)
     }
 
     /// The API and the page. The peer's address is taken from [`ConnectInfo`].
@@ -82,19 +114,45 @@ impl Console {
     }
 }
 
+/// Reads a body within the limits of size and time. A large one comes with its share of the memory.
+async fn read_body(
+    console: &Console,
+    body: Body,
+) -> Result<(Bytes, Option<OwnedSemaphorePermit>), Problem> {
+    let too_large = || {
+        let sentence = format!("a request has at most {BODY_BYTES_MAX} bytes");
+        Problem::new(StatusCode::PAYLOAD_TOO_LARGE, sentence)
+    };
+    let size = body.size_hint().upper();
+    let read = async {
+        let permit = match size {
+            Some(..=SMALL_BODY_BYTES) => None,
+            _ => Arc::clone(&console.large_bodies).acquire_owned().await.ok(),
+        };
+        Ok((to_bytes(body, BODY_BYTES_MAX).await.map_err(|_| too_large())?, permit))
+    };
+    tokio::time::timeout(BODY_TIME, read).await.unwrap_or_else(|_| {
+        let sentence =
+            format!("the request's body did not arrive within {} s", BODY_TIME.as_secs());
+        Err(Problem::new(StatusCode::REQUEST_TIMEOUT, sentence))
+    })
+}
+
 async fn serve(
     State(console): State<Arc<Console>>,
     ConnectInfo(peer): ConnectInfo<SocketAddr>,
     request: Request,
 ) -> Response {
     let (head, body) = request.into_parts();
-    let Ok(body) = to_bytes(body, BODY_BYTES_MAX).await else {
-        let sentence = format!("a request has at most {BODY_BYTES_MAX} bytes");
-        return Problem::new(StatusCode::PAYLOAD_TOO_LARGE, sentence).into_response();
+    let (body, large) = match read_body(&console, body).await {
+        Ok(read) => read,
+        Err(problem) => return problem.into_response(),
     };
     let asked = Asked::new(peer, head, body);
+    let turn = Arc::clone(&console.requests).acquire_owned().await;
     // Looking at a large cluster takes a while, and health checks use this thread, too.
     let work = tokio::task::spawn_blocking(move || {
+        let _held = (turn, large);
         let runtime = tokio::runtime::Handle::current();
         runtime.block_on(tokio::time::timeout(PAGE_TIME, views::answer(&console, &asked)))
     });

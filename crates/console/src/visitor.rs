@@ -1,37 +1,39 @@
 //! Who looks at the console, and what that person may do.
 //!
-//! Whoever is on this machine may look as long as no access rules are in force. Everything else takes a log-in
-//! with a user of the brokers, or the token that a node without users tells at its start. Changes always do,
-//! and never come from the page of another site.
+//! A node that authenticates its clients or has an authorizer shows nothing without a login. Any other node shows its
+//! views to a direct request from this machine. A loopback peer may be a proxy that gives no sign of it, so records
+//! are shown without a login only to a process that could read the node's files anyway.
+//!
+//! A login takes a user of the brokers, or the token that a node without such users logs at its start. Changes always
+//! need one, and never come from the page of another site.
 
-use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use axum::http::{HeaderMap, Method, StatusCode, header};
-use bytestring::ByteString;
+use axum::http::request::Parts;
+use axum::http::{HeaderMap, Method, StatusCode, Version, header};
 use ottla_broker::peers::Person;
 use ottla_broker::{ANONYMOUS, Broker, Listener};
-use ottla_protocol::ids::Monotonic;
+use ottla_config::{BrokerConfig, SecurityProtocol, keys};
 use ottla_security::login::{LoginRequests, Next};
 use ottla_security::sasl::Mechanism;
 use ottla_security::sasl::client::Credentials;
 use ottla_security::{Operation, Resource};
 use parking_lot::Mutex;
-use ring::digest::{SHA256, digest};
 use tokio::sync::Semaphore;
 
+use crate::audit::{self, SessionEvent};
+use crate::facts::Host;
 use crate::inside::Inside;
 use crate::problem::Problem;
+use crate::sessions::{Ended, Password, Session, Sessions, key};
 
-/// Most people that are logged in at one node; the one who was away for longest goes first.
-const SESSIONS_MAX: usize = 1000;
+/// Headers that proxies add.
+const FORWARDED: [&str; 6] =
+    ["forwarded", "via", "x-forwarded-for", "x-forwarded-host", "x-forwarded-proto", "x-real-ip"];
 
-/// For how long a log-in holds without being used, in milliseconds.
-const SESSION_MS: i64 = 12 * 3600 * 1000;
-
-/// Headers of proxies: whoever is behind one is not on this machine.
-const FORWARDED: [&str; 3] = ["forwarded", "x-forwarded-for", "x-real-ip"];
+/// Most characters of a rejected user's name that are reported.
+const USER_CHARS_MAX: usize = 256;
 
 /// Somebody who looks at the console.
 #[derive(Debug, Clone)]
@@ -39,28 +41,26 @@ pub(crate) struct Visitor {
     pub(crate) person: Person,
     /// With a log-in or the token; without, nothing may be changed.
     pub(crate) is_known: bool,
-}
-
-/// What the cookie says, without what could be guessed from the time of a comparison.
-type Key = [u8; 32];
-
-#[derive(Debug, Clone)]
-struct Session {
-    principal: ByteString,
-    used: Monotonic,
+    /// Logged in with the node's token.
+    has_token: bool,
 }
 
 /// The door.
 pub(crate) struct Door {
     broker: Arc<Broker>,
-    /// Where people can log in.
+    host: Arc<dyn Host>,
+    /// Where a password is all that a client needs.
     listeners: Vec<Arc<Listener>>,
     /// By which this node is called, besides its addresses.
     names: Vec<String>,
+    /// `ottla.admin.host.names`: the hosts of proxies, with their ports.
+    proxies: Vec<String>,
+    port: u16,
     cookie: String,
     /// Of a node without users.
     token: Option<String>,
-    sessions: Mutex<BTreeMap<Key, Session>>,
+    is_protected: bool,
+    sessions: Mutex<Sessions>,
     /// Passwords are tried one after the other.
     trying: Semaphore,
 }
@@ -68,25 +68,31 @@ pub(crate) struct Door {
 impl Door {
     pub(crate) fn new(
         broker: &Arc<Broker>,
-        listeners: Vec<Arc<Listener>>,
+        host: Arc<dyn Host>,
+        mut listeners: Vec<Arc<Listener>>,
         (names, port): (Vec<String>, u16),
     ) -> Self {
-        let takes_passwords = |mechanism: &Mechanism| match mechanism {
-            Mechanism::Plain | Mechanism::Scram(_) => true,
-            Mechanism::OauthBearer | Mechanism::Gssapi => false,
-        };
-        let mechanisms = listeners.iter().filter_map(|listener| listener.sasl.as_ref());
-        let has_users = mechanisms.flat_map(|sasl| sasl.mechanisms()).any(takes_passwords);
-        let broker = Arc::clone(broker);
+        let config = broker.config();
+        // The console cannot check a client certificate, and a password alone must not do more here than there.
+        listeners.retain(|listener| {
+            password_mechanisms(listener).next().is_some()
+                && !requires_certificate(&config, &listener.name)
+        });
+        let mut all = config.broker_listeners().iter().chain(config.controller_listeners());
+        let authenticates = all.any(|listener| requires_authentication(&config, &listener.name));
         Self {
-            token: (!has_users).then(|| secret(&broker)),
+            token: listeners.is_empty().then(|| secret(broker)),
+            is_protected: authenticates || broker.has_authorizer(),
             listeners,
             names,
+            proxies: config.get(keys::OTTLA_ADMIN_HOST_NAMES).to_vec(),
+            port,
             // Cookies do not heed ports, and several nodes of one machine have a page each.
             cookie: format!("ottla-{port}"),
             sessions: Mutex::default(),
             trying: Semaphore::new(1),
-            broker,
+            broker: Arc::clone(broker),
+            host,
         }
     }
 
@@ -95,35 +101,53 @@ impl Door {
         self.token.as_deref()
     }
 
+    /// Whether the node authenticates clients or has an authorizer.
+    pub(crate) fn is_protected(&self) -> bool {
+        self.is_protected
+    }
+
     /// Who sends a request, if that person may look.
-    pub(crate) fn let_in(
-        &self,
-        peer: SocketAddr,
-        (method, headers): (&Method, &HeaderMap),
-    ) -> Result<Visitor, Problem> {
+    pub(crate) fn let_in(&self, peer: SocketAddr, head: &Parts) -> Result<Visitor, Problem> {
+        let headers = &head.headers;
         let host = text(headers, header::HOST.as_str()).unwrap_or_default();
         if !self.is_own_name(host) {
             return Err(Problem::denied(format!(
-                "this page is not called {host}: open it by an address, by localhost, or by a name in \
-                 advertised.listeners"
+                "this page is not called {host}: open it by an address, by localhost or by a name in \
+                 advertised.listeners, or add the name to ottla.admin.host.names"
             )));
         }
-        let is_change = *method != Method::GET;
-        if is_change && !is_of_own_page(headers, host) {
-            return Err(Problem::denied("another site's page changes nothing here"));
+        if head.method != Method::GET && !is_of_own_page(headers, host, &self.proxies) {
+            return Err(Problem::denied(
+                "another site's page changes nothing here; behind a proxy, add the host and port of the \
+                 browser's address to ottla.admin.host.names",
+            ));
         }
         let address = peer.ip().to_canonical();
-        if let Some(principal) = self.session(headers) {
-            let person = Person { principal, is_by_token: false, address };
-            return Ok(Visitor { person, is_known: true });
+        if let Some(Session { person, password, .. }) = self.session(headers) {
+            let person = Person { address, ..person };
+            return Ok(Visitor { person, is_known: true, has_token: password.is_none() });
         }
-        let is_here =
-            address.is_loopback() && FORWARDED.iter().all(|name| !headers.contains_key(*name));
-        if !is_here || self.broker.has_authorizer() {
+        // nginx adds no header by default, but forwards in HTTP/1.0, which browsers do not speak.
+        let is_direct = address.is_loopback()
+            && self.proxies.is_empty()
+            && head.version >= Version::HTTP_11
+            && FORWARDED.iter().all(|name| !headers.contains_key(*name));
+        if self.is_protected || !is_direct {
             return Err(Problem::new(StatusCode::UNAUTHORIZED, self.advice()));
         }
-        let person = Person { principal: ANONYMOUS.into(), is_by_token: false, address };
-        Ok(Visitor { person, is_known: false })
+        Ok(Visitor { person: person(ANONYMOUS, address), is_known: false, has_token: false })
+    }
+
+    /// Rejects a visitor without a login, unless the peer's process could read the node's files.
+    pub(crate) fn check_may_read_records(
+        &self,
+        visitor: &Visitor,
+        peer: SocketAddr,
+    ) -> Result<(), Problem> {
+        if visitor.is_known || self.host.is_own_user(peer, self.port) {
+            return Ok(());
+        }
+        Err(Problem::new(StatusCode::UNAUTHORIZED, format!("to read records, {}", self.advice())))
     }
 
     /// How somebody gets in.
@@ -140,15 +164,14 @@ impl Door {
     }
 
     /// Lets somebody in who knows the token. Returns the cookie.
-    pub(crate) fn by_token(&self, token: &str) -> Result<String, Problem> {
-        let known = self.token.as_ref().map(|known| key(known));
-        if known != Some(key(token)) {
-            return Err(Problem::new(
-                StatusCode::UNAUTHORIZED,
-                "the token is not that of this start of the node: open the link of its latest one",
-            ));
+    pub(crate) fn by_token(&self, address: IpAddr, token: &str) -> Result<String, Problem> {
+        let person = person(self.broker.config().get(keys::OTTLA_ADMIN_TOKEN_PRINCIPAL), address);
+        if self.token.as_deref().map(key) != Some(key(token)) {
+            let why =
+                "the token is not that of this start of the node: open the link of its latest one";
+            return Err(self.reject(&person, why));
         }
-        Ok(self.open(ANONYMOUS.into()))
+        Ok(self.open(Session::new(person, None, self.broker.env().monotonic(), None)))
     }
 
     /// Lets a user of the brokers in, as their listeners would. Returns the cookie.
@@ -158,78 +181,80 @@ impl Door {
         (user, password): (&str, &str),
     ) -> Result<String, Problem> {
         let _turn = self.trying.acquire().await;
-        let wrong = || Problem::new(StatusCode::UNAUTHORIZED, "the user or the password is wrong");
-        if user.is_empty() || password.is_empty() {
-            return Err(wrong());
-        }
-        for listener in &self.listeners {
-            let mechanisms = listener.sasl.as_ref().map(|sasl| sasl.mechanisms());
-            for mechanism in mechanisms.into_iter().flatten() {
-                if self.log_in((listener, *mechanism), address, (user, password)).await {
-                    let principal = ottla_security::principal::user(user);
-                    tracing::info!("{principal} at {address} logs in at the console");
-                    return Ok(self.open(principal.into()));
+        // Taken first: a credential that changes during the exchange ends the session.
+        let checked = Password::of(&self.broker.image(), user);
+        let is_complete = !user.is_empty() && !password.is_empty();
+        for listener in self.listeners.iter().filter(|_| is_complete) {
+            for mechanism in password_mechanisms(listener) {
+                if let Some(login) =
+                    self.log_in((listener, mechanism), address, (user, password)).await
+                {
+                    let person = person(&ottla_security::principal::user(user), address);
+                    let now = self.broker.env().monotonic();
+                    return Ok(self.open(Session::new(
+                        person,
+                        Some(checked),
+                        now,
+                        login.lifetime_ms(),
+                    )));
                 }
             }
         }
-        Err(wrong())
+        let claimed: String = user.chars().take(USER_CHARS_MAX).collect();
+        let why = match self.has_users() {
+            true => "the user or the password is wrong",
+            false => {
+                "no listener of this node accepts a password alone: use the link in the node's log"
+            }
+        };
+        Err(self.reject(&person(&ottla_security::principal::user(&claimed), address), why))
     }
 
-    /// Tries a password as a client of a listener does.
+    /// Tries a password as a client of a listener does. Returns the completed exchange.
     async fn log_in(
         &self,
         (listener, mechanism): (&Listener, Mechanism),
         address: IpAddr,
         (user, password): (&str, &str),
-    ) -> bool {
-        let credentials = match mechanism {
-            Mechanism::OauthBearer | Mechanism::Gssapi => return false,
-            _ => Credentials::Password {
-                user: user.to_owned(),
-                password: password.into(),
-                is_token: false,
-            },
+    ) -> Option<LoginRequests> {
+        let credentials = Credentials::Password {
+            user: user.to_owned(),
+            password: password.into(),
+            is_token: false,
         };
-        let person = Person { principal: ANONYMOUS.into(), is_by_token: false, address };
-        let mut connection = Inside::new(&self.broker, &person, listener.clone());
+        let mut connection =
+            Inside::new(&self.broker, &person(ANONYMOUS, address), listener.clone());
         let chance = (secret(&self.broker), self.broker.env().now().wall.0);
-        let Ok((mut login, mut frame)) = LoginRequests::new(mechanism, &credentials, chance) else {
-            return false;
-        };
+        let (mut login, mut frame) = LoginRequests::new(mechanism, &credentials, chance).ok()?;
         loop {
-            let Ok(answer) = connection.ask(frame).await else { return false };
-            match login.step(answer) {
-                Ok(Next::Send(next)) => frame = next,
-                Ok(Next::Done) => return true,
-                Err(_) => return false,
+            match login.step(connection.ask(frame).await.ok()?).ok()? {
+                Next::Send(next) => frame = next,
+                Next::Done => return Some(login),
             }
         }
     }
 
-    fn open(&self, principal: ByteString) -> String {
-        let (cookie, now) = (secret(&self.broker), self.broker.env().monotonic());
-        let mut sessions = self.sessions.lock();
-        sessions.retain(|_, session| now < session.used.plus_millis(SESSION_MS));
-        if sessions.len() >= SESSIONS_MAX {
-            let oldest = sessions.iter().min_by_key(|(_, session)| session.used);
-            if let Some(oldest) = oldest.map(|(key, _)| *key) {
-                sessions.remove(&oldest);
-            }
-        }
-        sessions.insert(key(&cookie), Session { principal, used: now });
+    fn reject(&self, person: &Person, why: &'static str) -> Problem {
+        audit::session(&self.broker, person, SessionEvent::Rejected(why));
+        Problem::new(StatusCode::UNAUTHORIZED, why)
+    }
+
+    fn open(&self, session: Session) -> String {
+        let cookie = secret(&self.broker);
+        audit::session(&self.broker, &session.person, SessionEvent::LoggedIn);
+        let ended = self.sessions.lock().open(&cookie, session, &self.broker.image());
+        ended.into_iter().for_each(|ended| self.report_end(ended));
         format!("{}={cookie}; Path=/; HttpOnly; SameSite=Strict", self.cookie)
     }
 
-    fn session(&self, headers: &HeaderMap) -> Option<ByteString> {
-        let cookie = self.cookie_of(headers)?;
-        let now = self.broker.env().monotonic();
-        let mut sessions = self.sessions.lock();
-        let session = sessions.get_mut(&key(cookie))?;
-        if now >= session.used.plus_millis(SESSION_MS) {
-            return None;
-        }
-        session.used = now;
-        Some(session.principal.clone())
+    fn session(&self, headers: &HeaderMap) -> Option<Session> {
+        let (image, now) = (self.broker.image(), self.broker.env().monotonic());
+        let found = self.sessions.lock().find(self.cookie_of(headers)?, &image, now);
+        found.map_err(|ended| self.report_end(ended)).ok()?
+    }
+
+    fn report_end(&self, (person, why): Ended) {
+        audit::session(&self.broker, &person, SessionEvent::Ended(why));
     }
 
     fn cookie_of<'h>(&self, headers: &'h HeaderMap) -> Option<&'h str> {
@@ -241,8 +266,9 @@ impl Door {
 
     /// Ends a log-in.
     pub(crate) fn leave(&self, headers: &HeaderMap) -> String {
-        if let Some(cookie) = self.cookie_of(headers) {
-            self.sessions.lock().remove(&key(cookie));
+        let closed = self.cookie_of(headers).and_then(|cookie| self.sessions.lock().close(cookie));
+        if let Some(person) = closed {
+            self.report_end((person, "the user logged out"));
         }
         format!("{}=; Path=/; HttpOnly; SameSite=Strict; Max-Age=0", self.cookie)
     }
@@ -254,6 +280,7 @@ impl Door {
         bare.parse::<IpAddr>().is_ok()
             || name.eq_ignore_ascii_case("localhost")
             || self.names.iter().any(|own| own.eq_ignore_ascii_case(name))
+            || self.proxies.iter().any(|proxy| name_of(proxy).eq_ignore_ascii_case(name))
     }
 }
 
@@ -274,6 +301,43 @@ impl Visitor {
             "{who} may not {operation} the {kind} {name}: `ottla acl why` names the rule"
         )))
     }
+
+    /// Adds to a denial how the node's token gets another principal.
+    pub(crate) fn explain(&self, mut problem: Problem) -> Problem {
+        if self.has_token && problem.status == StatusCode::FORBIDDEN {
+            problem
+                .sentence
+                .push_str(". ottla.admin.token.principal sets the principal of the node's link");
+        }
+        problem
+    }
+}
+
+fn person(principal: &str, address: IpAddr) -> Person {
+    Person { principal: principal.into(), is_by_token: false, address }
+}
+
+fn password_mechanisms(listener: &Listener) -> impl Iterator<Item = Mechanism> {
+    let mechanisms = listener.sasl.iter().flat_map(|sasl| sasl.mechanisms()).copied();
+    mechanisms.filter(|mechanism| matches!(mechanism, Mechanism::Plain | Mechanism::Scram(_)))
+}
+
+fn requires_authentication(config: &BrokerConfig, listener: &str) -> bool {
+    use SecurityProtocol::{SaslPlaintext, SaslSsl};
+    matches!(config.protocol(listener), Some(SaslPlaintext | SaslSsl))
+        || requires_certificate(config, listener)
+}
+
+/// As in Kafka, `ssl.client.auth` applies to a SASL_SSL listener only with the listener's prefix.
+fn requires_certificate(config: &BrokerConfig, listener: &str) -> bool {
+    let value = match config.protocol(listener) {
+        Some(SecurityProtocol::Ssl) => config.listener_text(listener, "ssl.client.auth"),
+        Some(SecurityProtocol::SaslSsl) => {
+            config.text(&format!("listener.name.{}.ssl.client.auth", listener.to_ascii_lowercase()))
+        }
+        _ => None,
+    };
+    value.is_some_and(|value| value.trim().eq_ignore_ascii_case("required"))
 }
 
 /// A host without its port.
@@ -285,19 +349,17 @@ fn name_of(host: &str) -> &str {
 }
 
 /// Whether the browser says that the page itself sends the request; other programs say nothing.
-fn is_of_own_page(headers: &HeaderMap, host: &str) -> bool {
+fn is_of_own_page(headers: &HeaderMap, host: &str, proxies: &[String]) -> bool {
     let site = text(headers, "sec-fetch-site");
     let origin = text(headers, header::ORIGIN.as_str());
-    let of = |origin: &str| origin.split_once("://").is_some_and(|(_, from)| from == host);
+    let is_own =
+        |from: &str| from == host || proxies.iter().any(|proxy| proxy.eq_ignore_ascii_case(from));
+    let of = |origin: &str| origin.split_once("://").is_some_and(|(_, from)| is_own(from));
     site.is_none_or(|site| site == "same-origin" || site == "none") && origin.is_none_or(of)
 }
 
 fn text<'h>(headers: &'h HeaderMap, name: &str) -> Option<&'h str> {
     headers.get(name)?.to_str().ok()
-}
-
-fn key(secret: &str) -> Key {
-    digest(&SHA256, secret.as_bytes()).as_ref().try_into().unwrap_or_default()
 }
 
 /// 256 bits that nobody can guess.
@@ -324,8 +386,33 @@ mod tests {
             (&[("origin", "http://localhost:9645")], false),
             (&[("origin", "http://evil.example")], false),
             (&[("origin", "null")], false),
+            (&[("origin", "https://proxy.example")], true),
+            (&[("origin", "https://proxy.example:8443")], false),
         ] {
-            assert_eq!(is_of_own_page(&headers(pairs), "localhost:9644"), want, "{pairs:?}");
+            let proxies = ["Proxy.example".to_owned()];
+            assert_eq!(
+                is_of_own_page(&headers(pairs), "localhost:9644", &proxies),
+                want,
+                "{pairs:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_listener_requires_a_certificate_as_in_kafka() {
+        let (general, own) = ("ssl.client.auth", "listener.name.a.ssl.client.auth");
+        for (protocol, setting, certificate, authentication) in [
+            ("PLAINTEXT", (general, "required"), false, false),
+            ("SSL", (general, "requested"), false, false),
+            ("SSL", (general, "required"), true, true),
+            ("SASL_SSL", (general, "required"), false, true),
+            ("SASL_SSL", (own, "required"), true, true),
+        ] {
+            let map = format!("A:{protocol},PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT");
+            let pairs = [("listener.security.protocol.map", &*map), setting];
+            let (config, _) = BrokerConfig::load(None, &pairs).unwrap();
+            let found = (requires_certificate(&config, "A"), requires_authentication(&config, "A"));
+            assert_eq!(found, (certificate, authentication), "{protocol} {setting:?}");
         }
     }
 

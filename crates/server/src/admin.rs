@@ -1,6 +1,9 @@
 //! The admin listener: health, metrics and the console over HTTP, on a thread and a runtime of its own, so that
 //! it answers while data threads are busy.
 
+mod http;
+pub(crate) mod peer;
+
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -8,7 +11,8 @@ use std::sync::atomic::Ordering;
 use std::thread;
 
 use axum::Router;
-use axum::extract::State;
+use axum::extract::{ConnectInfo, State};
+use axum::http::request::Parts;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
@@ -18,6 +22,7 @@ use ottla_config::{BrokerConfig, keys};
 use ottla_console::Console;
 use serde_json::json;
 
+use crate::descriptors::Descriptors;
 use crate::error::StartError;
 use crate::format::host_name;
 use crate::metrics;
@@ -31,6 +36,13 @@ pub(crate) struct Admin {
     pub(crate) address: SocketAddr,
     console: Arc<Console>,
     _stop: tokio::sync::oneshot::Sender<()>,
+}
+
+/// What the pages for machines are made from.
+#[derive(Clone)]
+struct Pages {
+    observed: Arc<Observed>,
+    console: Arc<Console>,
 }
 
 impl Admin {
@@ -47,6 +59,7 @@ pub(crate) fn start(
     config: &BrokerConfig,
     observed: Arc<Observed>,
     listeners: Vec<Arc<Listener>>,
+    descriptors: Descriptors,
 ) -> Result<Option<Admin>, StartError> {
     let address = config.get(keys::OTTLA_ADMIN_LISTENER).trim();
     if address.is_empty() {
@@ -73,11 +86,12 @@ pub(crate) fn start(
     let names = (names.filter(|name| !name.is_empty()).collect(), local.port());
     let host = Arc::clone(&observed) as _;
     let console = Console::new(&observed.broker, host, listeners, names);
-    let routes = console.routes();
+    let router = routes(Pages { observed, console: Arc::clone(&console) });
+    let limits = http::Limits::new(descriptors.admin_connections());
     let (stop, stopped) = tokio::sync::oneshot::channel();
     let builder = thread::Builder::new().name("ottla-admin".to_owned()).stack_size(1 << 20);
     let serve = move || {
-        if let Err(error) = run(socket, (observed, routes), stopped) {
+        if let Err(error) = run(socket, router, limits, stopped) {
             tracing::error!("the admin listener ended: {error}");
         }
     };
@@ -87,7 +101,8 @@ pub(crate) fn start(
 
 fn run(
     socket: std::net::TcpListener,
-    (observed, console): (Arc<Observed>, Router),
+    router: Router,
+    limits: http::Limits,
     stopped: tokio::sync::oneshot::Receiver<()>,
 ) -> std::io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread()
@@ -97,31 +112,59 @@ fn run(
         .build()?;
     runtime.block_on(async {
         let socket = tokio::net::TcpListener::from_std(socket)?;
-        let alive = || get(async || "alive\n");
-        let lost = async || (StatusCode::NOT_FOUND, "no such page; / is the console\n");
-        let router = Router::new()
-            .route("/livez", alive())
-            .route("/live", alive())
-            .route("/readyz", get(readyz))
-            .route("/ready", get(readyz))
-            .route("/health", get(readyz))
-            .route("/healthz", get(readyz))
-            .route("/troubles", get(show_troubles))
-            .route("/metrics", get(show_metrics))
-            .with_state(observed)
-            .merge(console)
-            .fallback(lost)
-            .into_make_service_with_connect_info::<SocketAddr>();
         tokio::select! {
-            ended = axum::serve(socket, router).into_future() => ended,
+            () = http::serve(socket, router, limits) => Ok(()),
             _ = stopped => Ok(()),
         }
     })
 }
 
+fn routes(pages: Pages) -> Router {
+    let console = pages.console.routes();
+    let alive = || get(async || "alive\n");
+    let lost = async || (StatusCode::NOT_FOUND, "no such page; / is the console\n");
+    Router::new()
+        .route("/livez", alive())
+        .route("/live", alive())
+        .route("/readyz", get(readyz))
+        .route("/ready", get(readyz))
+        .route("/health", get(readyz))
+        .route("/healthz", get(readyz))
+        .route("/troubles", get(show_troubles))
+        .route("/metrics", get(show_metrics))
+        .with_state(pages)
+        .merge(console)
+        .fallback(lost)
+}
+
+impl Pages {
+    /// The troubles as the sender of a request may see them, and whether details were left out.
+    fn troubles(&self, peer: SocketAddr, head: &Parts) -> (Vec<Trouble>, bool) {
+        // These describe the node's own setup. Any other may name a user, an address, a group or a topic.
+        const PUBLIC: [Cause; 3] = [Cause::DiskLow, Cause::Certificate, Cause::CoordinatorTopic];
+        let mut troubles = self.observed.broker.current_troubles();
+        let is_private = |trouble: &Trouble| !PUBLIC.contains(&trouble.cause);
+        let is_redacted =
+            troubles.iter().any(is_private) && !self.console.may_see_troubles(peer, head);
+        for trouble in troubles.iter_mut().filter(|trouble| is_redacted && is_private(trouble)) {
+            trouble.subject.clear();
+            trouble.sentence = format!(
+                "the node reports the trouble \"{}\"; the details are in its log, and in the console after a login",
+                trouble.cause.name()
+            );
+        }
+        (troubles, is_redacted)
+    }
+}
+
 /// 200 once clients are served and every directory is online, else 503; either way with what does not
 /// work. A full disk is no reason to send readers elsewhere.
-pub(crate) async fn readyz(State(observed): State<Arc<Observed>>) -> Response {
+async fn readyz(
+    State(pages): State<Pages>,
+    ConnectInfo(peer): ConnectInfo<SocketAddr>,
+    head: Parts,
+) -> Response {
+    let observed = &pages.observed;
     if !observed.is_ready.load(Ordering::Acquire) {
         let how_far = match observed.opening.get() {
             Some((open, all)) => format!("starting: {open} of {all} logs are open\n"),
@@ -129,11 +172,13 @@ pub(crate) async fn readyz(State(observed): State<Arc<Observed>>) -> Response {
         };
         return (StatusCode::SERVICE_UNAVAILABLE, how_far).into_response();
     }
-    let troubles = observed.broker.current_troubles();
+    let (troubles, _) = pages.troubles(peer, &head);
     let is_offline = troubles.iter().any(|trouble| trouble.cause == Cause::DirectoryOffline);
     let lines =
         troubles.iter().map(|trouble| format!("{}: {}\n", trouble.cause.name(), trouble.sentence));
-    let lines: String = lines.collect();
+    let mut lines: Vec<String> = lines.collect();
+    lines.dedup();
+    let lines = lines.concat();
     match is_offline {
         true => (StatusCode::SERVICE_UNAVAILABLE, lines).into_response(),
         false => format!("ready\n{lines}").into_response(),
@@ -141,7 +186,12 @@ pub(crate) async fn readyz(State(observed): State<Arc<Observed>>) -> Response {
 }
 
 /// What `ottla doctor` asks for.
-async fn show_troubles(State(observed): State<Arc<Observed>>) -> Response {
+async fn show_troubles(
+    State(pages): State<Pages>,
+    ConnectInfo(peer): ConnectInfo<SocketAddr>,
+    head: Parts,
+) -> Response {
+    let (observed, (troubles, is_redacted)) = (&pages.observed, pages.troubles(peer, &head));
     let broker = &observed.broker;
     let one = |trouble: &Trouble| {
         json!({
@@ -157,12 +207,13 @@ async fn show_troubles(State(observed): State<Arc<Observed>>) -> Response {
         "node": broker.node_id().0,
         "cluster": broker.cluster_id(),
         "ready": observed.is_ready.load(Ordering::Acquire),
-        "troubles": broker.current_troubles().iter().map(one).collect::<Vec<_>>(),
+        "troubles": troubles.iter().map(one).collect::<Vec<_>>(),
+        "redacted": is_redacted,
     });
     ([(header::CONTENT_TYPE, "application/json")], format!("{page}\n")).into_response()
 }
 
-async fn show_metrics(State(observed): State<Arc<Observed>>) -> Response {
+async fn show_metrics(State(pages): State<Pages>) -> Response {
     let kind = [(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")];
-    (kind, metrics::render(&observed)).into_response()
+    (kind, metrics::render(&pages.observed)).into_response()
 }

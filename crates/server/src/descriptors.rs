@@ -38,6 +38,11 @@ impl Descriptors {
         u32::try_from(self.connections).unwrap_or(u32::MAX)
     }
 
+    /// Connections of the admin listener: a quarter of what logs and the other listeners leave.
+    pub(crate) fn admin_connections(self) -> usize {
+        usize::try_from(self.limit / 32).unwrap_or(usize::MAX).clamp(4, 256)
+    }
+
     /// Half for connections and three eighths for logs, unless `log_files` says a number; the rest is
     /// for files that an answer holds on to, and for everything else.
     fn of(limit: u64, log_files: i32) -> Self {
@@ -84,7 +89,9 @@ mod tests {
         ] {
             let shares = Descriptors::of(limit, asked);
             assert_eq!(shares, Descriptors { limit, log_files, connections }, "{limit} {asked}");
-            assert!(shares.log_files + shares.connections < limit);
+            assert!(
+                shares.log_files + shares.connections + (shares.admin_connections() as u64) < limit
+            );
         }
     }
 }

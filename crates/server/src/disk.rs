@@ -54,6 +54,8 @@ struct Root {
     /// Held open: `syncfs` reports the errors of the file system since then. Absent where it does
     /// not.
     handle: Option<File>,
+    /// Held open so that renames of logs can be synced when no file descriptor is left.
+    spare: Option<File>,
     watch: Arc<DiskWatch>,
 }
 
@@ -64,6 +66,7 @@ impl RealDisk {
         let root = |path: &PathBuf| Root {
             path: path.clone(),
             handle: File::open(path).ok().filter(syncfs_reports_errors),
+            spare: File::open(path).ok(),
             watch: Arc::default(),
         };
         Self { roots: data_dirs.iter().map(root).collect(), ..Self::default() }
@@ -192,11 +195,16 @@ impl Disk for RealDisk {
     /// not read, and some file systems (9p, CIFS, some of FUSE) do not sync directories.
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
         let _operation = self.watch(path).begin_sync(0);
-        let directory = match File::open(path) {
+        let synced = match File::open(path) {
+            Ok(directory) => rustix::fs::fsync(&directory),
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => return Ok(()),
-            opened => opened?,
+            Err(error) if ottla_storage::is_out_of_files(&error) => {
+                let root = self.root(path).filter(|root| root.path == path);
+                rustix::fs::fsync(root.and_then(|root| root.spare.as_ref()).ok_or(error)?)
+            }
+            Err(error) => return Err(error),
         };
-        match rustix::fs::fsync(&directory) {
+        match synced {
             Err(error) if !is_missing(error) => Err(error.into()),
             _ => Ok(()),
         }

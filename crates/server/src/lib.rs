@@ -27,6 +27,7 @@ mod lanes;
 mod latency;
 mod listen;
 mod load;
+mod log_fields;
 mod logging;
 mod metrics;
 mod names;

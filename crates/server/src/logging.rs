@@ -9,6 +9,8 @@ use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{Layer, Registry, reload};
 
+use crate::log_fields::EscapedFields;
+
 /// The filter of the log that this process writes; `None` until [`init`] started it.
 static FILTER: OnceLock<reload::Handle<Targets, Registry>> = OnceLock::new();
 
@@ -22,7 +24,7 @@ pub(crate) fn init(config: &BrokerConfig) {
     let layer = layer.log_internal_errors(false);
     let layer = match config.get(keys::OTTLA_LOG_FORMAT) {
         "json" => layer.json().flatten_event(true).boxed(),
-        _ => layer.with_ansi(has_colours()).with_target(false).boxed(),
+        _ => layer.with_ansi(has_colours()).with_target(false).fmt_fields(EscapedFields).boxed(),
     };
     let (filter, handle) = reload::Layer::new(filter);
     let started = tracing_subscriber::registry().with(layer.with_filter(filter)).try_init();

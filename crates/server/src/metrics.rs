@@ -31,6 +31,7 @@ impl Page {
     pub(crate) fn sample(&mut self, name: &str, labels: &[(&str, &str)], value: impl Display) {
         self.0.push_str(name);
         for (index, (label, text)) in labels.iter().enumerate() {
+            let text = ottla_client::text::escape_lines(text);
             let text = text.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");
             let _ = write!(self.0, "{}{label}=\"{text}\"", if index == 0 { '{' } else { ',' });
         }
@@ -351,6 +352,13 @@ fn process(page: &mut Page) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_label_carries_no_control_character() {
+        let mut page = Page::default();
+        page.sample("a", &[("group", "\u{1b}[2J\r\n")], 1);
+        assert_eq!(page.0.trim_end(), r#"a{group="\\u{1b}[2J\\r\n"} 1"#);
+    }
 
     #[test]
     fn samples_are_prometheus_text() {

@@ -110,12 +110,18 @@ impl Peers {
             None => call,
         };
         let State { runtimes, links, .. } = &mut *state;
-        let runtime = match runtimes.entry(Plane::of(key.0)) {
-            Entry::Occupied(runtime) => runtime.into_mut(),
-            Entry::Vacant(runtime) => match start(*runtime.key()) {
-                Ok(started) => runtime.insert(started),
+        let plane = Plane::of(key.0);
+        let has_other = !runtimes.is_empty();
+        if let Entry::Vacant(vacant) = runtimes.entry(plane) {
+            match start(plane) {
+                Ok(started) => _ = vacant.insert(started),
+                // A runtime needs file descriptors: this connection runs on another plane's thread.
+                Err(error) if has_other && ottla_storage::is_out_of_files(&error) => {}
                 Err(error) => crate::lanes::die(&format!("a thread cannot be started: {error}")),
-            },
+            }
+        }
+        let Some(runtime) = runtimes.get(&plane).or_else(|| runtimes.values().next()) else {
+            return;
         };
         links.retain(|_, link| !link.is_closed());
         let (sender, calls) = mpsc::unbounded_channel();

@@ -84,6 +84,10 @@ impl ottla_console::Host for Observed {
     fn certificates(&self) -> Vec<(String, i64)> {
         self.keys.days().into_iter().map(|(listener, days)| (listener.to_owned(), days)).collect()
     }
+
+    fn is_own_user(&self, peer: SocketAddr, port: u16) -> bool {
+        admin::peer::is_own_user(peer, port)
+    }
 }
 
 impl Observed {
@@ -224,7 +228,7 @@ impl Node {
         env.tell_consoles(Arc::clone(&observed) as _);
         // Also while it waits for others and opens logs somebody asks whether it lives.
         let listeners = bound.broker.iter().map(|bound| Arc::clone(&bound.listener)).collect();
-        let admin = admin::start(&config, Arc::clone(&observed), listeners)?;
+        let admin = admin::start(&config, Arc::clone(&observed), listeners, descriptors)?;
         let all = bound.broker.iter().chain(&bound.controller);
         let addresses = all.map(|b| (b.listener.name.clone(), b.socket.local_addr())).collect();
         let controllers = (bound.controller, listen::controller_budget(&config));

@@ -60,6 +60,13 @@ fn the_console_is_there_and_health_is_found_under_its_usual_names() {
         assert_eq!(body(path), body(like), "{path}");
         assert!(!body(path).is_empty());
     }
+    let mut large = TcpStream::connect(address).unwrap();
+    let body = "x".repeat((2 << 20) + 1);
+    write!(large, "POST /api/v1/session HTTP/1.1\r\nContent-Length: {}\r\n\r\n{body}", body.len())
+        .unwrap();
+    let mut status = [0; 12];
+    large.read_exact(&mut status).unwrap();
+    assert_eq!(&status, b"HTTP/1.1 413");
     let lost = get(address, "/%3Cb%3E");
     assert!(lost.starts_with("HTTP/1.1 404 Not Found\r\ncontent-type: text/plain"), "{lost}");
     assert!(lost.ends_with("no such page; / is the console\n"), "{lost}");

@@ -24,7 +24,7 @@ pub use self::names::{
     log_dir_name, parse_dir_name, remove_log, stray_dir_name,
 };
 pub use self::partition_metadata::{PARTITION_METADATA, PartitionMetadata};
-pub use self::rename::rename_log;
+pub use self::rename::{rename_log, sync_names};
 pub use self::shutdown::{CLEAN_SHUTDOWN, CleanShutdown};
 
 /// Name of the file in the metadata log's directory that holds epoch and vote of this node; its
@@ -145,6 +145,12 @@ impl DirsError {
     #[must_use]
     pub fn is_temporary(&self) -> bool {
         matches!(self, Self::Io { source, .. } if crate::error::is_temporary(source))
+    }
+
+    /// Whether no file descriptor was left (EMFILE, ENFILE), which says nothing about the disk.
+    #[must_use]
+    pub fn is_out_of_files(&self) -> bool {
+        matches!(self, Self::Io { source, .. } if crate::error::is_out_of_files(source))
     }
 }
 

@@ -118,7 +118,8 @@ pub fn is_temporary(error: &io::Error) -> bool {
 }
 
 /// EMFILE and ENFILE: of the process, of the system. They have no kind in the standard library.
-fn is_out_of_files(error: &io::Error) -> bool {
+#[must_use]
+pub fn is_out_of_files(error: &io::Error) -> bool {
     const ENFILE: i32 = 23;
     const EMFILE: i32 = 24;
     matches!(error.raw_os_error(), Some(ENFILE | EMFILE))

@@ -45,7 +45,9 @@ pub use config::{LogConfig, OpenLog};
 pub use cut::{DeleteWork, Retired};
 pub use disk::{DirEntry, Disk, DiskFile, OpenMode, Space};
 pub use epochs::{EpochCache, EpochEntry};
-pub use error::{AppendError, ProducerStateError, ReadError, StorageError, is_temporary};
+pub use error::{
+    AppendError, ProducerStateError, ReadError, StorageError, is_out_of_files, is_temporary,
+};
 pub use flush::{FlushWork, Flushed, SharedFlush};
 pub use home::LogDisk;
 pub use log::Log;

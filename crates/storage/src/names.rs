@@ -22,8 +22,15 @@ pub struct NamesWork(Arc<Names>);
 struct Names {
     home: Home,
     changes: Vec<Change>,
-    /// Whether they succeeded, once they were tried.
-    done: Mutex<Option<bool>>,
+    progress: Mutex<Progress>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Progress {
+    /// The changes from this index on are still to be made.
+    From(usize),
+    Done,
+    Failed,
 }
 
 /// One step.
@@ -40,36 +47,46 @@ pub(crate) enum Change {
 
 impl NamesWork {
     pub(crate) fn new(home: &Home, changes: Vec<Change>) -> Self {
-        Self(Arc::new(Names { home: home.clone(), changes, done: Mutex::new(None) }))
+        Self(Arc::new(Names {
+            home: home.clone(),
+            changes,
+            progress: Mutex::new(Progress::From(0)),
+        }))
     }
 
     /// Whether it was done, and succeeded.
     pub(crate) fn is_done(&self) -> bool {
         // Not while somebody does it: that may take long.
-        self.0.done.try_lock().is_some_and(|done| *done == Some(true))
+        self.0.progress.try_lock().is_some_and(|progress| *progress == Progress::Done)
     }
 
     /// Changes the names, durably, unless that was done already. Nothing happens if the directory got
     /// another name meanwhile: nobody starts from these then.
     ///
     /// # Errors
-    /// What the disk says. A full disk or too many open files stop retention, which is tried again with
-    /// the next call; after any other error nothing may be assumed of the names.
+    /// What the disk says. After too many open files the next call resumes at the change that failed. A full
+    /// disk stops retention, which the next call repeats. After any other error nothing may be assumed of
+    /// the names.
     pub fn run(&self) -> Result<(), StorageError> {
         let names = &*self.0;
-        let mut done = names.done.lock();
-        match *done {
-            Some(true) => Ok(()),
-            Some(false) => Err(StorageError::AlreadyOffline { path: names.home.dir.to_path_buf() }),
-            None => {
-                let changed = match names.change() {
-                    Err(error) if !error.is_fatal() && names.is_repeatable() => return Err(error),
-                    changed => changed.map_err(never_temporary),
-                };
-                *done = Some(changed.is_ok());
-                changed
+        let mut progress = names.progress.lock();
+        let mut next = match *progress {
+            Progress::From(next) => next,
+            Progress::Done => return Ok(()),
+            Progress::Failed => {
+                return Err(StorageError::AlreadyOffline { path: names.home.dir.to_path_buf() });
             }
-        }
+        };
+        let changed = match names.change(&mut next) {
+            Err(error @ StorageError::TooManyFiles { .. }) => {
+                *progress = Progress::From(next);
+                return Err(error);
+            }
+            Err(error) if !error.is_fatal() && names.is_repeatable() => return Err(error),
+            changed => changed.map_err(full_is_fatal),
+        };
+        *progress = if changed.is_ok() { Progress::Done } else { Progress::Failed };
+        changed
     }
 
     /// As [`NamesWork::run`], with the disk's own error where it may be tried again.
@@ -90,13 +107,14 @@ impl Names {
         self.changes.iter().all(|change| matches!(change, Change::Retire(_) | Change::Sync))
     }
 
-    fn change(&self) -> Result<(), StorageError> {
+    /// Makes the changes from `next` on, and leaves it at the one that fails.
+    fn change(&self, next: &mut usize) -> Result<(), StorageError> {
         let home = &self.home;
         let directory = home.directory.lock();
         if !directory.ours {
             return Ok(());
         }
-        for change in &self.changes {
+        for change in self.changes.iter().skip(*next) {
             match change {
                 Change::Rename(from, to) => home.rename(from, to)?,
                 Change::Retire(path) => match home.disk.rename(path, &retired(path)) {
@@ -106,6 +124,7 @@ impl Names {
                 Change::Remove(path) => home.remove(path)?,
                 Change::Sync => home.sync_dir()?,
             }
+            *next += 1;
         }
         Ok(())
     }
@@ -119,10 +138,9 @@ pub(crate) fn retired(path: &Path) -> PathBuf {
 }
 
 /// A disk that is full in the middle of the renames is as bad as a broken one.
-pub(crate) fn never_temporary(error: StorageError) -> StorageError {
+pub(crate) fn full_is_fatal(error: StorageError) -> StorageError {
     match error {
-        StorageError::Full { action, path, source }
-        | StorageError::TooManyFiles { action, path, source } => {
+        StorageError::Full { action, path, source } => {
             StorageError::Offline { action, path, source }
         }
         other => other,

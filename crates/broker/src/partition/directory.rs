@@ -10,6 +10,7 @@ use bytestring::ByteString;
 use ottla_config::BrokerConfig;
 use ottla_protocol::Uuid;
 use ottla_protocol::ids::PartitionIndex;
+use ottla_storage::dirs::DirsError;
 use parking_lot::Mutex;
 
 use crate::env::Env;
@@ -255,6 +256,16 @@ impl Directory {
     /// Takes them; who still has such records is to be added again.
     pub(crate) fn take_unsynced(&self) -> Vec<PartitionId> {
         std::mem::take(&mut *self.unsynced.lock())
+    }
+
+    /// Handles the failure of a cleanup that the next start repeats: takes the directory offline, unless the
+    /// process only ran out of file descriptors.
+    pub(crate) fn cleanup_failed(&self, what: &str, error: &DirsError) {
+        if error.is_out_of_files() {
+            tracing::warn!("{what} until the next start: {error}; raise the limit of open files");
+        } else {
+            self.take_offline(&format!("{what}: {error}"));
+        }
     }
 
     /// Takes it offline; the first reason stays. Ends the node if that cannot go on without it.

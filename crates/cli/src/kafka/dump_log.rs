@@ -14,7 +14,7 @@ use super::options::{Options, Spec};
 use super::{exit, parse, usage};
 use crate::client::consume::LIMITS;
 use crate::failure::{Failure, Outcome};
-use crate::output::{Format, Out};
+use crate::output::Out;
 use crate::tool::log::segment::Entries;
 
 pub(super) const SPEC: Spec = Spec {
@@ -69,7 +69,7 @@ pub(super) fn main(arguments: &[String]) -> u8 {
         Ok(look) => look,
         Err(error) => return usage(&SPEC, &error),
     };
-    let mut out = Out::new(Format::Table);
+    let mut out = Out::of_kafka_tool();
     let done =
         files.split(',').map(str::trim).filter(|path| !path.is_empty()).try_for_each(|path| {
             out.line(&format!("Dumping {path}"))?;

@@ -12,7 +12,7 @@ use super::options::{
 };
 use super::{exit, parse, with_cluster};
 use crate::failure::{Failure, Outcome, check};
-use crate::output::{Format, Out};
+use crate::output::Out;
 use crate::storage::level_of;
 
 pub(super) const SPEC: Spec = Spec {
@@ -228,7 +228,7 @@ fn outcome((name, level): (&str, i16), (change, dry): (Change, bool), why: Optio
 
 /// What each level needs of other features: as Kafka 4.4 has it, only one of them anything.
 fn dependencies(options: &Options) -> Outcome {
-    let mut out = Out::new(Format::Table);
+    let mut out = Out::of_kafka_tool();
     let asked = options.values("feature");
     if asked.is_empty() {
         return Err(Failure::Usage("argument --feature is required".to_owned()));

@@ -84,11 +84,9 @@ pub(super) fn main(arguments: &[String]) -> u8 {
     match done {
         // As Kafka's tool: what a broker refuses is printed, and the exit code is 0.
         Err(failure @ (Failure::Refused(_) | Failure::Failed(_) | Failure::NotFound(_))) => {
-            println!(
-                "\nError: Executing consumer group command failed due to {}",
-                error::with_class(&failure)
-            );
-            0
+            let (mut out, why) = (Out::of_kafka_tool(), error::with_class(&failure));
+            let line = format!("\nError: Executing consumer group command failed due to {why}");
+            super::exit(out.line(&line).and_then(|()| out.flush()))
         }
         done => super::exit(done),
     }

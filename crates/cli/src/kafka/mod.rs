@@ -42,9 +42,9 @@ mod transactions;
 use std::time::Duration;
 
 use crate::client::{Access, Cluster, Target};
-use crate::failure::{Failure, Outcome, tell};
+use crate::failure::{Failure, Outcome, tell_as_kafka};
 use crate::kafka::options::Options;
-use crate::output::{Format, Out};
+use crate::output::Out;
 use crate::properties::Properties;
 use crate::tool::block_on;
 
@@ -92,7 +92,7 @@ pub(crate) fn run(arguments: &[String]) -> Option<u8> {
     match TOOLS.iter().find(|(tool, ..)| *tool == name) {
         Some((_, _, run)) => Some(run(rest)),
         None => {
-            tell(unknown(name));
+            tell_as_kafka(unknown(name));
             Some(UNKNOWN_TOOL)
         }
     }
@@ -157,7 +157,7 @@ fn target(servers: &str, timeout: Duration, client: &Properties) -> Outcome<Targ
 
 /// Connects to the first server that answers, and works.
 fn at(target: Target, work: impl AsyncFnOnce(&mut Cluster, &mut Out) -> Outcome) -> Outcome {
-    let mut out = Out::new(Format::Table);
+    let mut out = Out::of_kafka_tool();
     block_on(async {
         let mut cluster = Cluster::connect(target).await?;
         let done = work(&mut cluster, &mut out).await;
@@ -185,7 +185,7 @@ const KAFKA_VERSION: &str = "4.4.0";
 
 /// Tells a usage error. Kafka's tools exit with 1 then.
 fn usage(spec: &options::Spec, error: &str) -> u8 {
-    tell(format_args!("{error}\n{}", spec.help()));
+    tell_as_kafka(format_args!("{error}\n{}", spec.help()));
     1
 }
 
@@ -195,7 +195,7 @@ fn exit(done: Outcome) -> u8 {
         Ok(()) | Err(Failure::OutputClosed) => 0,
         Err(failure @ Failure::Signal(_)) => failure.exit_code(),
         Err(failure) => {
-            tell(error::with_class(&failure));
+            tell_as_kafka(error::with_class(&failure));
             1
         }
     }

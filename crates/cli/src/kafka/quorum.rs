@@ -325,7 +325,7 @@ fn remove(options: &Options) -> Outcome {
 
 /// Prints one line, of a command that asks nobody.
 fn print(line: &str) -> Outcome {
-    let mut out = Out::new(crate::output::Format::Table);
+    let mut out = Out::of_kafka_tool();
     out.line(line)?;
     out.flush()
 }

@@ -123,7 +123,8 @@ pub(super) fn backup(args: &BackupArgs, out: &mut Out) -> Outcome {
     sync(&disk, &args.to)?;
     out.report(&manifest, || {
         let (logs, bytes, to) = (logs.len(), show_bytes(bytes), args.to.display());
-        format!("{logs} logs, {bytes}, are in {to}. `ottla storage restore --from {to}` puts them back.\n")
+        let from = crate::client::text::shell_word(&to.to_string()).into_owned();
+        format!("{logs} logs, {bytes}, are in {to}. `ottla storage restore --from {from}` puts them back.\n")
     })
 }
 

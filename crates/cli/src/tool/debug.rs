@@ -5,15 +5,15 @@ use std::io::{Read, Seek, SeekFrom};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command as Process, Stdio};
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 use clap::{Args as ClapArgs, Subcommand};
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use serde_json::Value;
-use ureq::Agent;
 
 use super::Servers;
+use super::admin::Admin;
 use crate::failure::{Failure, Outcome};
 
 pub(crate) const EXAMPLES: &str =
@@ -24,9 +24,6 @@ users and hosts are. What cannot be had is left out, with the reason in its plac
 
 /// The most that is taken of a log, from its end.
 const LOG_BYTES: u64 = 50 << 20;
-
-/// How long a page of the node may take.
-const PAGE_TIME: Duration = Duration::from_secs(20);
 
 /// Commands whose output is kept, by the name of the file.
 const PARTS: [(&str, &str); 7] = [
@@ -105,8 +102,8 @@ pub(crate) fn run(args: &DebugArgs) -> Outcome {
         let told = ask(&args.servers, &bundle.admin, &format!("config list broker {id} -o json"));
         put(&format!("broker-{id}.json"), &told)?;
     }
-    for (name, page) in PAGES {
-        put(name, get(&bundle.admin, page).as_bytes())?;
+    for (name, page) in pages(&bundle.admin, &args.servers) {
+        put(name, page.unwrap_or_else(|failure| format!("{failure}\n")).as_bytes())?;
     }
     for (index, (log, bytes)) in bundle.logs.iter().zip(&logs).enumerate() {
         let name = log.file_name().map_or("log".into(), |name| name.to_string_lossy());
@@ -150,15 +147,14 @@ fn ids(told: &[u8]) -> Vec<i64> {
     brokers.iter().filter_map(|broker| broker.get("broker")?.as_i64()).collect()
 }
 
-fn get(admin: &str, page: &str) -> String {
-    let config = Agent::config_builder()
-        .timeout_global(Some(PAGE_TIME))
-        .http_status_as_error(false)
-        .proxy(None)
-        .build();
-    let answer = Agent::from(config).get(format!("http://{admin}/{page}")).call();
-    let text = answer.and_then(|mut answer| answer.body_mut().read_to_string());
-    text.unwrap_or_else(|error| format!("http://{admin}/{page}: {error}\n"))
+/// The node's pages by the name of their file, with the details that a login adds.
+fn pages(address: &str, servers: &Servers) -> Vec<(&'static str, Outcome<String>)> {
+    // Settings that cannot be read are reported in the other files.
+    let admin = Admin::new(address, servers.settings_path()).or_else(|_| Admin::new(address, None));
+    let Ok(mut admin) = admin else { return Vec::new() };
+    let troubles = admin.page("troubles").unwrap_or_default();
+    admin.log_in_for_details(&serde_json::from_str(&troubles).unwrap_or_default());
+    PAGES.map(|(name, page)| (name, admin.page(page))).into()
 }
 
 fn end_of(path: &Path) -> Outcome<Vec<u8>> {

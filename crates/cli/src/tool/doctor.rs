@@ -121,7 +121,7 @@ pub(crate) fn run(args: &DoctorArgs) -> Outcome {
         let admin = args.admin.as_deref().unwrap_or(configured);
         // The default is an address of this machine: it knows nothing of a broker elsewhere.
         if !admin.is_empty() && (is_named || is_here) {
-            findings.extend(node::look(admin, is_named));
+            findings.extend(node::look(admin, is_named, args.common.servers.settings_path()));
         }
     }
     findings.extend(local::look(&directories(&args.config, &config)));

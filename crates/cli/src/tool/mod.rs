@@ -1,6 +1,7 @@
 //! The commands for people: one file each.
 
 pub(crate) mod acl;
+mod admin;
 pub(crate) mod cluster;
 pub(crate) mod config;
 pub(crate) mod debug;
@@ -96,9 +97,14 @@ impl Servers {
         self.client_config.as_ref().is_some_and(|path| !path.as_os_str().is_empty())
     }
 
+    /// The file of `--client-config`.
+    fn settings_path(&self) -> Option<&std::path::Path> {
+        self.client_config.as_deref().filter(|path| !path.as_os_str().is_empty())
+    }
+
     /// Where to connect, and how.
     pub(crate) fn target(&self, timeout: Duration) -> Outcome<Target> {
-        let path = self.client_config.as_deref().filter(|path| !path.as_os_str().is_empty());
+        let path = self.settings_path();
         let settings = path.map(Properties::read).transpose()?.unwrap_or_default().resolved()?;
         let named = settings.first(&["bootstrap.servers", "metadata.broker.list"]);
         let brokers = self.brokers.as_deref().or(named).unwrap_or("localhost:9092");
@@ -153,7 +159,7 @@ pub(crate) fn first_of(failures: Vec<Failure>) -> Outcome {
     let Some(first) = failures.next() else { return Ok(()) };
     if several {
         for failure in failures {
-            eprintln!("ottla: {failure}");
+            crate::failure::tell(format_args!("ottla: {failure}"));
         }
     }
     Err(first)

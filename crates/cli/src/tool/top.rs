@@ -6,25 +6,23 @@ use std::time::Duration;
 
 use clap::Args as ClapArgs;
 use serde_json::{Value, json};
-use ureq::Agent;
-use ureq::http::header;
 
+use super::admin::Admin;
 use super::block_on;
 use super::stop::until_signal;
+use crate::client::text::escape;
 use crate::failure::{Failure, Outcome};
 use crate::output::{Format, Out, table};
-use crate::properties::Properties;
 
 pub(crate) const EXAMPLES: &str =
     "It asks the console of one node, which knows the others. A node that
-wants a log-in takes the user of --client-config (sasl.username and sasl.password). Examples:
+requires a login takes the user and password of --client-config, or the token of the link in its
+log from OTTLA_CONSOLE_TOKEN. Examples:
   ottla top
   ottla top --admin 127.0.0.1:9645
   ottla top --once -o json";
 
 const CLEAR_SCREEN: &str = "\x1b[H\x1b[2J";
-/// Nobody waits longer for one look.
-const TIMEOUT: Duration = Duration::from_secs(20);
 /// Clients that are shown.
 const CLIENTS: usize = 5;
 
@@ -47,32 +45,22 @@ pub(crate) struct TopArgs {
     output: Format,
 }
 
-/// The console of a node.
-struct Console {
-    agent: Agent,
-    address: String,
-    cookie: String,
-}
-
 pub(crate) fn run(args: &TopArgs) -> Outcome {
     let every = Duration::try_from_secs_f64(args.interval)
         .map_err(|_| Failure::Usage(format!("--interval {} is no time", args.interval)))?;
-    let mut console = Console::new(&args.admin);
     let settings = args.client_config.as_deref().filter(|path| !path.as_os_str().is_empty());
-    if let Some(settings) = settings.map(Properties::read).transpose()? {
-        console.log_in(&settings.resolved()?)?;
-    }
+    let mut console = Admin::new(&args.admin, settings)?;
     let mut out = Out::new(args.output);
     let screen = args.output == Format::Table && std::io::stdout().is_terminal();
     if args.once || !screen {
         // Rates are made of two looks.
-        console.look()?;
+        look(&mut console)?;
         std::thread::sleep(every);
-        return show(&mut out, &console.look()?);
+        return show(&mut out, &look(&mut console)?);
     }
     block_on(until_signal(async {
         loop {
-            let seen = console.look()?;
+            let seen = look(&mut console)?;
             out.raw(CLEAR_SCREEN.as_bytes())?;
             show(&mut out, &seen)?;
             out.flush()?;
@@ -81,67 +69,16 @@ pub(crate) fn run(args: &TopArgs) -> Outcome {
     }))?
 }
 
-impl Console {
-    fn new(address: &str) -> Self {
-        let config = Agent::config_builder()
-            .timeout_global(Some(TIMEOUT))
-            .http_status_as_error(false)
-            .proxy(None)
-            .build();
-        Self { agent: config.into(), address: address.to_owned(), cookie: String::new() }
+fn look(console: &mut Admin) -> Outcome<Value> {
+    let mut seen = console.view("overview")?;
+    // Who may not see the cluster sees the topics all the same.
+    let clients = console.view(&format!("clients?limit={CLIENTS}"));
+    let clients = clients
+        .map_or(Value::Null, |mut page| page.get_mut("rows").map_or(Value::Null, Value::take));
+    if let Some(members) = seen.as_object_mut() {
+        members.insert("clients".to_owned(), clients);
     }
-
-    fn log_in(&mut self, settings: &Properties) -> Outcome {
-        let user = settings.first(&["sasl.username"]);
-        let password = settings.first(&["sasl.password"]);
-        let (Some(user), Some(password)) = (user, password) else { return Ok(()) };
-        let body = json!({"user": user, "password": password}).to_string();
-        let url = format!("http://{}/api/v1/session", self.address);
-        let answer = self.agent.post(&url).send(&body).map_err(|error| self.lost(&error))?;
-        let cookie = answer.headers().get(header::SET_COOKIE).and_then(|text| text.to_str().ok());
-        let cookie = cookie.and_then(|cookie| cookie.split(';').next()).map(str::to_owned);
-        match cookie {
-            Some(cookie) => self.cookie = cookie,
-            None => return read(answer).map(drop),
-        }
-        Ok(())
-    }
-
-    fn get(&self, path: &str) -> Outcome<Value> {
-        let request = self.agent.get(format!("http://{}/api/v1/{path}", self.address));
-        let request = request.header(header::COOKIE, &self.cookie);
-        read(request.call().map_err(|error| self.lost(&error))?)
-    }
-
-    fn lost(&self, error: &ureq::Error) -> Failure {
-        let address = &self.address;
-        Failure::Unreachable(format!(
-            "no console at {address}: {error}. Name the node's ottla.admin.listener with --admin"
-        ))
-    }
-
-    fn look(&self) -> Outcome<Value> {
-        let mut seen = self.get("overview")?;
-        // Who may not see the cluster sees the topics all the same.
-        let clients = self.get(&format!("clients?limit={CLIENTS}"));
-        let clients = clients
-            .map_or(Value::Null, |mut page| page.get_mut("rows").map_or(Value::Null, Value::take));
-        if let Some(members) = seen.as_object_mut() {
-            members.insert("clients".to_owned(), clients);
-        }
-        Ok(seen)
-    }
-}
-
-fn read(mut answer: ureq::http::Response<ureq::Body>) -> Outcome<Value> {
-    let text = answer.body_mut().read_to_string();
-    let text = text.map_err(|error| Failure::Failed(format!("the answer breaks off: {error}")))?;
-    let value: Value = serde_json::from_str(&text)
-        .map_err(|_| Failure::Failed("this is no console of Ottla".to_owned()))?;
-    match value.get("error").and_then(Value::as_str) {
-        Some(why) if !answer.status().is_success() => Err(Failure::Access(why.to_owned())),
-        _ => Ok(value),
-    }
+    Ok(seen)
 }
 
 fn show(out: &mut Out, seen: &Value) -> Outcome {
@@ -163,7 +100,7 @@ fn text(seen: &Value) -> String {
     );
     for mark in list("marks") {
         let sign = if at(&mark, "/grave") == &Value::Bool(true) { 'X' } else { '!' };
-        let sentence = at(&mark, "/sentence").as_str().unwrap_or_default();
+        let sentence = escape(at(&mark, "/sentence").as_str().unwrap_or_default());
         text.push_str(&format!("{sign} {sentence}\n"));
     }
     let nodes = list("nodes").into_iter().map(|node| {

@@ -16,6 +16,7 @@ use serde_json::json;
 
 use super::{Common, run as with_cluster};
 use crate::client::Cluster;
+use crate::client::text::{escape, shell_word};
 use crate::client::users::describe;
 use crate::failure::{Failure, Outcome, check, file_error};
 use crate::input::Lines;
@@ -130,7 +131,7 @@ async fn set(add: &AddArgs, password: &Secret, cluster: &mut Cluster, out: &mut 
     }
     let names: Vec<_> = hashes.iter().map(|hash| Mechanism::Scram(*hash).name()).collect();
     out.report(&json!({"user": add.user, "mechanisms": names}), || {
-        format!("User {} can log in with {}.", add.user, names.join(" and "))
+        format!("User {} can log in with {}.", escape(&add.user), names.join(" and "))
     })
 }
 
@@ -147,8 +148,10 @@ async fn remove(user: &str, cluster: &mut Cluster, out: &mut Out) -> Outcome {
     }
     out.report(&json!({"user": user}), || {
         format!(
-            "User {user} is removed. His connections stay open, and his access rules stay: \
-             `ottla acl list {user}`"
+            "User {} is removed. His connections stay open, and his access rules stay: \
+             `ottla acl list {}`",
+            escape(user),
+            shell_word(user)
         )
     })
 }

@@ -263,6 +263,8 @@ handles! {
     CONNECTIONS_MAX_REAUTH_MS: i64 = "connections.max.reauth.ms";
     CONNECTION_FAILED_AUTHENTICATION_DELAY_MS: i32 = "connection.failed.authentication.delay.ms";
     OTTLA_ADMIN_LISTENER: String = "ottla.admin.listener";
+    OTTLA_ADMIN_HOST_NAMES: Vec<String> = "ottla.admin.host.names";
+    OTTLA_ADMIN_TOKEN_PRINCIPAL: String = "ottla.admin.token.principal";
     OTTLA_SCHEMA_REGISTRY_URL: String = "ottla.schema.registry.url";
     OTTLA_SCHEMA_REGISTRY_LOGIN: Option<String> = "ottla.schema.registry.login";
     OTTLA_LOG_BACKGROUND_FLUSH_MS: i64 = "ottla.log.background.flush.ms";

@@ -64,8 +64,22 @@ pub(super) const KEYS: &[KeyDef] = &[
         "ottla.admin.listener",
         Is("127.0.0.1:9644"),
         "Address of the HTTP listener for health, metrics and administration, as `host:port`; empty \
-         for none. It has no authentication, so keep it off public interfaces. Where the default is \
-         taken by another process and nothing else is set, there is none.",
+         for none. It has no TLS, and health checks and metrics need no login, so keep it off public \
+         interfaces. Where the default is taken by another process and nothing else is set, there is none.",
+    )
+    .read(),
+    KeyDef::list(
+        "ottla.admin.host.names",
+        Is(""),
+        "Further names of the console, such as those of a proxy or a Kubernetes Service, as `host` or \
+         `host:port` exactly as in the browser's address. With any, every view requires a login.",
+    )
+    .read(),
+    KeyDef::string(
+        "ottla.admin.token.principal",
+        Is("User:ANONYMOUS"),
+        "Principal whose ACLs apply to whoever opens the console with the link in the node's log. Only a \
+         node without a password login has such a link.",
     )
     .read(),
     KeyDef::string(

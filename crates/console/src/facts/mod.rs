@@ -9,6 +9,8 @@ pub(crate) mod node;
 pub(crate) mod positions;
 pub(crate) mod topics;
 
+use std::net::SocketAddr;
+
 use bytes::Bytes;
 use ottla_broker::Broker;
 use serde::{Deserialize, Serialize};
@@ -25,6 +27,11 @@ pub trait Host: Send + Sync + 'static {
 
     /// In how many days the certificate of each listener ends.
     fn certificates(&self) -> Vec<(String, i64)>;
+
+    /// Whether the process that connects from `peer` to the local `port` runs as root or as this node's user.
+    fn is_own_user(&self, _peer: SocketAddr, _port: u16) -> bool {
+        false
+    }
 }
 
 /// What one node asks another.

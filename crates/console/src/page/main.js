@@ -87,7 +87,7 @@ function logIn(session) {
       h("label", null, "Password",
         h("input", { name: "password", type: "password", autocomplete: "current-password", required: true })),
       h("button", { class: "main" }, "Log in"))
-    : notice(`To look from elsewhere, ${session.advice}.`), said);
+    : notice(`To log in, ${session.advice}.`), said);
 }
 
 /** The link that the node wrote into its log has a token behind the #, where no log of a server has it. */
@@ -119,7 +119,10 @@ addEventListener("keydown", (event) => {
 setInterval(() => {
   // Nothing is replaced under somebody who marks text.
   if (document.visibilityState === "visible" && getSelection()?.isCollapsed !== false) {
-    refresh?.().catch((error) => fill(document.querySelector("footer"), sentence(error)));
+    refresh?.().catch((error) => {
+      const hasSessionEnded = error instanceof Refusal && error.status === 401;
+      return hasSessionEnded ? draw() : fill(document.querySelector("footer"), sentence(error));
+    });
   }
 }, EVERY);
 

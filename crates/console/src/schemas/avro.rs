@@ -8,12 +8,12 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Buf;
 use chrono::{DateTime, NaiveDate, TimeDelta};
-use serde_json::{Map, Value};
+use serde_json::Value;
 
-/// A record may contain itself, so often.
-const DEPTH_MAX: usize = 100;
-/// Most values of one record: some take no bytes at all.
-const VALUES_MAX: usize = 1 << 20;
+use super::json::{DEPTH_MAX, Text, too_deep};
+
+/// Most decimal places that are written out: the schema chooses their number.
+const SCALE_MAX: usize = 1000;
 
 /// How records of one kind are written.
 pub(super) struct Schema {
@@ -24,7 +24,9 @@ pub(super) struct Schema {
 struct Reader<'a> {
     names: &'a BTreeMap<String, Avro>,
     rest: &'a [u8],
-    values: usize,
+    /// Every value adds to it, also one that takes no bytes in the record: its limit bounds the work.
+    out: Text,
+    is_too_deep: bool,
 }
 
 impl Schema {
@@ -40,23 +42,68 @@ impl Schema {
         Ok(Self { schema, names })
     }
 
-    pub(super) fn read(&self, record: &[u8]) -> Result<Value, String> {
-        let mut reader = Reader { names: &self.names, rest: record, values: 0 };
-        let value = reader.value(&self.schema, 0);
-        let value = value.ok_or("the record is not what its Avro schema says")?;
-        match reader.rest.len() {
-            0 => Ok(value),
-            left => Err(format!("{left} bytes follow what the Avro schema says")),
-        }
+    /// The record as JSON text.
+    pub(super) fn read(&self, record: &[u8]) -> Result<String, String> {
+        let mut reader =
+            Reader { names: &self.names, rest: record, out: Text::default(), is_too_deep: false };
+        let decoded = match (reader.value(&self.schema, 0), reader.rest.len()) {
+            (None, _) if reader.is_too_deep => Err(too_deep()),
+            (None, _) => Err("the record is not what its Avro schema says".to_owned()),
+            (Some(()), 0) => Ok(()),
+            (Some(()), left) => Err(format!("{left} bytes follow what the Avro schema says")),
+        };
+        reader.out.finish(decoded)
     }
 }
 
 impl Reader<'_> {
-    fn value(&mut self, schema: &Avro, depth: usize) -> Option<Value> {
-        self.values += 1;
-        if depth > DEPTH_MAX || self.values > VALUES_MAX {
+    fn value(&mut self, schema: &Avro, depth: usize) -> Option<()> {
+        if depth > DEPTH_MAX {
+            self.is_too_deep = true;
             return None;
         }
+        match schema {
+            Avro::Union(union) => {
+                let at = usize::try_from(self.long()?).ok()?;
+                self.value(union.variants().get(at)?, depth + 1)
+            }
+            Avro::Array(array) => {
+                self.out.raw("[")?;
+                self.blocks(|reader| {
+                    reader.out.separate()?;
+                    reader.value(&array.items, depth + 1)
+                })?;
+                self.out.raw("]")
+            }
+            Avro::Map(map) => {
+                self.out.raw("{")?;
+                self.blocks(|reader| {
+                    let key = reader.text()?;
+                    reader.out.key(&key)?;
+                    reader.value(&map.types, depth + 1)
+                })?;
+                self.out.raw("}")
+            }
+            Avro::Record(record) => {
+                self.out.raw("{")?;
+                for field in &record.fields {
+                    self.out.key(&field.name)?;
+                    self.value(&field.schema, depth + 1)?;
+                }
+                self.out.raw("}")
+            }
+            Avro::Ref { name } => {
+                let schema = self.names.get(&name.fullname(None))?;
+                self.value(schema, depth + 1)
+            }
+            _ => {
+                let scalar = self.scalar(schema)?;
+                self.out.value(scalar)
+            }
+        }
+    }
+
+    fn scalar(&mut self, schema: &Avro) -> Option<Value> {
         Some(match schema {
             Avro::Null => Value::Null,
             Avro::Boolean => Value::Bool(self.rest.try_get_u8().ok()? != 0),
@@ -80,38 +127,6 @@ impl Reader<'_> {
             Avro::Enum(symbols) => {
                 let at = usize::try_from(self.long()?).ok()?;
                 symbols.symbols.get(at)?.clone().into()
-            }
-            Avro::Union(union) => {
-                let at = usize::try_from(self.long()?).ok()?;
-                self.value(union.variants().get(at)?, depth + 1)?
-            }
-            Avro::Array(array) => {
-                let mut items = Vec::new();
-                self.blocks(|reader| {
-                    items.push(reader.value(&array.items, depth + 1)?);
-                    Some(())
-                })?;
-                items.into()
-            }
-            Avro::Map(map) => {
-                let mut entries = Map::new();
-                self.blocks(|reader| {
-                    let key = reader.text()?;
-                    entries.insert(key, reader.value(&map.types, depth + 1)?);
-                    Some(())
-                })?;
-                entries.into()
-            }
-            Avro::Record(record) => {
-                let mut fields = Map::new();
-                for field in &record.fields {
-                    fields.insert(field.name.clone(), self.value(&field.schema, depth + 1)?);
-                }
-                fields.into()
-            }
-            Avro::Ref { name } => {
-                let schema = self.names.get(&name.fullname(None))?;
-                self.value(schema, depth + 1)?
             }
             _ => moment(schema, self.long()?)?.into(),
         })
@@ -183,7 +198,7 @@ fn uuid(bytes: &[u8]) -> String {
 
 /// A number of any size with decimal places; one of more than 16 bytes in base64.
 fn number(digits: &[u8], scale: usize) -> String {
-    if digits.len() > 16 {
+    if digits.len() > 16 || scale > SCALE_MAX {
         return STANDARD.encode(digits);
     }
     let is_negative = digits.first().is_some_and(|byte| byte & 0x80 != 0);
@@ -253,7 +268,7 @@ mod tests {
     #[test]
     fn a_record_is_shown_as_people_write_it() {
         let record = &RECORD[..29];
-        let value = schema().read(record).unwrap();
+        let value: Value = serde_json::from_str(&schema().read(record).unwrap()).unwrap();
         assert_eq!(
             value,
             serde_json::json!({
@@ -274,7 +289,14 @@ mod tests {
             r#"{"type": "record", "name": "A", "fields": [{"name": "a", "type": ["null", "A"]}]}"#,
             &[],
         );
-        assert!(nested.unwrap().read(&[2; 1 << 20]).is_err());
+        assert_eq!(nested.unwrap().read(&[2; 1 << 20]), Err(too_deep()));
+        let endless = r#"{"type": "record", "name": "A", "fields": [{"name": "a", "type": "A"}]}"#;
+        assert_eq!(Schema::new(endless, &[]).unwrap().read(&[]), Err(too_deep()));
+        let item = serde_json::json!({"type": "record", "name": "I", "fields": [{"name": "f".repeat(200), "type": "null"}]});
+        let items = serde_json::json!({"type": "array", "items": item}).to_string();
+        let half_a_million = [0xc0, 0x84, 0x3d, 0];
+        let error = Schema::new(&items, &[]).unwrap().read(&half_a_million).unwrap_err();
+        assert_eq!(error, "the record is larger than 8 MiB as JSON");
         let nulls = Schema::new(r#"{"type": "array", "items": "null"}"#, &[]).unwrap();
         let endless = [0xfe, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x7f, 0];
         assert!(nulls.read(&endless).is_err());
@@ -303,6 +325,7 @@ mod tests {
             (&[0xff], 1, "-0.1"),
             (&[0x04, 0xd2], 2, "12.34"),
             (&[], 2, "0.00"),
+            (&[1], usize::MAX, "AQ=="),
         ] {
             assert_eq!(number(digits, scale), want);
         }

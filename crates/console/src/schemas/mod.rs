@@ -1,7 +1,11 @@
 //! Records whose form a schema registry knows: a zero and the schema's number come before them.
 
 mod avro;
+mod json;
 mod protobuf;
+mod protobuf_limits;
+#[cfg(test)]
+mod samples;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,7 +15,6 @@ use ottla_client::http;
 use ottla_protocol::ids::Monotonic;
 use parking_lot::Mutex;
 use serde::Deserialize;
-use serde_json::Value;
 
 /// How long a registry may take. Whoever looks at records waits for it.
 const WITHIN: Duration = Duration::from_secs(2);
@@ -64,8 +67,8 @@ struct Reference {
 /// A record that has a schema.
 pub(crate) struct Described {
     pub(crate) schema: u32,
-    /// The record, or why it is not readable.
-    pub(crate) value: Result<Value, String>,
+    /// The record as JSON text, or why it is not readable.
+    pub(crate) value: Result<String, String>,
 }
 
 impl Registry {
@@ -82,7 +85,7 @@ impl Registry {
         let read = |found: Arc<Schema>| match &*found {
             Schema::Avro(schema) => schema.read(rest),
             Schema::Protobuf(schema) => schema.read(rest),
-            Schema::Json => serde_json::from_slice(rest).map_err(|error| error.to_string()),
+            Schema::Json => json::read(rest),
         };
         Some(Described { schema, value: self.schema(schema, now).and_then(read) })
     }

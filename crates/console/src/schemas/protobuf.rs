@@ -1,9 +1,11 @@
 //! Records in Protobuf, as JSON.
 
-use prost_reflect::{DescriptorPool, DynamicMessage, MessageDescriptor, SerializeOptions};
+use prost_reflect::{DescriptorPool, MessageDescriptor, SerializeOptions};
 use protox::Compiler;
 use protox::file::{ChainFileResolver, File, FileResolver, GoogleFileResolver};
-use serde_json::Value;
+
+use super::json::Text;
+use super::protobuf_limits::decode;
 
 /// The name of a schema among those it refers to.
 const OWN: &str = "schema.proto";
@@ -36,13 +38,16 @@ impl Schema {
         Ok(Self { pool: compiler.descriptor_pool() })
     }
 
-    pub(super) fn read(&self, mut record: &[u8]) -> Result<Value, String> {
+    /// The record as JSON text.
+    pub(super) fn read(&self, mut record: &[u8]) -> Result<String, String> {
         let message = self.message(&mut record);
         let message = message.ok_or("the record names a message that its Protobuf schema lacks")?;
-        let read = DynamicMessage::decode(message, record).map_err(|error| error.to_string())?;
+        let read = decode(message, record)?;
         let options = SerializeOptions::new().skip_default_fields(false).use_proto_field_name(true);
-        let value = read.serialize_with_options(serde_json::value::Serializer, &options);
-        value.map_err(|error| error.to_string())
+        let mut text = Text::default();
+        let written =
+            read.serialize_with_options(&mut serde_json::Serializer::new(&mut text), &options);
+        text.finish(written.map_err(|error| error.to_string()))
     }
 
     /// Which message it is comes first: its place in the file, and that of messages within messages.
@@ -100,7 +105,10 @@ mod tests {
             (&[2, 2, 8, 1], serde_json::json!({"yes": true})),
             (&[4, 0, 0, 10, 1, b'x'], serde_json::json!({"item": "x"})),
         ] {
-            assert_eq!(schema.read(record).unwrap(), want);
+            assert_eq!(
+                serde_json::from_str::<serde_json::Value>(&schema.read(record).unwrap()).unwrap(),
+                want
+            );
         }
         for record in [&[][..], &[4, 0], &[2, 8], &[0, 8], &[0, 18, 255, 255]] {
             assert!(schema.read(record).is_err(), "{record:?}");

@@ -10,6 +10,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{Answered, Look, holds};
+use crate::audit::Action;
 use crate::facts::positions::{Place, Standing};
 use crate::problem::Problem;
 
@@ -37,9 +38,13 @@ impl Reading {
 pub(super) async fn show(look: Look<'_>, id: &str) -> Answered {
     let cluster = &look.console.cluster;
     let mut kafka = look.kafka().await?;
-    let group = kafka.describe_any_group(id).await?;
+    let mut group = kafka.describe_any_group(id).await?;
     if group.state == "Dead" && group.members.is_empty() {
         return Err(Problem::not_there(&format!("group {id}")));
+    }
+    // DescribeGroups returns assignments whatever the ACLs of their topics say.
+    for member in &mut group.members {
+        member.partitions.retain(|partition| look.may_describe_topic(&partition.topic));
     }
     let rows = rows(&mut kafka, &group).await?;
     let place = |row: &Row| Place {
@@ -115,12 +120,19 @@ pub(super) async fn reset(look: Look<'_>, id: &str) -> Answered {
         return Err(Problem::wrong("a file's offsets are for `ottla group reset`"));
     }
     let to: To = reset.to.parse().map_err(Problem::wrong)?;
-    let topic = reset.topic.filter(|topic| !topic.is_empty());
+    let work = plan_and_apply(look, id, &reset, &to);
+    match reset.apply {
+        true => look.change(Action::ResetOffsets { group: id, to: &reset.to }, work).await,
+        false => work.await,
+    }
+}
+
+async fn plan_and_apply(look: Look<'_>, id: &str, reset: &Reset, to: &To) -> Answered {
+    let topic = reset.topic.clone().filter(|topic| !topic.is_empty());
     let scopes: Vec<Scope> = topic.into_iter().map(Scope::of).collect();
     let mut kafka = look.kafka().await?;
-    let moves = plan(&mut kafka, id, (&scopes, &to), None).await?;
+    let moves = plan(&mut kafka, id, (&scopes, to), None).await?;
     if reset.apply {
-        look.change(&format!("moves group {id:?} to {}", reset.to))?;
         apply(&mut kafka, id, &moves).await?;
     }
     let rows = moves.iter().map(|one| {

@@ -9,7 +9,7 @@ use super::{Answered, Look};
 use crate::facts::groups::Group;
 use crate::problem::Problem;
 
-/// The groups that the visitor may know of, by id.
+/// The groups that the visitor may know of, by id, with only the topics that the visitor may describe.
 pub(super) async fn rows(look: Look<'_>) -> Vec<Group> {
     let told = look.console.cluster.groups().await;
     let all = told.now.values().flatten().flatten();
@@ -18,6 +18,10 @@ pub(super) async fn rows(look: Look<'_>) -> Vec<Group> {
     groups.sort_by(|a, b| a.id.cmp(&b.id));
     // While a coordinator moves both nodes may tell of its groups.
     groups.dedup_by(|a, b| a.id == b.id);
+    for group in &mut groups {
+        let hidden = group.topics.extract_if(.., |topic, _| !look.may_describe_topic(topic));
+        group.lag -= hidden.map(|(_, lag)| lag).sum::<i64>();
+    }
     groups
 }
 

@@ -42,12 +42,16 @@ pub(super) fn lack(image: &Image, partition: &PartitionImage) -> Option<Lack> {
     (!missing.is_empty()).then_some(Lack::Copies(missing))
 }
 
-/// All marks, the grave ones first.
-pub(super) fn find(broker: &Broker, nodes: &ByNode<Node>) -> Vec<Mark> {
+/// All marks, the grave ones first. Partitions count only if their topic `is_visible`.
+pub(super) fn find(
+    broker: &Broker,
+    nodes: &ByNode<Node>,
+    is_visible: impl Fn(&str) -> bool,
+) -> Vec<Mark> {
     let image = broker.image();
     let mut marks = Vec::new();
     let mut lacks: BTreeMap<Lack, (usize, String)> = BTreeMap::new();
-    for topic in image.topics() {
+    for topic in image.topics().filter(|topic| is_visible(&topic.name)) {
         for (index, partition) in topic.partitions() {
             if let Some(lack) = lack(&image, partition) {
                 let first = || (0, format!("{}-{index}", topic.name));

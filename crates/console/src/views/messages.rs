@@ -59,6 +59,7 @@ struct Range {
 
 pub(super) async fn read(look: Look<'_>, topic: &str) -> Answered {
     let (asked, broker) = (look.asked, &look.console.cluster.broker);
+    look.console.door.check_may_read_records(look.visitor, asked.peer)?;
     let mut kafka = look.kafka().await?;
     let range = range(&mut kafka, asked, topic).await?;
     let Range { ends, isolation, is_newest, limit, .. } = range;
@@ -277,7 +278,7 @@ impl Sink for Collected<'_> {
         if self.search.finds(record) {
             let row = self.show(partition, record, timestamp_type);
             let order = (record.timestamp.0, record.offset.0, partition.partition);
-            let size = shown_bytes(record, self.bytes);
+            let size = shown_bytes(record, self.bytes) + decoded_bytes(&row);
             self.size += size;
             self.rows.push(Found { order, row, size });
             if self.is_newest && self.rows.len() >= 2 * self.limit {
@@ -321,13 +322,19 @@ fn shown_bytes(record: &Record<'_>, bytes: usize) -> usize {
     part(record.key.as_deref()) + part(record.value.as_deref()) + headers.sum::<usize>()
 }
 
+/// What schemas add to a row, which the size of the record does not bound.
+fn decoded_bytes(row: &Value) -> usize {
+    let parts = ["key", "value"].into_iter().filter_map(|name| row.get(name));
+    let decoded = parts.filter(|part| part.get("schema").is_some());
+    decoded.filter_map(|part| part.get("text")?.as_str()).map(str::len).sum()
+}
+
 /// The bytes, and what a schema makes of them.
 fn with_schema(data: &[u8], described: Described, bytes: usize) -> Value {
     let cut = STANDARD.encode(data.get(..bytes).unwrap_or(data));
     let (size, schema) = (data.len(), described.schema);
     match described.value {
-        Ok(value) => {
-            let mut text = value.to_string();
+        Ok(mut text) => {
             text.truncate(text.floor_char_boundary(bytes));
             json!({"text": text, "base64": cut, "size": size, "schema": schema})
         }
@@ -363,6 +370,14 @@ mod tests {
         assert_eq!(part(Some(b"ab"), 9), json!({"text": "ab", "size": 2}));
         assert_eq!(part(Some("aä".as_bytes()), 2), json!({"text": "a", "size": 3}));
         assert_eq!(part(Some(b"\xff"), 9), json!({"base64": "/w==", "size": 1}));
+    }
+
+    #[test]
+    fn decoded_text_counts_towards_the_size_of_a_response() {
+        let described = Described { schema: 1, value: Ok("x".repeat(5000)) };
+        let row =
+            json!({"key": part(Some(b"k"), 9), "value": with_schema(b"tiny", described, 4096)});
+        assert_eq!(decoded_bytes(&row), 4096);
     }
 
     #[test]

@@ -18,8 +18,8 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use axum::http::StatusCode;
 use axum::http::request::Parts;
-use axum::http::{HeaderMap, Method};
 use bytes::Bytes;
 use ottla_client::Target;
 use ottla_client::{Access, Cluster as Kafka};
@@ -29,6 +29,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use crate::Console;
+use crate::audit::{self, Action, Outcome};
 use crate::inside::Way;
 use crate::problem::Problem;
 use crate::visitor::Visitor;
@@ -43,8 +44,7 @@ const ROWS_MAX: usize = 500;
 /// A request to the API.
 pub(crate) struct Asked {
     peer: SocketAddr,
-    method: Method,
-    headers: HeaderMap,
+    head: Parts,
     /// What follows `/api/v1/`.
     path: Vec<String>,
     query: BTreeMap<String, String>,
@@ -74,6 +74,25 @@ struct Look<'a> {
     asked: &'a Asked,
 }
 
+/// Reports an action as failed if its request times out before the outcome is known.
+struct Unfinished<'a>(Look<'a>, Option<Action<'a>>);
+
+impl Unfinished<'_> {
+    fn report(&mut self, outcome: Outcome<'_>) {
+        if let Some(action) = self.1.take() {
+            audit::action(&self.0.console.cluster.broker, &self.0.visitor.person, action, outcome);
+        }
+    }
+}
+
+impl Drop for Unfinished<'_> {
+    fn drop(&mut self) {
+        self.report(Outcome::Failed(
+            "the cluster did not respond in time; the change may still take effect",
+        ));
+    }
+}
+
 impl Asked {
     pub(crate) fn new(peer: SocketAddr, head: Parts, body: Bytes) -> Self {
         let path = head.uri.path().trim_start_matches("/api/v1/").split('/');
@@ -81,7 +100,7 @@ impl Asked {
         let query = head.uri.query().unwrap_or_default().as_bytes();
         let query = form_urlencoded::parse(query).into_owned().collect();
         let path = path.collect();
-        Self { peer, method: head.method, headers: head.headers, path, query, body }
+        Self { peer, head, path, query, body }
     }
 
     fn text(&self, name: &str) -> Option<&str> {
@@ -133,18 +152,28 @@ impl Look<'_> {
         self.visitor.check(&self.console.cluster.broker, operation, resource)
     }
 
-    /// Refuses changes to who has not logged in, and tells the log of those of others.
-    fn change(&self, what: &str) -> Result<(), Problem> {
-        if !self.visitor.is_known {
-            let how = self.console.door.advice();
-            return Err(Problem::new(
-                axum::http::StatusCode::UNAUTHORIZED,
-                format!("to change something, {how}"),
-            ));
-        }
-        let person = &self.visitor.person;
-        tracing::info!("{} at {} {what}, at the console", person.principal, person.address);
-        Ok(())
+    /// Makes a change if the visitor has logged in, and reports its outcome.
+    async fn change(&self, action: Action<'_>, work: impl Future<Output = Answered>) -> Answered {
+        let mut unfinished = Unfinished(*self, Some(action));
+        let done = match self.visitor.is_known {
+            true => work.await,
+            false => {
+                let how = self.console.door.advice();
+                Err(Problem::new(StatusCode::UNAUTHORIZED, format!("to change something, {how}")))
+            }
+        };
+        unfinished.report(match &done {
+            Ok(_) => Outcome::Succeeded,
+            Err(Problem { status: StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN, sentence }) => {
+                Outcome::Denied(sentence)
+            }
+            Err(problem) => Outcome::Failed(&problem.sentence),
+        });
+        done
+    }
+
+    fn may_describe_topic(&self, topic: &str) -> bool {
+        self.may(Operation::Describe, Resource::Topic(topic))
     }
 
     /// The rows that the query wants, with how many there are.
@@ -166,12 +195,12 @@ impl Look<'_> {
 
 /// Answers a request.
 pub(crate) async fn answer(console: &Console, asked: &Asked) -> Result<Answer, Problem> {
-    let (method, path) = (asked.method.as_str(), asked.path.iter().map(String::as_str));
+    let (method, path) = (asked.head.method.as_str(), asked.path.iter().map(String::as_str));
     let path: Vec<&str> = path.collect();
     if path == ["session"] {
         return session::answer(console, asked).await;
     }
-    let visitor = console.door.let_in(asked.peer, (&asked.method, &asked.headers))?;
+    let visitor = console.door.let_in(asked.peer, &asked.head)?;
     let look = Look { console, visitor: &visitor, asked };
     let body = match (method, &path[..]) {
         ("GET", ["overview"]) => overview::show(look).await,
@@ -187,5 +216,5 @@ pub(crate) async fn answer(console: &Console, asked: &Asked) -> Result<Answer, P
         ("GET", ["access"]) => access::show(look).await,
         _ => Err(Problem::not_there(&format!("{method} /api/v1/{}", path.join("/")))),
     };
-    body.map(Answer::from)
+    body.map(Answer::from).map_err(|problem| visitor.explain(problem))
 }

@@ -15,7 +15,11 @@ pub(super) async fn show(look: Look<'_>) -> Answered {
     // About nodes those are told who may see the cluster.
     let may_see = look.may(Operation::Describe, Resource::Cluster);
     let seen = cluster.nodes().await;
-    let marks = if may_see { marks::find(&cluster.broker, &seen.now) } else { Vec::new() };
+    let marks = if may_see {
+        marks::find(&cluster.broker, &seen.now, |topic| look.may_describe_topic(topic))
+    } else {
+        Vec::new()
+    };
     let nodes: Vec<Value> = if may_see { nodes::rows(look, &seen) } else { Vec::new() };
     let mut rows = topics::rows(look).await;
     let partitions: usize = rows.iter().map(|row| row.partitions).sum();

@@ -9,6 +9,7 @@ use serde::Deserialize;
 use serde_json::json;
 
 use super::{Answered, Look};
+use crate::audit::Action;
 
 /// A record as somebody writes it.
 #[derive(Deserialize)]
@@ -26,7 +27,10 @@ struct Draft {
 
 pub(super) async fn write(look: Look<'_>, topic: &str) -> Answered {
     let draft: Draft = look.asked.read()?;
-    look.change(&format!("writes a record to topic {topic:?}"))?;
+    look.change(Action::Produce { topic }, produce(look, topic, draft)).await
+}
+
+async fn produce(look: Look<'_>, topic: &str, draft: Draft) -> Answered {
     let mut kafka = look.kafka().await?;
     let bytes = |text: &String| Cow::Owned(text.clone().into_bytes());
     let header = |(key, value): &(String, String)| RecordHeader {

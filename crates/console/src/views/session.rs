@@ -19,8 +19,8 @@ struct LogIn {
 
 pub(super) async fn answer(console: &Console, asked: &Asked) -> Result<Answer, Problem> {
     let (broker, door) = (&console.cluster.broker, &console.door);
-    let visitor = door.let_in(asked.peer, (&asked.method, &asked.headers));
-    match asked.method.as_str() {
+    let visitor = door.let_in(asked.peer, &asked.head);
+    match asked.head.method.as_str() {
         "GET" => {
             // A name that is not this node's own, or another page, is told nothing.
             let denied = axum::http::StatusCode::FORBIDDEN;
@@ -47,7 +47,7 @@ pub(super) async fn answer(console: &Console, asked: &Asked) -> Result<Answer, P
             }
             let log_in: LogIn = asked.read()?;
             let cookie = match log_in.token.is_empty() {
-                false => door.by_token(&log_in.token)?,
+                false => door.by_token(asked.peer.ip().to_canonical(), &log_in.token)?,
                 true => {
                     let who = (&*log_in.user, &*log_in.password);
                     door.by_password(asked.peer.ip().to_canonical(), who).await?
@@ -55,7 +55,7 @@ pub(super) async fn answer(console: &Console, asked: &Asked) -> Result<Answer, P
             };
             Ok(Answer { body: json!({}), cookie: Some(cookie) })
         }
-        "DELETE" => Ok(Answer { body: json!({}), cookie: Some(door.leave(&asked.headers)) }),
+        "DELETE" => Ok(Answer { body: json!({}), cookie: Some(door.leave(&asked.head.headers)) }),
         method => Err(Problem::not_there(&format!("{method} /api/v1/session"))),
     }
 }

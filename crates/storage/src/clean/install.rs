@@ -18,7 +18,7 @@ use crate::cut::DeleteWork;
 use crate::error::StorageError;
 use crate::home::{SWAP, ext, file_name};
 use crate::log::Log;
-use crate::names::{Change, NamesWork, never_temporary, retired};
+use crate::names::{Change, NamesWork, full_is_fatal, retired};
 use crate::segment::Segment;
 
 /// How far [`Log::install_step`] came.
@@ -47,6 +47,8 @@ pub(crate) struct Swap {
 enum Stage {
     /// The new files have `.swap` names.
     Named,
+    /// The log will not use them, and some may be removed already.
+    Undoing,
     /// The log uses them, and the sources are renamed.
     Switched,
     /// They have their final names.
@@ -58,9 +60,8 @@ impl Log {
     /// of the last step that were not changed yet are changed first.
     ///
     /// # Errors
-    /// What the disk says. A full disk while the sources get other names stops the swap, and it is tried
-    /// again when names are settled; any other error takes the log offline, because names are half
-    /// changed.
+    /// What the disk says. Too many open files, or a full disk while the sources get other names, stop the
+    /// swap until names are settled. Any other error takes the log offline, because names are half changed.
     pub fn install_step(
         &mut self,
         work: &mut CleanWork,
@@ -85,6 +86,7 @@ impl Log {
             Stage::Named if work.is_stale() || !self.can_switch() => {
                 self.settle_names().map(|()| Installing::Abandoned)
             }
+            Stage::Undoing => self.settle_names().map(|()| Installing::Abandoned),
             Stage::Named => Ok(self.switch()),
             Stage::Switched => Ok(self.rename_swap()),
             Stage::Renamed => Ok(self.end_swap(now)),
@@ -127,7 +129,7 @@ impl Log {
         while let Some(swap) = &self.swap {
             swap.names.run()?;
             match swap.stage {
-                Stage::Named => return self.undo_swap().map_err(never_temporary),
+                Stage::Named | Stage::Undoing => return self.undo_swap().map_err(full_is_fatal),
                 Stage::Switched => drop(self.rename_swap()),
                 Stage::Renamed => {
                     self.home.set_swapping(None);
@@ -141,13 +143,15 @@ impl Log {
     /// The log goes first: without it a start removes the others, which would not fit that of the
     /// source. It does not matter when the last name is gone.
     fn undo_swap(&mut self) -> Result<(), StorageError> {
-        let Some(swap) = self.swap.take() else { return Ok(()) };
+        let Some(swap) = &mut self.swap else { return Ok(()) };
+        swap.stage = Stage::Undoing;
         let name = |ext| Output::name(&self.home, swap.base, ext, SWAP);
         self.home.remove(&name(ext::LOG))?;
         self.home.sync_dir()?;
         for ext in swap.output.files().filter(|ext| *ext != ext::LOG) {
             self.home.remove(&name(ext))?;
         }
+        self.swap = None;
         Ok(())
     }
 

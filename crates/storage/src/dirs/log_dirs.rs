@@ -67,7 +67,9 @@ impl LogDirs {
         for path in plan.paths {
             let (meta, state) = match identify(&*disk, path, plan, &mut cluster_id) {
                 Ok(meta) => (Some(meta), DirState::Online),
-                Err(error @ DirsError::Io { .. }) if path != plan.metadata_dir => {
+                Err(error @ DirsError::Io { .. })
+                    if path != plan.metadata_dir && !error.is_out_of_files() =>
+                {
                     last_error = error.to_string();
                     (None, DirState::Offline(last_error.clone()))
                 }
@@ -246,7 +248,7 @@ impl LogDir {
             }
         };
         match claimed {
-            Err(error) if must_work(&self.path) => Err(error),
+            Err(error) if must_work(&self.path) || error.is_out_of_files() => Err(error),
             Err(error) => {
                 self.state = DirState::Offline(error.to_string());
                 Ok(())

@@ -35,6 +35,14 @@ pub fn rename_log(disk: &dyn Disk, dir: &Path, from: &str, to: &str) -> Result<(
         }
         renamed => renamed.at("rename", &old)?,
     }
+    sync_names(disk, dir)
+}
+
+/// Makes the names of the logs in a data directory durable.
+///
+/// # Errors
+/// What the disk says.
+pub fn sync_names(disk: &dyn Disk, dir: &Path) -> Result<(), DirsError> {
     disk.sync_dir(dir).at("sync", dir)
 }
 

@@ -5,7 +5,7 @@ use crate::client::Cluster;
 use crate::client::group::{Group, GroupMember};
 use crate::client::lag::{Row as LagRow, rows as lag_rows};
 use crate::client::offsets::by_topic;
-use crate::failure::Outcome;
+use crate::failure::{Outcome, tell_as_kafka};
 use crate::kafka::options::Options;
 use crate::output::Out;
 
@@ -21,13 +21,13 @@ pub(super) async fn run(options: &Options, cluster: &mut Cluster, out: &mut Out)
         let group = cluster.describe_group(&name).await?;
         if group.state == "Dead" {
             // Brokers before 4.0 describe a group that is not there as dead.
-            eprintln!("\nConsumer group '{name}' does not exist.");
+            tell_as_kafka(format_args!("\nConsumer group '{name}' does not exist."));
             continue;
         }
         if group.members.is_empty() {
-            eprintln!("\nConsumer group '{name}' has no active members.");
+            tell_as_kafka(format_args!("\nConsumer group '{name}' has no active members."));
         } else if group.state.ends_with("Rebalance") || group.state == "Reconciling" {
-            eprintln!("\nWarning: Consumer group '{name}' is rebalancing.");
+            tell_as_kafka(format_args!("\nWarning: Consumer group '{name}' is rebalancing."));
         }
         let verbose = options.has("verbose");
         if options.has("members") {

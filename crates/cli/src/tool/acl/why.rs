@@ -11,6 +11,7 @@ use serde_json::json;
 use super::words::{self, Subject, parse_operations, principal};
 use crate::client::Cluster;
 use crate::client::acls::EVERY;
+use crate::client::text::{escape, shell_word};
 use crate::failure::Outcome;
 use crate::output::Out;
 
@@ -64,7 +65,7 @@ pub(super) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
         })
     };
     out.report(&json!(answers.iter().map(value).collect::<Vec<_>>()), || {
-        answers.iter().map(|(_, _, text)| format!("{text}\n")).collect()
+        answers.iter().map(|(_, _, text)| format!("{}\n", escape(text))).collect()
     })
 }
 
@@ -82,18 +83,20 @@ fn explain(ask: &Ask<'_>, decision: Decision<'_>, elsewhere: Option<&Acl>) -> St
     let kind = words::word(ask.resource.kind());
     let (what, line) = match ask.resource {
         Resource::Cluster => ("the cluster".to_owned(), kind.to_owned()),
-        other => (format!("{kind} {}", other.name()), format!("{kind} {}", quoted(other.name()))),
+        other => {
+            (format!("{kind} {}", other.name()), format!("{kind} {}", shell_word(other.name())))
+        }
     };
-    let asked = format!("{user} {operation} {line}");
+    let asked = format!("{} {operation} {line}", shell_word(user));
     let may = if decision.allowed { "may" } else { "may not" };
     let mut text = format!("{user} {may} {operation} {what}: ");
     text.push_str(&match decision.reason {
         Reason::Rule(acl) if decision.allowed => format!("a rule says that {}", words::sentence(acl)),
         Reason::Rule(acl) => {
-            let name = words::name(acl).map(|name| format!(" {}", quoted(&name)));
-            let who = quoted(words::user(&acl.principal));
+            let name = words::name(acl).map(|name| format!(" {}", shell_word(&name)));
+            let who = shell_word(words::user(&acl.principal));
             let denied = words::operation(acl.operation);
-            let host = if acl.host == "*" { String::new() } else { format!(" --host {}", acl.host) };
+            let host = if acl.host == "*" { String::new() } else { format!(" --host {}", shell_word(&acl.host)) };
             format!(
                 "a rule says that {}, which wins over all that allow it. `ottla acl remove {who} {denied} \
                  {kind}{}{host} --deny` takes it away",
@@ -122,16 +125,6 @@ fn explain(ask: &Ask<'_>, decision: Decision<'_>, elsewhere: Option<&Acl>) -> St
         );
     }
     text
-}
-
-/// A word for a shell.
-fn quoted(name: &str) -> String {
-    let plain = |letter: char| letter.is_ascii_alphanumeric() || "-_.:/@=,".contains(letter);
-    if name.chars().all(plain) {
-        name.to_owned()
-    } else {
-        format!("'{}'", name.replace('\'', r"'\''"))
-    }
 }
 
 #[cfg(test)]

@@ -189,7 +189,7 @@ pub(super) fn sentence(acl: &Acl) -> String {
         "*" => String::new(),
         host => format!(" from {host}"),
     };
-    format!("{who} {may} {what} {kind}{name}{from}")
+    crate::client::text::escape(&format!("{who} {may} {what} {kind}{name}{from}")).into_owned()
 }
 
 /// Rules that differ only in their operations.

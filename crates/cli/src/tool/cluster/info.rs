@@ -20,7 +20,7 @@ pub(super) async fn run(cluster: &mut Cluster, out: &mut Out) -> Outcome {
         let (dirs, used) = match stored(cluster, broker.node_id).await {
             Ok((dirs, bytes)) => (dirs, Some(bytes)),
             Err(failure) => {
-                eprintln!("ottla: broker {}: {failure}", broker.node_id);
+                crate::failure::tell(format_args!("ottla: broker {}: {failure}", broker.node_id));
                 (0, None)
             }
         };

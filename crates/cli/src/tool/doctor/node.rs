@@ -2,12 +2,14 @@
 
 use std::io::{self, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
+use std::path::Path;
 use std::time::Duration;
 
 use serde_json::Value;
 
 use super::Finding;
 use crate::time::{now_millis, parse_time, show_duration};
+use crate::tool::admin::Admin;
 
 /// Longest answer that is read; a node's list is bounded.
 const ANSWER_BYTES_MAX: u64 = 1 << 20;
@@ -23,9 +25,10 @@ const CLOCKS_APART_MS: i64 = 10_000;
 const STARTING: &str = "wait until its log says that it is ready";
 
 /// Asks the admin listener at `address`. `is_named`: somebody said that there is one.
-pub(super) fn look(address: &str, is_named: bool) -> Vec<Finding> {
+pub(super) fn look(address: &str, is_named: bool, settings: Option<&Path>) -> Vec<Finding> {
     match ask(address) {
         Ok((answer, date)) => {
+            let answer = with_details(address, settings, &answer).unwrap_or(answer);
             let mut findings = findings(address, &answer);
             findings.extend(date.and_then(|date| clock(date, now_millis())));
             findings
@@ -38,6 +41,13 @@ pub(super) fn look(address: &str, is_named: bool) -> Vec<Finding> {
             vec![Finding::ok("node", found)]
         }
     }
+}
+
+/// The troubles as a login shows them, if the node left out their details and a login works.
+fn with_details(address: &str, settings: Option<&Path>, troubles: &Value) -> Option<Value> {
+    let mut admin = Admin::new(address, settings).ok()?;
+    let page = admin.log_in_for_details(troubles).then(|| admin.page("troubles"))?;
+    serde_json::from_str(&page.ok()?).ok()
 }
 
 fn findings(address: &str, answer: &Value) -> Vec<Finding> {

@@ -10,7 +10,7 @@ use crate::client::Cluster;
 use crate::client::group::Group;
 use crate::client::lag::{Row, rows};
 use crate::failure::{Failure, Outcome};
-use crate::output::{Format, Out, table};
+use crate::output::{Format, Out, cell, table};
 use crate::tool::stop::until_signal;
 
 pub(crate) const EXAMPLES: &str = "Examples:
@@ -108,13 +108,13 @@ fn show(out: &mut Out, values: &[Value]) -> Outcome {
 
 fn text(group: &Value) -> String {
     let none = Vec::new();
-    let member = |name| group.get(name).map(ToString::to_string).unwrap_or_default();
+    let member = |name| cell(group.get(name));
     let partitions = group.get("partitions").and_then(Value::as_array).unwrap_or(&none);
     let columns = ["topic", "partition", "committed", "end", "lag", "client_id", "host"];
     let head = format!(
         "Group {}: {}, {} record(s) behind\n",
-        member("group").trim_matches('"'),
-        member("state").trim_matches('"'),
+        member("group"),
+        member("state"),
         member("lag")
     );
     if partitions.is_empty() { head } else { head + "\n" + &table(&columns, partitions) }

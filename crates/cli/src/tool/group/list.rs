@@ -20,7 +20,7 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Outcome {
-    let matches = Pattern::new(args.pattern.as_deref().unwrap_or(".*"))?;
+    let matches = args.pattern.as_deref().map(Pattern::new).transpose()?;
     let groups = cluster.list_groups().await?;
     let mut rows = Vec::new();
     for group in &groups {
@@ -28,7 +28,9 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
             wanted.as_ref().is_none_or(|wanted| text.eq_ignore_ascii_case(wanted))
         };
         let is_wanted = is(&args.state, &group.group_state) && is(&args.kind, &group.group_type);
-        if is_wanted && matches.is_match(&group.group_id)? {
+        if is_wanted
+            && matches.as_ref().map_or(Ok(true), |pattern| pattern.is_match(&group.group_id))?
+        {
             rows.push(json!({
                 "group": &*group.group_id,
                 "type": &*group.group_type,

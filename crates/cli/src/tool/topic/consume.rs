@@ -396,7 +396,7 @@ impl Part<'_> {
         // In vain if the group went on without this member; others then read again what was not
         // committed, as with any consumer.
         if let Err(failure) = self.commit(cluster).await {
-            eprintln!("ottla: {failure}");
+            crate::failure::tell(format_args!("ottla: {failure}"));
         }
         if let Some(member) = &mut self.member {
             member.rejoin(cluster).await?;

@@ -103,9 +103,10 @@ impl From<Codec> for Compression {
 pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Outcome {
     cluster.topic(&args.topic).await.map_err(|failure| match failure {
         Failure::NotFound(_) => Failure::NotFound(format!(
-            "there is no topic {0}; `ottla topic create {0}` makes it, `ottla topic list` shows what \
+            "there is no topic {0}; `ottla topic create {1}` makes it, `ottla topic list` shows what \
              there is",
-            args.topic
+            args.topic,
+            crate::client::text::shell_word(&args.topic)
         )),
         other => other,
     })?;

@@ -240,7 +240,9 @@ async fn commit(
         match cluster.commit(id, ADMINISTRATOR(), &new).await {
             Ok(()) => moved += 1,
             Err(failure @ Failure::Refused(_)) => {
-                eprintln!("ottla: group {id} stays where it is: {failure}");
+                crate::failure::tell(format_args!(
+                    "ottla: group {id} stays where it is: {failure}"
+                ));
             }
             Err(failure) => return Err(failure),
         }

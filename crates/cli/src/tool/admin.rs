@@ -1,0 +1,138 @@
+//! A client of a node's admin listener, with the console's login.
+
+use std::net::ToSocketAddrs;
+use std::path::Path;
+use std::time::Duration;
+
+use ottla_security::jaas::Module;
+use serde_json::{Value, json};
+use ureq::http::{Response, StatusCode, header};
+use ureq::{Agent, Body};
+
+use crate::failure::{Failure, Outcome};
+use crate::properties::Properties;
+
+/// The token of the link in a node's log, for a node without a password login.
+const TOKEN_VARIABLE: &str = "OTTLA_CONSOLE_TOKEN";
+/// Nobody waits longer for one page.
+const TIMEOUT: Duration = Duration::from_secs(20);
+
+/// The admin listener of a node. Dropping it ends its session.
+pub(super) struct Admin {
+    agent: Agent,
+    address: String,
+    /// The body of a login request.
+    credentials: Option<Value>,
+    cookie: Option<String>,
+}
+
+impl Admin {
+    /// `settings` is the file of `--client-config`.
+    pub(super) fn new(address: &str, settings: Option<&Path>) -> Outcome<Self> {
+        let settings = settings.map(Properties::read).transpose()?;
+        let token = std::env::var(TOKEN_VARIABLE).ok().filter(|token| !token.is_empty());
+        let credentials =
+            token.map(|token| json!({"token": token})).or_else(|| password(&settings?));
+        let config = Agent::config_builder()
+            .timeout_global(Some(TIMEOUT))
+            .http_status_as_error(false)
+            .proxy(None)
+            .build();
+        Ok(Self { agent: config.into(), address: address.to_owned(), credentials, cookie: None })
+    }
+
+    /// Logs in if `troubles`, the page of that name, lacks its details. The listener has no TLS and the user did
+    /// not ask for a login, so the credentials go only to this machine. Returns whether it has logged in.
+    pub(super) fn log_in_for_details(&mut self, troubles: &Value) -> bool {
+        let is_local = |address: &str| {
+            address.to_socket_addrs().is_ok_and(|mut all| all.all(|one| one.ip().is_loopback()))
+        };
+        troubles.get("redacted") == Some(&Value::Bool(true))
+            && is_local(&self.address)
+            && self.log_in().is_ok_and(|has_session| has_session)
+    }
+
+    /// A page as it is, whatever its status.
+    pub(super) fn page(&self, path: &str) -> Outcome<String> {
+        text(self.get(path)?)
+    }
+
+    /// A view of the console. Logs in if the node requires it, and again when the session has ended.
+    pub(super) fn view(&mut self, view: &str) -> Outcome<Value> {
+        let path = format!("api/v1/{view}");
+        let response = self.get(&path)?;
+        if response.status() != StatusCode::UNAUTHORIZED {
+            return read(response);
+        }
+        if !self.log_in()? {
+            return Err(Failure::Access(format!(
+                "the console at {} requires a login: name a user and password with --client-config, or set \
+                 {TOKEN_VARIABLE} to the token of the link in the node's log",
+                self.address
+            )));
+        }
+        read(self.get(&path)?)
+    }
+
+    /// Returns false if there are no credentials.
+    fn log_in(&mut self) -> Outcome<bool> {
+        let Some(credentials) = &self.credentials else { return Ok(false) };
+        let response = self.agent.post(self.url("api/v1/session")).send(credentials.to_string());
+        let response = response.map_err(|error| self.lost(&error))?;
+        let cookie = response.headers().get(header::SET_COOKIE).and_then(|text| text.to_str().ok());
+        self.cookie = cookie.and_then(|cookie| cookie.split(';').next()).map(str::to_owned);
+        read(response).map(|_| true)
+    }
+
+    fn get(&self, path: &str) -> Outcome<Response<Body>> {
+        let request = self.agent.get(self.url(path));
+        let request = request.header(header::COOKIE, self.cookie.as_deref().unwrap_or_default());
+        request.call().map_err(|error| self.lost(&error))
+    }
+
+    fn url(&self, path: &str) -> String {
+        format!("http://{}/{path}", self.address)
+    }
+
+    fn lost(&self, error: &ureq::Error) -> Failure {
+        let address = &self.address;
+        Failure::Unreachable(format!(
+            "no console at {address}: {error}. Name the node's ottla.admin.listener with --admin"
+        ))
+    }
+}
+
+impl Drop for Admin {
+    fn drop(&mut self) {
+        if let Some(cookie) = &self.cookie {
+            // If this fails, the session expires.
+            let _ =
+                self.agent.delete(self.url("api/v1/session")).header(header::COOKIE, cookie).call();
+        }
+    }
+}
+
+/// The user and password in librdkafka's settings, or in Java's login module.
+fn password(settings: &Properties) -> Option<Value> {
+    let module = settings.first(&["sasl.jaas.config"]).and_then(|text| Module::parse(text).ok());
+    let (user, password) = match &module {
+        Some(module) => (module.option("username")?, module.option("password")?),
+        None => (settings.first(&["sasl.username"])?, settings.first(&["sasl.password"])?),
+    };
+    Some(json!({"user": user, "password": password}))
+}
+
+fn text(mut response: Response<Body>) -> Outcome<String> {
+    let text = response.body_mut().read_to_string();
+    text.map_err(|error| Failure::Failed(format!("the answer breaks off: {error}")))
+}
+
+fn read(response: Response<Body>) -> Outcome<Value> {
+    let is_success = response.status().is_success();
+    let value: Value = serde_json::from_str(&text(response)?)
+        .map_err(|_| Failure::Failed("this is no console of Ottla".to_owned()))?;
+    match value.get("error").and_then(Value::as_str) {
+        Some(why) if !is_success => Err(Failure::Access(why.to_owned())),
+        _ => Ok(value),
+    }
+}

@@ -1,0 +1,137 @@
+//! Protobuf decoding with bounded depth and memory.
+//!
+//! The library bounds the depth of one decoding only. It decodes the payload of each `Any` anew when it writes JSON,
+//! and it turns two bytes of a record into a message of several hundred.
+
+use prost_reflect::prost::encoding::{WireType, decode_key, decode_varint};
+use prost_reflect::prost_types::Any;
+use prost_reflect::{DynamicMessage, Kind, MessageDescriptor, ReflectMessage, Value};
+
+use super::json::{DEPTH_MAX, too_deep};
+
+/// Most memory of one decoded record, as estimated here.
+const MEMORY_BYTES_MAX: usize = 32 << 20;
+/// A value in a list that doubles as it grows.
+const VALUE_BYTES: usize = 128;
+/// The first node of the B-tree that holds a message's fields.
+const MESSAGE_BYTES: usize = 768;
+
+const MALFORMED: &str = "the record is not what its Protobuf schema says";
+
+/// Decodes a message that is safe to write as JSON.
+pub(super) fn decode(
+    descriptor: MessageDescriptor,
+    bytes: &[u8],
+) -> Result<DynamicMessage, String> {
+    Budget { bytes_left: MEMORY_BYTES_MAX }.decode(descriptor, bytes, 0)
+}
+
+struct Budget {
+    bytes_left: usize,
+}
+
+impl Budget {
+    fn decode(
+        &mut self,
+        descriptor: MessageDescriptor,
+        bytes: &[u8],
+        depth: usize,
+    ) -> Result<DynamicMessage, String> {
+        self.spend(bytes.len())?;
+        self.measure(Some(&descriptor), &mut { bytes }, depth)?;
+        let message =
+            DynamicMessage::decode(descriptor, bytes).map_err(|error| error.to_string())?;
+        self.check_payloads(&message, depth)?;
+        Ok(message)
+    }
+
+    fn spend(&mut self, bytes: usize) -> Result<(), String> {
+        let too_large =
+            || format!("decoding the record takes more than {} MiB", MEMORY_BYTES_MAX >> 20);
+        self.bytes_left = self.bytes_left.checked_sub(bytes).ok_or_else(too_large)?;
+        Ok(())
+    }
+
+    /// Pays for the fields of an encoded message, or of a group up to its end, without allocating. The library
+    /// rejects a group's end that has no beginning, so it never decodes bytes that were not measured.
+    fn measure(
+        &mut self,
+        descriptor: Option<&MessageDescriptor>,
+        rest: &mut &[u8],
+        depth: usize,
+    ) -> Result<(), String> {
+        if depth > DEPTH_MAX {
+            return Err(too_deep());
+        }
+        self.spend(MESSAGE_BYTES)?;
+        while !rest.is_empty() {
+            self.spend(VALUE_BYTES)?;
+            let (number, wire_type) = decode_key(rest).map_err(|_| MALFORMED)?;
+            let kind = descriptor.and_then(|descriptor| kind_of(descriptor, number));
+            let inner = kind.as_ref().and_then(Kind::as_message);
+            match wire_type {
+                WireType::Varint => _ = decode_varint(rest).map_err(|_| MALFORMED)?,
+                WireType::ThirtyTwoBit => _ = take(rest, 4)?,
+                WireType::SixtyFourBit => _ = take(rest, 8)?,
+                WireType::StartGroup => self.measure(inner, rest, depth + 1)?,
+                WireType::EndGroup => break,
+                WireType::LengthDelimited => {
+                    let len = decode_varint(rest).map_err(|_| MALFORMED)?;
+                    let mut bytes = take(rest, len)?;
+                    match inner {
+                        Some(_) => self.measure(inner, &mut bytes, depth + 1)?,
+                        None => self.spend(packed_values(kind.as_ref(), bytes) * VALUE_BYTES)?,
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Decodes the payload of every `Any` as the library will. This needs the decoded message: a field that occurs
+    /// twice is merged, so the type and the payload may come from different places of the record.
+    fn check_payloads(&mut self, message: &DynamicMessage, depth: usize) -> Result<(), String> {
+        let descriptor = message.descriptor();
+        if descriptor.full_name() == "google.protobuf.Any" {
+            let any: Any = message.transcode_to().map_err(|error| error.to_string())?;
+            let name = any.type_url.rsplit('/').next().unwrap_or_default();
+            let payload = descriptor.parent_pool().get_message_by_name(name);
+            let payload = payload.ok_or_else(|| {
+                format!("an Any holds the message {name:.200}, which the Protobuf schema lacks")
+            })?;
+            return self.decode(payload, &any.value, depth + 1).map(drop);
+        }
+        let fields = message.fields().map(|(_, value)| value);
+        let mut values = fields.chain(message.extensions().map(|(_, value)| value));
+        values.try_for_each(|value| self.check_value(value, depth))
+    }
+
+    fn check_value(&mut self, value: &Value, depth: usize) -> Result<(), String> {
+        match value {
+            Value::Message(message) => self.check_payloads(message, depth + 1),
+            Value::List(items) => items.iter().try_for_each(|item| self.check_value(item, depth)),
+            Value::Map(map) => map.values().try_for_each(|item| self.check_value(item, depth)),
+            _ => Ok(()),
+        }
+    }
+}
+
+fn kind_of(descriptor: &MessageDescriptor, number: u32) -> Option<Kind> {
+    let field = descriptor.get_field(number).map(|field| field.kind());
+    field.or_else(|| descriptor.get_extension(number).map(|extension| extension.kind()))
+}
+
+/// How many numbers a length-delimited field holds.
+fn packed_values(kind: Option<&Kind>, bytes: &[u8]) -> usize {
+    match kind {
+        None | Some(Kind::String | Kind::Bytes | Kind::Message(_)) => 0,
+        Some(Kind::Float | Kind::Fixed32 | Kind::Sfixed32) => bytes.len() / 4,
+        Some(Kind::Double | Kind::Fixed64 | Kind::Sfixed64) => bytes.len() / 8,
+        Some(_) => bytes.iter().filter(|byte| **byte < 0x80).count(),
+    }
+}
+
+fn take<'a>(rest: &mut &'a [u8], len: u64) -> Result<&'a [u8], &'static str> {
+    let len = usize::try_from(len).map_err(|_| MALFORMED)?;
+    rest.split_off(..len).ok_or(MALFORMED)
+}

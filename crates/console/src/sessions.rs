@@ -1,0 +1,139 @@
+//! The sessions of the console: who is logged in, and until when.
+
+use std::collections::BTreeMap;
+
+use ottla_broker::peers::Person;
+use ottla_metadata::{Image, ScramCredential};
+use ottla_protocol::ids::Monotonic;
+use ottla_security::sasl::Hash;
+use ring::digest::{SHA256, digest};
+
+/// Most sessions of one node; the least recently used one ends first.
+const SESSIONS_MAX: usize = 1000;
+
+/// Longest life of a session, however much it is used, in milliseconds.
+const LIFETIME_MS: i64 = 12 * 3600 * 1000;
+
+/// The hash of a secret: the time that a comparison takes reveals nothing about the secret.
+pub(crate) type Key = [u8; 32];
+
+/// A session that has ended, and why.
+pub(crate) type Ended = (Person, &'static str);
+
+/// What a user's password was checked against. The users of PLAIN change only with a restart.
+#[derive(Clone, PartialEq, Eq)]
+pub(crate) struct Password {
+    user: String,
+    scram: [Option<ScramCredential>; 2],
+}
+
+#[derive(Clone)]
+pub(crate) struct Session {
+    pub(crate) person: Person,
+    /// `None` after a login with the node's token.
+    pub(crate) password: Option<Password>,
+    used: Monotonic,
+    expires: Monotonic,
+}
+
+#[derive(Default)]
+pub(crate) struct Sessions(BTreeMap<Key, Session>);
+
+impl Password {
+    pub(crate) fn of(image: &Image, user: &str) -> Self {
+        let credential = |hash: Hash| image.scram_credential(hash.code(), user).cloned();
+        Self { user: user.to_owned(), scram: [Hash::Sha256, Hash::Sha512].map(credential) }
+    }
+}
+
+impl Session {
+    /// `reauth_ms` is the listener's `connections.max.reauth.ms`.
+    pub(crate) fn new(
+        person: Person,
+        password: Option<Password>,
+        now: Monotonic,
+        reauth_ms: Option<i64>,
+    ) -> Self {
+        let expires = now.plus_millis(reauth_ms.unwrap_or(LIFETIME_MS).min(LIFETIME_MS));
+        Self { person, password, used: now, expires }
+    }
+
+    fn why_over(&self, image: &Image, now: Monotonic) -> Option<&'static str> {
+        let is_changed = |password: &Password| *password != Password::of(image, &password.user);
+        if self.password.as_ref().is_some_and(is_changed) {
+            return Some("the user's credential was changed or deleted");
+        }
+        (now >= self.expires).then_some("it expired")
+    }
+}
+
+impl Sessions {
+    /// Adds a session. Returns those that have ended meanwhile, or made room for it.
+    pub(crate) fn open(&mut self, cookie: &str, session: Session, image: &Image) -> Vec<Ended> {
+        let mut ended = Vec::new();
+        self.0.retain(|_, known| {
+            let why = known.why_over(image, session.used);
+            ended.extend(why.map(|why| (known.person.clone(), why)));
+            why.is_none()
+        });
+        if self.0.len() >= SESSIONS_MAX {
+            let oldest = self.0.iter().min_by_key(|(_, known)| known.used).map(|(key, _)| *key);
+            let oldest = oldest.and_then(|key| self.0.remove(&key));
+            ended.extend(oldest.map(|oldest| (oldest.person, "the node has too many sessions")));
+        }
+        self.0.insert(key(cookie), session);
+        ended
+    }
+
+    /// The session of a cookie; an error, once, if it turns out to have ended.
+    pub(crate) fn find(
+        &mut self,
+        cookie: &str,
+        image: &Image,
+        now: Monotonic,
+    ) -> Result<Option<Session>, Ended> {
+        let Some(session) = self.0.get_mut(&key(cookie)) else { return Ok(None) };
+        session.used = now;
+        let session = session.clone();
+        match session.why_over(image, now) {
+            None => Ok(Some(session)),
+            Some(why) => {
+                self.close(cookie);
+                Err((session.person, why))
+            }
+        }
+    }
+
+    pub(crate) fn close(&mut self, cookie: &str) -> Option<Person> {
+        self.0.remove(&key(cookie)).map(|session| session.person)
+    }
+}
+
+pub(crate) fn key(secret: &str) -> Key {
+    digest(&SHA256, secret.as_bytes()).as_ref().try_into().unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn use_does_not_extend_a_session() {
+        let (image, start) = (Image::default(), Monotonic(0));
+        let address = [127, 0, 0, 1].into();
+        let person = Person { principal: "User:alice".into(), is_by_token: false, address };
+        for (reauth_ms, lifetime_ms) in
+            [(None, LIFETIME_MS), (Some(2000), 2000), (Some(i64::MAX), LIFETIME_MS)]
+        {
+            let mut sessions = Sessions::default();
+            sessions.open("c", Session::new(person.clone(), None, start, reauth_ms), &image);
+            let mut at = |millis| {
+                let found = sessions.find("c", &image, start.plus_millis(millis));
+                found.map(|session| session.is_some()).map_err(|(_, why)| why)
+            };
+            assert_eq!(at(lifetime_ms - 1), Ok(true), "{reauth_ms:?}");
+            assert_eq!(at(lifetime_ms), Err("it expired"), "{reauth_ms:?}");
+            assert_eq!(at(lifetime_ms), Ok(false), "{reauth_ms:?}");
+        }
+    }
+}

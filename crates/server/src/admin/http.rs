@@ -1,0 +1,352 @@
+//! HTTP connections of the admin listener, bounded in number, time and memory.
+//!
+//! A new connection is always accepted and an old one closed for it, so that no number of idle or slow clients
+//! keeps a health check waiting.
+
+use std::collections::BTreeMap;
+use std::io::{self, IoSlice};
+use std::net::SocketAddr;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use axum::Router;
+use axum::body::HttpBody;
+use axum::extract::ConnectInfo;
+use hyper::Request;
+use hyper::body::Incoming;
+use hyper::server::conn::http1;
+use hyper::service::{Service, service_fn};
+use hyper_util::rt::TokioIo;
+use hyper_util::service::TowerToHyperService;
+use parking_lot::Mutex;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{Notify, Semaphore};
+use tokio::time::{Instant, sleep, timeout_at};
+
+/// Most bytes of a request line with its headers.
+const HEAD_BYTES_MAX: usize = 64 << 10;
+/// The pause after `accept` failed, for example because no descriptor is left.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Limits {
+    connections: usize,
+    /// For a request's headers, from the accept or the previous response on.
+    head_time: Duration,
+    /// For handling a request, and again for the client to read the response.
+    response_time: Duration,
+    /// Of all responses that clients have yet to read. One response alone may be larger.
+    unread_bytes: u64,
+}
+
+impl Limits {
+    pub(super) fn new(connections: usize) -> Self {
+        Self {
+            connections,
+            head_time: Duration::from_secs(10),
+            response_time: Duration::from_secs(60),
+            unread_bytes: 64 << 20,
+        }
+    }
+}
+
+/// Serves connections until the future is dropped.
+pub(super) async fn serve(socket: TcpListener, router: Router, limits: Limits) {
+    let table = Arc::new(Mutex::new(Table { limits, open: BTreeMap::new() }));
+    // One more than the limit: the connection that makes room closes after the new one is accepted.
+    let descriptors = Arc::new(Semaphore::new(limits.connections + 1));
+    for id in 0.. {
+        let descriptor = Arc::clone(&descriptors).acquire_owned().await;
+        let Ok((stream, peer)) = socket.accept().await else {
+            sleep(ACCEPT_PAUSE).await;
+            continue;
+        };
+        let changed = table.lock().admit(id);
+        let (slot, router) = (Slot { id, table: Arc::clone(&table), changed }, router.clone());
+        tokio::spawn(async move {
+            converse(stream, peer, router, &slot).await;
+            slot.table.lock().close(id);
+            drop(descriptor);
+        });
+        // The new connection reads its request before a flood of others can displace it.
+        tokio::task::yield_now().await;
+    }
+}
+
+async fn converse(stream: TcpStream, peer: SocketAddr, router: Router, slot: &Slot) {
+    let router = TowerToHyperService::new(router);
+    let service = service_fn(|mut request: Request<Incoming>| {
+        slot.enter(Phase::Handling);
+        request.extensions_mut().insert(ConnectInfo(peer));
+        let response = router.call(request);
+        async move {
+            let response = response.await;
+            let bytes = response.as_ref().map_or(0, |response| response.body().size_hint().lower());
+            slot.enter(Phase::Writing { bytes });
+            response
+        }
+    });
+    let stream = TokioIo::new(Watched { stream, slot });
+    let connection =
+        http1::Builder::new().max_buf_size(HEAD_BYTES_MAX).serve_connection(stream, service);
+    tokio::select! {
+        // An error is the client's: a malformed request, or a connection that broke.
+        _ = connection => {}
+        () = slot.closed() => {}
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Phase {
+    /// The client owes the headers of a request.
+    Waiting,
+    Handling,
+    /// The client has yet to read a response.
+    Writing {
+        bytes: u64,
+    },
+}
+
+struct Entry {
+    phase: Phase,
+    since: Instant,
+    /// Of the last response, until it is written. A pipelined request may be handled before that.
+    unread_bytes: u64,
+    changed: Arc<Notify>,
+}
+
+/// The open connections. A connection closes when its entry is gone.
+struct Table {
+    limits: Limits,
+    open: BTreeMap<u64, Entry>,
+}
+
+impl Table {
+    fn admit(&mut self, id: u64) -> Arc<Notify> {
+        if self.open.len() >= self.limits.connections {
+            // Idle connections go first, but requests in progress keep no more than half of the places.
+            let is_idle = |entry: &Entry| entry.phase == Phase::Waiting;
+            let idle = self.open.values().filter(|entry| is_idle(entry)).count();
+            let closes_idle = 2 * idle >= self.open.len();
+            self.close_oldest(|_, entry| is_idle(entry) == closes_idle);
+        }
+        let changed = Arc::<Notify>::default();
+        let (phase, since) = (Phase::Waiting, Instant::now());
+        self.open
+            .insert(id, Entry { phase, since, unread_bytes: 0, changed: Arc::clone(&changed) });
+        changed
+    }
+
+    fn enter(&mut self, id: u64, phase: Phase) {
+        let Some(entry) = self.open.get_mut(&id) else { return };
+        (entry.phase, entry.since) = (phase, Instant::now());
+        entry.changed.notify_one();
+        if let Phase::Writing { bytes } = phase {
+            entry.unread_bytes = bytes;
+            // Small responses, such as a health check's, go out at once and displace nobody.
+            while bytes > HEAD_BYTES_MAX as u64
+                && self.open.values().map(|entry| entry.unread_bytes).sum::<u64>()
+                    > self.limits.unread_bytes
+                && self.close_oldest(|other, entry| other != id && entry.unread_bytes > 0)
+            {
+            }
+        }
+    }
+
+    /// Everything that was queued is written.
+    fn flushed(&mut self, id: u64) {
+        let Some(entry) = self.open.get_mut(&id) else { return };
+        entry.unread_bytes = 0;
+        if matches!(entry.phase, Phase::Writing { .. }) {
+            self.enter(id, Phase::Waiting);
+        }
+    }
+
+    fn deadline(&self, id: u64) -> Option<Instant> {
+        let entry = self.open.get(&id)?;
+        let Limits { head_time, response_time, .. } = self.limits;
+        Some(entry.since + if entry.phase == Phase::Waiting { head_time } else { response_time })
+    }
+
+    /// Returns whether there was one to close.
+    fn close_oldest(&mut self, is_candidate: impl Fn(u64, &Entry) -> bool) -> bool {
+        let candidates = self.open.iter().filter(|(id, entry)| is_candidate(**id, entry));
+        let oldest = candidates.min_by_key(|(_, entry)| entry.since).map(|(id, _)| *id);
+        oldest.map(|id| self.close(id)).is_some()
+    }
+
+    fn close(&mut self, id: u64) {
+        if let Some(entry) = self.open.remove(&id) {
+            entry.changed.notify_one();
+        }
+    }
+}
+
+/// A connection's place in the table.
+struct Slot {
+    id: u64,
+    table: Arc<Mutex<Table>>,
+    changed: Arc<Notify>,
+}
+
+impl Slot {
+    fn enter(&self, phase: Phase) {
+        self.table.lock().enter(self.id, phase);
+    }
+
+    /// Completes when the connection was displaced or has missed its deadline.
+    async fn closed(&self) {
+        let deadline = || self.table.lock().deadline(self.id);
+        while let Some(deadline) = deadline()
+            && timeout_at(deadline, self.changed.notified()).await.is_ok()
+        {}
+    }
+}
+
+/// A socket that reports when a response is written: hyper flushes once its buffer is empty.
+struct Watched<'a> {
+    stream: TcpStream,
+    slot: &'a Slot,
+}
+
+impl AsyncRead for Watched<'_> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_read(cx, buf)
+    }
+}
+
+impl AsyncWrite for Watched<'_> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write(cx, buf)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bufs: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write_vectored(cx, bufs)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.stream.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        ready!(Pin::new(&mut self.stream).poll_flush(cx))?;
+        self.slot.table.lock().flushed(self.slot.id);
+        Poll::Ready(Ok(()))
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(cx)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use axum::routing::get;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+    use super::*;
+
+    /// More than the kernel buffers.
+    const LARGE: usize = 40 << 20;
+    const SHORT: Duration = Duration::from_millis(200);
+    const NEVER: Duration = Duration::from_secs(3600);
+    const PATIENT: Limits =
+        Limits { connections: 4, head_time: NEVER, response_time: NEVER, unread_bytes: u64::MAX };
+
+    async fn start(limits: Limits) -> SocketAddr {
+        let socket = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = socket.local_addr().unwrap();
+        let router = Router::new()
+            .route("/livez", get(async || "alive"))
+            .route("/large", get(async || vec![0_u8; LARGE]))
+            .route("/stuck", get(std::future::pending::<()>));
+        tokio::spawn(serve(socket, router, limits));
+        address
+    }
+
+    async fn send(address: SocketAddr, text: &str) -> TcpStream {
+        let mut stream = TcpStream::connect(address).await.unwrap();
+        // The server may close before it has read everything.
+        let _ = stream.write_all(text.as_bytes()).await;
+        stream
+    }
+
+    fn request(path: &str) -> String {
+        format!("GET {path} HTTP/1.1\r\nConnection: close\r\n\r\n")
+    }
+
+    /// What arrives until the server closes the connection.
+    async fn rest(mut stream: TcpStream) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        let read = tokio::time::timeout(Duration::from_secs(30), stream.read_to_end(&mut bytes));
+        let _ = read.await.expect("the connection stays open");
+        bytes
+    }
+
+    #[tokio::test]
+    async fn idle_and_stuck_connections_make_room_for_a_health_check() {
+        for text in [String::new(), "GET /li".to_owned(), request("/stuck")] {
+            let address = start(PATIENT).await;
+            let mut held = Vec::new();
+            for _ in 0..20 {
+                held.push(send(address, &text).await);
+            }
+            assert!(rest(send(address, &request("/livez")).await).await.ends_with(b"alive"));
+            for displaced in held.drain(..10) {
+                assert_eq!(rest(displaced).await, b"", "{text}");
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn idle_connections_do_not_displace_a_request_in_progress() {
+        let address = start(PATIENT).await;
+        let mut reader = send(address, &request("/large")).await;
+        reader.read_u8().await.unwrap();
+        let mut held = Vec::new();
+        for _ in 0..20 {
+            held.push(send(address, "").await);
+        }
+        assert!(rest(reader).await.len() > LARGE);
+    }
+
+    #[tokio::test]
+    async fn headers_are_limited_in_time_and_size() {
+        let address = start(Limits { head_time: SHORT, ..PATIENT }).await;
+        assert_eq!(rest(send(address, "GET /livez HTTP/1.1\r\n").await).await, b"");
+        let kept_alive = send(address, "GET /livez HTTP/1.1\r\n\r\n").await;
+        assert!(rest(kept_alive).await.ends_with(b"alive"));
+        let endless = format!("GET /livez HTTP/1.1\r\nA: {}", "a".repeat(4 * HEAD_BYTES_MAX));
+        assert!(!rest(send(start(PATIENT).await, &endless).await).await.ends_with(b"alive"));
+    }
+
+    #[tokio::test]
+    async fn slow_readers_are_limited_in_time_and_memory() {
+        let address = start(Limits { response_time: SHORT, ..PATIENT }).await;
+        let mut slow = send(address, &request("/large")).await;
+        slow.read_u8().await.unwrap();
+        sleep(2 * SHORT).await;
+        assert!(rest(slow).await.len() < LARGE);
+
+        let address = start(Limits { unread_bytes: LARGE as u64, ..PATIENT }).await;
+        let mut slow = send(address, &request("/large")).await;
+        slow.read_u8().await.unwrap();
+        assert!(rest(send(address, &request("/large")).await).await.len() > LARGE);
+        assert!(rest(slow).await.len() < LARGE);
+    }
+}
