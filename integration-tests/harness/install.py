@@ -65,6 +65,8 @@ NEEDS = {
     "restart": ["venv", "kcat", "java", "go", "node"],
     "supervisor": ["venv"],
     "scale": ["venv"],
+    "limits": ["venv"],
+    "audit": ["venv"],
     "quotas": ["venv", "tools"],
     "silence": [],
     "certificates": [],

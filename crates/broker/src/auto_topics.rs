@@ -12,7 +12,7 @@ use ottla_protocol::messages::create_topics_request::CreatableTopic;
 use parking_lot::Mutex;
 
 use crate::Broker;
-use crate::changes::{Asked, Teller};
+use crate::changes::{self, Teller};
 use crate::context::Context;
 use crate::groups::OFFSETS_TOPIC;
 use crate::share::SHARE_STATE_TOPIC;
@@ -54,7 +54,7 @@ impl AutoTopics {
             }
             troubles.judge_creation(result, env.now());
             if let Ok(response) = result {
-                Asked::Topics.tell(response, &teller, reason);
+                changes::report(response, &teller, reason);
             }
         });
     }

@@ -110,6 +110,7 @@ pub struct Broker {
     pub clients: Clients,
     /// Metrics that clients push.
     pub telemetry: Telemetry,
+    pub(crate) admission: Arc<crate::admission::Admission>,
     /// Incremental fetch sessions.
     pub sessions: FetchSessions,
     pub(crate) producer_ids: ProducerIds,
@@ -199,11 +200,7 @@ impl Broker {
         let promise = self.hand_over(ctx, command);
         if let Some(asked) = asked {
             let teller = Teller::new(ctx);
-            promise.on_kept(move |result| {
-                if let Ok(response) = result {
-                    asked.tell(response, &teller, "");
-                }
-            });
+            promise.on_kept(move |result| asked.tell(result, &teller));
         }
         promise
     }

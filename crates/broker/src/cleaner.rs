@@ -208,7 +208,7 @@ impl Broker {
             if !topic.compact || left_alone(id(&partition)) {
                 continue;
             }
-            let rules = rules(&topic, config);
+            let rules = rules(&topic, config, self.env().memory());
             let progress = state.progress.get(&id(&partition)).copied();
             let found = partition.with_replica(|log, offsets| {
                 log.cleanable(&rules, progress, offsets.high_watermark, now)
@@ -310,8 +310,11 @@ fn filthier(a: &Cleanable, b: &Cleanable) -> bool {
     (a.overdue, a.dirty_ratio) > (b.overdue, b.dirty_ratio)
 }
 
-fn rules(topic: &TopicConfig, config: &BrokerConfig) -> CleanRules {
-    let buffer = config.get(keys::LOG_CLEANER_DEDUPE_BUFFER_SIZE);
+fn rules(topic: &TopicConfig, config: &BrokerConfig, memory: crate::MemoryPlan) -> CleanRules {
+    let buffer = match config.is_set("log.cleaner.dedupe.buffer.size") {
+        true => config.get(keys::LOG_CLEANER_DEDUPE_BUFFER_SIZE),
+        false => i64::try_from(memory.cleaner_bytes()).unwrap_or(i64::MAX),
+    };
     CleanRules {
         min_dirty_ratio: topic.min_cleanable_dirty_ratio,
         min_lag_ms: topic.min_compaction_lag_ms,

@@ -117,6 +117,15 @@ impl Response {
         };
         self.parts.iter().map(len).sum()
     }
+
+    /// Its bytes that are not sent from files.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        let len = |part: &Part| match part {
+            Part::Bytes(bytes) => bytes.len(),
+            Part::Slice(_) => 0,
+        };
+        self.parts.iter().map(len).sum()
+    }
 }
 
 /// One part of a response.
@@ -428,6 +437,16 @@ impl Connection {
         None
     }
 
+    /// The memory of the responses that [`Connection::take_response`] has not returned yet.
+    #[must_use]
+    pub fn buffered_bytes(&self) -> usize {
+        let len = |request: &InFlight| match &request.state {
+            State::Ready(response) => response.memory_bytes(),
+            State::Parked(_) => 0,
+        };
+        self.in_flight.iter().map(len).sum()
+    }
+
     /// When [`Connection::poll`] must be called at the latest, [`Monotonic::NEVER`] if only a wake
     /// can change anything.
     #[must_use]
@@ -492,12 +511,16 @@ impl Connection {
 
     fn start(&mut self, routed: Routed, now: Now) {
         self.rest = None;
-        let Routed { request, forwarded, body } = routed;
+        let Routed { mut request, forwarded, body } = routed;
         if self.is_withdrawn(request.row.key) {
             return self.close("this broker is fenced because of its disk".to_owned());
         }
-        let forwarded = forwarded.filter(|_| !self.broker.quorum.is_alone());
+        // The API's own decoding rejects an oversized request.
+        let forwarded =
+            forwarded.filter(|frame| !self.broker.quorum.is_alone() && api::fits(frame));
         self.track(&request, now);
+        // A parked request must not keep its frame, and with it a part of the request budget.
+        request.client_id = self.client_id.clone();
         let sent = (&request, body.as_ref());
         self.transaction.on_request(&self.broker, &self.info.software, sent, now.monotonic);
         let waiter = Interest::new(&self.wake);

@@ -22,6 +22,9 @@ use crate::telemetry::ClientFacts;
 use crate::throttle::Usage;
 use crate::wait::Waiter;
 
+/// One response copies no more records from tail caches; it sends the others from their files.
+const CACHED_BYTES_MAX: usize = 256 << 10;
+
 /// One request's header, resolved to its row of the API table.
 #[derive(Debug, Clone)]
 pub struct RequestInfo {
@@ -81,6 +84,8 @@ pub struct Context<'a> {
     /// The batches of the Produce requests that arrived together with this one, if there are such.
     pub(crate) burst: Option<&'a Arc<Mutex<Burst>>>,
     slices: RefCell<Vec<LogSlice>>,
+    /// Records that were copied into the response from the logs' tail caches.
+    cached_bytes: Cell<usize>,
     /// When this call began, by a clock read for it alone: `now` may be that of a whole round.
     pub(crate) began: Monotonic,
     pub(crate) usage: Cell<Usage>,
@@ -99,7 +104,20 @@ impl<'a> Context<'a> {
         let image = broker.image();
         let (slices, usage) = (RefCell::default(), Cell::default());
         let began = broker.env().monotonic();
-        Self { broker, connection, request, now, image, waiter, burst: None, slices, began, usage }
+        let (burst, cached_bytes) = (None, Cell::new(0));
+        Self {
+            broker,
+            connection,
+            request,
+            now,
+            image,
+            waiter,
+            burst,
+            slices,
+            cached_bytes,
+            began,
+            usage,
+        }
     }
 
     /// Time since this call began, in microseconds.
@@ -191,7 +209,10 @@ impl<'a> Context<'a> {
     /// bytes follow from the file when the response is written. A few fresh bytes come from memory.
     #[must_use]
     pub fn attach(&self, slice: LogSlice) -> Records {
-        if let Some(bytes) = slice.cached() {
+        if self.cached_bytes.get() < CACHED_BYTES_MAX
+            && let Some(bytes) = slice.cached()
+        {
+            self.cached_bytes.set(self.cached_bytes.get() + bytes.len());
             return Records::Bytes(bytes);
         }
         let mut slices = self.slices.borrow_mut();

@@ -9,11 +9,13 @@ use ottla_config::BrokerConfig;
 use ottla_protocol::ids::{Monotonic, Now};
 
 use crate::Broker;
+use crate::audit::AuditEvent;
 use crate::jobs::Job;
+use crate::memory::MemoryPlan;
 use crate::peers::Call;
 use crate::quotas::IpRates;
 
-/// The broker's environment. All calls return at once.
+/// The broker's environment. All calls but [`Env::run_blocking`] return at once.
 pub trait Env: Send + Sync + 'static {
     /// Reads both clocks.
     fn now(&self) -> Now;
@@ -39,6 +41,19 @@ pub trait Env: Send + Sync + 'static {
     fn schedule_control(&self, at: Monotonic) {
         self.schedule(at);
     }
+
+    /// The default memory budgets, which follow the memory that the process may use.
+    fn memory(&self) -> MemoryPlan {
+        MemoryPlan::new(8 << 30)
+    }
+
+    /// Runs a long computation on the calling thread, while other threads serve that thread's connections.
+    fn run_blocking(&self, work: &mut dyn FnMut()) {
+        work();
+    }
+
+    /// Writes an event to the audit log, if there is one.
+    fn audit(&self, _event: &AuditEvent<'_>) {}
 
     /// How long the oldest unfinished disk operation in a log directory has been running.
     fn disk_stall(&self, _log_dir: &Path) -> Duration {

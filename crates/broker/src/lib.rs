@@ -8,9 +8,11 @@
 //!
 //! What is absent: sockets, files (only `ottla_storage::Disk`), clocks, threads, tokio.
 
+mod admission;
 pub mod api;
 mod append;
 mod assignments;
+pub mod audit;
 mod auto_topics;
 mod broker;
 mod burst;
@@ -30,6 +32,7 @@ mod librdkafka;
 mod listener;
 mod log_limit;
 mod loggers;
+mod memory;
 pub mod metrics;
 mod moves;
 mod node;
@@ -65,6 +68,7 @@ pub use connection::{
 pub use context::{Context, RequestInfo};
 pub use env::Env;
 pub use listener::{Endpoint, Listener, ListenerKind};
+pub use memory::MemoryPlan;
 pub use node::Stage;
 pub use ottla_security::principal::ANONYMOUS;
 pub use startup::{OpenTask, StartBroker, StartError};

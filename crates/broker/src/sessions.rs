@@ -1,7 +1,7 @@
 //! Incremental fetch sessions (KIP-227): the partitions a client fetches are remembered, so that
 //! later requests name only what changed, and answers only what is new.
 //!
-//! Bounded by `max.incremental.fetch.session.cache.slots`. At the bound, a session that was idle for
+//! Bounded by `max.incremental.fetch.session.cache.slots` and by a memory budget. At the bound, a session that was idle for
 //! two minutes (`min.incremental.fetch.session.eviction.ms`) makes room; without one the client is
 //! told session id 0 and goes on with full requests.
 
@@ -98,6 +98,7 @@ impl Session {
 /// All sessions of a broker.
 pub struct FetchSessions {
     slots: usize,
+    partitions_max: usize,
     sessions: Mutex<BTreeMap<i32, Arc<Mutex<Session>>>>,
 }
 
@@ -105,7 +106,36 @@ impl FetchSessions {
     /// At most `slots` sessions; 0 turns sessions off.
     #[must_use]
     pub fn new(slots: usize) -> Self {
-        Self { slots, sessions: Mutex::new(BTreeMap::new()) }
+        Self { slots, partitions_max: usize::MAX, sessions: Mutex::new(BTreeMap::new()) }
+    }
+
+    /// Limits the partitions of all sessions together.
+    pub(crate) fn with_partitions_max(self, partitions_max: usize) -> Self {
+        Self { partitions_max, ..self }
+    }
+
+    /// Whether a session that has grown may stay. Call it without holding a session's lock.
+    pub(crate) fn is_within_limit(&self, now: Monotonic) -> bool {
+        self.make_room(&mut self.sessions.lock(), 0, now)
+    }
+
+    /// Evicts idle sessions until `more` partitions fit. Returns whether they do.
+    fn make_room(
+        &self,
+        sessions: &mut BTreeMap<i32, Arc<Mutex<Session>>>,
+        more: usize,
+        now: Monotonic,
+    ) -> bool {
+        loop {
+            let held: usize =
+                sessions.values().map(|session| session.lock().partitions.len()).sum();
+            if held.saturating_add(more) <= self.partitions_max {
+                return true;
+            }
+            if !evict_idle(sessions, now) {
+                return false;
+            }
+        }
     }
 
     /// Number of sessions.
@@ -129,7 +159,9 @@ impl FetchSessions {
         random: impl Fn() -> u64,
     ) -> Option<(i32, Arc<Mutex<Session>>)> {
         let mut sessions = self.sessions.lock();
-        if sessions.len() >= self.slots && !evict_idle(&mut sessions, now) {
+        if (sessions.len() >= self.slots && !evict_idle(&mut sessions, now))
+            || !self.make_room(&mut sessions, partitions.len(), now)
+        {
             return None;
         }
         let id = loop {
@@ -208,6 +240,28 @@ mod tests {
         assert_eq!(resume(2, true), Err(ErrorCode::InvalidFetchSessionEpoch));
         sessions.remove(id);
         assert_eq!(resume(3, true), Err(ErrorCode::FetchSessionIdNotFound));
+    }
+
+    #[test]
+    fn all_sessions_together_hold_a_limited_number_of_partitions() {
+        let sessions = FetchSessions::new(10).with_partitions_max(5);
+        let create = |at, id: u64| {
+            let want = FetchWant {
+                offset: 0,
+                log_start: -1,
+                bytes_max: 1,
+                leader_epoch: -1,
+                last_fetched_epoch: -1,
+            };
+            let entry = |partition| {
+                let key = FetchKey { topic_id: Uuid::ZERO, topic: "t".into(), partition };
+                (key, SessionPartition { topic: None, want, told: Told::NOTHING })
+            };
+            sessions
+                .create((0..3).map(entry).collect(), false, Monotonic(at), || id << 33)
+                .is_some()
+        };
+        assert_eq!([create(0, 1), create(1, 2), create(120_000_000, 3)], [true, false, true]);
     }
 
     #[test]

@@ -196,10 +196,11 @@ impl Broker {
         };
         let quorum = MetadataQuorum::open(open, &config, env.now())?;
         let leftovers = all_leftovers(&*disk, &dirs, &directories)?;
-        let sessions = config.get(keys::MAX_INCREMENTAL_FETCH_SESSION_CACHE_SLOTS);
         let image = Arc::new(quorum.image());
         let mut broker = Self {
             security: Security::new(&config, &*env)?,
+            admission: crate::admission::Admission::new(env.memory()),
+            sessions: fetch_sessions(&config, &*env),
             identity: identity(&config, &dirs),
             config: ArcSwap::new(Arc::clone(&config)),
             static_config: Arc::clone(&config),
@@ -230,7 +231,6 @@ impl Broker {
             outboxes: Default::default(),
             clients: Clients::default(),
             telemetry: Telemetry::default(),
-            sessions: FetchSessions::new(usize::try_from(sessions).unwrap_or(0)),
             producer_ids: ProducerIds::default(),
             metrics: Metrics::default(),
             loggers: Loggers::default(),
@@ -555,6 +555,12 @@ impl Broker {
         });
         mine.collect()
     }
+}
+
+fn fetch_sessions(config: &BrokerConfig, env: &dyn crate::Env) -> FetchSessions {
+    let slots = config.get(keys::MAX_INCREMENTAL_FETCH_SESSION_CACHE_SLOTS);
+    FetchSessions::new(usize::try_from(slots).unwrap_or(0))
+        .with_partitions_max(env.memory().session_partitions())
 }
 
 fn refused(code: i16) -> StartError {

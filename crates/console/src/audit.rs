@@ -3,6 +3,7 @@
 use std::fmt;
 
 use ottla_broker::Broker;
+use ottla_broker::audit::{AuditActor, AuditEvent, AuditKind, AuditOutcome};
 use ottla_broker::peers::Person;
 use ottla_client::text::escape;
 
@@ -32,7 +33,24 @@ pub(crate) enum Outcome<'a> {
 }
 
 /// Reports a login, a rejected login or the end of a session.
-pub(crate) fn session(_broker: &Broker, person: &Person, event: SessionEvent) {
+pub(crate) fn session(broker: &Broker, person: &Person, event: SessionEvent) {
+    let authenticated = |outcome, principal, detail| {
+        broker.env().audit(&AuditEvent {
+            kind: AuditKind::Authentication,
+            outcome,
+            actor: actor(person, principal),
+            action: "CONSOLE",
+            resource: None,
+            detail,
+        });
+    };
+    match event {
+        SessionEvent::LoggedIn => {
+            authenticated(AuditOutcome::Success, Some(&*person.principal), "")
+        }
+        SessionEvent::Rejected(why) => authenticated(AuditOutcome::Failure, None, why),
+        SessionEvent::Ended(_) => {}
+    }
     let who = Who(person);
     match event {
         SessionEvent::LoggedIn => tracing::info!("{who} logs in at the console"),
@@ -43,7 +61,8 @@ pub(crate) fn session(_broker: &Broker, person: &Person, event: SessionEvent) {
 }
 
 /// Reports an action once its outcome is known.
-pub(crate) fn action(_broker: &Broker, person: &Person, action: Action<'_>, outcome: Outcome<'_>) {
+pub(crate) fn action(broker: &Broker, person: &Person, action: Action<'_>, outcome: Outcome<'_>) {
+    broker.env().audit(&audit_event(person, action, outcome));
     let who = Who(person);
     let (verb, object) = match action {
         Action::Produce { topic } => ("write", format!("a record to topic {topic:?}")),
@@ -63,6 +82,24 @@ pub(crate) fn action(_broker: &Broker, person: &Person, action: Action<'_>, outc
             tracing::info!("{who} failed to {verb} {object}, at the console: {}", escape(why));
         }
     }
+}
+
+fn audit_event<'a>(person: &'a Person, action: Action<'a>, outcome: Outcome<'a>) -> AuditEvent<'a> {
+    let (action, resource, change) = match action {
+        Action::Produce { topic } => ("Produce", ("TOPIC", topic), ""),
+        Action::ResetOffsets { group, to } => ("OffsetCommit", ("GROUP", group), to),
+    };
+    let (kind, outcome, detail) = match outcome {
+        Outcome::Succeeded => (AuditKind::Change, AuditOutcome::Success, change),
+        Outcome::Denied(why) => (AuditKind::Authorization, AuditOutcome::Denied, why),
+        Outcome::Failed(why) => (AuditKind::Change, AuditOutcome::Failure, why),
+    };
+    let actor = actor(person, Some(&person.principal));
+    AuditEvent { kind, outcome, actor, action, resource: Some(resource), detail }
+}
+
+fn actor<'a>(person: &Person, principal: Option<&'a str>) -> AuditActor<'a> {
+    AuditActor { principal, address: person.address, listener: "console", client_id: "" }
 }
 
 struct Who<'a>(&'a Person);

@@ -19,7 +19,14 @@ pub struct MemoryBudget {
     free: Arc<Semaphore>,
     overdraft: Arc<Semaphore>,
     total: usize,
+    /// Frames up to this size take no share.
+    pub(crate) exempt_bytes: usize,
+    /// A frame's first share; each further one doubles what it has.
+    pub(crate) first_share: usize,
 }
+
+/// The default first share. It covers a read buffer.
+pub(crate) const FIRST_SHARE: usize = 128 << 10;
 
 /// A frame's share, given back when dropped.
 #[derive(Default)]
@@ -44,7 +51,20 @@ impl MemoryBudget {
     pub fn new(total: usize) -> Self {
         let total = total.clamp(1, Semaphore::MAX_PERMITS);
         let (free, overdraft) = (Semaphore::new(total), Semaphore::new(1));
-        Self { free: Arc::new(free), overdraft: Arc::new(overdraft), total }
+        let (free, overdraft) = (Arc::new(free), Arc::new(overdraft));
+        Self { free, overdraft, total, exempt_bytes: 0, first_share: FIRST_SHARE }
+    }
+
+    /// A budget for a client listener that may be exhausted in normal operation. Small frames, such as heartbeats and
+    /// fetches, never wait. A batch of the usual size is reserved whole, so frames that have begun can finish.
+    #[must_use]
+    pub fn for_clients(total: usize) -> Self {
+        Self { exempt_bytes: 32 << 10, first_share: crate::inbox::GROW_FROM, ..Self::new(total) }
+    }
+
+    /// Whether another frame would have to wait.
+    pub(crate) fn is_exhausted(&self) -> bool {
+        self.free.available_permits() < self.first_share.min(self.total)
     }
 
     /// A budget that is never exhausted, and counts nothing (`queued.max.request.bytes=-1`).

@@ -84,6 +84,11 @@ pub trait Connection: Send + 'static {
     /// `false` if there is none yet. One answer per call, in the order of the requests.
     fn take_response(&mut self, parts: &mut VecDeque<Part>) -> bool;
 
+    /// The memory of responses that are ready and have not been taken.
+    fn buffered_bytes(&self) -> usize {
+        0
+    }
+
     /// Whether the client's next frame may stay in the socket until the [`Waker`] is used or the deadline
     /// passes, because nothing would come of it before. Who has a frame waiting for most wakes is then not
     /// woken for the frame itself.

@@ -42,6 +42,16 @@ pub(crate) const STRANGERS_BYTES: usize = 16 << 20;
 /// Frames of strangers up to this size are read all the same: a log-in does not wait for who sends a lot.
 const STRANGER_FREE_BYTES: usize = 4 << 10;
 
+/// Unread responses count as large from this size on. A consumer that pauses holds less.
+const LARGE_UNREAD_BYTES: usize = 3 * crate::OUTBOX_BYTES;
+/// Once other clients hold this many times [`Settings::unread_bytes_max`], a large response is not kept at all.
+const UNREAD_HARD_FACTOR: usize = 4;
+
+/// The time that a client may hold memory while it is short: 5 s, and one more for each MiB that it has transferred.
+const fn time_under_pressure(transferred: usize) -> Duration {
+    Duration::from_secs(5 + (transferred >> 20) as u64)
+}
+
 /// What the connections of a listener share.
 pub(crate) struct Shared {
     pub(crate) settings: Settings,
@@ -83,6 +93,10 @@ pub(crate) struct Driver {
     blocked_since: Option<Instant>,
     /// Its share of [`Shared::unread`].
     unread: usize,
+    /// Since when that share has been large, and its size then.
+    large_since: Option<(Instant, usize)>,
+    /// Since when the client has been sending a frame that holds a part of the request budget.
+    receiving_since: Option<Instant>,
     /// When the frame that has begun must be complete.
     frame_deadline: Option<(Instant, Duration)>,
     /// The connection is owed the poll that ends a burst.
@@ -132,6 +146,8 @@ impl Driver {
             last_active: Instant::now(),
             blocked_since: None,
             unread: 0,
+            large_since: None,
+            receiving_since: None,
             frame_deadline: None,
             is_in_burst: false,
             ended: false,
@@ -151,6 +167,7 @@ impl Driver {
         let mut received = 0;
         let mut written = Written::default();
         let result = self.work_until_blocked(cx, now, (&mut received, &mut written));
+        self.inbox.trim();
         let metrics = &self.shared.metrics;
         if received > 0 {
             add(&metrics.bytes_in, received);
@@ -250,7 +267,7 @@ impl Driver {
             }
             let of_client = self.connection.frame_bytes_max();
             let budget = match of_client {
-                u32::MAX => (&self.shared.budget, 0),
+                u32::MAX => (&self.shared.budget, self.shared.budget.exempt_bytes),
                 _ => (&self.shared.strangers, STRANGER_FREE_BYTES),
             };
             let max = of_client.min(self.shared.settings.frame_bytes_max);
@@ -258,7 +275,7 @@ impl Driver {
             match self.inbox.next(max, budget, cx)? {
                 Next::Frame(frame) => {
                     add(&self.shared.metrics.frames_in, 1);
-                    self.frame_deadline = None;
+                    (self.frame_deadline, self.receiving_since) = (None, None);
                     if self.inbox.has_another() {
                         self.is_in_burst = true;
                         self.connection.begin_burst();
@@ -285,18 +302,57 @@ impl Driver {
         }
     }
 
+    /// Closes a slow client that holds memory which others wait for. Returns when to check again.
+    fn check_pressure(
+        &mut self,
+        waits: Waits,
+        now: Instant,
+    ) -> Result<Option<Instant>, CloseReason> {
+        let (shared, again) = (&self.shared, now + Duration::from_secs(1));
+        let is_large = self.unread >= LARGE_UNREAD_BYTES;
+        self.large_since = is_large.then(|| self.large_since.unwrap_or((now, self.unread)));
+        if let Some((since, at_first)) = self.large_since {
+            let (all, max) =
+                (shared.unread.load(Ordering::Relaxed), shared.settings.unread_bytes_max);
+            let is_stalled = all > max
+                && now >= since + time_under_pressure(at_first.saturating_sub(self.unread));
+            if is_stalled
+                || all.saturating_sub(self.unread) > max.saturating_mul(UNREAD_HARD_FACTOR)
+            {
+                return Err(CloseReason::WriteStalled(now - since));
+            }
+            return Ok(Some(again));
+        }
+        let is_receiving = self.inbox.has_share() && !self.inbox.is_waiting();
+        self.receiving_since = is_receiving.then(|| self.receiving_since.unwrap_or(now));
+        let (Some(since), Some((len, got))) = (self.receiving_since, self.inbox.unfinished())
+        else {
+            return Ok(None);
+        };
+        let after = time_under_pressure(got);
+        if waits == Waits::Bytes && now >= since + after && shared.budget.is_exhausted() {
+            return Err(CloseReason::FrameStalled { len, got, after });
+        }
+        Ok(Some(again.max(since + after)))
+    }
+
     /// The earliest moment to look again, or why the connection must be closed now.
     fn check_deadlines(
         &mut self,
         waits: Waits,
         now: Instant,
     ) -> Result<Option<Instant>, CloseReason> {
-        let settings = &self.shared.settings;
-        let mut next = self.connection.deadline();
-        let mut at_the_latest = |at: Instant| next = Some(next.map_or(at, |next| next.min(at)));
-        let unread = self.outbox.bytes() + self.transport.unsent();
-        let unread = if waits == Waits::Room { unread } else { 0 };
+        let unread = match waits {
+            Waits::Room => {
+                self.outbox.bytes() + self.transport.unsent() + self.connection.buffered_bytes()
+            }
+            Waits::Bytes | Waits::Us => 0,
+        };
         self.shared.count_unread(&mut self.unread, unread);
+        let pressure = self.check_pressure(waits, now)?;
+        let settings = &self.shared.settings;
+        let mut next = self.connection.deadline().into_iter().chain(pressure).min();
+        let mut at_the_latest = |at: Instant| next = Some(next.map_or(at, |next| next.min(at)));
         self.blocked_since = (waits == Waits::Room).then(|| self.blocked_since.unwrap_or(now));
         if let Some(since) = self.blocked_since {
             let too_much = self.shared.unread.load(Ordering::Relaxed) > settings.unread_bytes_max;

@@ -10,7 +10,7 @@ use std::task::{Context, Poll, ready};
 use bytes::{Buf, Bytes, BytesMut};
 use tokio::io::ReadBuf;
 
-use crate::budget::{MemoryBudget, Share, Waiting};
+use crate::budget::{FIRST_SHARE, MemoryBudget, Share, Waiting};
 use crate::connection::CloseReason;
 use crate::transport::Transport;
 
@@ -25,10 +25,8 @@ const READ_BYTES_MAX: usize = 96 << 10;
 const HEAD: usize = 512;
 /// A large frame's buffer starts with this much and doubles as bytes arrive, so that a claimed
 /// size alone costs nothing.
-const GROW_FROM: usize = 2 << 20;
-/// The memory budget is asked for this much of a frame first, then for twice as much each time.
-const SHARE_FROM: usize = 128 << 10;
-const _: () = assert!(READ_BYTES_MAX <= SHARE_FROM);
+pub(crate) const GROW_FROM: usize = 2 << 20;
+const _: () = assert!(READ_BYTES_MAX <= FIRST_SHARE);
 const _: () = assert!(HEAD < READ_BYTES_MIN && READ_BYTES_MAX < GROW_FROM);
 
 /// The receiving half of a connection.
@@ -77,6 +75,22 @@ impl Inbox {
     /// Whether the frame that has begun waits for memory.
     pub(crate) fn is_waiting(&self) -> bool {
         self.waiting.is_some()
+    }
+
+    /// Whether the frame that has begun holds a part of the budget.
+    pub(crate) fn has_share(&self) -> bool {
+        self.share.bytes() > 0
+    }
+
+    /// Frees the allocation of a finished large frame. The first bytes of the next frame would keep it, uncharged.
+    pub(crate) fn trim(&mut self) {
+        if self.allocated > 2 * READ_BYTES_MAX
+            && !self.has_share()
+            && self.buf.len() <= READ_BYTES_MAX
+        {
+            self.buf = BytesMut::from(&self.buf[..]);
+            self.allocated = self.buf.len();
+        }
     }
 
     /// The next frame of those received. A size over `max` is an error. Frames of up to `free` bytes take
@@ -157,7 +171,7 @@ impl Inbox {
     /// Sees to it that the frame's share covers what was received and some more of it.
     fn poll_budget(&mut self, len: usize, budget: &MemoryBudget, cx: &mut Context<'_>) -> Poll<()> {
         while self.share.bytes() < len && self.share.bytes() <= self.buf.len() {
-            let target = len.min(SHARE_FROM.max(self.share.bytes().saturating_mul(2)));
+            let target = len.min(budget.first_share.max(self.share.bytes().saturating_mul(2)));
             ready!(self.share.poll_grow(cx, (budget, target), &mut self.waiting));
         }
         Poll::Ready(())

@@ -13,6 +13,7 @@
 //! | answers not yet accepted by the client | [`OUTBOX_BYTES`] | the socket is not read |
 //! | time to shake hands over TLS | [`HANDSHAKE_MAX`] | the connection is closed |
 //! | time to finish a frame, to accept an answer, to be silent | [`Settings`] | the connection is closed |
+//! | time to send a frame or to read a large response while memory is short | 5 s | the connection is closed |
 //! | connections, also per address | [`ConnectionLimits`] | not accepted, or closed at once |
 //! | connections per second, also per address | [`ConnectionLimits`] | not accepted, or closed after a pause |
 //!
@@ -54,5 +55,6 @@ pub use metrics::{NetCounters, NetMetrics};
 pub use outbox::OUTBOX_BYTES;
 pub use rates::ConnectionRate;
 pub use server::NetServer;
+pub use task::run_blocking;
 pub use tls::ListenerTls;
 pub use wake::Waker;

@@ -195,3 +195,40 @@ async fn strangers_that_send_a_lot_hold_bounded_memory_and_nobody_up() {
     assert_eq!(receive(&mut client).await, b"a log-in".as_slice());
     held.iter().for_each(tokio::task::JoinHandle::abort);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stalled_frame_yields_an_exhausted_budget_and_delays_no_small_frame() {
+    let (running, log) =
+        start_scripted(Settings::default(), MemoryBudget::for_clients(1 << 20), |c| {
+            c.on_frame = |c, _| {
+                let frame = c.frames.pop_front().unwrap();
+                c.answer(&frame[..1]);
+            };
+        });
+    let large = framed(&vec![1; 1 << 20]);
+    let mut stalled = connect(running.address).await;
+    send(&mut stalled, &large[..1000]).await;
+    until(|| running.budget.used() > 0).await;
+    let mut other = connect(running.address).await;
+    send(&mut other, &framed(b"small")).await;
+    receive(&mut other).await;
+    assert!(log.closed.lock().is_empty());
+    send(&mut other, &large).await;
+    receive(&mut other).await;
+    assert!(log.wait_closed(1).await[0].contains("unfinished after 5s"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn large_unread_responses_are_dropped_while_memory_is_short() {
+    let (running, log) = start_echo(Settings { unread_bytes_max: 1 << 20, ..small_buffers() });
+    let frame = framed(&vec![7; 8 << 20]);
+    let mut clients = Vec::new();
+    for _ in 0..2 {
+        clients.push(connect(running.address).await);
+        send(clients.last_mut().unwrap(), &frame).await;
+    }
+    // One exceeds the hard limit at once, and the other has five seconds.
+    for closed in [1, 2] {
+        assert!(log.wait_closed(closed).await.iter().all(|reason| reason.contains("did not read")));
+    }
+}

@@ -14,6 +14,7 @@ use loom::thread;
 mod wake;
 
 #[path = "../src/task.rs"]
+#[allow(dead_code, unreachable_pub, reason = "compiled here for its own sake")]
 mod task;
 
 /// Without a clock every poll is short.

@@ -7,6 +7,9 @@ use crate::ApiKey;
 use crate::codec::{DecodeError, Decoder, EncodeError, Encoded, Encoder, Message, Request};
 use crate::messages::{RequestHeader, ResponseHeader};
 
+/// Most tagged fields of a request header. Kafka defines none.
+const HEADER_TAGS_MAX: usize = 1000;
+
 /// A request whose header is read and whose body is not.
 #[derive(Debug, Clone)]
 pub struct RequestFrame {
@@ -43,7 +46,9 @@ impl RequestFrame {
         let number = peek.i16("RequestApiKey")?;
         let version = peek.i16("RequestApiVersion")?;
         let key = ApiKey::from_key(number).ok_or(FrameError::UnknownApiKey(number))?;
+        body.limit_items(HEADER_TAGS_MAX);
         let header = RequestHeader::decode(&mut body, key.request_header_version(version))?;
+        body.limit_items(usize::MAX);
         Ok(Self { key, version, header, body })
     }
 

@@ -9,6 +9,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use bytestring::ByteString;
+use ottla_broker::audit::{AuditActor, AuditEvent, AuditKind, AuditOutcome};
 use ottla_broker::wait::Wake;
 use ottla_broker::{Broker, Connection, ConnectionInfo, Listener, Part};
 use ottla_net::{Acceptor, CloseReason, FileSlice, FileSource, Refusal, Waker};
@@ -50,7 +51,11 @@ impl Acceptor for BrokerAcceptor {
         info: &ottla_net::ConnectionInfo,
         waker: Waker,
     ) -> Box<dyn ottla_net::Connection> {
-        let principal = match self.principal(info) {
+        let principal = self.principal(info);
+        if self.users.is_some() && info.certificate.is_some() {
+            self.audit_tls(info.peer, principal.as_deref().map_err(String::as_str));
+        }
+        let principal = match principal {
             Ok(principal) => principal,
             Err(why) => return Box::new(Unknown(why)),
         };
@@ -85,6 +90,10 @@ impl Acceptor for BrokerAcceptor {
         self.broker.connections_refused(&ip.to_string(), &reason);
     }
 
+    fn handshake_failed(&self, peer: SocketAddr, why: &str) {
+        self.audit_tls(peer, Err(why));
+    }
+
     fn full(&self) {
         let listener = &self.listener.name;
         let reason = format!(
@@ -100,6 +109,19 @@ impl Acceptor for BrokerAcceptor {
 }
 
 impl BrokerAcceptor {
+    /// Audits a TLS handshake: the principal of the client's certificate, or why it failed.
+    fn audit_tls(&self, peer: SocketAddr, result: Result<&str, &str>) {
+        let (address, listener) = (peer.ip(), &*self.listener.name);
+        self.broker.env().audit(&AuditEvent {
+            kind: AuditKind::Authentication,
+            outcome: if result.is_ok() { AuditOutcome::Success } else { AuditOutcome::Failure },
+            actor: AuditActor { principal: result.ok(), address, listener, client_id: "" },
+            action: "SSL",
+            resource: None,
+            detail: result.err().unwrap_or_default(),
+        });
+    }
+
     /// Who a client is before it logs in.
     fn principal(&self, info: &ottla_net::ConnectionInfo) -> Result<ByteString, String> {
         let (Some(users), Some(certificate)) = (&self.users, &info.certificate) else {
@@ -164,6 +186,10 @@ impl ottla_net::Connection for Adapter {
         let Some(response) = self.connection.take_response() else { return false };
         parts.extend(response.parts.into_iter().map(part));
         true
+    }
+
+    fn buffered_bytes(&self) -> usize {
+        self.connection.buffered_bytes()
     }
 
     fn rests(&self) -> bool {

@@ -7,6 +7,8 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use ottla_broker::MemoryPlan;
+use ottla_broker::audit::AuditEvent;
 use ottla_broker::jobs::Job;
 use ottla_broker::peers::Call;
 use ottla_broker::quotas::IpRates;
@@ -16,6 +18,7 @@ use ottla_console::Host;
 use ottla_net::NetServer;
 use ottla_protocol::ids::{Monotonic, Now};
 
+use crate::audit::AuditLog;
 use crate::clock::Clock;
 use crate::disk::RealDisk;
 use crate::lanes::{Lanes, die};
@@ -41,6 +44,8 @@ pub struct RealEnv {
     keys: Arc<Keys>,
     /// What the consoles of other nodes are told besides the broker.
     host: OnceLock<Arc<dyn Host>>,
+    memory: MemoryPlan,
+    pub(crate) audit: Arc<AuditLog>,
 }
 
 impl RealEnv {
@@ -70,6 +75,8 @@ impl RealEnv {
             connections_max,
             keys,
             host: OnceLock::new(),
+            memory: crate::memory::plan(),
+            audit: Arc::default(),
         }
     }
 
@@ -95,6 +102,7 @@ impl RealEnv {
         self.control_timers.iter().for_each(|timer| timer.stop());
         self.timer.stop();
         self.lanes.stop();
+        self.audit.stop();
     }
 
     /// The clocks.
@@ -137,6 +145,18 @@ impl Env for RealEnv {
 
     fn schedule_control(&self, at: Monotonic) {
         self.control_timers.iter().for_each(|timer| timer.schedule(at));
+    }
+
+    fn memory(&self) -> MemoryPlan {
+        self.memory
+    }
+
+    fn run_blocking(&self, work: &mut dyn FnMut()) {
+        ottla_net::run_blocking(work);
+    }
+
+    fn audit(&self, event: &AuditEvent<'_>) {
+        self.audit.record(event);
     }
 
     fn disk_stall(&self, log_dir: &Path) -> Duration {

@@ -13,6 +13,7 @@
 
 mod adapter;
 mod admin;
+mod audit;
 mod clock;
 mod descriptors;
 mod disk;
@@ -29,6 +30,7 @@ mod listen;
 mod load;
 mod log_fields;
 mod logging;
+mod memory;
 mod metrics;
 mod names;
 mod notify;
@@ -55,5 +57,6 @@ pub use error::StartError;
 pub use format::founding::format_for_start;
 pub use format::{FirstVoters, Format, InitialController, all_dirs, format, random_uuid};
 pub use load::{Loaded, Options};
+pub use memory::cgroup_memory_limit;
 pub use server::{Node, run, run_loaded, runtime};
 pub use standalone::{Standalone, stand_alone};

@@ -17,8 +17,8 @@ use ottla_security::tls::MappingRules;
 use crate::error::StartError;
 use crate::format::host_name;
 use crate::load::Loaded;
-use crate::sasl;
 use crate::tls::{self, Keys};
+use crate::{memory, sasl};
 
 /// Most bytes of requests that the controller's listeners hold, where `queued.max.request.bytes` does
 /// not say: what brokers and tools send is small.
@@ -133,8 +133,8 @@ fn complete(told: &[ottla_config::Listener], bound: &[Bound]) -> Vec<ottla_confi
 /// The bound on the memory of received frames.
 pub(crate) fn budget(config: &BrokerConfig) -> MemoryBudget {
     match usize::try_from(config.get(keys::QUEUED_MAX_REQUEST_BYTES)) {
-        Ok(bytes) if bytes > 0 => MemoryBudget::new(bytes),
-        _ => MemoryBudget::unlimited(),
+        Ok(bytes) if bytes > 0 => MemoryBudget::for_clients(bytes),
+        _ => MemoryBudget::for_clients(memory::plan().request_bytes()),
     }
 }
 
@@ -228,6 +228,9 @@ fn settings(config: &BrokerConfig, listener: &str) -> Settings {
         ),
         backlog: u32::try_from(config.get(keys::SOCKET_LISTEN_BACKLOG_SIZE))
             .unwrap_or(defaults.backlog),
+        // Slow readers are closed before they fill the budget that expensive requests wait for.
+        unread_bytes_max: memory::plan().response_bytes()
+            / (2 * config.broker_listeners().len().max(1)),
         is_exempt: listener == config.inter_broker_listener()
             && config.broker_listeners().len() > 1,
         ..defaults

@@ -50,6 +50,8 @@ pub(crate) fn render(observed: &Observed) -> String {
     transactions(&mut page, &observed.broker);
     quotas(&mut page, &observed.broker);
     clients(&mut page, &observed.broker);
+    let help = "Events that the audit log dropped.";
+    page.one(("ottla_audit_events_dropped_total", "counter", help), observed.audit.dropped());
     process(&mut page);
     page.0
 }

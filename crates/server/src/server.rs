@@ -17,6 +17,7 @@ use tokio::runtime::Runtime;
 
 use crate::adapter::BrokerAcceptor;
 use crate::admin::{self, Admin};
+use crate::audit::AuditLog;
 use crate::clock::Clock;
 use crate::descriptors::Descriptors;
 use crate::disk::RealDisk;
@@ -68,6 +69,7 @@ pub(crate) struct Observed {
     pub(crate) recent: Mutex<Recent>,
     pub(crate) is_ready: Arc<AtomicBool>,
     pub(crate) opening: Progress,
+    pub(crate) audit: Arc<AuditLog>,
     /// When the node began, in milliseconds since 1970.
     started: i64,
 }
@@ -95,8 +97,10 @@ impl Observed {
         broker: &Arc<Broker>,
         (connections, keys): (&NetServer, &Arc<Keys>),
         is_ready: &Arc<AtomicBool>,
+        env: &RealEnv,
     ) -> Arc<Self> {
         Arc::new(Self {
+            audit: Arc::clone(&env.audit),
             keys: Arc::clone(keys),
             broker: Arc::clone(broker),
             listeners: Mutex::default(),
@@ -212,6 +216,8 @@ impl Node {
         let listeners = (net.clone(), controller.net.clone());
         let connections = descriptors.connections();
         let env = Arc::new(RealEnv::new(clock, listeners, connections, keys.clone(), disk.clone()));
+        let audit = env.audit.start(config.get(keys::OTTLA_AUDIT_LOG_FILE), config.node_id());
+        audit.map_err(StartError::system("open the audit log"))?;
         let start = StartBroker {
             env: Arc::clone(&env) as _,
             disk,
@@ -224,7 +230,7 @@ impl Node {
             advertised_controller,
         };
         let (broker, mut tasks) = Broker::open(start)?;
-        let observed = Observed::new(&broker, (&net, &keys), &is_ready);
+        let observed = Observed::new(&broker, (&net, &keys), &is_ready, &env);
         env.tell_consoles(Arc::clone(&observed) as _);
         // Also while it waits for others and opens logs somebody asks whether it lives.
         let listeners = bound.broker.iter().map(|bound| Arc::clone(&bound.listener)).collect();

@@ -9,6 +9,7 @@ use ottla_protocol::messages::{AddRaftVoterRequest, AddRaftVoterResponse};
 use ottla_raft::{Endpoint, KRAFT_VERSIONS, ReplicaKey, Voter, VoterChange};
 
 use super::{Handler, Operation, Reply, Rule, Wait, raft};
+use crate::changes::{CONTROLLER, Teller};
 use crate::context::Context;
 use crate::quorum::{CommandResult, Until};
 use crate::wait::Promise;
@@ -89,7 +90,11 @@ impl Wait<AddRaftVoterResponse> for Joining {
         }
         let said = self.asked.as_ref().and_then(|asked| asked.take(ctx.waiter));
         match said {
-            Some(Ok(_)) => Some(AddRaftVoterResponse::default()),
+            Some(Ok(_)) => {
+                Teller::new(ctx)
+                    .tell((CONTROLLER, &id.to_string()), format_args!("voter {id} added"));
+                Some(AddRaftVoterResponse::default())
+            }
             Some(Err(error)) => Some(answer(error, format!("node {id} does not vote: {error}"))),
             None => expired.then(|| {
                 let message = format!("node {id} does not follow the metadata log of this quorum");

@@ -13,6 +13,7 @@ use ottla_protocol::{ErrorCode, Uuid};
 use ottla_storage::dirs;
 
 use super::{Handler, Operation, Reply, Rule};
+use crate::changes::{TOPIC, Teller};
 use crate::context::Context;
 
 /// The AlterReplicaLogDirs API.
@@ -81,6 +82,8 @@ fn place(ctx: &Context<'_>, path: &str, (topic, index): (&ByteString, i32)) -> E
         Ok(partition) if partition.directory().offline().is_some() => ErrorCode::KafkaStorageError,
         Ok(partition) => {
             ctx.broker.move_replica(&partition, directory);
+            let line = format!("move of replica {} to {path} requested", partition.name);
+            Teller::new(ctx).tell((TOPIC, topic), line);
             ErrorCode::None
         }
         Err(error) => error,

@@ -18,6 +18,10 @@ impl Handler for ConsumerGroupDescribe {
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=1;
     const RULE: Rule = Rule::Group(Operation::Describe);
 
+    fn cost(_: &Context<'_>, _: &ConsumerGroupDescribeRequest) -> usize {
+        super::limits::UNKNOWN_COST
+    }
+
     fn handle(
         ctx: &Context<'_>,
         request: ConsumerGroupDescribeRequest,

@@ -14,7 +14,7 @@ use ottla_security::Resource;
 use super::gather::gather_then;
 use super::share_group_offsets::{delete_state, deletion_error};
 use super::{Handler, Operation, Reply, Rule, describe_groups, group};
-use crate::changes::Teller;
+use crate::changes::{GROUP, Teller};
 use crate::context::Context;
 use crate::share::SHARE_STATE_TOPIC;
 use crate::troubles::quoted;
@@ -31,7 +31,8 @@ impl Handler for DeleteGroups {
     const RULE: Rule = Rule::Group(Operation::Delete);
 
     fn handle(ctx: &Context<'_>, request: DeleteGroupsRequest) -> Reply<DeleteGroupsResponse> {
-        let groups = request.groups_names;
+        let mut groups = request.groups_names;
+        super::dedup_by_key(&mut groups, ByteString::clone);
         if ctx.image.topic(SHARE_STATE_TOPIC).is_none() {
             return delete(ctx, groups, Failures::new());
         }
@@ -96,7 +97,10 @@ fn delete(
         });
         let results: Vec<_> = results.chain(failed).collect();
         for group in results.iter().filter(|group| group.error_code == 0) {
-            teller.tell(format_args!("group {} deleted", quoted(&group.group_id)));
+            teller.tell(
+                (GROUP, &group.group_id),
+                format_args!("group {} deleted", quoted(&group.group_id)),
+            );
         }
         DeleteGroupsResponse { results, ..Default::default() }
     })

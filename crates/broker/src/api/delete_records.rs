@@ -13,7 +13,7 @@ use ottla_protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse};
 use ottla_security::Resource;
 
 use super::{Handler, Operation, Reply, Rule, Wait};
-use crate::changes::Teller;
+use crate::changes::{TOPIC, Teller};
 use crate::context::Context;
 use crate::jobs::Job;
 use crate::partition::Partition;
@@ -38,10 +38,12 @@ impl Handler for DeleteRecords {
             });
             TopicDeletions { partitions: partitions.collect(), name: topic.name }
         });
-        Reply::wait(Replicating {
-            topics: topics.collect(),
-            deadline: ctx.deadline(request.timeout_ms),
-        })
+        let topics: Vec<_> = topics.collect();
+        if topics.iter().flat_map(|topic| &topic.partitions).any(|(_, deletion)| deletion.is_ok()) {
+            // Segments below the new log start offsets go now rather than with the next round of retention.
+            ctx.broker.env().submit(Job::Retention);
+        }
+        Reply::wait(Replicating { topics, deadline: ctx.deadline(request.timeout_ms) })
     }
 }
 
@@ -131,11 +133,12 @@ fn delete(ctx: &Context<'_>, topic: &str, index: i32, offset: i64) -> Result<Del
             Ok(log.log_start_offset())
         })
         .map_err(|error| ErrorCode::from(&error))?;
-    Teller::new(ctx).tell(format_args!(
-        "records of topic {} partition {index} below offset {start} deleted",
-        quoted(topic)
-    ));
-    // Segments that are wholly below it go now rather than with the next round of retention.
-    ctx.broker.env().submit(Job::Retention);
+    Teller::new(ctx).tell(
+        (TOPIC, topic),
+        format_args!(
+            "records of topic {} partition {index} below offset {start} deleted",
+            quoted(topic)
+        ),
+    );
     Ok(Deletion { partition, below: to })
 }

@@ -20,6 +20,10 @@ impl Handler for DescribeAcls {
     const VERSIONS: std::ops::RangeInclusive<i16> = 1..=3;
     const RULE: Rule = Rule::Cluster(Operation::Describe);
 
+    fn cost(_: &Context<'_>, _: &DescribeAclsRequest) -> usize {
+        super::limits::UNKNOWN_COST
+    }
+
     fn handle(ctx: &Context<'_>, request: DescribeAclsRequest) -> Reply<DescribeAclsResponse> {
         if !ctx.broker.security.is_on() {
             return Reply::Now(failed(ErrorCode::SecurityDisabled, acls::NO_AUTHORIZER));

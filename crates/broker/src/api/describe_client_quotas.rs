@@ -19,6 +19,10 @@ impl Handler for DescribeClientQuotas {
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=1;
     const RULE: Rule = Rule::Cluster(Operation::DescribeConfigs);
 
+    fn cost(_: &Context<'_>, _: &DescribeClientQuotasRequest) -> usize {
+        super::limits::UNKNOWN_COST
+    }
+
     fn refused(
         _: &Context<'_>,
         _: &DescribeClientQuotasRequest,

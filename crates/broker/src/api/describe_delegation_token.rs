@@ -19,6 +19,10 @@ impl Handler for DescribeDelegationToken {
     const VERSIONS: std::ops::RangeInclusive<i16> = 1..=3;
     const RULE: Rule = Rule::Open;
 
+    fn cost(_: &Context<'_>, _: &DescribeDelegationTokenRequest) -> usize {
+        super::limits::UNKNOWN_COST
+    }
+
     fn handle(
         ctx: &Context<'_>,
         request: DescribeDelegationTokenRequest,

@@ -21,6 +21,10 @@ impl Handler for DescribeGroups {
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=6;
     const RULE: Rule = Rule::Group(Operation::Describe);
 
+    fn cost(_: &Context<'_>, _: &DescribeGroupsRequest) -> usize {
+        super::limits::UNKNOWN_COST
+    }
+
     fn handle(ctx: &Context<'_>, request: DescribeGroupsRequest) -> Reply<DescribeGroupsResponse> {
         let operations = request.include_authorized_operations;
         let promises =
@@ -45,10 +49,11 @@ impl Handler for DescribeGroups {
 /// Asks about groups. Those that the client may not do that with are refused.
 pub(super) fn submit_allowed(
     ctx: &Context<'_>,
-    groups: Vec<ByteString>,
+    mut groups: Vec<ByteString>,
     operation: Operation,
     command: fn(Vec<ByteString>) -> Command,
 ) -> Vec<Arc<Promise<Response>>> {
+    super::dedup_by_key(&mut groups, ByteString::clone);
     let may = |group: &ByteString| ctx.may(operation, Resource::Group(group));
     let (allowed, refused): (Vec<_>, Vec<_>) = groups.into_iter().partition(may);
     let mut promises = submit_each(ctx, allowed, command);

@@ -1,6 +1,6 @@
 //! DescribeLogDirs (KIP-113, 827): the log directories with the size of each partition.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytestring::ByteString;
 use ottla_protocol::messages::describe_log_dirs_response::{
@@ -23,20 +23,34 @@ impl Handler for DescribeLogDirs {
     const VERSIONS: std::ops::RangeInclusive<i16> = 1..=5;
     const RULE: Rule = Rule::Cluster(Operation::Describe);
 
+    fn cost(_: &Context<'_>, _: &DescribeLogDirsRequest) -> usize {
+        super::limits::UNKNOWN_COST
+    }
+
     fn handle(
         ctx: &Context<'_>,
         request: DescribeLogDirsRequest,
     ) -> Reply<DescribeLogDirsResponse> {
+        let named: Option<BTreeSet<(&str, i32)>> = request.topics.as_ref().map(|topics| {
+            let partitions = topics
+                .iter()
+                .flat_map(|topic| topic.partitions.iter().map(|index| (&*topic.topic, *index)));
+            partitions.collect()
+        });
+        let is_wanted = |partition: &Partition| {
+            let name = &partition.name;
+            named.as_ref().is_none_or(|named| named.contains(&(&*name.topic, name.index.0)))
+        };
         let mut by_directory: BTreeMap<Uuid, Topics> = BTreeMap::new();
         for partition in ctx.broker.partitions.all() {
-            if is_wanted(&request, &partition) {
+            if is_wanted(&partition) {
                 let topics = by_directory.entry(partition.directory().id).or_default();
                 let topic = topics.entry(partition.name.topic.clone()).or_default();
                 topic.push(describe(&partition));
             }
         }
         for copy in ctx.broker.moves.shown() {
-            if is_wanted(&request, &copy.partition) {
+            if is_wanted(&copy.partition) {
                 let topics = by_directory.entry(copy.directory).or_default();
                 let topic = topics.entry(copy.partition.name.topic.clone()).or_default();
                 topic.push(DescribeLogDirsPartition {
@@ -55,13 +69,6 @@ impl Handler for DescribeLogDirs {
         });
         Reply::Now(DescribeLogDirsResponse { results: results.collect(), ..Default::default() })
     }
-}
-
-fn is_wanted(request: &DescribeLogDirsRequest, partition: &Partition) -> bool {
-    let Some(topics) = &request.topics else { return true };
-    topics.iter().any(|topic| {
-        topic.topic == partition.name.topic && topic.partitions.contains(&partition.name.index.0)
-    })
 }
 
 fn describe(partition: &Partition) -> DescribeLogDirsPartition {

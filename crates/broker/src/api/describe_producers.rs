@@ -19,11 +19,17 @@ impl Handler for DescribeProducers {
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=0;
     const RULE: Rule = Rule::EachTopic(Operation::Read);
 
+    fn cost(_: &Context<'_>, _: &DescribeProducersRequest) -> usize {
+        super::limits::UNKNOWN_COST
+    }
+
     fn handle(
         ctx: &Context<'_>,
         request: DescribeProducersRequest,
     ) -> Reply<DescribeProducersResponse> {
-        let topics = request.topics.into_iter().map(|topic| {
+        let mut seen = std::collections::BTreeSet::new();
+        let topics = request.topics.into_iter().map(|mut topic| {
+            topic.partition_indexes.retain(|index| seen.insert((topic.name.clone(), *index)));
             let partitions = topic.partition_indexes.iter().map(|&index| {
                 let mut answer =
                     PartitionResponse { partition_index: index, ..PartitionResponse::default() };

@@ -18,10 +18,15 @@ impl Handler for DescribeTransactions {
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=0;
     const RULE: Rule = Rule::TransactionalId(Operation::Describe);
 
+    fn cost(_: &Context<'_>, _: &DescribeTransactionsRequest) -> usize {
+        super::limits::UNKNOWN_COST
+    }
+
     fn handle(
         ctx: &Context<'_>,
-        request: DescribeTransactionsRequest,
+        mut request: DescribeTransactionsRequest,
     ) -> Reply<DescribeTransactionsResponse> {
+        super::dedup_by_key(&mut request.transactional_ids, ByteString::clone);
         let may = |id: &ByteString| ctx.may(Operation::Describe, Resource::TransactionalId(id));
         let (ids, refused): (Vec<_>, Vec<_>) = request.transactional_ids.into_iter().partition(may);
         let mut promises = transaction::submit_each(ctx, ids, TxnCommand::DescribeTransactions);

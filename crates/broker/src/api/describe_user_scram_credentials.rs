@@ -23,6 +23,10 @@ impl Handler for DescribeUserScramCredentials {
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=0;
     const RULE: Rule = Rule::Cluster(Operation::Describe);
 
+    fn cost(_: &Context<'_>, _: &DescribeUserScramCredentialsRequest) -> usize {
+        super::limits::UNKNOWN_COST
+    }
+
     fn refused(
         _: &Context<'_>,
         request: &DescribeUserScramCredentialsRequest,

@@ -123,6 +123,9 @@ fn failed(error: ErrorCode) -> FetchResponse {
 /// other partitions have their turn in the next one.
 const FILES_OF_AN_ANSWER: usize = 8;
 
+/// No topic has a longer name, and no session stores one.
+const TOPIC_NAME_MAX: usize = 249;
+
 /// The fetch size per partition for a stalled follower in the ISR: the default of `replica.fetch.max.bytes`.
 const STALLED_IN_SYNC_BYTES: u32 = 1 << 20;
 
@@ -145,12 +148,13 @@ fn open_session(
 ) -> Result<SessionUse, ErrorCode> {
     let sessions = &ctx.broker.sessions;
     let (id, epoch) = (request.session_id, request.session_epoch);
+    let may_be_cached = request.topics.iter().all(|topic| topic.topic.len() <= TOPIC_NAME_MAX);
     if epoch == FINAL_EPOCH || epoch == INITIAL_EPOCH {
         if id != 0 {
             sessions.remove(id);
         }
         let wanted = wanted(ctx, request);
-        if epoch == FINAL_EPOCH || wanted.is_empty() {
+        if epoch == FINAL_EPOCH || wanted.is_empty() || !may_be_cached {
             return Ok(SessionUse::None(wanted));
         }
         let now = ctx.now.monotonic;
@@ -163,8 +167,9 @@ fn open_session(
         });
     }
     let session = sessions.resume(id, epoch, by_id, ctx.now.monotonic)?;
-    {
+    let has_grown = {
         let mut session = session.lock();
+        let before = session.partitions.len();
         for (key, fresh) in wanted(ctx, request) {
             let want = fresh.want;
             let known = session.partitions.entry(key).or_insert(fresh);
@@ -174,21 +179,37 @@ fn open_session(
             }
             known.want = want;
         }
-        for topic in &request.forgotten_topics_data {
-            for &partition in &topic.partitions {
-                let key =
-                    FetchKey { topic_id: topic.topic_id, topic: topic.topic.clone(), partition };
-                session.partitions.shift_remove(&key);
-            }
-        }
+        forget(&mut session, request);
         if session.partitions.is_empty() {
             // A session over nothing ends; the client is told id 0.
             drop(session);
             sessions.remove(id);
             return Ok(SessionUse::None(Wanted::default()));
         }
+        session.partitions.len() > before
+    };
+    if !may_be_cached || (has_grown && !sessions.is_within_limit(ctx.now.monotonic)) {
+        // The client continues with full requests.
+        sessions.remove(id);
+        return Err(ErrorCode::FetchSessionIdNotFound);
     }
     Ok(SessionUse::Incremental(id, session))
+}
+
+/// Removes the partitions that an incremental request no longer wants, in one pass.
+fn forget(session: &mut Session, request: &FetchRequest) {
+    let keys = request.forgotten_topics_data.iter().flat_map(|topic| {
+        let key = |partition: &i32| FetchKey {
+            topic_id: topic.topic_id,
+            topic: topic.topic.clone(),
+            partition: *partition,
+        };
+        topic.partitions.iter().map(key)
+    });
+    let forgotten: BTreeSet<_> = keys.collect();
+    if !forgotten.is_empty() {
+        session.partitions.retain(|key, _| !forgotten.contains(key));
+    }
 }
 
 /// The partitions of a request, each once: in its first place, with what is said of it last.

@@ -13,6 +13,7 @@ use ottla_protocol::messages::{IncrementalAlterConfigsRequest, IncrementalAlterC
 
 use super::config_resource::{self, BROKER_LOGGER, Key, Refused};
 use super::{Handler, Operation, Reply, Rule, forward};
+use crate::changes::{BROKER, Teller};
 use crate::context::Context;
 use crate::loggers;
 
@@ -151,6 +152,10 @@ fn alter_loggers(
         let config = ctx.broker.config();
         let base = config.get(keys::OTTLA_LOG_LEVEL);
         ctx.broker.env().set_log_levels(&ctx.broker.loggers.change(&changes, base));
+        Teller::new(ctx).tell(
+            (BROKER, &resource.resource_name),
+            format_args!("log levels altered ({changes:?})"),
+        );
     }
     Ok(())
 }

@@ -25,6 +25,10 @@ impl Handler for ListConfigResources {
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=1;
     const RULE: Rule = Rule::Cluster(Operation::DescribeConfigs);
 
+    fn cost(_: &Context<'_>, _: &ListConfigResourcesRequest) -> usize {
+        super::limits::UNKNOWN_COST
+    }
+
     fn handle(
         ctx: &Context<'_>,
         request: ListConfigResourcesRequest,

@@ -16,6 +16,10 @@ impl Handler for ListGroups {
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=5;
     const RULE: Rule = Rule::FilterEach(Operation::Describe);
 
+    fn cost(_: &Context<'_>, _: &ListGroupsRequest) -> usize {
+        super::limits::UNKNOWN_COST
+    }
+
     fn handle(ctx: &Context<'_>, request: ListGroupsRequest) -> Reply<ListGroupsResponse> {
         let shards = ctx.broker.groups.indexes();
         let promises = shards.into_iter().map(|index| {

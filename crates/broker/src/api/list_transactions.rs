@@ -17,6 +17,10 @@ impl Handler for ListTransactions {
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=2;
     const RULE: Rule = Rule::FilterEach(Operation::Describe);
 
+    fn cost(_: &Context<'_>, _: &ListTransactionsRequest) -> usize {
+        super::limits::UNKNOWN_COST
+    }
+
     fn handle(
         ctx: &Context<'_>,
         request: ListTransactionsRequest,

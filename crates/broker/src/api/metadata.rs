@@ -32,6 +32,18 @@ impl Handler for Metadata {
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=13;
     const RULE: Rule = Rule::FilterEach(Operation::Describe);
 
+    fn cost(ctx: &Context<'_>, request: &MetadataRequest) -> usize {
+        let Some(wanted) = request.topics.as_ref().filter(|_| !wants_all(ctx, request)) else {
+            return ctx.image.topics().map(TopicImage::partition_count).sum();
+        };
+        let find = |topic: &MetadataRequestTopic| match &topic.name {
+            Some(name) if topic.topic_id.is_zero() => ctx.image.topic(name),
+            _ => ctx.image.topic_by_id(topic.topic_id),
+        };
+        // The items of a longer request make it expensive anyway.
+        wanted.iter().take(10_000).filter_map(find).map(TopicImage::partition_count).sum()
+    }
+
     /// A client that lost a leader asks at once, and if it is told of the same one only a second later
     /// again. So who asks here waits while another leader may be about to be chosen. A client may know of the
     /// loss before this node does: librdkafka, which pauses longest, waits a moment for each repeated request.
@@ -80,21 +92,25 @@ impl Wait<MetadataResponse> for News {
     }
 }
 
+fn wants_all(ctx: &Context<'_>, request: &MetadataRequest) -> bool {
+    request.topics.as_ref().is_none_or(|topics| topics.is_empty() && ctx.version() == 0)
+}
+
 fn answer(ctx: &Context<'_>, request: MetadataRequest) -> MetadataResponse {
-    let all = match &request.topics {
-        None => true,
-        Some(topics) => topics.is_empty() && ctx.version() == 0,
-    };
+    let all = wants_all(ctx, &request);
     let operations = request.include_topic_authorized_operations;
     let mut topics: Vec<_> = if all {
         let sees =
             |topic: &&TopicImage| ctx.may_see(Operation::Describe, Resource::Topic(&topic.name));
         ctx.image.topics().filter(sees).map(|topic| known(ctx, topic, operations)).collect()
     } else {
-        let wanted = request.topics.unwrap_or_default();
+        let mut wanted = request.topics.unwrap_or_default();
         if let Some(refused) = refuse(ctx, &wanted) {
             return refused;
         }
+        super::dedup_by_key(&mut wanted, |topic| {
+            (topic.topic_id, topic.name.clone().filter(|_| topic.topic_id.is_zero()))
+        });
         let create = request.allow_auto_topic_creation
             && ctx.broker.config().get(keys::AUTO_CREATE_TOPICS_ENABLE);
         named(ctx, &wanted, create, operations)

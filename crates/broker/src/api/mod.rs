@@ -4,6 +4,7 @@
 //! from [`TABLE`]. To add an API: write `api/<name>.rs` with a type that implements [`Handler`], and
 //! add its line to the table.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
 use ottla_protocol::codec::{DecodeError, Decoder, Message, Request};
@@ -12,6 +13,7 @@ use ottla_protocol::ids::Monotonic;
 use ottla_protocol::{ApiKey, ErrorCode};
 use ottla_security::Resource;
 
+use self::limits::Rejection;
 use crate::connection::{Part, Response};
 use crate::context::Context;
 use crate::listener::ListenerKind;
@@ -78,6 +80,7 @@ mod incremental_alter_configs;
 mod init_producer_id;
 mod join_group;
 mod leave_group;
+mod limits;
 mod list_config_resources;
 mod list_groups;
 mod list_offsets;
@@ -132,6 +135,12 @@ pub trait Handler: 'static {
     /// checked before; of every other rule the handler asks [`Context::may`] itself.
     fn handle(ctx: &Context<'_>, request: Self::Request) -> Reply<ResponseOf<Self>>;
 
+    /// The number of items in the response, where that can far exceed the items of the request. A costly request
+    /// leaves the network threads and waits for memory.
+    fn cost(_ctx: &Context<'_>, _request: &Self::Request) -> usize {
+        0
+    }
+
     /// The answer to who may not call it, where the rule is about the cluster. Unless the response has a
     /// place for one error, each API has its own.
     fn refused(
@@ -140,6 +149,24 @@ pub trait Handler: 'static {
         error: ErrorCode,
     ) -> Option<ResponseOf<Self>> {
         failed::<Self>(error)
+    }
+}
+
+/// Keeps the first item with each key. A repeated item must not multiply the state that a response describes.
+fn dedup_by_key<T, K: Ord>(items: &mut Vec<T>, mut key: impl FnMut(&T) -> K) {
+    let mut seen = BTreeSet::new();
+    items.retain(|item| seen.insert(key(item)));
+}
+
+/// Merges each item into the first one with the same key, keeping the order.
+fn merge_by_key<T, K: Ord>(items: &mut Vec<T>, key: impl Fn(&T) -> K, merge: impl Fn(&mut T, T)) {
+    let mut positions = BTreeMap::new();
+    for item in std::mem::take(items) {
+        let position = *positions.entry(key(&item)).or_insert(items.len());
+        match items.get_mut(position) {
+            Some(first) => merge(first, item),
+            None => items.push(item),
+        }
     }
 }
 
@@ -252,11 +279,15 @@ pub struct Row {
     pub throttle: Throttle,
     /// Whether a broker may hand a client's request on to the controller (in an Envelope).
     pub forwarded: bool,
+    /// Most array elements in one request.
+    pub(crate) items_max: usize,
     /// The answer that says nothing but an error, if the API has one.
     pub(crate) refuse: fn(&Context<'_>, ErrorCode) -> Option<Response>,
     /// Decodes, handles and encodes one request.
-    pub(crate) run: fn(&Context<'_>, Decoder) -> Result<ErasedReply, DecodeError>,
+    pub(crate) run: Run,
 }
+
+type Run = fn(&Context<'_>, Decoder) -> Result<ErasedReply, DecodeError>;
 
 impl std::fmt::Debug for Row {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -272,17 +303,29 @@ impl Row {
     }
 
     const fn of<H: Handler>() -> Self {
+        Self::new::<H::Request>(H::VERSIONS, H::RULE, |ctx, body| {
+            run(ctx, body, H::cost, handle::<H>)
+        })
+    }
+
+    const fn new<R: Request>(versions: RangeInclusive<i16>, rule: Rule, run: Run) -> Self {
         Self {
-            key: <H::Request as Request>::KEY,
-            versions: H::VERSIONS,
-            advertised_min: *H::VERSIONS.start(),
-            rule: H::RULE,
+            key: R::KEY,
+            advertised_min: *versions.start(),
+            versions,
+            rule,
             pipelined: false,
             throttle: Throttle::Request,
             forwarded: false,
-            refuse: refuse::<H>,
-            run: run::<H>,
+            items_max: limits::ITEMS_MAX,
+            refuse: refuse::<R::Response>,
+            run,
         }
+    }
+
+    const fn items_max(mut self, max: usize) -> Self {
+        self.items_max = max;
+        self
     }
 
     const fn throttled(mut self, throttle: Throttle) -> Self {
@@ -347,7 +390,7 @@ pub static TABLE: &[Row] = &[
     Row::of::<leave_group::LeaveGroup>(),
     Row::of::<sync_group::SyncGroup>(),
     Row::of::<describe_groups::DescribeGroups>(),
-    Row::of::<list_groups::ListGroups>(),
+    Row::of::<list_groups::ListGroups>().items_max(100),
     Row::of::<sasl_handshake::SaslHandshake>(),
     Row::of::<api_versions::ApiVersions>(),
     Row::of::<create_topics::CreateTopics>().forwarded().mutates(6),
@@ -361,22 +404,24 @@ pub static TABLE: &[Row] = &[
     Row::of::<write_txn_markers::WriteTxnMarkers>().of_cluster(),
     Row::of::<txn_offset_commit::TxnOffsetCommit>(),
     Row::of::<describe_acls::DescribeAcls>(),
-    Row::of::<create_acls::CreateAcls>().forwarded(),
-    Row::of::<delete_acls::DeleteAcls>().forwarded(),
-    Row::of::<describe_configs::DescribeConfigs>(),
+    Row::of::<create_acls::CreateAcls>().forwarded().items_max(50_000),
+    Row::of::<delete_acls::DeleteAcls>().forwarded().items_max(10_000),
+    describe_configs::row(),
     Row::of::<alter_configs::AlterConfigs>().forwarded(),
     Row::of::<alter_replica_log_dirs::AlterReplicaLogDirs>(),
     Row::of::<describe_log_dirs::DescribeLogDirs>(),
     Row::of::<sasl_authenticate::SaslAuthenticate>(),
     Row::of::<create_partitions::CreatePartitions>().forwarded().mutates(3),
-    Row::of::<create_delegation_token::CreateDelegationToken>().forwarded(),
+    Row::of::<create_delegation_token::CreateDelegationToken>().forwarded().items_max(1_000),
     Row::of::<renew_delegation_token::RenewDelegationToken>().forwarded(),
     Row::of::<expire_delegation_token::ExpireDelegationToken>().forwarded(),
-    Row::of::<describe_delegation_token::DescribeDelegationToken>(),
+    Row::of::<describe_delegation_token::DescribeDelegationToken>().items_max(1_000),
     Row::of::<delete_groups::DeleteGroups>(),
     Row::of::<elect_leaders::ElectLeaders>().forwarded(),
     Row::of::<incremental_alter_configs::IncrementalAlterConfigs>().forwarded(),
-    Row::of::<alter_partition_reassignments::AlterPartitionReassignments>().forwarded(),
+    Row::of::<alter_partition_reassignments::AlterPartitionReassignments>()
+        .forwarded()
+        .items_max(500_000),
     Row::of::<list_partition_reassignments::ListPartitionReassignments>().forwarded(),
     Row::of::<offset_delete::OffsetDelete>(),
     Row::of::<describe_client_quotas::DescribeClientQuotas>(),
@@ -388,7 +433,7 @@ pub static TABLE: &[Row] = &[
     Row::of::<end_quorum_epoch::EndQuorumEpoch>().of_cluster(),
     Row::of::<describe_quorum::DescribeQuorum>().forwarded(),
     Row::of::<alter_partition::AlterPartition>().of_cluster(),
-    Row::of::<update_features::UpdateFeatures>().forwarded(),
+    Row::of::<update_features::UpdateFeatures>().forwarded().items_max(100),
     Row::of::<envelope::Envelope>().of_cluster(),
     Row::of::<fetch_snapshot::FetchSnapshot>().of_cluster(),
     Row::of::<describe_cluster::DescribeCluster>(),
@@ -397,7 +442,7 @@ pub static TABLE: &[Row] = &[
     Row::of::<broker_heartbeat::BrokerHeartbeat>().of_cluster(),
     Row::of::<unregister_broker::UnregisterBroker>().forwarded(),
     Row::of::<describe_transactions::DescribeTransactions>(),
-    Row::of::<list_transactions::ListTransactions>(),
+    Row::of::<list_transactions::ListTransactions>().items_max(10_000),
     Row::of::<allocate_producer_ids::AllocateProducerIds>().of_cluster().forwarded(),
     Row::of::<consumer_group_heartbeat::ConsumerGroupHeartbeat>(),
     Row::of::<consumer_group_describe::ConsumerGroupDescribe>(),
@@ -405,7 +450,7 @@ pub static TABLE: &[Row] = &[
     Row::of::<get_telemetry_subscriptions::GetTelemetrySubscriptions>(),
     Row::of::<push_telemetry::PushTelemetry>(),
     Row::of::<assign_replicas_to_dirs::AssignReplicasToDirs>().of_cluster(),
-    Row::of::<list_config_resources::ListConfigResources>(),
+    Row::of::<list_config_resources::ListConfigResources>().items_max(100),
     Row::of::<describe_topic_partitions::DescribeTopicPartitions>(),
     Row::of::<share_group_heartbeat::ShareGroupHeartbeat>(),
     Row::of::<share_group_describe::ShareGroupDescribe>(),
@@ -427,6 +472,11 @@ pub static TABLE: &[Row] = &[
     Row::of::<streams_group_topology_description_update::StreamsGroupTopologyDescriptionUpdate>(),
     Row::of::<unregister_controller::UnregisterController>().forwarded(),
 ];
+
+/// Whether a client's request is small enough to be forwarded to the controller.
+pub(crate) fn fits(frame: &[u8]) -> bool {
+    frame.len() <= limits::BYTES_MAX
+}
 
 /// The row of an API key, if the API is served.
 #[must_use]
@@ -475,8 +525,33 @@ impl<R: Message> ErasedWait for Erased<R> {
     }
 }
 
-fn run<H: Handler>(ctx: &Context<'_>, mut body: Decoder) -> Result<ErasedReply, DecodeError> {
-    let request = H::Request::decode(&mut body, ctx.version())?;
+/// Decodes a request within its limits, and handles it now or once it is admitted.
+fn run<R: Request + 'static>(
+    ctx: &Context<'_>,
+    body: Decoder,
+    cost: fn(&Context<'_>, &R) -> usize,
+    handle: fn(&Context<'_>, R) -> ErasedReply,
+) -> Result<ErasedReply, DecodeError> {
+    let (request, items) = match limits::decode::<R>(ctx, body.clone()) {
+        Ok(decoded) => decoded,
+        Err(Rejection::Malformed(error)) => return Err(error),
+        Err(Rejection::TooLarge(reason)) => {
+            ctx.broker.troubles.request_too_large(ctx, &reason);
+            return Ok(ErasedReply::Close(reason));
+        }
+    };
+    if !limits::is_expensive(ctx, items.max(cost(ctx, &request))) {
+        return Ok(handle(ctx, request));
+    }
+    // Only the frame waits in the queue: it is charged to the request budget, and many times smaller.
+    let mut body = body;
+    Ok(ctx.broker.admission.defer(move |ctx| match R::decode(&mut body, ctx.version()) {
+        Ok(request) => handle(ctx, request),
+        Err(error) => ErasedReply::Close(error.to_string()),
+    }))
+}
+
+fn handle<H: Handler>(ctx: &Context<'_>, request: H::Request) -> ErasedReply {
     let checked = match H::RULE {
         Rule::Cluster(operation) => ctx.check(operation, Resource::Cluster),
         Rule::ClusterEither(_, other) if ctx.may_see(other, Resource::Cluster) => Ok(()),
@@ -488,7 +563,7 @@ fn run<H: Handler>(ctx: &Context<'_>, mut body: Decoder) -> Result<ErasedReply, 
         Err(error) => H::refused(ctx, &request, error)
             .map_or_else(|| Reply::Close(NOT_AUTHORIZED.to_owned()), Reply::Now),
     };
-    Ok(match reply {
+    match reply {
         Reply::Now(mut response) => {
             ctx.count_answer(&mut response);
             encode(ctx, &response).map_or_else(ErasedReply::Close, ErasedReply::Ready)
@@ -496,11 +571,12 @@ fn run<H: Handler>(ctx: &Context<'_>, mut body: Decoder) -> Result<ErasedReply, 
         Reply::Silent => ErasedReply::Silent,
         Reply::Close(reason) => ErasedReply::Close(reason),
         Reply::Wait(wait) => ErasedReply::Wait(Box::new(Erased(wait))),
-    })
+    }
 }
 
-fn refuse<H: Handler>(ctx: &Context<'_>, error: ErrorCode) -> Option<Response> {
-    encode(ctx, &failed::<H>(error)?).ok()
+fn refuse<R: Message>(ctx: &Context<'_>, error: ErrorCode) -> Option<Response> {
+    let mut response = R::default();
+    response.fail(error.code(), Some(NOT_AUTHORIZED)).then(|| encode(ctx, &response).ok())?
 }
 
 /// The answer to a version that is not supported. Only ApiVersions gives one.

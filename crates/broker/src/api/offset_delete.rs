@@ -11,7 +11,7 @@ use ottla_security::Resource;
 
 use super::offset_commit::readable;
 use super::{Handler, Operation, Reply, Rule, group};
-use crate::changes::Teller;
+use crate::changes::{GROUP, Teller};
 use crate::context::Context;
 use crate::troubles::quoted;
 
@@ -65,17 +65,19 @@ impl Handler for OffsetDelete {
                         topic.partitions.iter().filter(|part| part.error_code == 0).count();
                     if deleted > 0 {
                         let (group, topic) = (quoted(&group_id), quoted(&topic.name));
-                        teller.tell(format_args!(
+                        teller.tell((GROUP, &group_id), format_args!(
                             "offsets of group {group} for {deleted} partitions of topic {topic} deleted"
                         ));
                     }
                 }
-                for topic in refused {
-                    match response.topics.iter_mut().find(|other| other.name == topic.name) {
-                        Some(other) => other.partitions.extend(topic.partitions),
-                        None => response.topics.push(topic),
-                    }
-                }
+                response.topics.extend(refused);
+                super::merge_by_key(
+                    &mut response.topics,
+                    |topic| topic.name.clone(),
+                    |first, topic| {
+                        first.partitions.extend(topic.partitions);
+                    },
+                );
             }
             response
         })

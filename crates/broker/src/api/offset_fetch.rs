@@ -1,5 +1,7 @@
 //! OffsetFetch (KIP-447, 709, 848, 1241): a group's committed positions.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use bytestring::ByteString;
 use ottla_coordinator::{Command, Response, offset_fetch_groups, offset_fetch_response};
 use ottla_protocol::ErrorCode;
@@ -27,9 +29,16 @@ impl Handler for OffsetFetch {
     const VERSIONS: std::ops::RangeInclusive<i16> = 1..=10;
     const RULE: Rule = Rule::Group(Operation::Describe);
 
+    fn cost(_: &Context<'_>, request: &OffsetFetchRequest) -> usize {
+        let wants_all =
+            request.topics.is_none() || request.groups.iter().any(|group| group.topics.is_none());
+        if wants_all { super::limits::UNKNOWN_COST } else { 0 }
+    }
+
     fn handle(ctx: &Context<'_>, request: OffsetFetchRequest) -> Reply<OffsetFetchResponse> {
         let version = ctx.version();
-        let groups = offset_fetch_groups(&request, version);
+        let mut groups = offset_fetch_groups(&request, version);
+        remove_repeats(&mut groups);
         let mut promises = Vec::with_capacity(groups.len());
         let mut unknown = Vec::with_capacity(groups.len());
         for mut group in groups {
@@ -65,6 +74,20 @@ impl Handler for OffsetFetch {
             offset_fetch_response(&request, version, groups.collect())
         })
     }
+}
+
+/// Keeps one request for each offset, and one for all offsets of a group. An offset has up to 4 KiB of metadata.
+fn remove_repeats(groups: &mut Vec<OffsetFetchRequestGroup>) {
+    let (mut whole, mut named) = (BTreeSet::new(), BTreeMap::<_, BTreeSet<i32>>::new());
+    groups.retain_mut(|group| {
+        let Some(topics) = &mut group.topics else { return whole.insert(group.group_id.clone()) };
+        for topic in topics.iter_mut().filter(|topic| !topic.partition_indexes.is_empty()) {
+            let key = (group.group_id.clone(), topic.topic_id, topic.name.clone());
+            let seen = named.entry(key).or_default();
+            topic.partition_indexes.retain(|index| seen.insert(*index));
+        }
+        true
+    });
 }
 
 /// Resolves topic ids to names; takes unknown ids out of the request and answers them, and so what the

@@ -10,10 +10,11 @@ const HEAD: &str = "# APIs
 Made from the table in `crates/broker/src/api/mod.rs`; do not edit, run `make docs`. *Listeners* says
 whether listeners of brokers, of controllers or both serve it. *Rule* is what an authorizer
 is asked, where one is configured. *Quota* is what counts towards a client quota besides time in handlers, which
-every API listed here does.
+every API listed here does. *Items* is the most array elements that one request may have, at all levels together
+([limits](../SECURITY.md#resource-limits)).
 
-| key | API | versions | listeners | rule | quota |
-| ---: | --- | --- | --- | --- | --- |
+| key | API | versions | listeners | rule | quota | items |
+| ---: | --- | --- | --- | --- | --- | ---: |
 ";
 
 /// The whole page.
@@ -54,9 +55,11 @@ pub fn reference_markdown() -> String {
             (true, false) => "broker",
             (false, _) => "controller",
         };
-        let (key, name) = (row.key.key(), row.name());
-        let _infallible =
-            writeln!(page, "| {key} | {name} | {versions} | {listeners} | {rule} | {quota} |");
+        let (key, name, items) = (row.key.key(), row.name(), row.items_max);
+        let _infallible = writeln!(
+            page,
+            "| {key} | {name} | {versions} | {listeners} | {rule} | {quota} | {items} |"
+        );
     }
     page
 }

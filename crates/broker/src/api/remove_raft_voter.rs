@@ -6,6 +6,7 @@ use ottla_protocol::messages::{RemoveRaftVoterRequest, RemoveRaftVoterResponse};
 use ottla_raft::{ReplicaKey, VoterChange};
 
 use super::{Handler, Operation, Reply, Rule, raft};
+use crate::changes::{CONTROLLER, Teller};
 use crate::context::Context;
 use crate::quorum::Until;
 
@@ -28,8 +29,12 @@ impl Handler for RemoveRaftVoter {
         }
         let change = VoterChange::Remove(ReplicaKey { id, directory_id });
         let promise = ctx.broker.quorum.change_voters(ctx.broker, change, Until::Committed);
-        raft::when_decided(ctx, promise, move |_, said| match said {
-            Some(Ok(_)) => RemoveRaftVoterResponse::default(),
+        raft::when_decided(ctx, promise, move |ctx, said| match said {
+            Some(Ok(_)) => {
+                Teller::new(ctx)
+                    .tell((CONTROLLER, &id.to_string()), format_args!("voter {id} removed"));
+                RemoveRaftVoterResponse::default()
+            }
             // The code of Kafka for the only voter, too.
             Some(Err(error @ ErrorCode::VoterNotFound)) => {
                 let which = format!("node {id} with directory {directory_id}");

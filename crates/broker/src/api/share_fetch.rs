@@ -58,6 +58,9 @@ struct Target {
     found: Result<Arc<SharedPartition>, ErrorCode>,
 }
 
+/// A larger session keeps only partitions that exist. The others get their error once.
+const UNCHECKED_PARTITIONS_MAX: usize = 1000;
+
 struct Fetching {
     member: Member,
     targets: Vec<Target>,
@@ -109,17 +112,24 @@ fn begin(ctx: &Context<'_>, request: ShareFetchRequest) -> Result<Fetching, Erro
             }
         }
     }
-    for topic in request.forgotten_topics_data {
-        for partition in topic.partitions {
-            session.partitions.shift_remove(&(topic.topic_id, partition));
-        }
-    }
+    let forgotten = request
+        .forgotten_topics_data
+        .iter()
+        .flat_map(|topic| topic.partitions.iter().map(|partition| (topic.topic_id, *partition)));
+    let forgotten: std::collections::BTreeSet<_> = forgotten.collect();
+    session.partitions.retain(|place| !forgotten.contains(place));
     let settings = settings(ctx.broker, &member.group);
     let takes = epoch != FINAL && !request.is_renew_ack && request.max_records > 0;
     if epoch == FINAL {
         ctx.broker.release_shares(&member, &session, ctx.now);
     }
     let targets = if takes { targets(ctx, &member, &session, epoch) } else { Vec::new() };
+    if session.partitions.len() > UNCHECKED_PARTITIONS_MAX {
+        session.partitions.retain(|(topic, index)| {
+            ctx.image.partition(*topic, ottla_protocol::ids::PartitionIndex(*index)).is_some()
+        });
+        session.partitions.shrink_to_fit();
+    }
     let bytes_max = request.max_bytes.min(ctx.broker.config().get(keys::FETCH_MAX_BYTES));
     let is_single = request.share_acquire_mode == RECORD_LIMIT;
     Ok(Fetching {

@@ -16,6 +16,10 @@ impl Handler for ShareGroupDescribe {
     const VERSIONS: std::ops::RangeInclusive<i16> = 1..=1;
     const RULE: Rule = Rule::Group(Operation::Describe);
 
+    fn cost(_: &Context<'_>, _: &ShareGroupDescribeRequest) -> usize {
+        super::limits::UNKNOWN_COST
+    }
+
     fn handle(
         ctx: &Context<'_>,
         request: ShareGroupDescribeRequest,

@@ -22,8 +22,10 @@ use ottla_security::Resource;
 
 use super::gather::{gather, gather_then};
 use super::{Handler, Operation, Reply, Rule, group};
+use crate::changes::{GROUP, Teller};
 use crate::context::Context;
 use crate::share::SHARE_STATE_TOPIC;
+use crate::troubles::quoted;
 use crate::wait::Promise;
 
 /// What is known of a group, or why nothing is.
@@ -62,6 +64,15 @@ pub(super) const fn deletion_error(error: ErrorCode) -> ErrorCode {
     }
 }
 
+/// Reports a change that the share coordinator has stored.
+fn report(ctx: &Context<'_>, group: &str, partitions: usize, what: &str) {
+    if partitions > 0 {
+        let line =
+            format!("offsets of share group {} for {partitions} partitions {what}", quoted(group));
+        Teller::new(ctx).tell((GROUP, group), line);
+    }
+}
+
 fn words(error: ErrorCode) -> Option<ByteString> {
     (error != ErrorCode::None).then(|| error.to_string().into())
 }
@@ -82,10 +93,15 @@ impl Handler for DescribeShareGroupOffsets {
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=1;
     const RULE: Rule = Rule::Group(Operation::Describe);
 
+    fn cost(_: &Context<'_>, _: &DescribeShareGroupOffsetsRequest) -> usize {
+        super::limits::UNKNOWN_COST
+    }
+
     fn handle(
         ctx: &Context<'_>,
-        request: DescribeShareGroupOffsetsRequest,
+        mut request: DescribeShareGroupOffsetsRequest,
     ) -> Reply<DescribeShareGroupOffsetsResponse> {
+        super::dedup_by_key(&mut request.groups, |group| group.group_id.clone());
         let looks = request.groups.iter().map(|group| {
             match ctx.check(Operation::Describe, Resource::Group(&group.group_id)) {
                 Ok(()) => look(ctx, &group.group_id),
@@ -164,6 +180,7 @@ fn describe(
         }
     });
     super::gather::gather_with(ctx, states.collect(), move |ctx, states| {
+        let mut positions = BTreeMap::new();
         for (row, state) in rows.into_iter().zip(states) {
             let topic = ctx.image.topic(&row.topic);
             let missing = topic.is_some_and(|topic| {
@@ -182,7 +199,9 @@ fn describe(
                 ..Default::default()
             };
             let Some(group) = response.groups.get_mut(row.group) else { continue };
-            match group.topics.iter_mut().find(|topic| topic.topic_name == row.topic) {
+            let position =
+                *positions.entry((row.group, row.topic.clone())).or_insert(group.topics.len());
+            match group.topics.get_mut(position) {
                 Some(topic) => topic.partitions.push(data),
                 None => group.topics.push(r::DescribeShareGroupOffsetsResponseTopic {
                     topic_id: topic.map(|topic| topic.id).unwrap_or_default(),
@@ -289,7 +308,7 @@ fn alter(
             return Reply::Now(not_altered(early.error));
         }
         let mut response = AlterShareGroupOffsetsResponse::default();
-        let mut begun = Vec::new();
+        let (mut begun, mut positions) = (Vec::new(), BTreeMap::new());
         for ((name, topic_id, partition), state) in places.into_iter().zip(states) {
             if state.error == ErrorCode::None {
                 begun.push(ShareKey { group: group.clone(), topic_id, partition });
@@ -300,7 +319,8 @@ fn alter(
                 error_message: words(state.error),
                 ..Default::default()
             };
-            match response.responses.iter_mut().find(|topic| topic.topic_name == name) {
+            let position = *positions.entry(name.clone()).or_insert(response.responses.len());
+            match response.responses.get_mut(position) {
                 Some(topic) => topic.partitions.push(data),
                 None => response.responses.push(r::AlterShareGroupOffsetsResponseTopic {
                     topic_name: name,
@@ -310,6 +330,7 @@ fn alter(
                 }),
             }
         }
+        report(ctx, &group, begun.len(), "altered");
         let command = Command::ChangeShareGroup { group: group.clone(), begun, ended: Vec::new() };
         let changed = vec![group::submit(ctx, &group, command)];
         gather(ctx, changed, move |answers| match answers.into_iter().next() {
@@ -354,9 +375,10 @@ fn not_deleted(error: ErrorCode) -> DeleteShareGroupOffsetsResponse {
 
 fn delete(
     ctx: &Context<'_>,
-    request: DeleteShareGroupOffsetsRequest,
+    mut request: DeleteShareGroupOffsetsRequest,
     known: &ShareGroupState,
 ) -> Reply<DeleteShareGroupOffsetsResponse> {
+    super::dedup_by_key(&mut request.topics, |topic| topic.topic_name.clone());
     use delete_share_group_offsets_response::DeleteShareGroupOffsetsResponseTopic as Deleted;
     let group = request.group_id;
     let mut topics = Vec::new();
@@ -383,6 +405,7 @@ fn delete(
                 error => drop(failed.insert(key.topic_id, error)),
             }
         }
+        report(ctx, &group, ended.len(), "deleted");
         let command = Command::ChangeShareGroup { group: group.clone(), begun: Vec::new(), ended };
         let changed = vec![group::submit(ctx, &group, command)];
         gather(ctx, changed, move |answers| {

@@ -21,6 +21,10 @@ impl Handler for StreamsGroupDescribe {
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=1;
     const RULE: Rule = Rule::Group(Operation::Describe);
 
+    fn cost(_: &Context<'_>, _: &StreamsGroupDescribeRequest) -> usize {
+        super::limits::UNKNOWN_COST
+    }
+
     fn handle(
         ctx: &Context<'_>,
         request: StreamsGroupDescribeRequest,

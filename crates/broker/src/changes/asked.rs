@@ -1,39 +1,61 @@
 //! What commands ask the controller for, in words.
 
-use std::collections::BTreeSet;
-
 use bytestring::ByteString;
 use ottla_config::{Kind, Operation};
-use ottla_metadata::{Command, Response};
+use ottla_metadata::Command;
+use ottla_protocol::Uuid;
 use ottla_protocol::messages::alter_client_quotas_request::EntryData;
 use ottla_protocol::messages::alter_configs_request::AlterConfigsResource;
+use ottla_protocol::messages::create_acls_request::AclCreation;
 use ottla_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use ottla_protocol::messages::incremental_alter_configs_request as incremental;
 use ottla_protocol::messages::update_features_request::FeatureUpdateKey;
 use ottla_protocol::messages::{
-    AlterUserScramCredentialsRequest, CreateTopicsResponse, DeleteTopicsResponse,
+    AlterPartitionReassignmentsRequest, AlterUserScramCredentialsRequest, DeleteTopicsRequest,
 };
+use ottla_security::Acl;
+use ottla_security::acl::CLUSTER_NAME;
 
-use super::Teller;
+use super::{BROKER, CONTROLLER, TOPIC, Teller, results};
+use crate::quorum::CommandResult;
 use crate::troubles::{printable, quoted};
 
-/// What a command asks for, and what to say once it is done.
-pub(crate) enum Asked {
-    /// The answer says it all.
-    Topics,
-    /// By what the controller's answer calls each part (see [`done`]).
-    Parts(Vec<Part>),
+/// The changes that a command requests.
+pub(crate) struct Asked(Vec<Part>);
+
+/// The change of one resource.
+struct Part {
+    /// Identifies the part in the response: see [`results::error_codes`].
+    key: String,
+    kind: &'static str,
+    name: String,
+    /// The log line after a success; empty where [`results::report`] takes it from the response.
+    done: String,
 }
 
-/// A part's key and its sentence.
-type Part = (String, String);
+impl Part {
+    /// A part that the response identifies by the resource's name.
+    fn named(kind: &'static str, name: &str, done: String) -> Self {
+        Self { key: name.to_owned(), kind, name: name.to_owned(), done }
+    }
+
+    /// A part of a command whose response has one error code.
+    fn whole(kind: &'static str, name: impl ToString, done: String) -> Self {
+        Self { key: String::new(), kind, name: name.to_string(), done }
+    }
+}
 
 impl Asked {
     /// `None` for commands that change nothing an operator decides about.
     pub(crate) fn of(command: &Command) -> Option<Self> {
-        let parts = match command {
-            Command::CreateTopics(request) if !request.validate_only => return Some(Self::Topics),
-            Command::DeleteTopics(_) => return Some(Self::Topics),
+        let token = |done: &str| vec![Part::whole("delegation-token", "", done.to_owned())];
+        Some(Self(match command {
+            Command::CreateTopics(request) if !request.validate_only => request
+                .topics
+                .iter()
+                .map(|topic| Part::named(TOPIC, &topic.name, String::new()))
+                .collect(),
+            Command::DeleteTopics(request) => deleted_topics(request),
             Command::CreatePartitions(request) if !request.validate_only => {
                 request.topics.iter().map(partitions).collect()
             }
@@ -51,88 +73,89 @@ impl Asked {
                 request.feature_updates.iter().map(feature).collect()
             }
             Command::UnregisterBroker(request) => {
-                vec![(String::new(), format!("broker {} unregistered", request.broker_id))]
+                let id = request.broker_id;
+                vec![Part::whole(BROKER, id, format!("broker {id} unregistered"))]
             }
+            Command::UnregisterController(request) => {
+                let id = request.controller_id;
+                vec![Part::whole(CONTROLLER, id, format!("controller {id} unregistered"))]
+            }
+            Command::CreateAcls(request) => request.creations.iter().enumerate().map(acl).collect(),
+            Command::DeleteAcls(_) => vec![Part::whole("acl", "", String::new())],
+            Command::AlterPartitionReassignments(request) => reassignments(request),
+            Command::ElectLeaders(_) => vec![Part::whole("cluster", CLUSTER_NAME, String::new())],
+            Command::CreateDelegationToken(_) => token(""),
+            // These two name the token by its HMAC, which is its password.
+            Command::RenewDelegationToken(_) => token("a delegation token renewed"),
+            Command::ExpireDelegationToken(_) => token("the expiry of a delegation token changed"),
             _ => return None,
-        };
-        Some(Self::Parts(parts))
+        }))
     }
 
-    /// Tells of what was done. `why` is said of topics that were created.
-    pub(crate) fn tell(self, response: &Response, teller: &Teller, why: &str) {
-        match (self, response) {
-            (Self::Topics, Response::CreateTopics(response)) => created(response, teller, why),
-            (Self::Topics, Response::DeleteTopics(response)) => deleted(response, teller),
-            (Self::Topics, _) => {}
-            (Self::Parts(parts), response) => {
-                let done = done(response);
-                let parts = parts.iter().filter(|(key, _)| done.contains(key));
-                parts.for_each(|(_, sentence)| teller.tell(sentence));
+    /// Reports the outcome of every part.
+    pub(crate) fn tell(self, result: &CommandResult, teller: &Teller) {
+        let codes = result.as_ref().map(results::error_codes);
+        for part in &self.0 {
+            let code = match &codes {
+                Ok(codes) => codes.get(&part.key).or_else(|| codes.get("")).copied(),
+                Err(error) => Some(error.code()),
+            };
+            match code {
+                Some(0) if !part.done.is_empty() => {
+                    teller.tell((part.kind, &part.name), &part.done)
+                }
+                Some(0) | None => {}
+                Some(code) => teller.tell_failure((part.kind, &part.name), code),
             }
         }
+        if let Ok(response) = result {
+            results::report(response, teller, "");
+        }
     }
 }
 
-fn created(response: &CreateTopicsResponse, teller: &Teller, why: &str) {
-    for topic in response.topics.iter().filter(|topic| topic.error_code == 0) {
-        if teller.is_own_broker && ottla_metadata::names::is_internal_topic(&topic.name) {
-            continue; // The broker logs it, with the client that caused it.
-        }
-        let (name, partitions) = (quoted(&topic.name), topic.num_partitions);
-        let replicas = topic.replication_factor;
-        teller.tell(format_args!(
-            "topic {name} created{why} with {partitions} partitions, replication factor {replicas},"
-        ));
-    }
+fn deleted_topics(request: &DeleteTopicsRequest) -> Vec<Part> {
+    let named = request.topic_names.iter().map(ByteString::to_string);
+    let listed = request.topics.iter().map(|topic| {
+        topic.name.as_ref().map_or_else(|| topic.topic_id.to_string(), ByteString::to_string)
+    });
+    named.chain(listed).map(|name| Part::named(TOPIC, &name, String::new())).collect()
 }
 
-fn deleted(response: &DeleteTopicsResponse, teller: &Teller) {
-    for topic in response.responses.iter().filter(|topic| topic.error_code == 0) {
-        let name = topic.name.as_deref().map(quoted);
-        let name = name.unwrap_or_else(|| topic.topic_id.to_string());
-        teller.tell(format_args!("topic {name} deleted"));
-    }
-}
-
-/// The keys of the parts of an answer that succeeded.
-fn done(response: &Response) -> BTreeSet<String> {
-    let parts: Vec<(i16, String)> = match response {
-        Response::CreatePartitions(response) => {
-            response.results.iter().map(|part| (part.error_code, part.name.to_string())).collect()
-        }
-        Response::IncrementalAlterConfigs(response) => {
-            let parts = response.responses.iter();
-            parts.map(|r| (r.error_code, resource_key(r.resource_type, &r.resource_name))).collect()
-        }
-        Response::AlterConfigs(response) => {
-            let parts = response.responses.iter();
-            parts.map(|r| (r.error_code, resource_key(r.resource_type, &r.resource_name))).collect()
-        }
-        Response::AlterClientQuotas(response) => {
-            let parts = response.entries.iter().map(|entry| {
-                let entity = entry.entity.iter();
-                let entity = entity.map(|part| (&*part.entity_type, part.entity_name.as_deref()));
-                (entry.error_code, entity_key(entity))
-            });
-            parts.collect()
-        }
-        Response::AlterUserScramCredentials(response) => {
-            response.results.iter().map(|part| (part.error_code, part.user.to_string())).collect()
-        }
-        Response::UnregisterBroker(response) => vec![(response.error_code, String::new())],
-        Response::UpdateFeatures(response) => {
-            let refused = response.results.iter().map(|feature| feature.error_code);
-            let error = refused.chain([response.error_code]).find(|error| *error != 0);
-            vec![(error.unwrap_or(0), String::new())]
-        }
-        _ => Vec::new(),
+fn acl((position, creation): (usize, &AclCreation)) -> Part {
+    let acl = Acl {
+        id: Uuid::ZERO,
+        resource_type: creation.resource_type,
+        resource_name: creation.resource_name.to_string(),
+        pattern_type: creation.resource_pattern_type,
+        principal: creation.principal.to_string(),
+        host: creation.host.to_string(),
+        operation: creation.operation,
+        permission: creation.permission_type,
     };
-    parts.into_iter().filter(|(error, _)| *error == 0).map(|(_, key)| key).collect()
+    let (kind, done) = (results::acl_kind(&acl), results::acl_line(&acl, "created"));
+    Part { key: position.to_string(), kind, name: acl.resource_name, done }
+}
+
+fn reassignments(request: &AlterPartitionReassignmentsRequest) -> Vec<Part> {
+    let parts = request.topics.iter().flat_map(|topic| {
+        topic.partitions.iter().map(|partition| {
+            let (name, index) = (quoted(&topic.name), partition.partition_index);
+            let done = match &partition.replicas {
+                Some(replicas) => {
+                    format!("topic {name} partition {index} reassigned to {replicas:?}")
+                }
+                None => format!("reassignment of topic {name} partition {index} cancelled"),
+            };
+            Part { key: format!("{index} {}", topic.name), ..Part::named(TOPIC, &topic.name, done) }
+        })
+    });
+    parts.collect()
 }
 
 fn partitions(topic: &CreatePartitionsTopic) -> Part {
     let (name, count) = (quoted(&topic.name), topic.count);
-    (topic.name.to_string(), format!("topic {name} enlarged to {count} partitions"))
+    Part::named(TOPIC, &topic.name, format!("topic {name} enlarged to {count} partitions"))
 }
 
 fn changed(resource: &incremental::AlterConfigsResource) -> Part {
@@ -163,10 +186,11 @@ fn configuration((kind, name): (i8, &str), values: Vec<String>) -> Part {
         name => format!("{of} {}", quoted(name)),
     };
     let values = values.join(", ");
-    (resource_key(kind, name), format!("configuration of {whose} altered ({values})"))
+    let done = format!("configuration of {whose} altered ({values})");
+    Part { key: resource_key(kind, name), ..Part::named(of, name, done) }
 }
 
-fn resource_key(kind: i8, name: &str) -> String {
+pub(super) fn resource_key(kind: i8, name: &str) -> String {
     format!("{kind} {name}")
 }
 
@@ -196,12 +220,11 @@ fn quota(entry: &EntryData) -> Part {
         false => format!("{}={}", printable(&op.key), op.value),
     });
     let ops = ops.collect::<Vec<_>>().join(", ");
-    let sentence = format!("quota of {key} altered ({ops})");
-    (key, sentence)
+    Part::named("quota", &key, format!("quota of {key} altered ({ops})"))
 }
 
 /// An entity in words, whatever the order of its parts.
-fn entity_key<'a>(entity: impl Iterator<Item = (&'a str, Option<&'a str>)>) -> String {
+pub(super) fn entity_key<'a>(entity: impl Iterator<Item = (&'a str, Option<&'a str>)>) -> String {
     let words = entity.map(|(kind, name)| match name {
         Some(name) => format!("{} {}", printable(kind), quoted(name)),
         None => format!("every {}", printable(kind)),
@@ -213,7 +236,7 @@ fn entity_key<'a>(entity: impl Iterator<Item = (&'a str, Option<&'a str>)>) -> S
 
 fn users(request: &AlterUserScramCredentialsRequest) -> Vec<Part> {
     let part = |user: &ByteString, how: &str| {
-        (user.to_string(), format!("SCRAM credentials of user {} {how}", quoted(user)))
+        Part::named("user", user, format!("SCRAM credentials of user {} {how}", quoted(user)))
     };
     let deleted = request.deletions.iter().map(|user| part(&user.name, "deleted"));
     let set = request.upsertions.iter().map(|user| part(&user.name, "set"));
@@ -222,7 +245,7 @@ fn users(request: &AlterUserScramCredentialsRequest) -> Vec<Part> {
 
 fn feature(feature: &FeatureUpdateKey) -> Part {
     let (name, level) = (quoted(&feature.feature), feature.max_version_level);
-    (String::new(), format!("feature {name} set to level {level}"))
+    Part::whole("feature", &feature.feature, format!("feature {name} set to level {level}"))
 }
 
 #[cfg(test)]
@@ -248,8 +271,8 @@ mod tests {
             resource(4, "", vec![config("ssl.keystore.password", "hunter2")]),
         ];
         let request = IncrementalAlterConfigsRequest { resources, ..Default::default() };
-        let Some(Asked::Parts(parts)) = Asked::of(&request.into()) else { panic!("no parts") };
-        let sentences: Vec<_> = parts.iter().map(|(_, sentence)| sentence.as_str()).collect();
+        let Some(Asked(parts)) = Asked::of(&request.into()) else { panic!("no parts") };
+        let sentences: Vec<_> = parts.iter().map(|part| part.done.as_str()).collect();
         let want = [
             r#"configuration of topic "a\nb" altered (retention.ms=5, unknown=[hidden])"#,
             "configuration of all brokers altered (ssl.keystore.password=[hidden])",

@@ -1,22 +1,34 @@
-//! Who created, altered or deleted what: one line of the log for each thing.
+//! Reports administrative changes to the process log and the audit log, one line for each resource.
 //!
 //! What is asked of the controller is described before it is handed over ([`Asked`]) and told once the
 //! controller has done it. A client that changes thousands of things gets some lines and their number.
 
 mod asked;
+mod results;
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::sync::Arc;
 
+use bytestring::ByteString;
+use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::{Monotonic, Now};
 use parking_lot::Mutex;
 
 pub(crate) use asked::Asked;
+pub(crate) use results::report;
 
+use crate::audit::{AuditActor, AuditEvent, AuditKind, AuditOutcome};
 use crate::context::Context;
 use crate::env::Env;
-use crate::listener::ListenerKind;
+use crate::listener::{Listener, ListenerKind};
 use crate::troubles::quoted;
+
+/// Resource types in the audit log.
+pub(crate) const TOPIC: &str = "topic";
+pub(crate) const GROUP: &str = "group";
+pub(crate) const BROKER: &str = "broker";
+pub(crate) const CONTROLLER: &str = "controller";
 
 /// Most lines within [`SPAN_MS`].
 const LINES_MAX: u32 = 100;
@@ -103,6 +115,11 @@ pub(crate) struct Teller {
     env: Arc<dyn Env>,
     /// Principal, address and client id.
     by: String,
+    principal: ByteString,
+    address: IpAddr,
+    listener: Arc<Listener>,
+    client_id: String,
+    api: &'static str,
     /// The client is this node's broker, connected to its own controller.
     is_own_broker: bool,
 }
@@ -122,13 +139,41 @@ impl Teller {
             changes: Arc::clone(&broker.changes),
             env: Arc::clone(&broker.env),
             by,
+            principal: connection.principal.clone(),
+            address: connection.peer.ip().to_canonical(),
+            listener: Arc::clone(&connection.listener),
+            client_id: ctx.request.client_id.to_string(),
+            api: ctx.request.row.name(),
             is_own_broker,
         }
     }
 
-    /// One line: what was done, as in `topic "t" deleted`.
-    pub(crate) fn tell(&self, what: impl std::fmt::Display) {
+    /// Reports a completed change of a resource, given by type and name. `what` reads like `topic "t" deleted`.
+    pub(crate) fn tell(&self, resource: (&str, &str), what: impl std::fmt::Display) {
+        let what = what.to_string();
         self.changes.tell(self.env.now(), format_args!("{what} {}", self.by));
+        self.audit(AuditOutcome::Success, resource, what.trim_end_matches(','));
+    }
+
+    /// Reports a change that the controller rejected, to the audit log only.
+    fn tell_failure(&self, resource: (&str, &str), code: i16) {
+        let error = ErrorCode::from_code(code).unwrap_or(ErrorCode::UnknownServerError);
+        let outcome = match error {
+            ErrorCode::NotController | ErrorCode::RequestTimedOut => AuditOutcome::Unknown,
+            _ => AuditOutcome::Failure,
+        };
+        self.audit(outcome, resource, &error.to_string());
+    }
+
+    fn audit(&self, outcome: AuditOutcome, resource: (&str, &str), detail: &str) {
+        let actor = AuditActor {
+            principal: Some(&self.principal),
+            address: self.address,
+            listener: &self.listener.name,
+            client_id: &self.client_id,
+        };
+        let (kind, action, resource) = (AuditKind::Change, self.api, Some(resource));
+        self.env.audit(&AuditEvent { kind, outcome, actor, action, resource, detail });
     }
 
     /// Offsets of a group were set by a client that is no member of it: an administrator, or a consumer
@@ -138,10 +183,13 @@ impl Teller {
         let is_admin =
             ["client \"adminclient", "client \"ottla"].iter().any(|of| self.by.contains(of));
         if is_admin {
-            self.tell(format_args!("offsets of group {} altered", quoted(group)));
+            self.tell((GROUP, group), format_args!("offsets of group {} altered", quoted(group)));
         } else if self.changes.begins(format!("{group} {}", self.by), now) {
-            let group = quoted(group);
-            self.tell(format_args!("offsets of group {group} committed without group membership"));
+            let name = quoted(group);
+            self.tell(
+                (GROUP, group),
+                format_args!("offsets of group {name} committed without group membership"),
+            );
         }
     }
 }

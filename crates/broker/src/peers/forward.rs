@@ -23,7 +23,7 @@ type Answer = Result<Bytes, ErrorCode>;
 
 /// Hands the request `frame`, as the client sent it, to the controller.
 pub(crate) fn forward(ctx: &Context<'_>, frame: Bytes) -> ErasedReply {
-    let envelope = match envelope(ctx, frame) {
+    let envelope = match envelope(ctx, frame.clone()) {
         Ok(envelope) => envelope,
         Err(error) => return ErasedReply::Close(format!("it cannot be forwarded: {error}")),
     };
@@ -44,7 +44,7 @@ pub(crate) fn forward(ctx: &Context<'_>, frame: Bytes) -> ErasedReply {
     };
     let ask = Ask { traffic, frame: envelope, until, accept: Box::new(accept) };
     ctx.broker.controller.ask(ctx.broker, ask);
-    ErasedReply::Wait(Box::new(Forwarded { promise, until, created: None }))
+    ErasedReply::Wait(Box::new(Forwarded { promise, until, created: None, _frame: frame }))
 }
 
 fn envelope(ctx: &Context<'_>, frame: Bytes) -> Result<Bytes, EncodeError> {
@@ -73,6 +73,8 @@ struct Forwarded {
     until: Monotonic,
     /// The answer, while its effect is awaited.
     created: Option<(Bytes, Vec<Uuid>, Monotonic)>,
+    /// Keeps the request charged to the request budget while its copy waits for the controller.
+    _frame: Bytes,
 }
 
 /// How long the metadata may take to come here that tells of created topics, in milliseconds.

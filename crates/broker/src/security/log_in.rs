@@ -15,6 +15,7 @@ use ottla_security::sasl::{Exchange, Login, Mechanism, Refusal, Step};
 use super::Sasl;
 use super::users::Users;
 use crate::api;
+use crate::audit::{AuditActor, AuditEvent, AuditKind, AuditOutcome};
 use crate::connection::{Part, Response};
 use crate::context::{Context, RequestInfo};
 
@@ -188,6 +189,7 @@ impl LogIn {
         let Some(mechanism) = chosen else {
             let reason =
                 format!("the listener does not take the mechanism {:?}", request.mechanism);
+            audit(ctx, &request.mechanism, Err(&reason));
             return refuse(ctx, &names(ErrorCode::UnsupportedSaslMechanism, enabled), reason);
         };
         let told = answer(ctx, &names(ErrorCode::None, enabled));
@@ -250,8 +252,26 @@ impl LogIn {
         }
     }
 
-    /// Takes a message of the exchange. Returns the answer, and who has logged in with it.
+    /// Takes a message of the exchange, and audits its result. Returns the response, and the login if it is complete.
     fn step(
+        &mut self,
+        ctx: &Context<'_>,
+        message: &[u8],
+    ) -> Result<(Vec<u8>, Option<Login>), Refusal> {
+        let mechanism = match &self.state {
+            State::Exchange { mechanism, .. } => mechanism.name(),
+            _ => "",
+        };
+        let result = self.exchange(ctx, message);
+        match &result {
+            Ok((_, Some(login))) => audit(ctx, mechanism, Ok(login)),
+            Ok((_, None)) => {}
+            Err(refusal) => audit(ctx, mechanism, Err(&refusal.reason)),
+        }
+        result
+    }
+
+    fn exchange(
         &mut self,
         ctx: &Context<'_>,
         message: &[u8],
@@ -298,6 +318,23 @@ impl LogIn {
             ends => i64::try_from(ends.since(ctx.now.monotonic).as_millis()).unwrap_or(i64::MAX),
         }
     }
+}
+
+fn audit(ctx: &Context<'_>, mechanism: &str, result: Result<&Login, &str>) {
+    let (outcome, detail) = match result {
+        Ok(login) if login.by_token => (AuditOutcome::Success, "delegation token"),
+        Ok(_) => (AuditOutcome::Success, ""),
+        Err(reason) => (AuditOutcome::Failure, reason),
+    };
+    let principal = result.ok().map(|login| &*login.principal);
+    ctx.broker.env().audit(&AuditEvent {
+        kind: AuditKind::Authentication,
+        outcome,
+        actor: AuditActor { principal, ..AuditActor::of(ctx) },
+        action: mechanism,
+        resource: None,
+        detail,
+    });
 }
 
 fn decode<M: Message>(ctx: &Context<'_>, body: Option<Decoder>) -> Result<M, String> {

@@ -24,6 +24,7 @@ pub use listener::{Machine, Sasl, SaslError, login_modules};
 pub(crate) use log_in::{LogIn, Verdict};
 
 use crate::Broker;
+use crate::audit::{AuditActor, AuditEvent, AuditKind, AuditOutcome};
 use crate::context::Context;
 use crate::env::Env;
 use crate::peers::Person;
@@ -174,10 +175,20 @@ impl Context<'_> {
     fn decide(&self, operation: Operation, resource: Resource<'_>, tells: bool) -> bool {
         let ask = self.ask(operation, resource);
         let decided = self.broker.decide(&self.image, &ask);
-        if let Err(Some(reason)) = decided
+        if let Err(reason) = decided
             && tells
         {
-            self.tell_denied(&ask, reason);
+            self.broker.env().audit(&AuditEvent {
+                kind: AuditKind::Authorization,
+                outcome: AuditOutcome::Denied,
+                actor: AuditActor::of(self),
+                action: operation.name(),
+                resource: Some((resource.kind().name(), resource.name())),
+                detail: self.request.row.name(),
+            });
+            if let Some(reason) = reason {
+                self.tell_denied(&ask, reason);
+            }
         }
         decided.is_ok()
     }

@@ -34,7 +34,7 @@ pub enum Cause {
     Protocol,
     /// A client of the brokers talks to the controller's listener.
     Listener,
-    /// A request is larger than `socket.request.max.bytes`.
+    /// A request is larger than `socket.request.max.bytes` or a limit of its API.
     FrameSize,
     /// Connections are refused, or wait.
     Connections,

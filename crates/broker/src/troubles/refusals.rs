@@ -228,6 +228,16 @@ impl Broker {
 }
 
 impl Troubles {
+    /// A request exceeds a limit of its API; its connection is closed.
+    pub(crate) fn request_too_large(&self, ctx: &Context<'_>, reason: &str) {
+        let (ip, api) = (ip(ctx.connection.peer), ctx.request.row.name());
+        ctx.connection.trail.refused(&format!("{api} is too large"), ctx.now);
+        self.meet((Cause::FrameSize, &format!("{api} from {ip}")), ctx.now, || {
+            let client = client(&ctx.request.client_id);
+            format!("rejected a {api} request of {client} at {ip}: {reason}. Split it into smaller requests")
+        });
+    }
+
     /// What became of topics that are created because a client asked for them.
     pub(crate) fn judge_creation(&self, result: &CommandResult, now: Now) {
         let Ok(Response::CreateTopics(response)) = result else { return };

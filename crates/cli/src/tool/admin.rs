@@ -29,7 +29,7 @@ pub(super) struct Admin {
 impl Admin {
     /// `settings` is the file of `--client-config`.
     pub(super) fn new(address: &str, settings: Option<&Path>) -> Outcome<Self> {
-        let settings = settings.map(Properties::read).transpose()?;
+        let settings = settings.map(|path| Properties::read(path)?.resolved()).transpose()?;
         let token = std::env::var(TOKEN_VARIABLE).ok().filter(|token| !token.is_empty());
         let credentials =
             token.map(|token| json!({"token": token})).or_else(|| password(&settings?));

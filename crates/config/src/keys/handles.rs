@@ -271,4 +271,5 @@ handles! {
     OTTLA_LOG_OPEN_FILES_MAX: i32 = "ottla.log.open.files.max";
     OTTLA_LOG_FORMAT: String = "ottla.log.format";
     OTTLA_LOG_LEVEL: String = "ottla.log.level";
+    OTTLA_AUDIT_LOG_FILE: String = "ottla.audit.log.file";
 }

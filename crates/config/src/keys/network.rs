@@ -77,8 +77,8 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::long(
         "queued.max.request.bytes",
         Is("-1"),
-        "Bytes of requests that may be in memory before sockets are no longer read. -1 leaves the \
-         bound to the broker.",
+        "Bytes of requests that may be in memory before sockets are no longer read. -1 is an eighth of \
+         the memory that the process may use, up to 1 GiB. Requests up to 32 KiB never wait.",
     )
     .read(),
     KeyDef::int(

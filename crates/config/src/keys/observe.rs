@@ -113,6 +113,13 @@ pub(super) const KEYS: &[KeyDef] = &[
     .valid(AtLeast(-1))
     .read(),
     KeyDef::string(
+        "ottla.audit.log.file",
+        Is(""),
+        "File that receives authentication results, authorization denials and administrative changes as \
+         JSON lines; `-` for standard output, empty for no audit log.",
+    )
+    .read(),
+    KeyDef::string(
         "ottla.log.format",
         Is("human"),
         "How the process log is written: `human` for a terminal, `json` with one object per line for \

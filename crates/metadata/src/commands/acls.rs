@@ -23,16 +23,23 @@ use crate::command::ApiError;
 use crate::image::convert::{acl_record, text};
 use crate::record::VersionedRecord;
 
+/// Most ACLs in one DeleteAcls response. An ACL counts once for each filter that matches it.
+const MATCHES_MAX: usize = 100_000;
+
 impl Run for CreateAclsRequest {
     type Response = CreateAclsResponse;
 
     /// Each rule by itself. One that exists is not made again.
     fn run(&self, env: &mut Env<'_, '_>) -> (Vec<VersionedRecord>, CreateAclsResponse) {
         let mut made: Vec<Acl> = Vec::new();
+        let mut seen = BTreeSet::new();
         let mut create = |creation: &AclCreation| {
             let mut acl = checked(env, creation)?;
+            let numbers = [acl.resource_type, acl.pattern_type, acl.operation, acl.permission];
+            let names = [&creation.resource_name, &creation.principal, &creation.host];
+            let is_first = seen.insert((numbers, names.map(Clone::clone)));
             let same = |other: &Acl| Acl { id: acl.id, ..other.clone() } == acl;
-            if !made.iter().any(same) && !env.image.rules().same_pattern(&acl).any(same) {
+            if is_first && !env.image.rules().same_pattern(&acl).any(same) {
                 acl.id = env.ctx.random.uuid();
                 made.push(acl);
             }
@@ -108,10 +115,24 @@ impl Run for DeleteAclsRequest {
     fn run(&self, env: &mut Env<'_, '_>) -> (Vec<VersionedRecord>, DeleteAclsResponse) {
         let mut deleted = BTreeSet::new();
         let mut filter_results = Vec::new();
+        let mut matches_left = MATCHES_MAX;
         for filter in &self.filters {
             let filter = filter_of(filter);
             let found = env.image.rules().iter().filter(|acl| filter.has(acl));
-            let matching = found.map(|acl| {
+            let found: Vec<_> = found.take(matches_left + 1).collect();
+            let Some(left) = matches_left.checked_sub(found.len()) else {
+                matches_left = 0;
+                let message =
+                    format!("the filters match more than {MATCHES_MAX} ACLs; use narrower ones");
+                filter_results.push(DeleteAclsFilterResult {
+                    error_code: ErrorCode::PolicyViolation.code(),
+                    error_message: Some(message.into()),
+                    ..Default::default()
+                });
+                continue;
+            };
+            matches_left = left;
+            let matching = found.into_iter().map(|acl| {
                 deleted.insert(acl.id);
                 matching(acl)
             });

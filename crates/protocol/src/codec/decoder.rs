@@ -26,6 +26,9 @@ pub struct Decoder {
     end: usize,
     /// Bytes that arrays and unknown tagged fields may still reserve.
     memory: usize,
+    items: usize,
+    items_max: usize,
+    longest_string: usize,
     message: &'static str,
 }
 
@@ -57,7 +60,25 @@ impl Decoder {
     pub fn new(frame: Bytes) -> Self {
         let end = frame.len();
         let memory = end.saturating_mul(MEMORY_FACTOR).saturating_add(MEMORY_BASE);
-        Self { frame, position: 0, end, memory, message: "frame" }
+        let (items, items_max, longest_string) = (0, usize::MAX, 0);
+        Self { frame, position: 0, end, memory, items, items_max, longest_string, message: "frame" }
+    }
+
+    /// Fails decoding, before the memory is reserved, once [`Decoder::items`] exceeds `max`.
+    pub fn limit_items(&mut self, max: usize) {
+        self.items_max = max;
+    }
+
+    /// The elements of all arrays that have begun, at any depth, and the unknown tagged fields.
+    #[must_use]
+    pub fn items(&self) -> usize {
+        self.items
+    }
+
+    /// The length in bytes of the longest string so far.
+    #[must_use]
+    pub fn longest_string(&self) -> usize {
+        self.longest_string
     }
 
     /// Bytes not read yet.
@@ -163,10 +184,12 @@ impl Decoder {
             return Err(self.error(field, DecodeErrorKind::StringTooLong { length }));
         }
         let start = self.position;
-        Ok(Some(match ByteString::try_from(self.slice(length, field)?) {
+        let string = match ByteString::try_from(self.slice(length, field)?) {
             Ok(string) => string,
             Err(_) => self.lossy(start),
-        }))
+        };
+        self.longest_string = self.longest_string.max(string.len());
+        Ok(Some(string))
     }
 
     /// Reads a length and that many bytes; `None` is null.
@@ -200,6 +223,7 @@ impl Decoder {
         if count > left / element {
             return Err(self.error(field, DecodeErrorKind::ArrayTooLong { count, element, left }));
         }
+        self.count_items(count, field)?;
         let mut items = Vec::new();
         for read in 0..count {
             if items.len() == items.capacity() {
@@ -309,6 +333,7 @@ impl Decoder {
         tag: &Tag,
         unknown: &mut UnknownTaggedFields,
     ) -> Result<(), DecodeError> {
+        self.count_items(1, TAGS)?;
         // The list doubles as it grows, and is boxed.
         self.charge(3 * size_of::<UnknownTaggedField>(), TAGS)?;
         let data = self.slice(self.remaining(), TAGS)?;
@@ -359,6 +384,16 @@ impl Decoder {
     fn lossy(&self, start: usize) -> ByteString {
         let bytes = self.frame.get(start..self.position).unwrap_or_default();
         ByteString::from(String::from_utf8_lossy(bytes).into_owned())
+    }
+
+    fn count_items(&mut self, count: usize, field: &'static str) -> Result<(), DecodeError> {
+        self.items = self.items.saturating_add(count);
+        if self.items > self.items_max {
+            return Err(
+                self.error(field, DecodeErrorKind::TooMuchMemory { needed: count, left: 0 })
+            );
+        }
+        Ok(())
     }
 
     fn charge(&mut self, needed: usize, field: &'static str) -> Result<(), DecodeError> {

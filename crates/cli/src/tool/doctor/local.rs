@@ -127,8 +127,7 @@ fn memory() -> Finding {
         return Finding::ok("memory", "not known on this system");
     };
     let (total, free) = (meminfo(&text, "MemTotal:"), meminfo(&text, "MemAvailable:"));
-    let limit = fs::read_to_string("/sys/fs/cgroup/memory.max").ok();
-    let limit = limit.and_then(|text| text.trim().parse::<u64>().ok());
+    let limit = ottla_server::cgroup_memory_limit();
     let mut found = format!("{} available of {}", show_bytes(free), show_bytes(total));
     if let Some(limit) = limit {
         found.push_str(&format!(", this group is limited to {}", show_bytes(limit)));

@@ -1,0 +1,236 @@
+//! The memory that one request may take, for every array of every API. A binary of its own: it counts allocations.
+#![allow(
+    clippy::unwrap_used,
+    clippy::expect_used,
+    clippy::panic,
+    clippy::indexing_slicing,
+    reason = "a test that panics has failed"
+)]
+
+mod requests;
+#[allow(dead_code, reason = "shared with the code generator")]
+#[path = "../../../protocol/codegen/schema.rs"]
+mod schema;
+#[allow(dead_code, reason = "shared with other tests and the fuzz targets")]
+#[path = "../support/mod.rs"]
+mod support;
+
+use std::alloc::{GlobalAlloc, Layout, System};
+use std::cell::Cell;
+
+use bytes::Bytes;
+use ottla_broker::ListenerKind;
+use ottla_broker::api::TABLE;
+use ottla_protocol::frame::encode_request;
+use ottla_protocol::messages as m;
+use ottla_protocol::{ErrorCode, Records};
+use requests::{Elements, Request};
+use support::{Node, formatted};
+
+/// Counts what the current thread holds, and the most it held.
+struct Counting;
+
+thread_local! {
+    static HELD: Cell<isize> = const { Cell::new(0) };
+    static PEAK: Cell<isize> = const { Cell::new(0) };
+}
+
+// SAFETY: every call goes to the system's allocator unchanged, and counting does not allocate.
+unsafe impl GlobalAlloc for Counting {
+    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        HELD.set(HELD.get() + layout.size() as isize);
+        PEAK.set(PEAK.get().max(HELD.get()));
+        // SAFETY: the caller's promises are passed on.
+        unsafe { System.alloc(layout) }
+    }
+
+    unsafe fn dealloc(&self, memory: *mut u8, layout: Layout) {
+        HELD.set(HELD.get() - layout.size() as isize);
+        // SAFETY: the caller's promises are passed on.
+        unsafe { System.dealloc(memory, layout) }
+    }
+}
+
+#[global_allocator]
+static ALLOCATOR: Counting = Counting;
+
+fn peak_of(work: impl FnOnce()) -> usize {
+    let before = HELD.get();
+    PEAK.set(before);
+    work();
+    (PEAK.get() - before).unsigned_abs()
+}
+
+/// Enough to be an expensive request.
+const COUNT: usize = 12_000;
+const PARTITIONS: i32 = 20;
+
+fn create_topics(node: &Node, names: impl Iterator<Item = String>, num_partitions: i32) {
+    let topic = |name: String| m::create_topics_request::CreatableTopic {
+        name: name.into(),
+        num_partitions,
+        replication_factor: 1,
+        ..Default::default()
+    };
+    let topics = names.map(topic).collect();
+    let request = m::CreateTopicsRequest { topics, timeout_ms: 1000, ..Default::default() };
+    assert!(
+        node.connect().call(node, 4, &request).topics.iter().all(|topic| topic.error_code == 0)
+    );
+}
+
+/// A node with topic `t`, and group `g` whose offsets have the longest metadata.
+fn node() -> Node {
+    use m::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
+    let node = Node::start_with(&formatted(), &[("auto.create.topics.enable", "false")]).unwrap();
+    create_topics(&node, ["t".to_owned()].into_iter(), PARTITIONS);
+    let internal = ["__consumer_offsets", "__transaction_state", "__share_group_state"];
+    create_topics(&node, internal.into_iter().map(str::to_owned), 1);
+    let partitions = (0..PARTITIONS).map(|partition_index| OffsetCommitRequestPartition {
+        partition_index,
+        committed_metadata: Some("m".repeat(4096).into()),
+        ..Default::default()
+    });
+    let topic = OffsetCommitRequestTopic {
+        name: "t".into(),
+        partitions: partitions.collect(),
+        ..Default::default()
+    };
+    let request =
+        m::OffsetCommitRequest { group_id: "g".into(), topics: vec![topic], ..Default::default() };
+    assert_eq!(node.connect().call(&node, 8, &request).topics[0].partitions[0].error_code, 0);
+    node
+}
+
+/// Sends every array of every API with such elements. Returns the requests that took more than `bytes_max`, or whose
+/// frame stayed in memory afterwards.
+fn excessive(elements: Elements, bytes_max: usize) -> Vec<String> {
+    let messages =
+        schema::parse("rpc", include_str!("../../../protocol/schemas/rpc.schema")).unwrap();
+    let mut found = Vec::new();
+    for row in TABLE {
+        let is_request = |one: &&schema::Message| {
+            one.kind == schema::Kind::Request && one.key == Some(row.key.key())
+        };
+        let message = messages.iter().find(is_request).unwrap();
+        for version in
+            std::collections::BTreeSet::from([*row.versions.start(), *row.versions.end()])
+        {
+            for array in requests::arrays(message, &message.structs[0].name, version) {
+                let (node, what) = (node(), format!("{row:?} v{version}{array}"));
+                let topic_id = node.broker.image().topic("t").unwrap().id;
+                let frame =
+                    Request { message, version, array, count: COUNT, elements, topic_id }.frame();
+                let mut client = match row.is_served_on(ListenerKind::Broker) {
+                    true => node.connect(),
+                    false => node.connect_controller(),
+                };
+                let began = std::time::Instant::now(); //TMP
+                let peak = peak_of(|| client.send(&node, frame.clone()));
+                if began.elapsed().as_millis() > 300 || peak > bytes_max / 2 {
+                    eprintln!(
+                        "{what} {elements:?}: {} ms, {} B/item, {:?}",
+                        began.elapsed().as_millis(),
+                        peak / COUNT,
+                        client.connection.should_close()
+                    );
+                } //TMP
+                if peak > bytes_max {
+                    found.push(format!("{what} took {peak} bytes"));
+                }
+                drop(client);
+                node.pass(120_000);
+                if !frame.is_unique() {
+                    found.push(format!(
+                        "{what} keeps its frame, and its share of the request budget"
+                    ));
+                }
+            }
+        }
+    }
+    found
+}
+
+#[test]
+fn a_repeated_item_takes_bounded_memory() {
+    assert_eq!(excessive(Elements::Repeated, COUNT * 1500), [""; 0]);
+}
+
+#[test]
+fn distinct_items_take_bounded_memory() {
+    assert_eq!(excessive(Elements::Distinct, COUNT * 1500), [""; 0]);
+}
+
+#[test]
+fn a_long_name_is_not_copied_for_each_item() {
+    assert_eq!(excessive(Elements::BesideLongNames(30_000), COUNT * 1500), [""; 0]);
+}
+
+#[test]
+fn a_request_beyond_a_limit_is_rejected_before_it_takes_memory() {
+    let node = node();
+    let frame = |groups: usize, len: usize| {
+        let request = m::DescribeGroupsRequest {
+            groups: vec!["g".repeat(len).into(); groups],
+            ..Default::default()
+        };
+        encode_request(0, 5, None, &request).unwrap().bytes.slice(4..)
+    };
+    for (frame, want) in
+        [(frame(200_001, 1), "more than 200000 items"), (frame(600, 30_000), "limit is 16777216")]
+    {
+        let mut client = node.connect();
+        assert!(peak_of(|| client.send(&node, frame)) < 1 << 20);
+        let reason = client.connection.should_close().unwrap();
+        assert!(reason.contains(want), "{reason}");
+    }
+    assert!(
+        node.broker.current_troubles().iter().any(|issue| issue.subject.contains("DescribeGroups"))
+    );
+}
+
+#[test]
+fn ten_thousand_topics_are_described_at_once() {
+    use m::describe_configs_request::DescribeConfigsResource;
+    let (node, names) = (node(), || (0..10_000).map(|number| format!("t{number}")));
+    create_topics(&node, names(), 1);
+    let resource = |name: String| DescribeConfigsResource {
+        resource_type: 2,
+        resource_name: name.into(),
+        ..Default::default()
+    };
+    let request = m::DescribeConfigsRequest {
+        resources: names().map(resource).collect(),
+        include_synonyms: true,
+        ..Default::default()
+    };
+    let mut client = node.connect();
+    assert!(peak_of(|| client.ask(&node, 4, &request)) < 10 << 20);
+    let results = client.answer::<m::DescribeConfigsRequest>(4).unwrap().results;
+    assert_eq!(results.iter().filter(|result| result.configs.len() > 20).count(), 10_000);
+}
+
+#[test]
+fn a_parked_produce_request_releases_its_frame() {
+    use m::produce_request::{PartitionProduceData, TopicProduceData};
+    use ottla_protocol::records::{BatchBuilder, BatchOptions};
+    let node = Node::start_with(&formatted(), &[("log.flush.interval.messages", "1")]).unwrap();
+    create_topics(&node, ["t".to_owned()].into_iter(), 1);
+    let mut batch = BatchBuilder::new(BatchOptions::default());
+    batch
+        .append(ottla_protocol::ids::Timestamp(1_700_000_000_000), None, Some(&[0; 100_000]))
+        .unwrap();
+    let records = Some(Records::Bytes(batch.build().unwrap().into()));
+    let partition_data = vec![PartitionProduceData { records, ..Default::default() }];
+    let topic_data =
+        vec![TopicProduceData { name: "t".into(), partition_data, ..Default::default() }];
+    let request =
+        m::ProduceRequest { acks: -1, timeout_ms: 1000, topic_data, ..Default::default() };
+    let frame: Bytes = encode_request(9, 5, Some(&"client".into()), &request).unwrap().bytes;
+    let mut client = node.connect();
+    client.connection.frame(frame.slice(4..), ottla_broker::Env::now(&*node.world));
+    assert!(client.response().is_none() && frame.is_unique());
+    client.settle(&node);
+    let response = client.answer::<m::ProduceRequest>(9).unwrap();
+    assert_eq!(response.responses[0].partition_responses[0].error_code, ErrorCode::None.code());
+}

@@ -1,0 +1,297 @@
+//! Writes the audit log: one JSON object per line, on a thread of its own.
+//!
+//! A request never waits for the file. An event that does not fit is counted, and the count is written in its place.
+
+use std::fs::{File, OpenOptions};
+use std::io::{self, Write};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, OnceLock};
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+use ottla_broker::audit::{AuditEvent, AuditKind, AuditOutcome};
+use parking_lot::{Condvar, Mutex};
+use serde_json::json;
+
+/// The value of `ottla.audit.log.file` that stands for standard output.
+const STDOUT: &str = "-";
+/// Most bytes that wait for the file. Authentications and denials, which anybody can cause, may take a quarter.
+const QUEUE_BYTES_MAX: usize = 16 << 20;
+/// Most authentication results, and most denials, in one [`RATE_WINDOW`]. Changes have no such limit.
+const RATE_MAX: u32 = 10_000;
+const RATE_WINDOW: Duration = Duration::from_secs(10);
+/// Most characters of a field. Clients choose names of up to 32 KiB.
+const FIELD_CHARS_MAX: usize = 1024;
+/// The pause after a write, so that events share writes and a failing disk is not retried in a loop.
+const PAUSE: Duration = Duration::from_millis(100);
+
+/// The audit log of a node. It ignores events until it is started.
+#[derive(Default)]
+pub(crate) struct AuditLog {
+    shared: OnceLock<Arc<Shared>>,
+    thread: Mutex<Option<JoinHandle<()>>>,
+}
+
+struct Shared {
+    node_id: i32,
+    queue: Mutex<Queue>,
+    changed: Condvar,
+}
+
+#[derive(Default)]
+struct Queue {
+    text: String,
+    events: u64,
+    window_start: Option<Instant>,
+    authentications: u32,
+    denials: u32,
+    /// Dropped events that the file does not mention yet.
+    unreported: u64,
+    dropped: u64,
+    is_stopped: bool,
+}
+
+impl Queue {
+    /// Whether there is room for an event. Otherwise it counts as dropped.
+    fn admits(&mut self, kind: AuditKind, now: Instant) -> bool {
+        if self.window_start.is_none_or(|start| now >= start + RATE_WINDOW) {
+            (self.window_start, self.authentications, self.denials) = (Some(now), 0, 0);
+        }
+        let count = match kind {
+            AuditKind::Authentication => Some(&mut self.authentications),
+            AuditKind::Authorization => Some(&mut self.denials),
+            _ => None,
+        };
+        let has_room = match count {
+            Some(count) => {
+                *count = count.saturating_add(1);
+                *count <= RATE_MAX && self.text.len() < QUEUE_BYTES_MAX / 4
+            }
+            None => self.text.len() < QUEUE_BYTES_MAX,
+        };
+        self.drop_events(u64::from(!has_room));
+        has_room
+    }
+
+    fn drop_events(&mut self, count: u64) {
+        self.unreported += count;
+        self.dropped += count;
+    }
+}
+
+impl AuditLog {
+    /// Opens the file and starts the writer. An empty path leaves the log off.
+    pub(crate) fn start(&self, path: &str, node_id: i32) -> io::Result<()> {
+        if path.is_empty() {
+            return Ok(());
+        }
+        let sink = Sink::open(path).map_err(|error| {
+            io::Error::new(error.kind(), format!("{path}: {error}; correct ottla.audit.log.file"))
+        })?;
+        let new = || Arc::new(Shared { node_id, queue: Mutex::default(), changed: Condvar::new() });
+        let shared = Arc::clone(self.shared.get_or_init(new));
+        let builder = std::thread::Builder::new().name("ottla-audit".to_owned());
+        *self.thread.lock() = Some(builder.spawn(move || shared.write_all(sink))?);
+        Ok(())
+    }
+
+    pub(crate) fn record(&self, event: &AuditEvent<'_>) {
+        let Some(shared) = self.shared.get() else { return };
+        if shared.queue.lock().admits(event.kind, Instant::now()) {
+            let line = line(event, shared.node_id);
+            let mut queue = shared.queue.lock();
+            queue.text.push_str(&line);
+            queue.events += 1;
+        }
+        shared.changed.notify_one();
+    }
+
+    /// The events that were dropped since the start.
+    pub(crate) fn dropped(&self) -> u64 {
+        self.shared.get().map_or(0, |shared| shared.queue.lock().dropped)
+    }
+
+    /// Writes what is queued, and ends the writer.
+    pub(crate) fn stop(&self) {
+        let (Some(shared), Some(thread)) = (self.shared.get(), self.thread.lock().take()) else {
+            return;
+        };
+        shared.queue.lock().is_stopped = true;
+        shared.changed.notify_one();
+        if thread.join().is_err() {
+            tracing::error!("the audit log's writer panicked");
+        }
+    }
+}
+
+impl Shared {
+    fn write_all(&self, mut sink: Sink) {
+        let mut has_failed = false;
+        loop {
+            let mut queue = self.queue.lock();
+            self.changed
+                .wait_while(&mut queue, |q| q.events == 0 && q.unreported == 0 && !q.is_stopped);
+            let (mut text, is_last) = (std::mem::take(&mut queue.text), queue.is_stopped);
+            let (events, count) =
+                (std::mem::take(&mut queue.events), std::mem::take(&mut queue.unreported));
+            drop(queue);
+            if count > 0 {
+                let gap = json!({"timestamp": now_millis(), "node": self.node_id, "event": "dropped", "count": count});
+                text.push_str(&format!("{gap}\n"));
+            }
+            if has_failed {
+                // The failed write may have ended inside a line.
+                text.insert(0, '\n');
+            }
+            let written = sink.write(&text);
+            if let Err(error) = &written {
+                let mut queue = self.queue.lock();
+                queue.drop_events(events);
+                queue.unreported += count;
+                if !has_failed {
+                    tracing::error!(
+                        "failed to write the audit log: {error}; events are dropped until it works again"
+                    );
+                }
+            }
+            has_failed = written.is_err();
+            if is_last {
+                return;
+            }
+            std::thread::sleep(PAUSE);
+        }
+    }
+}
+
+enum Sink {
+    Stdout,
+    File(PathBuf, File),
+}
+
+impl Sink {
+    fn open(path: &str) -> io::Result<Self> {
+        if path == STDOUT {
+            Ok(Self::Stdout)
+        } else {
+            Ok(Self::File(path.into(), open(path.as_ref())?))
+        }
+    }
+
+    fn write(&mut self, text: &str) -> io::Result<()> {
+        let Self::File(path, file) = self else {
+            return io::stdout().lock().write_all(text.as_bytes());
+        };
+        // Log rotation renames the file.
+        if path.metadata().ok().map(|named| named.ino()) != Some(file.metadata()?.ino()) {
+            *file = open(path)?;
+        }
+        file.write_all(text.as_bytes())
+    }
+}
+
+fn open(path: &Path) -> io::Result<File> {
+    OpenOptions::new().append(true).create(true).mode(0o600).open(path)
+}
+
+fn line(event: &AuditEvent<'_>, node_id: i32) -> String {
+    let field = |text: &str| text.chars().take(FIELD_CHARS_MAX).collect::<String>();
+    let kind = match event.kind {
+        AuditKind::Authentication => "authentication",
+        AuditKind::Authorization => "authorization",
+        _ => "change",
+    };
+    let outcome = match event.outcome {
+        AuditOutcome::Success => "success",
+        AuditOutcome::Failure => "failure",
+        AuditOutcome::Denied => "denied",
+        _ => "unknown",
+    };
+    let object = json!({
+        "timestamp": now_millis(),
+        "node": node_id,
+        "event": kind,
+        "outcome": outcome,
+        "principal": event.actor.principal.map(field),
+        "address": event.actor.address.to_canonical().to_string(),
+        "listener": event.actor.listener,
+        "client_id": field(event.actor.client_id),
+        "action": field(event.action),
+        "resource_type": event.resource.map(|(kind, _)| kind.to_ascii_uppercase().replace(['-', ' '], "_")),
+        "resource_name": event.resource.map(|(_, name)| field(name)),
+        "detail": field(event.detail),
+    });
+    format!("{object}\n")
+}
+
+fn now_millis() -> u64 {
+    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_broker::audit::AuditActor;
+    use serde_json::Value;
+
+    use super::*;
+
+    fn event(kind: AuditKind, name: &str) -> AuditEvent<'_> {
+        let actor = AuditActor {
+            principal: Some("User:a"),
+            address: [127, 0, 0, 1].into(),
+            listener: "L",
+            client_id: "",
+        };
+        let resource = Some(("topic", name));
+        AuditEvent {
+            kind,
+            outcome: AuditOutcome::Denied,
+            actor,
+            action: "read",
+            resource,
+            detail: "",
+        }
+    }
+
+    fn read(path: &Path) -> Vec<Value> {
+        let text = std::fs::read_to_string(path).unwrap();
+        text.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
+    }
+
+    #[test]
+    fn a_flood_of_denials_is_counted_and_displaces_no_change() {
+        let dir = ottla_testkit::scratch("audit-flood");
+        let (path, log) = (dir.join("audit.log"), AuditLog::default());
+        log.start(path.to_str().unwrap(), 1).unwrap();
+        (0..30_000).for_each(|_| log.record(&event(AuditKind::Authorization, "t")));
+        log.record(&event(AuditKind::Change, "line\n\"break"));
+        log.stop();
+        let lines = read(&path);
+        let denials = lines.iter().filter(|line| line["event"] == "authorization").count() as u64;
+        let reported: u64 = lines.iter().filter_map(|line| line["count"].as_u64()).sum();
+        assert!(reported > 0);
+        assert_eq!((denials + reported, log.dropped()), (30_000, reported));
+        assert!(lines.iter().any(|line| line["resource_name"] == "line\n\"break"));
+        assert_eq!(path.metadata().unwrap().mode() & 0o777, 0o600);
+        std::fs::remove_dir_all(dir).unwrap();
+    }
+
+    #[test]
+    fn a_rotated_file_is_replaced_and_failed_writes_are_counted() {
+        let dir = ottla_testkit::scratch("audit-rotation");
+        let (path, log) = (dir.join("audit.log"), AuditLog::default());
+        log.start(path.to_str().unwrap(), 1).unwrap();
+        std::fs::rename(&path, dir.join("audit.log.1")).unwrap();
+        log.record(&event(AuditKind::Change, "t"));
+        log.stop();
+        assert_eq!(read(&path).len(), 1);
+        std::fs::remove_dir_all(dir).unwrap();
+
+        let full = AuditLog::default();
+        full.start("/dev/full", 1).unwrap();
+        full.record(&event(AuditKind::Change, "t"));
+        full.stop();
+        assert_eq!(full.dropped(), 1);
+    }
+}

@@ -1,0 +1,87 @@
+"""The audit log of a node with SASL and ACLs."""
+
+import contextlib
+import json
+
+from confluent_kafka import KafkaException
+from confluent_kafka.admin import (
+    AclBinding,
+    AclBindingFilter,
+    AclOperation,
+    AclPermissionType,
+    AdminClient,
+    NewTopic,
+    ResourcePatternType,
+    ResourceType,
+)
+
+from harness.broker import Broker, free_ports
+from harness.report import expect, run_scenarios, scenario
+
+PASSWORD = "s3cret-value"
+
+
+class Node(Broker):
+    def __init__(self):
+        super().__init__()
+        self.sasl_port, self.audit = free_ports(1)[0], self.directory / "audit.log"
+
+    def properties(self):
+        found = super().properties()
+        for key in ("listeners", "advertised.listeners"):
+            found[key] += f",LOGIN://127.0.0.1:{self.sasl_port}"
+        found["listener.security.protocol.map"] += ",LOGIN:SASL_PLAINTEXT"
+        users = f'user_admin="{PASSWORD}" user_alice="{PASSWORD}"'
+        return {
+            **found,
+            "sasl.enabled.mechanisms": "PLAIN",
+            "listener.name.login.plain.sasl.jaas.config": f"org.apache.kafka.common.security.plain.PlainLoginModule required {users};",
+            "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+            "super.users": "User:admin;User:ANONYMOUS",
+            "ottla.audit.log.file": self.audit,
+        }
+
+    def client(self, user, password=PASSWORD):
+        return AdminClient({"bootstrap.servers": f"127.0.0.1:{self.sasl_port}", "security.protocol": "SASL_PLAINTEXT", "log_level": 0,
+                            "sasl.mechanism": "PLAIN", "sasl.username": user, "sasl.password": password})
+
+
+def wait(futures):
+    for future in futures.values():
+        with contextlib.suppress(KafkaException):
+            future.result(30)
+
+
+@scenario
+def authentications_denials_and_changes_are_audited():
+    node = Node().start()
+    try:
+        admin, alice, intruder = node.client("admin"), node.client("alice"), node.client("alice", "wrong-" + PASSWORD)
+        for client in (admin, admin, alice):
+            wait(client.create_topics([NewTopic("orders", 1, 1)]))
+        acl = (ResourceType.TOPIC, "orders", ResourcePatternType.LITERAL, "User:alice", "*", AclOperation.READ, AclPermissionType.ALLOW)
+        wait(admin.create_acls([AclBinding(*acl)]))
+        wait(admin.delete_acls([AclBindingFilter(*acl)]))
+        with contextlib.suppress(KafkaException):
+            intruder.list_topics(timeout=2)
+        node.stop()
+        text = node.audit.read_text()
+    finally:
+        node.remove()
+    expect(PASSWORD in text, False, "a password is in the audit log")
+    fields = ("event", "outcome", "principal", "address", "action", "resource_type", "resource_name")
+    events = [tuple(event[field] for field in fields) for event in map(json.loads, text.splitlines())]
+    wanted = [
+        ("authentication", "success", "User:alice", "127.0.0.1", "PLAIN", None, None),
+        ("authentication", "failure", None, "127.0.0.1", "PLAIN", None, None),
+        ("authorization", "denied", "User:alice", "127.0.0.1", "CREATE", "TOPIC", "orders"),
+        ("change", "success", "User:admin", "127.0.0.1", "CreateTopics", "TOPIC", "orders"),
+        ("change", "failure", "User:admin", "127.0.0.1", "CreateTopics", "TOPIC", "orders"),
+        ("change", "success", "User:admin", "127.0.0.1", "CreateAcls", "TOPIC", "orders"),
+        ("change", "success", "User:admin", "127.0.0.1", "DeleteAcls", "TOPIC", "orders"),
+    ]
+    expect([event for event in wanted if event not in events], [], f"events that are missing from {events}")
+
+
+if __name__ == "__main__":
+    run_scenarios()

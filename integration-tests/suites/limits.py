@@ -1,0 +1,195 @@
+"""A node that is capped at 512 MiB serves 500 producers and 200 TLS consumers while oversized requests arrive.
+
+The cap is a memory cgroup below this process's own where one can be created, and RLIMIT_DATA otherwise. With --whole every
+consumer has to receive a whole 50 MB response, which takes minutes.
+"""
+
+import asyncio
+import contextlib
+import os
+import resource
+import ssl
+import struct
+import subprocess
+import sys
+import time
+from pathlib import Path
+
+from confluent_kafka import Producer
+
+from harness.admin import create_topic
+from harness.broker import Broker, free_ports
+from harness.report import expect, run_scenarios, scenario
+
+CAP = 512 << 20
+PRODUCERS, CONSUMERS, FETCH_BYTES = 500, 200, 50_000_000
+IS_WHOLE = "--whole" in sys.argv
+sys.argv = [word for word in sys.argv if word != "--whole"]
+
+
+def string(text):
+    return struct.pack(">h", len(text)) + text.encode()
+
+
+def array(items):
+    return struct.pack(">i", len(items)) + b"".join(items)
+
+
+def frame(key, version, body):
+    head = struct.pack(">hhi", key, version, 1) + string("limits")
+    return struct.pack(">i", len(head) + len(body)) + head + body
+
+
+def fetch(topic, partitions):
+    wanted = [struct.pack(">iqi", index, 0, FETCH_BYTES) for index in range(partitions)]
+    return frame(1, 4, struct.pack(">iiiib", -1, 500, 1, FETCH_BYTES, 0) + array([string(topic) + array(wanted)]))
+
+
+def oversized_requests():
+    """At the limit of items, and beyond it."""
+    for count in (10_000, 199_000, 1_000_000):
+        names = [string(f"n{number}") for number in range(count)]
+        yield frame(3, 4, array(names) + b"\0")
+        yield frame(15, 0, array(names))
+        yield frame(32, 1, array([b"\2" + string("read") + struct.pack(">i", -1)] * count) + b"\1")
+        yield frame(9, 3, string("g") + array([string("read") + array([struct.pack(">i", n) for n in range(count)])]))
+        yield fetch("read", count)
+
+
+@contextlib.contextmanager
+def memory_cap():
+    """Yields what the node's process calls before it starts."""
+    groups = dict(line.split(":", 2)[1:] for line in Path("/proc/self/cgroup").read_text().splitlines())
+    root, file = ("memory", "memory.limit_in_bytes") if "memory" in groups else ("", "memory.max")
+    group = Path("/sys/fs/cgroup", root, groups.get(root, "/").lstrip("/"), f"ottla-limits-{os.getpid()}")
+    try:
+        try:
+            group.mkdir()
+            with open(group / file, "r+") as limit:
+                limit.write(str(CAP))
+        except OSError:
+            print("capped by RLIMIT_DATA", file=sys.stderr)
+            yield lambda: resource.setrlimit(resource.RLIMIT_DATA, (CAP, CAP))
+        else:
+            print("capped by a cgroup", file=sys.stderr)
+            yield lambda: (group / "cgroup.procs").write_text(str(os.getpid()))
+    finally:
+        with contextlib.suppress(OSError):
+            group.rmdir()
+
+
+class Node(Broker):
+    def __init__(self):
+        super().__init__(settings={"auto.create.topics.enable": "false", "socket.listen.backlog.size": 1024})
+        self.tls_port, self.key = free_ports(1)[0], self.directory / "key.pem"
+        subprocess.run(["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes", "-days", "90",
+                        "-subj", "/CN=localhost", "-keyout", self.key, "-out", self.key], check=True, capture_output=True)
+
+    def properties(self):
+        found = super().properties()
+        for key in ("listeners", "advertised.listeners"):
+            found[key] += f",SSL://127.0.0.1:{self.tls_port}"
+        found["listener.security.protocol.map"] += ",SSL:SSL"
+        return {**found, "ssl.keystore.type": "PEM", "ssl.keystore.location": self.key}
+
+
+async def exchange(stream, request, on_bytes=lambda count: None):
+    """Sends a request and reads its response. Returns the response's size and its first bytes."""
+    reader, writer = stream
+    for start in range(0, len(request), 1 << 18):
+        writer.write(request[start:start + (1 << 18)])
+        await writer.drain()
+    size = left = struct.unpack(">i", await reader.readexactly(4))[0]
+    first = await reader.readexactly(min(size, 64))
+    left -= len(first)
+    while left:
+        part = await reader.read(min(left, 1 << 20))
+        if not part:
+            raise ConnectionError("closed inside a response")
+        left -= len(part)
+        on_bytes(len(part))
+    return size, first
+
+
+async def load(node, batch):
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    received, outcomes, unread = [0] * CONSUMERS, [], []
+
+    def connect(port=node.port, **options):
+        return asyncio.open_connection("127.0.0.1", port, **options)
+
+    async def produce():
+        stream = await connect()
+        data = array([string("written") + array([struct.pack(">ii", 0, len(batch)) + batch])])
+        request = frame(0, 3, struct.pack(">hhi", -1, -1, 60_000) + data)
+        for _ in range(2):
+            _, response = await exchange(stream, request)
+            expect(struct.unpack_from(">h", response, 25)[0], 0, "the error code of a batch")
+        stream[1].close()
+
+    async def consume(number):
+        def count(size):
+            received[number] += size
+
+        stream = await connect(node.tls_port, ssl=context)
+        try:
+            while True:
+                await exchange(stream, fetch("read", 1), count)
+        finally:
+            stream[1].transport.abort()
+
+    async def attack(request, reads):
+        stream = await connect()
+        unread.append(stream[1])
+        if not reads:
+            return stream[1].write(request)
+        try:
+            outcomes.append((await exchange(stream, request))[0])
+        except (ConnectionError, asyncio.IncompleteReadError):
+            outcomes.append(None)
+
+    requests = list(oversized_requests())
+    consumers = [asyncio.create_task(consume(number)) for number in range(CONSUMERS)]
+    attacks = [attack(request, True) for request in requests] + [attack(request, False) for request in requests[:3]]
+    await asyncio.gather(*(produce() for _ in range(PRODUCERS)), *attacks)
+    while min(received) < (FETCH_BYTES * 0.98 if IS_WHOLE else 1_000_000) and not any(task.done() for task in consumers):
+        await asyncio.sleep(0.2)
+    expect([task.exception() for task in consumers if task.done()], [], "consumers that failed")
+    for task in consumers:
+        task.cancel()
+    for writer in unread:
+        writer.transport.abort()
+    print(f"consumed {sum(received) / 1e9:.1f} GB; response sizes: {outcomes}", file=sys.stderr)
+    expect(outcomes.count(None) >= 5, True, "requests beyond the limit are rejected")
+    expect(len(outcomes) - outcomes.count(None) >= 5, True, "the other requests get responses")
+
+
+@scenario
+def a_capped_node_stays_up_under_load_and_oversized_requests():
+    with memory_cap() as enter:
+        node = Node()
+        node.process_options = {"preexec_fn": enter}
+        try:
+            node.start()
+            for topic in ("read", "written"):
+                create_topic(node.address, topic)
+            producer = Producer({"bootstrap.servers": node.address, "message.max.bytes": 1_040_000, "batch.num.messages": 1})
+            for _ in range(55):
+                producer.produce("read", os.urandom(1_000_000))
+            expect(producer.flush(60), 0, "records not acknowledged")
+            with open(node.data / "read-0" / f"{0:020}.log", "rb") as log:
+                head = log.read(12)
+                batch = head + log.read(struct.unpack_from(">i", head, 8)[0])
+            began = time.monotonic()
+            asyncio.run(asyncio.wait_for(load(node, batch), 900 if IS_WHOLE else 200))
+            expect(node.running(), True, "the node runs")
+            peak = int(Path(f"/proc/{node.pid}/status").read_text().split("VmHWM:")[1].split()[0]) >> 10
+            print(f"peak RSS {peak} MiB after {time.monotonic() - began:.0f} s", file=sys.stderr)
+        finally:
+            print(node.log_tail(10), file=sys.stderr)
+            node.remove()
+
+
+if __name__ == "__main__":
+    run_scenarios()
