@@ -58,8 +58,9 @@ class Browser:
 
     def row(self, first):
         """The cells of the table's row that begins with a text."""
-        for row in self.find("tbody tr"):
-            cells = [cell.text for cell in row.find_elements(By.TAG_NAME, "td")]
+        # In one call: the page replaces its tables every few seconds.
+        script = "return [...document.querySelectorAll('tbody tr')].map(r => [...r.cells].map(c => c.innerText.trim()))"
+        for cells in self.driver.execute_script(script):
             if cells and cells[0].split("\n")[0] == first:
                 return cells
         raise AssertionError(f"no row {first!r} in {self.text()[:2000]!r}")

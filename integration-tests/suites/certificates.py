@@ -8,6 +8,7 @@ import secrets
 import socket
 import ssl
 import subprocess
+import sys
 import tempfile
 from dataclasses import dataclass
 from datetime import datetime, timedelta, timezone
@@ -221,7 +222,7 @@ def constraints():
     client(issue("subject-outside", team, subject="/O=Other/CN=alice"), REJECT)
     client(issue("subject-excluded-in-another-spelling", team, subject="/O=Team/OU=STA\ufb00 /CN=alice"), REJECT)
     policy = CA + "certificatePolicies=1.2.3.4\npolicyMappings=1.2.3.4:1.2.3.5\npolicyConstraints=requireExplicitPolicy:0\n"
-    strict = issue("strict", "root", policy + "inhibitAnyPolicy=0")
+    strict = issue("strict", "root", policy + "inhibitAnyPolicy=critical,0")
     for name, policies, verdict in (("mapped", "1.2.3.5", ACCEPT), ("unmapped", "1.2.3.4", REJECT), ("any", "2.5.29.32.0", REJECT)):
         client(issue(f"required-policy-{name}", strict, f"certificatePolicies={policies}"), verdict)
     client(issue("required-policy-missing", strict), REJECT)
@@ -249,7 +250,8 @@ def algorithms():
     issue("client-key-rsa-2560", key="-newkey rsa:2560")
     case("server-key-rsa-2560", store("keystore", "client-key-rsa-2560.pem"), None, NoStart("2560 bits, which is not"), ACCEPT)
     client("client-key-rsa-2560", ACCEPT)
-    case("server-key-p521-in-pem", store("keystore", "p521-root.pem"), None, ACCEPT)
+    client(issue("client-key-p521", key=curve("P-521")), ACCEPT)
+    case("server-key-p521-in-pem", store("keystore", "client-key-p521.pem"), None, ACCEPT)
 
 
 def keytool_keys():
@@ -260,7 +262,7 @@ def keytool_keys():
         ("p384", "EC -groupname secp384r1", [ACCEPT], [ACCEPT]),
         ("p521", "EC -groupname secp521r1", [ACCEPT], [ACCEPT]),
         ("ed25519", "Ed25519", [ACCEPT], [ACCEPT]),
-        ("ed448", "Ed448", [NoStart("an Ed448 key, which is not supported"), ACCEPT], [REJECT, ACCEPT]),
+        ("ed448", "Ed448", [NoStart("an Ed448 key, which is not supported"), REJECT], [REJECT]),
     ):
         own = f"client-key-keytool-{name}"
         keytool(f"-genkeypair -keyalg {algorithm} -dname CN={own} -keystore {own}.p12 -storepass {PASSWORD}")
@@ -333,7 +335,8 @@ class Node(Broker):
             try:
                 with context.wrap_socket(plain) as secure:
                     return bool(request(secure, API_VERSIONS, 0))
-            except (ssl.SSLError, ConnectionError):
+            except (ssl.SSLError, ConnectionError) as error:
+                print(f"{version}, client {one.client}: {error}", file=sys.stderr)
                 return False
 
 

@@ -16,8 +16,8 @@ import time
 from pathlib import Path
 
 from confluent_kafka import Producer
+from confluent_kafka.admin import AdminClient, NewTopic
 
-from harness.admin import create_topic
 from harness.broker import Broker, free_ports
 from harness.report import expect, run_scenarios, scenario
 
@@ -172,8 +172,9 @@ def a_capped_node_stays_up_under_load_and_oversized_requests():
         node.process_options = {"preexec_fn": enter}
         try:
             node.start()
-            for topic in ("read", "written"):
-                create_topic(node.address, topic)
+            admin = AdminClient({"bootstrap.servers": node.address})
+            for created in admin.create_topics([NewTopic(name, 1, 1) for name in ("read", "written")]).values():
+                created.result(30)
             producer = Producer({"bootstrap.servers": node.address, "message.max.bytes": 1_040_000, "batch.num.messages": 1})
             for _ in range(55):
                 producer.produce("read", os.urandom(1_000_000))

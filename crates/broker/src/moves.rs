@@ -526,8 +526,9 @@ impl Broker {
         let name = log_name(partition);
         let (from, to) = (copy.target.path.join(&copy.dir_name), copy.target.path.join(name));
         if self.disk().exists(&to)? {
-            let what = format!("{} is in the way; remove it", to.display());
-            return Err(std::io::Error::other(what).into());
+            // An earlier move away from there could not delete it.
+            let named = (&*partition.name.topic, partition.name.index);
+            self.try_set_aside(&copy.target, named, "has an old log where it is moved to")?;
         }
         let now = self.env().now();
         let Some(log) = copy.log.as_mut() else { return Ok(false) };

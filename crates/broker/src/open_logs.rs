@@ -321,7 +321,7 @@ impl Broker {
         }
     }
 
-    fn try_set_aside(
+    pub(crate) fn try_set_aside(
         &self,
         directory: &Directory,
         (topic, index): (&str, PartitionIndex),

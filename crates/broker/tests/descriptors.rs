@@ -155,17 +155,34 @@ fn run(disk: &MemDisk, fault: Fault, case: &str) -> bool {
     is_reached
 }
 
-#[test]
-fn no_operation_that_needs_a_descriptor_takes_a_directory_offline() {
-    use OpKind::{Create, List, Lock, Open, RemoveDir, SyncDir};
+/// Lets each operation of a kind fail in turn: once, and from then on.
+fn sweep(kind: OpKind) {
     let base = prepared();
-    for kind in [Open, Create, List, SyncDir, RemoveDir, Lock] {
-        for times in [1, u64::MAX] {
-            let is_reached = |after: &u64| {
-                let case = format!("{kind:?} fails {times} times after {after}");
-                run(&base.crash_keep_all(), Fault::on(kind).after(*after).times(times), &case)
-            };
-            assert!((0..).take_while(is_reached).count() > 0, "{kind:?} is never used");
-        }
+    for times in [1, u64::MAX] {
+        let is_reached = |after: &u64| {
+            let case = format!("{kind:?} fails {times} times after {after}");
+            run(&base.crash_keep_all(), Fault::on(kind).after(*after).times(times), &case)
+        };
+        assert!((0..).take_while(is_reached).count() > 0, "{kind:?} is never used");
     }
+}
+
+#[test]
+fn opening_a_file_may_find_no_descriptor() {
+    sweep(OpKind::Open);
+}
+
+#[test]
+fn creating_a_file_may_find_no_descriptor() {
+    sweep(OpKind::Create);
+}
+
+#[test]
+fn syncing_a_directory_may_find_no_descriptor() {
+    sweep(OpKind::SyncDir);
+}
+
+#[test]
+fn listing_removing_or_locking_a_directory_may_find_no_descriptor() {
+    [OpKind::List, OpKind::RemoveDir, OpKind::Lock].into_iter().for_each(sweep);
 }

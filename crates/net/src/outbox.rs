@@ -274,13 +274,21 @@ impl Outbox {
         tls: &mut Session,
         written: &mut Written,
     ) -> Poll<Result<(), CloseReason>> {
+        let failed = |error| CloseReason::Socket(io::Error::other::<rustls::Error>(error));
+        // A large part in memory needs no copy into the shared buffer.
+        if let Some(Part::Bytes(bytes)) = self.parts.front()
+            && let Some(plaintext) = bytes.get(..WRITE_BYTES)
+        {
+            tls.encrypt(plaintext).map_err(failed)?;
+            self.consume(WRITE_BYTES);
+            return Poll::Ready(Ok(()));
+        }
         PLAINTEXT.with_borrow_mut(|plaintext| {
             let (len, waits) = self.fill(cx, plaintext, written)?;
             if len == 0 && waits {
                 return Poll::Pending;
             }
-            let encrypted = tls.encrypt(plaintext.get(..len).unwrap_or_default());
-            Poll::Ready(encrypted.map_err(|error| CloseReason::Socket(io::Error::other(error))))
+            Poll::Ready(tls.encrypt(plaintext.get(..len).unwrap_or_default()).map_err(failed))
         })
     }
 

@@ -30,7 +30,7 @@ use rustls::crypto::{CryptoProvider, ring};
 use rustls::kernel::KernelConnection;
 use rustls::pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
 use rustls::server::WebPkiClientVerifier;
-use rustls::unbuffered::ConnectionState;
+use rustls::unbuffered::{ConnectionState, UnbufferedStatus};
 use rustls::{
     ClientConfig, ConnectionTrafficSecrets, ContentType, RootCertStore, ServerConfig,
     SupportedProtocolVersion, version,
@@ -387,9 +387,9 @@ impl RawClient {
         let mut client = UnbufferedClientConnection::new(Arc::new(config), name).unwrap();
         let (mut socket, mut received) = (connect(running.address).await, Vec::new());
         loop {
-            let status = client.process_tls_records(&mut received);
+            let UnbufferedStatus { discard, state } = client.process_tls_records(&mut received);
             let mut is_blocked = false;
-            match status.state.unwrap() {
+            match state.unwrap() {
                 ConnectionState::EncodeTlsData(mut message) => {
                     let mut record = [0; 4096];
                     let len = message.encode(&mut record).unwrap();
@@ -399,7 +399,7 @@ impl RawClient {
                 ConnectionState::BlockedHandshake => is_blocked = true,
                 _ => break,
             }
-            received.drain(..status.discard);
+            received.drain(..discard);
             if is_blocked {
                 assert!(socket.read_buf(&mut received).await.unwrap() > 0);
             }

@@ -224,9 +224,12 @@ fn a_broker_joins_with_client_credentials_and_renews_its_token() {
     let (provider, runtime) = (Provider::start("oauth-nodes"), ottla_server::runtime().unwrap());
     let both = "controller.listener.names=SECURE\nsasl.mechanism.controller.protocol=OAUTHBEARER\n\
                 broker.heartbeat.interval.ms=200";
+    // A voter's port must be known before it starts. These are below the ports that the kernel assigns.
+    let mut ports = 21_000 + u16::try_from(std::process::id() % 4000).unwrap()..32_000;
+    let port = ports.find(|port| TcpListener::bind(("127.0.0.1", *port)).is_ok()).unwrap();
     let lines = format!(
-        "{both}\nprocess.roles=controller\nlisteners=SECURE://127.0.0.1:0\n\
-         controller.quorum.voters=1@127.0.0.1:0"
+        "{both}\nprocess.roles=controller\nlisteners=SECURE://127.0.0.1:{port}\n\
+         controller.quorum.voters=1@127.0.0.1:{port}"
     );
     let controller = provider.node(1, &lines, &runtime).unwrap();
     let lines = format!(
