@@ -1,6 +1,7 @@
 //! The little of DER that key stores need beyond the crates that read certificates.
 
 pub(crate) const SEQUENCE: u8 = 0x30;
+pub(crate) const SET: u8 = 0x31;
 pub(crate) const OCTET_STRING: u8 = 0x04;
 pub(crate) const OBJECT_ID: u8 = 0x06;
 pub(crate) const INTEGER: u8 = 0x02;

@@ -221,9 +221,7 @@ impl Node {
         let start = StartBroker {
             env: Arc::clone(&env) as _,
             disk,
-            open_files: OpenFiles::new(
-                usize::try_from(descriptors.log_files).unwrap_or(usize::MAX),
-            ),
+            open_files: OpenFiles::new(descriptors.log_files.try_into().unwrap_or(usize::MAX)),
             config: Arc::clone(&config),
             dirs,
             advertised: bound.advertised(&config),

@@ -124,12 +124,7 @@ fn begin(ctx: &Context<'_>, request: ShareFetchRequest) -> Result<Fetching, Erro
         ctx.broker.release_shares(&member, &session, ctx.now);
     }
     let targets = if takes { targets(ctx, &member, &session, epoch) } else { Vec::new() };
-    if session.partitions.len() > UNCHECKED_PARTITIONS_MAX {
-        session.partitions.retain(|(topic, index)| {
-            ctx.image.partition(*topic, ottla_protocol::ids::PartitionIndex(*index)).is_some()
-        });
-        session.partitions.shrink_to_fit();
-    }
+    evict_unknown_partitions(ctx, &mut session);
     let bytes_max = request.max_bytes.min(ctx.broker.config().get(keys::FETCH_MAX_BYTES));
     let is_single = request.share_acquire_mode == RECORD_LIMIT;
     Ok(Fetching {
@@ -146,6 +141,16 @@ fn begin(ctx: &Context<'_>, request: ShareFetchRequest) -> Result<Fetching, Erro
         settings,
         deadline: ctx.deadline(if takes { request.max_wait_ms } else { 0 }),
     })
+}
+
+/// Bounds a large session by the partitions that exist.
+fn evict_unknown_partitions(ctx: &Context<'_>, session: &mut ShareSession) {
+    if session.partitions.len() > UNCHECKED_PARTITIONS_MAX {
+        session.partitions.retain(|(topic, index)| {
+            ctx.image.partition(*topic, ottla_protocol::ids::PartitionIndex(*index)).is_some()
+        });
+        session.partitions.shrink_to_fit();
+    }
 }
 
 /// The partitions of a session, each of which has its turn to be the first.

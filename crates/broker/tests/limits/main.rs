@@ -125,16 +125,7 @@ fn excessive(elements: Elements, bytes_max: usize) -> Vec<String> {
                     true => node.connect(),
                     false => node.connect_controller(),
                 };
-                let began = std::time::Instant::now(); //TMP
                 let peak = peak_of(|| client.send(&node, frame.clone()));
-                if began.elapsed().as_millis() > 300 || peak > bytes_max / 2 {
-                    eprintln!(
-                        "{what} {elements:?}: {} ms, {} B/item, {:?}",
-                        began.elapsed().as_millis(),
-                        peak / COUNT,
-                        client.connection.should_close()
-                    );
-                } //TMP
                 if peak > bytes_max {
                     found.push(format!("{what} took {peak} bytes"));
                 }

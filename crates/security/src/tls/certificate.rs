@@ -7,6 +7,8 @@ use x509_parser::der_parser::asn1_rs::{Any, Oid, Tag};
 use x509_parser::prelude::{FromDer, GeneralName, X509Certificate, X509Name};
 use x509_parser::x509::AttributeTypeAndValue;
 
+use crate::der;
+
 /// Who a certificate is for, and how long.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Names {
@@ -129,7 +131,36 @@ impl Names {
 }
 
 pub(super) fn parse(der: &[u8]) -> Option<X509Certificate<'_>> {
-    X509Certificate::from_der(der).ok().map(|(_, certificate)| certificate)
+    let (_, certificate) = X509Certificate::from_der(der).ok()?;
+    let is_valid = is_well_formed(certificate.subject()) && is_well_formed(certificate.issuer());
+    is_valid.then_some(certificate)
+}
+
+/// `x509-parser` drops everything from the first attribute that it cannot read, and accepts several
+/// encodings of one attribute. Either would change the principal.
+fn is_well_formed(name: &X509Name<'_>) -> bool {
+    count_attributes(name.as_raw()) == Some(name.iter_attributes().count())
+}
+
+/// `None` if the name is malformed.
+fn count_attributes(name: &[u8]) -> Option<usize> {
+    const CLASS_BITS: u8 = 0xc0;
+    let (mut parts, _) = der::read(der::SEQUENCE, name)?;
+    let mut count = 0;
+    while !parts.is_empty() {
+        let mut part;
+        (part, parts) = der::read(der::SET, parts).filter(|(part, _)| !part.is_empty())?;
+        while !part.is_empty() {
+            let attribute;
+            (attribute, part) = der::read(der::SEQUENCE, part)?;
+            let (id, value) = der::read(der::OBJECT_ID, attribute)?;
+            let (_, rest) = der::read(*value.first().filter(|tag| *tag & CLASS_BITS == 0)?, value)?;
+            let mut arcs = id.split_inclusive(|byte| *byte < 0x80);
+            let is_minimal = *id.last()? < 0x80 && arcs.all(|arc| !arc.starts_with(&[0x80]));
+            count += (is_minimal && rest.is_empty()).then_some(1)?;
+        }
+    }
+    Some(count)
 }
 
 /// An object identifier as dotted decimals. The conversion takes quadratic time, so an identifier
@@ -198,7 +229,7 @@ fn attribute(attribute: &AttributeTypeAndValue<'_>) -> String {
         (Some((_, keyword)), Some(text)) => format!("{keyword}={}", escaped(&text)),
         (keyword, _) => {
             let mut out = format!("{}=#", keyword.map_or(id.as_str(), |(_, keyword)| keyword));
-            for byte in crate::der::value(value.tag().0 as u8, value.data) {
+            for byte in der::value(value.tag().0 as u8, value.data) {
                 // Writing into a string does not fail.
                 let _ = write!(out, "{byte:02x}");
             }
@@ -249,6 +280,25 @@ fn escaped(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_name_that_the_parser_truncates_or_normalizes_is_malformed() {
+        let part = |id: &[u8], tag| {
+            let attribute = [der::value(der::OBJECT_ID, id), der::value(tag, b"admin")].concat();
+            der::value(der::SET, &der::value(der::SEQUENCE, &attribute))
+        };
+        let admin = part(&[0x55, 4, 3], 0x0c);
+        for (second, want) in [
+            (admin.clone(), true),
+            ([der::value(der::SET, &[]), admin.clone()].concat(), false),
+            (part(&[0x55, 4, 0x80, 3], 0x0c), false),
+            (part(&[0x55, 4, 3], 0x8c), false),
+        ] {
+            let name = der::value(der::SEQUENCE, &[admin.clone(), second].concat());
+            let (_, parsed) = X509Name::from_der(&name).unwrap();
+            assert_eq!(is_well_formed(&parsed), want, "{name:02x?}");
+        }
+    }
 
     #[test]
     fn renewal_is_overdue_in_the_last_quarter() {

@@ -72,7 +72,7 @@ impl<'a> NameConstraints<'a> {
         if certificate.subject().iter().next().is_some() {
             names.push(GeneralName::DirectoryName(certificate.subject().clone()));
         }
-        if names.len() * (self.permitted.len() + self.excluded.len()) > COMPARISONS_MAX {
+        if weight(&names) * (weight(&self.permitted) + weight(&self.excluded)) > COMPARISONS_MAX {
             return Err("has too many names to check against its CA's nameConstraints".to_owned());
         }
         let Some(name) = names.iter().find(|name| !self.allow(name)) else { return Ok(()) };
@@ -95,6 +95,15 @@ impl<'a> NameConstraints<'a> {
             && (permitted.peek().is_none()
                 || permitted.any(|base| is_within(name, base) == Some(true)))
     }
+}
+
+/// The number of names, in which a directory name counts once per 100 bytes: each comparison normalizes it.
+fn weight(names: &[GeneralName<'_>]) -> usize {
+    let weight_of = |name: &GeneralName<'_>| match name {
+        GeneralName::DirectoryName(name) => name.as_raw().len().div_ceil(100),
+        _ => 1,
+    };
+    names.iter().map(weight_of).sum()
 }
 
 fn subtrees(mut list: &[u8]) -> Option<Vec<GeneralName<'_>>> {
