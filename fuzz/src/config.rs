@@ -33,7 +33,8 @@ pub fn config(data: &[u8]) {
         assert!(!key.is_empty());
     }
     let _ = Section::parse(&text);
-    let _ = Section::find_in_file(&text, &["KafkaServer"], &|name| name.get(1..).map(str::to_owned));
+    let _ =
+        Section::find_in_file(&text, &["KafkaServer"], &|name| name.get(1..).map(str::to_owned));
     let Ok(properties) = properties::parse(&text) else { return };
     let pairs: Vec<_> = properties.iter().map(|p| (p.key.as_str(), p.value.as_str())).collect();
     let again = properties::parse(&properties::render(pairs.iter().copied()));

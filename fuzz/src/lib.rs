@@ -32,8 +32,8 @@ pub use kerberos::kerberos;
 pub use log::log;
 pub use messages::{message, request};
 pub use node::node;
-pub use trust::trust;
 pub use records::records;
+pub use trust::trust;
 
 /// One fuzz target.
 pub struct Target {

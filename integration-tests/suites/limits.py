@@ -24,6 +24,7 @@ from harness.report import expect, run_scenarios, scenario
 CAP = 512 << 20
 PRODUCERS, CONSUMERS, FETCH_BYTES = 500, 200, 50_000_000
 IS_WHOLE = "--whole" in sys.argv
+CONSUMED_BYTES = FETCH_BYTES * 0.98 if IS_WHOLE else 1_000_000
 sys.argv = [word for word in sys.argv if word != "--whole"]
 
 
@@ -93,7 +94,7 @@ class Node(Broker):
         return {**found, "ssl.keystore.type": "PEM", "ssl.keystore.location": self.key}
 
 
-async def exchange(stream, request, on_bytes=lambda count: None):
+async def exchange(stream, request, on_bytes=None):
     """Sends a request and reads its response. Returns the response's size and its first bytes."""
     reader, writer = stream
     for start in range(0, len(request), 1 << 18):
@@ -107,7 +108,8 @@ async def exchange(stream, request, on_bytes=lambda count: None):
         if not part:
             raise ConnectionError("closed inside a response")
         left -= len(part)
-        on_bytes(len(part))
+        if on_bytes:
+            await on_bytes(len(part))
     return size, first
 
 
@@ -129,8 +131,10 @@ async def load(node, batch):
         stream[1].close()
 
     async def consume(number):
-        def count(size):
+        async def count(size):
             received[number] += size
+            if received[number] >= CONSUMED_BYTES:
+                await asyncio.sleep(2)  # It stays a slow reader, and leaves this process's CPU to the other clients.
 
         stream = await connect(node.tls_port, ssl=context)
         try:
@@ -153,7 +157,7 @@ async def load(node, batch):
     consumers = [asyncio.create_task(consume(number)) for number in range(CONSUMERS)]
     attacks = [attack(request, True) for request in requests] + [attack(request, False) for request in requests[:3]]
     await asyncio.gather(*(produce() for _ in range(PRODUCERS)), *attacks)
-    while min(received) < (FETCH_BYTES * 0.98 if IS_WHOLE else 1_000_000) and not any(task.done() for task in consumers):
+    while min(received) < CONSUMED_BYTES and not any(task.done() for task in consumers):
         await asyncio.sleep(0.2)
     expect([task.exception() for task in consumers if task.done()], [], "consumers that failed")
     for task in consumers:

@@ -44,12 +44,15 @@ const STRANGER_FREE_BYTES: usize = 4 << 10;
 
 /// Unread responses count as large from this size on. A consumer that pauses holds less.
 const LARGE_UNREAD_BYTES: usize = 3 * crate::OUTBOX_BYTES;
-/// Once other clients hold this many times [`Settings::unread_bytes_max`], a large response is not kept at all.
+/// Once other clients hold this many times [`Settings::unread_bytes_max`], a large response gets only one second.
 const UNREAD_HARD_FACTOR: usize = 4;
 
-/// The time that a client may hold memory while it is short: 5 s, and one more for each MiB that it has transferred.
-const fn time_under_pressure(transferred: usize) -> Duration {
-    Duration::from_secs(5 + (transferred >> 20) as u64)
+/// The seconds that a client may hold memory while it is short.
+const PRESSURE_SECONDS: u64 = 5;
+
+/// Each MiB that a client has transferred extends its time by one second.
+const fn time_under_pressure(seconds: u64, transferred: usize) -> Duration {
+    Duration::from_secs(seconds + (transferred >> 20) as u64)
 }
 
 /// What the connections of a listener share.
@@ -93,7 +96,7 @@ pub(crate) struct Driver {
     blocked_since: Option<Instant>,
     /// Its share of [`Shared::unread`].
     unread: usize,
-    /// Since when that share has been large, and its size then.
+    /// Since when that share has been large, and the bytes sent since then.
     large_since: Option<(Instant, usize)>,
     /// Since when the client has been sending a frame that holds a part of the request budget.
     receiving_since: Option<Instant>,
@@ -175,6 +178,9 @@ impl Driver {
         }
         if written.bytes > 0 {
             add(&metrics.bytes_out, written.bytes);
+            if let Some((_, sent)) = &mut self.large_since {
+                *sent = sent.saturating_add(written.bytes);
+            }
             self.last_active = now;
             self.blocked_since = None;
         }
@@ -310,15 +316,14 @@ impl Driver {
     ) -> Result<Option<Instant>, CloseReason> {
         let (shared, again) = (&self.shared, now + Duration::from_secs(1));
         let is_large = self.unread >= LARGE_UNREAD_BYTES;
-        self.large_since = is_large.then(|| self.large_since.unwrap_or((now, self.unread)));
-        if let Some((since, at_first)) = self.large_since {
+        self.large_since = is_large.then(|| self.large_since.unwrap_or((now, 0)));
+        if let Some((since, sent)) = self.large_since {
             let (all, max) =
                 (shared.unread.load(Ordering::Relaxed), shared.settings.unread_bytes_max);
-            let is_stalled = all > max
-                && now >= since + time_under_pressure(at_first.saturating_sub(self.unread));
-            if is_stalled
-                || all.saturating_sub(self.unread) > max.saturating_mul(UNREAD_HARD_FACTOR)
-            {
+            let others = all.saturating_sub(self.unread);
+            let is_critical = others > max.saturating_mul(UNREAD_HARD_FACTOR);
+            let seconds = if is_critical { 1 } else { PRESSURE_SECONDS };
+            if all > max && now >= since + time_under_pressure(seconds, sent) {
                 return Err(CloseReason::WriteStalled(now - since));
             }
             return Ok(Some(again));
@@ -329,7 +334,7 @@ impl Driver {
         else {
             return Ok(None);
         };
-        let after = time_under_pressure(got);
+        let after = time_under_pressure(PRESSURE_SECONDS, got);
         if waits == Waits::Bytes && now >= since + after && shared.budget.is_exhausted() {
             return Err(CloseReason::FrameStalled { len, got, after });
         }

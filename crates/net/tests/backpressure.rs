@@ -227,7 +227,7 @@ async fn large_unread_responses_are_dropped_while_memory_is_short() {
         clients.push(connect(running.address).await);
         send(clients.last_mut().unwrap(), &frame).await;
     }
-    // One exceeds the hard limit at once, and the other has five seconds.
+    // One has a second, because the other exceeds the hard limit. Then the other has five.
     for closed in [1, 2] {
         assert!(log.wait_closed(closed).await.iter().all(|reason| reason.contains("did not read")));
     }

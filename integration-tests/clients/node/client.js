@@ -177,7 +177,7 @@ const modes = {
   member: () => member(broker, rest[0], rest[3]),
 };
 modes[mode]().then(
-  () => process.exit(0),
+  () => process.stdout.write('', () => process.exit(0)), // Exiting at once would drop buffered output.
   (error) => {
     console.error(error);
     process.exit(1);

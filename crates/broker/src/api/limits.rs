@@ -1,5 +1,6 @@
 //! Limits on the size of one request. They bound the memory and the time that its handler needs.
 
+use ottla_protocol::ApiKey;
 use ottla_protocol::codec::{DecodeError, Decoder, Request};
 
 use super::{Row, Throttle};
@@ -69,7 +70,8 @@ pub(super) fn decode<R: Request>(
 pub(super) fn is_expensive(ctx: &Context<'_>, cost: usize) -> bool {
     let max =
         if is_data_path(ctx.request.row) { DATA_PATH_INLINE_COST_MAX } else { INLINE_COST_MAX };
-    cost > max && !is_control_plane(ctx)
+    // The request inside an Envelope passes admission by itself, and would wait for the Envelope's slot.
+    cost > max && !is_control_plane(ctx) && ctx.request.row.key != ApiKey::Envelope
 }
 
 fn is_data_path(row: &Row) -> bool {

@@ -32,12 +32,6 @@ pub(super) struct Produce;
 /// The first version by topic id.
 const BY_ID: i16 = 13;
 
-/// A larger request gains nothing from a shared write, and has to be subject to [`APPEND_US_MAX`].
-const BURST_BYTES_MAX: usize = 128 << 10;
-
-/// A request appends no further batch after this time, because a small compressed batch may inflate to gigabytes.
-const APPEND_US_MAX: u64 = 2_000_000;
-
 const SEVERAL_PRODUCERS: &str = "the request has transactional batches of several producer ids or \
                                  epochs: send each producer's batches in a request of their own";
 
@@ -65,12 +59,8 @@ impl Handler for Produce {
         // A request that decides whether the next ones may start goes by itself, after those that came before: a
         // verification holds them, a refusal with acks=0 closes the connection, a quota on time pauses it.
         let mut burst = ctx.burst;
-        let goes_alone = || {
-            transactional.is_some()
-                || acks == 0
-                || ctx.request.size > BURST_BYTES_MAX
-                || ctx.broker.quotas.is_set(Quota::Request)
-        };
+        let goes_alone =
+            || transactional.is_some() || acks == 0 || ctx.broker.quotas.is_set(Quota::Request);
         if let Some(burst) = burst.take_if(|_| goes_alone()) {
             burst.lock().append(ctx.broker, ctx.now);
         }
@@ -289,7 +279,7 @@ struct Parts {
 
 /// How far a partition's part of a request has come.
 enum Part {
-    /// The batch did not reach its partition.
+    /// There is no such partition here for this client.
     NotFound(ErrorCode),
     /// Its transaction's coordinator does not know of it.
     Unverified(ErrorCode),
@@ -321,9 +311,6 @@ impl Place<'_> {
             (Ok(_), Err(error)) => return Part::Unverified(error),
             (Ok(partition), Ok(guard)) => (partition, guard),
         };
-        if self.at != (0, 0) && ctx.elapsed_us() > APPEND_US_MAX {
-            return Part::NotFound(ErrorCode::RequestTimedOut);
-        }
         if self.all
             && let Err(error) = partition.check_in_sync()
         {

@@ -63,6 +63,8 @@ fn peak_of(work: impl FnOnce()) -> usize {
 
 /// Enough to be an expensive request.
 const COUNT: usize = 12_000;
+/// The most expensive item is a group of OffsetFetch.
+const ITEM_BYTES_MAX: usize = 1600;
 const PARTITIONS: i32 = 20;
 
 fn create_topics(node: &Node, names: impl Iterator<Item = String>, num_partitions: i32) {
@@ -144,17 +146,17 @@ fn excessive(elements: Elements, bytes_max: usize) -> Vec<String> {
 
 #[test]
 fn a_repeated_item_takes_bounded_memory() {
-    assert_eq!(excessive(Elements::Repeated, COUNT * 1500), [""; 0]);
+    assert_eq!(excessive(Elements::Repeated, COUNT * ITEM_BYTES_MAX), [""; 0]);
 }
 
 #[test]
 fn distinct_items_take_bounded_memory() {
-    assert_eq!(excessive(Elements::Distinct, COUNT * 1500), [""; 0]);
+    assert_eq!(excessive(Elements::Distinct, COUNT * ITEM_BYTES_MAX), [""; 0]);
 }
 
 #[test]
 fn a_long_name_is_not_copied_for_each_item() {
-    assert_eq!(excessive(Elements::BesideLongNames(30_000), COUNT * 1500), [""; 0]);
+    assert_eq!(excessive(Elements::BesideLongNames(30_000), COUNT * ITEM_BYTES_MAX), [""; 0]);
 }
 
 #[test]

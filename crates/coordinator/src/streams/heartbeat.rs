@@ -112,8 +112,8 @@ impl GroupShard {
             known.passing.standbys = step.standbys.or(known.passing.standbys);
             known.passing.shuts_down |= request.shutdown_application;
             if let Some(offsets) = &request.task_offsets {
-                let ends = request.task_end_offsets.clone().unwrap_or_default();
-                known.passing.offsets.insert(member.clone(), (offsets.clone(), ends));
+                let ends = detach_offsets(request.task_end_offsets.as_deref().unwrap_or_default());
+                known.passing.offsets.insert(member.clone(), (detach_offsets(offsets), ends));
             }
         }
         let revocation = Timer::Revocation { group, member };
@@ -781,4 +781,15 @@ fn told(tasks: &Tasks) -> Vec<TaskIds> {
         ..Default::default()
     });
     tasks.collect()
+}
+
+/// Copies task offsets, so that they do not keep the request's frame.
+fn detach_offsets(offsets: &[TaskOffset]) -> Vec<TaskOffset> {
+    let copy = |task: &TaskOffset| TaskOffset {
+        subtopology_id: detach(&task.subtopology_id),
+        partition: task.partition,
+        offset: task.offset,
+        ..TaskOffset::default()
+    };
+    offsets.iter().map(copy).collect()
 }
