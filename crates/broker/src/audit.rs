@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use crate::context::Context;
 
-/// What an event is about.
+/// The category of an event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum AuditKind {
@@ -57,11 +57,11 @@ impl<'a> AuditActor<'a> {
 /// One entry of the audit log. It contains no secret.
 #[derive(Debug, Clone, Copy)]
 pub struct AuditEvent<'a> {
-    /// What it is about.
+    /// The category.
     pub kind: AuditKind,
     /// How it ended.
     pub outcome: AuditOutcome,
-    /// Who caused it.
+    /// The client.
     pub actor: AuditActor<'a>,
     /// The SASL mechanism, the denied operation, or the API of the change.
     pub action: &'a str,

@@ -7,11 +7,11 @@ use ottla_broker::audit::{AuditActor, AuditEvent, AuditKind, AuditOutcome};
 use ottla_broker::peers::Person;
 use ottla_client::text::escape;
 
-/// What happened to a login or its session.
+/// An authentication result, or the end of a session.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum SessionEvent {
     LoggedIn,
-    /// The principal is only the claim of whoever tried.
+    /// The principal is unverified.
     Rejected(&'static str),
     Ended(&'static str),
 }
@@ -23,7 +23,7 @@ pub(crate) enum Action<'a> {
     ResetOffsets { group: &'a str, to: &'a str },
 }
 
-/// What came of an [`Action`].
+/// The result of an [`Action`].
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Outcome<'a> {
     Succeeded,
