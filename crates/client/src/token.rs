@@ -72,7 +72,7 @@ impl Provider {
         }))
     }
 
-    /// Who the client is, for messages.
+    /// The identity of the client, for messages.
     pub(super) fn client(&self) -> &str {
         match &self.0 {
             Source::File(_) => "the bearer of the token",

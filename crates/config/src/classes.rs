@@ -7,7 +7,7 @@ use crate::def::{KeyDef, Type};
 use crate::keys::Kind;
 use crate::value::trim;
 
-/// What Ottla does with the class that a setting names.
+/// The handling of the Java class that a setting names.
 #[derive(Clone, Copy)]
 enum Rule {
     /// The class takes part in authentication, authorization or policy. Only these built-in classes are accepted.

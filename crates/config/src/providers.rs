@@ -33,9 +33,9 @@ pub trait Host {
 pub struct Expanded {
     /// The value with the placeholders of declared providers replaced.
     pub text: String,
-    /// What the providers returned.
+    /// The values that the providers returned.
     pub values: Vec<String>,
-    /// What is between the braces of each `${...}` that names no declared provider.
+    /// The text between the braces of each `${...}` that names no declared provider.
     pub unresolved: Vec<String>,
 }
 
@@ -98,7 +98,7 @@ pub fn unresolved_credential(key: &str) -> ConfigError {
     ))
 }
 
-/// What is between the braces of each `${...}`.
+/// The text between the braces of each `${...}`.
 pub(crate) fn placeholders(mut text: &str) -> impl Iterator<Item = &str> {
     std::iter::from_fn(move || {
         let (_, inner, after) = split_placeholder(text)?;

@@ -19,7 +19,7 @@ const REDACTED_BYTES_MIN: usize = 4;
 /// Most line numbers in one warning.
 const LINES_MAX: usize = 5;
 
-/// What config providers returned, by the name of the setting.
+/// The values that config providers returned, by setting name.
 #[derive(Clone, Default)]
 pub(crate) struct Provided(BTreeMap<String, Vec<String>>);
 

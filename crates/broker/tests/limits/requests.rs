@@ -5,7 +5,7 @@ use ottla_protocol::Uuid;
 
 use crate::schema::{Field, Message, Type};
 
-/// What the elements of the long array are.
+/// The kind of elements in the long array.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Elements {
     /// The same existing topic, partition or group.

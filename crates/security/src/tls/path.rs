@@ -210,7 +210,7 @@ impl Search<'_> {
     }
 }
 
-/// What the CAs of a path impose on the certificates below them.
+/// The constraints that the CAs of a path impose on the certificates below them.
 struct Limits<'a> {
     role: Role,
     intermediates_left: u32,

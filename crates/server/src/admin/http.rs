@@ -38,7 +38,7 @@ pub(super) struct Limits {
     head_time: Duration,
     /// For handling a request, and again for the client to read the response.
     response_time: Duration,
-    /// Of all responses that clients have yet to read. One response alone may be larger.
+    /// The budget for all unread responses. One response alone may be larger.
     unread_bytes: u64,
 }
 
