@@ -6,6 +6,7 @@ consumer has to receive a whole 50 MB response, which takes minutes.
 
 import asyncio
 import contextlib
+import json
 import os
 import resource
 import ssl
@@ -13,6 +14,7 @@ import struct
 import subprocess
 import sys
 import time
+import urllib.request
 from pathlib import Path
 
 from confluent_kafka import Producer
@@ -169,31 +171,59 @@ async def load(node, batch):
     expect(len(outcomes) - outcomes.count(None) >= 5, True, "the other requests get responses")
 
 
-@scenario
-def a_capped_node_stays_up_under_load_and_oversized_requests():
+@contextlib.contextmanager
+def capped_node(*topics):
     with memory_cap() as enter:
         node = Node()
         node.process_options = {"preexec_fn": enter}
         try:
             node.start()
             admin = AdminClient({"bootstrap.servers": node.address})
-            for created in admin.create_topics([NewTopic(name, 1, 1) for name in ("read", "written")]).values():
+            for created in admin.create_topics([NewTopic(name, 1, 1) for name in topics]).values():
                 created.result(30)
-            producer = Producer({"bootstrap.servers": node.address, "message.max.bytes": 1_040_000, "batch.num.messages": 1})
-            for _ in range(55):
-                producer.produce("read", os.urandom(1_000_000))
-            expect(producer.flush(60), 0, "records not acknowledged")
-            with open(node.data / "read-0" / f"{0:020}.log", "rb") as log:
-                head = log.read(12)
-                batch = head + log.read(struct.unpack_from(">i", head, 8)[0])
-            began = time.monotonic()
-            asyncio.run(asyncio.wait_for(load(node, batch), 900 if IS_WHOLE else 200))
-            expect(node.running(), True, "the node runs")
-            peak = int(Path(f"/proc/{node.pid}/status").read_text().split("VmHWM:")[1].split()[0]) >> 10
-            print(f"peak RSS {peak} MiB after {time.monotonic() - began:.0f} s", file=sys.stderr)
+            yield node
         finally:
             print(node.log_tail(10), file=sys.stderr)
             node.remove()
+
+
+@scenario
+def a_capped_node_stays_up_under_load_and_oversized_requests():
+    with capped_node("read", "written") as node:
+        producer = Producer({"bootstrap.servers": node.address, "message.max.bytes": 1_040_000, "batch.num.messages": 1})
+        for _ in range(55):
+            producer.produce("read", os.urandom(1_000_000))
+        expect(producer.flush(60), 0, "records not acknowledged")
+        with open(node.data / "read-0" / f"{0:020}.log", "rb") as log:
+            head = log.read(12)
+            batch = head + log.read(struct.unpack_from(">i", head, 8)[0])
+        began = time.monotonic()
+        asyncio.run(asyncio.wait_for(load(node, batch), 900 if IS_WHOLE else 200))
+        expect(node.running(), True, "the node runs")
+        peak = int(Path(f"/proc/{node.pid}/status").read_text().split("VmHWM:")[1].split()[0]) >> 10
+        print(f"peak RSS {peak} MiB after {time.monotonic() - began:.0f} s", file=sys.stderr)
+
+
+def produce(node, topic, value, headers=None):
+    """Sends one gzip batch. Returns the delivery error's name, or None."""
+    errors = []
+    producer = Producer({"bootstrap.servers": node.address, "compression.type": "gzip", "message.max.bytes": 200_000_000, "log_level": 0})
+    producer.produce(topic, value, headers=headers, on_delivery=lambda error, _: errors.append(error and error.name()))
+    expect(producer.flush(120), 0, "undelivered records")
+    return errors[0]
+
+
+@scenario
+def small_batches_that_decompress_to_much_do_not_exhaust_a_capped_node():
+    with capped_node("bombs") as node:
+        expect(produce(node, "bombs", b"", [("", b"")] * 100_000), None, "many headers")
+        expect(produce(node, "bombs", bytes(40 << 20)), None, "a value of 40 MiB")
+        expect(produce(node, "bombs", bytes(100 << 20)) is None, False, "a value above an eighth of the memory is accepted")
+        expect(produce(node, "bombs", b"last"), None, "a small value")
+        with urllib.request.urlopen(f"http://127.0.0.1:{node.admin_port}/api/v1/topics/bombs/messages?from=start") as response:
+            headers, large, last = json.load(response)["records"]
+        expect((len(headers["headers"]), headers["headers_omitted"]), (1000, 99_000), "the headers in the console")
+        expect((large["too_large_until"], last["value"]["text"]), (1, "last"), "the large record and the one after it")
 
 
 if __name__ == "__main__":

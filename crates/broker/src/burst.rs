@@ -7,10 +7,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ottla_protocol::ids::Now;
-use ottla_storage::{ValidatedBatch, validate};
+use ottla_storage::ValidatedBatch;
 
 use crate::Broker;
-use crate::append::{Failure, after_append};
+use crate::append::{BatchValidator, Failure, after_append};
 use crate::partition::{AppendOutcome, Partition};
 
 /// A run is written when it has so many bytes: batches that are converted hold memory until then.
@@ -76,8 +76,10 @@ impl Burst {
         let mut waiting = std::mem::take(&mut self.waiting);
         waiting.sort_by_key(|one| (one.partition.name.topic_id, one.partition.name.index));
         let mut run = Run::default();
+        let mut validator = BatchValidator::default();
         for one in &waiting {
-            match validate(&one.records, &one.partition.produce_rules(one.version), now) {
+            let rules = one.partition.produce_rules(one.version);
+            match validator.validate(broker.env(), &one.records, &rules, now) {
                 Ok(batch) => {
                     if !run.takes(&one.partition, &batch) {
                         self.append_run(broker, &std::mem::take(&mut run), now);

@@ -7,7 +7,9 @@ use ottla_protocol::codec::Records;
 use ottla_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use ottla_protocol::messages::fetch_response::PartitionData;
 use ottla_protocol::messages::{FetchRequest, FetchResponse};
-use ottla_protocol::records::{BatchView, Record, TimestampType, WalkLimits, batches, records};
+use ottla_protocol::records::{
+    BatchView, Record, RecordError, TimestampType, WalkLimits, batches, records,
+};
 use ottla_protocol::{ErrorCode, Uuid};
 
 use crate::aborted::Aborted;
@@ -53,6 +55,16 @@ pub trait Sink {
 
     /// About so many records are to come.
     fn expect(&mut self, _records: u64) {}
+
+    /// The most bytes that a compressed batch may decompress to.
+    fn inflated_bytes_max(&self) -> u64 {
+        LIMITS.inflated_bytes_max
+    }
+
+    /// Reports that a batch exceeds that limit from `offset` on. Returns whether to skip it; otherwise the read fails.
+    fn skips_large_batch(&mut self, _: &TopicPartition, _offset: i64, _: &BatchView<'_>) -> bool {
+        false
+    }
 }
 
 /// Reads partitions from positions of their own.
@@ -262,7 +274,14 @@ fn each(
 ) -> Outcome<Next> {
     let kind = batch.header().timestamp_type();
     let broken = |error| Failure::Failed(format!("{partition}: {error}"));
-    for record in records(batch, &LIMITS).map_err(broken)? {
+    let inflated_bytes_max = sink.inflated_bytes_max().max(batch.size() as u64);
+    for record in records(batch, &WalkLimits { inflated_bytes_max }).map_err(broken)? {
+        let offset = batch.header().base_offset.0.max(*position);
+        if matches!(record, Err(RecordError::InflatedTooLarge { .. }))
+            && sink.skips_large_batch(partition, offset, batch)
+        {
+            break;
+        }
         let record = record.map_err(broken)?;
         if record.offset.0 < *position {
             continue;

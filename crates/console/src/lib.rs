@@ -63,6 +63,8 @@ pub struct Console {
     registry: Option<Registry>,
     large_bodies: Arc<Semaphore>,
     requests: Arc<Semaphore>,
+    /// Logins are checked one at a time, so they queue here and not in front of authenticated users.
+    logins: Arc<Semaphore>,
 }
 
 impl Console {
@@ -86,6 +88,7 @@ impl Console {
             registry,
             large_bodies: Arc::new(Semaphore::new(LARGE_BODIES_MAX)),
             requests: Arc::new(Semaphore::new(REQUESTS_MAX)),
+            logins: Arc::new(Semaphore::new(1)),
         })
     }
 
@@ -149,7 +152,8 @@ async fn serve(
         Err(problem) => return problem.into_response(),
     };
     let asked = Asked::new(peer, head, body);
-    let turn = Arc::clone(&console.requests).acquire_owned().await;
+    let queue = if asked.is_login() { &console.logins } else { &console.requests };
+    let turn = Arc::clone(queue).acquire_owned().await;
     // Looking at a large cluster takes a while, and health checks use this thread, too.
     let work = tokio::task::spawn_blocking(move || {
         let _held = (turn, large);

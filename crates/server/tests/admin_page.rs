@@ -67,6 +67,10 @@ fn the_console_is_there_and_health_is_found_under_its_usual_names() {
     let mut status = [0; 12];
     large.read_exact(&mut status).unwrap();
     assert_eq!(&status, b"HTTP/1.1 413");
+    let mut stalled = TcpStream::connect(address).unwrap();
+    write!(stalled, "POST /api/v1/session HTTP/1.1\r\nContent-Length: 10\r\n\r\n{{").unwrap();
+    stalled.read_exact(&mut status).unwrap();
+    assert_eq!(&status, b"HTTP/1.1 408");
     let lost = get(address, "/%3Cb%3E");
     assert!(lost.starts_with("HTTP/1.1 404 Not Found\r\ncontent-type: text/plain"), "{lost}");
     assert!(lost.ends_with("no such page; / is the console\n"), "{lost}");

@@ -190,9 +190,16 @@ pub struct ValidatedBatch<'a> {
     header: BatchHeader,
     header_bytes: [u8; BATCH_HEADER_LEN],
     payload: Cow<'a, [u8]>,
+    inflated_bytes: u64,
 }
 
 impl ValidatedBatch<'_> {
+    /// The size of the records after decompression.
+    #[must_use]
+    pub const fn inflated_bytes(&self) -> u64 {
+        self.inflated_bytes
+    }
+
     /// The header; base offset and leader epoch are not set yet.
     #[must_use]
     pub const fn header(&self) -> &BatchHeader {
@@ -269,7 +276,7 @@ pub fn validate<'a>(
         }
     }
     let header = BatchHeader::parse(&header_bytes).map_err(ProduceError::Malformed)?;
-    Ok(ValidatedBatch { header, header_bytes, payload })
+    Ok(ValidatedBatch { header, header_bytes, payload, inflated_bytes: summary.inflated_bytes })
 }
 
 fn only_batch<'a>(bytes: &'a [u8], rules: &ProduceRules) -> Result<BatchView<'a>, ProduceError> {

@@ -24,6 +24,9 @@ pub(super) struct OffsetFetch;
 /// The first version by topic id.
 const BY_ID: i16 = 10;
 
+/// The most groups of one request. A group takes ten times the memory of a partition.
+const GROUPS_MAX: usize = 50_000;
+
 impl Handler for OffsetFetch {
     type Request = OffsetFetchRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 1..=10;
@@ -36,6 +39,11 @@ impl Handler for OffsetFetch {
     }
 
     fn handle(ctx: &Context<'_>, request: OffsetFetchRequest) -> Reply<OffsetFetchResponse> {
+        if request.groups.len() > GROUPS_MAX {
+            let reason = format!("it has more than {GROUPS_MAX} groups");
+            ctx.broker.troubles.request_too_large(ctx, &reason);
+            return Reply::Close(reason);
+        }
         let version = ctx.version();
         let mut groups = offset_fetch_groups(&request, version);
         remove_repeats(&mut groups);

@@ -20,7 +20,7 @@ use parking_lot::Mutex;
 use super::produce_txn::{self, Guards};
 use super::verify::Verification;
 use super::{Handler, Operation, Reply, Rule, Wait};
-use crate::append::{Failure, append_batch};
+use crate::append::{BatchValidator, Failure, append_batch};
 use crate::burst::{Burst, Outcome, Ticket};
 use crate::context::Context;
 use crate::partition::{AppendOutcome, Partition, PartitionError};
@@ -117,8 +117,10 @@ impl InBurst {
         let topics = request.topic_data.iter().enumerate();
         let places =
             topics.flat_map(|(position, topic)| places(topic, position, request.acks == -1));
-        let parts =
-            places.map(|place| place.append(ctx, Ok(None), Some(&mut burst.lock()))).collect();
+        let validator = &mut BatchValidator::default();
+        let parts = places
+            .map(|place| place.append(ctx, validator, Ok(None), Some(&mut burst.lock())))
+            .collect();
         Self { request, burst: Arc::clone(burst), parts }
     }
 
@@ -137,8 +139,9 @@ impl InBurst {
 impl Step {
     /// Appends every part of a request.
     fn append(ctx: &Context<'_>, request: ProduceRequest, mut guards: Guards) -> Self {
+        let validator = &mut BatchValidator::default();
         Self::acknowledging(ctx, &request, |place| {
-            Some(place.append(ctx, guards.take(place.at), None))
+            Some(place.append(ctx, validator, guards.take(place.at), None))
         })
     }
 
@@ -303,6 +306,7 @@ impl Place<'_> {
     fn append(
         &self,
         ctx: &Context<'_>,
+        validator: &mut BatchValidator,
         guard: Result<Option<VerificationGuard>, ErrorCode>,
         burst: Option<&mut Burst>,
     ) -> Part {
@@ -321,8 +325,8 @@ impl Place<'_> {
             let ticket = burst.add(Arc::clone(&partition), records.clone(), ctx.version());
             return Part::InBurst(partition, ticket);
         }
-        let batch = (records.map_or(&[][..], |bytes| bytes), ctx.version());
-        let outcome = append_batch(ctx.broker, &partition, batch, guard, ctx.now);
+        let batch = (records.map_or(&[][..], |bytes| bytes), ctx.version(), guard);
+        let outcome = append_batch(ctx.broker, validator, &partition, batch, ctx.now);
         Part::Done(partition, outcome.map_err(Arc::new))
     }
 }

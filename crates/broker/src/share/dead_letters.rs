@@ -23,7 +23,7 @@ use ottla_protocol::{ErrorCode, Records};
 
 use super::{SharedPartition, settings};
 use crate::Broker;
-use crate::append::append_batch;
+use crate::append::{BatchValidator, append_batch};
 use crate::jobs::Job;
 use crate::partition::{Isolation, Partition, Read};
 use crate::peers::Line;
@@ -178,7 +178,8 @@ impl Broker {
         if let Err(error) = partition.check_in_sync() {
             return self.dead_letters_failed(work, &error.to_string());
         }
-        match append_batch(self, &partition, (batch, PRODUCE_VERSION), None, now) {
+        let validator = &mut BatchValidator::default();
+        match append_batch(self, validator, &partition, (batch, PRODUCE_VERSION, None), now) {
             Ok(outcome) => {
                 let wait = i64::try_from(self.dead_letter_timeout().as_millis());
                 let until = now.monotonic.plus_millis(wait.unwrap_or(i64::MAX));

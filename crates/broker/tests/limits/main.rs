@@ -227,3 +227,43 @@ fn a_parked_produce_request_releases_its_frame() {
     let response = client.answer::<m::ProduceRequest>(9).unwrap();
     assert_eq!(response.responses[0].partition_responses[0].error_code, ErrorCode::None.code());
 }
+
+#[test]
+fn a_produce_request_leaves_its_network_thread_when_it_decompresses_to_much() {
+    use m::produce_request::{PartitionProduceData, TopicProduceData};
+    use ottla_protocol::records::{BatchBuilder, BatchOptions, Compression};
+    let node = node();
+    let options = BatchOptions { compression: Compression::Zstd, ..BatchOptions::default() };
+    let mut batch = BatchBuilder::new(options);
+    let value = vec![0; 30 << 20];
+    batch.append(ottla_protocol::ids::Timestamp(1_700_000_000_000), None, Some(&value)).unwrap();
+    let records = Some(Records::Bytes(batch.build().unwrap().into()));
+    let mut next_offset = 0;
+    // Two batches fit into 64 MiB.
+    for (batches, blocking_runs) in [(2, 0), (4, 2)] {
+        let part = PartitionProduceData { records: records.clone(), ..Default::default() };
+        let partition_data = vec![part; batches];
+        let topic_data =
+            vec![TopicProduceData { name: "t".into(), partition_data, ..Default::default() }];
+        let request =
+            m::ProduceRequest { acks: 1, timeout_ms: 1000, topic_data, ..Default::default() };
+        let before = node.world.blocking_runs();
+        let response = node.connect().call(&node, 9, &request);
+        assert_eq!(node.world.blocking_runs() - before, blocking_runs);
+        for part in &response.responses[0].partition_responses {
+            assert_eq!((part.error_code, part.base_offset), (0, next_offset));
+            next_offset += 1;
+        }
+    }
+    assert_eq!(next_offset, 6);
+}
+
+#[test]
+fn an_offset_fetch_of_too_many_groups_is_rejected() {
+    let node = node();
+    let group = m::offset_fetch_request::OffsetFetchRequestGroup::default();
+    let request = m::OffsetFetchRequest { groups: vec![group; 50_001], ..Default::default() };
+    let mut client = node.connect();
+    client.send(&node, encode_request(8, 5, None, &request).unwrap().bytes.slice(4..));
+    assert!(client.connection.should_close().unwrap().contains("more than 50000 groups"));
+}

@@ -61,6 +61,7 @@ struct WorldState {
     gave_up: Option<String>,
     /// Since when a disk operation hangs, in milliseconds.
     hung_since: Option<i64>,
+    blocking_runs: usize,
 }
 
 impl World {
@@ -76,6 +77,7 @@ impl World {
             log_levels: None,
             gave_up: None,
             hung_since: None,
+            blocking_runs: 0,
         };
         Arc::new(Self {
             state: Mutex::new(state),
@@ -107,6 +109,11 @@ impl World {
     /// Why the process would have ended.
     pub(crate) fn gave_up(&self) -> Option<String> {
         self.state.lock().gave_up.clone()
+    }
+
+    /// How often a request has left its network thread.
+    pub(crate) fn blocking_runs(&self) -> usize {
+        self.state.lock().blocking_runs
     }
 
     /// Starts or ends a hung disk operation in every directory.
@@ -141,6 +148,11 @@ impl Env for World {
     }
 
     fn schedule(&self, _at: Monotonic) {}
+
+    fn run_blocking(&self, work: &mut dyn FnMut()) {
+        self.state.lock().blocking_runs += 1;
+        work();
+    }
 
     fn disk_stall(&self, _log_dir: &Path) -> Duration {
         let state = self.state.lock();

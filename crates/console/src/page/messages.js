@@ -62,18 +62,20 @@ const line = (data) => (data == null ? "none" : plain((data.text ?? `${data.base
 function one(record, form, topic) {
   const size = record.value?.size ?? 0;
   const isCut = size > (record.value?.text?.length ?? Infinity);
-  const copy = `ottla topic consume ${topic} --partition ${record.partition} --from offset:${record.offset} --max 1`;
+  const copy = `ottla topic consume ${topic} --partition ${record.partition} --from ${record.offset} --count 1`;
+  const tooLarge = record.too_large_until != null && `Too large to display, up to offset ${record.too_large_until}`;
   const details = h("details", { class: "record" }, h("summary", null,
     h("span", { class: "soft" }, `${record.partition}:${record.offset}`),
     h("span", { class: "soft time" }, moment(record.timestamp)),
-    h("code", { class: "key" }, line(record.key)), h("code", { class: "one" }, line(record.value))));
+    h("code", { class: "key" }, line(record.key)), h("code", { class: "one" }, tooLarge || line(record.value))));
   // Most records are never opened.
   details.addEventListener("toggle", () => add(details,
-    h("pre", null, plain(shown(record.value, form))),
+    h("pre", null, tooLarge || plain(shown(record.value, form))),
     record.headers.length > 0 && table([
       { name: "Header", show: (row) => h("code", null, shown(row.key, "text")) },
       { name: "Value", show: (row) => h("code", null, shown(row.value, "text")) },
     ], record.headers),
+    record.headers_omitted > 0 && h("p", { class: "soft" }, `${record.headers_omitted} more headers are not shown.`),
     h("p", { class: "soft" }, `${record.value?.schema == null ? "" : `Schema ${record.value.schema}, `}${bytes(size)}${isCut ? ", of which the start is shown" : ""}. `,
       h("button", { title: copy, click: () => navigator.clipboard?.writeText(copy) }, "Copy the command that reads it"))),
   { once: true });

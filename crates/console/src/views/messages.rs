@@ -15,7 +15,8 @@ use ottla_client::failure::Outcome;
 use ottla_client::offsets::{At, Isolation};
 use ottla_client::{Cluster as Kafka, TopicPartition};
 use ottla_protocol::ids::Monotonic;
-use ottla_protocol::records::{Record, TimestampType};
+use ottla_protocol::ids::Offset;
+use ottla_protocol::records::{BatchView, Record, TimestampType};
 use serde_json::{Value, json};
 
 use super::{Answered, Asked, Look};
@@ -33,8 +34,12 @@ const SHOWN_BYTES: usize = 4 << 10;
 const WHOLE_BYTES: usize = 4 << 20;
 /// Bytes of one answer, about; a record that goes beyond is the last one.
 const ANSWER_BYTES: usize = 32 << 20;
-/// What a key, a value or a header costs beside its bytes.
-const PART_BYTES: usize = 100;
+/// The memory of a key, a value or a header's part as JSON, beside its bytes.
+const PART_BYTES: usize = 1200;
+/// The most headers of a record that a response shows.
+const HEADERS_MAX: usize = 1000;
+/// The most bytes that a batch may decompress to. The console runs inside the broker.
+const INFLATED_BYTES_MAX: u64 = 32 << 20;
 
 /// Offsets of partitions.
 type Places = BTreeMap<TopicPartition, i64>;
@@ -243,7 +248,7 @@ impl Collected<'_> {
             }
             _ => shown(data),
         };
-        let headers = record.headers.iter().map(|header| {
+        let headers = record.headers.iter().take(HEADERS_MAX).map(|header| {
             json!({"key": shown(Some(&header.key)), "value": shown(header.value.as_deref())})
         });
         json!({
@@ -254,6 +259,7 @@ impl Collected<'_> {
             "key": read(record.key.as_deref()),
             "value": read(record.value.as_deref()),
             "headers": headers.collect::<Vec<Value>>(),
+            "headers_omitted": record.headers.len().saturating_sub(HEADERS_MAX),
         })
     }
 
@@ -291,6 +297,30 @@ impl Sink for Collected<'_> {
     fn flush(&mut self) -> Outcome {
         Ok(())
     }
+
+    fn inflated_bytes_max(&self) -> u64 {
+        INFLATED_BYTES_MAX
+    }
+
+    /// Shows one placeholder for the rest of the batch, also in a search, which could not look at it.
+    fn skips_large_batch(
+        &mut self,
+        partition: &TopicPartition,
+        offset: i64,
+        batch: &BatchView<'_>,
+    ) -> bool {
+        let (header, offset) = (batch.header(), Offset(offset));
+        let timestamp = header.max_timestamp;
+        let record = Record { offset, timestamp, key: None, value: None, headers: Vec::new() };
+        let mut row = self.show(partition, &record, header.timestamp_type());
+        if let Some(row) = row.as_object_mut() {
+            row.insert("too_large_until".to_owned(), (header.next_offset().0 - 1).into());
+        }
+        self.size += PART_BYTES;
+        let order = (timestamp.0, offset.0, partition.partition);
+        self.rows.push(Found { order, row, size: PART_BYTES });
+        true
+    }
 }
 
 impl Search {
@@ -317,7 +347,7 @@ impl Search {
 /// What a record takes in an answer, about.
 fn shown_bytes(record: &Record<'_>, bytes: usize) -> usize {
     let part = |data: Option<&[u8]>| data.map_or(0, |data| data.len().min(bytes)) + PART_BYTES;
-    let headers = record.headers.iter();
+    let headers = record.headers.iter().take(HEADERS_MAX);
     let headers = headers.map(|header| part(Some(&header.key)) + part(header.value.as_deref()));
     part(record.key.as_deref()) + part(record.value.as_deref()) + headers.sum::<usize>()
 }

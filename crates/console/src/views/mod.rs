@@ -94,6 +94,10 @@ impl Drop for Unfinished<'_> {
 }
 
 impl Asked {
+    pub(crate) fn is_login(&self) -> bool {
+        self.head.method == "POST" && self.path == ["session"]
+    }
+
     pub(crate) fn new(peer: SocketAddr, head: Parts, body: Bytes) -> Self {
         let path = head.uri.path().trim_start_matches("/api/v1/").split('/');
         let path = path.map(|part| percent_decode_str(part).decode_utf8_lossy().into_owned());

@@ -223,11 +223,14 @@ pub(super) fn nullable_len<'a>(
     Ok(Some(len))
 }
 
+/// The most headers of a record: what fits into 1 MiB uncompressed. A parsed header takes 24 times its smallest encoding.
+const HEADERS_MAX: u32 = 1 << 19;
+
 /// Reads the number of headers; each takes at least two bytes.
 #[inline]
 pub(super) fn header_count<'a>(source: &mut impl Source<'a>, end: u64) -> Result<u32, Fault> {
     let count = u32::try_from(source.varint()?).map_err(|_| Fault::HeaderCount)?;
-    if u64::from(count) * 2 > end.saturating_sub(source.position()) {
+    if count > HEADERS_MAX || u64::from(count) * 2 > end.saturating_sub(source.position()) {
         return Err(Fault::HeaderCount);
     }
     Ok(count)
@@ -346,7 +349,9 @@ impl Walk {
             Fault::RecordLength => "its length is negative",
             Fault::KeyLength => "its key length is below -1",
             Fault::ValueLength => "its value length is below -1",
-            Fault::HeaderCount => "its header count is negative or more than its bytes can hold",
+            Fault::HeaderCount => {
+                "its header count is negative, above 524288 or more than its bytes can hold"
+            }
             Fault::HeaderKeyLength => "a header key is null or has a negative length",
             Fault::HeaderValueLength => "a header value length is below -1",
         };
