@@ -12,6 +12,11 @@ pub(crate) fn with_dynamic(config: &BrokerConfig, image: &Image) -> BrokerConfig
     };
     let own = settings(ConfigResource::new(ConfigResource::BROKER, &config.node_id().to_string()));
     let cluster = settings(ConfigResource::default_broker());
+    for problem in
+        cluster.keys().chain(own.keys()).filter_map(|name| config.static_sasl_problem(name))
+    {
+        tracing::warn!("ignoring a dynamic setting: {problem}");
+    }
     let (config, warnings) = config.with_dynamic(cluster, own);
     for warning in warnings {
         tracing::warn!("{warning}");

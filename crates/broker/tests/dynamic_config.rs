@@ -453,6 +453,24 @@ fn listeners_that_would_have_to_be_opened_are_refused() {
 }
 
 #[test]
+fn a_sasl_setting_that_the_listener_would_ignore_is_rejected_and_can_be_deleted() {
+    let protocols =
+        ("listener.security.protocol.map", "PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT");
+    let node = Node::start_with(&formatted(), &[protocols]).unwrap();
+    let module = "org.apache.kafka.common.security.plain.PlainLoginModule required user_a=\"b\";";
+    let jaas = "listener.name.plaintext.plain.sasl.jaas.config";
+    for (broker, key, value) in
+        [("1", jaas, module), ("", jaas, module), ("1", OF_LOG_IN[0], "PLAIN")]
+    {
+        let (error, message) = alter(&node, (BROKER, broker), (key, Some(value)));
+        assert_eq!(error, ErrorCode::InvalidRequest, "{key}: {message}");
+        assert!(message.contains("only from the configuration file"), "{message}");
+        set(&node, (BROKER, broker), (key, None));
+    }
+    set(&node, (BROKER, "1"), ("listener.name.other.plain.sasl.jaas.config", Some(module)));
+}
+
+#[test]
 fn the_process_log_gets_its_new_level() {
     let node = node();
     assert_eq!(node.world.log_levels(), None);

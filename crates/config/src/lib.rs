@@ -24,6 +24,7 @@ mod quota;
 mod reference;
 mod safety;
 mod secrets;
+mod static_sasl;
 mod topic;
 mod value;
 

@@ -1,6 +1,7 @@
 //! AlterConfigs (KIP-133): replaces all values of a resource.
 
 use bytestring::ByteString;
+use ottla_metadata::ConfigResource;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::alter_configs_response::AlterConfigsResourceResponse;
 use ottla_protocol::messages::{AlterConfigsRequest, AlterConfigsResponse};
@@ -22,7 +23,11 @@ impl Handler for AlterConfigs {
             ctx,
             request.resources,
             |resource| (resource.resource_type, resource.resource_name.clone()),
-            |_| None,
+            |resource| {
+                let names = resource.configs.iter().map(|config| &*config.name);
+                let is_broker = resource.resource_type == ConfigResource::BROKER;
+                is_broker.then(|| config_resource::check_static_sasl(ctx, names))?.err().map(Err)
+            },
         );
         request.resources = rest;
         let merge = |forwarded, missing| AlterConfigsResponse {

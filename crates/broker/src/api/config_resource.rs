@@ -33,6 +33,19 @@ pub(super) fn is_this_broker(ctx: &Context<'_>, name: &str) -> Result<(), Refuse
     Err((ErrorCode::InvalidRequest, Some(message)))
 }
 
+/// Rejects broker settings that this node's SASL listeners would ignore.
+///
+/// # Errors
+/// INVALID_REQUEST.
+pub(super) fn check_static_sasl<'a>(
+    ctx: &Context<'_>,
+    mut names: impl Iterator<Item = &'a str>,
+) -> Result<(), Refused> {
+    let config = ctx.broker.config();
+    let problem = names.find_map(|name| config.static_sasl_problem(name));
+    problem.map_or(Ok(()), |problem| Err((ErrorCode::InvalidRequest, Some(problem))))
+}
+
 /// Type and name of a resource.
 pub(super) type Key = (i8, ByteString);
 

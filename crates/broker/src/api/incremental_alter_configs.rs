@@ -36,7 +36,10 @@ impl Handler for IncrementalAlterConfigs {
             |resource| (resource.resource_type, resource.resource_name.clone()),
             |resource| match resource.resource_type {
                 BROKER_LOGGER => Some(alter_loggers(ctx, resource, validate_only)),
-                ConfigResource::BROKER => check_keys(ctx, resource).err().map(Err),
+                ConfigResource::BROKER => check_sasl(ctx, resource)
+                    .and_then(|()| check_keys(ctx, resource))
+                    .err()
+                    .map(Err),
                 _ => None,
             },
         );
@@ -69,6 +72,15 @@ fn answer(
         resource_name,
         ..AlterConfigsResourceResponse::default()
     }
+}
+
+/// Deleting a stored SASL setting stays possible.
+fn check_sasl(ctx: &Context<'_>, resource: &AlterConfigsResource) -> Result<(), Refused> {
+    let written = resource
+        .configs
+        .iter()
+        .filter(|change| Change::from_wire(change.config_operation) != Some(Change::Delete));
+    config_resource::check_static_sasl(ctx, written.map(|change| &*change.name))
 }
 
 /// New keys and certificates are read before the controller hears of them: it does not have their files.
