@@ -1,9 +1,13 @@
-"""The audit log of a node with SASL and ACLs."""
+"""What an operator reads about clients: the audit log of a node with SASL and ACLs, and client-chosen names in a terminal."""
 
 import contextlib
+import http.client
 import json
+import os
+import pty
+import subprocess
 
-from confluent_kafka import KafkaException
+from confluent_kafka import Consumer, KafkaException, TopicPartition
 from confluent_kafka.admin import (
     AclBinding,
     AclBindingFilter,
@@ -15,6 +19,7 @@ from confluent_kafka.admin import (
     ResourceType,
 )
 
+from harness import install
 from harness.broker import Broker, free_ports
 from harness.report import expect, run_scenarios, scenario
 
@@ -52,6 +57,21 @@ def wait(futures):
             future.result(30)
 
 
+def post(node, path, body, cookie=""):
+    """Returns the status and the session cookie."""
+    with contextlib.closing(http.client.HTTPConnection("127.0.0.1", node.admin_port, timeout=30)) as connection:
+        connection.request("POST", f"/api/v1/{path}", json.dumps(body), {"Cookie": cookie})
+        response = connection.getresponse()
+        return response.status, response.getheader("Set-Cookie", "").split(";")[0]
+
+
+def use_console(node):
+    expect(post(node, "session", {"user": "alice", "password": "wrong-" + PASSWORD})[0], 401, "a wrong password")
+    for user, status in (("admin", 200), ("alice", 403)):
+        _, cookie = post(node, "session", {"user": user, "password": PASSWORD})
+        expect(post(node, "topics/orders/messages", {"value": "x"}, cookie)[0], status, f"{user} writes a record")
+
+
 @scenario
 def authentications_denials_and_changes_are_audited():
     node = Node().start()
@@ -64,6 +84,7 @@ def authentications_denials_and_changes_are_audited():
         wait(admin.delete_acls([AclBindingFilter(*acl)]))
         with contextlib.suppress(KafkaException):
             intruder.list_topics(timeout=2)
+        use_console(node)
         node.stop()
         text = node.audit.read_text()
     finally:
@@ -79,8 +100,41 @@ def authentications_denials_and_changes_are_audited():
         ("change", "failure", "User:admin", "127.0.0.1", "CreateTopics", "TOPIC", "orders"),
         ("change", "success", "User:admin", "127.0.0.1", "CreateAcls", "TOPIC", "orders"),
         ("change", "success", "User:admin", "127.0.0.1", "DeleteAcls", "TOPIC", "orders"),
+        ("authentication", "success", "User:alice", "127.0.0.1", "CONSOLE", None, None),
+        ("authentication", "failure", None, "127.0.0.1", "CONSOLE", None, None),
+        ("change", "success", "User:admin", "127.0.0.1", "Produce", "TOPIC", "orders"),
+        ("authorization", "denied", "User:alice", "127.0.0.1", "Produce", "TOPIC", "orders"),
     ]
     expect([event for event in wanted if event not in events], [], f"events that are missing from {events}")
+
+
+def on_terminal(command):
+    ours, terminal = pty.openpty()
+    try:
+        subprocess.run(command, stdout=terminal, check=True, timeout=60)
+        return os.read(ours, 1 << 16)
+    finally:
+        os.close(ours)
+        os.close(terminal)
+
+
+@scenario
+def kafka_tools_escape_names_on_a_terminal_and_keep_them_in_a_pipe():
+    group = "a\x1b[31mb"
+    node = Node().start()
+    try:
+        admin = node.client("admin")
+        wait(admin.create_topics([NewTopic("orders", 1, 1)]))
+        consumer = Consumer({"bootstrap.servers": node.address, "group.id": group, "log_level": 0})
+        consumer.committed([TopicPartition("orders", 0)], 60)
+        consumer.commit(offsets=[TopicPartition("orders", 0, 0)], asynchronous=False)
+        consumer.close()
+        command = [install.ottla(), "kafka-consumer-groups", "--bootstrap-server", node.address, "--list"]
+        expect(subprocess.run(command, capture_output=True, check=True).stdout, f"{group}\n".encode(), "the output in a pipe")
+        shown = on_terminal(command)
+        expect((b"\x1b" in shown, b"[31mb" in shown), (False, True), f"the output on a terminal, {shown}")
+    finally:
+        node.remove()
 
 
 if __name__ == "__main__":

@@ -272,6 +272,19 @@ fn nothing_is_answered_before_the_log_in() {
 }
 
 #[test]
+fn a_rejected_token_is_reported_although_the_client_does_not_acknowledge_it() {
+    let node = Node::start(&formatted()).unwrap();
+    let module =
+        ("listener.name.client.oauthbearer.sasl.jaas.config", "OAuthBearerLoginModule required;");
+    let mut client = stranger(&node, &[("sasl.enabled.mechanisms", "OAUTHBEARER"), module]);
+    assert_eq!(handshake(&node, &mut client, "OAUTHBEARER"), Some(0));
+    let response = authenticate(&node, &mut client, b"n,,\x01auth=Bearer a.b.\x01\x01".to_vec());
+    assert_eq!(&response.unwrap().auth_bytes[..], br#"{"status":"invalid_token"}"#);
+    let issues = node.broker.current_troubles();
+    assert!(issues.iter().any(|issue| issue.cause.name() == "log-in"), "{issues:?}");
+}
+
+#[test]
 fn who_does_not_log_in_is_closed() {
     let node = Node::start(&formatted()).unwrap();
     let mut client = stranger(&node, &[]);

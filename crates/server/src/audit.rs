@@ -26,6 +26,9 @@ const FIELD_CHARS_MAX: usize = 1024;
 /// The pause after a write, so that events share writes and a failing disk is not retried in a loop.
 const PAUSE: Duration = Duration::from_millis(100);
 
+/// How long a shutdown waits for the last write. A pipe or a mount may block forever.
+const STOP_TIMEOUT: Duration = Duration::from_secs(2);
+
 /// The audit log of a node. It ignores events until it is started.
 #[derive(Default)]
 pub(crate) struct AuditLog {
@@ -119,7 +122,13 @@ impl AuditLog {
         };
         shared.queue.lock().is_stopped = true;
         shared.changed.notify_one();
-        if thread.join().is_err() {
+        let deadline = Instant::now() + STOP_TIMEOUT;
+        while !thread.is_finished() && Instant::now() < deadline {
+            std::thread::sleep(Duration::from_millis(5));
+        }
+        if !thread.is_finished() {
+            tracing::error!("failed to write the last audit events: the audit log is blocked");
+        } else if thread.join().is_err() {
             tracing::error!("the audit log's writer panicked");
         }
     }
@@ -257,6 +266,17 @@ mod tests {
     fn read(path: &Path) -> Vec<Value> {
         let text = std::fs::read_to_string(path).unwrap();
         text.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
+    }
+
+    #[test]
+    fn a_blocked_writer_does_not_block_the_shutdown() {
+        let (log, (release, blocked)) = (AuditLog::default(), std::sync::mpsc::channel::<()>());
+        let shared = Shared { node_id: 1, queue: Mutex::default(), changed: Condvar::new() };
+        log.shared.get_or_init(|| Arc::new(shared));
+        *log.thread.lock() =
+            Some(std::thread::spawn(move || _ = blocked.recv_timeout(STOP_TIMEOUT * 30)));
+        log.stop();
+        assert!(release.send(()).is_ok(), "the shutdown waited for the writer");
     }
 
     #[test]

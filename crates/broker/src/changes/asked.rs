@@ -94,10 +94,10 @@ impl Asked {
 
     /// Reports the outcome of every part.
     pub(crate) fn tell(self, result: &CommandResult, teller: &Teller) {
-        let codes = result.as_ref().map(results::error_codes);
+        let mut codes = result.as_ref().map(results::error_codes);
         for part in &self.0 {
-            let code = match &codes {
-                Ok(codes) => codes.get(&part.key).or_else(|| codes.get("")).copied(),
+            let code = match &mut codes {
+                Ok(codes) => codes.take(&part.key),
                 Err(error) => Some(error.code()),
             };
             match code {

@@ -34,7 +34,7 @@ pub(crate) const CONTROLLER: &str = "controller";
 const LINES_MAX: u32 = 100;
 const SPAN_MS: i64 = 10_000;
 
-/// For how long a consumer without a group's protocol that goes on committing is not told of again.
+/// The shortest time between two reports of a client that commits offsets without group membership.
 const COMMITS_MS: i64 = 10 * 60_000;
 /// Most such consumers that are remembered.
 const COMMITTERS_MAX: usize = 1000;
@@ -43,7 +43,8 @@ const COMMITTERS_MAX: usize = 1000;
 #[derive(Debug, Default)]
 pub(crate) struct Changes {
     span: Mutex<Span>,
-    committers: Mutex<BTreeMap<String, Monotonic>>,
+    /// When each such client was last reported, and its commits since then.
+    committers: Mutex<BTreeMap<String, (Monotonic, u64)>>,
 }
 
 #[derive(Debug, Default)]
@@ -88,17 +89,22 @@ impl Changes {
         tell_number(left_out);
     }
 
-    /// Whether a consumer begins to commit offsets, rather than goes on.
-    fn begins(&self, committer: String, now: Monotonic) -> bool {
+    /// Counts a commit. If a report is due, returns the client's unreported commits before this one.
+    fn count_commit(&self, committer: String, now: Monotonic) -> Option<u64> {
         let mut committers = self.committers.lock();
         if committers.len() >= COMMITTERS_MAX {
-            committers.retain(|_, last| last.plus_millis(COMMITS_MS) > now);
+            committers.retain(|_, (reported, _)| reported.plus_millis(COMMITS_MS) > now);
         }
         if committers.len() >= COMMITTERS_MAX {
             committers.clear();
         }
-        let last = committers.insert(committer, now);
-        last.is_none_or(|last| last.plus_millis(COMMITS_MS) <= now)
+        match committers.get_mut(&committer) {
+            Some((reported, commits)) if reported.plus_millis(COMMITS_MS) > now => {
+                *commits += 1;
+                None
+            }
+            _ => Some(committers.insert(committer, (now, 0)).map_or(0, |(_, commits)| commits)),
+        }
     }
 }
 
@@ -177,18 +183,23 @@ impl Teller {
     }
 
     /// Offsets of a group were set by a client that is no member of it: an administrator, or a consumer
-    /// that assigns partitions to itself. The latter is told of when it begins.
+    /// that assigns partitions to itself. The latter is reported once in [`COMMITS_MS`].
     pub(crate) fn tell_offsets(&self, group: &str) {
         let now = self.env.now().monotonic;
         let is_admin =
             ["client \"adminclient", "client \"ottla"].iter().any(|of| self.by.contains(of));
         if is_admin {
             self.tell((GROUP, group), format_args!("offsets of group {} altered", quoted(group)));
-        } else if self.changes.begins(format!("{group} {}", self.by), now) {
+        } else if let Some(earlier) = self.changes.count_commit(format!("{group} {}", self.by), now)
+        {
             let name = quoted(group);
+            let more = match earlier {
+                0 => String::new(),
+                _ => format!(" ({earlier} more commits since the last report)"),
+            };
             self.tell(
                 (GROUP, group),
-                format_args!("offsets of group {name} committed without group membership"),
+                format_args!("offsets of group {name} committed without group membership{more}"),
             );
         }
     }
@@ -209,11 +220,11 @@ mod tests {
     }
 
     #[test]
-    fn a_consumer_that_goes_on_committing_is_told_of_once() {
+    fn repeated_commits_are_counted_and_reported_every_ten_minutes() {
         let (changes, at) = (Changes::default(), |minutes: u64| Monotonic(minutes * 60_000_000));
-        let begins = |who: &str, minutes| changes.begins(who.to_owned(), at(minutes));
-        assert!(begins("a", 1) && begins("b", 1));
-        assert!(!begins("a", 9) && !begins("a", 18));
-        assert!(begins("b", 18), "it had stopped");
+        let commits = [("a", 1), ("b", 1), ("a", 5), ("a", 9), ("a", 11), ("a", 12), ("b", 18)];
+        let reports =
+            commits.map(|(who, minutes)| changes.count_commit(who.to_owned(), at(minutes)));
+        assert_eq!(reports, [Some(0), Some(0), None, None, Some(2), None, Some(0)]);
     }
 }

@@ -1,6 +1,6 @@
 //! Reads the outcome of administrative changes from the controller's responses.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use ottla_metadata::Response;
 use ottla_metadata::names::is_internal_topic;
@@ -14,9 +14,30 @@ use super::asked::{entity_key, resource_key};
 use super::{TOPIC, Teller};
 use crate::troubles::quoted;
 
-/// The error code of each part of a response. The empty key holds the code of the whole response.
-pub(super) fn error_codes(response: &Response) -> BTreeMap<String, i16> {
-    let whole = |code: i16| BTreeMap::from([(String::new(), code)]);
+/// The error codes of a response, by the key of each part. The empty key holds the code of the whole response.
+pub(super) struct ErrorCodes(BTreeMap<String, VecDeque<i16>>);
+
+impl FromIterator<(String, i16)> for ErrorCodes {
+    fn from_iter<I: IntoIterator<Item = (String, i16)>>(parts: I) -> Self {
+        let mut codes = BTreeMap::<_, VecDeque<_>>::new();
+        for (key, code) in parts {
+            codes.entry(key).or_default().push_back(code);
+        }
+        Self(codes)
+    }
+}
+
+impl ErrorCodes {
+    /// The code of the request's next part with this key. A request may name a resource twice, with different results.
+    pub(super) fn take(&mut self, key: &str) -> Option<i16> {
+        let key = if self.0.contains_key(key) { key } else { "" };
+        let codes = self.0.get_mut(key)?;
+        if codes.len() > 1 { codes.pop_front() } else { codes.front().copied() }
+    }
+}
+
+pub(super) fn error_codes(response: &Response) -> ErrorCodes {
+    let whole = |code: i16| ErrorCodes::from_iter([(String::new(), code)]);
     match response {
         Response::CreateTopics(r) => {
             r.topics.iter().map(|t| (t.name.to_string(), t.error_code)).collect()
@@ -81,7 +102,7 @@ pub(super) fn error_codes(response: &Response) -> BTreeMap<String, i16> {
         Response::CreateDelegationToken(r) => whole(r.error_code),
         Response::RenewDelegationToken(r) => whole(r.error_code),
         Response::ExpireDelegationToken(r) => whole(r.error_code),
-        _ => BTreeMap::new(),
+        _ => ErrorCodes(BTreeMap::new()),
     }
 }
 
@@ -162,4 +183,17 @@ pub(super) fn acl_kind(acl: &Acl) -> &'static str {
 
 pub(super) fn acl_line(acl: &Acl, what: &str) -> String {
     format!("ACL {:?} {what}", acl.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_resource_that_is_named_twice_gets_each_result() {
+        let parts = [("bob", 0), ("eve", 3), ("bob", 42)].map(|(key, code)| (key.to_owned(), code));
+        let mut codes = ErrorCodes::from_iter(parts);
+        let taken = ["bob", "eve", "bob", "eve", "other"].map(|key| codes.take(key));
+        assert_eq!(taken, [Some(0), Some(3), Some(42), Some(3), None]);
+    }
 }

@@ -223,7 +223,6 @@ impl LogIn {
             }
             Err(refusal) => refusal,
         };
-        ctx.broker.log_in_refused(ctx, &message.reason);
         let told = match &self.state {
             State::Exchange { mechanism, .. } => message.told(*mechanism, self.session.is_some()),
             _ => String::new(),
@@ -245,10 +244,7 @@ impl LogIn {
                 frame.extend_from_slice(&answer);
                 (Verdict::Answer(Response { parts: vec![Part::Bytes(frame.freeze())] }), login)
             }
-            Err(refusal) => {
-                ctx.broker.log_in_refused(ctx, &refusal.reason);
-                (Verdict::Close(refusal.reason), None)
-            }
+            Err(refusal) => (Verdict::Close(refusal.reason), None),
         }
     }
 
@@ -262,13 +258,24 @@ impl LogIn {
             State::Exchange { mechanism, .. } => mechanism.name(),
             _ => "",
         };
+        let is_reported = self.pending_rejection().is_some();
         let result = self.exchange(ctx, message);
-        match &result {
-            Ok((_, Some(login))) => audit(ctx, mechanism, Ok(login)),
-            Ok((_, None)) => {}
-            Err(refusal) => audit(ctx, mechanism, Err(&refusal.reason)),
+        if let Ok((_, Some(login))) = &result {
+            audit(ctx, mechanism, Ok(login));
+        }
+        let failure = result.as_ref().err().map(|refusal| &*refusal.reason);
+        if let Some(reason) = failure.or(self.pending_rejection()).filter(|_| !is_reported) {
+            audit(ctx, mechanism, Err(reason));
+            ctx.broker.log_in_refused(ctx, reason);
         }
         result
+    }
+
+    fn pending_rejection(&self) -> Option<&str> {
+        match &self.state {
+            State::Exchange { exchange, .. } => exchange.pending_rejection(),
+            _ => None,
+        }
     }
 
     fn exchange(

@@ -15,6 +15,10 @@ pub(super) struct Server {
 }
 
 impl Server {
+    pub(super) fn rejection(&self) -> Option<&str> {
+        self.refused.as_deref()
+    }
+
     pub(super) fn step(
         &mut self,
         message: &[u8],

@@ -200,6 +200,15 @@ impl Exchange {
         Self { state }
     }
 
+    /// Why the exchange has failed, if the last challenge reported that. The client need not acknowledge it.
+    #[must_use]
+    pub fn pending_rejection(&self) -> Option<&str> {
+        match &self.state {
+            State::Bearer(server) => server.rejection(),
+            _ => None,
+        }
+    }
+
     /// Takes the client's next message. After an error and after [`Step::Done`] there is no next one.
     ///
     /// # Errors
