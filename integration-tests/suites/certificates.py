@@ -190,6 +190,9 @@ def leaves():
         ("without-digital-signature", "keyUsage=keyAgreement", REJECT),
         ("netscape-client", "nsCertType=client", ACCEPT),
         ("netscape-server", "nsCertType=server", REJECT),
+        ("critical-malformed-address", "subjectAltName=critical,DER:3003870101", REJECT),
+        ("critical-malformed-uri", "subjectAltName=critical,URI:no scheme", REJECT),
+        ("critical-uri", "subjectAltName=critical,URI:spiffe://example.test/a", ACCEPT),
         ("unknown-extension", "1.2.3.4=ASN1:NULL", ACCEPT),
         ("unknown-critical-extension", "1.2.3.4=critical,ASN1:NULL", REJECT),
         ("critical-crl-distribution-points", "crlDistributionPoints=critical,URI:http://localhost/crl", REJECT),
@@ -217,6 +220,9 @@ def constraints():
         client(issue(f"names-{name}", hosts, f"subjectAltName={names}"), verdict)
     client(issue("common-name-permitted", hosts, subject="/CN=a.example.test"), ACCEPT)
     client(issue("common-name-outside", hosts, VERSION_1, subject="/CN=admin"), REJECT)
+    client(issue("common-name-that-is-no-host", hosts, subject="/CN=Smith."), ACCEPT)
+    no_addresses = issue("no-addresses", "root", CA + "nameConstraints=critical,excluded;IP:0.0.0.0/0.0.0.0")
+    client(issue("address-of-the-other-family", no_addresses, "subjectAltName=IP:::1"), REJECT)
     team = issue("team", "root", CA + "nameConstraints=permitted;dirName:a,excluded;dirName:b\n[a]\nO=Team\n[b]\nO=Team\nOU=Staff")
     client(issue("subject-permitted", team, subject="/O=team/CN=alice"), ACCEPT)
     client(issue("subject-outside", team, subject="/O=Other/CN=alice"), REJECT)
@@ -271,6 +277,9 @@ def keytool_keys():
         ANCHORS.append(own)
         client(own, *as_client)
         case(f"server-key-keytool-{name}", store("keystore", f"{own}.p12", PASSWORD), None, *as_server)
+    for alias, algorithm in (("a", "DSA"), ("b", "RSA"), ("c", "DSA")):
+        keytool(f"-genkeypair -alias {alias} -keyalg {algorithm} -dname CN=mixed -keystore mixed.p12 -storepass {PASSWORD}")
+    case("server-key-beside-unsupported-keys", store("keystore", "mixed.p12", PASSWORD), None, ACCEPT)
     keytool(f"-genkeypair -keyalg EC -dname CN=ec -storetype JKS -keystore ec.jks -storepass {PASSWORD} -keypass {PASSWORD}2")
     case("server-key-keytool-ec-in-jks", {**store("keystore", "ec.jks", PASSWORD), "ssl.key.password": f"{PASSWORD}2"}, None, ACCEPT)
 

@@ -65,7 +65,10 @@ impl Endpoint {
     pub fn new(url: &str, module: Option<&Module>) -> Result<Self, String> {
         let mut settings = Properties::default();
         let options = module.into_iter().flat_map(Module::options);
-        let options = options.filter(|(name, _)| name.starts_with("ssl."));
+        // Kafka verifies the provider's host name whatever the options say.
+        let options = options.filter(|(name, _)| {
+            name.starts_with("ssl.") && *name != "ssl.endpoint.identification.algorithm"
+        });
         settings.extend(options.map(|(name, value)| (name.to_owned(), value.to_owned())));
         if settings.first(&["ssl.truststore.location", "ssl.truststore.certificates"]).is_none() {
             let names = [("location", ""), ("password", "Password"), ("type", "Type")];
@@ -75,6 +78,11 @@ impl Endpoint {
             }));
         }
         let is_used = url.starts_with("https:") && settings.clone().into_iter().next().is_some();
+        let has_trust =
+            ["ssl.truststore.location", "ssl.truststore.certificates", "ssl.ca.location"];
+        if let (None, Ok(path)) = (settings.first(&has_trust), std::env::var("SSL_CERT_FILE")) {
+            settings.extend([("ssl.ca.location".to_owned(), path)]);
+        }
         let endpoint = Self { url: url.to_owned(), tls: is_used.then_some(settings) };
         endpoint.agent()?;
         Ok(endpoint)

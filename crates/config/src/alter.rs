@@ -151,8 +151,9 @@ pub fn apply_broker(
         BrokerLayer::AllBrokers => current.with_dynamic(after.clone(), other),
     };
     let (candidate, warnings) = candidate;
+    let provided = current.provided().without_credentials();
     if let Some(problem) = warnings.into_iter().find(|w| w.0.starts_with("the listeners")) {
-        return Err(AlterError::InvalidRequest(current.redact(&problem.0)));
+        return Err(AlterError::InvalidRequest(provided.redact(&problem.0)));
     }
     if !candidate.has_listeners_of(current) {
         return Err(AlterError::InvalidRequest(
@@ -161,7 +162,7 @@ pub fn apply_broker(
         ));
     }
     checks::check(&candidate)
-        .map_err(|e| AlterError::InvalidRequest(current.provided().redact_error(e).to_string()))?;
+        .map_err(|e| AlterError::InvalidRequest(provided.redact_error(e).to_string()))?;
     check_threads(current, &candidate)?;
     let mut delta = delta(existing, &after);
     // A rejected setting is stored but in no layer, and it must be possible to delete it.

@@ -70,6 +70,13 @@ pub fn expand(settings: &Settings, key: &str, host: &dyn Host) -> Result<Expande
     while let Some((before, inner, after)) = split_placeholder(rest) {
         expanded.text.push_str(before);
         match inner.split_once(':').filter(|(name, _)| declared.iter().any(|one| one == name)) {
+            // The default is often a password, so the error repeats none of the placeholder.
+            Some((name, reference)) if reference.contains(":-") => {
+                return Err(ConfigError::Unsafe(format!(
+                    "{key}: a placeholder of provider {name} has a default value (`:-`), which \
+                     config providers do not support; remove it"
+                )));
+            }
             Some((name, reference)) => {
                 let value = Provider { name, settings, host }.get(reference).map_err(|why| {
                     ConfigError::Unsafe(format!("{key}: cannot resolve ${{{inner}}}: {why}"))

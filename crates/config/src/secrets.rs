@@ -7,7 +7,7 @@ use crate::advice;
 use crate::broker::Settings;
 use crate::def::KeyDef;
 use crate::error::{ConfigError, Warning};
-use crate::keys::find_broker;
+use crate::keys::{Kind, find_broker};
 use crate::properties::{self, Property};
 use crate::providers::{self, Host};
 
@@ -41,6 +41,14 @@ impl Provided {
             provided.insert(name.clone(), expanded.values);
         }
         Ok(Self(provided))
+    }
+
+    /// The values that a validation error can repeat. Redacting credentials from a message that also repeats a
+    /// client's text would let that client confirm guesses.
+    pub(crate) fn without_credentials(&self) -> Self {
+        let others =
+            self.0.iter().filter(|(name, _)| !is_credential(name) && !name.ends_with(".url"));
+        Self(others.map(|(name, values)| (name.clone(), values.clone())).collect())
     }
 
     pub(crate) fn contains(&self, name: &str) -> bool {
@@ -80,6 +88,12 @@ impl Provided {
 pub fn settings_of_file(text: &str) -> Result<(Settings, Option<Warning>), ConfigError> {
     let (settings, stray): (Vec<_>, Vec<_>) =
         properties::parse(text)?.into_iter().partition(looks_like_setting);
+    if let Some(Property { key, line, .. }) = settings.iter().find(|one| swallows_credential(one)) {
+        return Err(ConfigError::Unsafe(format!(
+            "line {line}: the value of {key} continues into a password setting; remove the \
+             backslash at the end of the line"
+        )));
+    }
     let mut lines: Vec<_> = stray.iter().take(LINES_MAX).map(|one| one.line.to_string()).collect();
     if stray.len() > LINES_MAX {
         lines.push(format!("and {} more", stray.len() - LINES_MAX));
@@ -102,6 +116,14 @@ pub(crate) fn is_credential(name: &str) -> bool {
 /// Whether a setting is a URL with a user or a password. A password may contain `/`, so any `@` counts.
 pub(crate) fn is_url_with_credentials(name: &str, value: &str) -> bool {
     name.ends_with(".url") && value.contains('@')
+}
+
+/// Whether a stray backslash has joined a credential's line to the value of a setting that is not hidden.
+fn swallows_credential(Property { key, value, .. }: &Property) -> bool {
+    let mut credentials = Kind::Broker.keys().filter(|row| row.sensitive());
+    find_broker(key).is_some_and(|row| !row.sensitive())
+        && value.contains('=')
+        && credentials.any(|row| value.contains(&format!("{}=", row.name)))
 }
 
 fn looks_like_setting(Property { key, value, .. }: &Property) -> bool {

@@ -191,3 +191,24 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn an_error_repeats_neither_a_default_value_nor_a_line_behind_a_stray_backslash() {
+    for (lines, want) in [
+        ("ssl.key.password=${env:UNSET:-S3CRET}", "default value"),
+        ("num.io.threads=8\\\nssl.key.password=S3CRET", "backslash"),
+        ("ssl.keystore.location=/a\\\nssl.key.password=S3CRET", "backslash"),
+    ] {
+        let error = start(lines).err().unwrap();
+        assert!(error.contains(want) && !error.contains("S3CRET"), "{error}");
+    }
+}
+
+#[test]
+fn a_client_cannot_confirm_a_guess_of_a_provided_password() {
+    let (config, _) = start("ssl.key.password=${env:SECRET}").unwrap();
+    let value = Some("guess-from-env-guess");
+    let change = Change { name: "listeners", operation: Operation::Set, value };
+    let error = apply_broker(BrokerLayer::OneBroker, &[change], &config).unwrap_err().to_string();
+    assert!(!error.contains("[hidden]"), "{error}");
+}

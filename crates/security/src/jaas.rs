@@ -159,6 +159,9 @@ fn read_section(
     let mut tokens = Tokens::new(text);
     while let Some(token) = tokens.next() {
         let Token::Text(name) = token else { return tokens.expected("the name of a section") };
+        if sections.contains_key(&name) {
+            return tokens.expected("a section name that the file has not used yet");
+        }
         tokens.sign('{')?;
         let modules = sections.entry(name).or_default();
         loop {
@@ -318,10 +321,30 @@ impl<'a> Tokens<'a> {
                 Some('n') => '\n',
                 Some('r') => '\r',
                 Some('t') => '\t',
+                Some('a') => '\x07',
+                Some('b') => '\x08',
+                Some('v') => '\x0b',
+                Some('f') => '\x0c',
+                Some(first @ '0'..='7') => self.octal(first),
                 Some(other) => other,
             });
         }
         text
+    }
+
+    /// The rest of an octal escape: up to three digits, and at most `\377`.
+    fn octal(&mut self, first: char) -> char {
+        let mut code = first as u8 - b'0';
+        for _ in 0..if first <= '3' { 2 } else { 1 } {
+            let Some(digit @ '0'..='7') = self.peek() else { break };
+            self.chars.next();
+            code = code * 8 + (digit as u8 - b'0');
+        }
+        code.into()
+    }
+
+    fn is_at_comment(&self) -> bool {
+        ["//", "/*"].iter().any(|start| self.chars.as_str().starts_with(start))
     }
 }
 
@@ -340,7 +363,7 @@ impl Iterator for Tokens<'_> {
         }
         let mut text = String::from(first);
         let ends = |c: &char| c.is_whitespace() || matches!(c, '=' | ';' | '{' | '}' | '"' | '\'');
-        while let Some(c) = self.peek().filter(|c| !ends(c)) {
+        while let Some(c) = self.peek().filter(|c| !ends(c) && !self.is_at_comment()) {
             self.chars.next();
             text.push(c);
         }
@@ -355,6 +378,17 @@ mod tests {
 
     use super::*;
     use crate::sasl::Hash;
+
+    #[test]
+    fn comments_escapes_and_repeated_sections_are_read_as_in_java() {
+        let text = "M required debug=true// user_old=x\n user_a=\"p\\101\\477\\f\"/* user_b=x */;";
+        let module = Module::parse(text).unwrap();
+        assert_eq!(
+            module.options().collect::<Vec<_>>(),
+            [("debug", "true"), ("user_a", "pA'7\x0c")]
+        );
+        assert!(read_section("A { M required; }; A { M required; };", &["A"], &|_| None).is_err());
+    }
 
     #[test]
     fn a_value_is_one_module_as_kafka_reads_it() {

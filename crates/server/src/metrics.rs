@@ -31,7 +31,9 @@ impl Page {
     pub(crate) fn sample(&mut self, name: &str, labels: &[(&str, &str)], value: impl Display) {
         self.0.push_str(name);
         for (index, (label, text)) in labels.iter().enumerate() {
-            let text = ottla_client::text::escape_lines(text);
+            // Two names must not get the same label, so every escape has the form `\u{..}`.
+            let text = text.replace("\\u{", "\\u{5c}u{").replace('\r', "\\u{d}");
+            let text = ottla_client::text::escape_lines(&text);
             let text = text.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");
             let _ = write!(self.0, "{}{label}=\"{text}\"", if index == 0 { '{' } else { ',' });
         }
@@ -354,6 +356,14 @@ fn process(page: &mut Page) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn different_names_get_different_labels() {
+        let names = ["a\x1b", r"a\u{1b}", r"a\u{5c}u{1b}", "a\r", r"a\r", r"a\u{d}", "a\n", r"a\n"];
+        let mut page = Page::default();
+        names.iter().for_each(|name| page.sample("lag", &[("group", name)], 0));
+        assert_eq!(page.0.lines().collect::<std::collections::BTreeSet<_>>().len(), names.len());
+    }
 
     #[test]
     fn a_label_carries_no_control_character() {

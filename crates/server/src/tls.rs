@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_broker::Broker;
+use ottla_client::java;
 use ottla_config::{BrokerConfig, SecurityProtocol};
 use ottla_net::ListenerTls;
 use ottla_security::tls::{Files, Lifetime, MappingRules, Names, Server, Settings, TlsError};
@@ -76,6 +77,9 @@ impl Keys {
                 all.push(kept.map_err(|error| StartError::Tls(described(config, name, &error)))?);
             }
         }
+        if !all.is_empty() {
+            check_system_properties(&java::property).map_err(StartError::Tls)?;
+        }
         Ok(Self(all))
     }
 
@@ -135,6 +139,25 @@ impl Keys {
         let served = self.0.iter().filter(|kept| kept.server.is_some());
         served.filter_map(|kept| Some((kept.listener.as_str(), kept.days()?))).collect()
     }
+}
+
+/// Rejects or reports the properties of `KAFKA_OPTS` with which an operator has restricted Java's TLS.
+fn check_system_properties(property: &dyn Fn(&str) -> Option<String>) -> Result<(), String> {
+    const REVOCATION: &str = "com.sun.net.ssl.checkRevocation";
+    if property(REVOCATION).is_some_and(|value| value.eq_ignore_ascii_case("true")) {
+        return Err(format!(
+            "KAFKA_OPTS has -D{REVOCATION}=true, but Ottla does not check revocation and would \
+             accept revoked certificates. Deny their principals with ACLs, then remove the property"
+        ));
+    }
+    let ignored = ["java.security.properties", "jdk.tls.namedGroups", "jdk.tls.server.protocols"];
+    for name in ignored.into_iter().filter(|name| property(name).is_some()) {
+        tracing::warn!(
+            "-D{name} in KAFKA_OPTS has no effect; restrict TLS with ssl.enabled.protocols and \
+             ssl.cipher.suites"
+        );
+    }
+    Ok(())
 }
 
 impl Kept {
@@ -347,4 +370,16 @@ pub(crate) fn users(
         })
     });
     rules.map(Some)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_request_for_revocation_checks_prevents_startup() {
+        let with = |value: &str| check_system_properties(&|_| Some(value.to_owned()));
+        assert!(with("TRUE").unwrap_err().contains("does not check revocation"));
+        assert_eq!(with("false"), Ok(()));
+    }
 }

@@ -207,6 +207,16 @@ fn a_node_does_not_start_without_keys_or_with_an_unknown_login_module() {
         (format!("@.sasl.jaas.config={PACKAGE}.OAuthBearerLoginModule required;"), "certificate"),
         (format!("@.sasl.oauthbearer.jwks.endpoint.url={other_host}/keys"), "certificate"),
         (
+            format!(
+                "@.sasl.oauthbearer.jwks.endpoint.url={other_host}/keys\n\
+                 @.sasl.jaas.config={PACKAGE}.OAuthBearerLoginModule required ssl.truststore.type=PEM \
+                 ssl.truststore.location=\"{}/ca.pem\" ssl.endpoint.identification.algorithm=\"\";",
+                provider.dir.display()
+            ),
+            "certificate",
+        ),
+        ("@.sasl.oauthbearer.jwks.endpoint.url=".to_owned(), "would accept unsigned tokens"),
+        (
             "listener.name.other.plain.sasl.jaas.config=com.example.Ldap required;".to_owned(),
             "com.example.Ldap",
         ),

@@ -346,12 +346,21 @@ fn validator(settings: &Settings<'_>) -> Result<(Validator, Option<String>), Sas
     let url = get("sasl.oauthbearer.jwks.endpoint.url");
     let unsecured = class.map_or(url.is_none(), |class| class.ends_with(UNSECURED));
     let user_claim = get("sasl.oauthbearer.sub.claim.name").unwrap_or("sub").to_owned();
+    let missing = |key: &str, why| SaslError::Bearer { key: key.to_owned(), why };
+    let asks_for_validation = get("sasl.oauthbearer.expected.audience").is_some()
+        || get("sasl.oauthbearer.expected.issuer").is_some()
+        || get("sasl.oauthbearer.jwt.validator.class")
+            .is_some_and(|c| c.ends_with("BrokerJwtValidator"));
+    if unsecured && class.is_none() && asks_for_validation {
+        let why = "the listener would accept unsigned tokens, although it has an audience, an \
+                   issuer or a validator";
+        return Err(missing("sasl.oauthbearer.jwks.endpoint.url", why));
+    }
     if unsecured {
         let validator =
             Validator { unsecured, audience: None, issuer: None, user_claim, skew_ms: 0 };
         return Ok((validator, None));
     }
-    let missing = |key: &str, why| SaslError::Bearer { key: key.to_owned(), why };
     let url = url.ok_or_else(|| {
         missing("sasl.oauthbearer.jwks.endpoint.url", "without keys no token can be checked")
     })?;

@@ -36,7 +36,9 @@ impl From<io::Error> for HandshakeError {
 
 /// What happened, for somebody who does not know the words of TLS.
 fn explained(error: &rustls::Error) -> String {
-    use rustls::{AlertDescription as Alert, Error, InvalidMessage, PeerIncompatible};
+    use rustls::{
+        AlertDescription as Alert, CertificateError, Error, InvalidMessage, PeerIncompatible,
+    };
     let why = match error {
         Error::InvalidMessage(InvalidMessage::InvalidContentType) => {
             "the client does not speak TLS: set its security.protocol to SSL or SASL_SSL"
@@ -55,7 +57,11 @@ fn explained(error: &rustls::Error) -> String {
         }
         _ => return error.to_string(),
     };
-    format!("{why} ({error})")
+    match error {
+        // `rustls` would wrap a custom reason in the names of its enum variants.
+        Error::InvalidCertificate(CertificateError::Other(reason)) => format!("{why} ({reason})"),
+        _ => format!("{why} ({error})"),
+    }
 }
 
 /// Runs the handshake. Returns the session and the client's certificate.

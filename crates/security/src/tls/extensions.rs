@@ -64,10 +64,30 @@ pub(super) fn check_form(certificate: &X509Certificate<'_>) -> Result<(), String
     }
     let has_critical_names =
         certificate.subject_alternative_name().is_ok_and(|names| names.is_some_and(|n| n.critical));
+    if has_critical_names && !alternatives(certificate).iter().all(is_well_formed) {
+        return Err("has a malformed name in its critical subjectAltName".to_owned());
+    }
     if certificate.subject().iter().next().is_none() && !has_critical_names {
         return Err("has neither a subject nor a critical subjectAltName".to_owned());
     }
     Ok(())
+}
+
+/// Java ignores a malformed subjectAltName extension unless it is critical.
+fn is_well_formed(name: &GeneralName<'_>) -> bool {
+    match name {
+        GeneralName::IPAddress(address) => matches!(address.len(), 4 | 16),
+        GeneralName::URI(uri) => {
+            let is_allowed = |c: char| c.is_ascii_graphic() && !"\"<>\\^`{|}".contains(c);
+            let has_scheme = uri.starts_with(|c: char| c.is_ascii_alphabetic())
+                && uri
+                    .split_once(':')
+                    .is_some_and(|(scheme, rest)| !scheme.contains('/') && !rest.is_empty());
+            has_scheme && uri.chars().all(is_allowed)
+        }
+        GeneralName::DNSName(name) | GeneralName::RFC822Name(name) => !name.is_empty(),
+        _ => true,
+    }
 }
 
 /// Checks that a certificate may sign others.

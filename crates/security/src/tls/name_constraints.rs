@@ -63,7 +63,11 @@ impl<'a> NameConstraints<'a> {
                 || role == Role::Server && "*_".contains(c)
         };
         let implied = if address.is_empty() {
-            let is_host = !common.is_empty() && common.chars().all(is_host_character);
+            // Java takes a client's common name for a host name only if it has that syntax.
+            let is_label = |label: &str| label.starts_with(|c: char| c.is_ascii_alphanumeric());
+            let is_host = !common.is_empty()
+                && common.chars().all(is_host_character)
+                && (role == Role::Server || common.split('.').all(is_label));
             is_host.then_some(GeneralName::DNSName(&common))
         } else {
             Some(GeneralName::IPAddress(&address))
@@ -146,7 +150,8 @@ fn is_within(name: &GeneralName<'_>, base: &GeneralName<'_>) -> Option<bool> {
             let mut bytes = address.iter().zip(network).zip(mask);
             let is_inside = bytes.all(|((own, network), mask)| own & mask == network & mask);
             let is_valid = matches!(address.len(), 4 | 16) && matches!(range.len(), 8 | 32);
-            is_valid.then_some(address.len() == network.len() && is_inside)
+            // Java compares the leading bytes of an address with a range of the other family too.
+            (is_valid && (address.len() == network.len() || !is_inside)).then_some(is_inside)
         }
         (DirectoryName(name), DirectoryName(base)) => {
             Some(CanonicalName::of(name).starts_with(&CanonicalName::of(base)))

@@ -248,7 +248,7 @@ impl Settings {
             }
             (None, None, Some(file)) => {
                 let password = text(store.password.as_ref());
-                store::keys(file, Passwords { store: password, key: key_password })
+                store::keys(file, Passwords { store: password, key: key_password }).map(supported)
             }
             _ => Err("ssl.keystore.key and ssl.keystore.certificate.chain go together".to_owned()),
         };
@@ -344,6 +344,17 @@ impl Store {
     fn error(&self, problem: impl Into<String>) -> TlsError {
         TlsError::new(self.place(), problem)
     }
+}
+
+/// Leaves out the entries with unsupported keys, as long as another one remains. Java also uses only those that fit.
+fn supported(mut pairs: Vec<KeyPair>) -> Vec<KeyPair> {
+    let loads = |pair: &KeyPair| {
+        pair.chain.first().is_some_and(|own| private_key::load(&pair.key, own).is_ok())
+    };
+    if pairs.len() > 1 && pairs.iter().any(loads) {
+        pairs.retain(loads);
+    }
+    pairs
 }
 
 /// Private keys stay out of logs.
