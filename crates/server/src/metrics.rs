@@ -369,7 +369,7 @@ mod tests {
     fn a_label_carries_no_control_character() {
         let mut page = Page::default();
         page.sample("a", &[("group", "\u{1b}[2J\r\n")], 1);
-        assert_eq!(page.0.trim_end(), r#"a{group="\\u{1b}[2J\\r\n"} 1"#);
+        assert_eq!(page.0.trim_end(), r#"a{group="\\u{1b}[2J\\u{d}\n"} 1"#);
     }
 
     #[test]

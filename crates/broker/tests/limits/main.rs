@@ -261,9 +261,13 @@ fn a_produce_request_leaves_its_network_thread_when_it_decompresses_to_much() {
 #[test]
 fn an_offset_fetch_of_too_many_groups_is_rejected() {
     let node = node();
-    let group = m::offset_fetch_request::OffsetFetchRequestGroup::default();
+    let group = m::offset_fetch_request::OffsetFetchRequestGroup {
+        group_id: "a-group-with-a-usual-name".into(),
+        ..Default::default()
+    };
     let request = m::OffsetFetchRequest { groups: vec![group; 50_001], ..Default::default() };
     let mut client = node.connect();
     client.send(&node, encode_request(8, 5, None, &request).unwrap().bytes.slice(4..));
-    assert!(client.connection.should_close().unwrap().contains("more than 50000 groups"));
+    let reason = client.connection.should_close().unwrap();
+    assert!(reason.contains("more than 50000 groups"), "{reason}");
 }

@@ -200,7 +200,8 @@ mod tests {
             (URI("urn:a://example.test"), URI("example.test"), None),
             (IPAddress(&[10, 1, 2, 3]), network.clone(), Some(true)),
             (IPAddress(&[11, 1, 2, 3]), network.clone(), Some(false)),
-            (IPAddress(&[10; 16]), network.clone(), Some(false)),
+            (IPAddress(&[10; 16]), network.clone(), None),
+            (IPAddress(&[11; 16]), network.clone(), Some(false)),
             (IPAddress(&[10]), network, None),
         ] {
             assert_eq!(is_within(&name, &base), want, "{name} in {base}");
