@@ -17,13 +17,16 @@ class Browser:
 
     def __init__(self, width=1280, height=900, dark=False):
         options = webdriver.ChromeOptions()
-        for argument in ("--headless=new", "--no-sandbox", "--disable-gpu", "--disable-dev-shm-usage"):
+        for argument in ("--headless=new", "--disable-gpu", "--disable-dev-shm-usage", "--disable-background-networking",
+                         "--disable-component-update", "--disable-sync", "--no-first-run"):
             options.add_argument(argument)
+        if os.geteuid() == 0:  # Chromium does not start as root with its sandbox.
+            options.add_argument("--no-sandbox")
         options.set_capability("goog:loggingPrefs", {"browser": "ALL"})
         # Chromium leaves files behind.
         self.directory = tempfile.mkdtemp(prefix="browser-")
         options.add_argument(f"--user-data-dir={self.directory}/profile")
-        service = Service("/usr/bin/chromedriver", env={**os.environ, "TMPDIR": self.directory})
+        service = Service(shutil.which("chromedriver"), env={**os.environ, "TMPDIR": self.directory})
         self.driver = webdriver.Chrome(options=options, service=service)
         self.resize(width, height)
         if dark:

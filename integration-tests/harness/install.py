@@ -1,12 +1,13 @@
 """Installs the clients that the suites use, by package name through their ordinary package managers.
 
-Everything goes below one cache directory, so a second run installs nothing. Each part is keyed by the
+Everything that can goes below one cache directory, so a second run installs nothing. System packages are announced. Each part is keyed by the
 content of the files that pin its versions; changing a pin installs anew.
 """
 
 import fcntl
 import hashlib
 import os
+import shlex
 import shutil
 import subprocess
 import sys
@@ -17,16 +18,19 @@ HOME = Path(__file__).resolve().parent.parent
 CLIENTS = HOME / "clients"
 CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "ottla-integration"
 
-# Programs looked for on PATH, and the Debian packages that bring them.
+# Debian packages whose programs run from any directory. They are unpacked into the cache, which needs no root and starts no service.
+UNPACKED = {"kcat": "kcat", "prometheus": "prometheus", "promtool": "prometheus"}
+if str(CACHE / "bin") not in os.environ["PATH"].split(os.pathsep):
+    os.environ["PATH"] += f"{os.pathsep}{CACHE / 'bin'}"
+
+# Other programs looked for on PATH, and the Debian packages that bring them.
 PROGRAMS = {
-    "kcat": ["kcat"],
     "java": ["openjdk-17-jdk-headless"],
     "javac": ["openjdk-17-jdk-headless"],
     "mvn": ["maven"],
     "node": ["nodejs"],
     "chromium": ["chromium"],
     "chromedriver": ["chromium-driver"],
-    "prometheus": ["prometheus"],
     "npm": ["npm"],
     "dockerd": ["docker.io"],
     "krb5kdc": ["krb5-kdc"],
@@ -51,6 +55,7 @@ NEEDS = {
     "image-cluster": ["venv"],
     "testcontainers": ["testcontainers"],
     "compose": ["venv", "compose"],
+    "compose-build": ["venv", "compose"],
     "packages": [],
     "java": ["java"],
     "confluent": ["venv"],
@@ -60,6 +65,7 @@ NEEDS = {
     "node": ["node"],
     "quickstart": ["venv", "java", "go", "node"],
     "examples": ["venv"],
+    "readme": ["venv", "kcat"],
     "first-use": ["venv", "java", "node"],
     "cross": ["venv", "kcat", "java", "go", "node"],
     "restart": ["venv", "kcat", "java", "go", "node"],
@@ -110,9 +116,9 @@ def ottla(is_static=False):
     if "OTTLA_BIN" not in os.environ and is_static:
         os.environ["OTTLA_BIN"] = run(root / "scripts" / "static-binary").splitlines()[-1]
     if "OTTLA_BIN" not in os.environ:
-        run("cargo", "build", "--release", "--bin", "ottla", cwd=root)
+        run("cargo", "build", "--profile", "optimized", "--bin", "ottla", cwd=root)
         target = Path(os.environ.get("CARGO_TARGET_DIR", root / "target"))
-        os.environ["OTTLA_BIN"] = str(target / "release" / "ottla")
+        os.environ["OTTLA_BIN"] = str(target / "optimized" / "ottla")
     return os.environ["OTTLA_BIN"]
 
 
@@ -147,10 +153,17 @@ def need(*programs):
     missing = [program for program in programs if shutil.which(program) is None]
     if not missing:
         return
-    packages = sorted({package for program in missing for package in PROGRAMS[program]})
-    hint = f"{', '.join(missing)} not found: install {', '.join(packages)} (Debian names) and run again"
+    names = sorted({package for program in missing for package in PROGRAMS.get(program) or [UNPACKED[program]]})
+    hint = f"{', '.join(missing)} not found: install {', '.join(names)} (Debian names) and run again"
     if shutil.which("apt-get") is None:
         raise InstallError(hint)
+    for program in missing:
+        if program in UNPACKED:
+            unpack(program)
+    packages = [name for name in names if name not in UNPACKED.values()]
+    if not packages:
+        return
+    print(f"installing system packages with apt-get: {' '.join(packages)}", file=sys.stderr, flush=True)
     apt = ["apt-get"] if os.geteuid() == 0 else ["sudo", "-n", "apt-get"]
     env = {**os.environ, "DEBIAN_FRONTEND": "noninteractive"}
     try:
@@ -158,6 +171,30 @@ def need(*programs):
         run(*apt, "install", "-y", "--no-install-recommends", *packages, env=env)
     except (InstallError, FileNotFoundError) as error:
         raise InstallError(f"{hint}\n{error}") from error
+
+
+def unpack(program):
+    """Unpacks a program's package into the cache, with the dependencies that the system lacks, and puts it on PATH."""
+    package = UNPACKED[program]
+    target = CACHE / "debian" / package
+
+    def build():
+        with tempfile.TemporaryDirectory() as directory:
+            for name in ("lists", "archives"):
+                Path(directory, name, "partial").mkdir(parents=True)
+            apt = ["apt-get", "-o", f"Dir::State::Lists={directory}/lists", "-o", f"Dir::Cache={directory}", "-o", "Debug::NoLocking=1"]
+            run(*apt, "update")
+            run(*apt, "install", "--download-only", "--reinstall", "-y", "--no-install-recommends", package)
+            for archive in Path(directory, "archives").glob("*.deb"):
+                run("dpkg-deb", "-x", archive, target)
+
+    stamped(target, build=build)
+    libraries = os.pathsep.join(str(path) for path in target.glob("**/lib/*-linux-*"))
+    script = CACHE / "bin" / program
+    script.parent.mkdir(exist_ok=True)
+    command = shlex.quote(str(target / "usr" / "bin" / program))
+    script.write_text(f'#!/bin/sh\nLD_LIBRARY_PATH={shlex.quote(libraries)} exec {command} "$@"\n')
+    script.chmod(0o755)
 
 
 def stamped(target, *inputs, build):
@@ -274,7 +311,7 @@ def install_javascript():
 
 
 def install_browser():
-    need("chromium", "chromedriver", "prometheus")
+    need("chromium", "chromedriver", "prometheus", "promtool")
 
 
 def install_node():
