@@ -6,15 +6,23 @@ use crate::def::{Default, KeyDef};
 use crate::keys::{AREAS, Kind};
 use crate::quota::QuotaEntity;
 
-const HEAD: &str = "# Configuration keys
+const HEAD: &str = "# Configuration reference
 
-Made from the rows in `crates/config/src/keys`; do not edit, run
+Generated from `crates/config/src/keys`. Do not edit this page; run
 `OTTLA_BLESS=1 cargo test -p ottla-config`.
 
-*Update* says how a broker key changes: `read-only` in the file before a start, `per-broker` for one
-broker id at run time, `cluster-wide` for all brokers or one. *Ottla* says what happens with a key:
-`read` is there for code to act on, `not yet` is accepted and reported without effect so far, `no effect` tunes a
-part of the JVM broker that does not exist here, `refused` stops the start rather than be ignored.
+*Update mode* shows how a broker key can be changed:
+
+- `read-only`: only in the configuration file, with a restart.
+- `per-broker`: dynamically, for one broker.
+- `cluster-wide`: dynamically, for all brokers or for one.
+
+*Support* shows how Ottla treats a key:
+
+- `read`: Ottla reads and applies the key.
+- `not yet`: Ottla accepts and reports the key, but does not implement it yet.
+- `no effect`: the key tunes a part of the JVM broker that Ottla does not have.
+- `refused`: ignoring the key would be unsafe, so setting it prevents startup.
 ";
 
 /// The whole page.
@@ -24,21 +32,23 @@ pub fn reference_markdown() -> String {
         table(&mut page, title, rows.iter());
     }
     for (kind, title) in [
-        (Kind::Topic, "Keys of a topic"),
-        (Kind::Group, "Keys of a group"),
-        (Kind::ClientMetrics, "Keys of a client metrics subscription"),
+        (Kind::Topic, "Topic configuration"),
+        (Kind::Group, "Group configuration"),
+        (Kind::ClientMetrics, "Client metrics subscription configuration"),
     ] {
         table(&mut page, title, kind.keys());
     }
-    table(&mut page, "Quotas of users and clients", QuotaEntity::UserOrClient.keys().iter());
-    table(&mut page, "Quotas of addresses", QuotaEntity::Ip.keys().iter());
+    table(&mut page, "User and client quotas", QuotaEntity::UserOrClient.keys().iter());
+    table(&mut page, "IP address quotas", QuotaEntity::Ip.keys().iter());
     page
 }
 
 fn table<'a>(page: &mut String, title: &str, rows: impl Iterator<Item = &'a KeyDef>) {
     page.push_str("\n## ");
     page.push_str(title);
-    page.push_str("\n\n| key | type | default | values | update | Ottla | meaning |\n");
+    page.push_str(
+        "\n\n| Key | Type | Default | Valid values | Update mode | Support | Description |\n",
+    );
     page.push_str("| --- | --- | --- | --- | --- | --- | --- |\n");
     for row in rows.filter(|row| !row.internal) {
         // Writing to a String cannot fail.
@@ -73,7 +83,7 @@ fn spellings(row: &KeyDef) -> String {
     if others.is_empty() || row.synonyms.contains(&row.name) {
         return String::new();
     }
-    format!(" Default from {}.", others.join(", then "))
+    format!(" Defaults to {}.", others.join(", then "))
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::int(
         "consumer.assignment.interval.ms",
         Is("1000"),
-        "Least time between two assignments of this consumer group.",
+        "Minimum interval between assignment updates of this consumer group.",
     )
     .valid(AtLeast(0))
     .per_resource()
@@ -26,7 +26,7 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::int(
         "consumer.heartbeat.interval.ms",
         Is("5000"),
-        "How often members of this consumer group are told to heartbeat.",
+        "Heartbeat interval for members of this consumer group.",
     )
     .valid(AtLeast(1))
     .per_resource()
@@ -35,7 +35,8 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::int(
         "consumer.session.timeout.ms",
         Is("45000"),
-        "Silence after which a member of this consumer group is removed.",
+        "Session timeout of this consumer group: a member that sends no heartbeat for this long \
+         is removed.",
     )
     .valid(AtLeast(1))
     .per_resource()
@@ -44,22 +45,22 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::boolean(
         "errors.deadletterqueue.copy.record.enable",
         Is("false"),
-        "Whether key and value of a given-up record are copied to the dead letter topic, or only \
-         headers that say where it is.",
+        "Whether the dead letter topic receives the key and value of an undeliverable record, or \
+         only headers that identify the original.",
     )
     .per_resource()
     .read(),
     KeyDef::string(
         "errors.deadletterqueue.topic.name",
         Is(""),
-        "Topic that receives the records this share group gives up; empty for none.",
+        "Dead letter topic for the undeliverable records of this share group; empty for none.",
     )
     .per_resource()
     .read(),
     KeyDef::int(
         "share.assignment.interval.ms",
         Is("1000"),
-        "Least time between two assignments of this share group.",
+        "Minimum interval between assignment updates of this share group.",
     )
     .valid(AtLeast(0))
     .per_resource()
@@ -77,8 +78,8 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::string(
         "share.auto.offset.reset",
         Is("latest"),
-        "Where this share group starts in a partition it has no state for: `latest`, `earliest`, \
-         or a time ago as `by_duration:P1D`.",
+        "Initial offset of this share group in a partition without state: `latest`, `earliest`, \
+         or a duration before now such as `by_duration:P1D`.",
     )
     .valid(OffsetReset)
     .per_resource()
@@ -86,7 +87,7 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::int(
         "share.delivery.count.limit",
         Is("5"),
-        "Deliveries of a record before this share group gives it up.",
+        "Maximum number of delivery attempts for a record in this share group.",
     )
     .valid(AtLeast(2))
     .per_resource()
@@ -95,7 +96,7 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::int(
         "share.heartbeat.interval.ms",
         Is("5000"),
-        "How often members of this share group are told to heartbeat.",
+        "Heartbeat interval for members of this share group.",
     )
     .valid(AtLeast(1))
     .per_resource()
@@ -104,8 +105,8 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::string(
         "share.isolation.level",
         Is("read_uncommitted"),
-        "Whether this share group sees records of open and aborted transactions \
-         (`read_uncommitted`) or not.",
+        "Whether this share group reads records of open and aborted transactions \
+         (`read_uncommitted`) or only committed records.",
     )
     .valid(OneOf(&["read_committed", "read_uncommitted"]))
     .per_resource()
@@ -113,7 +114,7 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::int(
         "share.partition.max.record.locks",
         Is("2000"),
-        "Records of one partition that may be out with members of this share group at a time.",
+        "Maximum number of in-flight records per partition in this share group.",
     )
     .valid(AtLeast(100))
     .per_resource()
@@ -122,7 +123,8 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::int(
         "share.record.lock.duration.ms",
         Is("30000"),
-        "How long a member of this share group may keep a record before it goes to another one.",
+        "How long a member of this share group holds the acquisition lock on a record before the \
+         record can be redelivered.",
     )
     .valid(AtLeast(1000))
     .per_resource()
@@ -131,14 +133,15 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::boolean(
         "share.renew.acknowledge.enable",
         Is("true"),
-        "Whether members may ask for more time with a record they hold.",
+        "Whether members can renew the acquisition lock on a record.",
     )
     .per_resource()
     .read(),
     KeyDef::int(
         "share.session.timeout.ms",
         Is("45000"),
-        "Silence after which a member of this share group is removed.",
+        "Session timeout of this share group: a member that sends no heartbeat for this long is \
+         removed.",
     )
     .valid(AtLeast(1))
     .per_resource()
@@ -147,7 +150,7 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::long(
         "streams.acceptable.recovery.lag",
         Is("10000"),
-        "Offsets by which a copy of state may lag and still take over its task.",
+        "Maximum lag, in offsets, at which a replica of a task's state can take over the task.",
     )
     .valid(AtLeast(0))
     .per_resource()
@@ -156,7 +159,7 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::int(
         "streams.assignment.interval.ms",
         Is("1000"),
-        "Least time between two assignments of this streams group.",
+        "Minimum interval between assignment updates of this streams group.",
     )
     .valid(AtLeast(0))
     .per_resource()
@@ -165,7 +168,8 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::string(
         "streams.assignor.name",
         Null,
-        "Task assignor of this streams group; without it the first of `group.streams.assignors`.",
+        "Task assignor of this streams group. The default is the first of \
+         `group.streams.assignors`.",
     )
     .per_resource()
     .synonyms(&["group.streams.assignors"])
@@ -182,7 +186,7 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::int(
         "streams.heartbeat.interval.ms",
         Is("5000"),
-        "How often members of this streams group are told to heartbeat.",
+        "Heartbeat interval for members of this streams group.",
     )
     .valid(AtLeast(1))
     .per_resource()
@@ -191,7 +195,8 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::int(
         "streams.initial.rebalance.delay.ms",
         Is("3000"),
-        "How long this streams group waits for more members when it was empty.",
+        "How long this streams group, when empty, waits for more members before its first \
+         rebalance.",
     )
     .valid(AtLeast(0))
     .per_resource()
@@ -200,7 +205,7 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::int(
         "streams.num.standby.replicas",
         Is("0"),
-        "Copies of each stateful task's state kept on other members.",
+        "Number of standby replicas for each stateful task.",
     )
     .valid(AtLeast(0))
     .per_resource()
@@ -209,7 +214,7 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::int(
         "streams.num.warmup.replicas",
         Is("2"),
-        "Additional copies of state that may be built at a time before a task moves.",
+        "Limit on concurrent warm-up replicas, which restore state before a task moves.",
     )
     .valid(AtLeast(0))
     .per_resource()
@@ -218,7 +223,7 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::list(
         "streams.rack.aware.assignment.tags",
         Is(""),
-        "Client tags over whose values standby copies are spread.",
+        "Client tags across which standby replicas are distributed.",
     )
     .low()
     .per_resource()
@@ -226,7 +231,8 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::int(
         "streams.session.timeout.ms",
         Is("45000"),
-        "Silence after which a member of this streams group is removed.",
+        "Session timeout of this streams group: a member that sends no heartbeat for this long is \
+         removed.",
     )
     .valid(AtLeast(1))
     .per_resource()
@@ -235,7 +241,7 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::int(
         "streams.task.offset.interval.ms",
         Is("60000"),
-        "How often members of this streams group report how far their state is.",
+        "Interval at which members of this streams group report their task offsets.",
     )
     .valid(AtLeast(1))
     .per_resource()

@@ -8,23 +8,23 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::list(
         "log.dir",
         Is("/tmp/kafka-logs"),
-        "One data directory, for nodes that have one. `log.dirs` wins over it.",
+        "A single log directory. `log.dirs` takes precedence.",
     )
     .high()
     .read(),
     KeyDef::list(
         "log.dirs",
         Null,
-        "Data directories, separated by commas. New partitions go to the one with the fewest; a \
-         directory that fails goes offline alone.",
+        "Comma-separated list of log directories. A new partition goes to the directory with the \
+         fewest partitions. A directory that fails goes offline without affecting the others.",
     )
     .high()
     .read(),
     KeyDef::list(
         "cordoned.log.dirs",
         Is(""),
-        "Data directories, or `*` for all, that get no new partitions. Those they hold stay and \
-         are served.",
+        "Log directories that receive no new partitions, or `*` for all. Their existing \
+         partitions remain available.",
     )
     .per_broker()
     .read(),
@@ -42,7 +42,7 @@ pub(super) const KEYS: &[KeyDef] = &[
         "log.segment.bytes",
         Is("1073741824"),
         "Size at which the active segment of a partition is rolled. Retention deletes whole \
-         segments, so smaller ones expire sooner.",
+         segments, so smaller segments expire sooner.",
     )
     .valid(AtLeast(1_048_576))
     .high()
@@ -61,7 +61,7 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::int(
         "log.roll.hours",
         Is("168"),
-        "`log.roll.ms` in hours; applies where that is not set.",
+        "`log.roll.ms` in hours. Applies if `log.roll.ms` is not set.",
     )
     .valid(AtLeast(1))
     .high()
@@ -70,7 +70,8 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::long(
         "log.roll.jitter.ms",
         Null,
-        "Random time taken off the roll age, so that partitions do not all roll at once.",
+        "Maximum random jitter subtracted from the roll time, so that partitions do not all roll \
+         at once.",
     )
     .high()
     .cluster_wide()
@@ -79,7 +80,7 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::int(
         "log.roll.jitter.hours",
         Is("0"),
-        "`log.roll.jitter.ms` in hours; applies where that is not set.",
+        "`log.roll.jitter.ms` in hours. Applies if `log.roll.jitter.ms` is not set.",
     )
     .valid(AtLeast(0))
     .high()
@@ -88,7 +89,8 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::long(
         "log.retention.ms",
         Null,
-        "Age of the newest record of a segment at which it is deleted; -1 keeps it for ever.",
+        "Retention time: a segment is deleted when its newest record reaches this age; -1 for no \
+         limit.",
     )
     .high()
     .cluster_wide()
@@ -98,7 +100,7 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::int(
         "log.retention.minutes",
         Null,
-        "`log.retention.ms` in minutes; applies where that is not set.",
+        "`log.retention.ms` in minutes. Applies if `log.retention.ms` is not set.",
     )
     .high()
     .synonyms(&["log.retention.ms", "log.retention.minutes", "log.retention.hours"])
@@ -106,7 +108,8 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::int(
         "log.retention.hours",
         Is("168"),
-        "`log.retention.ms` in hours; applies where neither milliseconds nor minutes are set.",
+        "`log.retention.ms` in hours. Applies if neither `log.retention.ms` nor \
+         `log.retention.minutes` is set.",
     )
     .high()
     .synonyms(&["log.retention.ms", "log.retention.minutes", "log.retention.hours"])
@@ -114,8 +117,8 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::long(
         "log.retention.bytes",
         Is("-1"),
-        "Size of a partition above which its oldest segments are deleted; -1 has no bound. A \
-         topic needs this much per partition.",
+        "Retention size per partition, not per topic: above it, the oldest segments are deleted; \
+         -1 for no limit.",
     )
     .high()
     .cluster_wide()
@@ -124,15 +127,15 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::long(
         "log.retention.check.interval.ms",
         Is("300000"),
-        "How often segments are checked against retention.",
+        "Interval between retention checks.",
     )
     .valid(AtLeast(1))
     .read(),
     KeyDef::list(
         "log.cleanup.policy",
         Is("delete"),
-        "What happens to old segments: `delete` by age and size, `compact` to the last record per \
-         key, both, or nothing.",
+        "Cleanup policy for old segments: `delete` by retention time and size, `compact` to the \
+         latest record per key, both, or empty for no cleanup.",
     )
     .valid(ListOf(&["compact", "delete"]))
     .cluster_wide()
@@ -141,7 +144,8 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::long(
         "log.segment.delete.delay.ms",
         Is("60000"),
-        "How long the files of a deleted segment stay, so that reads in progress finish.",
+        "Delay before the files of a deleted segment are removed, so that reads in progress can \
+         finish.",
     )
     .valid(AtLeast(0))
     .high()
@@ -150,7 +154,7 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::int(
         "log.index.size.max.bytes",
         Is("10485760"),
-        "Largest offset or time index of a segment; a full index rolls the segment.",
+        "Maximum size of a segment's offset index or time index. A full index rolls the segment.",
     )
     .valid(AtLeast(4))
     .cluster_wide()
@@ -158,7 +162,7 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::int(
         "log.index.interval.bytes",
         Is("4096"),
-        "Bytes of records between two index entries. Smaller finds offsets with less reading and \
+        "Bytes of records between index entries. A smaller value speeds up offset lookups and \
          makes indexes larger.",
     )
     .valid(AtLeast(0))
@@ -167,8 +171,8 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::long(
         "log.flush.interval.messages",
         Is("9223372036854775807"),
-        "Records after which a partition is flushed to disk. 1 makes every acknowledged record \
-         durable; left alone, replication is what makes records safe.",
+        "Number of records after which a partition is flushed to disk. 1 makes every acknowledged \
+         record durable. By default, durability relies on replication.",
     )
     .valid(AtLeast(1))
     .high()
@@ -185,15 +189,15 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::long(
         "log.flush.scheduler.interval.ms",
         Is("9223372036854775807"),
-        "Applies as `log.flush.interval.ms` where that is not set.",
+        "Used as `log.flush.interval.ms` if that key is not set.",
     )
     .high()
     .read(),
     KeyDef::int(
         "log.flush.offset.checkpoint.interval.ms",
         Is("60000"),
-        "How often the offsets up to which logs are flushed are written down. Recovery after a \
-         crash starts there.",
+        "Interval between checkpoints of the recovery point, the flushed offset at which crash \
+         recovery starts.",
     )
     .valid(AtLeast(0))
     .high()
@@ -201,7 +205,7 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::int(
         "log.flush.start.offset.checkpoint.interval.ms",
         Is("60000"),
-        "How often the first readable offsets are written down, so that deleted records stay \
+        "Interval between checkpoints of the log start offsets, which keep deleted records \
          deleted after a restart.",
     )
     .valid(AtLeast(0))
@@ -210,14 +214,14 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::boolean(
         "log.preallocate",
         Is("false"),
-        "Whether a new segment's file gets its full size at once.",
+        "Whether the file of a new segment is preallocated to its full size.",
     )
     .cluster_wide()
     .read(),
     KeyDef::long(
         "log.initial.task.delay.ms",
         Is("30000"),
-        "How long after the start retention, flush and checkpoints begin.",
+        "Delay after startup before the retention, flush and checkpoint tasks begin.",
     )
     .valid(AtLeast(0))
     .low()
@@ -226,7 +230,7 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::string(
         "log.message.timestamp.type",
         Is("CreateTime"),
-        "Whether a record keeps the producer's timestamp (`CreateTime`) or gets the broker's \
+        "Whether a record's timestamp is set by the producer (`CreateTime`) or by the broker \
          (`LogAppendTime`).",
     )
     .valid(OneOf(&["CreateTime", "LogAppendTime"]))
@@ -235,8 +239,8 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::long(
         "log.message.timestamp.before.max.ms",
         Is("9223372036854775807"),
-        "How far in the past a producer's timestamp may be; older ones are refused. Applies to \
-         `CreateTime`.",
+        "How far a record's timestamp can be behind the broker's clock. Older records are \
+         rejected. Applies to `CreateTime`.",
     )
     .valid(AtLeast(0))
     .cluster_wide()
@@ -244,8 +248,8 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::long(
         "log.message.timestamp.after.max.ms",
         Is("3600000"),
-        "How far in the future a producer's timestamp may be; later ones are refused. Applies to \
-         `CreateTime`.",
+        "How far a record's timestamp can be ahead of the broker's clock. Later records are \
+         rejected. Applies to `CreateTime`.",
     )
     .valid(AtLeast(0))
     .cluster_wide()
@@ -253,7 +257,7 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::int(
         "message.max.bytes",
         Is("1048588"),
-        "Largest batch of records a partition accepts, compressed if it is.",
+        "Maximum size of a record batch, after compression.",
     )
     .valid(AtLeast(0))
     .high()
@@ -262,7 +266,7 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::int(
         "max.decompressed.message.bytes",
         Is("2147483639"),
-        "Largest size to which one compressed batch may unfold when the broker has to read it.",
+        "Maximum decompressed size of a record batch that the broker has to read.",
     )
     .valid(Between(1, 2_147_483_639))
     .cluster_wide()
@@ -270,7 +274,7 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::string(
         "compression.type",
         Is("producer"),
-        "Codec of stored batches. `producer` keeps what the producer chose, without \
+        "Compression codec of stored batches. `producer` keeps the producer's codec, without \
          recompression.",
     )
     .valid(OneOf(&["uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"]))
@@ -280,7 +284,7 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::int(
         "compression.gzip.level",
         Is("-1"),
-        "Level used when the broker itself compresses with gzip.",
+        "Compression level when the broker compresses with gzip.",
     )
     .valid(GzipLevel)
     .cluster_wide()
@@ -288,15 +292,15 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::int(
         "compression.lz4.level",
         Is("9"),
-        "Level for records that the broker itself compresses with lz4. They are always compressed \
-         in the fast mode, whatever this says.",
+        "Compression level when the broker compresses with lz4. Ottla always uses the fast mode, \
+         regardless of this value.",
     )
     .valid(Between(1, 17))
     .cluster_wide(),
     KeyDef::int(
         "compression.zstd.level",
         Is("3"),
-        "Level used when the broker itself compresses with zstd.",
+        "Compression level when the broker compresses with zstd.",
     )
     .valid(Between(-131_072, 22))
     .cluster_wide()
@@ -304,14 +308,14 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::boolean(
         "log.cleaner.enable",
         Is("true"),
-        "Whether compacted topics are compacted. Off lets them, `__consumer_offsets` first, grow \
-         without bound.",
+        "Whether log compaction runs. If it is disabled, compacted topics, including \
+         `__consumer_offsets`, grow without limit.",
     )
     .read(),
     KeyDef::int(
         "log.cleaner.threads",
         Is("1"),
-        "Number of partitions that may be compacted at the same time.",
+        "Number of partitions that can be compacted concurrently.",
     )
     .valid(AtLeast(0))
     .cluster_wide()
@@ -319,15 +323,15 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::long(
         "log.cleaner.dedupe.buffer.size",
         Is("134217728"),
-        "Bytes for the map of keys, all compactions together. A larger map compacts more per \
-         pass.",
+        "Total memory for the deduplication buffers of all compactions. A larger buffer compacts \
+         more per pass.",
     )
     .cluster_wide()
     .read(),
     KeyDef::int(
         "log.cleaner.io.buffer.size",
         Is("524288"),
-        "Bytes of read and write buffers, all compactions together.",
+        "Total memory for the I/O buffers of all compactions.",
     )
     .valid(AtLeast(0))
     .cluster_wide()
@@ -335,14 +339,15 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::double(
         "log.cleaner.io.buffer.load.factor",
         Is("0.9"),
-        "How full the map of keys may get. Fuller takes more keys per pass and finds them slower.",
+        "Maximum load factor of the deduplication buffer. A higher value fits more keys per pass \
+         but slows lookups.",
     )
     .cluster_wide()
     .read(),
     KeyDef::double(
         "log.cleaner.io.max.bytes.per.second",
         Is("1.7976931348623157E308"),
-        "Most bytes per second that compaction reads and writes, so that it does not disturb \
+        "Limit on the bytes per second that compaction reads and writes, to reduce its impact on \
          clients.",
     )
     .cluster_wide()
@@ -350,7 +355,7 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::long(
         "log.cleaner.backoff.ms",
         Is("15000"),
-        "Pause of compaction when there is nothing to compact.",
+        "How long the log cleaner sleeps when there is nothing to compact.",
     )
     .valid(AtLeast(0))
     .cluster_wide()
@@ -358,8 +363,8 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::double(
         "log.cleaner.min.cleanable.ratio",
         Is("0.5"),
-        "Part of a log that has to be uncompacted before it is compacted. Smaller wastes less \
-         space and works more.",
+        "Minimum ratio of uncompacted to total bytes at which a log is compacted. A lower value \
+         saves disk space but compacts more often.",
     )
     .valid(Ratio(0.0, 1.0))
     .cluster_wide()
@@ -368,7 +373,7 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::long(
         "log.cleaner.min.compaction.lag.ms",
         Is("0"),
-        "Time for which a record is safe from compaction.",
+        "Minimum time that a record remains uncompacted.",
     )
     .valid(AtLeast(0))
     .cluster_wide()
@@ -377,8 +382,8 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::long(
         "log.cleaner.max.compaction.lag.ms",
         Is("9223372036854775807"),
-        "Time after which a record has to be considered by compaction even if the ratio is not \
-         reached.",
+        "Time after which a record is eligible for compaction even if the log has not reached the \
+         cleanable ratio.",
     )
     .valid(AtLeast(1))
     .cluster_wide()
@@ -387,8 +392,8 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::long(
         "log.cleaner.delete.retention.ms",
         Is("86400000"),
-        "How long tombstones and transaction markers stay after compaction, so that a slow reader \
-         still sees them.",
+        "How long compaction retains tombstones and transaction markers, so that slow consumers \
+         still read them.",
     )
     .valid(AtLeast(0))
     .cluster_wide()
@@ -397,8 +402,8 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::int(
         "num.recovery.threads.per.data.dir",
         Is("2"),
-        "Partitions per data directory that are recovered at the same time at start, and flushed \
-         at stop.",
+        "Number of partitions per log directory that are recovered concurrently at startup and \
+         flushed concurrently at shutdown.",
     )
     .valid(AtLeast(1))
     .high()

@@ -49,16 +49,16 @@ pub(crate) static BROKER: &[&[KeyDef]] = &[
 ];
 /// The same with the titles of the reference page.
 pub(crate) const AREAS: [(&str, &[KeyDef]); 11] = [
-    ("The node", node::KEYS),
-    ("The metadata quorum", quorum::KEYS),
-    ("Listeners, sockets, requests, quotas", network::KEYS),
-    ("The log", log::KEYS),
+    ("Node", node::KEYS),
+    ("Metadata quorum", quorum::KEYS),
+    ("Listeners, connections, requests and quotas", network::KEYS),
+    ("Log", log::KEYS),
     ("Replication", replication::KEYS),
     ("Groups and offsets", group::KEYS),
     ("Share groups", share::KEYS),
     ("Transactions and producers", transaction::KEYS),
     ("Security", security::KEYS),
-    ("Observation, and Ottla's own keys", observe::KEYS),
+    ("Monitoring and Ottla-specific keys", observe::KEYS),
     ("Tiered storage", tiered::KEYS),
 ];
 static TOPIC: &[&[KeyDef]] = &[topic::KEYS];

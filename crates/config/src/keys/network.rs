@@ -8,8 +8,8 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::list(
         "listeners",
         Is("PLAINTEXT://:9092"),
-        "Addresses this node accepts connections on, each `NAME://host:port`. An empty host means \
-         all interfaces; port 0 lets the system choose.",
+        "Addresses on which this node accepts connections, each `NAME://host:port`. An empty host \
+         binds all interfaces; port 0 selects a free port.",
     )
     .high()
     .per_broker()
@@ -17,16 +17,16 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::list(
         "advertised.listeners",
         Null,
-        "Addresses told to clients and other nodes, where they differ from `listeners`: behind \
-         NAT, in containers, in clouds.",
+        "Addresses advertised to clients and other nodes, if they differ from `listeners`, as \
+         with NAT, containers or cloud networks.",
     )
     .high()
     .read(),
     KeyDef::string(
         "listener.security.protocol.map",
         Is("SASL_SSL:SASL_SSL,PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT"),
-        "Which security protocol each listener name speaks, as `NAME:PROTOCOL` pairs. Without it \
-         a name is its own protocol, and controller listeners are PLAINTEXT.",
+        "Security protocol of each listener name, as `NAME:PROTOCOL` pairs. By default a \
+         listener's name is its protocol, and controller listeners use PLAINTEXT.",
     )
     .low()
     .per_broker()
@@ -34,23 +34,23 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::string(
         "inter.broker.listener.name",
         Null,
-        "The listener brokers use to reach each other. Not to be combined with \
+        "Listener for communication between brokers. Cannot be combined with \
          `security.inter.broker.protocol`.",
     )
     .read(),
     KeyDef::string(
         "security.inter.broker.protocol",
         Is("PLAINTEXT"),
-        "Security protocol between brokers, for setups that name listeners after protocols. \
-         Prefer `inter.broker.listener.name`.",
+        "Security protocol between brokers, if listeners are named after their protocols. Prefer \
+         `inter.broker.listener.name`.",
     )
     .valid(OneOf(&["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"]))
     .read(),
     KeyDef::int(
         "num.network.threads",
         Is("3"),
-        "Threads per listener that read and write sockets. Accepted and reported; the runtime \
-         here sizes itself by the number of cores.",
+        "Number of network threads per listener. Accepted and reported; Ottla sizes its runtime \
+         by the number of cores.",
     )
     .valid(AtLeast(1))
     .high()
@@ -59,8 +59,8 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::int(
         "num.io.threads",
         Is("8"),
-        "Threads that handle requests. Accepted and reported; the runtime here sizes itself by \
-         the number of cores.",
+        "Number of request handler threads. Accepted and reported; Ottla sizes its runtime by the \
+         number of cores.",
     )
     .valid(AtLeast(1))
     .high()
@@ -69,7 +69,7 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::int(
         "queued.max.requests",
         Is("500"),
-        "Requests that may wait for a handler before sockets are no longer read.",
+        "Number of queued requests at which the node stops reading from sockets.",
     )
     .valid(AtLeast(1))
     .high()
@@ -77,29 +77,31 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::long(
         "queued.max.request.bytes",
         Is("-1"),
-        "Bytes of requests that may be in memory before sockets are no longer read. -1 is an eighth of \
-         the memory that the process may use, up to 1 GiB. Requests up to 32 KiB never wait.",
+        "Bytes of requests in memory at which the node stops reading from sockets. -1 selects one \
+         eighth of the process's memory limit, up to 1 GiB. Requests of up to 32 KiB never wait.",
     )
     .read(),
     KeyDef::int(
         "socket.send.buffer.bytes",
         Is("102400"),
-        "SO_SNDBUF of accepted sockets. Unless it is set, or with -1, the system sizes it.",
+        "SO_SNDBUF of accepted sockets. If it is not set, or is -1, the operating system chooses \
+         the size.",
     )
     .high()
     .read(),
     KeyDef::int(
         "socket.receive.buffer.bytes",
         Is("102400"),
-        "SO_RCVBUF of accepted sockets. Unless it is set, or with -1, the system sizes it.",
+        "SO_RCVBUF of accepted sockets. If it is not set, or is -1, the operating system chooses \
+         the size.",
     )
     .high()
     .read(),
     KeyDef::int(
         "socket.request.max.bytes",
         Is("104857600"),
-        "Largest request a socket accepts. A client that announces more is disconnected before \
-         memory is spent on it.",
+        "Maximum request size. A client that announces a larger request is disconnected before \
+         memory is allocated for it.",
     )
     .valid(AtLeast(1))
     .high()
@@ -107,49 +109,51 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::int(
         "socket.listen.backlog.size",
         Is("50"),
-        "Connections the system may hold that are not accepted yet. The kernel may bound it \
-         lower.",
+        "Maximum number of pending connections in the listen backlog. The kernel can apply a \
+         lower limit.",
     )
     .valid(AtLeast(1))
     .read(),
     KeyDef::long(
         "socket.connection.setup.timeout.ms",
         Is("10000"),
-        "How long a connection to another node may take to open before it is given up. Doubles \
-         per failure up to `socket.connection.setup.timeout.max.ms`.",
+        "Timeout for establishing a connection to another node. It doubles after each failure, up \
+         to `socket.connection.setup.timeout.max.ms`.",
     )
     .read(),
     KeyDef::long(
         "socket.connection.setup.timeout.max.ms",
         Is("30000"),
-        "Upper limit of the setup timeout for connections between nodes.",
+        "Maximum timeout for establishing a connection to another node.",
     )
     .read(),
     KeyDef::long(
         "connections.max.idle.ms",
         Is("600000"),
-        "A connection without traffic for this long is closed.",
+        "Idle time after which a connection is closed.",
     )
     .read(),
     KeyDef::long(
         "connections.max.reauth.ms",
         Is("0"),
-        "How long a SASL session may live before the client has to authenticate again; 0 means \
-         for ever.",
-    ).read(),
+        "Lifetime of a SASL session, after which the client must re-authenticate; 0 for no limit.",
+    )
+    .read(),
     KeyDef::int(
         "connection.failed.authentication.delay.ms",
         Is("100"),
-        "How long the answer to a failed authentication is held back, to slow down guessing. Must \
-         be below `connections.max.idle.ms`.",
+        "Delay before the response to a failed authentication, to slow down password guessing. \
+         Must be less than `connections.max.idle.ms`.",
     )
     .valid(AtLeast(0))
-    .low().read(),
+    .low()
+    .read(),
     KeyDef::int(
         "max.connections",
         Is("2147483647"),
-        "Most connections of a broker at a time. At the bound the listener that is not for \
-         brokers waits, and the connection idle for longest is closed for a broker's.",
+        "Maximum number of concurrent connections to a broker. At the limit, new client \
+         connections wait, and a new inter-broker connection closes the connection that has been \
+         idle longest.",
     )
     .valid(AtLeast(0))
     .cluster_wide()
@@ -157,7 +161,7 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::int(
         "max.connections.per.ip",
         Is("2147483647"),
-        "Most connections from one address. 0 needs exceptions in \
+        "Maximum number of connections from one IP address. 0 requires exceptions in \
          `max.connections.per.ip.overrides`.",
     )
     .valid(AtLeast(0))
@@ -166,14 +170,15 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::string(
         "max.connections.per.ip.overrides",
         Is(""),
-        "Exceptions from `max.connections.per.ip`, as `host:count` separated by commas.",
+        "Per-host overrides of `max.connections.per.ip`, as comma-separated `host:count` pairs.",
     )
     .cluster_wide()
     .read(),
     KeyDef::int(
         "max.connection.creation.rate",
         Is("2147483647"),
-        "Most new connections per second of a broker; further ones wait to be accepted.",
+        "Maximum number of new connections per second to a broker. Additional connections wait to \
+         be accepted.",
     )
     .valid(AtLeast(0))
     .cluster_wide()
@@ -181,70 +186,70 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::int(
         "fetch.max.bytes",
         Is("57671680"),
-        "Most bytes in the answer to one Fetch, whatever the client asks for; the first batch is \
-         always sent whole.",
+        "Maximum size of a Fetch response, regardless of the client's limit. The first batch is \
+         always returned in full.",
     )
     .valid(AtLeast(1024))
     .read(),
     KeyDef::int(
         "max.incremental.fetch.session.cache.slots",
         Is("1000"),
-        "How many fetch sessions a broker remembers. At the bound the oldest small or idle one \
-         makes room.",
+        "Maximum number of fetch sessions that a broker caches. At the limit, the oldest small or \
+         idle session is evicted.",
     )
     .valid(AtLeast(0))
     .read(),
     KeyDef::int(
         "max.request.partition.size.limit",
         Is("2000"),
-        "Most partitions described in one DescribeTopicPartitions answer.",
+        "Maximum number of partitions in one DescribeTopicPartitions response.",
     )
     .valid(AtLeast(1))
     .read(),
     KeyDef::int(
         "fetch.purgatory.purge.interval.requests",
         Is("1000"),
-        "Garbage interval of waiting Fetch requests in the JVM broker. Waiting requests here are \
-         removed when they end.",
+        "Purge interval of the JVM broker's Fetch purgatory. Ottla removes delayed requests when \
+         they complete.",
     )
     .unused(),
     KeyDef::int(
         "producer.purgatory.purge.interval.requests",
         Is("1000"),
-        "Garbage interval of waiting Produce requests in the JVM broker. Waiting requests here \
-         are removed when they end.",
+        "Purge interval of the JVM broker's Produce purgatory. Ottla removes delayed requests \
+         when they complete.",
     )
     .unused(),
     KeyDef::int(
         "delete.records.purgatory.purge.interval.requests",
         Is("1"),
-        "Garbage interval of waiting DeleteRecords requests in the JVM broker. Waiting requests \
-         here are removed when they end.",
+        "Purge interval of the JVM broker's DeleteRecords purgatory. Ottla removes delayed \
+         requests when they complete.",
     )
     .unused(),
     KeyDef::int(
         "share.fetch.purgatory.purge.interval.requests",
         Is("1000"),
-        "Garbage interval of waiting ShareFetch requests in the JVM broker. Waiting requests here \
-         are removed when they end.",
+        "Purge interval of the JVM broker's ShareFetch purgatory. Ottla removes delayed requests \
+         when they complete.",
     )
     .unused(),
-    KeyDef::int(
-        "quota.window.num",
-        Is("11"),
-        "Number of windows over which client quotas are measured.",
-    )
-    .valid(AtLeast(1))
-    .low()
-    .read(),
-    KeyDef::int("quota.window.size.seconds", Is("1"), "Length of one window of client quotas.")
+    KeyDef::int("quota.window.num", Is("11"), "Number of sample windows for client quotas.")
         .valid(AtLeast(1))
         .low()
         .read(),
     KeyDef::int(
+        "quota.window.size.seconds",
+        Is("1"),
+        "Duration of each sample window for client quotas.",
+    )
+    .valid(AtLeast(1))
+    .low()
+    .read(),
+    KeyDef::int(
         "controller.quota.window.num",
         Is("11"),
-        "Number of windows over which the quota of topic and partition changes is measured.",
+        "Number of sample windows for the controller mutation quota.",
     )
     .valid(AtLeast(1))
     .low()
@@ -252,7 +257,7 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::int(
         "controller.quota.window.size.seconds",
         Is("1"),
-        "Length of one window of the quota of topic and partition changes.",
+        "Duration of each sample window for the controller mutation quota.",
     )
     .valid(AtLeast(1))
     .low()
@@ -260,8 +265,8 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::int(
         "replication.quota.window.num",
         Is("11"),
-        "Number of windows over which Kafka measures throttled replication. Here the rate is kept to at \
-         any time.",
+        "Number of sample windows for replication throttling in Kafka. Ottla enforces the rate \
+         continuously.",
     )
     .valid(AtLeast(1))
     .low()
@@ -269,7 +274,7 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::int(
         "replication.quota.window.size.seconds",
         Is("1"),
-        "Throttled replication may use the rate of so long a time at once.",
+        "Burst size of throttled replication, in seconds at the throttle rate.",
     )
     .valid(AtLeast(1))
     .low()
@@ -277,22 +282,22 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::int(
         "alter.log.dirs.replication.quota.window.num",
         Is("11"),
-        "Number of windows over which moves between log directories are measured.",
+        "Number of sample windows for throttling moves between log directories.",
     )
     .valid(AtLeast(1))
     .low(),
     KeyDef::int(
         "alter.log.dirs.replication.quota.window.size.seconds",
         Is("1"),
-        "Length of one window of moves between log directories.",
+        "Duration of each sample window for throttling moves between log directories.",
     )
     .valid(AtLeast(1))
     .low(),
     KeyDef::class(
         "client.quota.callback.class",
         Null,
-        "Java class that decides client quotas. Classes cannot be loaded here; quotas set with \
-         the tools apply.",
+        "Java class that determines client quotas. Ottla cannot load Java classes; quotas set \
+         with the admin tools apply.",
     )
     .low()
     .refused(),

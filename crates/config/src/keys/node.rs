@@ -8,8 +8,8 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::list(
         "process.roles",
         Required,
-        "What this node is: `broker`, `controller` or both. A node with both roles is a cluster \
-         of its own or a member of a small one.",
+        "Roles of this node: `broker`, `controller` or both. Combined mode suits a single node or \
+         a small cluster.",
     )
     .valid(ListOf(&["broker", "controller"]))
     .high()
@@ -17,8 +17,8 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::int(
         "node.id",
         Required,
-        "Number of this node, unique among all brokers and controllers of the cluster. It must \
-         never change once the data directory is formatted.",
+        "ID of this node, unique among all brokers and controllers in the cluster. It must not \
+         change after the log directories are formatted.",
     )
     .valid(AtLeast(0))
     .high()
@@ -26,77 +26,72 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::int(
         "broker.id",
         Is("-1"),
-        "Old spelling of `node.id`. When both are set they must agree.",
+        "Legacy name of `node.id`. If both are set, they must be equal.",
     )
     .high()
     .read(),
     KeyDef::string(
         "broker.rack",
         Null,
-        "Name of the rack or zone this broker stands in. Replicas are spread over racks, and \
-         consumers that name their rack can be sent to a replica beside them.",
+        "Rack or availability zone of this broker. Replicas are spread across racks, and \
+         consumers that set their rack can fetch from a replica in the same rack.",
     )
     .read(),
     KeyDef::int(
         "broker.heartbeat.interval.ms",
         Is("2000"),
-        "How often a broker tells the active controller that it lives. Half of \
-         `broker.session.timeout.ms` at most, so that one lost heartbeat does not fence the \
-         broker.",
+        "Interval between a broker's heartbeats to the active controller. Must be at most half of \
+         `broker.session.timeout.ms`, so that one lost heartbeat does not fence the broker.",
     )
     .read(),
     KeyDef::int(
         "broker.session.timeout.ms",
         Is("9000"),
-        "A broker whose heartbeats are missing for this long is fenced and loses its leaderships.",
+        "Time without a heartbeat after which a broker is fenced and loses leadership of its \
+         partitions.",
     )
     .read(),
     KeyDef::int(
         "initial.broker.registration.timeout.ms",
         Is("60000"),
-        "How long a starting broker tries to register with the controller before it gives up and \
-         stops.",
+        "How long a broker tries to register with the controller at startup before it exits.",
     )
     .read(),
     KeyDef::long(
         "server.max.startup.time.ms",
         Is("9223372036854775807"),
-        "How long a node may take from exec to being ready before it stops itself.",
+        "Maximum time from process start to readiness, after which the node exits.",
     )
     .valid(AtLeast(0))
     .internal(),
     KeyDef::boolean(
         "controlled.shutdown.enable",
         Is("true"),
-        "Whether a broker that is asked to stop first hands its leaderships to other replicas, so \
-         that clients notice nothing.",
+        "Whether a broker moves partition leadership to other replicas before it shuts down \
+         (graceful shutdown).",
     )
     .read(),
     KeyDef::boolean(
         "auto.create.topics.enable",
         Is("true"),
-        "Whether a Metadata request for an unknown topic creates it with the default number of \
-         partitions and replicas.",
+        "Whether a Metadata request for an unknown topic creates it with the default partition \
+         count and replication factor.",
     )
     .high()
     .read(),
-    KeyDef::int(
-        "num.partitions",
-        Is("1"),
-        "Partitions of a topic that is created without saying how many.",
-    )
-    .valid(AtLeast(1))
-    .read(),
+    KeyDef::int("num.partitions", Is("1"), "Default number of partitions of a new topic.")
+        .valid(AtLeast(1))
+        .read(),
     KeyDef::int(
         "default.replication.factor",
         Is("1"),
-        "Replicas of a topic that is created without saying how many.",
+        "Default replication factor of a new topic.",
     )
     .read(),
     KeyDef::boolean(
         "delete.topic.enable",
         Is("true"),
-        "Whether topics may be deleted. Where it is off, DeleteTopics answers \
+        "Whether topics can be deleted. If it is disabled, DeleteTopics returns \
          TOPIC_DELETION_DISABLED.",
     )
     .high()
@@ -104,15 +99,14 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::class(
         "create.topic.policy.class.name",
         Null,
-        "Java class that judges topics before they are created. Classes cannot be loaded here.",
+        "Java class that validates topic creation requests. Ottla cannot load Java classes.",
     )
     .low()
     .refused(),
     KeyDef::class(
         "alter.config.policy.class.name",
         Null,
-        "Java class that judges configuration changes before they are made. Classes cannot be \
-         loaded here.",
+        "Java class that validates configuration changes. Ottla cannot load Java classes.",
     )
     .low()
     .refused(),
@@ -130,21 +124,22 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::list(
         "early.start.listeners",
         Null,
-        "Listeners that accept connections before the authorizer has loaded its rules, for \
-         clusters whose rules live behind their own listeners.",
+        "Listeners that accept connections before the authorizer has loaded its ACLs, for \
+         clusters that load ACLs through their own listeners.",
     )
     .high(),
     KeyDef::int(
         "request.timeout.ms",
         Is("30000"),
-        "How long this node waits for the answer to a request it sends to another node.",
+        "How long this node waits for the response to a request that it sends to another node.",
     )
     .high()
     .read(),
     KeyDef::int(
         "background.threads",
         Is("10"),
-        "Threads for housekeeping in the JVM broker. Housekeeping here has no pool of its own.",
+        "Number of background task threads in the JVM broker. Ottla has no separate pool for \
+         background tasks.",
     )
     .valid(AtLeast(1))
     .high()
@@ -153,23 +148,22 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::boolean(
         "unstable.api.versions.enable",
         Is("false"),
-        "Whether API versions still being designed are advertised and answered. For development \
-         only.",
+        "Whether unstable API versions are advertised and accepted. For development only.",
     )
     .high()
     .internal(),
     KeyDef::boolean(
         "unstable.feature.versions.enable",
         Is("false"),
-        "Whether feature levels still being designed may be set. For development only.",
+        "Whether unstable feature levels can be set. For development only.",
     )
     .high()
     .internal(),
     KeyDef::long(
         "leader.imbalance.check.interval.seconds",
         Is("300"),
-        "How often the controller looks for partitions that are not led by their preferred \
-         replica.",
+        "Interval at which the controller checks for partitions that are not led by their \
+         preferred replica.",
     )
     .valid(AtLeast(1))
     .high()
@@ -177,15 +171,15 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::boolean(
         "auto.leader.rebalance.enable",
         Is("true"),
-        "Whether the controller moves leadership back to preferred replicas by itself.",
+        "Whether the controller automatically moves leadership back to preferred replicas.",
     )
     .high()
     .read(),
     KeyDef::long(
         "unclean.leader.election.interval.ms",
         Is("300000"),
-        "How often the controller looks for leaderless partitions of topics that allow unclean \
-         election.",
+        "Interval at which the controller checks for leaderless partitions of topics that allow \
+         unclean leader election.",
     )
     .valid(AtLeast(1))
     .internal()
@@ -200,7 +194,7 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::long(
         "controller.performance.sample.period.ms",
         Is("60000"),
-        "Length of the period over which the controller's slow events are summed up for the log.",
+        "Period over which slow controller events are summarized in the log.",
     )
     .valid(AtLeast(100))
     .internal(),

@@ -8,8 +8,8 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::list(
         "metric.reporters",
         Is("org.apache.kafka.common.metrics.JmxReporter"),
-        "Java classes that receive metrics. Classes cannot be loaded here; metrics are served by \
-         the admin listener.",
+        "Java classes that receive metrics. Ottla cannot load Java classes; the admin listener \
+         serves metrics.",
     )
     .low()
     .cluster_wide()
@@ -17,7 +17,7 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::int(
         "metrics.num.samples",
         Is("2"),
-        "Samples kept per metric in the JVM broker.",
+        "Number of samples per metric in the JVM broker.",
     )
     .valid(AtLeast(1))
     .low()
@@ -25,14 +25,14 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::string(
         "metrics.recording.level",
         Is("INFO"),
-        "How detailed metrics of the JVM broker are.",
+        "Recording level of metrics in the JVM broker.",
     )
     .low()
     .unused(),
     KeyDef::long(
         "metrics.sample.window.ms",
         Is("30000"),
-        "Length of one sample of metrics in the JVM broker.",
+        "Duration of each metrics sample in the JVM broker.",
     )
     .valid(AtLeast(1))
     .low()
@@ -40,7 +40,7 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::int(
         "kafka.metrics.polling.interval.secs",
         Is("10"),
-        "How often the JVM broker's older metrics reporters are polled.",
+        "Polling interval of the JVM broker's legacy metrics reporters.",
     )
     .valid(AtLeast(1))
     .low()
@@ -48,14 +48,15 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::list(
         "kafka.metrics.reporters",
         Is(""),
-        "Java classes that receive the JVM broker's older metrics. Classes cannot be loaded here.",
+        "Java classes that receive the JVM broker's legacy metrics. Ottla cannot load Java \
+         classes.",
     )
     .low()
     .unused(),
     KeyDef::int(
         "telemetry.max.bytes",
         Is("1048576"),
-        "Largest metrics a client may push in one PushTelemetry request, after decompression.",
+        "Maximum size of the metrics in one PushTelemetry request, after decompression.",
     )
     .valid(AtLeast(1))
     .low()
@@ -63,43 +64,45 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::string(
         "ottla.admin.listener",
         Is("127.0.0.1:9644"),
-        "Address of the HTTP listener for health, metrics and administration, as `host:port`; empty \
-         for none. It has no TLS, and health checks and metrics need no login, so keep it off public \
-         interfaces. Where the default is taken by another process and nothing else is set, there is none.",
+        "Address of the HTTP listener for health checks, metrics and administration, as \
+         `host:port`; empty disables it. It has no TLS, and health checks and metrics require no \
+         authentication, so do not bind it to a public interface. If the key is not set and the \
+         default port is in use, the node starts without this listener.",
     )
     .read(),
     KeyDef::list(
         "ottla.admin.host.names",
         Is(""),
-        "Further names of the console, such as those of a proxy or a Kubernetes Service, as `host` or \
-         `host:port` exactly as in the browser's address. With any, every view requires a login.",
+        "Additional host names of the console, such as those of a proxy or a Kubernetes Service, \
+         as `host` or `host:port` exactly as in the browser's address bar. If any is set, every \
+         view requires authentication.",
     )
     .read(),
     KeyDef::string(
         "ottla.admin.token.principal",
         Is("User:ANONYMOUS"),
-        "Principal whose ACLs apply to whoever opens the console with the link in the node's log. Only a \
-         node without a password login has such a link.",
+        "Principal whose ACLs apply to a user who opens the console with the link in the node's \
+         log. Only a node without password authentication logs that link.",
     )
     .read(),
     KeyDef::string(
         "ottla.schema.registry.url",
         Is(""),
-        "Address of a schema registry such as Confluent's, by which the console shows records in Avro \
-         and Protobuf; empty for none.",
+        "URL of a schema registry, such as Confluent's, that the console uses to decode Avro and \
+         Protobuf records; empty for none.",
     )
     .read(),
     KeyDef::password(
         "ottla.schema.registry.login",
         Null,
-        "User and password at the schema registry, as `USER:PASSWORD`.",
+        "Credentials for the schema registry, as `USER:PASSWORD`.",
     )
     .read(),
     KeyDef::long(
         "ottla.log.background.flush.ms",
         Is("10000"),
-        "Age at which written records are synced to the disk though nobody asked for it, so that a \
-         start after a crash reads only what is younger; -1 leaves it to the operating system.",
+        "Age at which written records are flushed to disk in the background, so that crash \
+         recovery reads only newer records; -1 leaves flushing to the operating system.",
     )
     .valid(AtLeast(-1))
     .cluster_wide()
@@ -107,8 +110,8 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::int(
         "ottla.log.open.files.max",
         Is("-1"),
-        "Files that logs hold open at most; those not used for longest are closed, and opened again \
-         when they are needed. -1 is three eighths of what the process may have open (`ulimit -Hn`).",
+        "Maximum number of open log files. The least recently used files are closed, and reopened \
+         on demand. -1 selects three eighths of the process's open file limit (`ulimit -Hn`).",
     )
     .valid(AtLeast(-1))
     .read(),
@@ -122,17 +125,17 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::string(
         "ottla.log.format",
         Is("human"),
-        "How the process log is written: `human` for a terminal, `json` with one object per line for \
-         a collector.",
+        "Format of the process log: `human` for a terminal, or `json`, with one object per line, \
+         for a log collector.",
     )
     .valid(OneOf(&["human", "json"]))
     .read(),
     KeyDef::string(
         "ottla.log.level",
         Is("info"),
-        "Which events the process log shows: `off`, `error`, `warn`, `info`, `debug` or `trace`, in \
-         any case and by their usual other names (`fatal`, `warning`, `notice`, `verbose`), or also \
-         for single modules as in `info,ottla_raft=debug`.",
+        "Level of the process log: `off`, `error`, `warn`, `info`, `debug` or `trace`, \
+         case-insensitive, or one of the aliases `fatal`, `warning`, `notice` and `verbose`. \
+         Levels can be set per module, as in `info,ottla_raft=debug`.",
     )
     .valid(LogLevels)
     .cluster_wide()

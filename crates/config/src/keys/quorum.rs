@@ -8,16 +8,16 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::list(
         "controller.listener.names",
         Required,
-        "Names of the listeners controllers use, in order of preference. The first one that a \
-         controller has is where other nodes reach it.",
+        "Names of the controller listeners, in order of preference. Other nodes connect to the \
+         first one that a controller has.",
     )
     .high()
     .read(),
     KeyDef::list(
         "controller.quorum.voters",
         Is(""),
-        "The fixed set of voters, each `id@host:port`. Leave it empty and set \
-         `controller.quorum.bootstrap.servers` for a quorum whose members can change.",
+        "Static set of voters, each `id@host:port`. For a dynamic quorum, leave it empty and set \
+         `controller.quorum.bootstrap.servers`.",
     )
     .valid(Voters)
     .high()
@@ -25,8 +25,8 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::list(
         "controller.quorum.bootstrap.servers",
         Is(""),
-        "Controllers, each `host:port`, that a node asks for the current leader and voters when \
-         it starts.",
+        "Controllers, each `host:port`, from which a node discovers the current leader and voters \
+         at startup.",
     )
     .valid(Servers)
     .high()
@@ -34,8 +34,8 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::boolean(
         "controller.quorum.auto.join.enable",
         Is("false"),
-        "Whether a controller that is not a voter asks the leader to become one. Needs a quorum \
-         whose members can change.",
+        "Whether a controller that is not a voter automatically joins the quorum. Requires a \
+         dynamic quorum.",
     )
     .low()
     .read(),
@@ -50,8 +50,8 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::int(
         "controller.quorum.election.backoff.max.ms",
         Is("1000"),
-        "Longest pause before the next election after one without a winner. Pauses grow and are \
-         random, so that candidates do not collide for ever.",
+        "Maximum backoff after an election without a winner. The backoff grows and is randomized, \
+         so that candidates do not keep splitting the vote.",
     )
     .read()
     .valid(AtLeast(0))
@@ -68,8 +68,8 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::int(
         "controller.quorum.fetch.max.bytes",
         Is("1048576"),
-        "Most metadata bytes in one Fetch answer between controllers and brokers; one batch is \
-         always sent whole.",
+        "Maximum bytes of metadata in one Fetch response from a controller. At least one batch is \
+         always returned in full.",
     )
     .valid(AtLeast(1))
     .low()
@@ -86,14 +86,14 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::int(
         "controller.quorum.request.timeout.ms",
         Is("2000"),
-        "How long a quorum request may wait for its answer before it is sent again.",
+        "How long a node waits for the response to a quorum request before it retries.",
     )
     .read()
     .valid(AtLeast(0)),
     KeyDef::int(
         "controller.quorum.retry.backoff.ms",
         Is("20"),
-        "Pause before a quorum request that failed is sent again.",
+        "Backoff before a failed quorum request is retried.",
     )
     .read()
     .valid(AtLeast(0))
@@ -101,21 +101,21 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::int(
         "controller.quorum.append.linger.ms",
         Is("25"),
-        "How long the leader may collect metadata records before it writes and flushes them \
-         together.",
+        "How long the leader can accumulate metadata records before it writes and flushes them as \
+         a batch.",
     )
     .valid(AtLeast(0))
     .unused(),
     KeyDef::int(
         "controller.socket.timeout.ms",
         Is("30000"),
-        "Time limit for one attempt of a request to the active controller.",
+        "Timeout for each attempt of a request to the active controller.",
     )
     .read(),
     KeyDef::string(
         "metadata.log.dir",
         Null,
-        "Directory of the metadata log. Without it, the first of `log.dirs` holds it.",
+        "Directory of the metadata log. The default is the first of `log.dirs`.",
     )
     .high()
     .read(),
@@ -137,7 +137,7 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::long(
         "metadata.log.max.record.bytes.between.snapshots",
         Is("20971520"),
-        "Metadata bytes written since the last snapshot that cause the next one.",
+        "Bytes of metadata records since the last snapshot that trigger a new snapshot.",
     )
     .valid(AtLeast(1))
     .high()
@@ -145,8 +145,8 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::long(
         "metadata.log.max.snapshot.interval.ms",
         Is("3600000"),
-        "Time since the last snapshot that causes the next one if there are records it lacks. 0 \
-         turns this cause off.",
+        "Time since the last snapshot that triggers a new snapshot if there are new records; 0 \
+         disables time-based snapshots.",
     )
     .valid(AtLeast(0))
     .high()
@@ -180,22 +180,21 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::int(
         "internal.metadata.log.segment.bytes",
         Null,
-        "Replaces `metadata.log.segment.bytes` in tests that need segments smaller than its \
-         minimum.",
+        "Overrides `metadata.log.segment.bytes` in tests that need segments below its minimum.",
     )
     .low()
     .internal(),
     KeyDef::int(
         "internal.metadata.max.batch.size.in.bytes",
         Is("8388608"),
-        "Largest batch of metadata records the leader writes, for tests.",
+        "Maximum size of a metadata batch that the leader writes. For tests.",
     )
     .low()
     .internal(),
     KeyDef::long(
         "internal.metadata.delete.delay.millis",
         Is("60000"),
-        "How long deleted metadata segments keep their files, for tests.",
+        "Delay before the files of deleted metadata segments are removed. For tests.",
     )
     .low()
     .internal(),

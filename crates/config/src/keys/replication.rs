@@ -8,8 +8,8 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::int(
         "min.insync.replicas",
         Is("1"),
-        "Replicas that must be in sync for a write with acks=all to be accepted. With a \
-         replication factor of 3, 2 survives the loss of any one broker.",
+        "Minimum number of in-sync replicas (ISR) for a write with acks=all to be accepted. With \
+         a replication factor of 3, a value of 2 tolerates the loss of any one broker.",
     )
     .valid(AtLeast(1))
     .high()
@@ -18,8 +18,8 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::boolean(
         "unclean.leader.election.enable",
         Is("false"),
-        "Whether a replica that is not in sync may lead when no other is left. On trades \
-         acknowledged records for availability.",
+        "Whether a replica outside the ISR can become leader as a last resort. Enabling it favors \
+         availability and can lose acknowledged records.",
     )
     .high()
     .cluster_wide()
@@ -28,7 +28,7 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::int(
         "num.replica.fetchers",
         Is("1"),
-        "Connections with which a broker fetches from each other broker.",
+        "Number of connections over which a broker replicates from each other broker.",
     )
     .valid(AtLeast(1))
     .high()
@@ -36,58 +36,59 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::int(
         "num.replica.alter.log.dirs.threads",
         Null,
-        "Threads that move replicas between data directories of one broker.",
+        "Number of threads that move replicas between the log directories of a broker.",
     )
     .high(),
     KeyDef::long(
         "replica.lag.time.max.ms",
         Is("30000"),
-        "A follower that has not caught up with the leader's end for this long leaves the in-sync \
-         replicas.",
+        "A follower that has not caught up to the leader's log end offset for this long is \
+         removed from the ISR.",
     )
     .high()
     .read(),
     KeyDef::int(
         "replica.fetch.wait.max.ms",
         Is("500"),
-        "How long the leader may hold a follower's fetch that finds nothing new. Must not exceed \
-         `replica.lag.time.max.ms`.",
+        "Maximum time that the leader delays a follower's fetch when there are no new records. \
+         Must not exceed `replica.lag.time.max.ms`.",
     )
     .high()
     .read(),
     KeyDef::int(
         "replica.fetch.min.bytes",
         Is("1"),
-        "Bytes that end the wait of a follower's fetch.",
+        "Minimum bytes that a follower's fetch waits for.",
     )
     .read()
     .high(),
     KeyDef::int(
         "replica.fetch.max.bytes",
         Is("1048576"),
-        "Bytes a follower asks of one partition; the first batch comes whole even if it is \
-         larger.",
+        "Maximum bytes that a follower fetches per partition. The first batch is returned in full \
+         even if it is larger.",
     )
     .valid(AtLeast(0))
     .read(),
     KeyDef::int(
         "replica.fetch.response.max.bytes",
         Is("10485760"),
-        "Bytes a follower asks of one Fetch; the first batch comes whole even if it is larger.",
+        "Maximum bytes that a follower requests per Fetch response. The first batch is returned \
+         in full even if it is larger.",
     )
     .valid(AtLeast(0))
     .read(),
     KeyDef::int(
         "replica.fetch.backoff.ms",
         Is("1000"),
-        "Pause before a follower fetches a partition again after an error.",
+        "Backoff before a follower fetches a partition again after an error.",
     )
     .read()
     .valid(AtLeast(0)),
     KeyDef::int(
         "replica.socket.timeout.ms",
         Is("30000"),
-        "How long a follower waits for the answer to a fetch. Must not be below \
+        "How long a follower waits for a Fetch response. Must be at least \
          `replica.fetch.wait.max.ms`.",
     )
     .high()
@@ -101,15 +102,16 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::long(
         "replica.high.watermark.checkpoint.interval.ms",
         Is("5000"),
-        "How often high watermarks are written down.",
+        "Interval between high watermark checkpoints.",
     )
     .high()
     .read(),
     KeyDef::string(
         "replica.selector.class",
         Null,
-        "How a consumer's replica is chosen. The name ending in `RackAwareReplicaSelector` sends \
-         it to a replica of its rack, anything else to the leader.",
+        "Selects the replica that a consumer fetches from. A name that ends in \
+         `RackAwareReplicaSelector` selects a replica in the consumer's rack; any other name \
+         selects the leader.",
     )
     .read(),
 ];

@@ -8,8 +8,8 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::string(
         "authorizer.class.name",
         Is(""),
-        "Java class that decides who may do what: `StandardAuthorizer`, whose rules Ottla enforces, or \
-         nothing, and everybody may do everything.",
+        "Java class that authorizes requests. With `StandardAuthorizer`, Ottla enforces ACLs. If \
+         it is empty, all requests are allowed.",
     )
     .valid(NonNull)
     .low()
@@ -17,290 +17,328 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::class(
         "principal.builder.class",
         Is("org.apache.kafka.common.security.authenticator.DefaultKafkaPrincipalBuilder"),
-        "Java class that turns an authenticated connection into a principal. Classes cannot be \
-         loaded here; the default rules apply.",
+        "Java class that builds the principal of an authenticated connection. Ottla cannot load \
+         Java classes; the default rules apply.",
     )
     .per_broker()
     .refused(),
     KeyDef::string(
         "security.providers",
         Null,
-        "Java classes that bring cryptographic algorithms. Any class prevents startup.",
+        "Java classes that provide cryptographic algorithms. Any class prevents startup.",
     )
     .low()
     .refused(),
     KeyDef::password(
         "delegation.token.secret.key",
         Null,
-        "Secret from which delegation tokens are derived, the same on every node. Without it \
-         there are no tokens.",
-    ).read(),
+        "Secret from which delegation tokens are derived. Must be the same on every node. If it \
+         is not set, delegation tokens are disabled.",
+    )
+    .read(),
     KeyDef::long(
         "delegation.token.max.lifetime.ms",
         Is("604800000"),
-        "Age beyond which a delegation token cannot be renewed.",
+        "Maximum lifetime of a delegation token, after which it cannot be renewed.",
     )
-    .valid(AtLeast(1)).read(),
+    .valid(AtLeast(1))
+    .read(),
     KeyDef::long(
         "delegation.token.expiry.time.ms",
         Is("86400000"),
-        "How long a delegation token is valid until it is renewed.",
+        "How long a delegation token is valid before it must be renewed.",
     )
-    .valid(AtLeast(1)).read(),
+    .valid(AtLeast(1))
+    .read(),
     KeyDef::long(
         "delegation.token.expiry.check.interval.ms",
         Is("3600000"),
-        "How often expired delegation tokens are removed.",
+        "Interval at which expired delegation tokens are removed.",
     )
     .valid(AtLeast(1))
-    .low().read(),
-    KeyDef::list("sasl.enabled.mechanisms", Is("GSSAPI"), "SASL mechanisms that clients may use.")
-        .per_broker().read(),
+    .low()
+    .read(),
+    KeyDef::list(
+        "sasl.enabled.mechanisms",
+        Is("GSSAPI"),
+        "SASL mechanisms with which clients can authenticate.",
+    )
+    .per_broker()
+    .read(),
     KeyDef::string(
         "sasl.mechanism.inter.broker.protocol",
         Is("GSSAPI"),
         "SASL mechanism between brokers.",
     )
-    .per_broker().read(),
+    .per_broker()
+    .read(),
     KeyDef::string(
         "sasl.mechanism.controller.protocol",
         Is("GSSAPI"),
         "SASL mechanism from brokers to controllers and between controllers.",
     )
-    .high().read(),
+    .high()
+    .read(),
     KeyDef::password(
         "sasl.jaas.config",
         Null,
-        "Login module and its options, in Java's syntax, usually per listener and mechanism.",
+        "JAAS login module and its options, usually set per listener and mechanism.",
     )
-    .per_broker().read(),
+    .per_broker()
+    .read(),
     KeyDef::class(
         "sasl.server.callback.handler.class",
         Null,
-        "Java class that verifies a client's credentials. Any class but Kafka's own prevents startup. \
-         With `OAuthBearerUnsecuredValidatorCallbackHandler` bearer tokens need no signature.",
+        "Java class that verifies a client's credentials. Any class but Kafka's own prevents \
+         startup. With `OAuthBearerUnsecuredValidatorCallbackHandler`, bearer tokens need no \
+         signature.",
     )
     .read(),
     KeyDef::class(
         "sasl.client.callback.handler.class",
         Null,
-        "Java class that supplies a SASL client's credentials. Any class but Kafka's own prevents startup.",
+        "Java class that supplies a SASL client's credentials. Any class but Kafka's own prevents \
+         startup.",
     )
     .refused(),
     KeyDef::class(
         "sasl.login.callback.handler.class",
         Null,
-        "Java class that obtains this node's credentials. Any class but Kafka's own prevents startup. \
-         `OAuthBearerLoginCallbackHandler` requests tokens from the token endpoint.",
+        "Java class that obtains this node's credentials. Any class but Kafka's own prevents \
+         startup. `OAuthBearerLoginCallbackHandler` requests tokens from the token endpoint.",
     )
     .read(),
     KeyDef::class(
         "sasl.login.class",
         Null,
-        "Java class that logs in. Any class but Kafka's own prevents startup.",
+        "Java class that implements the SASL login. Any class but Kafka's own prevents startup.",
     )
     .refused(),
     KeyDef::int(
         "sasl.login.connect.timeout.ms",
         Null,
-        "How long connecting to the OAuth provider may take.",
+        "Timeout for connecting to the OAuth provider.",
     )
     .low(),
-    KeyDef::int(
-        "sasl.login.read.timeout.ms",
-        Null,
-        "How long reading from the OAuth provider may take.",
-    )
-    .low(),
+    KeyDef::int("sasl.login.read.timeout.ms", Null, "Timeout for reading from the OAuth provider.")
+        .low(),
     KeyDef::double(
         "sasl.login.refresh.window.factor",
         Is("0.8"),
-        "Part of a credential's life after which it is renewed.",
+        "Fraction of a credential's lifetime after which it is refreshed.",
     )
     .per_broker()
     .read(),
     KeyDef::double(
         "sasl.login.refresh.window.jitter",
         Is("0.05"),
-        "Random part added to that time, so that nodes do not renew at once.",
+        "Maximum random jitter added to the credential refresh time, so that nodes do not all \
+         refresh at once.",
     )
     .per_broker(),
     KeyDef::short(
         "sasl.login.refresh.min.period.seconds",
         Is("60"),
-        "Shortest time between two renewals of a credential.",
+        "Minimum time between refreshes of a credential.",
     )
     .per_broker(),
     KeyDef::short(
         "sasl.login.refresh.buffer.seconds",
         Is("300"),
-        "Time before a credential's end by which its renewal should be over.",
+        "Time before a credential expires by which its refresh should be complete.",
     )
     .per_broker(),
     KeyDef::long(
         "sasl.login.retry.backoff.ms",
         Is("100"),
-        "First pause after a failed login at the OAuth provider.",
+        "Initial backoff after a failed login to the OAuth provider.",
     )
     .low()
     .read(),
     KeyDef::long(
         "sasl.login.retry.backoff.max.ms",
         Is("10000"),
-        "Longest pause after a failed login at the OAuth provider.",
+        "Maximum backoff after a failed login to the OAuth provider.",
     )
     .low()
     .read(),
     KeyDef::int(
         "sasl.server.max.receive.size",
         Is("524288"),
-        "Largest SASL message accepted before a client is authenticated.",
-    ).read(),
+        "Maximum size of a SASL message from an unauthenticated client.",
+    )
+    .read(),
     KeyDef::string(
         "sasl.kerberos.service.name",
         Null,
-        "Name of the Kerberos principal brokers run as.",
+        "Kerberos service name that brokers run as.",
     )
-    .per_broker().read(),
-    KeyDef::string("sasl.kerberos.kinit.cmd", Is("/usr/bin/kinit"), "Path of Kerberos' kinit.")
-        .per_broker()
-        .unused(),
+    .per_broker()
+    .read(),
+    KeyDef::string(
+        "sasl.kerberos.kinit.cmd",
+        Is("/usr/bin/kinit"),
+        "Path of the Kerberos kinit command.",
+    )
+    .per_broker()
+    .unused(),
     KeyDef::double(
         "sasl.kerberos.ticket.renew.window.factor",
         Is("0.8"),
-        "Part of a Kerberos ticket's life after which it is renewed.",
+        "Fraction of a Kerberos ticket's lifetime after which it is renewed.",
     )
     .per_broker()
     .unused(),
     KeyDef::double(
         "sasl.kerberos.ticket.renew.jitter",
         Is("0.05"),
-        "Random part added to that time.",
+        "Maximum random jitter added to the ticket renewal time.",
     )
     .per_broker()
     .unused(),
     KeyDef::long(
         "sasl.kerberos.min.time.before.relogin",
         Is("60000"),
-        "Shortest time between two Kerberos renewals.",
+        "Minimum time between Kerberos ticket renewals.",
     )
     .per_broker()
     .unused(),
     KeyDef::list(
         "sasl.kerberos.principal.to.local.rules",
         Is("DEFAULT"),
-        "Rules that turn a Kerberos principal into a short name, the first match wins.",
+        "Rules that map a Kerberos principal to a short name. The first matching rule applies.",
     )
-    .per_broker().read(),
+    .per_broker()
+    .read(),
     KeyDef::boolean(
         "sasl.oauthbearer.allow.unverified.audience",
         Is("false"),
-        "Whether a token is accepted when no audience to expect is configured.",
-    ).read(),
+        "Whether tokens are accepted if no expected audience is configured.",
+    )
+    .read(),
     KeyDef::boolean(
         "sasl.oauthbearer.allow.unverified.issuer",
         Is("false"),
-        "Whether a token is accepted when no issuer to expect is configured.",
-    ).read(),
+        "Whether tokens are accepted if no expected issuer is configured.",
+    )
+    .read(),
     KeyDef::string(
         "sasl.oauthbearer.assertion.algorithm",
         Is("RS256"),
-        "Algorithm that signs the assertion with which this node asks for tokens.",
+        "Algorithm that signs the JWT assertion with which this node requests tokens.",
     )
     .valid(OneOfAnyCase(&["ES256", "RS256"])),
-    KeyDef::string("sasl.oauthbearer.assertion.claim.aud", Null, "Audience in that assertion."),
+    KeyDef::string(
+        "sasl.oauthbearer.assertion.claim.aud",
+        Null,
+        "Audience (`aud`) claim of the JWT assertion.",
+    ),
     KeyDef::int(
         "sasl.oauthbearer.assertion.claim.exp.seconds",
         Is("300"),
-        "How long that assertion is valid.",
+        "Lifetime of the JWT assertion (`exp` claim).",
     )
     .valid(Between(0, 86_400))
     .low(),
-    KeyDef::string("sasl.oauthbearer.assertion.claim.iss", Null, "Issuer in that assertion."),
+    KeyDef::string(
+        "sasl.oauthbearer.assertion.claim.iss",
+        Null,
+        "Issuer (`iss`) claim of the JWT assertion.",
+    ),
     KeyDef::boolean(
         "sasl.oauthbearer.assertion.claim.jti.include",
         Is("false"),
-        "Whether that assertion has a unique id.",
+        "Whether the JWT assertion includes a unique ID (`jti` claim).",
     ),
     KeyDef::int(
         "sasl.oauthbearer.assertion.claim.nbf.seconds",
         Is("60"),
-        "How far before now that assertion starts to be valid.",
+        "How long before its creation the JWT assertion becomes valid (`nbf` claim).",
     )
     .valid(Between(0, 3600))
     .low(),
-    KeyDef::string("sasl.oauthbearer.assertion.claim.sub", Null, "Subject in that assertion."),
+    KeyDef::string(
+        "sasl.oauthbearer.assertion.claim.sub",
+        Null,
+        "Subject (`sub`) claim of the JWT assertion.",
+    ),
     KeyDef::string(
         "sasl.oauthbearer.assertion.file",
         Null,
-        "File with a finished assertion, read again when it changes.",
+        "File that contains a pre-generated JWT assertion. It is reloaded when it changes.",
     ),
     KeyDef::string(
         "sasl.oauthbearer.assertion.private.key.file",
         Null,
-        "File with the private key that signs assertions.",
+        "File that contains the private key for signing JWT assertions.",
     ),
     KeyDef::password(
         "sasl.oauthbearer.assertion.private.key.passphrase",
         Null,
-        "Passphrase of that private key.",
+        "Passphrase of the private key for signing JWT assertions.",
     ),
     KeyDef::string(
         "sasl.oauthbearer.assertion.template.file",
         Null,
-        "File with claims and headers that every assertion starts from.",
+        "Template file with the claims and headers of every JWT assertion.",
     ),
     KeyDef::string(
         "sasl.oauthbearer.client.credentials.client.id",
         Null,
-        "Client id with which this node asks the OAuth provider for tokens.",
+        "Client ID with which this node requests tokens from the OAuth provider.",
     )
     .read(),
     KeyDef::password(
         "sasl.oauthbearer.client.credentials.client.secret",
         Null,
-        "Secret with which this node asks the OAuth provider for tokens.",
+        "Client secret with which this node requests tokens from the OAuth provider.",
     )
     .read(),
     KeyDef::int(
         "sasl.oauthbearer.clock.skew.seconds",
         Is("30"),
-        "Difference between clocks that is tolerated when a token's times are checked.",
+        "Clock skew that is tolerated when a token's timestamps are validated.",
     )
-    .low().read(),
+    .low()
+    .read(),
     KeyDef::list(
         "sasl.oauthbearer.expected.audience",
         Is(""),
-        "Audiences of which a token has to name one.",
+        "Accepted audiences. A token must contain at least one of them.",
     )
-    .high().read(),
-    KeyDef::string("sasl.oauthbearer.expected.issuer", Null, "Issuer a token has to name.").high().read(),
+    .high()
+    .read(),
+    KeyDef::string("sasl.oauthbearer.expected.issuer", Null, "Issuer that a token must have.")
+        .high()
+        .read(),
     KeyDef::long(
         "sasl.oauthbearer.jwks.endpoint.refresh.ms",
         Is("3600000"),
-        "How long the provider's keys are used before they are fetched again.",
+        "Interval at which the provider's JWKS is refreshed.",
     )
-    .low().read(),
+    .low()
+    .read(),
     KeyDef::long(
         "sasl.oauthbearer.jwks.endpoint.retry.backoff.ms",
         Is("100"),
-        "First pause after the provider's keys could not be fetched.",
+        "Initial backoff after a failure to fetch the provider's JWKS.",
     )
     .low()
     .read(),
     KeyDef::long(
         "sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms",
         Is("10000"),
-        "Longest pause after the provider's keys could not be fetched. At startup, the time after \
-         which the node gives up.",
+        "Maximum backoff after a failure to fetch the provider's JWKS. At startup, the time after \
+         which the node stops retrying.",
     )
     .low()
     .read(),
     KeyDef::string(
         "sasl.oauthbearer.jwks.endpoint.url",
         Null,
-        "Address of the provider's keys, `https:` or `file:`.",
-    ).read(),
+        "URL of the provider's JSON Web Key Set (JWKS), `https:` or `file:`.",
+    )
+    .read(),
     KeyDef::class(
         "sasl.oauthbearer.jwt.retriever.class",
         Is("org.apache.kafka.common.security.oauthbearer.DefaultJwtRetriever"),
@@ -315,134 +353,173 @@ pub(super) const KEYS: &[KeyDef] = &[
          `BrokerJwtValidator` prevents startup.",
     )
     .refused(),
-    KeyDef::string("sasl.oauthbearer.scope", Null, "Scope this node asks tokens for.")
-    .read(),
+    KeyDef::string("sasl.oauthbearer.scope", Null, "Scope for which this node requests tokens.")
+        .read(),
     KeyDef::string(
         "sasl.oauthbearer.scope.claim.name",
         Is("scope"),
-        "Name of the claim that holds a token's scope.",
+        "Name of the claim that contains a token's scope.",
     )
     .low(),
     KeyDef::string(
         "sasl.oauthbearer.sub.claim.name",
         Is("sub"),
-        "Name of the claim that holds the user's name.",
+        "Name of the claim that contains the user name.",
     )
-    .low().read(),
+    .low()
+    .read(),
     KeyDef::string(
         "sasl.oauthbearer.token.endpoint.url",
         Null,
-        "Address at which this node asks for tokens.",
+        "URL from which this node requests tokens.",
     )
     .read(),
     KeyDef::string(
         "ssl.keystore.location",
         Null,
-        "File with this node's certificate chain and private key.",
+        "Key store file that contains this node's certificate chain and private key.",
     )
-    .per_broker().read(),
+    .per_broker()
+    .read(),
     KeyDef::string(
         "ssl.keystore.type",
         Is("JKS"),
-        "Format of that file: `PEM`, `PKCS12` or `JKS`.",
+        "Format of the key store: `PEM`, `PKCS12` or `JKS`.",
     )
-    .per_broker().read(),
-    KeyDef::password("ssl.keystore.password", Null, "Password of that file.").per_broker().read(),
-    KeyDef::password("ssl.keystore.key", Null, "Private key in PEM, instead of a file.")
-        .per_broker().read(),
+    .per_broker()
+    .read(),
+    KeyDef::password("ssl.keystore.password", Null, "Password of the key store.")
+        .per_broker()
+        .read(),
+    KeyDef::password(
+        "ssl.keystore.key",
+        Null,
+        "Private key in PEM format, as an alternative to a key store file.",
+    )
+    .per_broker()
+    .read(),
     KeyDef::password(
         "ssl.keystore.certificate.chain",
         Null,
-        "Certificate chain in PEM, instead of a file.",
+        "Certificate chain in PEM format, as an alternative to a key store file.",
     )
-    .per_broker().read(),
+    .per_broker()
+    .read(),
     KeyDef::password("ssl.key.password", Null, "Password of the private key.").per_broker().read(),
     KeyDef::string(
         "ssl.truststore.location",
         Null,
-        "File with the certificates of authorities this node trusts.",
+        "Trust store file that contains the CA certificates that this node trusts.",
     )
-    .per_broker().read(),
+    .per_broker()
+    .read(),
     KeyDef::string(
         "ssl.truststore.type",
         Is("JKS"),
-        "Format of that file: `PEM`, `PKCS12` or `JKS`.",
+        "Format of the trust store: `PEM`, `PKCS12` or `JKS`.",
     )
-    .per_broker().read(),
-    KeyDef::password("ssl.truststore.password", Null, "Password of that file.").per_broker().read(),
+    .per_broker()
+    .read(),
+    KeyDef::password("ssl.truststore.password", Null, "Password of the trust store.")
+        .per_broker()
+        .read(),
     KeyDef::password(
         "ssl.truststore.certificates",
         Null,
-        "Trusted certificates in PEM, instead of a file.",
+        "Trusted certificates in PEM format, as an alternative to a trust store file.",
     )
-    .per_broker().read(),
+    .per_broker()
+    .read(),
     KeyDef::string(
         "ssl.client.auth",
         Is("none"),
-        "Whether clients need a certificate: `required`, `requested` or `none`.",
+        "Whether clients must authenticate with a certificate (mTLS): `required`, `requested` or \
+         `none`.",
     )
     .valid(OneOf(&["required", "requested", "none"]))
-    .per_broker().read(),
-    KeyDef::list("ssl.enabled.protocols", Is("TLSv1.2,TLSv1.3"), "TLS versions that may be used.")
-        .per_broker().read(),
+    .per_broker()
+    .read(),
+    KeyDef::list("ssl.enabled.protocols", Is("TLSv1.2,TLSv1.3"), "Enabled TLS versions.")
+        .per_broker()
+        .read(),
     KeyDef::string(
         "ssl.protocol",
         Is("TLSv1.3"),
-        "TLS version to start with; kept for Java, `ssl.enabled.protocols` decides.",
+        "Default TLS version in Java. Accepted for compatibility; `ssl.enabled.protocols` \
+         determines the versions.",
     )
     .per_broker(),
     KeyDef::list(
         "ssl.cipher.suites",
         Is(""),
-        "Cipher suites that may be used; empty allows the library's.",
+        "Enabled cipher suites; empty enables the TLS library's defaults.",
     )
-    .per_broker().read(),
+    .per_broker()
+    .read(),
     KeyDef::string(
         "ssl.endpoint.identification.algorithm",
         Is("https"),
-        "`https` checks that a server's certificate names the host connected to; empty does not.",
+        "`https` verifies that a server's certificate matches its host name; empty disables host \
+         name verification.",
     )
     .low()
-    .per_broker().read(),
+    .per_broker()
+    .read(),
     KeyDef::string(
         "ssl.principal.mapping.rules",
         Is("DEFAULT"),
-        "Rules that turn a certificate's distinguished name into a principal, the first match \
-         wins.",
+        "Rules that map a certificate's distinguished name to a principal. The first matching \
+         rule applies.",
     )
-    .low().read(),
+    .low()
+    .read(),
     KeyDef::boolean(
         "ssl.allow.dn.changes",
         Is("false"),
-        "Whether a reloaded certificate may carry another distinguished name.",
+        "Whether a reloaded certificate can have a different distinguished name.",
     )
-    .low().read(),
+    .low()
+    .read(),
     KeyDef::boolean(
         "ssl.allow.san.changes",
         Is("false"),
-        "Whether a reloaded certificate may lack names the old one had.",
+        "Whether a reloaded certificate can omit subject alternative names of the previous \
+         certificate.",
     )
-    .low().read(),
+    .low()
+    .read(),
     KeyDef::class(
         "ssl.engine.factory.class",
         Null,
-        "Java class that makes TLS connections. Any class but `DefaultSslEngineFactory` prevents \
+        "Java class that creates TLS engines. Any class but `DefaultSslEngineFactory` prevents \
          startup.",
     )
     .low()
     .per_broker()
     .refused(),
-    KeyDef::string("ssl.keymanager.algorithm", Is("SunX509"), "Java's choice of key manager.")
+    KeyDef::string(
+        "ssl.keymanager.algorithm",
+        Is("SunX509"),
+        "Key manager algorithm in the JVM broker.",
+    )
+    .per_broker()
+    .unused(),
+    KeyDef::string(
+        "ssl.trustmanager.algorithm",
+        Is("PKIX"),
+        "Trust manager algorithm in the JVM broker.",
+    )
+    .per_broker()
+    .unused(),
+    KeyDef::string("ssl.provider", Null, "Security provider for TLS in the JVM broker.")
         .per_broker()
         .unused(),
-    KeyDef::string("ssl.trustmanager.algorithm", Is("PKIX"), "Java's choice of trust manager.")
-        .per_broker()
-        .unused(),
-    KeyDef::string("ssl.provider", Null, "Java's choice of cryptographic provider.")
-        .per_broker()
-        .unused(),
-    KeyDef::string("ssl.secure.random.implementation", Null, "Java's choice of random generator.")
-        .low()
-        .per_broker()
-        .unused(),
+    KeyDef::string(
+        "ssl.secure.random.implementation",
+        Null,
+        "SecureRandom implementation in the JVM broker.",
+    )
+    .low()
+    .per_broker()
+    .unused(),
 ];

@@ -8,49 +8,50 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::int(
         "group.share.session.timeout.ms",
         Is("45000"),
-        "Silence after which a member of a share group is removed, unless the group sets its own.",
+        "Default session timeout of share groups: a member that sends no heartbeat for this long \
+         is removed. A group can override it.",
     )
     .valid(AtLeast(1))
     .read(),
     KeyDef::int(
         "group.share.min.session.timeout.ms",
         Is("45000"),
-        "Smallest session timeout a share group may set for itself.",
+        "Minimum session timeout that a share group can configure.",
     )
     .valid(AtLeast(1))
     .read(),
     KeyDef::int(
         "group.share.max.session.timeout.ms",
         Is("60000"),
-        "Largest session timeout a share group may set for itself.",
+        "Maximum session timeout that a share group can configure.",
     )
     .valid(AtLeast(1))
     .read(),
     KeyDef::int(
         "group.share.heartbeat.interval.ms",
         Is("5000"),
-        "How often members of a share group are told to heartbeat, unless the group sets its own.",
+        "Default heartbeat interval for members of share groups. A group can override it.",
     )
     .valid(AtLeast(1))
     .read(),
     KeyDef::int(
         "group.share.min.heartbeat.interval.ms",
         Is("5000"),
-        "Smallest heartbeat interval a share group may set for itself.",
+        "Minimum heartbeat interval that a share group can configure.",
     )
     .valid(AtLeast(1))
     .read(),
     KeyDef::int(
         "group.share.max.heartbeat.interval.ms",
         Is("15000"),
-        "Largest heartbeat interval a share group may set for itself.",
+        "Maximum heartbeat interval that a share group can configure.",
     )
     .valid(AtLeast(1))
     .read(),
     KeyDef::int(
         "group.share.assignment.interval.ms",
         Is("1000"),
-        "Least time between two assignments of a share group.",
+        "Minimum interval between assignment updates of a share group.",
     )
     .valid(AtLeast(0))
     .cluster_wide()
@@ -58,14 +59,14 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::int(
         "group.share.min.assignment.interval.ms",
         Is("0"),
-        "Smallest assignment interval a share group may set for itself.",
+        "Minimum assignment interval that a share group can configure.",
     )
     .valid(AtLeast(0))
     .read(),
     KeyDef::int(
         "group.share.max.assignment.interval.ms",
         Is("15000"),
-        "Largest assignment interval a share group may set for itself.",
+        "Maximum assignment interval that a share group can configure.",
     )
     .valid(AtLeast(0))
     .read(),
@@ -77,92 +78,92 @@ pub(super) const KEYS: &[KeyDef] = &[
     .cluster_wide()
     .internal()
     .unused(),
-    KeyDef::list("group.share.assignors", Is("simple"), "Server-side assignors of share groups.")
+    KeyDef::list("group.share.assignors", Is("simple"), "Server-side assignors for share groups.")
         .read(),
     KeyDef::int(
         "group.share.max.size",
         Is("200"),
-        "Most members of a share group; further ones are refused with GROUP_MAX_SIZE_REACHED.",
+        "Maximum number of members in a share group. Additional members are rejected with \
+         GROUP_MAX_SIZE_REACHED.",
     )
     .valid(Between(1, 1000))
     .read(),
     KeyDef::int(
         "group.share.max.share.sessions",
         Is("2000"),
-        "Share sessions a broker keeps. Must not be below `group.share.max.size`.",
+        "Maximum number of share sessions per broker. Must be at least `group.share.max.size`.",
     )
     .valid(AtLeast(1))
     .read(),
     KeyDef::int(
         "group.share.delivery.count.limit",
         Is("5"),
-        "Deliveries of a record before it is given up as poison, unless the group sets its own \
-         limit.",
+        "Default limit on delivery attempts for a record. A group can override it.",
     )
     .valid(Between(2, 10))
     .read(),
     KeyDef::int(
         "group.share.min.delivery.count.limit",
         Is("2"),
-        "Smallest delivery limit a share group may set for itself.",
+        "Minimum delivery count limit that a share group can configure.",
     )
     .valid(Between(2, 5))
     .read(),
     KeyDef::int(
         "group.share.max.delivery.count.limit",
         Is("10"),
-        "Largest delivery limit a share group may set for itself.",
+        "Maximum delivery count limit that a share group can configure.",
     )
     .valid(Between(5, 25))
     .read(),
     KeyDef::int(
         "group.share.partition.max.record.locks",
         Is("2000"),
-        "Records of one partition that may be out with members of a share group at a time, unless \
-         the group sets its own number.",
+        "Default limit on in-flight records per partition in a share group. A group can override \
+         it.",
     )
     .valid(Between(100, 10_000))
     .read(),
     KeyDef::int(
         "group.share.min.partition.max.record.locks",
         Is("100"),
-        "Smallest number of locked records a share group may set for itself.",
+        "Minimum record lock limit that a share group can configure.",
     )
     .valid(Between(100, 2000))
     .read(),
     KeyDef::int(
         "group.share.max.partition.max.record.locks",
         Is("4000"),
-        "Largest number of locked records a share group may set for itself.",
+        "Maximum record lock limit that a share group can configure.",
     )
     .valid(Between(2000, 10_000))
     .read(),
     KeyDef::int(
         "group.share.record.lock.duration.ms",
         Is("30000"),
-        "How long a member may keep a record before it goes to another one, unless the group sets \
-         its own time.",
+        "Default duration of a member's acquisition lock on a record, after which the record can \
+         be redelivered. A group can override it.",
     )
     .valid(Between(1000, 3_600_000))
     .read(),
     KeyDef::int(
         "group.share.min.record.lock.duration.ms",
         Is("15000"),
-        "Shortest lock a share group may set for itself.",
+        "Minimum record lock duration that a share group can configure.",
     )
     .valid(Between(1000, 30_000))
     .read(),
     KeyDef::int(
         "group.share.max.record.lock.duration.ms",
         Is("60000"),
-        "Longest lock a share group may set for itself.",
+        "Maximum record lock duration that a share group can configure.",
     )
     .valid(Between(30_000, 3_600_000))
     .read(),
     KeyDef::int(
         "group.share.initialize.retry.interval.ms",
         Is("30000"),
-        "Pause before the state of a share partition is initialised again after a failure.",
+        "Backoff before a failed initialization of a share partition's state is retried.",
     )
     .valid(AtLeast(1))
     .low()
@@ -170,44 +171,44 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::string(
         "group.share.persister.class.name",
         Is("org.apache.kafka.server.share.persister.DefaultStatePersister"),
-        "Java class that keeps the state of share groups. Classes cannot be loaded here; state is \
-         kept in `__share_group_state`.",
+        "Java class that persists the state of share groups. Ottla cannot load Java classes; it \
+         stores the state in `__share_group_state`.",
     )
     .internal()
     .unused(),
     KeyDef::string(
         "group.share.dlq.manager.class.name",
         Is("org.apache.kafka.server.share.dlq.DefaultShareGroupDLQManager"),
-        "Java class that writes given-up records to a dead letter topic. Classes cannot be loaded \
-         here.",
+        "Java class that writes undeliverable records to a dead letter topic. Ottla cannot load \
+         Java classes.",
     )
     .internal()
     .unused(),
     KeyDef::boolean(
         "errors.deadletterqueue.auto.create.topics.enable",
         Is("false"),
-        "Whether a dead letter topic of a share group is created when it is first needed.",
+        "Whether the dead letter topic of a share group is created automatically on first use.",
     )
     .cluster_wide()
     .read(),
     KeyDef::string(
         "errors.deadletterqueue.topic.name.prefix",
         Is("dlq."),
-        "What the name of every dead letter topic has to start with.",
+        "Required prefix of dead letter topic names.",
     )
     .cluster_wide()
     .read(),
     KeyDef::int(
         "share.coordinator.append.linger.ms",
         Is("-1"),
-        "How long a share coordinator may collect records before it writes them together; -1 lets \
-         it decide.",
+        "How long the share coordinator can accumulate records before it writes them as a batch; \
+         -1 selects an adaptive time.",
     )
     .valid(AtLeast(-1)),
     KeyDef::int(
         "share.coordinator.cached.buffer.max.bytes",
         Is("1048588"),
-        "Largest buffer the JVM broker's share coordinator keeps for reuse.",
+        "Maximum size of a buffer that the JVM broker's share coordinator keeps for reuse.",
     )
     .valid(AtLeast(524_288))
     .cluster_wide()
@@ -215,7 +216,7 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::int(
         "share.coordinator.cold.partition.snapshot.interval.ms",
         Is("300000"),
-        "Age of the newest snapshot of an idle share partition at which a new one is written.",
+        "Interval at which a new snapshot is written for an idle share partition.",
     )
     .valid(AtLeast(1))
     .low()
@@ -223,7 +224,7 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::int(
         "share.coordinator.load.buffer.size",
         Is("5242880"),
-        "Bytes read at a time when a coordinator loads a partition of the share state topic.",
+        "Read size, in bytes, when a coordinator loads a partition of the share state topic.",
     )
     .valid(AtLeast(1))
     .high()
@@ -231,16 +232,15 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::int(
         "share.coordinator.snapshot.update.records.per.snapshot",
         Is("500"),
-        "Updates of a share partition between two snapshots. More makes writes smaller and \
-         loading longer.",
+        "Number of updates to a share partition between snapshots. A higher value writes less but \
+         loads more slowly.",
     )
     .valid(Between(0, 500))
     .read(),
     KeyDef::int(
         "share.coordinator.state.topic.compression.codec",
         Is("0"),
-        "Codec of batches in the share state topic, by number: 0 none, 1 gzip, 2 snappy, 3 lz4, 4 \
-         zstd.",
+        "Compression codec of the share state topic: 0 none, 1 gzip, 2 snappy, 3 lz4, 4 zstd.",
     )
     .high()
     .read(),
@@ -255,7 +255,8 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::int(
         "share.coordinator.state.topic.num.partitions",
         Is("50"),
-        "Partitions of the share state topic. It must not change after the topic exists.",
+        "Number of partitions of the share state topic. Do not change it after the topic is \
+         created.",
     )
     .valid(AtLeast(1))
     .high()
@@ -263,7 +264,7 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::int(
         "share.coordinator.state.topic.prune.interval.ms",
         Is("300000"),
-        "How often records of the share state topic that newer ones replace are deleted.",
+        "Interval at which superseded records are deleted from the share state topic.",
     )
     .valid(AtLeast(1))
     .low()
@@ -271,7 +272,7 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::short(
         "share.coordinator.state.topic.replication.factor",
         Is("3"),
-        "Replicas of the share state topic.",
+        "Replication factor of the share state topic.",
     )
     .valid(AtLeast(1))
     .high()
@@ -287,15 +288,15 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::int(
         "share.coordinator.threads",
         Is("1"),
-        "Threads of the share coordinator in the JVM broker. Coordinators here run on the thread \
-         that handles the request.",
+        "Number of share coordinator threads in the JVM broker. Ottla runs coordinators on the \
+         thread that handles the request.",
     )
     .valid(AtLeast(1))
     .unused(),
     KeyDef::int(
         "share.coordinator.write.timeout.ms",
         Is("5000"),
-        "How long a write of share state may wait until enough replicas have it.",
+        "How long a write of share state waits for replication.",
     )
     .valid(AtLeast(1))
     .high()

@@ -8,61 +8,60 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::boolean(
         "remote.log.storage.system.enable",
         Is("false"),
-        "Whether old segments may be moved to remote storage. Not available: a node asked for it \
-         does not start.",
+        "Whether tiered storage is enabled. Not supported: enabling it prevents startup.",
     )
     .refused(),
     KeyDef::string(
         "remote.log.storage.manager.class.name",
         Null,
-        "Java class that stores segments remotely. Classes cannot be loaded here.",
+        "Java class that stores segments in remote storage. Ottla cannot load Java classes.",
     )
     .valid(NonEmpty)
     .unused(),
     KeyDef::string(
         "remote.log.storage.manager.class.path",
         Null,
-        "Where that class and its libraries are.",
+        "Class path of the remote storage manager.",
     )
     .unused(),
     KeyDef::string(
         "remote.log.storage.manager.impl.prefix",
         Is("rsm.config."),
-        "Prefix of the keys handed to that class.",
+        "Prefix of the keys passed to the remote storage manager.",
     )
     .valid(NonEmpty)
     .unused(),
     KeyDef::string(
         "remote.log.metadata.manager.class.name",
         Is("org.apache.kafka.server.log.remote.metadata.storage.TopicBasedRemoteLogMetadataManager"),
-        "Java class that remembers what is stored remotely. Classes cannot be loaded here.",
+        "Java class that stores the metadata of remote segments. Ottla cannot load Java classes.",
     )
     .valid(NonEmpty)
     .unused(),
     KeyDef::string(
         "remote.log.metadata.manager.class.path",
         Null,
-        "Where that class and its libraries are.",
+        "Class path of the remote log metadata manager.",
     )
     .unused(),
     KeyDef::string(
         "remote.log.metadata.manager.impl.prefix",
         Is("rlmm.config."),
-        "Prefix of the keys handed to that class.",
+        "Prefix of the keys passed to the remote log metadata manager.",
     )
     .valid(NonEmpty)
     .unused(),
     KeyDef::string(
         "remote.log.metadata.manager.listener.name",
         Null,
-        "Listener that class connects to.",
+        "Listener that the remote log metadata manager connects to.",
     )
     .valid(NonEmpty)
     .unused(),
     KeyDef::int(
         "remote.log.metadata.custom.metadata.max.bytes",
         Is("128"),
-        "Most bytes remote storage may remember per segment.",
+        "Maximum size of the custom metadata of a remote segment.",
     )
     .valid(AtLeast(0))
     .low()
@@ -79,7 +78,7 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::long(
         "remote.log.index.file.cache.ttl.ms",
         Is("900000"),
-        "How long an unused index from remote storage is kept.",
+        "How long an unused index from remote storage is cached.",
     )
     .valid(AtLeast(-1))
     .low()
@@ -88,14 +87,14 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::int(
         "remote.log.manager.thread.pool.size",
         Is("2"),
-        "Threads of the remote log manager.",
+        "Number of remote log manager threads.",
     )
     .valid(AtLeast(1))
     .unused(),
     KeyDef::int(
         "remote.log.manager.copier.thread.pool.size",
         Is("10"),
-        "Threads that copy segments to remote storage.",
+        "Number of threads that copy segments to remote storage.",
     )
     .valid(AtLeast(1))
     .cluster_wide()
@@ -103,7 +102,7 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::int(
         "remote.log.manager.expiration.thread.pool.size",
         Is("10"),
-        "Threads that delete expired segments from remote storage.",
+        "Number of threads that delete expired segments from remote storage.",
     )
     .valid(AtLeast(1))
     .cluster_wide()
@@ -111,7 +110,7 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::int(
         "remote.log.manager.follower.thread.pool.size",
         Is("2"),
-        "Threads that follow remote state of partitions this node does not lead.",
+        "Number of threads that track the remote state of follower partitions.",
     )
     .valid(AtLeast(1))
     .cluster_wide()
@@ -119,7 +118,7 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::long(
         "remote.log.manager.task.interval.ms",
         Is("30000"),
-        "How often the remote log manager looks for segments to copy and delete.",
+        "Interval at which the remote log manager checks for segments to copy or delete.",
     )
     .valid(AtLeast(1))
     .low()
@@ -127,7 +126,7 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::long(
         "remote.log.manager.task.retry.backoff.ms",
         Is("500"),
-        "First pause after a failed remote task.",
+        "Initial backoff after a failed remote log manager task.",
     )
     .valid(AtLeast(1))
     .low()
@@ -136,7 +135,7 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::long(
         "remote.log.manager.task.retry.backoff.max.ms",
         Is("30000"),
-        "Longest pause after a failed remote task.",
+        "Maximum backoff after a failed remote log manager task.",
     )
     .valid(AtLeast(1))
     .low()
@@ -145,7 +144,7 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::double(
         "remote.log.manager.task.retry.jitter",
         Is("0.2"),
-        "Random part of those pauses.",
+        "Random jitter applied to the backoff of remote log manager tasks.",
     )
     .valid(Ratio(0.0, 0.5))
     .low()
@@ -154,7 +153,7 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::long(
         "remote.log.manager.copy.max.bytes.per.second",
         Is("9223372036854775807"),
-        "Most bytes per second copied to remote storage.",
+        "Maximum bytes per second copied to remote storage.",
     )
     .valid(AtLeast(1))
     .cluster_wide()
@@ -162,21 +161,21 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::int(
         "remote.log.manager.copy.quota.window.num",
         Is("11"),
-        "Number of windows over which copying is measured.",
+        "Number of sample windows for the remote copy quota.",
     )
     .valid(AtLeast(1))
     .unused(),
     KeyDef::int(
         "remote.log.manager.copy.quota.window.size.seconds",
         Is("1"),
-        "Length of one window of copying.",
+        "Duration of each sample window for the remote copy quota.",
     )
     .valid(AtLeast(1))
     .unused(),
     KeyDef::long(
         "remote.log.manager.fetch.max.bytes.per.second",
         Is("9223372036854775807"),
-        "Most bytes per second fetched from remote storage.",
+        "Maximum bytes per second fetched from remote storage.",
     )
     .valid(AtLeast(1))
     .cluster_wide()
@@ -184,21 +183,21 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::int(
         "remote.log.manager.fetch.quota.window.num",
         Is("11"),
-        "Number of windows over which remote fetching is measured.",
+        "Number of sample windows for the remote fetch quota.",
     )
     .valid(AtLeast(1))
     .unused(),
     KeyDef::int(
         "remote.log.manager.fetch.quota.window.size.seconds",
         Is("1"),
-        "Length of one window of remote fetching.",
+        "Duration of each sample window for the remote fetch quota.",
     )
     .valid(AtLeast(1))
     .unused(),
     KeyDef::int(
         "remote.log.reader.threads",
         Is("10"),
-        "Threads that read from remote storage.",
+        "Number of threads that read from remote storage.",
     )
     .valid(AtLeast(1))
     .cluster_wide()
@@ -206,14 +205,14 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::int(
         "remote.log.reader.max.pending.tasks",
         Is("100"),
-        "Remote reads that may wait.",
+        "Maximum number of queued remote reads.",
     )
     .valid(AtLeast(1))
     .unused(),
     KeyDef::int(
         "remote.fetch.max.wait.ms",
         Is("500"),
-        "How long a Fetch waits for remote storage.",
+        "How long a Fetch request waits for remote storage.",
     )
     .valid(AtLeast(1))
     .cluster_wide()
@@ -221,7 +220,7 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::long(
         "remote.list.offsets.request.timeout.ms",
         Is("30000"),
-        "How long a ListOffsets waits for remote storage.",
+        "How long a ListOffsets request waits for remote storage.",
     )
     .valid(AtLeast(1))
     .cluster_wide()
@@ -229,7 +228,7 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::long(
         "log.local.retention.bytes",
         Is("-2"),
-        "Bytes of a partition kept locally once they are stored remotely; -2 means \
+        "Local retention size per partition for segments that are in remote storage; -2 uses \
          `log.retention.bytes`.",
     )
     .valid(AtLeast(-2))
@@ -238,8 +237,7 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::long(
         "log.local.retention.ms",
         Is("-2"),
-        "Time for which segments are kept locally once they are stored remotely; -2 means \
-         `log.retention.ms`.",
+        "Local retention time for segments that are in remote storage; -2 uses `log.retention.ms`.",
     )
     .valid(AtLeast(-2))
     .cluster_wide()
@@ -247,8 +245,8 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::long(
         "log.remote.copy.lag.bytes",
         Is("-1"),
-        "Bytes a segment has to lie behind the end before it is copied to remote storage; -1 \
-         means the local retention decides.",
+        "Minimum distance, in bytes, from the log end before a segment is copied to remote \
+         storage; -1 derives it from the local retention.",
     )
     .valid(AtLeast(-1))
     .cluster_wide()
@@ -256,8 +254,8 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::long(
         "log.remote.copy.lag.ms",
         Is("0"),
-        "Time a segment has to be old before it is copied to remote storage; -1 means the local \
-         retention decides.",
+        "Minimum age of a segment before it is copied to remote storage; -1 derives it from the \
+         local retention.",
     )
     .valid(AtLeast(-1))
     .cluster_wide()
@@ -265,8 +263,8 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::boolean(
         "follower.fetch.last.tiered.offset.enable",
         Is("false"),
-        "Whether a new follower starts at the last offset stored remotely instead of copying \
-         everything.",
+        "Whether a new follower starts at the last offset in remote storage instead of \
+         replicating the whole log.",
     )
     .cluster_wide()
     .unused(),

@@ -8,8 +8,8 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::list(
         "cleanup.policy",
         Is("delete"),
-        "What happens to old segments: `delete` by age and size, `compact` to the last record per \
-         key, both, or nothing.",
+        "Cleanup policy for old segments: `delete` by retention time and size, `compact` to the \
+         latest record per key, both, or empty for no cleanup.",
     )
     .valid(ListOf(&["compact", "delete"]))
     .per_resource()
@@ -19,7 +19,7 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::string(
         "compression.type",
         Is("producer"),
-        "Codec of stored batches. `producer` keeps what the producer chose, without \
+        "Compression codec of stored batches. `producer` keeps the producer's codec, without \
          recompression.",
     )
     .valid(OneOf(&["uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"]))
@@ -29,7 +29,7 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::int(
         "compression.gzip.level",
         Is("-1"),
-        "Level used when the broker itself compresses with gzip.",
+        "Compression level when the broker compresses with gzip.",
     )
     .valid(GzipLevel)
     .per_resource()
@@ -38,8 +38,8 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::int(
         "compression.lz4.level",
         Is("9"),
-        "Level for records that the broker itself compresses with lz4. They are always compressed \
-         in the fast mode, whatever this says.",
+        "Compression level when the broker compresses with lz4. Ottla always uses the fast mode, \
+         regardless of this value.",
     )
     .valid(Between(1, 17))
     .per_resource()
@@ -47,7 +47,7 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::int(
         "compression.zstd.level",
         Is("3"),
-        "Level used when the broker itself compresses with zstd.",
+        "Compression level when the broker compresses with zstd.",
     )
     .valid(Between(-131_072, 22))
     .per_resource()
@@ -56,8 +56,8 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::long(
         "delete.retention.ms",
         Is("86400000"),
-        "How long tombstones and transaction markers stay after compaction. A reader that starts \
-         from the beginning has this long to reach the end.",
+        "How long compaction retains tombstones and transaction markers. A consumer that starts \
+         from the beginning must reach the end within this time to read all of them.",
     )
     .valid(AtLeast(0))
     .per_resource()
@@ -67,14 +67,15 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::boolean(
         "errors.deadletterqueue.group.enable",
         Is("false"),
-        "Whether share groups may write records they give up to this topic.",
+        "Whether share groups can use this topic as a dead letter topic.",
     )
     .per_resource()
     .read(),
     KeyDef::long(
         "file.delete.delay.ms",
         Is("60000"),
-        "How long the files of a deleted segment stay, so that reads in progress finish.",
+        "Delay before the files of a deleted segment are removed, so that reads in progress can \
+         finish.",
     )
     .valid(AtLeast(0))
     .per_resource()
@@ -83,8 +84,8 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::long(
         "flush.messages",
         Is("9223372036854775807"),
-        "Records after which a partition is flushed to disk. 1 makes every acknowledged record \
-         durable.",
+        "Number of records after which a partition is flushed to disk. 1 makes every acknowledged \
+         record durable.",
     )
     .valid(AtLeast(1))
     .per_resource()
@@ -102,8 +103,8 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::list(
         "follower.replication.throttled.replicas",
         Is(""),
-        "Replicas whose fetching counts against the follower's replication quota, as \
-         `partition:broker` pairs, or `*`.",
+        "Replicas whose replication is throttled on the follower side, as `partition:broker` \
+         pairs, or `*` for all.",
     )
     .valid(ThrottledReplicas)
     .per_resource()
@@ -111,13 +112,13 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::list(
         "leader.replication.throttled.replicas",
         Is(""),
-        "Replicas whose serving counts against the leader's replication quota, as \
-         `partition:broker` pairs, or `*`.",
+        "Replicas whose replication is throttled on the leader side, as `partition:broker` pairs, \
+         or `*` for all.",
     )
     .valid(ThrottledReplicas)
     .per_resource()
     .read(),
-    KeyDef::int("index.interval.bytes", Is("4096"), "Bytes of records between two index entries.")
+    KeyDef::int("index.interval.bytes", Is("4096"), "Bytes of records between index entries.")
         .valid(AtLeast(0))
         .per_resource()
         .synonyms(&["log.index.interval.bytes"])
@@ -125,7 +126,7 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::int(
         "internal.segment.bytes",
         Null,
-        "Replaces `segment.bytes` in tests that need segments smaller than its minimum.",
+        "Overrides `segment.bytes` in tests that need segments below its minimum.",
     )
     .per_resource()
     .internal()
@@ -133,7 +134,7 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::long(
         "local.retention.bytes",
         Is("-2"),
-        "Bytes of a partition kept locally once they are stored remotely; -2 means \
+        "Local retention size per partition for segments that are in remote storage; -2 uses \
          `retention.bytes`.",
     )
     .valid(AtLeast(-2))
@@ -143,8 +144,7 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::long(
         "local.retention.ms",
         Is("-2"),
-        "Time for which segments are kept locally once they are stored remotely; -2 means \
-         `retention.ms`.",
+        "Local retention time for segments that are in remote storage; -2 uses `retention.ms`.",
     )
     .valid(AtLeast(-2))
     .per_resource()
@@ -153,7 +153,8 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::long(
         "max.compaction.lag.ms",
         Is("9223372036854775807"),
-        "Time after which a record has to be considered by compaction.",
+        "Time after which a record is eligible for compaction even if the log has not reached the \
+         cleanable ratio.",
     )
     .valid(AtLeast(1))
     .per_resource()
@@ -163,7 +164,7 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::long(
         "min.compaction.lag.ms",
         Is("0"),
-        "Time for which a record is safe from compaction.",
+        "Minimum time that a record remains uncompacted.",
     )
     .valid(AtLeast(0))
     .per_resource()
@@ -173,7 +174,7 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::int(
         "max.decompressed.message.bytes",
         Is("2147483639"),
-        "Largest size to which one compressed batch may unfold when the broker has to read it.",
+        "Maximum decompressed size of a record batch that the broker has to read.",
     )
     .valid(Between(1, 2_147_483_639))
     .per_resource()
@@ -182,7 +183,7 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::int(
         "max.message.bytes",
         Is("1048588"),
-        "Largest batch of records the topic accepts, compressed if it is.",
+        "Maximum size of a record batch in this topic, after compression.",
     )
     .valid(AtLeast(0))
     .per_resource()
@@ -191,8 +192,8 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::long(
         "message.timestamp.after.max.ms",
         Is("3600000"),
-        "How far in the future a producer's timestamp may be; later ones are refused. Applies to \
-         `CreateTime`.",
+        "How far a record's timestamp can be ahead of the broker's clock. Later records are \
+         rejected. Applies to `CreateTime`.",
     )
     .valid(AtLeast(0))
     .per_resource()
@@ -201,8 +202,8 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::long(
         "message.timestamp.before.max.ms",
         Is("9223372036854775807"),
-        "How far in the past a producer's timestamp may be; older ones are refused. Applies to \
-         `CreateTime`.",
+        "How far a record's timestamp can be behind the broker's clock. Older records are \
+         rejected. Applies to `CreateTime`.",
     )
     .valid(AtLeast(0))
     .per_resource()
@@ -211,7 +212,7 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::string(
         "message.timestamp.type",
         Is("CreateTime"),
-        "Whether a record keeps the producer's timestamp (`CreateTime`) or gets the broker's \
+        "Whether a record's timestamp is set by the producer (`CreateTime`) or by the broker \
          (`LogAppendTime`).",
     )
     .valid(OneOf(&["CreateTime", "LogAppendTime"]))
@@ -221,7 +222,7 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::double(
         "min.cleanable.dirty.ratio",
         Is("0.5"),
-        "Part of a partition that has to be uncompacted before it is compacted.",
+        "Minimum ratio of uncompacted to total bytes at which a partition is compacted.",
     )
     .valid(Ratio(0.0, 1.0))
     .per_resource()
@@ -231,7 +232,7 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::int(
         "min.insync.replicas",
         Is("1"),
-        "Replicas that must be in sync for a write with acks=all to be accepted.",
+        "Minimum number of in-sync replicas (ISR) for a write with acks=all to be accepted.",
     )
     .valid(AtLeast(1))
     .per_resource()
@@ -240,7 +241,7 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::boolean(
         "preallocate",
         Is("false"),
-        "Whether a new segment's file gets its full size at once.",
+        "Whether the file of a new segment is preallocated to its full size.",
     )
     .per_resource()
     .synonyms(&["log.preallocate"])
@@ -248,7 +249,8 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::long(
         "remote.copy.lag.bytes",
         Is("-1"),
-        "Bytes a segment has to lie behind the end before it is copied to remote storage.",
+        "Minimum distance, in bytes, from the log end before a segment is copied to remote \
+         storage.",
     )
     .valid(AtLeast(-1))
     .per_resource()
@@ -257,7 +259,7 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::long(
         "remote.copy.lag.ms",
         Is("0"),
-        "Time a segment has to be old before it is copied to remote storage.",
+        "Minimum age of a segment before it is copied to remote storage.",
     )
     .valid(AtLeast(-1))
     .per_resource()
@@ -266,29 +268,28 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::boolean(
         "remote.log.copy.disable",
         Is("false"),
-        "Whether no more segments are copied to remote storage, while those there are still read.",
+        "Whether copying to remote storage is disabled. Existing remote segments remain readable.",
     )
     .per_resource()
     .unused(),
     KeyDef::boolean(
         "remote.log.delete.on.disable",
         Is("false"),
-        "Whether turning remote storage off deletes what is stored there.",
+        "Whether disabling tiered storage deletes the remote segments.",
     )
     .per_resource()
     .unused(),
     KeyDef::boolean(
         "remote.storage.enable",
         Is("false"),
-        "Whether old segments move to remote storage. Not available: a topic that asks for it is \
-         refused.",
+        "Whether tiered storage is enabled for this topic. Not supported: enabling it is rejected.",
     )
     .per_resource()
     .refused(),
     KeyDef::long(
         "retention.bytes",
         Is("-1"),
-        "Size of a partition above which its oldest segments are deleted; -1 has no bound.",
+        "Retention size per partition: above it, the oldest segments are deleted; -1 for no limit.",
     )
     .per_resource()
     .synonyms(&["log.retention.bytes"])
@@ -297,7 +298,8 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::long(
         "retention.ms",
         Is("604800000"),
-        "Age of the newest record of a segment at which it is deleted; -1 keeps it for ever.",
+        "Retention time: a segment is deleted when its newest record reaches this age; -1 for no \
+         limit.",
     )
     .valid(AtLeast(-1))
     .per_resource()
@@ -317,7 +319,7 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::int(
         "segment.index.bytes",
         Is("10485760"),
-        "Largest offset or time index of a segment; a full index rolls the segment.",
+        "Maximum size of a segment's offset index or time index. A full index rolls the segment.",
     )
     .valid(AtLeast(4))
     .per_resource()
@@ -326,7 +328,8 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::long(
         "segment.jitter.ms",
         Is("0"),
-        "Random time taken off the roll age, so that partitions do not all roll at once.",
+        "Maximum random jitter subtracted from the roll time, so that partitions do not all roll \
+         at once.",
     )
     .valid(AtLeast(0))
     .per_resource()
@@ -345,7 +348,7 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::boolean(
         "unclean.leader.election.enable",
         Is("false"),
-        "Whether a replica that is not in sync may lead when no other is left, at the price of \
+        "Whether a replica outside the ISR can become leader as a last resort, which can lose \
          acknowledged records.",
     )
     .per_resource()

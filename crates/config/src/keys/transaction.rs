@@ -8,8 +8,8 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::int(
         "transaction.max.timeout.ms",
         Is("900000"),
-        "Longest transaction a producer may ask for. Longer ones are refused, because readers of \
-         committed records wait for them.",
+        "Maximum transaction timeout that a producer can request. Longer timeouts are rejected, \
+         because `read_committed` consumers wait for open transactions.",
     )
     .valid(AtLeast(1))
     .high()
@@ -17,7 +17,8 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::short(
         "transaction.state.log.replication.factor",
         Is("3"),
-        "Replicas of the transaction topic. It is not created before that many brokers live.",
+        "Replication factor of the transaction topic. The topic is not created until that many \
+         brokers are available.",
     )
     .valid(AtLeast(1))
     .high()
@@ -33,8 +34,8 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::int(
         "transaction.state.log.num.partitions",
         Is("50"),
-        "Partitions of the transaction topic. It must not change after the topic exists: it \
-         decides which coordinator serves a transactional id.",
+        "Number of partitions of the transaction topic. Do not change it after the topic is \
+         created: it determines the coordinator of each transactional ID.",
     )
     .valid(AtLeast(1))
     .high()
@@ -50,7 +51,7 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::int(
         "transaction.state.log.load.buffer.size",
         Is("5242880"),
-        "Bytes read at a time when a coordinator loads a partition of the transaction topic.",
+        "Read size, in bytes, when a coordinator loads a partition of the transaction topic.",
     )
     .valid(AtLeast(1))
     .high()
@@ -58,7 +59,7 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::int(
         "transaction.abort.timed.out.transaction.cleanup.interval.ms",
         Is("10000"),
-        "How often transactions that outlived their timeout are looked for and aborted.",
+        "Interval at which timed-out transactions are aborted.",
     )
     .valid(AtLeast(1))
     .low()
@@ -66,7 +67,7 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::int(
         "transaction.remove.expired.transaction.cleanup.interval.ms",
         Is("3600000"),
-        "How often transactional ids that nobody uses any more are looked for.",
+        "Interval at which expired transactional IDs are removed.",
     )
     .valid(AtLeast(1))
     .low()
@@ -74,8 +75,9 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::boolean(
         "transaction.partition.verification.enable",
         Is("true"),
-        "Whether a partition asks the coordinator if a transaction is really open before it takes \
-         a producer's first record of it. Off allows hanging transactions.",
+        "Whether the partition leader verifies with the coordinator that a transaction is open \
+         before it appends the transaction's first record. Disabling it allows hanging \
+         transactions.",
     )
     .low()
     .cluster_wide()
@@ -83,15 +85,15 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::boolean(
         "transaction.two.phase.commit.enable",
         Is("false"),
-        "Whether producers may keep a transaction open without a timeout, for an outside \
-         coordinator that decides about it.",
+        "Whether producers can keep a transaction open without a timeout, for two-phase commit \
+         with an external coordinator.",
     )
     .low()
     .read(),
     KeyDef::int(
         "transactional.id.expiration.ms",
         Is("604800000"),
-        "Time without use after which a transactional id is forgotten.",
+        "Idle time after which a transactional ID expires.",
     )
     .valid(AtLeast(1))
     .high()
@@ -99,7 +101,8 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::int(
         "producer.id.expiration.ms",
         Is("86400000"),
-        "Time without writes after which a partition forgets a producer's sequence numbers.",
+        "Time without writes after which a producer ID and its sequence numbers expire from a \
+         partition.",
     )
     .valid(AtLeast(1))
     .low()
@@ -108,7 +111,7 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::int(
         "producer.id.expiration.check.interval.ms",
         Is("600000"),
-        "How often partitions look for producers to forget.",
+        "Interval at which expired producer IDs are removed.",
     )
     .valid(AtLeast(1))
     .low()
@@ -117,8 +120,8 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::int(
         "add.partitions.to.txn.retry.backoff.ms",
         Is("20"),
-        "Pause before a partition is added again to a transaction whose predecessor is still \
-         being completed.",
+        "Backoff before a retry to add a partition to a transaction while the previous \
+         transaction is still completing.",
     )
     .valid(AtLeast(1))
     .high()
@@ -126,7 +129,8 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::int(
         "add.partitions.to.txn.retry.backoff.max.ms",
         Is("100"),
-        "Longest time over which such an addition is tried again before the producer is told to.",
+        "Maximum time that the broker retries adding a partition to a transaction before it \
+         returns a retriable error to the producer.",
     )
     .valid(AtLeast(0))
     .high()
