@@ -27,8 +27,8 @@ pub(crate) fn about(given: &Settings, provided: &Provided) -> Vec<Warning> {
     let written = given.iter().filter(|(name, _)| is_known(name) && !provided.contains(name));
     let literal = written.filter(|(name, text)| has_variable(name, text)).map(|(name, _)| {
         Warning(format!(
-            "{name} has a variable or ~ in its value, which is taken as it is written: only the \
-             placeholders of config.providers are replaced"
+            "{name} contains a variable or ~, which is not expanded: only config.providers \
+             placeholders are replaced"
         ))
     });
     let idle = |name: &&String| {
@@ -37,7 +37,7 @@ pub(crate) fn about(given: &Settings, provided: &Provided) -> Vec<Warning> {
     };
     let idle: Vec<&str> = given.keys().filter(idle).map(String::as_str).collect();
     let idle = (!idle.is_empty())
-        .then(|| Warning(format!("set, but without effect in this release: {}", idle.join(", "))));
+        .then(|| Warning(format!("settings without effect in this release: {}", idle.join(", "))));
     unknown.chain(literal).chain(idle).collect()
 }
 
@@ -58,17 +58,17 @@ impl BrokerConfig {
             (
                 "offsets.topic.replication.factor",
                 Some("__consumer_offsets"),
-                "consumer groups find no coordinator and wait",
+                "consumer groups wait because no coordinator is available",
             ),
             (
                 "transaction.state.log.replication.factor",
                 Some("__transaction_state"),
-                "transactions find no coordinator and wait",
+                "transactions wait because no coordinator is available",
             ),
             (
                 "default.replication.factor",
                 None,
-                "topics that are created without a replication factor are refused",
+                "creating a topic without an explicit replication factor fails",
             ),
         ];
         let warning = |(key, topic, consequence): (&str, Option<&str>, &str)| {
@@ -112,7 +112,9 @@ pub(crate) fn did_you_mean(kind: Kind, name: &str) -> Option<String> {
 pub(crate) fn advice(name: &str) -> Option<String> {
     let of_topic = Kind::Topic.find(name).and_then(|row| row.synonyms.first());
     match of_topic {
-        Some(broker) => Some(format!("It is a topic's key; {broker} is the default of all topics")),
+        Some(broker) => {
+            Some(format!("It is a topic-level key; {broker} sets the default for all topics"))
+        }
         None => did_you_mean(Kind::Broker, name),
     }
 }
@@ -150,7 +152,7 @@ mod tests {
             ("KAFKA_NUM_PARTITIONS", ". Did you mean num.partitions?"),
             (
                 "retention.ms",
-                ". It is a topic's key; log.retention.ms is the default of all topics",
+                ". It is a topic-level key; log.retention.ms sets the default for all topics",
             ),
             ("zookeeper.connect", ""),
             ("my.plugin.setting", ""),
@@ -167,8 +169,8 @@ mod tests {
             ("internal.metadata.delete.delay.millis", "1000"),
             ("num.partitions", "3"),
         ]);
-        let want = "set, but without effect in this release: \
-                    internal.metadata.delete.delay.millis, metric.reporters";
+        let want = "settings without effect in this release: internal.metadata.delete.delay.millis, \
+             metric.reporters";
         assert_eq!(got, [want]);
     }
 
@@ -183,7 +185,7 @@ mod tests {
             ("ssl.key.password", "a$b", false),
         ] {
             let got = said(&[(name, text)]);
-            assert_eq!(got.iter().any(|w| w.contains("as it is written")), warned, "{name}={text}");
+            assert_eq!(got.iter().any(|w| w.contains("is not expanded")), warned, "{name}={text}");
         }
     }
 
@@ -193,9 +195,9 @@ mod tests {
                     controller.quorum.voters=1@h:2\nlisteners=PLAINTEXT://h:1,C://h:2";
         let (config, _) = BrokerConfig::load(Some(file), &[]).unwrap();
         let got = config.unreachable_replication(1, |topic| topic == "__transaction_state");
-        let want = "offsets.topic.replication.factor is 3, but the cluster has 1 broker: consumer \
-                    groups find no coordinator and wait. Set offsets.topic.replication.factor=1, or \
-                    add brokers";
+        let want = "offsets.topic.replication.factor is 3, but the cluster has 1 broker: consumer groups \
+             wait because no coordinator is available. Set offsets.topic.replication.factor=1, or \
+             add brokers";
         assert_eq!(got, [Warning(want.to_owned())]);
         assert_eq!(config.unreachable_replication(3, |_| false), []);
     }

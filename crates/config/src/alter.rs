@@ -99,7 +99,7 @@ pub fn for_new_topic(
     let mut after = Settings::new();
     for (name, value) in settings {
         let value = value.ok_or_else(|| {
-            AlterError::InvalidConfig(format!("{name} has no value: leave it out, or give one"))
+            AlterError::InvalidConfig(format!("{name} has no value: set a value or omit the key"))
         })?;
         after.insert((*name).to_owned(), value.to_owned());
     }
@@ -157,7 +157,8 @@ pub fn apply_broker(
     }
     if !candidate.has_listeners_of(current) {
         return Err(AlterError::InvalidRequest(
-            "listeners are opened when the broker starts: edit its file and start it again"
+            "listeners cannot be changed dynamically: edit the configuration file and restart the \
+             broker"
                 .to_owned(),
         ));
     }
@@ -200,7 +201,10 @@ fn changed(
 ) -> Result<Settings, AlterError> {
     let mut names = BTreeSet::new();
     if let Some(twice) = changes.iter().find(|change| !names.insert(change.name)) {
-        return Err(AlterError::InvalidRequest(format!("{} is there twice", twice.name)));
+        return Err(AlterError::InvalidRequest(format!(
+            "{} is specified more than once",
+            twice.name
+        )));
     }
     let mut after = existing.clone();
     for change in changes {
@@ -211,7 +215,7 @@ fn changed(
             }
             (_, None) => {
                 return Err(AlterError::InvalidRequest(format!(
-                    "{} has no value: give one, or use the delete operation",
+                    "{} has no value: set a value or use the delete operation",
                     change.name
                 )));
             }
@@ -240,7 +244,8 @@ fn list_operation(
         AlterError::from(ConfigError::Unknown { key: change.name.to_owned(), kind: kind.name() })
     })?;
     if row.ty != Type::List {
-        let sentence = format!("{} is not a list, so nothing can be added or removed", change.name);
+        let sentence =
+            format!("{} is not a list, so it does not support append or subtract", change.name);
         return Err(match kind {
             Kind::Broker => AlterError::InvalidRequest(sentence),
             _ => AlterError::InvalidConfig(sentence),
@@ -276,23 +281,23 @@ fn check_update_modes(layer: BrokerLayer, settings: &Settings) -> Result<(), Alt
         let for_listener = row.name != name;
         if row.update == UpdateMode::ReadOnly {
             return refuse(format!(
-                "{name} cannot be changed while the broker runs: edit its file"
+                "{name} cannot be changed dynamically: edit the configuration file"
             ));
         }
         if !for_listener && only_per_listener(row) {
             return refuse(format!(
-                "{name} can be changed for one listener only: set listener.name.NAME.{name}"
+                "{name} can be changed only per listener: set listener.name.NAME.{name}"
             ));
         }
         let one_broker_only = row.update == UpdateMode::PerBroker || for_listener;
         if one_broker_only && layer == BrokerLayer::AllBrokers {
-            return refuse(format!("{name} has to be set broker by broker"));
+            return refuse(format!("{name} can be set only per broker"));
         }
         let value =
             parse_dynamic(row, text).map_err(|e| AlterError::InvalidRequest(e.to_string()))?;
         // A file and a topic may repeat items.
         if matches!(&value, Value::List(items) if items.len() < split_list(text).len()) {
-            return refuse(format!("{name}={text}: an item is there twice"));
+            return refuse(format!("{name}={text}: the list contains a duplicate"));
         }
     }
     Ok(())
@@ -322,7 +327,8 @@ fn check_threads(current: &BrokerConfig, candidate: &BrokerConfig) -> Result<(),
         };
         if old != new && (*new < 1 || *new < old / 2 || *new > old * 2) {
             return Err(AlterError::InvalidRequest(format!(
-                "{name}={new}: from {old}, one step may go from {} to {}",
+                "{name}={new}: the current value is {old}, so the new value must be between {} \
+                 and {}",
                 (old / 2).max(1),
                 old * 2
             )));

@@ -184,7 +184,7 @@ impl BrokerConfig {
         let mut usable = |mut settings: Settings, per_broker: bool| {
             settings.retain(|name, text| {
                 let Some(problem) = rejected_dynamic(name, text) else { return true };
-                warnings.push(Warning(format!("a dynamic setting is not used: {problem}")));
+                warnings.push(Warning(format!("ignoring a dynamic setting: {problem}")));
                 rejected.insert(name.clone(), text.clone());
                 false
             });
@@ -213,7 +213,7 @@ impl BrokerConfig {
         merged.extend(use_cluster.clone());
         merged.extend(use_broker.clone());
         let network = network(&merged, &values).unwrap_or_else(|problem| {
-            warnings.push(Warning(format!("the listeners stay as they are: {problem}")));
+            warnings.push(Warning(format!("the listeners are unchanged: {problem}")));
             self.network.clone()
         });
         let (file, provided) = (self.file.clone(), self.provided.clone());
@@ -421,7 +421,7 @@ impl BrokerConfig {
 pub fn parse_override(text: &str) -> Result<(&str, &str), ConfigError> {
     match text.split_once('=') {
         Some((key, value)) if !key.trim().is_empty() => Ok((key.trim(), value.trim())),
-        _ => Err(ConfigError::conflict(format!("{text}: KEY=VALUE is expected"))),
+        _ => Err(ConfigError::conflict(format!("{text}: expected KEY=VALUE"))),
     }
 }
 
@@ -452,11 +452,11 @@ fn dynamic_problem(
     let prefixed = row.name != name;
     match row.update {
         UpdateMode::ReadOnly | UpdateMode::PerResource => {
-            let problem = "is not used: the key is read at start only";
+            let problem = "is ignored: the key is read only at startup";
             return Some((format!("the dynamic setting {name} {problem}"), None));
         }
         UpdateMode::PerBroker if !per_broker && !prefixed => {
-            let problem = "for all brokers is not used: it is set broker by broker";
+            let problem = "is ignored as a cluster-wide default: it can be set only per broker";
             return Some((format!("the dynamic setting {name} {problem}"), None));
         }
         _ => {}
@@ -470,7 +470,7 @@ fn dynamic_problem(
 pub(crate) fn parse_dynamic(row: &KeyDef, text: &str) -> Result<Value, ConfigError> {
     match row.parse(text)? {
         Value::Integer(0) if row.name == "log.retention.ms" => {
-            Err(ConfigError::value(row, text, "at least 1, or -1 for ever, is expected"))
+            Err(ConfigError::value(row, text, "must be at least 1, or -1 for no limit"))
         }
         value => Ok(value),
     }
@@ -479,10 +479,10 @@ pub(crate) fn parse_dynamic(row: &KeyDef, text: &str) -> Result<Value, ConfigErr
 /// Says that a stored setting cannot be read, and what holds instead.
 pub(crate) fn unreadable(whose: &str, row: &KeyDef, problem: &ConfigError) -> String {
     match row.keeps {
-        None => format!("{whose} is not used: {problem}"),
+        None => format!("{whose} is ignored: {problem}"),
         Some(keeps) => format!(
-            "{whose} cannot be read, so nothing is deleted on its account ({}={keeps} holds until \
-             it is set again): {problem}",
+            "{whose} is invalid, so it causes no deletion ({}={keeps} applies until it is set \
+             again): {problem}",
             row.name
         ),
     }
@@ -510,11 +510,12 @@ fn spell_node_id(settings: &mut Settings) {
 fn missing(row: &KeyDef, settings: &Settings) -> ConfigError {
     let allowed = match row.name {
         "process.roles" if settings.contains_key("zookeeper.connect") => {
-            "set broker, controller or both; a cluster on ZooKeeper has to be migrated to KRaft first"
+            "set broker, controller or both; a ZooKeeper-based cluster must be migrated to KRaft \
+             first"
         }
         "process.roles" => "set broker, controller or both",
-        "node.id" => "give every node of the cluster a number of its own",
-        _ => "name at least one listener of the controllers, such as CONTROLLER",
+        "node.id" => "give each node in the cluster a unique ID",
+        _ => "set at least one controller listener name, such as CONTROLLER",
     };
     ConfigError::Missing { key: row.name.to_owned(), allowed: allowed.to_owned() }
 }

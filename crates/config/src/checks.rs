@@ -25,11 +25,11 @@ fn fail<T>(sentence: String) -> Result<T, ConfigError> {
 fn check_roles(config: &BrokerConfig) -> Result<(), ConfigError> {
     let id = config.node_id();
     if id < 0 {
-        return fail(format!("node.id={id}: at least 0 is expected"));
+        return fail(format!("node.id={id}: must be at least 0"));
     }
     let broker_id = config.get(keys::BROKER_ID);
     if broker_id >= 0 && broker_id != id {
-        return fail(format!("node.id={id} and broker.id={broker_id} disagree; keep node.id"));
+        return fail(format!("node.id={id} and broker.id={broker_id} differ; keep only node.id"));
     }
     let voters = config.quorum_voters();
     if voters.is_empty() && config.bootstrap_servers().is_empty() {
@@ -44,10 +44,10 @@ fn check_roles(config: &BrokerConfig) -> Result<(), ConfigError> {
     }
     match (config.is_controller(), voters.iter().any(|voter| voter.id == id)) {
         (true, false) => fail(format!(
-            "node.id={id} has the controller role but is not among controller.quorum.voters"
+            "node.id={id} has the controller role but is not in controller.quorum.voters"
         )),
         (false, true) => fail(format!(
-            "node.id={id} is among controller.quorum.voters but has no controller role"
+            "node.id={id} is in controller.quorum.voters but does not have the controller role"
         )),
         _ => Ok(()),
     }
@@ -56,15 +56,17 @@ fn check_roles(config: &BrokerConfig) -> Result<(), ConfigError> {
 fn check_directories(config: &BrokerConfig) -> Result<(), ConfigError> {
     let dirs = config.log_dirs();
     if dirs.is_empty() || dirs.iter().any(String::is_empty) {
-        return fail("log.dirs has an empty entry: name at least one data directory".to_owned());
+        return fail("log.dirs has an empty entry: set at least one log directory".to_owned());
     }
     let cordoned = config.get(keys::CORDONED_LOG_DIRS);
     if cordoned.len() > 1 && cordoned.iter().any(|dir| dir == "*") {
-        return fail("cordoned.log.dirs has * beside directories: keep one of the two".to_owned());
+        return fail(
+            "cordoned.log.dirs contains both * and directories: use one or the other".to_owned(),
+        );
     }
     let known = |dir: &String| dir == "*" || dirs.contains(dir);
     match cordoned.iter().find(|dir| !known(dir)) {
-        Some(dir) => fail(format!("cordoned.log.dirs has {dir}, which is not in log.dirs")),
+        Some(dir) => fail(format!("cordoned.log.dirs contains {dir}, which is not in log.dirs")),
         None => Ok(()),
     }
 }
@@ -73,22 +75,22 @@ fn check_log(config: &BrokerConfig) -> Result<(), ConfigError> {
     let retention = config.log_retention_ms();
     if retention == 0 {
         return fail(
-            "log.retention.ms (or minutes, or hours) is 0: at least 1, or -1 for ever, is expected"
+            "log.retention.ms (or minutes, or hours) is 0: must be at least 1, or -1 for no limit"
                 .to_owned(),
         );
     }
     if config.log_roll_ms() < 1 {
-        return fail("log.roll.ms: at least 1 is expected".to_owned());
+        return fail("log.roll.ms: must be at least 1".to_owned());
     }
     if config.log_roll_jitter_ms() < 0 {
-        return fail("log.roll.jitter.ms: at least 0 is expected".to_owned());
+        return fail("log.roll.jitter.ms: must be at least 0".to_owned());
     }
     let threads = i64::from(config.get(keys::LOG_CLEANER_THREADS));
     let buffer = config.get(keys::LOG_CLEANER_DEDUPE_BUFFER_SIZE);
     if threads > 0 && buffer / threads <= 1_048_576 {
         return fail(format!(
-            "log.cleaner.dedupe.buffer.size={buffer}: more than 1 MiB for each of the {threads} \
-             log.cleaner.threads is expected"
+            "log.cleaner.dedupe.buffer.size={buffer}: must be more than 1 MiB for each of the \
+             {threads} log.cleaner.threads"
         ));
     }
     let (min, max) = (
@@ -97,7 +99,8 @@ fn check_log(config: &BrokerConfig) -> Result<(), ConfigError> {
     );
     if min > max {
         return fail(format!(
-            "log.cleaner.min.compaction.lag.ms={min} is above log.cleaner.max.compaction.lag.ms={max}"
+            "log.cleaner.min.compaction.lag.ms={min} is greater than \
+             log.cleaner.max.compaction.lag.ms={max}"
         ));
     }
     Ok(())
@@ -108,15 +111,15 @@ fn check_network(config: &BrokerConfig) -> Result<(), ConfigError> {
     let largest = i64::from(config.get(keys::SOCKET_REQUEST_MAX_BYTES));
     if queued > 0 && queued < largest {
         return fail(format!(
-            "queued.max.request.bytes={queued} is below socket.request.max.bytes={largest}: the \
-             largest request would never fit"
+            "queued.max.request.bytes={queued} is less than socket.request.max.bytes={largest}: \
+             the largest request would never fit"
         ));
     }
     let overrides = config.get(keys::MAX_CONNECTIONS_PER_IP_OVERRIDES);
     if config.get(keys::MAX_CONNECTIONS_PER_IP) == 0 && overrides.is_empty() {
         return fail(
-            "max.connections.per.ip=0 lets nobody connect: max.connections.per.ip.overrides has \
-             to name exceptions"
+            "max.connections.per.ip=0 rejects all connections: set exceptions in \
+             max.connections.per.ip.overrides"
                 .to_owned(),
         );
     }
@@ -124,7 +127,7 @@ fn check_network(config: &BrokerConfig) -> Result<(), ConfigError> {
         let count = pair.rsplit_once(':').and_then(|(_, count)| count.trim().parse::<u32>().ok());
         if count.is_none() {
             return fail(format!(
-                "max.connections.per.ip.overrides has {pair}: host:count is expected"
+                "max.connections.per.ip.overrides contains {pair}: expected host:count"
             ));
         }
     }
@@ -133,8 +136,9 @@ fn check_network(config: &BrokerConfig) -> Result<(), ConfigError> {
         && (0..=*delay).contains(&idle)
     {
         return fail(format!(
-            "connections.max.idle.ms={idle} is not above \
-             connection.failed.authentication.delay.ms={delay}; -1 keeps idle connections for ever"
+            "connections.max.idle.ms={idle} must be greater than \
+             connection.failed.authentication.delay.ms={delay}, or -1 to keep idle connections \
+             open"
         ));
     }
     Ok(())
@@ -145,8 +149,8 @@ fn check_own(config: &BrokerConfig) -> Result<(), ConfigError> {
     let admin = config.get(keys::OTTLA_ADMIN_LISTENER);
     if !admin.is_empty() && listener::server(admin).is_none() {
         return fail(format!(
-            "ottla.admin.listener={admin}: host:port is expected, such as 127.0.0.1:9644, or nothing \
-             for no listener"
+            "ottla.admin.listener={admin}: expected host:port, such as 127.0.0.1:9644, or an \
+             empty value to disable the listener"
         ));
     }
     let is_host = |name: &&String| {
@@ -155,14 +159,14 @@ fn check_own(config: &BrokerConfig) -> Result<(), ConfigError> {
     if let Some(name) = config.get(keys::OTTLA_ADMIN_HOST_NAMES).iter().find(|name| !is_host(name))
     {
         return fail(format!(
-            "ottla.admin.host.names has {name}: host or host:port is expected, without a scheme, a path \
-             or a wildcard"
+            "ottla.admin.host.names contains {name}: expected host or host:port, without a \
+             scheme, a path or a wildcard"
         ));
     }
     let principal = config.get(keys::OTTLA_ADMIN_TOKEN_PRINCIPAL);
     if principal.split_once(':').is_none_or(|(kind, name)| kind.is_empty() || name.is_empty()) {
         return fail(format!(
-            "ottla.admin.token.principal={principal}: TYPE:NAME is expected, such as User:console"
+            "ottla.admin.token.principal={principal}: expected TYPE:NAME, such as User:console"
         ));
     }
     Ok(())
@@ -176,7 +180,7 @@ fn check_replication(config: &BrokerConfig) -> Result<(), ConfigError> {
     ];
     for (key, bound) in bounds {
         if wait > bound {
-            return fail(format!("replica.fetch.wait.max.ms={wait} is above {key}={bound}"));
+            return fail(format!("replica.fetch.wait.max.ms={wait} is greater than {key}={bound}"));
         }
     }
     let heartbeat = i64::from(config.get(keys::BROKER_HEARTBEAT_INTERVAL_MS));
@@ -300,7 +304,7 @@ fn check_groups(config: &BrokerConfig) -> Result<(), ConfigError> {
     for [(min_name, min), (name, key), (max_name, max)] in GROUP_BOUNDS {
         let (min, value, max) = (config.get(min), config.get(key), config.get(max));
         if min > max {
-            return fail(format!("{min_name}={min} is above {max_name}={max}"));
+            return fail(format!("{min_name}={min} is greater than {max_name}={max}"));
         }
         if !(min..=max).contains(&value) {
             return fail(format!(
@@ -312,7 +316,7 @@ fn check_groups(config: &BrokerConfig) -> Result<(), ConfigError> {
         let (heartbeat, session) = (config.get(heartbeat), config.get(session));
         if heartbeat >= session {
             return fail(format!(
-                "{heartbeat_name}={heartbeat} is not below {session_name}={session}"
+                "{heartbeat_name}={heartbeat} must be less than {session_name}={session}"
             ));
         }
     }
@@ -320,7 +324,7 @@ fn check_groups(config: &BrokerConfig) -> Result<(), ConfigError> {
         (config.get(keys::GROUP_SHARE_MAX_SHARE_SESSIONS), config.get(keys::GROUP_SHARE_MAX_SIZE));
     if sessions < size {
         return fail(format!(
-            "group.share.max.share.sessions={sessions} is below group.share.max.size={size}"
+            "group.share.max.share.sessions={sessions} is less than group.share.max.size={size}"
         ));
     }
     let (standby, most) = (
@@ -329,7 +333,7 @@ fn check_groups(config: &BrokerConfig) -> Result<(), ConfigError> {
     );
     if standby > most {
         return fail(format!(
-            "group.streams.num.standby.replicas={standby} is above \
+            "group.streams.num.standby.replicas={standby} is greater than \
              group.streams.max.standby.replicas={most}"
         ));
     }
@@ -339,14 +343,14 @@ fn check_groups(config: &BrokerConfig) -> Result<(), ConfigError> {
     );
     if min > max {
         return fail(format!(
-            "group.min.session.timeout.ms={min} is above group.max.session.timeout.ms={max}"
+            "group.min.session.timeout.ms={min} is greater than group.max.session.timeout.ms={max}"
         ));
     }
     let codec = config.get(keys::OFFSETS_TOPIC_COMPRESSION_CODEC);
     if !(0..=4).contains(&codec) {
         return fail(format!(
-            "offsets.topic.compression.codec={codec}: 0 (none), 1 (gzip), 2 (snappy), 3 (lz4) or 4 \
-             (zstd) is expected"
+            "offsets.topic.compression.codec={codec}: expected 0 (none), 1 (gzip), 2 (snappy), 3 \
+             (lz4) or 4 (zstd)"
         ));
     }
     Ok(())

@@ -127,8 +127,8 @@ pub(crate) fn problem(name: &str, value: &str) -> Option<String> {
         return None;
     }
     let advice = match accepted.as_slice() {
-        [] => "Remove the setting only if you can do without the class".to_owned(),
-        all => format!("Use {}, or remove the setting if you can do without it", all.join(" or ")),
+        [] => "Remove the setting only if you do not need the class".to_owned(),
+        all => format!("Use {}, or remove the setting if you do not need it", all.join(" or ")),
     };
     Some(format!(
         "{name}={}: Java classes cannot be loaded, and ignoring this one would change \

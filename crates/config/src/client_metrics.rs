@@ -54,7 +54,8 @@ impl ClientMetricsConfig {
                 .filter(|ms| (INTERVAL_MS_MIN..=INTERVAL_MS_MAX).contains(ms))
                 .ok_or_else(|| {
                     AlterError::InvalidRequest(format!(
-                        "interval.ms={text}: {INTERVAL_MS_MIN} to {INTERVAL_MS_MAX} is expected"
+                        "interval.ms={text}: must be between {INTERVAL_MS_MIN} and \
+                         {INTERVAL_MS_MAX}"
                     ))
                 })?,
         };
@@ -65,7 +66,7 @@ impl ClientMetricsConfig {
             });
             parsed.map(|(s, p)| (s.trim().to_owned(), p.trim().to_owned())).ok_or_else(|| {
                 AlterError::InvalidConfig(format!(
-                    "match has {item}: selector=pattern is expected, the selector one of {}",
+                    "match contains {item}: expected selector=pattern, where selector is one of {}",
                     SELECTORS.join(", ")
                 ))
             })
@@ -87,7 +88,7 @@ impl ClientMetricsConfig {
             let whole = whole.map_err(|error| {
                 let error = error.to_string();
                 let line = error.lines().last().unwrap_or("").trim_start_matches("error: ");
-                AlterError::InvalidConfig(format!("match has {selector}={pattern}: {line}"))
+                AlterError::InvalidConfig(format!("match contains {selector}={pattern}: {line}"))
             })?;
             Ok((selector.clone(), whole))
         };

@@ -205,7 +205,7 @@ pub fn validate_group(overrides: &Settings, broker: &BrokerConfig) -> Result<(),
             return Err(ConfigError::Value {
                 key: name.to_owned(),
                 value: text.clone(),
-                allowed: format!("the brokers allow {min} to {max}"),
+                allowed: format!("the broker allows {min} to {max}"),
             });
         }
     }
@@ -216,7 +216,7 @@ pub fn validate_group(overrides: &Settings, broker: &BrokerConfig) -> Result<(),
         return Err(ConfigError::Value {
             key: "streams.num.standby.replicas".to_owned(),
             value: text.clone(),
-            allowed: format!("the brokers allow {most} at most"),
+            allowed: format!("the broker allows at most {most}"),
         });
     }
     let dead_letters = "errors.deadletterqueue.topic.name";
@@ -224,7 +224,7 @@ pub fn validate_group(overrides: &Settings, broker: &BrokerConfig) -> Result<(),
         return Err(ConfigError::Value {
             key: dead_letters.to_owned(),
             value: text.clone(),
-            allowed: "a name that does not begin with __ is expected".to_owned(),
+            allowed: "the name must not start with __".to_owned(),
         });
     }
     validate_assignor(overrides, broker)?;
@@ -232,7 +232,7 @@ pub fn validate_group(overrides: &Settings, broker: &BrokerConfig) -> Result<(),
         let value = |bounded: Bounded| bounded_value(bounded, overrides, broker);
         if value(heartbeat) >= value(session) {
             return Err(ConfigError::conflict(format!(
-                "{}={} is not below {}={}",
+                "{}={} must be less than {}={}",
                 heartbeat.0,
                 value(heartbeat),
                 session.0,
@@ -273,7 +273,7 @@ fn validate_assignor(overrides: &Settings, broker: &BrokerConfig) -> Result<(), 
         Some(name) if !known.contains(name) => Err(ConfigError::Value {
             key: "streams.assignor.name".to_owned(),
             value: name.clone(),
-            allowed: format!("one of {} is expected", known.join(", ")),
+            allowed: format!("must be one of {}", known.join(", ")),
         }),
         _ => Ok(()),
     }
@@ -345,37 +345,33 @@ mod tests {
             (
                 "consumer.session.timeout.ms",
                 "1",
-                "consumer.session.timeout.ms=1: the brokers allow 45000 to 60000",
+                "consumer.session.timeout.ms=1: the broker allows 45000 to 60000",
             ),
             (
                 "consumer.heartbeat.interval.ms",
                 "50000",
-                "consumer.heartbeat.interval.ms=50000: the brokers allow 5000 to 15000",
+                "consumer.heartbeat.interval.ms=50000: the broker allows 5000 to 15000",
             ),
             (
                 "share.auto.offset.reset",
                 "x",
-                "share.auto.offset.reset=x: latest, earliest or by_duration:PnDTnHnMn.nS is expected",
+                "share.auto.offset.reset=x: expected latest, earliest or by_duration:PnDTnHnMn.nS",
             ),
             (
                 "share.delivery.count.limit",
                 "11",
-                "share.delivery.count.limit=11: the brokers allow 2 to 10",
+                "share.delivery.count.limit=11: the broker allows 2 to 10",
             ),
-            (
-                "streams.assignor.name",
-                "foo",
-                "streams.assignor.name=foo: one of sticky is expected",
-            ),
+            ("streams.assignor.name", "foo", "streams.assignor.name=foo: must be one of sticky"),
             (
                 "errors.deadletterqueue.topic.name",
                 "__x",
-                "errors.deadletterqueue.topic.name=__x: a name that does not begin with __ is expected",
+                "errors.deadletterqueue.topic.name=__x: the name must not start with __",
             ),
             (
                 "streams.num.standby.replicas",
                 "3",
-                "streams.num.standby.replicas=3: the brokers allow 2 at most",
+                "streams.num.standby.replicas=3: the broker allows at most 2",
             ),
         ] {
             let error = validate_group(&settings(&[(key, value)]), &broker()).unwrap_err();

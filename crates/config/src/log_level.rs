@@ -11,8 +11,8 @@ const LEVELS: [(&str, &[&str]); 6] = [
 ];
 
 /// The names that messages list.
-pub(crate) const NAMES: &str = "off, error (fatal), warn (warning), info (notice), debug (verbose) or \
-                                trace, also for single modules as in info,ottla_raft=debug";
+pub(crate) const NAMES: &str = "off, error (fatal), warn (warning), info (notice), debug (verbose) or trace, optionally per \
+     module as in info,ottla_raft=debug";
 
 /// The directives of `ottla.log.level` as `level` and `module=level`, separated by commas. `None` if a
 /// part is neither: a word that is no level would otherwise count as a module's name, and silence all

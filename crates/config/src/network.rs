@@ -48,8 +48,7 @@ impl Network {
         if controller_names.iter().all(String::is_empty) {
             return Err(ConfigError::Missing {
                 key: "controller.listener.names".to_owned(),
-                allowed: "name at least one listener of the controllers, such as CONTROLLER"
-                    .to_owned(),
+                allowed: "set at least one controller listener name, such as CONTROLLER".to_owned(),
             });
         }
         let protocols = protocols(input, &controller_names)?;
@@ -89,15 +88,15 @@ impl Network {
             |all: &[Listener]| all.iter().map(|l| l.name.as_str()).collect::<Vec<_>>().join(", ");
         if let Some(one) = self.advertised_broker.iter().find(|l| !has(&self.broker, &l.name)) {
             return Err(ConfigError::conflict(format!(
-                "advertised.listeners names {}, which is not in listeners ({})",
+                "advertised.listeners contains {}, which is not in listeners ({})",
                 one.name,
                 names(&self.broker)
             )));
         }
         if self.controller_names.contains(&self.inter_broker) {
             return Err(ConfigError::conflict(format!(
-                "inter.broker.listener.name is {}, which controller.listener.names has too; brokers \
-                 need a listener of their own",
+                "inter.broker.listener.name is {}, which is also in controller.listener.names; \
+                 brokers need a separate listener",
                 self.inter_broker
             )));
         }
@@ -115,8 +114,8 @@ impl Network {
     fn check_reachable(&self) -> Result<(), ConfigError> {
         match self.advertised_broker.iter().find(|l| l.server.host == "0.0.0.0") {
             Some(one) => Err(ConfigError::conflict(format!(
-                "clients would be told to connect to {one}: set advertised.listeners to an address \
-                 they can reach"
+                "the broker would advertise {one} to clients: set advertised.listeners to an \
+                 address that they can reach"
             ))),
             None => Ok(()),
         }
@@ -136,8 +135,8 @@ fn protocols(
         });
         let Some((name, protocol)) = parsed.filter(|(name, _)| !name.is_empty()) else {
             return Err(ConfigError::conflict(format!(
-                "listener.security.protocol.map has {pair}: NAME:PROTOCOL is expected, the protocol \
-                 one of PLAINTEXT, SSL, SASL_PLAINTEXT, SASL_SSL"
+                "listener.security.protocol.map contains {pair}: expected NAME:PROTOCOL, where \
+                 PROTOCOL is one of PLAINTEXT, SSL, SASL_PLAINTEXT, SASL_SSL"
             )));
         };
         // Of two for one name the later counts.
@@ -167,12 +166,12 @@ fn parse(
     for text in texts {
         let Some((name, server)) = listener::endpoint(text) else {
             return Err(ConfigError::conflict(format!(
-                "{key} has {text}: NAME://host:port is expected"
+                "{key} contains {text}: expected NAME://host:port"
             )));
         };
         let Some((_, protocol)) = protocols.iter().find(|(known, _)| *known == name) else {
             return Err(ConfigError::conflict(format!(
-                "{key} has {name}, which listener.security.protocol.map does not map to a protocol"
+                "{key} contains {name}, which has no protocol in listener.security.protocol.map"
             )));
         };
         listeners.push(Listener { name, server, protocol: *protocol });
@@ -190,13 +189,13 @@ fn check_distinct(listeners: &[Listener]) -> Result<(), ConfigError> {
             }
             if one.name == other.name {
                 return Err(ConfigError::conflict(format!(
-                    "listeners has the name {} twice",
+                    "listeners contains the name {} twice",
                     one.name
                 )));
             }
             if one.server.port == other.server.port && one.server.port != 0 {
                 return Err(ConfigError::conflict(format!(
-                    "listeners has port {} twice, in {one} and {other}",
+                    "listeners contains port {} twice, in {one} and {other}",
                     one.server.port
                 )));
             }
@@ -221,24 +220,27 @@ fn check_roles(
     let names = controller_names.join(", ");
     if input.controller && controller.is_empty() {
         return Err(ConfigError::conflict(format!(
-            "listeners has none of controller.listener.names ({names}), so the controller role has \
-             no address"
+            "listeners contains none of controller.listener.names ({names}), so the controller \
+             has no address"
         )));
     }
     if let (false, Some(one)) = (input.controller, controller.first()) {
         return Err(ConfigError::conflict(format!(
-            "listeners has {one}, a controller's listener, but process.roles has no controller"
+            "listeners contains the controller listener {one}, but process.roles does not include \
+             controller"
         )));
     }
     if let (false, Some(one)) = (input.broker, broker.first()) {
         return Err(ConfigError::conflict(format!(
-            "listeners has {one}, which controller.listener.names lacks, but process.roles has no \
-             broker"
+            "listeners contains {one}, which is not in controller.listener.names, but \
+             process.roles does not include broker"
         )));
     }
     if input.broker && broker.is_empty() {
         return Err(ConfigError::conflict(
-            "listeners has no listener for the broker role beside the controller's".to_owned(),
+            "listeners contains only controller listeners, but the broker role needs its own \
+             listener"
+                .to_owned(),
         ));
     }
     Ok(())
@@ -255,8 +257,8 @@ fn replace_advertised(bound: &[Listener], advertised: &[Listener]) -> Vec<Listen
 fn inter_broker_name(input: &Input<'_>) -> Result<String, ConfigError> {
     match (input.inter_broker_name, input.inter_broker_protocol) {
         (Some(name), Some(protocol)) => Err(ConfigError::conflict(format!(
-            "inter.broker.listener.name={name} and security.inter.broker.protocol={protocol} \
-             exclude each other; keep the first"
+            "inter.broker.listener.name={name} and security.inter.broker.protocol={protocol} are \
+             mutually exclusive; keep only the first"
         ))),
         (Some(name), None) => Ok(name.to_ascii_uppercase()),
         (None, protocol) => Ok(protocol.unwrap_or("PLAINTEXT").to_owned()),

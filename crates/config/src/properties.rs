@@ -35,8 +35,7 @@ pub struct Decoded {
 pub fn decode(bytes: &[u8]) -> Result<Decoded, ConfigError> {
     if bytes.starts_with(&[0xff, 0xfe]) || bytes.starts_with(&[0xfe, 0xff]) || bytes.contains(&0) {
         return Err(ConfigError::conflict(
-            "the file is not plain text but UTF-16, which Windows calls Unicode, or no text at all; \
-             save it as UTF-8",
+            "the file is UTF-16 (\"Unicode\" on Windows) or binary; save it as UTF-8",
         ));
     }
     let latin_1 = |bytes: &[u8]| bytes.iter().copied().map(char::from).collect::<String>();
@@ -149,7 +148,7 @@ fn unescape(text: &str, line: usize) -> Result<String, ConfigError> {
     // Java writes characters beyond 16 bits as two escapes, a surrogate pair.
     String::from_utf16(&units).map_err(|_| ConfigError::Syntax {
         line,
-        problem: "half of a surrogate pair stands alone among the \\u escapes".to_owned(),
+        problem: "a \\u escape is an unpaired surrogate".to_owned(),
     })
 }
 
@@ -159,7 +158,7 @@ fn unicode_escape(chars: &mut std::str::Chars<'_>, line: usize) -> Result<u16, C
     // The error does not repeat the characters, which may be a part of a password.
     u16::from_str_radix(&digits, 16).ok().filter(|_| valid).ok_or_else(|| ConfigError::Syntax {
         line,
-        problem: "four hexadecimal digits are expected after \\u".to_owned(),
+        problem: "expected four hexadecimal digits after \\u".to_owned(),
     })
 }
 
@@ -228,7 +227,7 @@ mod tests {
     #[test]
     fn an_error_names_the_line() {
         let error = parse("a=b\nc=\\\n\\u12g4").unwrap_err();
-        assert_eq!(error.to_string(), "line 2: four hexadecimal digits are expected after \\u");
+        assert_eq!(error.to_string(), "line 2: expected four hexadecimal digits after \\u");
         assert!(parse("a=\\uD83D").unwrap_err().to_string().starts_with("line 1: "));
     }
 

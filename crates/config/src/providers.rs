@@ -79,7 +79,7 @@ pub fn expand(settings: &Settings, key: &str, host: &dyn Host) -> Result<Expande
             }
             Some((name, reference)) => {
                 let value = Provider { name, settings, host }.get(reference).map_err(|why| {
-                    ConfigError::Unsafe(format!("{key}: cannot resolve ${{{inner}}}: {why}"))
+                    ConfigError::Unsafe(format!("{key}: failed to resolve ${{{inner}}}: {why}"))
                 })?;
                 expanded.text.push_str(&value);
                 expanded.values.push(value);
@@ -169,9 +169,9 @@ impl Provider<'_> {
             (Class::File, false) => self.property(path, key),
             (Class::Directory, false) => self.file_contents(path, key),
             (Class::Environment, true) => self.variable(key),
-            (Class::Environment, false) => Err(format!("write ${{{}:VARIABLE}}", self.name)),
+            (Class::Environment, false) => Err(format!("expected ${{{}:VARIABLE}}", self.name)),
             (Class::File | Class::Directory, true) => {
-                Err(format!("write ${{{}:PATH:KEY}}", self.name))
+                Err(format!("expected ${{{}:PATH:KEY}}", self.name))
             }
         }
     }
@@ -223,7 +223,7 @@ impl Provider<'_> {
             return Ok(path.into());
         }
         if let Some(root) = roots.iter().find(|root| !Path::new(root).is_absolute()) {
-            return Err(format!("{setting} has {root:?}, which is not an absolute path"));
+            return Err(format!("{setting} contains {root:?}, which is not an absolute path"));
         }
         let real = self.host.real_path(Path::new(path))?;
         let mut roots = roots.iter().filter_map(|root| self.host.real_path(Path::new(root)).ok());

@@ -17,28 +17,28 @@ const USER_OR_CLIENT: &[KeyDef] = &[
     KeyDef::long(
         "producer_byte_rate",
         Is("9223372036854775807"),
-        "Bytes per second a client may produce to one broker before its answers are held back.",
+        "Bytes per second that a client can produce to each broker before it is throttled.",
     )
     .per_resource()
     .read(),
     KeyDef::long(
         "consumer_byte_rate",
         Is("9223372036854775807"),
-        "Bytes per second a client may fetch from one broker before its answers are held back.",
+        "Bytes per second that a client can fetch from each broker before it is throttled.",
     )
     .per_resource()
     .read(),
     KeyDef::double(
         "request_percentage",
         Is("2.147483647E9"),
-        "Share of handler time a client may use on one broker, in percent of one thread.",
+        "Request handler time that a client can use on each broker, as a percentage of one thread.",
     )
     .per_resource()
     .read(),
     KeyDef::double(
         "controller_mutation_rate",
         Is("2.147483647E9"),
-        "Partitions per second a client may create or delete.",
+        "Partitions per second that a client can create or delete.",
     )
     .per_resource()
     .read(),
@@ -47,7 +47,7 @@ const USER_OR_CLIENT: &[KeyDef] = &[
 const IP: &[KeyDef] = &[KeyDef::int(
     "connection_creation_rate",
     Is("2147483647"),
-    "Connections per second an address may open to one broker.",
+    "Connections per second that an IP address can open to each broker.",
 )
 .valid(Valid::AtLeast(0))
 .per_resource()
@@ -70,17 +70,17 @@ impl QuotaEntity {
     pub fn validate(self, key: &str, value: f64) -> Result<(), AlterError> {
         const FRACTION_MAX: f64 = 1e-6;
         let refuse = |allowed: String| {
-            Err(AlterError::InvalidRequest(format!("{key}={value}: {allowed} is expected")))
+            Err(AlterError::InvalidRequest(format!("{key}={value}: expected {allowed}")))
         };
         let Some(row) = self.keys().iter().find(|row| row.name == key) else {
             let names: Vec<&str> = self.keys().iter().map(|row| row.name).collect();
             return Err(AlterError::InvalidRequest(format!(
-                "{key} is not a quota of this entity; it has {}",
+                "{key} is not a valid quota for this entity; valid quotas: {}",
                 names.join(", ")
             )));
         };
         if value.is_nan() || value <= 0.0 {
-            return refuse("a number above 0".to_owned());
+            return refuse("a number greater than 0".to_owned());
         }
         let max = match row.ty {
             Type::Double => return Ok(()),
@@ -88,7 +88,7 @@ impl QuotaEntity {
             _ => i64::MAX as f64,
         };
         if value > max || (value % 1.0).abs() > FRACTION_MAX {
-            return refuse(format!("a whole number up to {max:.0}"));
+            return refuse(format!("an integer up to {max:.0}"));
         }
         Ok(())
     }

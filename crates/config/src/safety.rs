@@ -36,8 +36,8 @@ fn refuse_without(config: &BrokerConfig, implemented: &[Feature]) -> Result<(), 
     refuse_classes_and_placeholders(config)?;
     if !authorizer.is_empty() && !has(Feature::Authorizer) {
         return refuse(format!(
-            "authorizer.class.name={authorizer}: access rules are not enforced yet; remove the key \
-             only if everyone who can connect may do everything"
+            "authorizer.class.name={authorizer}: ACLs are not enforced yet; remove the key only \
+             if every client that can connect may have full access"
         ));
     }
     for (name, protocol) in protocols_in_use(config) {
@@ -49,15 +49,15 @@ fn refuse_without(config: &BrokerConfig, implemented: &[Feature]) -> Result<(), 
         };
         if (tls && !has(Feature::Tls)) || (sasl && !has(Feature::Sasl)) {
             return refuse(format!(
-                "the listener {name} is {protocol}, which is not available yet; map it to PLAINTEXT \
-                 in listener.security.protocol.map only on a network that is trusted"
+                "listener {name} uses {protocol}, which is not supported yet; map it to PLAINTEXT \
+                 in listener.security.protocol.map only on a trusted network"
             ));
         }
     }
     if config.get(keys::REMOTE_LOG_STORAGE_SYSTEM_ENABLE) && !has(Feature::TieredStorage) {
         return refuse(
-            "remote.log.storage.system.enable=true: tiered storage is not available; records that \
-             are only in remote storage could not be served, so keep this node on Kafka"
+            "remote.log.storage.system.enable=true: tiered storage is not supported; Ottla cannot \
+             serve records that exist only in remote storage, so keep this node on Kafka"
                 .to_owned(),
         );
     }

@@ -143,7 +143,7 @@ impl TopicConfig {
             if let Some(value) = value {
                 config.apply(name, &value);
             }
-            let warning = |problem| Warning(unreadable("a topic's setting", row, &problem));
+            let warning = |problem| Warning(unreadable("a topic setting", row, &problem));
             warnings.extend(problem.map(warning));
         }
         // The internal key wins over the public one, whatever the order of names.
@@ -249,12 +249,12 @@ pub fn validate_topic(overrides: &Settings, broker: &BrokerConfig) -> Result<(),
     let (min, max) = (long("min.compaction.lag.ms"), long("max.compaction.lag.ms"));
     if min > max {
         return Err(ConfigError::conflict(format!(
-            "min.compaction.lag.ms={min} is above max.compaction.lag.ms={max}"
+            "min.compaction.lag.ms={min} is greater than max.compaction.lag.ms={max}"
         )));
     }
     if effective("remote.storage.enable", overrides, broker) == Value::Bool(true) {
         return Err(ConfigError::Unsafe(
-            "remote.storage.enable=true: tiered storage is not available on this broker".to_owned(),
+            "remote.storage.enable=true: tiered storage is not supported".to_owned(),
         ));
     }
     Ok(())
@@ -397,27 +397,27 @@ mod tests {
                 "1",
                 "retention_ms is not a topic configuration key. Did you mean retention.ms?",
             ),
-            ("retention.ms", "abc", "retention.ms=abc: a whole number of 64 bits is expected"),
-            ("retention.ms", "-5", "retention.ms=-5: at least -1 is expected"),
-            ("segment.bytes", "1", "segment.bytes=1: at least 1048576 is expected"),
-            ("min.insync.replicas", "0", "min.insync.replicas=0: at least 1 is expected"),
-            ("cleanup.policy", "foo", "cleanup.policy=foo: a list of compact, delete is expected"),
-            ("preallocate", "maybe", "preallocate=maybe: true or false is expected"),
+            ("retention.ms", "abc", "retention.ms=abc: expected an integer of 64 bits"),
+            ("retention.ms", "-5", "retention.ms=-5: must be at least -1"),
+            ("segment.bytes", "1", "segment.bytes=1: must be at least 1048576"),
+            ("min.insync.replicas", "0", "min.insync.replicas=0: must be at least 1"),
+            ("cleanup.policy", "foo", "cleanup.policy=foo: expected a list of compact, delete"),
+            ("preallocate", "maybe", "preallocate=maybe: expected true or false"),
             (
                 "compression.gzip.level",
                 "0",
-                "compression.gzip.level=0: a level from 1 to 9, or -1 for the default, is expected",
+                "compression.gzip.level=0: expected a level from 1 to 9, or -1 for the default",
             ),
             (
                 "leader.replication.throttled.replicas",
                 "x",
-                "leader.replication.throttled.replicas=x: *, or partition:broker pairs separated by \
-                 commas, is expected",
+                "leader.replication.throttled.replicas=x: expected * or comma-separated \
+                 partition:broker pairs",
             ),
             (
                 "remote.storage.enable",
                 "true",
-                "remote.storage.enable=true: tiered storage is not available on this broker",
+                "remote.storage.enable=true: tiered storage is not supported",
             ),
         ] {
             let error = validate_topic(&settings(&[(key, value)]), &broker).unwrap_err();
@@ -425,7 +425,10 @@ mod tests {
         }
         let lags = [("min.compaction.lag.ms", "9"), ("max.compaction.lag.ms", "8")];
         let error = validate_topic(&settings(&lags), &broker).unwrap_err();
-        assert_eq!(error.to_string(), "min.compaction.lag.ms=9 is above max.compaction.lag.ms=8");
+        assert_eq!(
+            error.to_string(),
+            "min.compaction.lag.ms=9 is greater than max.compaction.lag.ms=8"
+        );
     }
 
     #[test]
@@ -467,7 +470,7 @@ mod tests {
             let overrides = settings(&[(name, "\u{fffd}")]);
             let (config, warnings) = defaults.with(&overrides);
             let [Warning(said)] = &warnings[..] else { panic!("{name}: {warnings:?}") };
-            assert!(said.contains("nothing is deleted on its account"), "{said}");
+            assert!(said.contains("causes no deletion"), "{said}");
             // What is described is what holds.
             let row = Kind::Topic.find(name).unwrap();
             assert_eq!(

@@ -74,19 +74,19 @@ impl KeyDef {
                 .filter(|value| (min..=max).contains(value))
                 .map(Value::Integer)
                 .ok_or_else(|| {
-                    ConfigError::value(self, text, format!("a whole number of {bits} is expected"))
+                    ConfigError::value(self, text, format!("expected an integer of {bits}"))
                 })
         };
         match self.ty {
             Type::Boolean if text.eq_ignore_ascii_case("true") => Ok(Value::Bool(true)),
             Type::Boolean if text.eq_ignore_ascii_case("false") => Ok(Value::Bool(false)),
-            Type::Boolean => Err(ConfigError::value(self, text, "true or false is expected")),
+            Type::Boolean => Err(ConfigError::value(self, text, "expected true or false")),
             Type::Int => integer(i32::MIN.into(), i32::MAX.into(), "32 bits"),
             Type::Short => integer(i16::MIN.into(), i16::MAX.into(), "16 bits"),
             Type::Long => integer(i64::MIN, i64::MAX, "64 bits"),
             Type::Double => double(text)
                 .map(Value::Double)
-                .ok_or_else(|| ConfigError::value(self, text, "a number is expected")),
+                .ok_or_else(|| ConfigError::value(self, text, "expected a number")),
             Type::String | Type::Class | Type::Password => Ok(Value::Text(text.to_owned())),
             Type::List => {
                 let mut items = split_list(text);
@@ -108,33 +108,33 @@ impl KeyDef {
         let fail = |allowed: String| Err(ConfigError::value(self, text, allowed));
         match (self.valid, value) {
             (Valid::AtLeast(min), Value::Integer(got)) if *got < min => {
-                fail(format!("at least {min} is expected"))
+                fail(format!("must be at least {min}"))
             }
             (Valid::Between(min, max), Value::Integer(got)) if !(min..=max).contains(got) => {
-                fail(format!("a number from {min} to {max} is expected"))
+                fail(format!("must be between {min} and {max}"))
             }
             (Valid::Ratio(min, max), Value::Double(got)) if !(min..=max).contains(got) => {
-                fail(format!("a number from {min} to {max} is expected"))
+                fail(format!("must be between {min} and {max}"))
             }
             (Valid::GzipLevel, Value::Integer(got)) if *got != -1 && !(1..=9).contains(got) => {
-                fail("a level from 1 to 9, or -1 for the default, is expected".to_owned())
+                fail("expected a level from 1 to 9, or -1 for the default".to_owned())
             }
             (Valid::OneOf(all), Value::Text(got)) if !all.contains(&got.as_str()) => {
-                fail(format!("one of {} is expected", all.join(", ")))
+                fail(format!("must be one of {}", all.join(", ")))
             }
             (Valid::OneOfAnyCase(all), Value::Text(got))
                 if !all.iter().any(|one| one.eq_ignore_ascii_case(got)) =>
             {
-                fail(format!("one of {} is expected", all.join(", ")))
+                fail(format!("must be one of {}", all.join(", ")))
             }
             (Valid::NonEmpty, Value::Text(got)) if got.is_empty() => {
-                fail("a value is expected, or no such line".to_owned())
+                fail("must not be empty: set a value or remove the line".to_owned())
             }
             (Valid::OffsetReset, Value::Text(got)) if !is_offset_reset(got) => {
-                fail("latest, earliest or by_duration:PnDTnHnMn.nS is expected".to_owned())
+                fail("expected latest, earliest or by_duration:PnDTnHnMn.nS".to_owned())
             }
             (Valid::LogLevels, Value::Text(got)) if log_directives(got).is_none() => {
-                fail(format!("{} is expected", log_level::NAMES))
+                fail(format!("expected {}", log_level::NAMES))
             }
             (_, Value::List(items)) => self.check_list(items, text),
             _ => Ok(()),
@@ -147,23 +147,23 @@ impl KeyDef {
             Valid::ListOf(all) => {
                 let bad = items.iter().find(|item| !all.contains(&item.as_str()));
                 if bad.is_some() {
-                    return fail(format!("a list of {} is expected", all.join(", ")));
+                    return fail(format!("expected a list of {}", all.join(", ")));
                 }
                 Ok(())
             }
             Valid::Voters => match items.iter().find(|item| listener::voter(item).is_none()) {
-                Some(bad) => fail(format!("id@host:port is expected instead of {bad}")),
+                Some(bad) => fail(format!("expected id@host:port, got {bad}")),
                 None => Ok(()),
             },
             Valid::Servers => match items.iter().find(|item| listener::server(item).is_none()) {
-                Some(bad) => fail(format!("host:port is expected instead of {bad}")),
+                Some(bad) => fail(format!("expected host:port, got {bad}")),
                 None => Ok(()),
             },
             Valid::ThrottledReplicas if !throttled_replicas(items) => {
-                fail("*, or partition:broker pairs separated by commas, is expected".to_owned())
+                fail("expected * or comma-separated partition:broker pairs".to_owned())
             }
             Valid::Any if items.iter().any(String::is_empty) => {
-                fail("there is a comma too many: the items must not be empty".to_owned())
+                fail("the list has an empty item: remove the extra comma".to_owned())
             }
             _ => Ok(()),
         }
@@ -295,10 +295,10 @@ mod tests {
     #[test]
     fn a_bad_value_names_key_value_and_what_is_allowed() {
         for (text, want) in [
-            ("x", "k=x: a whole number of 32 bits is expected"),
-            ("", "k=: a whole number of 32 bits is expected"),
-            ("3000000000", "k=3000000000: a whole number of 32 bits is expected"),
-            ("0", "k=0: at least 1 is expected"),
+            ("x", "k=x: expected an integer of 32 bits"),
+            ("", "k=: expected an integer of 32 bits"),
+            ("3000000000", "k=3000000000: expected an integer of 32 bits"),
+            ("0", "k=0: must be at least 1"),
         ] {
             assert_eq!(ROW.parse(text).unwrap_err().to_string(), want);
         }

@@ -64,39 +64,51 @@ fn the_node_id_has_two_spellings() {
 #[test]
 fn a_node_that_cannot_run_says_why_in_one_sentence() {
     for (lines, want) in [
-        ("node.id=-1", "node.id=-1: at least 0 is expected"),
-        ("broker.id=2", "node.id=1 and broker.id=2 disagree; keep node.id"),
+        ("node.id=-1", "node.id=-1: must be at least 0"),
+        ("broker.id=2", "node.id=1 and broker.id=2 differ; keep only node.id"),
         ("process.roles=", "process.roles is empty: set broker, controller or both"),
-        ("process.roles=zoo", "process.roles=zoo: a list of broker, controller is expected"),
+        ("process.roles=zoo", "process.roles=zoo: expected a list of broker, controller"),
         ("controller.quorum.bootstrap.servers=", "neither controller.quorum.bootstrap.servers nor"),
-        (
-            "controller.quorum.voters=1:h:1",
-            "controller.quorum.voters=1:h:1: id@host:port is expected",
-        ),
-        ("controller.quorum.voters=2@h:1", "node.id=1 has the controller role but is not among"),
-        ("node.id=one", "node.id=one: a whole number of 32 bits is expected"),
-        ("log.dirs=a,,b", "log.dirs=a,,b: there is a comma too many"),
+        ("controller.quorum.voters=1:h:1", "controller.quorum.voters=1:h:1: expected id@host:port"),
+        ("controller.quorum.voters=2@h:1", "node.id=1 has the controller role but is not in"),
+        ("node.id=one", "node.id=one: expected an integer of 32 bits"),
+        ("log.dirs=a,,b", "log.dirs=a,,b: the list has an empty item"),
         ("log.dirs=", "log.dirs has an empty entry"),
-        ("cordoned.log.dirs=*,/tmp/kafka-logs", "cordoned.log.dirs has * beside directories"),
-        ("connections.max.idle.ms=0", "connections.max.idle.ms=0 is not above connection.failed"),
-        ("ottla.admin.host.names=a,https://b", "ottla.admin.host.names has https://b: host or"),
-        ("ottla.admin.token.principal=admin", "ottla.admin.token.principal=admin: TYPE:NAME"),
-        ("ottla.admin.listener=9644", "ottla.admin.listener=9644: host:port is expected"),
-        ("ottla.admin.listener=:9644", "ottla.admin.listener=:9644: host:port is expected"),
-        ("ottla.admin.listener=http://h:1", "ottla.admin.listener=http://h:1: host:port is"),
-        ("cordoned.log.dirs=z", "cordoned.log.dirs has z, which is not in log.dirs"),
+        (
+            "cordoned.log.dirs=*,/tmp/kafka-logs",
+            "cordoned.log.dirs contains both * and directories",
+        ),
+        (
+            "connections.max.idle.ms=0",
+            "connections.max.idle.ms=0 must be greater than connection.failed",
+        ),
+        (
+            "ottla.admin.host.names=a,https://b",
+            "ottla.admin.host.names contains https://b: expected host or",
+        ),
+        (
+            "ottla.admin.token.principal=admin",
+            "ottla.admin.token.principal=admin: expected TYPE:NAME",
+        ),
+        ("ottla.admin.listener=9644", "ottla.admin.listener=9644: expected host:port"),
+        ("ottla.admin.listener=:9644", "ottla.admin.listener=:9644: expected host:port"),
+        ("ottla.admin.listener=http://h:1", "ottla.admin.listener=http://h:1: expected host:port"),
+        ("cordoned.log.dirs=z", "cordoned.log.dirs contains z, which is not in log.dirs"),
         ("log.retention.ms=0", "log.retention.ms (or minutes, or hours) is 0"),
-        ("log.cleaner.threads=200", "log.cleaner.dedupe.buffer.size=134217728: more than 1 MiB"),
+        (
+            "log.cleaner.threads=200",
+            "log.cleaner.dedupe.buffer.size=134217728: must be more than 1 MiB",
+        ),
         (
             "queued.max.request.bytes=5",
-            "queued.max.request.bytes=5 is below socket.request.max.bytes",
+            "queued.max.request.bytes=5 is less than socket.request.max.bytes",
         ),
-        ("max.connections.per.ip=0", "max.connections.per.ip=0 lets nobody connect"),
+        ("max.connections.per.ip=0", "max.connections.per.ip=0 rejects all connections"),
         (
             "max.connections.per.ip.overrides=h",
-            "max.connections.per.ip.overrides has h: host:count",
+            "max.connections.per.ip.overrides contains h: expected host:count",
         ),
-        ("replica.fetch.wait.max.ms=40000", "replica.fetch.wait.max.ms=40000 is above"),
+        ("replica.fetch.wait.max.ms=40000", "replica.fetch.wait.max.ms=40000 is greater than"),
         ("broker.session.timeout.ms=3000", "broker.heartbeat.interval.ms=2000 is more than half"),
         (
             "group.consumer.session.timeout.ms=1",
@@ -108,9 +120,9 @@ fn a_node_that_cannot_run_says_why_in_one_sentence() {
         ),
         (
             "offsets.topic.compression.codec=5",
-            "offsets.topic.compression.codec=5: 0 (none), 1 (gzip), 2",
+            "offsets.topic.compression.codec=5: expected 0 (none), 1 (gzip), 2",
         ),
-        ("log.segment.bytes=\\u12", "line 6: four hexadecimal digits are expected"),
+        ("log.segment.bytes=\\u12", "line 6: expected four hexadecimal digits"),
     ] {
         let got = load(lines).err().unwrap_or_else(|| panic!("{lines} starts"));
         assert!(got.starts_with(want), "{lines}: {got}");
@@ -122,46 +134,53 @@ fn a_node_that_cannot_run_says_why_in_one_sentence() {
 #[test]
 fn listeners_that_contradict_each_other_are_refused() {
     for (lines, want) in [
-        ("listeners=PLAINTEXT://h:1,C://h:1", "listeners has port 1 twice"),
+        ("listeners=PLAINTEXT://h:1,C://h:1", "listeners contains port 1 twice"),
         (
             "listeners=PLAINTEXT://h:1,PLAINTEXT://h:3,C://h:2",
-            "listeners has the name PLAINTEXT twice",
+            "listeners contains the name PLAINTEXT twice",
         ),
-        ("listeners=PLAINTEXT://h,C://h:2", "listeners has PLAINTEXT://h: NAME://host:port"),
-        ("listeners=X://h:1,C://h:2", "listeners has X, which listener.security.protocol.map does"),
-        ("listeners=PLAINTEXT://h:1", "listeners has none of controller.listener.names (C)"),
-        ("listeners=C://h:1", "listeners has no listener for the broker role"),
-        ("process.roles=broker", "listeners has C://h:2, a controller's listener, but"),
+        (
+            "listeners=PLAINTEXT://h,C://h:2",
+            "listeners contains PLAINTEXT://h: expected NAME://host:port",
+        ),
+        (
+            "listeners=X://h:1,C://h:2",
+            "listeners contains X, which has no protocol in listener.security.protocol.map",
+        ),
+        ("listeners=PLAINTEXT://h:1", "listeners contains none of controller.listener.names (C)"),
+        ("listeners=C://h:1", "listeners contains only controller listeners"),
+        ("process.roles=broker", "listeners contains the controller listener C://h:2, but"),
         (
             "process.roles=controller",
-            "listeners has PLAINTEXT://h:1, which controller.listener.names",
+            "listeners contains PLAINTEXT://h:1, which is not in controller.listener.names",
         ),
         ("controller.listener.names=", "controller.listener.names is not set"),
-        ("listeners=PLAINTEXT://0.0.0.0:1,C://h:2", "clients would be told to connect to"),
+        ("listeners=PLAINTEXT://0.0.0.0:1,C://h:2", "the broker would advertise"),
         (
             "advertised.listeners=SSL://h:1",
-            "advertised.listeners names SSL, which is not in listeners",
+            "advertised.listeners contains SSL, which is not in listeners",
         ),
         (
             "inter.broker.listener.name=C",
-            "inter.broker.listener.name is C, which controller.listener",
+            "inter.broker.listener.name is C, which is also in controller.listener",
         ),
         ("inter.broker.listener.name=SSL", "inter.broker.listener.name is SSL, which is not an"),
         (
             "inter.broker.listener.name=PLAINTEXT\nsecurity.inter.broker.protocol=PLAINTEXT",
-            "inter.broker.listener.name=PLAINTEXT and security.inter.broker.protocol=PLAINTEXT exclude",
+            "inter.broker.listener.name=PLAINTEXT and security.inter.broker.protocol=PLAINTEXT \
+             are mutually exclusive",
         ),
         (
             "listener.security.protocol.map=C:PLAINTEXT,,PLAINTEXT:PLAINTEXT",
-            "listener.security.protocol.map has : NAME:PROTOCOL",
+            "listener.security.protocol.map contains : expected NAME:PROTOCOL",
         ),
         (
             "listener.security.protocol.map=C=X",
-            "listener.security.protocol.map has C=X: NAME:PROTOCOL",
+            "listener.security.protocol.map contains C=X: expected NAME:PROTOCOL",
         ),
         (
             "listener.security.protocol.map=PLAINTEXT:PLAINTEXT",
-            "listeners has C, which listener.security.protocol.map does not map",
+            "listeners contains C, which has no protocol in listener.security.protocol.map",
         ),
     ] {
         let got = load(lines).err().unwrap_or_else(|| panic!("{lines} starts"));
@@ -251,7 +270,7 @@ fn an_unreadable_dynamic_setting_never_deletes() {
             let (config, warnings) = load(file).unwrap().with_dynamic(cluster, own);
             assert_eq!(config.value(name).unwrap().text().as_deref(), Some(keeps), "{name}");
             let said: Vec<_> = warnings.iter().map(ToString::to_string).collect();
-            assert!(said.len() == 1 && said[0].contains("nothing is deleted"), "{said:?}");
+            assert!(said.len() == 1 && said[0].contains("causes no deletion"), "{said:?}");
         }
     }
 }
