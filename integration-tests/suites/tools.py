@@ -103,7 +103,7 @@ def topics_that_cannot_be_are_refused():
             (("--create", "--topic", fresh("tools-many"), "--replication-factor", 9), "eplication factor"),
             (("--create", "--topic", fresh("tools-far"), "--replica-assignment", "77"), "broker 77"),
             (("--create", "--topic", fresh("tools-key"), "--config", "no.such=1"), "no.such"),
-            (("--alter", "--topic", topic, "--partitions", 1), "would not be"),
+            (("--alter", "--topic", topic, "--partitions", 1), "must be greater"),
             (("--alter", "--topic", fresh("tools-missing"), "--partitions", 3), "does not exist"),
             (("--delete", "--topic", fresh("tools-missing")), "does not exist"),
             (("--describe", "--topic", fresh("tools-missing")), "does not exist")):

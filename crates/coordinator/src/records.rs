@@ -38,7 +38,7 @@ pub(crate) const PROTOCOL_VERSION_MAX: i16 = 3;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ReplayError {
     /// The key has no type.
-    #[error("the record at offset {offset} of {topic} has a key of {length} bytes")]
+    #[error("the record at offset {offset} of {topic} has an invalid key of {length} bytes")]
     ShortKey {
         /// Where the record is.
         topic: &'static str,
@@ -48,7 +48,7 @@ pub enum ReplayError {
         length: usize,
     },
     /// The key or value of a known type is malformed.
-    #[error("the record of type {kind} at offset {offset} of {topic}: {reason}")]
+    #[error("failed to decode the record of type {kind} at offset {offset} of {topic}: {reason}")]
     Malformed {
         /// Where the record is.
         topic: &'static str,

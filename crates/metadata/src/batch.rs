@@ -52,7 +52,7 @@ pub enum BatchError {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
     /// The batch's records cannot be walked.
-    #[error("metadata batch at offset {base}: {source}")]
+    #[error("failed to read the metadata batch at offset {base}: {source}")]
     Batch {
         /// The batch's first offset.
         base: Offset,
@@ -60,7 +60,10 @@ pub enum ReadError {
         source: RecordError,
     },
     /// A value that is no metadata record known here.
-    #[error("metadata record at offset {offset}: {source}; was it written by a later release?")]
+    #[error(
+        "failed to decode the metadata record at offset {offset}: {source}; a later release may \
+         have written it"
+    )]
     Record {
         /// The record's offset.
         offset: Offset,

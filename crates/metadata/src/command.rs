@@ -42,9 +42,7 @@ pub trait MutationQuota {
 
 /// A client has used up its quota.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error(
-    "the quota on partitions created and deleted is used up: try again after the throttle time"
-)]
+#[error("the controller mutation quota is exceeded: retry after the throttle time")]
 pub struct QuotaExceeded;
 
 impl From<QuotaExceeded> for ApiError {

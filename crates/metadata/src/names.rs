@@ -20,11 +20,12 @@ pub enum InvalidTopicName {
     #[error("a topic name cannot be \"{0}\"")]
     Dots(String),
     /// Longer than [`NAME_LENGTH_MAX`].
-    #[error("a topic name has at most {NAME_LENGTH_MAX} characters, this one has {0}")]
+    #[error("a topic name can have at most {NAME_LENGTH_MAX} characters, but this one has {0}")]
     Long(usize),
     /// A character that is not allowed.
     #[error(
-        "the topic name {0:?} has characters other than ASCII letters, digits, '.', '_' and '-'"
+        "the topic name {0:?} contains characters other than ASCII letters, digits, '.', '_' and \
+         '-'"
     )]
     Character(String),
 }

@@ -19,7 +19,10 @@ pub const RESERVED_DIRECTORIES: u128 = 100;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PlacementError {
     /// More replicas than brokers.
-    #[error("replication factor {wanted} needs as many brokers, {registered} are registered")]
+    #[error(
+        "replication factor {wanted} is greater than the number of registered brokers \
+         ({registered})"
+    )]
     TooFewBrokers {
         /// The replication factor.
         wanted: usize,
@@ -27,7 +30,7 @@ pub enum PlacementError {
         registered: usize,
     },
     /// All brokers are fenced: nobody could lead.
-    #[error("all {0} brokers are fenced or cordoned, at least one must be ready")]
+    #[error("all {0} brokers are fenced or cordoned; at least one must be available")]
     AllFenced(usize),
     /// None at all.
     #[error("no broker is registered")]

@@ -196,7 +196,8 @@ pub enum RaftError {
     },
     /// Too much is written and not yet durable: the disk does not keep up. Try again later.
     #[error(
-        "{unflushed} bytes of metadata wait to be flushed, {limit} may; the disk does not keep up"
+        "{unflushed} bytes of metadata are waiting to be flushed, and the limit is {limit}; the \
+         disk is too slow"
     )]
     Backlog {
         /// Bytes appended since the last flush.
@@ -205,10 +206,10 @@ pub enum RaftError {
         limit: u64,
     },
     /// An append without records.
-    #[error("an append needs at least one record")]
+    #[error("an append requires at least one record")]
     EmptyAppend,
     /// A flush or snapshot past the log end: the driver and this state disagree.
-    #[error("offset {got} was reported, the log ends at {log_end}")]
+    #[error("offset {got} was reported, but the log end offset is {log_end}")]
     PastLogEnd {
         /// The offset of the input.
         got: Offset,
@@ -217,7 +218,8 @@ pub enum RaftError {
     },
     /// A controller that the fixed set of voters does not name.
     #[error(
-        "node {node} is a controller, and the voters are {voters}: name it in controller.quorum.voters"
+        "node {node} is a controller, but the voters are {voters}: add it to \
+         controller.quorum.voters"
     )]
     NotVoter {
         /// This node.
@@ -227,7 +229,8 @@ pub enum RaftError {
     },
     /// The log is older than what quorum-state promises, or newer.
     #[error(
-        "quorum-state says epoch {state}, the log has records of epoch {log}; one of the two is not this node's"
+        "quorum-state has epoch {state}, but the log has records of epoch {log}; one of them does \
+         not belong to this node"
     )]
     EpochBehindLog {
         /// From the file.
@@ -236,7 +239,7 @@ pub enum RaftError {
         log: LeaderEpoch,
     },
     /// [`Input::Start`] twice.
-    #[error("the quorum was started before")]
+    #[error("the quorum is already started")]
     Started,
 }
 

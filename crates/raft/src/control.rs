@@ -62,7 +62,7 @@ pub enum ControlError {
     #[error(transparent)]
     Batch(#[from] BuildError),
     /// Bytes that are no control batch known here.
-    #[error("control batch at offset {0} is damaged or was written by a later release")]
+    #[error("the control batch at offset {0} is corrupt or was written by a later release")]
     Unreadable(Offset),
 }
 

@@ -24,27 +24,28 @@ pub enum VoterChange {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum VoterChangeError {
     /// The leader decides.
-    #[error("this node does not lead the metadata quorum")]
+    #[error("this node is not the leader of the metadata quorum")]
     NotLeader,
     /// `controller.quorum.voters` says who votes.
     #[error(
-        "the voters are fixed by controller.quorum.voters; raise the feature kraft.version to 1 first"
+        "the quorum is static (controller.quorum.voters); upgrade the feature kraft.version to 1 \
+         first"
     )]
     Fixed,
     /// The log names the voters already.
-    #[error("the voters can change already")]
+    #[error("the quorum is already dynamic")]
     Free,
     /// Its directory has to be known.
-    #[error("node {0} has not fetched the metadata log of this leader yet")]
+    #[error("node {0} has not fetched the metadata log from this leader yet")]
     Unheard(BrokerId),
     /// One at a time: two majorities must have a voter in common.
-    #[error("another change of the voters is not committed yet")]
+    #[error("another voter change is not committed yet")]
     InFlight,
     /// There is one with that id.
-    #[error("node {0} is a voter already")]
+    #[error("node {0} is already a voter")]
     Duplicate(BrokerId),
     /// There is none.
-    #[error("node {0} with that directory is no voter")]
+    #[error("node {0} with that directory ID is not a voter")]
     Unknown(BrokerId),
     /// Somebody has to lead.
     #[error("node {0} is the only voter")]

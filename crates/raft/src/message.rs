@@ -132,22 +132,22 @@ pub struct Said {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     /// The sender is behind.
-    #[error("the epoch of the request is over")]
+    #[error("the request has a stale epoch")]
     OldEpoch,
     /// The sender is ahead.
-    #[error("the epoch of the request is not known here")]
+    #[error("the request has an unknown epoch")]
     NewEpoch,
     /// This node leads no longer.
-    #[error("this node does not lead the quorum")]
+    #[error("this node is not the quorum leader")]
     NotLeader,
     /// Numbers that cannot be.
-    #[error("the request contradicts itself")]
+    #[error("the request is inconsistent")]
     Invalid,
     /// Meant for another node, or for this one with another disk.
     #[error("the request is for another voter")]
     OtherVoter,
     /// The sender claims to lead and is no voter.
-    #[error("the sender is no voter")]
+    #[error("the sender is not a voter")]
     NotVoter,
 }
 

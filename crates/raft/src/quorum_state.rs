@@ -22,17 +22,17 @@ pub struct QuorumState {
 pub enum InvalidQuorumState {
     /// Not the JSON object that Kafka writes.
     #[error(
-        "quorum-state is not readable: {0}; restore the file, or on a node that is not the only \
-         voter remove the metadata directory and let it fetch again"
+        "failed to parse quorum-state: {0}; restore the file or, if this node is not the only \
+         voter, remove the metadata directory so that the node fetches it again"
     )]
     Json(String),
     /// Written by a later Kafka.
     #[error(
-        "quorum-state has data_version {0}, versions 0 and 1 are known; was it written by a later release?"
+        "quorum-state has data_version {0}, expected 0 or 1; a later release may have written it"
     )]
     Version(i16),
     /// A directory id that is no id.
-    #[error("quorum-state names the voted directory {0:?}, which is not an id")]
+    #[error("quorum-state has the invalid voted directory ID {0:?}")]
     Directory(String),
 }
 

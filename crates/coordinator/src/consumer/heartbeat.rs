@@ -311,15 +311,15 @@ impl GroupShard {
                 }
                 self.upgraded(group, records).ok_or_else(|| {
                     let message = format!(
-                        "Group {id} has members of the classic protocol that cannot be members of a \
-                         consumer group: they assign partitions in a way of their own, or \
+                        "Group {id} has classic protocol members and cannot be converted to a \
+                         consumer group: they use a custom assignor, or \
                          group.consumer.migration.policy or group.consumer.max.size forbids it."
                     );
                     Refusal(ErrorCode::GroupIdNotFound, message)
                 })
             }
             None if self.groups_count() >= self.config.groups_max => {
-                let message = "This coordinator has as many groups as it can hold.".to_owned();
+                let message = "The coordinator has reached its group limit.".to_owned();
                 Err(Refusal(ErrorCode::CoordinatorNotAvailable, message))
             }
             None => Ok(ConsumerGroup::default()),
@@ -435,7 +435,8 @@ impl ConsumerGroup {
             Some((known, _)) => self.check_epoch(request, known).map(|()| Some(known)),
             None if !joins => Err(Refusal::no_member(&request.group_id, member_id)),
             None if self.members.len() >= size_max => {
-                let message = format!("The group has its most members already: {size_max}.");
+                let message =
+                    format!("The group has reached its maximum size of {size_max} members.");
                 Err(Refusal(ErrorCode::GroupMaxSizeReached, message))
             }
             None => Ok(None),
@@ -478,8 +479,8 @@ impl ConsumerGroup {
             return Ok(());
         }
         let message = format!(
-            "The member epoch {epoch} is not the current one, {}. The member has to give up its partitions \
-             and join again.",
+            "The member epoch {epoch} does not match the current epoch {}. The member must \
+             abandon its partitions and rejoin.",
             current.epoch
         );
         Err(Refusal(ErrorCode::FencedMemberEpoch, message))

@@ -423,14 +423,14 @@ impl GroupShard {
         let joins = request.member_epoch == JOINING;
         let fresh = ShareGroup::default();
         let no_group = || {
-            let message = format!("Group {group_id} not found, or of another kind.");
+            let message = format!("Group {group_id} not found, or it is not a share group.");
             refuse(ErrorCode::GroupIdNotFound, message)
         };
         let group = match self.shares.get(group_id) {
             Some(group) => group,
             None if !joins || self.has_other_kind(group_id) => return Err(no_group()),
             None if self.groups_count() >= self.config.groups_max => {
-                let message = "This coordinator has as many groups as it can hold.".to_owned();
+                let message = "The coordinator has reached its group limit.".to_owned();
                 return Err(refuse(ErrorCode::CoordinatorNotAvailable, message));
             }
             None => &fresh,
@@ -453,13 +453,13 @@ impl GroupShard {
         }
         if before.is_none() && group.members.len() >= self.config.share.size_max {
             let message =
-                format!("The group has its most members: {}.", self.config.share.size_max);
+                format!("The group is full: the limit is {}.", self.config.share.size_max);
             return Err(refuse(ErrorCode::GroupMaxSizeReached, message));
         }
         let epochs = group.current.get(member_id).map_or(Epochs::default(), |one| one.epochs);
         if !joins && ![epochs.now, epochs.before].contains(&request.member_epoch) {
             let message = format!(
-                "The member epoch {} is not the current one, {}. The member has to join again.",
+                "The member epoch {} does not match the current epoch {}. The member must rejoin.",
                 request.member_epoch, epochs.now
             );
             return Err(refuse(ErrorCode::FencedMemberEpoch, message));

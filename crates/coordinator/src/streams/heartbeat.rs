@@ -149,8 +149,8 @@ impl GroupShard {
         if let (Some(given), Some(known)) = (&given, &group.topology)
             && !topology::is_same(given, known)
         {
-            let sentence = "The topology differs from that of the group. Topologies cannot be updated: \
-                            delete the group first.";
+            let sentence = "The topology differs from the group's topology. Topology updates are not \
+                 supported: delete the group first.";
             return Err(invalid(sentence));
         }
         let topology = group.topology.as_ref().or(given.as_ref());
@@ -189,7 +189,7 @@ impl GroupShard {
     ) -> Result<(), Refusal> {
         let id = &request.group_id;
         let no_group = || {
-            let message = format!("Group {id} not found, or of another kind.");
+            let message = format!("Group {id} not found, or it is not a streams group.");
             Refusal(ErrorCode::GroupIdNotFound, message)
         };
         let is_other = self.consumers.contains_key(id) || self.shares.contains_key(id);
@@ -203,7 +203,7 @@ impl GroupShard {
             }
             Some(_) => Err(no_group()),
             None if self.groups_count() >= self.config.groups_max => {
-                let message = "This coordinator has as many groups as it can hold.".to_owned();
+                let message = "The coordinator has reached its group limit.".to_owned();
                 Err(Refusal(ErrorCode::CoordinatorNotAvailable, message))
             }
             None => Ok(()),
@@ -445,7 +445,8 @@ impl StreamsGroup {
             if !joins {
                 return Err(no_member(request));
             } else if self.members.len() >= size_max {
-                let message = format!("The group has its most members already: {size_max}.");
+                let message =
+                    format!("The group has reached its maximum size of {size_max} members.");
                 return Err(Refusal(ErrorCode::GroupMaxSizeReached, message));
             }
             return Ok(None);
@@ -459,8 +460,8 @@ impl StreamsGroup {
             return Ok(Some(known));
         }
         let message = format!(
-            "The member epoch {epoch} is not the current one, {}. The member has to give up its tasks and \
-             join again.",
+            "The member epoch {epoch} does not match the current epoch {}. The member must \
+             abandon its tasks and rejoin.",
             current.epoch
         );
         Err(Refusal(ErrorCode::FencedMemberEpoch, message))
@@ -624,7 +625,7 @@ impl Visit<'_> {
             names.map(|name| &**name).collect::<Vec<&str>>().join(", ")
         };
         if self.group.passing.shuts_down || self.request.shutdown_application {
-            say(STATUS_SHUTDOWN, "A member asked for the shutdown of the application.".to_owned());
+            say(STATUS_SHUTDOWN, "A member requested the shutdown of the application.".to_owned());
         }
         if is_late {
             say(

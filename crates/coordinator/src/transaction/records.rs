@@ -81,7 +81,7 @@ pub(crate) fn parse(record: &LogRecord, offset: Offset) -> Result<Entry, ReplayE
     let (value, _): (TransactionLogValue, _) =
         decode_value(value.clone()).map_err(|error| malformed(error.to_string()))?;
     let txn = read(&value).ok_or_else(|| {
-        malformed(format!("{} is no state that is stored", value.transaction_status))
+        malformed(format!("invalid transaction state {}", value.transaction_status))
     })?;
     Ok(Entry::Transaction(key.transactional_id, Some(txn)))
 }

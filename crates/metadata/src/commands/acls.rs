@@ -62,38 +62,38 @@ impl Run for CreateAclsRequest {
 fn checked(env: &Env<'_, '_>, creation: &AclCreation) -> Result<Acl, ApiError> {
     let invalid = |message: String| Err(ApiError::new(ErrorCode::InvalidRequest, message));
     let Some(kind) = ResourceType::from_code(creation.resource_type) else {
-        return invalid(format!("a rule cannot be for resource type {}", creation.resource_type));
+        return invalid(format!("invalid ACL resource type {}", creation.resource_type));
     };
     if PatternType::from_code(creation.resource_pattern_type).is_none() {
         let number = creation.resource_pattern_type;
         return invalid(format!("pattern type {number} is neither literal (3) nor prefixed (4)"));
     }
     if Operation::from_code(creation.operation).is_none() {
-        return invalid(format!("a rule cannot be for operation {}", creation.operation));
+        return invalid(format!("invalid ACL operation {}", creation.operation));
     }
     if Permission::from_code(creation.permission_type).is_none() {
         let number = creation.permission_type;
         return invalid(format!("permission {number} is neither deny (2) nor allow (3)"));
     }
     if creation.resource_name.is_empty() {
-        return invalid("the resource has no name; * stands for every name".to_owned());
+        return invalid("the resource name is empty; use * to match all names".to_owned());
     }
     if kind == ResourceType::Cluster && &*creation.resource_name != CLUSTER_NAME {
         let name = &creation.resource_name;
-        return invalid(format!("the cluster is called {CLUSTER_NAME}, not {name:?}"));
+        return invalid(format!("the cluster resource name must be {CLUSTER_NAME}, not {name:?}"));
     }
     if principal::split(&creation.principal).is_none() {
         let given = &creation.principal;
-        return invalid(format!("the principal {given:?} has no type: User:NAME is expected"));
+        return invalid(format!("the principal {given:?} has no type: expected User:NAME"));
     }
     let host = &*creation.host;
     if host.is_empty() || !is_valid_host(host) {
         return invalid(format!(
-            "the host {host:?} is no address, no CIDR block such as 10.0.0.0/8, and not *"
+            "invalid host {host:?}: expected an IP address, a CIDR block such as 10.0.0.0/8, or *"
         ));
     }
     if host.contains('/') && !env.image.metadata_version().has_host_blocks() {
-        let message = "CIDR blocks in rules need metadata.version 32 (4.4-IV1)";
+        let message = "CIDR blocks in ACLs require metadata.version 32 (4.4-IV1)";
         return Err(ApiError::new(ErrorCode::UnsupportedVersion, message));
     }
     Ok(Acl {
@@ -123,7 +123,7 @@ impl Run for DeleteAclsRequest {
             let Some(left) = matches_left.checked_sub(found.len()) else {
                 matches_left = 0;
                 let message =
-                    format!("the filters match more than {MATCHES_MAX} ACLs; use narrower ones");
+                    format!("the filters match more than {MATCHES_MAX} ACLs; use narrower filters");
                 filter_results.push(DeleteAclsFilterResult {
                     error_code: ErrorCode::PolicyViolation.code(),
                     error_message: Some(message.into()),

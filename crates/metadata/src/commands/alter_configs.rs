@@ -111,7 +111,7 @@ fn count<'a>(keys: &[(i8, &'a str)]) -> BTreeMap<(i8, &'a str), usize> {
 
 fn once(counts: &BTreeMap<(i8, &str), usize>, key: &(i8, &str)) -> Result<(), ApiError> {
     if counts.get(key).is_some_and(|count| *count > 1) {
-        return Err(invalid("the request names the resource more than once"));
+        return Err(invalid("the request contains the resource more than once"));
     }
     Ok(())
 }
@@ -126,7 +126,7 @@ fn change<'a>(
     value: Option<&'a str>,
 ) -> Result<Change<'a>, ApiError> {
     let operation = Operation::from_wire(operation)
-        .ok_or_else(|| invalid(format!("operation {operation} is not defined")))?;
+        .ok_or_else(|| invalid(format!("unknown operation {operation}")))?;
     Ok(Change { name, operation, value })
 }
 
@@ -140,12 +140,12 @@ fn target(env: &Env<'_, '_>, (kind, name): (i8, &str)) -> Result<Target, ApiErro
     let resource = ConfigResource::new(kind, name);
     match kind {
         ConfigResource::TOPIC if env.image.topic(name).is_none() => {
-            let message = format!("there is no topic {name:?}");
+            let message = format!("topic {name:?} does not exist");
             Err(ApiError::new(ErrorCode::UnknownTopicOrPartition, message))
         }
         ConfigResource::TOPIC => Ok(Target::Values(Kind::Topic, resource)),
         ConfigResource::GROUP | ConfigResource::CLIENT_METRICS if name.is_empty() => {
-            Err(invalid("the name of the resource is empty"))
+            Err(invalid("the resource name is empty"))
         }
         ConfigResource::GROUP => Ok(Target::Values(Kind::Group, resource)),
         ConfigResource::CLIENT_METRICS => Ok(Target::Values(Kind::ClientMetrics, resource)),
@@ -156,13 +156,15 @@ fn target(env: &Env<'_, '_>, (kind, name): (i8, &str)) -> Result<Target, ApiErro
             let id = name
                 .parse()
                 .map(BrokerId)
-                .map_err(|_| invalid(format!("{name:?} is not a broker id")))?;
+                .map_err(|_| invalid(format!("{name:?} is not a valid broker ID")))?;
             if id != env.config.node_id && env.image.broker(id).is_none() {
                 return Err(invalid(format!("broker {id} is not registered")));
             }
             Ok(Target::Broker(BrokerLayer::OneBroker, ConfigResource::broker(id), id))
         }
-        _ => Err(invalid(format!("resources of type {kind} cannot be configured here"))),
+        _ => {
+            Err(invalid(format!("resources of type {kind} cannot be configured on the controller")))
+        }
     }
 }
 
@@ -244,13 +246,16 @@ fn records(
     };
     let of_broker = resource.kind == ConfigResource::BROKER;
     if of_broker && !resource.name.is_empty() {
-        let message =
-            format!("{MIN_ISR} cannot be set for one broker while eligible leader replicas are on");
+        let message = format!(
+            "{MIN_ISR} cannot be set per broker while eligible leader replicas (ELR) are \
+                 enabled"
+        );
         return Err(ApiError::new(ErrorCode::InvalidConfig, message));
     }
     if of_broker && value.is_none() {
         let message = format!(
-            "{MIN_ISR} of the cluster cannot be removed while eligible leader replicas are on"
+            "the cluster-wide {MIN_ISR} cannot be removed while eligible leader replicas (ELR) \
+             are enabled"
         );
         return Err(ApiError::new(ErrorCode::InvalidConfig, message));
     }

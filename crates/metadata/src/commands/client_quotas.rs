@@ -60,7 +60,7 @@ fn alter(env: &Env<'_, '_>, entry: &EntryData) -> Result<Vec<VersionedRecord>, A
         match wanted {
             Some(value) => kind.validate(&op.key, value)?,
             None if kind.keys().iter().all(|row| row.name != &*op.key) => {
-                return Err(invalid(format!("{} is not a quota of this entity", op.key)));
+                return Err(invalid(format!("{} is not a valid quota for this entity", op.key)));
             }
             None => {}
         }
@@ -78,16 +78,16 @@ fn entity(entry: &EntryData) -> Result<(QuotaEntity, ottla_config::QuotaEntity),
         let (kind, name) = (&*part.entity_type, part.entity_name.as_deref());
         if !matches!(kind, "user" | "client-id" | "ip") {
             return Err(invalid(format!(
-                "quotas are for user, client-id and ip, not for {kind:?}"
+                "unknown quota entity type {kind:?}: expected user, client-id or ip"
             )));
         }
         if name == Some("") {
             return Err(invalid(format!(
-                "the name of the {kind} is empty; leave it out for the default"
+                "the {kind} name is empty; omit it to select the default"
             )));
         }
         if entity.0.insert(kind.to_owned(), name.map(str::to_owned)).is_some() {
-            return Err(invalid(format!("the entity has {kind} twice")));
+            return Err(invalid(format!("the entity contains {kind} more than once")));
         }
     }
     match (entity.0.get("ip"), entity.0.len()) {

@@ -17,7 +17,7 @@ impl Run for ControllerRegistrationRequest {
     /// Any id is accepted, as in Kafka: the voter set says who may vote.
     fn run(&self, env: &mut Env<'_, '_>) -> (Vec<VersionedRecord>, ControllerRegistrationResponse) {
         if !env.image.metadata_version().has_controller_registration() {
-            let message = "controllers register from metadata.version 15 (3.7-IV0) on";
+            let message = "controller registration requires metadata.version 15 (3.7-IV0) or later";
             let response = ControllerRegistrationResponse {
                 error_code: ErrorCode::UnsupportedVersion.code(),
                 error_message: Some(message.into()),
@@ -56,10 +56,11 @@ impl Run for UnregisterControllerRequest {
         let id = BrokerId(self.controller_id);
         let refused = if !env.image.metadata_version().has_controller_unregistration() {
             let message =
-                "controllers can be unregistered from metadata.version 33 (4.4-IV2) on".to_owned();
+                "unregistering a controller requires metadata.version 33 (4.4-IV2) or later"
+                    .to_owned();
             Some((ErrorCode::UnsupportedVersion, message))
         } else if id == env.config.node_id {
-            Some((ErrorCode::InvalidRequest, format!("controller {id} is the active one")))
+            Some((ErrorCode::InvalidRequest, format!("controller {id} is the active controller")))
         } else if env.image.controller(id).is_none() {
             Some((
                 ErrorCode::ControllerIdNotRegistered,

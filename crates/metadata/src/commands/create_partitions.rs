@@ -25,7 +25,7 @@ impl Run for CreatePartitionsRequest {
             let added = if self.timeout_ms <= 0 {
                 Err(ApiError::code(ErrorCode::RequestTimedOut))
             } else if twice {
-                let message = "the request names the topic more than once";
+                let message = "the request contains the topic more than once";
                 Err(ApiError::new(ErrorCode::InvalidRequest, message))
             } else {
                 let left = NEW_PARTITIONS_MAX.saturating_sub(records.len());
@@ -67,13 +67,15 @@ fn add(
     let wanted = usize::try_from(wish.count).unwrap_or(0);
     if wanted <= has {
         return Err(invalid(format!(
-            "topic {:?} has {has} partitions; {} would not be more",
+            "topic {:?} already has {has} partitions; the requested count {} must be greater",
             &*wish.name, wish.count
         )));
     }
     let new = wanted - has;
     if new > left {
-        let message = format!("{new} partitions to add; {NEW_PARTITIONS_MAX} may be added at once");
+        let message = format!(
+            "the request adds {new} partitions; the limit per request is {NEW_PARTITIONS_MAX}"
+        );
         return Err(ApiError::new(ErrorCode::PolicyViolation, message));
     }
     let assignments = assignments(env, topic, wish, new)?;
@@ -101,7 +103,8 @@ fn assignments(
         });
     };
     if given.len() != new {
-        let message = format!("{new} partitions to add and {} assignments", given.len());
+        let message =
+            format!("the request adds {new} partitions but contains {} assignments", given.len());
         return Err(ApiError::new(ErrorCode::InvalidReplicaAssignment, message));
     }
     let has = topic.partition_count();

@@ -83,14 +83,17 @@ impl Refuse for CreateTopicsRequest {
         (total > NEW_PARTITIONS_MAX).then(|| {
             ApiError::new(
                 ErrorCode::PolicyViolation,
-                format!("the request asks for {total} partitions, {NEW_PARTITIONS_MAX} may be created at once"),
+                format!(
+                    "the request creates {total} partitions; the limit per request is \
+                     {NEW_PARTITIONS_MAX}"
+                ),
             )
         })
     }
 }
 
 fn duplicate() -> ApiError {
-    ApiError::new(ErrorCode::InvalidRequest, "the request names the topic more than once")
+    ApiError::new(ErrorCode::InvalidRequest, "the request contains the topic more than once")
 }
 
 fn check_name(
@@ -105,14 +108,15 @@ fn check_name(
     let invalid = |message: String| ApiError::new(ErrorCode::InvalidTopicException, message);
     validate_topic_name(name).map_err(|error| invalid(error.to_string()))?;
     if env.image.topic(name).is_some() {
-        let message = format!("topic {name:?} exists already");
+        let message = format!("topic {name:?} already exists");
         return Err(ApiError::new(ErrorCode::TopicAlreadyExists, message));
     }
     let Some(key) = crate::names::collision_key(name) else { return Ok(()) };
     let other = env.image.colliding_topic(name).or_else(|| keys.get(&key).map(String::as_str));
     if let Some(other) = other {
         return Err(invalid(format!(
-            "topic {name:?} collides with the topic {other:?}: in metric names '.' and '_' are the same"
+            "topic {name:?} collides with topic {other:?}: '.' and '_' are equivalent in metric \
+             names"
         )));
     }
     keys.insert(key, name.to_owned());
@@ -224,7 +228,7 @@ fn given(env: &Env<'_, '_>, topic: &CreatableTopic) -> Result<Vec<Vec<BrokerId>>
     for (position, (index, assignment)) in by_index.into_iter().enumerate() {
         if usize::try_from(index) != Ok(position) {
             return Err(invalid(format!(
-                "the assignment has partition {index} where {position} is expected"
+                "the assignment contains partition {index}, expected partition {position}"
             )));
         }
         let found = check_assignment(env.image, position, &assignment.broker_ids, factor)?;

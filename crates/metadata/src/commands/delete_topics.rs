@@ -33,7 +33,7 @@ impl Run for DeleteTopicsRequest {
             let found = if self.timeout_ms <= 0 {
                 Err(ApiError::code(ErrorCode::RequestTimedOut))
             } else if repeated.contains(&key(state)) {
-                Err(invalid("the request names the topic more than once"))
+                Err(invalid("the request contains the topic more than once"))
             } else {
                 find(env, state).and_then(|topic| {
                     let counted = !deleted.contains(&topic.id);
@@ -54,7 +54,7 @@ impl Run for DeleteTopicsRequest {
                 }
                 Ok(_) => responses.push(failure(
                     state,
-                    &invalid("the request names the topic by name and by id"),
+                    &invalid("the request specifies the topic both by name and by ID"),
                 )),
                 Err(error) => responses.push(failure(state, &error)),
             }
@@ -78,19 +78,19 @@ fn repeated(states: &[DeleteTopicState]) -> BTreeSet<(Option<String>, Uuid)> {
 fn find<'a>(env: &Env<'a, '_>, state: &DeleteTopicState) -> Result<&'a TopicImage, ApiError> {
     match (&state.name, state.topic_id) {
         (Some(_), id) if !id.is_zero() => {
-            Err(invalid("a topic is named either by name or by id, not by both"))
+            Err(invalid("specify a topic by name or by ID, not both"))
         }
         (Some(name), _) => env.image.topic(name).ok_or_else(|| {
             ApiError::new(
                 ErrorCode::UnknownTopicOrPartition,
-                format!("there is no topic {:?}", &**name),
+                format!("topic {:?} does not exist", &**name),
             )
         }),
         (None, id) if id.is_zero() => {
-            Err(invalid("neither the name nor the id of the topic is given"))
+            Err(invalid("the request specifies neither a topic name nor a topic ID"))
         }
         (None, id) => env.image.topic_by_id(id).ok_or_else(|| {
-            ApiError::new(ErrorCode::UnknownTopicId, format!("there is no topic with the id {id}"))
+            ApiError::new(ErrorCode::UnknownTopicId, format!("topic ID {id} does not exist"))
         }),
     }
 }

@@ -102,8 +102,9 @@ fn elect(
     kind: Election,
 ) -> Result<VersionedRecord, ApiError> {
     let at = PartitionIndex(index);
-    let unknown =
-        || ApiError::new(ErrorCode::UnknownTopicOrPartition, "there is no such topic or partition");
+    let unknown = || {
+        ApiError::new(ErrorCode::UnknownTopicOrPartition, "the topic or partition does not exist")
+    };
     let topic = topic.ok_or_else(unknown)?;
     let partition = topic.partition(at).ok_or_else(unknown)?;
     let not_needed = match kind {
@@ -113,13 +114,14 @@ fn elect(
     if not_needed {
         return Err(ApiError::new(
             ErrorCode::ElectionNotNeeded,
-            "the partition is led as asked for",
+            "the partition does not need a leader election",
         ));
     }
     if kind == Election::Preferred {
         let preferred = partition.preferred_leader();
         if active(env.image, &[preferred]).is_empty() || !partition.isr.contains(&preferred) {
-            let message = format!("the preferred leader {preferred} is not in sync or not alive");
+            let message =
+                format!("the preferred leader {preferred} is not in the ISR or is offline");
             return Err(ApiError::new(ErrorCode::PreferredLeaderNotAvailable, message));
         }
     }
@@ -129,7 +131,7 @@ fn elect(
     change.most_complete =
         env.recovery.best_active(env.image, PartitionId { topic: topic.id, index: at });
     let none = || {
-        let message = "none of the partition's replicas is alive";
+        let message = "all replicas of the partition are offline";
         ApiError::new(ErrorCode::EligibleLeadersNotAvailable, message)
     };
     if active(env.image, &partition.replicas).is_empty() {

@@ -114,12 +114,13 @@ fn check_assignment(
     let invalid =
         |message: String| Err(ApiError::new(ErrorCode::InvalidReplicaAssignment, message));
     if replicas.is_empty() {
-        return invalid(format!("the assignment of partition {partition} names no replica"));
+        return invalid(format!("the assignment of partition {partition} has no replicas"));
     }
     if let Some(factor) = factor.filter(|factor| *factor != replicas.len()) {
         let len = replicas.len();
         return invalid(format!(
-            "the assignment of partition {partition} has {len} replicas, the other partitions have {factor}"
+            "the assignment of partition {partition} has {len} replicas, but the other partitions \
+             have {factor}"
         ));
     }
     let mut seen = Vec::with_capacity(replicas.len().min(64));
@@ -127,12 +128,13 @@ fn check_assignment(
         let id = BrokerId(*raw);
         if image.broker(id).is_none() {
             return invalid(format!(
-                "the assignment of partition {partition} names broker {id}, which is not registered"
+                "the assignment of partition {partition} includes broker {id}, which is not \
+                 registered"
             ));
         }
         if seen.contains(&id) {
             return invalid(format!(
-                "the assignment of partition {partition} names broker {id} twice"
+                "the assignment of partition {partition} includes broker {id} twice"
             ));
         }
         seen.push(id);
@@ -145,8 +147,8 @@ fn check_room(image: &Image, partition: usize, replicas: &[BrokerId]) -> Result<
     let is_closed = |id: &&BrokerId| image.broker(**id).is_some_and(is_cordoned);
     let Some(id) = replicas.iter().find(is_closed) else { return Ok(()) };
     let message = format!(
-        "the assignment of partition {partition} names broker {id}, all of whose log directories are \
-         cordoned"
+        "the assignment of partition {partition} includes broker {id}, whose log directories are \
+         all cordoned"
     );
     Err(ApiError::new(ErrorCode::InvalidReplicaAssignment, message))
 }

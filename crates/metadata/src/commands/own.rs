@@ -26,7 +26,7 @@ pub(crate) fn own_command(
 fn activate(env: &Env<'_, '_>) -> Vec<VersionedRecord> {
     let mut records = Vec::new();
     if env.in_transaction {
-        records.push(bootstrap::abort_record("the controller changed"));
+        records.push(bootstrap::abort_record("the active controller changed"));
     }
     if env.shown.features().next().is_none() {
         records.extend(bootstrap::activation_records(

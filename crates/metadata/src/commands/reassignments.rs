@@ -74,8 +74,9 @@ fn alter(
     factor_may_change: bool,
 ) -> Result<Option<VersionedRecord>, ApiError> {
     let index = PartitionIndex(index);
-    let unknown =
-        || ApiError::new(ErrorCode::UnknownTopicOrPartition, "there is no such topic or partition");
+    let unknown = || {
+        ApiError::new(ErrorCode::UnknownTopicOrPartition, "the topic or partition does not exist")
+    };
     let topic = topic.ok_or_else(unknown)?;
     let partition = topic.partition(index).ok_or_else(unknown)?;
     let min_isr = election::min_isr(env.image, &topic.name, env.config.min_insync_replicas);
@@ -88,7 +89,7 @@ fn alter(
             let original = original(partition);
             if !factor_may_change && target.len() != original.len() {
                 let message = format!(
-                    "the replication factor is {}, it may not become {}",
+                    "the request does not allow changing the replication factor from {} to {}",
                     original.len(),
                     target.len()
                 );
@@ -118,7 +119,8 @@ fn cancel(partition: &PartitionImage, change: &mut PartitionChange<'_>) -> Resul
     change.replicas = original(partition);
     change.isr.retain(|id| !partition.adding.contains(id));
     if change.isr.is_empty() {
-        let message = "none of the original replicas is in sync: the reassignment must go on";
+        let message =
+            "the reassignment cannot be canceled: none of the original replicas is in the ISR";
         return Err(ApiError::new(ErrorCode::InvalidReplicaAssignment, message));
     }
     change.adding.clear();

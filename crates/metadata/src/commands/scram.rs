@@ -77,14 +77,14 @@ fn alter(
     let unacceptable =
         |message: &str| Err(ApiError::new(ErrorCode::UnacceptableCredential, message));
     if !env.image.metadata_version().has_scram() {
-        let message = "SCRAM credentials need metadata.version 11 (3.5-IV2)";
+        let message = "SCRAM credentials require metadata.version 11 (3.5-IV2)";
         return Err(ApiError::new(ErrorCode::UnsupportedVersion, message));
     }
     if user.is_empty() {
         return unacceptable("the user name is empty");
     }
     if Hash::from_code(mechanism).is_none() {
-        let message = format!("SCRAM mechanism {mechanism} is not known");
+        let message = format!("unknown SCRAM mechanism {mechanism}");
         return Err(ApiError::new(ErrorCode::UnsupportedSaslMechanism, message));
     }
     let Some(upsertion) = upsertion else {

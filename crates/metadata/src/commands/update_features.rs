@@ -30,8 +30,10 @@ impl Run for UpdateFeaturesRequest {
         let mut refused = None;
         for update in &self.feature_updates {
             if !names.insert(&*update.feature) {
-                let message =
-                    format!("the request names the feature {:?} more than once", &*update.feature);
+                let message = format!(
+                    "the request contains the feature {:?} more than once",
+                    &*update.feature
+                );
                 refused = Some(ApiError::new(ErrorCode::InvalidRequest, message));
                 break;
             }
@@ -70,11 +72,11 @@ fn apply(env: &Env<'_, '_>, update: &FeatureUpdateKey) -> Result<Vec<VersionedRe
         (kind, _) => kind,
     };
     if !(UPGRADE..=UNSAFE_DOWNGRADE).contains(&upgrade_type) {
-        let message = format!("upgrade type {upgrade_type} is not defined");
+        let message = format!("unknown upgrade type {upgrade_type}");
         return Err(ApiError::new(ErrorCode::InvalidRequest, message));
     }
     let Some(feature) = features::find(name) else {
-        return invalid(format!("the feature {name:?} is not known"));
+        return invalid(format!("unknown feature {name:?}"));
     };
     let lowest = if name == METADATA_VERSION { feature.min } else { 0 };
     if level < lowest || level > feature.max {
@@ -93,23 +95,23 @@ fn apply(env: &Env<'_, '_>, update: &FeatureUpdateKey) -> Result<Vec<VersionedRe
     }
     if name == KRAFT_VERSION {
         return invalid(format!(
-            "kraft.version is {current} and cannot be changed to {level}: it can be raised to 1, in a request \
-             of its own"
+            "kraft.version is {current} and cannot be changed to {level}: it can only be upgraded \
+             to 1, in a separate request"
         ));
     }
     if level < current && upgrade_type == UPGRADE {
         return invalid(format!(
-            "{name} is {current}; {level} would be a downgrade, which was not asked for"
+            "{name} is {current}; {level} would be a downgrade, but the request is for an upgrade"
         ));
     }
     if level > current && upgrade_type != UPGRADE {
         return invalid(format!(
-            "{name} is {current}; {level} would be an upgrade, a downgrade was asked for"
+            "{name} is {current}; {level} would be an upgrade, but the request is for a downgrade"
         ));
     }
     if level < current && name == METADATA_VERSION {
         return invalid(format!(
-            "metadata.version {current} cannot be lowered to {level}: records would be lost"
+            "metadata.version {current} cannot be downgraded to {level}: metadata would be lost"
         ));
     }
     all_nodes_can(env, name, level)?;
@@ -142,8 +144,10 @@ fn enable_elr(env: &Env<'_, '_>) -> Result<Vec<VersionedRecord>, ApiError> {
     const KEY: &str = "min.insync.replicas";
     let version: MetadataVersion = env.image.metadata_version();
     if !version.has_elr() {
-        let message =
-            format!("{ELR_VERSION} needs metadata.version 23 (4.0-IV1), it is {}", version.0);
+        let message = format!(
+            "{ELR_VERSION} requires metadata.version 23 (4.0-IV1), but metadata.version is {}",
+            version.0
+        );
         return Err(ApiError::new(ErrorCode::InvalidUpdateVersion, message));
     }
     let mut records = Vec::new();

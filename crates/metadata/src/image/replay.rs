@@ -18,7 +18,7 @@ use crate::record::record_name;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ReplayError {
     /// A change of a topic that does not exist.
-    #[error("{record} names the topic id {topic}, which no earlier record made")]
+    #[error("{record} refers to topic ID {topic}, which no earlier record created")]
     UnknownTopic {
         /// The record's name.
         record: &'static str,
@@ -27,7 +27,8 @@ pub enum ReplayError {
     },
     /// A change of a partition that does not exist.
     #[error(
-        "PartitionChangeRecord names partition {index} of the topic id {topic}, which no earlier record made"
+        "PartitionChangeRecord refers to partition {index} of topic ID {topic}, which no earlier \
+         record created"
     )]
     UnknownPartition {
         /// The topic.
@@ -36,10 +37,10 @@ pub enum ReplayError {
         index: PartitionIndex,
     },
     /// A second topic with the name of an existing one.
-    #[error("TopicRecord makes a second topic {0:?}")]
+    #[error("TopicRecord creates a duplicate topic {0:?}")]
     DuplicateTopic(String),
     /// A change of a broker that is not registered with that epoch.
-    #[error("{record} names broker {id} with epoch {epoch}, which is not registered so")]
+    #[error("{record} refers to broker {id} with epoch {epoch}, which matches no registration")]
     UnknownBroker {
         /// The record's name.
         record: &'static str,
@@ -49,7 +50,7 @@ pub enum ReplayError {
         epoch: i64,
     },
     /// As many directories as replicas are needed, or none.
-    #[error("a partition has {replicas} replicas and {directories} directories")]
+    #[error("a partition has {replicas} replicas but {directories} directories")]
     Directories {
         /// Number of replicas.
         replicas: usize,
@@ -57,13 +58,13 @@ pub enum ReplayError {
         directories: usize,
     },
     /// A leader recovery state that is not known.
-    #[error("leader recovery state {0} is unknown")]
+    #[error("unknown leader recovery state {0}")]
     LeaderRecovery(i8),
     /// Transaction markers are for [`crate::Loader`].
-    #[error("{0} outside of the loader, or in a snapshot")]
+    #[error("unexpected {0} outside the metadata loader or in a snapshot")]
     Transaction(&'static str),
     /// A transaction in a transaction, or an end without a begin.
-    #[error("{0} where no such marker can be")]
+    #[error("unexpected transaction marker {0}")]
     MisplacedMarker(&'static str),
 }
 
