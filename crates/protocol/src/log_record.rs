@@ -31,7 +31,7 @@ pub enum RecordError {
         record_type: i64,
     },
     /// An envelope of another layout.
-    #[error("frame version {0} is unknown, 1 is expected")]
+    #[error("unknown frame version {0}, expected 1")]
     UnknownFrame(u32),
 }
 

@@ -9,7 +9,7 @@ pub struct Uuid(pub [u8; 16]);
 
 /// Text that is not 22 characters of URL-safe base64.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is not an id: 22 characters of URL-safe base64 are expected")]
+#[error("{0:?} is not a valid ID: expected 22 characters of URL-safe base64")]
 pub struct InvalidUuid(pub String);
 
 const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";

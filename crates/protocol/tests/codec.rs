@@ -48,7 +48,7 @@ fn errors_name_message_field_and_position() {
     assert_eq!(error.kind, DecodeErrorKind::Truncated { needed: 6, left: 2 });
     assert_eq!(
         error.to_string(),
-        "ProduceRequest, field TopicProduceData.Name, byte 9: 6 bytes are needed, 2 are left"
+        "ProduceRequest, field TopicProduceData.Name, byte 9: expected 6 bytes, but only 2 remain"
     );
     // A topic takes three bytes at least: refused before the first is read.
     let error = codec::decode_exact::<ProduceRequest>(frame.slice(..10), 9).unwrap_err();

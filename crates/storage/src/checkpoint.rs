@@ -35,13 +35,13 @@ pub struct Checkpoint {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidCheckpoint {
     /// The first line is not the version.
-    #[error("version {0:?} in line 1, 0 is expected")]
+    #[error("unsupported version {0:?} in line 1, expected 0")]
     Version(String),
     /// The second line is not the number of entries.
-    #[error("line 2 is {0:?}, the number of entries is expected")]
+    #[error("line 2 is {0:?}, expected the number of entries")]
     Count(String),
     /// A line is no entry.
-    #[error("line {line} is {text:?}, {expected:?} is expected")]
+    #[error("line {line} is {text:?}, expected {expected:?}")]
     Entry {
         /// Its number, from 1.
         line: usize,
@@ -51,10 +51,10 @@ pub enum InvalidCheckpoint {
         expected: &'static str,
     },
     /// The last line has no end.
-    #[error("the last line has no end, so its number may be cut")]
+    #[error("the last line has no newline and may be truncated")]
     Cut,
     /// Lines are missing or left over.
-    #[error("{found} entries, line 2 says {stated}")]
+    #[error("found {found} entries, but line 2 declares {stated}")]
     Entries {
         /// Entries there are.
         found: usize,
@@ -78,7 +78,7 @@ pub fn read(disk: &dyn Disk, dir: &Path, name: &str) -> Result<Checkpoint, DirsE
     Ok(match parsed {
         Ok(offsets) => Checkpoint { offsets, damage: None },
         Err(what) => {
-            let damage = format!("{} is damaged and counts as absent: {what}", path.display());
+            let damage = format!("ignoring the corrupt file {}: {what}", path.display());
             Checkpoint { offsets: Offsets::new(), damage: Some(damage) }
         }
     })

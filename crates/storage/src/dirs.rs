@@ -38,7 +38,7 @@ pub const LOCK: &str = ".lock";
 #[derive(Debug, thiserror::Error)]
 pub enum DirsError {
     /// A disk operation failed.
-    #[error("cannot {action} {path}: {source}")]
+    #[error("failed to {action} {path}: {source}")]
     Io {
         /// What was tried.
         action: &'static str,
@@ -48,7 +48,7 @@ pub enum DirsError {
         source: io::Error,
     },
     /// A file does not hold what it must.
-    #[error("{path} is not usable: {what}")]
+    #[error("{path} is invalid: {what}")]
     Malformed {
         /// The file.
         path: PathBuf,
@@ -57,8 +57,8 @@ pub enum DirsError {
     },
     /// There is no `meta.properties`.
     #[error(
-        "{path} is not formatted: it holds no meta.properties; format it with the format command, \
-         or mount the right disk there"
+        "{path} is not formatted: meta.properties is missing; run the format command, or mount \
+         the correct disk there"
     )]
     Unformatted {
         /// The directory.
@@ -66,8 +66,8 @@ pub enum DirsError {
     },
     /// It is formatted already.
     #[error(
-        "{path} is already formatted; with --ignore-formatted it is left as it is and the other \
-         directories are formatted"
+        "{path} is already formatted; use --ignore-formatted to skip it and format the other \
+         directories"
     )]
     AlreadyFormatted {
         /// The directory.
@@ -75,8 +75,8 @@ pub enum DirsError {
     },
     /// It belongs to another cluster.
     #[error(
-        "{path} belongs to cluster {found}, but cluster {expected} is expected; a directory of \
-         another cluster is listed in log.dirs"
+        "{path} belongs to cluster {found}, expected cluster {expected}; log.dirs contains a \
+         directory of another cluster"
     )]
     ClusterId {
         /// The directory.
@@ -99,7 +99,7 @@ pub enum DirsError {
         expected: BrokerId,
     },
     /// Two directories have one identity: one is a copy.
-    #[error("{first} and {second} have the same directory.id {id}; one is a copy, remove it")]
+    #[error("{first} and {second} have the same directory.id {id}; remove the one that is a copy")]
     DuplicateDirectoryId {
         /// A directory.
         first: PathBuf,
@@ -109,15 +109,18 @@ pub enum DirsError {
         id: Uuid,
     },
     /// Another process works on it.
-    #[error("{path} is used by another process, which holds the lock on {path}/.lock; stop it")]
+    #[error(
+        "{path} is in use by another process, which holds the lock on {path}/.lock; stop that \
+         process"
+    )]
     Locked {
         /// The directory.
         path: PathBuf,
     },
     /// A metadata log outside of `metadata.log.dir`.
     #[error(
-        "{path} holds a {METADATA_LOG} directory, but metadata.log.dir is {expected}; point \
-         metadata.log.dir to it, or remove the one that is not in use"
+        "{path} contains a {METADATA_LOG} directory, but metadata.log.dir is {expected}; point \
+         metadata.log.dir to it, or remove the unused directory"
     )]
     MetadataElsewhere {
         /// The directory that holds it.
@@ -126,16 +129,16 @@ pub enum DirsError {
         expected: PathBuf,
     },
     /// A cluster id that no Kafka accepts.
-    #[error("cluster id {0:?} is not usable: 22 characters of URL-safe base64 are expected")]
+    #[error("invalid cluster ID {0:?}: expected 22 characters of URL-safe base64")]
     InvalidClusterId(String),
     /// A directory id with a reserved value.
-    #[error("directory id {0} is reserved; choose a random one")]
+    #[error("directory ID {0} is reserved; choose a random ID")]
     ReservedDirectoryId(Uuid),
     /// No directory is left.
-    #[error("no log directory is usable; the last error: {0}")]
+    #[error("no log directory is usable; last error: {0}")]
     AllOffline(String),
     /// A removal of something that was not marked for it.
-    #[error("{0} is not marked for deletion; it is left alone")]
+    #[error("{0} was not deleted because it is not marked for deletion")]
     NotMarked(PathBuf),
 }
 

@@ -26,7 +26,7 @@ impl EpochCache {
         let mut lines = text.lines();
         let Some(version) = lines.next() else { return Ok(Self::default()) };
         if version.trim() != "0" {
-            return Err(format!("version {version:?} in line 1 is not 0"));
+            return Err(format!("unsupported version {version:?} in line 1, expected 0"));
         }
         let count: usize = lines
             .next()
@@ -38,7 +38,7 @@ impl EpochCache {
                 .ok_or_else(|| format!("line {} is not \"epoch offset\": {line:?}", number + 3))?;
             cache.assign(entry.epoch, entry.start_offset);
             if number >= count {
-                return Err(format!("more than the {count} entries of line 2"));
+                return Err(format!("more entries than the {count} that line 2 declares"));
             }
         }
         Ok(cache)

@@ -13,7 +13,8 @@ use crate::cold::ColdRead;
 pub enum StorageError {
     /// No space: the log is unchanged, reads go on, and a later append may succeed.
     #[error(
-        "disk full: cannot {action} {path}; free space in that file system and it resumes by itself ({source})"
+        "disk full: failed to {action} {path}: {source}; free disk space on that file system and \
+         writes resume automatically"
     )]
     Full {
         /// What was tried.
@@ -25,7 +26,8 @@ pub enum StorageError {
     },
     /// No descriptor is left: as with a full disk, a later attempt may succeed.
     #[error(
-        "too many open files: cannot {action} {path}; raise the limit of the process (ulimit -n), or lower ottla.log.open.files.max ({source})"
+        "too many open files: failed to {action} {path}: {source}; raise the open file limit \
+         (ulimit -n), or lower ottla.log.open.files.max"
     )]
     TooManyFiles {
         /// What was tried.
@@ -37,7 +39,8 @@ pub enum StorageError {
     },
     /// A file reached the size that the process may write: as with a full disk, reads go on.
     #[error(
-        "the file size limit of the process is reached: cannot {action} {path}; raise it (ulimit -f, LimitFSIZE=) and start the node again ({source})"
+        "file size limit reached: failed to {action} {path}: {source}; raise the limit \
+         (ulimit -f, LimitFSIZE=) and restart the node"
     )]
     FileTooLarge {
         /// What was tried.
@@ -53,7 +56,8 @@ pub enum StorageError {
     /// Any other error. Pages may be marked clean that never reached the disk, so the caller takes
     /// the directory offline until a restart has recovered it.
     #[error(
-        "cannot {action} {path}: {source}; its log directory goes offline until a restart has recovered it"
+        "failed to {action} {path}: {source}; the log directory is offline until a restart \
+         recovers it"
     )]
     Offline {
         /// What was tried.
@@ -64,7 +68,7 @@ pub enum StorageError {
         source: io::Error,
     },
     /// The bytes on the disk are not what they must be.
-    #[error("{path} is damaged: {what}")]
+    #[error("{path} is corrupt: {what}")]
     Corrupt {
         /// The file.
         path: PathBuf,
@@ -139,7 +143,7 @@ pub enum ProducerStateError {
         last: i32,
     },
     /// A newer instance of the producer has written already.
-    #[error("producer {producer_id} sent epoch {got}, but {current} has written already")]
+    #[error("producer {producer_id} sent epoch {got}, but the current epoch is {current}")]
     InvalidProducerEpoch {
         /// The producer.
         producer_id: ProducerId,
@@ -150,7 +154,8 @@ pub enum ProducerStateError {
     },
     /// A plain batch inside the producer's open transaction.
     #[error(
-        "producer {producer_id} sent a batch outside of its transaction, open since offset {first_offset}"
+        "producer {producer_id} sent a non-transactional batch during its transaction, open since \
+         offset {first_offset}"
     )]
     InvalidTxnState {
         /// The producer.
@@ -159,9 +164,7 @@ pub enum ProducerStateError {
         first_offset: Offset,
     },
     /// The first batch of a transaction that was not verified with its coordinator (KIP-890).
-    #[error(
-        "the batch of producer {producer_id} is not part of a transaction that is open or was verified"
-    )]
+    #[error("the batch of producer {producer_id} is not part of an open or verified transaction")]
     NotVerified {
         /// The producer.
         producer_id: ProducerId,
@@ -169,7 +172,8 @@ pub enum ProducerStateError {
     /// A marker of transaction.version 2 has the epoch with which its transaction was written: it
     /// belongs to an earlier one (KIP-890).
     #[error(
-        "marker for producer {producer_id} has epoch {epoch}, and so has the open transaction: it must be later"
+        "the marker for producer {producer_id} has epoch {epoch}, which must be greater than the \
+         epoch of the open transaction"
     )]
     MarkerNotBumped {
         /// The producer.
@@ -179,7 +183,8 @@ pub enum ProducerStateError {
     },
     /// A marker of an older transaction coordinator.
     #[error(
-        "marker for producer {producer_id} has coordinator epoch {got}, but {current} has written already"
+        "the marker for producer {producer_id} has coordinator epoch {got}, but the current \
+         coordinator epoch is {current}"
     )]
     CoordinatorFenced {
         /// The producer.
@@ -201,7 +206,7 @@ pub enum AppendError {
     #[error(transparent)]
     Producer(#[from] ProducerStateError),
     /// The records do not fit into one segment.
-    #[error("{size} bytes do not fit into a segment of {segment_bytes} bytes (segment.bytes)")]
+    #[error("{size} bytes exceed the segment size of {segment_bytes} bytes (segment.bytes)")]
     LargerThanSegment {
         /// Bytes of the append.
         size: usize,
@@ -209,7 +214,7 @@ pub enum AppendError {
         segment_bytes: u32,
     },
     /// A follower was given offsets that do not continue its log.
-    #[error("batch at offset {got} does not continue the log, which ends at {expected}")]
+    #[error("the batch at offset {got} does not match the log end offset {expected}")]
     UnexpectedOffset {
         /// Base offset of the batch.
         got: Offset,
@@ -279,7 +284,7 @@ impl ReadError {
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
     /// Outside of the log.
-    #[error("offset {got} is outside of the log ({log_start} to {log_end})")]
+    #[error("offset {got} is out of range ({log_start} to {log_end})")]
     OutOfRange {
         /// The offset asked for.
         got: Offset,

@@ -365,6 +365,6 @@ fn read_slot<E: Entry>(file: &dyn DiskFile, base: Offset, slot: u32) -> std::io:
 /// Segments are rolled before an offset is 2^31 past the base, see `Log::must_roll`.
 fn relative(offset: Offset, base: Offset) -> i32 {
     let relative = i32::try_from(offset.0 - base.0);
-    debug_assert!(relative.is_ok(), "offset {offset} is too far from base {base}");
+    debug_assert!(relative.is_ok(), "offset {offset} is too far from base offset {base}");
     relative.unwrap_or(i32::MAX)
 }

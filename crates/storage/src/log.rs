@@ -345,7 +345,7 @@ impl Log {
         debug_assert!(false, "a log always has a segment");
         StorageError::Corrupt {
             path: self.home.dir.to_path_buf(),
-            what: "it has no segment".to_owned(),
+            what: "the log has no segments".to_owned(),
         }
     }
 }

@@ -542,20 +542,26 @@ impl Producers {
     /// Says what is wrong with the bytes.
     pub(crate) fn from_snapshot(bytes: &[u8]) -> Result<Self, String> {
         let short = || {
-            format!("a snapshot has at least {SNAPSHOT_HEADER_LEN} bytes, here are {}", bytes.len())
+            format!(
+                "expected a snapshot of at least {SNAPSHOT_HEADER_LEN} bytes, got {}",
+                bytes.len()
+            )
         };
         let (version, rest) = bytes.split_first_chunk().ok_or_else(short)?;
         let (crc, body) = rest.split_first_chunk().ok_or_else(short)?;
         let (count, mut entries) = body.split_first_chunk().ok_or_else(short)?;
         if i16::from_be_bytes(*version) != SNAPSHOT_VERSION {
-            return Err(format!("version {} is not 1", i16::from_be_bytes(*version)));
+            return Err(format!(
+                "unsupported version {}, expected 1",
+                i16::from_be_bytes(*version)
+            ));
         }
         if u32::from_be_bytes(*crc) != crc32c(body) {
             return Err("the CRC does not match".to_owned());
         }
         let count = usize::try_from(i32::from_be_bytes(*count)).unwrap_or(0);
         if entries.len() != count.saturating_mul(SNAPSHOT_ENTRY_LEN) {
-            return Err(format!("{count} entries cannot be in {} bytes", entries.len()));
+            return Err(format!("{count} entries do not fit in {} bytes", entries.len()));
         }
         let mut producers = Self::default();
         while let Some((state, rest)) = read_state(entries) {

@@ -118,7 +118,7 @@ impl Log {
         for (&base, found) in &files.segments {
             let size = u32::try_from(found.log).map_err(|_| StorageError::Corrupt {
                 path: home.path(base, ext::LOG),
-                what: format!("{} bytes are more than a segment may have", found.log),
+                what: format!("{} bytes exceed the maximum segment size", found.log),
             })?;
             let mut segment = Segment::cold(base, size, options.now.wall);
             segment.snapshot_durable = options.clean;
@@ -322,7 +322,10 @@ impl Log {
     fn gap_before(&self, at: usize) -> Option<String> {
         let base = self.segments.get(at)?.base;
         (base != self.next_offset && !self.config.cleanup_compact).then(|| {
-            format!("the records from {} to the next segment, {base}, are lost", self.next_offset)
+            format!(
+                "the records from offset {} up to the next segment at offset {base} are lost",
+                self.next_offset
+            )
         })
     }
 

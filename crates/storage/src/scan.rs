@@ -53,18 +53,21 @@ impl Entry {
     pub(crate) fn misplaced(&self, base: Offset, expected: Offset) -> Option<String> {
         // Old compressed message sets carry only their last offset.
         if self.base_offset < expected {
-            return Some(format!("offset {} after {expected}", self.base_offset));
+            return Some(format!(
+                "offset {} is out of order, expected at least {expected}",
+                self.base_offset
+            ));
         }
         let distance = self.last_offset.0.saturating_sub(base.0);
         (distance > i64::from(i32::MAX))
-            .then(|| format!("offset {} is too far from base {base}", self.last_offset))
+            .then(|| format!("offset {} is too far from base offset {base}", self.last_offset))
     }
 
     /// Reads the start of an entry; only as many bytes as a batch header has are looked at.
     pub(crate) fn parse(bytes: &[u8]) -> Result<Self, String> {
         let bounds = entry_bounds(bytes)
             .map_err(|error| error.to_string())?
-            .ok_or_else(|| format!("{} bytes are no entry", bytes.len()))?;
+            .ok_or_else(|| format!("{} bytes are too few for a batch header", bytes.len()))?;
         if bounds.offset < Offset::ZERO {
             return Err(format!("offset {} is negative", bounds.offset));
         }
@@ -132,7 +135,7 @@ impl<'f> Scanner<'f> {
         let parsed = Entry::parse(self.bytes(self.next, want)?);
         Ok(match parsed {
             Ok(entry) if entry.size > left => {
-                Step::Bad(format!("the batch has {} bytes, {left} are left", entry.size))
+                Step::Bad(format!("the batch has {} bytes, but only {left} remain", entry.size))
             }
             Ok(entry) => {
                 let position = self.next;

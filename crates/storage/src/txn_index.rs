@@ -131,7 +131,7 @@ pub(crate) fn decode_all(bytes: &[u8], path: &Path) -> Result<Vec<AbortedTxn>, S
     let entries = bytes.chunks_exact(ENTRY_BYTES).map(|entry| {
         AbortedTxn::decode(entry).ok_or_else(|| StorageError::Corrupt {
             path: path.to_path_buf(),
-            what: "the version of an entry is not 0".to_owned(),
+            what: "unsupported entry version, expected 0".to_owned(),
         })
     });
     entries.collect()

@@ -67,10 +67,10 @@ pub struct RejectedRecord {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ProduceError {
     /// Not one whole batch.
-    #[error("the partition's records hold no whole batch")]
+    #[error("the partition's records contain no complete batch")]
     NoBatch,
     /// More than one batch.
-    #[error("the partition's records hold more than one batch; Produce takes exactly one")]
+    #[error("the partition's records contain more than one batch; Produce requires exactly one")]
     SeveralBatches,
     /// Format 0 or 1.
     #[error("message format {0} is no longer accepted; send record batches (magic 2)")]
@@ -82,7 +82,7 @@ pub enum ProduceError {
     #[error("corrupt batch: {0}")]
     Crc(BatchError),
     /// zstd in a version that may not have it.
-    #[error("zstd needs Produce version 7, this is {0}")]
+    #[error("zstd requires Produce version 7 or later, but the request has version {0}")]
     ZstdVersion(i16),
     /// The batch is too large.
     #[error("the batch has {size} bytes; max.message.bytes is {max}")]
@@ -93,10 +93,10 @@ pub enum ProduceError {
         max: u32,
     },
     /// The base offset is the broker's to give.
-    #[error("the base offset of the batch is {0}, it must be 0")]
+    #[error("the base offset of the batch is {0}, but must be 0")]
     BaseOffset(Offset),
     /// Count and offsets do not agree.
-    #[error("the batch claims {count} records and last offset delta {last_offset_delta}")]
+    #[error("the batch declares {count} records but has last offset delta {last_offset_delta}")]
     Count {
         /// The claimed count.
         count: i32,
@@ -107,16 +107,16 @@ pub enum ProduceError {
     #[error("clients may not write control records")]
     Control,
     /// Producer id without sequence.
-    #[error("the batch has a producer id and sequence {0}")]
+    #[error("the batch has a producer ID but the invalid sequence {0}")]
     Sequence(i32),
     /// The records cannot be read.
     #[error("invalid records: {0}")]
     Records(RecordError),
     /// The records cannot be encoded as the topic wants them.
-    #[error("cannot convert the records: {0}")]
+    #[error("failed to convert the records: {0}")]
     Convert(String),
     /// Timestamps out of range.
-    #[error("records were rejected for their timestamps")]
+    #[error("records with invalid timestamps were rejected")]
     Timestamps(Vec<RejectedRecord>),
     /// Records without a key for a compacted topic.
     #[error("records without a key were rejected, because the topic is compacted")]
@@ -332,7 +332,7 @@ fn check_keys(
     if !rules.compact || summary.first_null_key.is_none() {
         return Ok(());
     }
-    let message = "a compacted topic takes no record without a key";
+    let message = "a compacted topic does not accept records without a key";
     let rejected =
         reject(batch, limits, |record| record.key_len.is_none().then(|| message.to_owned()));
     Err(ProduceError::Keys(rejected))

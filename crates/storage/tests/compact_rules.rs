@@ -337,7 +337,7 @@ fn a_damaged_batch_stops_the_cleaning_and_nothing_is_lost() {
     log.release_files();
     let mut work = start(&mut log, &ALWAYS, None, 0).unwrap();
     let error = work.step(1 << 20).unwrap_err().to_string();
-    assert!(error.contains("CRC") && error.contains("cannot be compacted"), "{error}");
+    assert!(error.contains("CRC") && error.contains("failed to compact"), "{error}");
     work.abandon();
     assert_eq!(disk.get(&path).unwrap(), bytes);
 }

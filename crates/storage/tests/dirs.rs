@@ -87,7 +87,7 @@ fn unusable_meta_properties_say_what_is_wrong() {
     for (text, want) in [
         ("", "version is missing"),
         ("version=0\nbroker.id=1\n", "ZooKeeper"),
-        ("version=2\n", "\"2\" is not known"),
+        ("version=2\n", "unsupported version \"2\""),
         ("version=1\nnode.id=1\n", "cluster.id is missing"),
         ("version=1\ncluster.id=x\n", "node.id is missing"),
         ("version=1\ncluster.id=x\nnode.id=-1\n", "\"-1\""),
@@ -99,7 +99,7 @@ fn unusable_meta_properties_say_what_is_wrong() {
         disk.put("/a/meta.properties", text.as_bytes());
         let error = MetaProperties::read(&disk, Path::new("/a")).unwrap_err().to_string();
         assert!(error.contains(want), "{text:?}: {error}");
-        assert!(error.starts_with("/a/meta.properties is not usable"), "{error}");
+        assert!(error.starts_with("/a/meta.properties is invalid"), "{error}");
     }
 }
 
@@ -206,7 +206,7 @@ fn directories_that_do_not_belong_here_are_refused() {
     format(&disk, &["/a", "/b"], false).unwrap();
     assert!(open_error(&disk, &["/a", "/c"]).starts_with("/c is not formatted"));
     disk.put("/c/meta.properties", &disk.get("/b/meta.properties").unwrap());
-    assert!(open_error(&disk, &["/a", "/b", "/c"]).contains("one is a copy"));
+    assert!(open_error(&disk, &["/a", "/b", "/c"]).contains("the one that is a copy"));
     disk.put("/c/meta.properties", KAFKA_META.replace(CLUSTER, "other").as_bytes());
     assert!(open_error(&disk, &["/a", "/c"]).contains("belongs to cluster other"));
     disk.put("/c/meta.properties", KAFKA_META.replace("node.id=1", "node.id=2").as_bytes());
@@ -214,7 +214,7 @@ fn directories_that_do_not_belong_here_are_refused() {
     disk.put("/b/__cluster_metadata-0/x", b"");
     assert!(open_error(&disk, &["/a", "/b"]).contains("metadata.log.dir is /a"));
     disk.put("/b/meta.properties", b"\xff");
-    assert!(open_error(&disk, &["/a", "/b"]).contains("byte 0 is not UTF-8"));
+    assert!(open_error(&disk, &["/a", "/b"]).contains("invalid UTF-8 at byte 0"));
 }
 
 #[test]
@@ -222,7 +222,7 @@ fn a_directory_in_use_is_refused_and_free_after_a_crash() {
     let disk = MemDisk::new();
     format(&disk, &["/a"], false).unwrap();
     let held = open(&disk, &["/a"]).unwrap();
-    assert!(open_error(&disk, &["/a"]).contains("used by another process"));
+    assert!(open_error(&disk, &["/a"]).contains("in use by another process"));
     open(&disk.crash_keep_all(), &["/a"]).unwrap();
     drop(held);
     open(&disk, &["/a"]).unwrap();
@@ -304,9 +304,9 @@ fn a_damaged_checkpoint_counts_as_absent_and_says_so() {
         ("0\n1\na 0 x\n", "line 3"),
         ("0\n1\na -1 5\n", "line 3"),
         ("0\n1\na 0 5 6\n", "line 3"),
-        ("0\n1\na 0 123", "cut"),
-        ("0\n2\na 0 123\n", "1 entries, line 2 says 2"),
-        ("0\n0\na 0 123\n", "1 entries, line 2 says 0"),
+        ("0\n1\na 0 123", "truncated"),
+        ("0\n2\na 0 123\n", "1 entries, but line 2 declares 2"),
+        ("0\n0\na 0 123\n", "1 entries, but line 2 declares 0"),
         ("\0\0\0\0", "version"),
         ("\u{fffd}", "version"),
     ] {

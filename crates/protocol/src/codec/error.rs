@@ -18,7 +18,7 @@ pub struct DecodeError {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeErrorKind {
     /// The bytes end inside the field.
-    #[error("{needed} bytes are needed, {left} are left")]
+    #[error("expected {needed} bytes, but only {left} remain")]
     Truncated {
         /// Bytes that the field needs.
         needed: usize,
@@ -57,7 +57,8 @@ pub enum DecodeErrorKind {
     },
     /// Decoding would take far more memory than the input: see [`Decoder`](super::Decoder).
     #[error(
-        "{needed} more bytes of memory are needed, {left} are left of the limit for this input"
+        "decoding needs {needed} more bytes of memory, but only {left} remain within the limit \
+         for this input"
     )]
     TooMuchMemory {
         /// Bytes of memory needed next.
@@ -66,7 +67,7 @@ pub enum DecodeErrorKind {
         left: usize,
     },
     /// A version that the message does not have.
-    #[error("version {version} is not one of {min} to {max}")]
+    #[error("version {version} is outside the supported range {min} to {max}")]
     UnsupportedVersion {
         /// The version asked for.
         version: i16,
@@ -76,7 +77,7 @@ pub enum DecodeErrorKind {
         max: i16,
     },
     /// Bytes after a complete message, where none may follow.
-    #[error("{left} bytes follow the complete message")]
+    #[error("{left} trailing bytes after the message")]
     TrailingBytes {
         /// How many.
         left: usize,
@@ -105,7 +106,7 @@ pub struct EncodeError {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum EncodeErrorKind {
     /// A field that this version does not have, set to something else than its default.
-    #[error("this version cannot carry the value; leave the field at its default")]
+    #[error("this version does not support the value; leave the field at its default")]
     NotInVersion,
     /// Null where this version requires a value.
     #[error("null is not allowed in this version")]
@@ -117,10 +118,10 @@ pub enum EncodeErrorKind {
     #[error("a length of {0} does not fit in 31 bits")]
     TooLong(usize),
     /// Records kept elsewhere, where plain bytes are wanted.
-    #[error("{0} splices of external records cannot become plain bytes; use `encode`")]
+    #[error("{0} splices of external records cannot be encoded as plain bytes; use `encode`")]
     ExternalRecords(usize),
     /// A version that the message does not have.
-    #[error("the message has versions {min} to {max}")]
+    #[error("the message supports versions {min} to {max}")]
     UnsupportedVersion {
         /// The lowest that exists.
         min: i16,

@@ -64,7 +64,7 @@ impl Default for BatchOptions {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BuildError {
     /// The length field has 31 bits.
-    #[error("a batch of {bytes} bytes is too large: at most 2147483647")]
+    #[error("a batch of {bytes} bytes is too large: the limit is 2147483647")]
     TooLarge {
         /// Bytes it would have.
         bytes: usize,
@@ -82,7 +82,7 @@ pub enum BuildError {
         last_delta: i32,
     },
     /// A codec failed.
-    #[error("cannot compress the batch with {}: {reason}", compression.name())]
+    #[error("failed to compress the batch with {}: {reason}", compression.name())]
     Codec {
         /// The codec.
         compression: Compression,

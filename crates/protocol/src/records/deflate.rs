@@ -149,7 +149,7 @@ fn zstd_context(level: i32, size: Option<u64>) -> Result<CCtx<'static>, DeflateE
             pooled.reset(ResetDirective::SessionAndParameters).map_err(zstd_error)?;
             pooled
         }
-        None => CCtx::try_create().ok_or(DeflateError("no memory for zstd"))?,
+        None => CCtx::try_create().ok_or(DeflateError("failed to allocate memory for zstd"))?,
     };
     context.set_parameter(CParameter::CompressionLevel(level)).map_err(zstd_error)?;
     context.set_pledged_src_size(size).map_err(zstd_error)?;
@@ -194,7 +194,7 @@ fn deflate(
         let before = context.total_in();
         let status = context
             .compress_vec(bytes, out, flush)
-            .map_err(|_| DeflateError("deflate refused its input"))?;
+            .map_err(|_| DeflateError("deflate rejected its input"))?;
         bytes = bytes.get((context.total_in() - before) as usize..).unwrap_or_default();
         let ended = match flush {
             FlushCompress::Finish => status == Status::StreamEnd,
@@ -242,7 +242,7 @@ fn snappy_block(
     let room = 4 + snap::raw::max_compress_len(block.len());
     out.resize(at + room, 0);
     let (len_field, data) = out.get_mut(at..).unwrap_or_default().split_at_mut(4);
-    let refused = |_| DeflateError("snappy refused its input");
+    let refused = |_| DeflateError("snappy rejected its input");
     let len = encoder.compress(block, data).map_err(refused)?;
     // A block is at most 32 KiB.
     len_field.copy_from_slice(&(len as u32).to_be_bytes());
@@ -256,7 +256,7 @@ fn lz4_block(block: &[u8], out: &mut Vec<u8>) -> Result<(), DeflateError> {
     let room = 4 + lz4_flex::block::get_maximum_output_size(block.len());
     out.resize(at + room, 0);
     let (len_field, data) = out.get_mut(at..).unwrap_or_default().split_at_mut(4);
-    let refused = |_| DeflateError("LZ4 refused its input");
+    let refused = |_| DeflateError("LZ4 rejected its input");
     let len = lz4_flex::block::compress_into(block, data).map_err(refused)?;
     if len < block.len() {
         // A block is at most 64 KiB.

@@ -90,7 +90,7 @@ pub enum TimestampType {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BatchError {
     /// Fewer bytes than the header or than the length field says.
-    #[error("the batch is cut short: {need} bytes needed, {have} here")]
+    #[error("the batch is truncated: expected {need} bytes, got {have}")]
     Truncated {
         /// Bytes the batch needs.
         need: usize,
@@ -98,7 +98,7 @@ pub enum BatchError {
         have: usize,
     },
     /// The length field is smaller than any entry of that magic can be.
-    #[error("batch at offset {base_offset} claims length {length}, the least is {least}")]
+    #[error("batch at offset {base_offset} declares length {length}, but the minimum is {least}")]
     Length {
         /// The claimed base offset.
         base_offset: Offset,

@@ -224,7 +224,8 @@ impl<'a> Inflater<'a> {
         if status == Status::StreamEnd {
             let size = context.total_out() as u32; // The trailer has it modulo 2^32.
             let trailer = self.input.split_first_chunk::<8>();
-            let (trailer, tail) = trailer.ok_or(InflateError::Invalid("gzip trailer is cut"))?;
+            let (trailer, tail) =
+                trailer.ok_or(InflateError::Invalid("gzip trailer is truncated"))?;
             let want = (u64::from(size) << 32) | u64::from(*crc);
             if u64::from_le_bytes(*trailer) != want {
                 return Err(InflateError::Invalid("gzip trailer does not match the data"));
@@ -232,7 +233,7 @@ impl<'a> Inflater<'a> {
             self.input = tail;
             self.state = State::GzipHeader { first: false };
         } else if taken == 0 && made == 0 {
-            return Err(InflateError::Invalid("gzip data is cut"));
+            return Err(InflateError::Invalid("gzip data is truncated"));
         }
         Ok(made)
     }
@@ -258,7 +259,7 @@ impl<'a> Inflater<'a> {
         let (len, tail) = self
             .input
             .split_first_chunk::<4>()
-            .ok_or(InflateError::Invalid("snappy block length is cut"))?;
+            .ok_or(InflateError::Invalid("snappy block length is truncated"))?;
         let len = usize::try_from(i32::from_be_bytes(*len))
             .map_err(|_| InflateError::Invalid("snappy block length is negative"))?;
         let (block, tail) = split(tail, len)?;
@@ -271,7 +272,7 @@ impl<'a> Inflater<'a> {
         let invalid = |_| InflateError::Invalid("invalid snappy block");
         let claimed = snap::raw::decompress_len(block).map_err(invalid)?;
         if claimed > block.len().saturating_mul(SNAPPY_EXPANSION_MAX) {
-            return Err(InflateError::Invalid("snappy block claims more than it can hold"));
+            return Err(InflateError::Invalid("snappy block declares an impossible length"));
         }
         self.check_room(claimed)?;
         self.scratch.chunk.resize(claimed.max(self.scratch.chunk.len()), 0);
@@ -283,10 +284,12 @@ impl<'a> Inflater<'a> {
     fn lz4_start(&mut self) -> Result<(), InflateError> {
         let rest = self.input.strip_prefix(&LZ4_MAGIC);
         let rest = rest.ok_or(InflateError::Invalid("not an LZ4 frame"))?;
-        let cut = InflateError::Invalid("LZ4 frame header is cut");
+        let cut = InflateError::Invalid("LZ4 frame header is truncated");
         let [flags, sizes, ..] = *rest else { return Err(cut) };
         if flags & 0b1100_0011 != 0b0100_0000 {
-            return Err(InflateError::Invalid("LZ4 frame version, dictionary or reserved bit"));
+            return Err(InflateError::Invalid(
+                "unsupported LZ4 frame version, dictionary or reserved bit",
+            ));
         }
         if flags & 0b0010_0000 == 0 {
             return Err(InflateError::Invalid("LZ4 frames with linked blocks are not supported"));
@@ -296,13 +299,13 @@ impl<'a> Inflater<'a> {
             0x50 => 256 * 1024,
             0x60 => 1024 * 1024,
             0x70 => 4 * 1024 * 1024,
-            _ => return Err(InflateError::Invalid("LZ4 frame block size is not defined")),
+            _ => return Err(InflateError::Invalid("invalid LZ4 frame block size")),
         };
         let content_size_len = if flags & 0b1000 == 0 { 0 } else { 8 };
         let (descriptor, tail) = split(rest, 2 + content_size_len)?;
         let (&checksum, tail) = tail.split_first().ok_or(cut)?;
         if checksum != lz4_header_checksum(descriptor) {
-            return Err(InflateError::Invalid("LZ4 frame header checksum is wrong"));
+            return Err(InflateError::Invalid("LZ4 frame header checksum mismatch"));
         }
         self.input = tail;
         self.state = State::Lz4Blocks { block_bytes_max, checksums: flags & 0b1_0000 != 0 };
@@ -333,7 +336,7 @@ impl<'a> Inflater<'a> {
         if checksums {
             let (sum, after) = split(tail, 4)?;
             if sum != twox_hash::XxHash32::oneshot(0, block).to_le_bytes() {
-                return Err(InflateError::Invalid("LZ4 block checksum is wrong"));
+                return Err(InflateError::Invalid("LZ4 block checksum mismatch"));
             }
             tail = after;
         }
@@ -359,7 +362,9 @@ impl<'a> Inflater<'a> {
             Some(context) => context,
             none => {
                 let created = DCtx::try_create();
-                none.insert(created.ok_or(InflateError::Invalid("no memory for zstd"))?)
+                none.insert(
+                    created.ok_or(InflateError::Invalid("failed to allocate memory for zstd"))?,
+                )
             }
         };
         self.scratch.chunk.resize(CHUNK_BYTES, 0);
@@ -371,7 +376,7 @@ impl<'a> Inflater<'a> {
         let (taken, made) = (from.pos(), to.pos());
         (_, self.input) = split(self.input, taken)?;
         if taken == 0 && made == 0 && hint != 0 {
-            return Err(InflateError::Invalid("zstd frame is cut"));
+            return Err(InflateError::Invalid("zstd frame is truncated"));
         }
         self.state = State::Zstd { frame_open: hint != 0 };
         Ok(made)
@@ -412,7 +417,7 @@ pub(super) fn lz4_header_checksum(descriptor: &[u8]) -> u8 {
 }
 
 fn split(input: &[u8], at: usize) -> Result<(&[u8], &[u8]), InflateError> {
-    input.split_at_checked(at).ok_or(InflateError::Invalid("compressed data is cut"))
+    input.split_at_checked(at).ok_or(InflateError::Invalid("compressed data is truncated"))
 }
 
 /// Bytes of the gzip member header at the start of `input`.
@@ -421,7 +426,7 @@ fn gzip_header_len(input: &[u8]) -> Result<usize, InflateError> {
     const EXTRA: u8 = 4;
     const NAME: u8 = 8;
     const COMMENT: u8 = 16;
-    let cut = InflateError::Invalid("gzip header is cut");
+    let cut = InflateError::Invalid("gzip header is truncated");
     let (fixed, mut rest) = input.split_first_chunk::<10>().ok_or(cut.clone())?;
     let [0x1f, 0x8b, 8, flags, ..] = *fixed else {
         return Err(InflateError::Invalid("not gzip data"));

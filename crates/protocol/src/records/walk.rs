@@ -21,7 +21,7 @@ pub enum RecordError {
     #[error(transparent)]
     Batch(#[from] BatchError),
     /// The compressed data does not inflate.
-    #[error("the {} data of the batch cannot be read: {reason}", compression.name())]
+    #[error("failed to decompress the {} data of the batch: {reason}", compression.name())]
     Codec {
         /// The batch's codec.
         compression: Compression,
@@ -29,18 +29,16 @@ pub enum RecordError {
         reason: &'static str,
     },
     /// The records are larger than the caller allows.
-    #[error(
-        "the records of the batch inflate to more than {inflated_bytes_max} bytes: send smaller batches"
-    )]
+    #[error("the batch decompresses to more than {inflated_bytes_max} bytes: send smaller batches")]
     InflatedTooLarge {
         /// The bound.
         inflated_bytes_max: u64,
     },
     /// A negative record count.
-    #[error("the batch claims {0} records")]
+    #[error("the batch declares {0} records")]
     Count(i32),
     /// The records end before the claimed count is reached.
-    #[error("the batch claims {claimed} records, but ends inside number {index} (from 0)")]
+    #[error("the batch declares {claimed} records, but ends inside record {index} (zero-based)")]
     Truncated {
         /// The record that is not all there.
         index: u32,
@@ -48,13 +46,13 @@ pub enum RecordError {
         claimed: i32,
     },
     /// Bytes are left after the claimed count of records.
-    #[error("bytes are left in the batch after its {claimed} records")]
+    #[error("the batch has trailing bytes after its {claimed} records")]
     Trailing {
         /// The count in the header.
         claimed: i32,
     },
     /// A record that is not in the format.
-    #[error("record {index} (from 0) is malformed: {what}")]
+    #[error("record {index} (zero-based) is malformed: {what}")]
     Malformed {
         /// Which record.
         index: u32,
@@ -344,13 +342,13 @@ impl Walk {
             Fault::Parts if i64::from(index) == i64::from(claimed) => {
                 return RecordError::Trailing { claimed };
             }
-            Fault::Parts => "its parts do not add up to its length",
+            Fault::Parts => "its fields do not add up to its length",
             Fault::Varint => "a varint is too long",
             Fault::RecordLength => "its length is negative",
             Fault::KeyLength => "its key length is below -1",
             Fault::ValueLength => "its value length is below -1",
             Fault::HeaderCount => {
-                "its header count is negative, above 524288 or more than its bytes can hold"
+                "its header count is negative or more than its bytes can hold, or above 524288"
             }
             Fault::HeaderKeyLength => "a header key is null or has a negative length",
             Fault::HeaderValueLength => "a header value length is below -1",

@@ -127,7 +127,7 @@ impl Output {
         if position + bytes.len() as u64 > i32::MAX as u64 {
             return Err(StorageError::Corrupt {
                 path: self.log.path.clone(),
-                what: format!("a compacted segment would have more than {} bytes", i32::MAX),
+                what: format!("a compacted segment would exceed {} bytes", i32::MAX),
             });
         }
         let newest = self.largest.map_or(Timestamp::NONE, |largest| largest.timestamp);

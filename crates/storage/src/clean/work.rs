@@ -26,10 +26,10 @@ use crate::txn_index::AbortedTxn;
 #[derive(Debug, thiserror::Error)]
 pub enum CleanError {
     /// A file is gone: the log was truncated or deleted meanwhile. Nothing is wrong.
-    #[error("the log changed while it was compacted")]
+    #[error("the log changed during compaction")]
     Changed,
     /// A batch cannot be read. The log is served as it is, but not compacted.
-    #[error("{path} cannot be compacted: at position {position}: {what}")]
+    #[error("failed to compact {path} at position {position}: {what}")]
     Unreadable {
         /// The log file.
         path: PathBuf,

@@ -50,7 +50,7 @@ pub fn read(disk: &dyn Disk, path: &Path) -> Result<Option<Vec<u8>>, DirsError> 
     };
     let len = file.len().at("stat", path)?;
     let Some(len) = usize::try_from(len).ok().filter(|_| len <= BYTES_MAX) else {
-        let what = format!("{len} bytes, at most {BYTES_MAX} are expected");
+        let what = format!("the file has {len} bytes, expected at most {BYTES_MAX}");
         return Err(DirsError::Malformed { path: path.to_path_buf(), what });
     };
     let mut bytes = vec![0; len];
@@ -66,7 +66,7 @@ pub fn read(disk: &dyn Disk, path: &Path) -> Result<Option<Vec<u8>>, DirsError> 
 pub fn read_text(disk: &dyn Disk, path: &Path) -> Result<Option<String>, DirsError> {
     let Some(bytes) = read(disk, path)? else { return Ok(None) };
     String::from_utf8(bytes).map(Some).map_err(|error| {
-        let what = format!("byte {} is not UTF-8", error.utf8_error().valid_up_to());
+        let what = format!("invalid UTF-8 at byte {}", error.utf8_error().valid_up_to());
         DirsError::Malformed { path: path.to_path_buf(), what }
     })
 }

@@ -68,7 +68,7 @@ impl MetaProperties {
         match version.as_deref() {
             Some(VERSION) => {}
             Some("0") => return Err("version 0 was written by a ZooKeeper-based broker; migrate that cluster to KRaft with Kafka 3.9 first".into()),
-            Some(other) => return Err(format!("version {other:?} is not known, only 1 is")),
+            Some(other) => return Err(format!("unsupported version {other:?}, expected 1")),
             None => return Err("version is missing".into()),
         }
         Ok(Self {
@@ -100,7 +100,7 @@ pub(super) fn is_reserved(id: Uuid) -> bool {
 
 fn parse_node_id(text: &str) -> Result<BrokerId, String> {
     let id = text.parse().ok().filter(|&id: &i32| id >= 0);
-    id.map(BrokerId).ok_or_else(|| format!("node.id is {text:?}, a number from 0 is expected"))
+    id.map(BrokerId).ok_or_else(|| format!("node.id is {text:?}, expected a non-negative integer"))
 }
 
 fn parse_directory_id(text: &str) -> Result<Uuid, String> {

@@ -53,14 +53,14 @@ fn parse(text: &str) -> Result<PartitionMetadata, String> {
     let mut lines = text.lines();
     match lines.next().and_then(|line| line.strip_prefix("version:")).map(str::trim) {
         Some("0") => {}
-        Some(other) => return Err(format!("version {other:?} is not known, only 0 is")),
+        Some(other) => return Err(format!("unsupported version {other:?}, expected 0")),
         None => return Err("line 1 is not \"version: 0\"".into()),
     }
     let id = lines.next().and_then(|line| line.strip_prefix("topic_id:")).map(str::trim);
     let id = id.ok_or("line 2 is not \"topic_id: …\"")?;
     let topic_id: Uuid = id.parse().map_err(|error| format!("topic_id: {error}"))?;
     if topic_id.is_zero() {
-        return Err("the topic id is zero".into());
+        return Err("the topic ID is zero".into());
     }
     Ok(PartitionMetadata { topic_id })
 }
