@@ -182,7 +182,7 @@ def who_has_no_right_or_no_ticket_is_told():
     denied = ottla("topic", "delete", "--yes", *settings(f"sasl.jaas.config={REALM.module('mallory')}"), topic)
     expect(denied.returncode != 0, True, denied.stdout)
     for text, why in (
-        (f"sasl.jaas.config={REALM.module('nobody').replace('nobody.keytab', 'alice.keytab')}", "no key of nobody@EXAM"),
+        (f"sasl.jaas.config={REALM.module('nobody').replace('nobody.keytab', 'alice.keytab')}", "no AES key for nobody@EXAM"),
         (f"sasl.kerberos.service.name=other\nsasl.jaas.config={REALM.module('alice')}", "other/localhost@EXAM"),
     ):
         done = ottla("topic", "list", *settings(text))

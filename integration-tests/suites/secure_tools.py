@@ -215,7 +215,7 @@ def a_log_in_that_fails_is_told_as_that():
     for what, address, path, want in (
             ("no log-in", ADDRESS, None, "wants a log-in, with one of"),
             ("a wrong password", ADDRESS, settings("wrong", "PLAIN", "admin", "no"), "log-in of admin with PLAIN"),
-            ("a log-in that is not asked for", NODE.address, good, "takes no log-in")):
+            ("a log-in that is not asked for", NODE.address, good, "does not accept SASL authentication")):
         environment = {"OTTLA_CLIENT_CONFIG": path or ""}
         _, errors, code = ottla("-b", address, "topic", "list", env=environment)
         expect(code, 1, f"{what}: {errors}")

@@ -295,7 +295,7 @@ def a_short_lived_certificate_is_a_trouble_only_near_its_expiry():
 def what_cannot_be_honoured_does_not_start():
     needs_ottla()
     for settings, sentence in (
-        ({"ssl.keystore.password": "wrong"}, f"ssl.keystore.location={FILES / 'server.p12'}: its password is wrong"),
+        ({"ssl.keystore.password": "wrong"}, f"ssl.keystore.location={FILES / 'server.p12'}: the store password is wrong"),
         ({"ssl.keystore.location": "/missing"}, "ssl.keystore.location=/missing: it cannot be read"),
         ({"listener.name.open.ssl.client.auth": "required", "ssl.truststore.location": ""}, "ssl.truststore.location"),
         ({"ssl.principal.mapping.rules": "RULE:x"}, "ssl.principal.mapping.rules"),

@@ -263,7 +263,7 @@ mod tests {
             (PLAIN.to_owned(), "needs a user and a password"),
             (format!("{PLAIN}sasl.username=a\n"), "sasl.password is missing"),
             (format!("{PLAIN}sasl.jaas.config=X required username=hidden;\n"), "add password="),
-            (format!("{PLAIN}sasl.jaas.config=X required password=hidden\n"), "; is expected"),
+            (format!("{PLAIN}sasl.jaas.config=X required password=hidden\n"), "expected ;"),
             (oauth.to_owned(), "file:///PATH"),
             (format!("{oauth}sasl.oauthbearer.token.endpoint.url=https://h/t\n"), "client.secret"),
         ] {

@@ -39,7 +39,8 @@ pub enum Reason<'a> {
 /// `super.users` has an entry that is no principal.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "super.users has {0}: TYPE:NAME is expected, such as User:admin; several are separated by ;"
+    "super.users contains {0}: expected TYPE:NAME, such as User:admin; separate multiple \
+     principals with ;"
 )]
 pub struct SuperUsersError(String);
 

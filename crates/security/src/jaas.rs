@@ -25,7 +25,7 @@ pub struct Section(Vec<Module>);
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum JaasError {
     /// Another word or sign is expected there.
-    #[error("{expected} is expected {place}")]
+    #[error("expected {expected} {place}")]
     Expected {
         /// What is missing.
         expected: &'static str,
@@ -33,7 +33,7 @@ pub enum JaasError {
         place: String,
     },
     /// A value is one module.
-    #[error("one login module is expected, {0} are given")]
+    #[error("expected one login module, got {0}")]
     Modules(usize),
 }
 
@@ -158,9 +158,9 @@ fn read_section(
     let mut sections: BTreeMap<String, Vec<Module>> = BTreeMap::new();
     let mut tokens = Tokens::new(text);
     while let Some(token) = tokens.next() {
-        let Token::Text(name) = token else { return tokens.expected("the name of a section") };
+        let Token::Text(name) = token else { return tokens.expected("a section name") };
         if sections.contains_key(&name) {
-            return tokens.expected("a section name that the file has not used yet");
+            return tokens.expected("a unique section name");
         }
         tokens.sign('{')?;
         let modules = sections.entry(name).or_default();
@@ -273,7 +273,7 @@ impl<'a> Tokens<'a> {
                 Some(Token::Text(name)) => {
                     self.sign('=')?;
                     let Some(Token::Text(value)) = self.next() else {
-                        return self.expected("a value, in quotation marks if it has signs,");
+                        return self.expected("a value (quoted if it contains special characters)");
                     };
                     options.insert(name, value);
                 }

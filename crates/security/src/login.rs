@@ -72,13 +72,14 @@ impl LoginRequests {
         if self.state == State::Handshake {
             let answer = read::<SaslHandshakeRequest>(answer, HANDSHAKE)?;
             if answer.error_code == ErrorCode::IllegalSaslState.code() {
-                let text = "the server takes no log-in there: its listener is PLAINTEXT or SSL";
+                let text = "the server does not accept SASL authentication on this listener: it is \
+                     PLAINTEXT or SSL";
                 return Err(LoginError(text.to_owned()));
             }
             if answer.error_code != ErrorCode::None.code() {
                 let enabled: Vec<&str> = answer.mechanisms.iter().map(|name| &**name).collect();
                 return Err(LoginError(format!(
-                    "the server does not take {mechanism}, it takes: {}",
+                    "the server does not enable {mechanism}; enabled mechanisms: {}",
                     enabled.join(", ")
                 )));
             }
@@ -90,7 +91,7 @@ impl LoginRequests {
             let code = ErrorCode::from_code(answer.error_code).map(|code| code.to_string());
             let code = code.unwrap_or_else(|| answer.error_code.to_string());
             let message = answer.error_message.as_deref().unwrap_or("no reason given");
-            return Err(LoginError(format!("the server refuses the log-in: {message} ({code})")));
+            return Err(LoginError(format!("authentication failed: {message} ({code})")));
         }
         self.lifetime_ms = Some(answer.session_lifetime_ms).filter(|millis| *millis > 0);
         match self.client.step(&answer.auth_bytes).map_err(LoginError)? {

@@ -162,9 +162,9 @@ fn stores_of_keytool_work_under_either_type_name() {
         ("k.p12", "wrong", "password is wrong"),
         ("k.jks", "wrong", "password is wrong"),
         ("k.jks", "secret1", "set ssl.key.password"),
-        ("t.jks", "secret1", "holds no private key"),
-        ("t.p12", "secret1", "holds no private key"),
-        ("p12.crt", "secret1", "does not read as PKCS#12"),
+        ("t.jks", "secret1", "contains no private key"),
+        ("t.p12", "secret1", "contains no private key"),
+        ("p12.crt", "secret1", "failed to parse the file as PKCS#12"),
     ] {
         let (settings, files) = dir
             .settings(&format!("ssl.keystore.location={store} ssl.keystore.password={password}"));
@@ -233,7 +233,7 @@ fn keys_in_pem_work_in_every_form_with_certificates_of_both_versions() {
         ("new.pem", "", "set ssl.key.password"),
         ("ca.crt", "", "no private key"),
         ("ec.key", "", "no certificate"),
-        ("mixed.pem", "", "does not belong to the private key"),
+        ("mixed.pem", "", "does not match the private key"),
     ] {
         let (settings, files) =
             dir.settings(&format!("{PEM} ssl.keystore.location={file} {password}"));
@@ -288,13 +288,13 @@ fn who_is_not_trusted_is_refused_on_both_sides() {
 #[test]
 fn settings_that_cannot_be_honoured_are_named() {
     for (settings, sentence) in [
-        ("", "ssl.keystore.location: it is not set"),
-        ("ssl.client.auth=maybe", "ssl.client.auth: maybe"),
+        ("", "ssl.keystore.location: not set"),
+        ("ssl.client.auth=maybe", "ssl.client.auth: invalid value maybe"),
         ("ssl.enabled.protocols=TLSv1.1", "ssl.enabled.protocols: none"),
-        ("ssl.keystore.type=BKS", "ssl.keystore.type: BKS"),
-        ("ssl.keystore.location=x", "ssl.keystore.password: it is not set"),
-        ("ssl.keystore.key=x", "ssl.keystore.type: JKS with PEM"),
-        ("ssl.keystore.type=PEM ssl.keystore.key=x", "go together"),
+        ("ssl.keystore.type=BKS", "ssl.keystore.type: invalid type BKS"),
+        ("ssl.keystore.location=x", "ssl.keystore.password: not set"),
+        ("ssl.keystore.key=x", "ssl.keystore.type: the type is JKS, but"),
+        ("ssl.keystore.type=PEM ssl.keystore.key=x", "must be set together"),
         (
             "ssl.keystore.type=PEM ssl.keystore.key=x ssl.keystore.certificate.chain=y",
             "no private key",
@@ -307,7 +307,7 @@ fn settings_that_cannot_be_honoured_are_named() {
         assert!(error.contains(sentence), "{settings}: {error}");
     }
     let settings = read("ssl.enabled.protocols=TLSv1.1,TLSv1.3").unwrap();
-    assert_eq!(settings.warnings, ["ssl.enabled.protocols: TLSv1.1 is not available"]);
+    assert_eq!(settings.warnings, ["ssl.enabled.protocols: TLSv1.1 is not supported"]);
     assert_eq!(settings.client_auth, ClientAuth::None);
 }
 
@@ -459,7 +459,7 @@ fn keys_of_keytool_work_on_both_sides() {
                  ssl.enabled.protocols={protocol}"
             );
             let got = format!("{:?}", dir.shake_hands(&settings, &settings, "localhost"));
-            let want = if protocols.contains(&protocol) { "Ok(Some(" } else { "needs TLSv1.3" };
+            let want = if protocols.contains(&protocol) { "Ok(Some(" } else { "requires TLSv1.3" };
             assert!(got.contains(want), "{algorithm}, {protocol}: {got}");
         }
     }

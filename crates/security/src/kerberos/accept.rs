@@ -79,11 +79,9 @@ impl Service {
         (now_s, seed): (i64, &str),
     ) -> Result<Accepted, KerberosError> {
         let request = context::open(Inside::ApReq, token)?;
-        let request: ApReq = decode(request, "the request with the ticket cannot be read")?;
+        let request: ApReq = decode(request, "failed to decode the AP-REQ message")?;
         if request.pvno != VERSION.into() || request.msg_type != AP_REQ.into() {
-            return Err(KerberosError::Malformed(
-                "the request with the ticket has another version",
-            ));
+            return Err(KerberosError::Malformed("the AP-REQ message has an unsupported version"));
         }
         let ticket = self.open(keytab, &request)?;
         let principal = Principal::of(&ticket.cname, &ticket.crealm);
@@ -92,30 +90,30 @@ impl Service {
         let sealed = &request.authenticator.cipher;
         let authenticator = session.decrypt(USAGE_AUTHENTICATOR, sealed)?;
         let authenticator: Authenticator =
-            decode(&authenticator, "what comes with the ticket cannot be read")?;
+            decode(&authenticator, "failed to decode the authenticator")?;
         // The name type is only a hint and is not compared (RFC 4120, section 6.2).
         if authenticator.cname.string != ticket.cname.string
             || authenticator.crealm != ticket.crealm
         {
-            return refused(format!("somebody else came with the ticket of {principal}"));
+            return refused(format!("the authenticator does not match the ticket of {principal}"));
         }
         let made_s = authenticator.ctime.0.timestamp();
         if made_s.abs_diff(now_s) > SKEW_S.unsigned_abs() {
             let off = made_s.saturating_sub(now_s);
             return refused(format!(
-                "the clock of {principal} is off by {off} seconds, {SKEW_S} are allowed"
+                "the clock skew of {principal} is {off} seconds, and the limit is {SKEW_S}"
             ));
         }
         if !replays.is_new((made_s, now_s), sealed) {
-            return refused(format!("this log-in of {principal} came before"));
+            return refused(format!("the authenticator of {principal} is a replay"));
         }
         let about = authenticator.cksum.filter(|sum| sum.r#type == GSS_CHECKSUM);
         let flags = about.as_ref().and_then(|about| about.checksum.get(20)).copied();
         let flags =
-            flags.ok_or(KerberosError::Malformed("the client says nothing of its wishes"))?;
+            flags.ok_or(KerberosError::Malformed("the authenticator has no GSS-API flags"))?;
         let Some(user) = self.names.user(&principal, &self.default_realm) else {
             return refused(format!(
-                "no rule of sasl.kerberos.principal.to.local.rules names a user for {principal}"
+                "no rule in sasl.kerberos.principal.to.local.rules maps {principal} to a user"
             ));
         };
         // A service that proves nothing counts on from the client's number.
@@ -151,14 +149,14 @@ impl Service {
         let mut failure = KerberosError::NoKey { principal: own.to_string(), kind: part.etype };
         for key in keytab.of_ticket(own, (part.etype, part.kvno)) {
             match key.decrypt(USAGE_TICKET, &part.cipher) {
-                Ok(plain) => return decode(&plain, "the ticket cannot be read"),
+                Ok(plain) => return decode(&plain, "failed to decode the ticket"),
                 Err(error) => failure = error,
             }
         }
         if !own.eq_ignore_case(&named) {
             return refused(format!(
-                "the ticket is for {named}, this is {own}: clients make the name of \
-                 sasl.kerberos.service.name and the host that they connect to"
+                "the ticket is for {named}, but this service is {own}: clients build the name \
+                 from sasl.kerberos.service.name and the host that they connect to"
             ));
         }
         Err(failure)
@@ -177,7 +175,7 @@ fn check(ticket: &EncTicketPart, principal: &Principal, now_s: i64) -> Result<()
         return refused(format!("the ticket of {principal} has expired"));
     }
     if !ticket.transited.contents.is_empty() && !has(&ticket.flags.0, PATH_CHECKED) {
-        return refused(format!("nobody checked the realms on the way of {principal}"));
+        return refused(format!("the KDC did not check the transited realms of {principal}"));
     }
     Ok(())
 }

@@ -26,9 +26,9 @@ impl Cache {
                 rest.get(u16::from_be_bytes(*len).into()..).unwrap_or_default()
             }
             [5, 3, rest @ ..] => rest,
-            _ => return Err(KerberosError::Malformed("the file is no cache of tickets")),
+            _ => return Err(KerberosError::Malformed("the file is not a Kerberos ticket cache")),
         };
-        let cut = KerberosError::Malformed("the cache of tickets is cut short");
+        let cut = KerberosError::Malformed("the ticket cache is truncated");
         let client = principal(&mut rest).ok_or_else(|| cut.clone())?;
         let is_old = file.get(1) == Some(&3);
         let mut tickets = Vec::new();

@@ -24,11 +24,11 @@ pub(super) fn token(inside: Inside, message: &[u8]) -> Vec<u8> {
 /// The message of a token.
 pub(super) fn open(inside: Inside, token: &[u8]) -> Result<&[u8], KerberosError> {
     let (content, _) =
-        der::read(TOKEN, token).ok_or(KerberosError::Malformed("it is no token of GSS-API"))?;
+        der::read(TOKEN, token).ok_or(KerberosError::Malformed("not a GSS-API token"))?;
     let message = content.strip_prefix(&MECHANISM);
-    let message = message.ok_or(KerberosError::Malformed("the token is not Kerberos 5's"))?;
+    let message = message.ok_or(KerberosError::Malformed("not a Kerberos 5 token"))?;
     let message = message.strip_prefix(&(inside as u16).to_be_bytes());
-    message.ok_or(KerberosError::Malformed("the token has another message than expected"))
+    message.ok_or(KerberosError::Malformed("the token has an unexpected message type"))
 }
 
 /// Who speaks.
@@ -92,15 +92,15 @@ impl Context {
     /// # Errors
     /// It did not.
     pub fn verify(&self, signed: &[u8]) -> Result<Vec<u8>, KerberosError> {
-        let cut = KerberosError::Malformed("a signed message is cut short");
+        let cut = KerberosError::Malformed("a signed message is truncated");
         let (header, rest) = signed.split_first_chunk::<HEADER>().ok_or_else(|| cut.clone())?;
         let [a, b, flags, filler, sum_a, sum_b, turned_a, turned_b, number @ ..] = *header;
         if [a, b] != SIGNED || filler != 0xff || flags & SEALED != 0 {
-            return Err(KerberosError::Malformed("a signed message is expected"));
+            return Err(KerberosError::Malformed("expected a signed message"));
         }
         let other = self.side.other();
         if flags & 1 != other.flag() {
-            return Err(KerberosError::Malformed("a signed message came back"));
+            return Err(KerberosError::Malformed("a signed message has the wrong direction flag"));
         }
         let mut rest = rest.to_vec();
         // Some programs put the end before the rest.

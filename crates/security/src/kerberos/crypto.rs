@@ -176,7 +176,7 @@ impl Key {
         let (sealed, sum) = sealed.split_at_checked(len).ok_or(KerberosError::WrongKey)?;
         // One block is random, and there is a text.
         if sealed.len() <= BLOCK {
-            return Err(KerberosError::Malformed("an encrypted part is cut short"));
+            return Err(KerberosError::Malformed("an encrypted part is truncated"));
         }
         let mut plain = sealed.to_vec();
         let key = self.derive(usage, Purpose::Encryption);
@@ -209,7 +209,7 @@ fn steal_ciphertext(key: &[u8], text: &mut [u8], direction: Direction) {
         32 => run::<Aes256>(key, text, direction),
         _ => run::<Aes128>(key, text, direction),
     };
-    debug_assert!(done.is_ok(), "keys have 16 or 32 bytes, texts more than a block");
+    debug_assert!(done.is_ok(), "a key must have 16 or 32 bytes, and a text more than one block");
 }
 
 /// One block of zeros under CBC is the cipher itself.

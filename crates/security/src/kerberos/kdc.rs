@@ -68,7 +68,7 @@ impl Ask {
     ) -> Result<Self, KerberosError> {
         let keys: Vec<Key> = keytab.keys(client).into_iter().cloned().collect();
         let Some(key) = keys.first() else {
-            let why = format!("the keytab has no key of {client} for AES, but of: {keytab}");
+            let why = format!("the keytab has no AES key for {client}; it contains: {keytab}");
             return Err(KerberosError::Refused(why));
         };
         let chance = Chance::new(seed);
@@ -124,7 +124,7 @@ impl Ask {
         if let Ok(error) = rasn::der::decode::<KrbError>(answer) {
             return Err(KerberosError::Refused(self.refusal(&error)));
         }
-        let unread = "the KDC's answer cannot be read";
+        let unread = "failed to decode the KDC's response";
         let (answer, usage): (KdcRep, u32) = if self.is_first {
             (decode::<AsRep>(answer, unread)?.0, USAGE_AS_REP)
         } else {
@@ -140,7 +140,7 @@ impl Ask {
             Err(_) => decode::<EncTgsRepPart>(&plain, unread)?.0,
         };
         if part.nonce != self.nonce {
-            return Err(KerberosError::Malformed("the KDC answers another request"));
+            return Err(KerberosError::Malformed("the KDC's response does not match the request"));
         }
         Ok(Ticket {
             client: self.client,
@@ -155,23 +155,26 @@ impl Ask {
         let (client, realm) = (&self.client, &self.realm);
         let service = Principal::of(&error.sname, &error.realm);
         match error.error_code {
-            6 => format!("the KDC of {realm} does not know {client}"),
+            6 => format!("the KDC of {realm} has no principal {client}"),
             7 => format!(
-                "the KDC of {realm} does not know the service {service}: it is named after \
-                 sasl.kerberos.service.name and the host that is connected to"
+                "the KDC of {realm} has no service principal {service}: the name is built from \
+                 sasl.kerberos.service.name and the target host"
             ),
-            14 => format!("the KDC of {realm} has no key of {client} of the keytab's types"),
-            24 | 31 => format!(
-                "the KDC of {realm} does not take the key of {client}: make the keytab anew"
+            14 => format!(
+                "the KDC of {realm} has no key for {client} with the keytab's encryption types"
             ),
+            24 | 31 => {
+                format!("the KDC of {realm} rejected the key of {client}: regenerate the keytab")
+            }
             32 => format!("the ticket of {client} has expired: run kinit"),
             37 => format!(
-                "this clock and that of the KDC of {realm} differ by more than five minutes"
+                "the clock skew between this host and the KDC of {realm} exceeds five minutes"
             ),
             code => {
                 let text = error.e_text.as_ref().map(KerberosString::text).unwrap_or_default();
                 format!(
-                    "the KDC of {realm} gives {client} no ticket for {service}: error {code} {text}"
+                    "the KDC of {realm} denied {client} a ticket for {service}: error {code} \
+                     {text}"
                 )
             }
         }

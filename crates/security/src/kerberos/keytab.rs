@@ -30,8 +30,8 @@ impl Keytab {
     pub fn parse(file: &[u8]) -> Result<Self, KerberosError> {
         let mut rest = file
             .strip_prefix(&FORMAT)
-            .ok_or(KerberosError::Malformed("the file is no keytab of format 5.2"))?;
-        let cut = KerberosError::Malformed("the keytab is cut short");
+            .ok_or(KerberosError::Malformed("the file is not a keytab of format 5.2"))?;
+        let cut = KerberosError::Malformed("the keytab is truncated");
         let mut entries = Vec::new();
         while !rest.is_empty() {
             let size = rest.try_get_i32().map_err(|_| cut.clone())?;

@@ -37,15 +37,13 @@ pub enum KerberosError {
     #[error("{0}")]
     Malformed(&'static str),
     /// A type of encryption that is not there.
-    #[error(
-        "encryption type {0} is not available: AES is, types 17 to 20; give the principal such a key"
-    )]
+    #[error("encryption type {0} is not supported; give the principal an AES key (types 17 to 20)")]
     EncryptionType(i32),
     /// The key does not fit.
-    #[error("the key does not fit: the keytab is not that of the realm now")]
+    #[error("the key does not match: the keytab does not have the realm's current key")]
     WrongKey,
     /// The keytab lacks a key.
-    #[error("the keytab has no key of {principal} with encryption type {kind}")]
+    #[error("the keytab has no key for {principal} with encryption type {kind}")]
     NoKey {
         /// Whose.
         principal: String,
@@ -86,7 +84,7 @@ fn decode<T: rasn::Decode>(message: &[u8], what: &'static str) -> Result<T, Kerb
 }
 
 fn encode<T: rasn::Encode>(message: &T) -> Result<Vec<u8>, KerberosError> {
-    let failed = |_| KerberosError::Malformed("a message cannot be written");
+    let failed = |_| KerberosError::Malformed("failed to encode a message");
     rasn::der::encode(message).map_err(failed)
 }
 

@@ -101,7 +101,8 @@ pub struct LocalNames(Vec<Rule>);
 /// A rule that cannot be read.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{0:?} is no rule: write DEFAULT or RULE:[PARTS:TEXT](EXPRESSION)s/EXPRESSION/REPLACEMENT/g, and L or U"
+    "invalid rule {0:?}: expected DEFAULT or \
+     RULE:[PARTS:TEXT](EXPRESSION)s/EXPRESSION/REPLACEMENT/g, optionally followed by L or U"
 )]
 pub struct RuleError(String);
 

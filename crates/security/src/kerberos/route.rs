@@ -37,8 +37,8 @@ impl Route {
         let Some(next) = ticket.service.grants_for() else { return Ok(Some(ticket)) };
         if self.visited.len() >= REALMS_MAX || self.visited.iter().any(|realm| realm == next) {
             return Err(KerberosError::Refused(format!(
-                "the referrals for {} form a loop or pass more than {REALMS_MAX} realms ({} -> {next}): \
-                 name the host's realm under [domain_realm] in krb5.conf",
+                "the referrals for {} form a loop or pass more than {REALMS_MAX} realms ({} -> \
+                 {next}): set the host's realm under [domain_realm] in krb5.conf",
                 self.service,
                 self.visited.join(" -> "),
             )));

@@ -151,8 +151,8 @@ fn a_ticket_that_does_not_hold_lets_nobody_in() {
             issue(kind, "a@EXAM", |_| {}),
             "the ticket is for kafka/host",
         ),
-        (Node::new(SERVICE, [4; 32]), issue(kind, "a@EXAM", |_| {}), "the key does not fit"),
-        (node(SERVICE), issue(kind, "a@OTHER", |_| {}), "no rule of"),
+        (Node::new(SERVICE, [4; 32]), issue(kind, "a@EXAM", |_| {}), "the key does not match"),
+        (node(SERVICE), issue(kind, "a@OTHER", |_| {}), "no rule in"),
         (
             node(SERVICE),
             issue(kind, "a@EXAM", |part| part.end_time = time(NOW_S - HOUR)),
@@ -167,18 +167,18 @@ fn a_ticket_that_does_not_hold_lets_nobody_in() {
         (
             node(SERVICE),
             issue(kind, "a@EXAM", |part| part.transited.contents = vec![1].into()),
-            "nobody checked the realms",
+            "did not check the transited realms",
         ),
         (
             // Somebody else has got hold of the ticket, and not of its key.
             node(SERVICE),
             issue(kind, "a@EXAM", |part| part.key.value = vec![6; 32].into()),
-            "the key does not fit",
+            "the key does not match",
         ),
         (
             node(SERVICE),
             Ticket { client: Principal::parse("b@EXAM", ""), ..issue(kind, "a@EXAM", |_| {}) },
-            "somebody else came",
+            "the authenticator does not match",
         ),
     ] {
         let refused = log_in(&node, ticket).unwrap_err();
@@ -194,11 +194,11 @@ fn a_log_in_holds_once_and_while_the_clocks_agree() {
     let (second, _) = ticket.present((NOW_S, "two")).unwrap();
     assert!(node.accept(&first, NOW_S).is_ok() && node.accept(&second, NOW_S).is_ok());
     let again = node.accept(&first, NOW_S + SKEW_S).unwrap_err().to_string();
-    assert!(again.contains("came before"), "{again}");
+    assert!(again.contains("is a replay"), "{again}");
     for off in [SKEW_S + 1, -SKEW_S - 1] {
         let (token, _) = ticket.present((NOW_S + off, "three")).unwrap();
         let refused = node.accept(&token, NOW_S).unwrap_err().to_string();
-        assert!(refused.contains("clock of alice@EXAM is off"), "{refused}");
+        assert!(refused.contains("clock skew of alice@EXAM is"), "{refused}");
     }
 }
 

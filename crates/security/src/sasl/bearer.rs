@@ -42,7 +42,7 @@ impl Server {
                 "Authentication failed: Client requested an authorization id ({authorization_id}) that \
                  is different from the token's principal name ({user})"
             );
-            let reason = format!("{user} wants to be {authorization_id}");
+            let reason = format!("{user} requested the authorization ID {authorization_id}");
             return Err(Refusal { message: Some(message), reason });
         }
         let login = Login { expires_ms: Some(bearer.expires_ms), ..Login::of(&bearer.user) };
@@ -52,21 +52,21 @@ impl Server {
 
 /// `n,[a=AUTHORIZATION ID],^Aauth=Bearer TOKEN^A[NAME=VALUE^A]...^A`
 fn read(message: &[u8]) -> Result<(&str, &str), &'static str> {
-    let text = str::from_utf8(message).map_err(|_| "it is not UTF-8")?;
-    let text = text.strip_prefix("n,").ok_or("it does not begin with n,")?;
-    let (id, text) = text.split_once(',').ok_or("it is cut short")?;
-    let id = if id.is_empty() { id } else { id.strip_prefix("a=").ok_or("a= is expected")? };
+    let text = str::from_utf8(message).map_err(|_| "invalid UTF-8")?;
+    let text = text.strip_prefix("n,").ok_or("expected the prefix n,")?;
+    let (id, text) = text.split_once(',').ok_or("unexpected end of message")?;
+    let id = if id.is_empty() { id } else { id.strip_prefix("a=").ok_or("expected a=")? };
     let pairs = text.strip_prefix('\x01').and_then(|text| text.strip_suffix("\x01\x01"));
     let mut token = None;
-    for pair in pairs.ok_or("it does not end as it should")?.split('\x01') {
-        let (name, value) = pair.split_once('=').ok_or("name=value is expected")?;
+    for pair in pairs.ok_or("invalid terminator")?.split('\x01') {
+        let (name, value) = pair.split_once('=').ok_or("expected name=value")?;
         if name == "auth" {
             let (scheme, value) = value.split_once(' ').ok_or("the token is missing")?;
             if !scheme.eq_ignore_ascii_case("bearer") || token.replace(value.trim()).is_some() {
-                return Err("one bearer token is expected");
+                return Err("expected one bearer token");
             }
         } else if name.is_empty() || !name.bytes().all(|byte| byte.is_ascii_alphabetic()) {
-            return Err("the name of an extension has letters only");
+            return Err("an extension name must contain only letters");
         }
     }
     let token = token.filter(|token| !token.is_empty()).ok_or("the token is missing")?;

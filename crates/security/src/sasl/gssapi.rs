@@ -41,7 +41,7 @@ impl Server {
                 }
             }
             Self::Proven(user, context) if message.is_empty() => Ok(self.offer(user, context)),
-            Self::Proven(..) => Err(Refusal::malformed(MECHANISM, "it should be empty")),
+            Self::Proven(..) => Err(Refusal::malformed(MECHANISM, "expected an empty message")),
             Self::Offered(user, context) => {
                 let choice = context.verify(message);
                 let choice =
@@ -49,7 +49,10 @@ impl Server {
                 // A name follows, as which the client wants to act. It is who it is.
                 match choice.first() {
                     Some(&NO_LAYER) => Ok(Step::Done(Vec::new(), Login::of(&user))),
-                    _ => Err(Refusal::malformed(MECHANISM, "it asks for protection beside TLS")),
+                    _ => Err(Refusal::malformed(
+                        MECHANISM,
+                        "the client requested a GSSAPI security layer; use TLS",
+                    )),
                 }
             }
         }
@@ -85,13 +88,17 @@ impl Client {
 
     pub(super) fn step(&mut self, answer: &[u8]) -> Result<Option<Vec<u8>>, String> {
         if self.has_chosen {
-            return if answer.is_empty() { Ok(None) } else { Err("it says too much".to_owned()) };
+            return if answer.is_empty() {
+                Ok(None)
+            } else {
+                Err("the server sent an unexpected message after the exchange".to_owned())
+            };
         }
         // Nobody but the service can sign this.
         let offer = self.context.verify(answer);
-        let offer = offer.map_err(|error| format!("the server does not prove itself: {error}"))?;
+        let offer = offer.map_err(|error| format!("failed to authenticate the server: {error}"))?;
         if offer.first().is_none_or(|layers| layers & NO_LAYER == 0) {
-            return Err("the server wants protection of GSSAPI's own; use TLS".to_owned());
+            return Err("the server requires a GSSAPI security layer; use TLS".to_owned());
         }
         self.has_chosen = true;
         Ok(Some(self.context.sign(&[&CHOICE[..], self.name.as_bytes()].concat())))

@@ -156,7 +156,10 @@ impl Refusal {
     fn other_id(user: &str, wanted: &str) -> Self {
         let message = "Authentication failed: Client requested an authorization id that is different \
                        from username";
-        Self { message: Some(message.to_owned()), reason: format!("{user} wants to be {wanted}") }
+        Self {
+            message: Some(message.to_owned()),
+            reason: format!("{user} requested the authorization ID {wanted}"),
+        }
     }
 
     /// What the client is told.
@@ -219,9 +222,10 @@ impl Exchange {
             State::Scram(server) => server.step(message, directory),
             State::Bearer(server) => server.step(message, directory),
             State::Gssapi(server) => server.step(message, directory),
-            State::Over => {
-                Err(Refusal { message: None, reason: "the exchange is over".to_owned() })
-            }
+            State::Over => Err(Refusal {
+                message: None,
+                reason: "the SASL exchange is already complete".to_owned(),
+            }),
         };
         if !matches!(stepped, Ok(Step::Continue(_))) {
             self.state = State::Over;

@@ -11,7 +11,7 @@ pub(super) fn server(message: &[u8], directory: &dyn Directory) -> Result<Step, 
     let [authorization_id, user, password] = parts.as_slice() else {
         let got = parts.len();
         let message = format!("Invalid SASL/PLAIN response: expected 3 tokens, got {got}");
-        return refuse(message, "three parts between zeros are expected");
+        return refuse(message, "expected three NUL-separated fields");
     };
     for (part, name) in [(user, "username"), (password, "password")] {
         if part.is_empty() {

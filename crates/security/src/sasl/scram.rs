@@ -163,7 +163,7 @@ impl Server {
         directory: &dyn Directory,
     ) -> Result<Step, Refusal> {
         let malformed = |what: &str| Refusal::malformed(Mechanism::Scram(self.hash), what);
-        let text = str::from_utf8(message).map_err(|_| malformed("it is not UTF-8"))?;
+        let text = str::from_utf8(message).map_err(|_| malformed("invalid UTF-8"))?;
         match self.asked.take() {
             None => self.first(text, directory),
             Some(asked) => self.last(text, asked),
@@ -175,16 +175,15 @@ impl Server {
         let mechanism = Mechanism::Scram(self.hash);
         let malformed = |what: &str| Refusal::malformed(mechanism, what);
         let rest = text.strip_prefix(HEADER);
-        let rest =
-            rest.ok_or_else(|| malformed("it does not begin with n,: channels are not bound"))?;
+        let rest = rest.ok_or_else(|| {
+            malformed("expected the prefix n, (channel binding is not supported)")
+        })?;
         let (authorization_id, bare) =
-            rest.split_once(',').ok_or_else(|| malformed("it is cut short"))?;
+            rest.split_once(',').ok_or_else(|| malformed("unexpected end of message"))?;
         let authorization_id = match authorization_id {
             "" => None,
             id => Some(
-                id.strip_prefix("a=")
-                    .and_then(unescape)
-                    .ok_or_else(|| malformed("a= is expected"))?,
+                id.strip_prefix("a=").and_then(unescape).ok_or_else(|| malformed("expected a="))?,
             ),
         };
         let mut parts = bare.split(',');
@@ -200,7 +199,9 @@ impl Server {
         let by_token = parts.any(|part| part.eq_ignore_ascii_case("tokenauth=true"));
         let (login, keys) = if by_token {
             // Ids of tokens are random: that one is unknown helps nobody.
-            let unknown = || Refusal::credentials(format!("no delegation token {user} is valid"));
+            let unknown = || {
+                Refusal::credentials(format!("delegation token {user} is unknown or has expired"))
+            };
             let token = Some(directory.token(self.hash, &user).ok_or_else(unknown)?);
             let login = |owner: &str, expires_ms| Login {
                 principal: owner.to_owned(),
@@ -227,17 +228,18 @@ impl Server {
         let malformed = |what: &str| Refusal::malformed(mechanism, what);
         let (without_proof, proof) =
             text.rsplit_once(",p=").ok_or_else(|| malformed("the proof is missing"))?;
-        let proof = STANDARD.decode(proof).map_err(|_| malformed("the proof is not in base64"))?;
+        let proof =
+            STANDARD.decode(proof).map_err(|_| malformed("the proof is not valid base64"))?;
         let mut parts = without_proof.split(',');
         let binding = parts.next().and_then(|part| part.strip_prefix("c="));
         let binding = binding.and_then(|part| STANDARD.decode(part).ok());
         // Kafka's client leaves the authorization id out of what it repeats.
         let headers = [asked.header.as_bytes(), b"n,,"];
         if !binding.is_some_and(|binding| headers.contains(&&*binding)) {
-            return Err(malformed("the channel binding is not that of the first message"));
+            return Err(malformed("the channel binding does not match the first message"));
         }
         if parts.next().and_then(|part| part.strip_prefix("r=")) != Some(&*asked.nonce) {
-            return Err(malformed("the nonce is not that of this exchange"));
+            return Err(malformed("the nonce does not match this exchange"));
         }
         let messages = [asked.messages.as_bytes(), b",", without_proof.as_bytes()];
         let signature = hash.mac(asked.keys.stored_key.reveal(), &messages);
@@ -322,7 +324,8 @@ impl Client {
             return match told.is_some_and(|told| signature.is(&told)) {
                 true => Ok(None),
                 false => {
-                    Err("the server does not know the password: this may be another server"
+                    Err("the server's signature is invalid: it does not know the password and may \
+                         be the wrong server"
                         .to_owned())
                 }
             };
@@ -334,11 +337,11 @@ impl Client {
             nonce.filter(|nonce| nonce.len() > self.nonce.len() && nonce.starts_with(&*self.nonce));
         let nonce = nonce.ok_or("the server's nonce does not begin with the client's")?;
         let salt =
-            salt.and_then(|salt| STANDARD.decode(salt).ok()).ok_or("the server sends no salt")?;
+            salt.and_then(|salt| STANDARD.decode(salt).ok()).ok_or("the server sent no salt")?;
         let iterations =
             iterations.and_then(|count| count.parse().ok()).filter(|n| ITERATIONS.contains(n));
         let iterations = iterations.ok_or_else(|| {
-            format!("the server asks for less than {} or too many iterations", ITERATIONS.start())
+            format!("the server requested fewer than {} or too many iterations", ITERATIONS.start())
         })?;
         let hash = self.hash;
         let salted = hash.salted_password(self.password.reveal(), &salt, iterations);

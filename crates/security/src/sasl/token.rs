@@ -32,7 +32,7 @@ pub struct TokenError(pub String);
 
 /// Keys that cannot be read.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("the keys cannot be used: {0}")]
+#[error("invalid JWKS: {0}")]
 pub struct KeysError(String);
 
 /// The provider's public keys (JWKS, RFC 7517).
@@ -61,7 +61,7 @@ impl Keys {
     pub fn parse(json: &[u8]) -> Result<Self, KeysError> {
         let keys = Self::parse_set(json)?;
         if keys.is_empty() {
-            return Err(KeysError("none is a public key for signatures".to_owned()));
+            return Err(KeysError("it contains no public signing key".to_owned()));
         }
         Ok(keys)
     }
@@ -74,8 +74,7 @@ impl Keys {
         let document: Value =
             serde_json::from_slice(json).map_err(|error| KeysError(error.to_string()))?;
         let keys = document.get("keys").and_then(Value::as_array);
-        let keys =
-            keys.ok_or_else(|| KeysError("a JSON object with keys is expected".to_owned()))?;
+        let keys = keys.ok_or_else(|| KeysError("expected a JSON object with keys".to_owned()))?;
         Ok(Self(keys.iter().take(KEYS_MAX).filter_map(Key::parse).collect()))
     }
 
@@ -108,7 +107,7 @@ impl Keys {
         let is_es512 = text("alg") == Some(es512::NAME) && !header.contains_key("crit");
         let algorithm = jsonwebtoken::decode_header(token).ok().map(|header| header.alg);
         if algorithm.is_none() && !is_es512 {
-            let why = "the token has no signature, or none by a known algorithm";
+            let why = "the token is unsigned or uses an unsupported algorithm";
             return Err(TokenError(why.to_owned()));
         }
         let id = text("kid");
@@ -127,7 +126,7 @@ impl Keys {
         });
         let name = text("alg").unwrap_or_default();
         claims.map(Claims).ok_or_else(|| {
-            TokenError(format!("no key of the provider has signed the token with {name}"))
+            TokenError(format!("the token's {name} signature matches none of the provider's keys"))
         })
     }
 }
@@ -184,16 +183,14 @@ impl Claims {
         let wrong = |what: &str| TokenError(format!("the token {what}"));
         let parts: Vec<&str> = token.split('.').collect();
         let [header, claims, ""] = parts.as_slice() else {
-            return Err(wrong(
-                "is not one without a signature, as the unsecured validator expects",
-            ));
+            return Err(wrong("is not an unsigned JWT, which the unsecured validator requires"));
         };
         let object = |part: &str| -> Option<Map<String, Value>> {
             serde_json::from_slice(&URL_SAFE_NO_PAD.decode(part).ok()?).ok()
         };
         let header = object(header).ok_or_else(|| wrong("has no header"))?;
         if header.get("alg").and_then(Value::as_str) != Some("none") {
-            return Err(wrong("names an algorithm, and has no signature"));
+            return Err(wrong("specifies an algorithm but has no signature"));
         }
         object(claims).map(Self).ok_or_else(|| wrong("has no claims"))
     }
@@ -202,7 +199,8 @@ impl Claims {
     fn time(&self, name: &str) -> Result<Option<i64>, TokenError> {
         let Some(value) = self.0.get(name) else { return Ok(None) };
         let seconds = value.as_f64().filter(|seconds| seconds.is_finite());
-        let seconds = seconds.ok_or_else(|| TokenError(format!("the claim {name} is no time")))?;
+        let seconds =
+            seconds.ok_or_else(|| TokenError(format!("the claim {name} is not a timestamp")))?;
         // `as` stays within the range of the type.
         Ok(Some((seconds * 1000.0) as i64))
     }
@@ -247,17 +245,17 @@ impl Validator {
         let wrong = |what: String| Err(TokenError(what));
         if token.len() > TOKEN_BYTES_MAX {
             return wrong(format!(
-                "the token has {} bytes, {TOKEN_BYTES_MAX} are taken",
+                "the token has {} bytes, and the limit is {TOKEN_BYTES_MAX}",
                 token.len()
             ));
         }
         let claims = if self.unsecured { Claims::unsecured(token) } else { keys.verified(token) }?;
         let Some(expires_ms) = claims.time("exp")? else {
-            return wrong("the token has no end: the claim exp is missing".to_owned());
+            return wrong("the token has no expiration time: the claim exp is missing".to_owned());
         };
         if expires_ms.saturating_add(self.skew_ms) <= now_ms {
             return wrong(format!(
-                "the token ended {} seconds ago",
+                "the token expired {} seconds ago",
                 now_ms.saturating_sub(expires_ms) / 1000
             ));
         }
@@ -274,12 +272,15 @@ impl Validator {
         if let Some(expected) = &self.audience
             && !claims.has_audience(expected)
         {
-            return wrong(format!("the token is not meant for {}", expected.join(" or ")));
+            return wrong(format!(
+                "the token's audience does not include {}",
+                expected.join(" or ")
+            ));
         }
         match claims.text(&self.user_claim) {
             Some(user) => Ok(Bearer { user: user.to_owned(), expires_ms }),
             None => {
-                wrong(format!("the token names no user: the claim {} is missing", self.user_claim))
+                wrong(format!("the token has no subject: the claim {} is missing", self.user_claim))
             }
         }
     }

@@ -116,14 +116,15 @@ impl Names {
     pub fn may_become(&self, new: &Self, allowed: Changes) -> Result<(), String> {
         if self.subject != new.subject && !allowed.subject {
             return Err(format!(
-                "its subject is {}, which was {}; ssl.allow.dn.changes=true allows that",
+                "its subject changed to {} from {}; set ssl.allow.dn.changes=true to allow this",
                 new.subject, self.subject
             ));
         }
         let gone = self.alternatives.iter().find(|name| !new.alternatives.contains(name));
         match gone.filter(|_| !allowed.alternatives) {
             Some(gone) => Err(format!(
-                "it lacks the alternative name {gone} of the old one; ssl.allow.san.changes=true allows that"
+                "it lacks the subject alternative name {gone} of the previous certificate; set \
+                 ssl.allow.san.changes=true to allow this"
             )),
             None => Ok(()),
         }

@@ -29,13 +29,13 @@ pub(super) fn read(
     if let Some(password) = password {
         let whole = [&utf16(password)[..], b"Mighty Aphrodite", body];
         if sha1(&whole)[..] != *digest {
-            return Err("the store's password is wrong, or the file is damaged".to_owned());
+            return Err("the store password is wrong, or the file is corrupt".to_owned());
         }
     }
     let mut rest = Reader(body.get(MAGIC.len()..).ok_or(CUT)?);
     let version = rest.number()?;
     if !(1..=2).contains(&version) {
-        return Err(format!("its version is {version}, and 1 and 2 are known"));
+        return Err(format!("unsupported JKS version {version}, expected 1 or 2"));
     }
     let mut store = Jks::default();
     for _ in 0..rest.number()? {
@@ -54,13 +54,13 @@ pub(super) fn read(
                 }
             }
             2 => store.trusted.push(rest.certificate(version)?),
-            _ => return Err(format!("it has an entry of the unknown kind {kind}")),
+            _ => return Err(format!("unknown JKS entry type {kind}")),
         }
     }
     Ok(store)
 }
 
-const CUT: &str = "the file is cut off";
+const CUT: &str = "the file is truncated";
 
 struct Reader<'a>(&'a [u8]);
 
@@ -105,7 +105,7 @@ fn unprotect(protected: &[u8], password: &str) -> Result<Vec<u8>, String> {
         let (hidden, check) = rest.split_at_checked(rest.len().checked_sub(SHA1_OUTPUT_LEN)?)?;
         Some((salt, hidden, check))
     });
-    let (salt, hidden, check) = parts.ok_or("a private key in it is damaged")?;
+    let (salt, hidden, check) = parts.ok_or("a private key in the store is corrupt")?;
     let password = utf16(password);
     let mut stream = sha1(&[&password, salt]);
     let mut key = Vec::with_capacity(hidden.len());

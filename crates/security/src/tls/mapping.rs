@@ -11,8 +11,8 @@ pub struct MappingRules(Vec<Rule>);
 /// A rule that cannot be read.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{rule:?} is no rule: write DEFAULT or RULE:EXPRESSION/REPLACEMENT/, with an L or a U behind it \
-     for small or capital letters{}{}", if reason.is_empty() { "" } else { ": " }, reason
+    "invalid rule {rule:?}: expected DEFAULT or RULE:EXPRESSION/REPLACEMENT/, optionally followed \
+     by L for lowercase or U for uppercase{}{}", if reason.is_empty() { "" } else { ": " }, reason
 )]
 pub struct RuleError {
     rule: String,
@@ -49,7 +49,7 @@ impl MappingRules {
             rest = match after.strip_prefix(',') {
                 Some(after) => after.trim_start(),
                 None if after.is_empty() => after,
-                None => return Err(bad(rest, "a comma is missing behind it")),
+                None => return Err(bad(rest, "a comma is missing after the rule")),
             };
         }
         Ok(Self(rules))
@@ -89,8 +89,10 @@ fn next(text: &str) -> Result<(Rule, &str), RuleError> {
         return Ok((Rule::Default, rest));
     }
     let rule = text.strip_prefix("RULE:").ok_or_else(|| bad(text, ""))?;
-    let (expression, rest) = part(rule).ok_or_else(|| bad(text, "no / ends the expression"))?;
-    let (replacement, rest) = part(rest).ok_or_else(|| bad(text, "no / ends the replacement"))?;
+    let (expression, rest) =
+        part(rule).ok_or_else(|| bad(text, "the expression has no closing /"))?;
+    let (replacement, rest) =
+        part(rest).ok_or_else(|| bad(text, "the replacement has no closing /"))?;
     let (case, rest) = match rest.chars().next() {
         Some('L') => (Case::Lower, rest.get(1..)),
         Some('U') => (Case::Upper, rest.get(1..)),

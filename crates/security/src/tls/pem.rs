@@ -20,7 +20,7 @@ pub(super) fn blocks(text: &str) -> Result<Vec<Block>, String> {
     let mut blocks = Vec::new();
     let mut rest = text;
     while let Some((_, after)) = rest.split_once("-----BEGIN ") {
-        let (label, after) = after.split_once("-----").ok_or("a BEGIN line has no end")?;
+        let (label, after) = after.split_once("-----").ok_or("a BEGIN line is not terminated")?;
         let end = format!("-----END {label}-----");
         let (body, after) = after
             .split_once(&end)

@@ -16,7 +16,7 @@ use crate::der;
 
 /// The sizes of RSA keys with which `ring` signs.
 const RSA_BITS: [usize; 3] = [2048, 3072, 4096];
-const MISMATCH: &str = "the certificate does not belong to the private key";
+const MISMATCH: &str = "the certificate does not match the private key";
 
 /// Loads a private key and checks that `certificate` holds its public key.
 pub(super) fn load(
@@ -32,8 +32,8 @@ pub(super) fn load(
                 "has an RSA key of {bits} bits, which is not supported in a key store: use 2048, \
                  3072 or 4096 bits"
             )),
-            Some(_) => format!("{MISMATCH}, or the key is damaged or has an exponent below 65537"),
-            None => format!("{MISMATCH}, or the key is damaged"),
+            Some(_) => format!("{MISMATCH}, or the key is corrupt or has an exponent below 65537"),
+            None => format!("{MISMATCH}, or the key is corrupt"),
         });
     };
     let message = b"key pair check";

@@ -94,7 +94,8 @@ impl Settings {
             Some("requested") => ClientAuth::Requested,
             Some("required") => ClientAuth::Required,
             Some(other) => {
-                let problem = format!("{other} is none of none, requested and required");
+                let problem =
+                    format!("invalid value {other}: expected none, requested or required");
                 return Err(TlsError::new("ssl.client.auth", problem));
             }
         };
@@ -144,13 +145,13 @@ impl Settings {
         let provider = self.provider()?;
         let pairs = self.keys(files.keys.as_deref())?;
         let Some(pairs) = pairs else {
-            let problem = "it is not set, and a listener with TLS needs a certificate and its key";
+            let problem = "not set, but a TLS listener requires a certificate and its private key";
             return Err(TlsError::new("ssl.keystore.location", problem));
         };
         let own = pairs.first().and_then(|pair| pair.chain.first());
         let read = own.and_then(|own| Names::of(own).zip(Lifetime::of(own)));
         let (names, lifetime) =
-            read.ok_or_else(|| self.key_store.error("the certificate does not read"))?;
+            read.ok_or_else(|| self.key_store.error("failed to parse the certificate"))?;
         let keys = self.certified(pairs)?;
         let builder = ServerConfig::builder_with_provider(provider)
             .with_protocol_versions(&self.protocols)
@@ -159,8 +160,8 @@ impl Settings {
             ClientAuth::None => builder.with_no_client_auth(),
             asked => {
                 let Some(trust) = self.trust(files.trusted.as_deref())? else {
-                    let problem = "it is not set, and ssl.client.auth asks clients for certificates, \
-                                   which are checked by it";
+                    let problem = "not set, but ssl.client.auth requires a trust store to verify client \
+                         certificates";
                     return Err(TlsError::new("ssl.truststore.location", problem));
                 };
                 let is_required = asked == ClientAuth::Required;
@@ -178,7 +179,7 @@ impl Settings {
     pub fn client(&self, files: &Files) -> Result<Arc<ClientConfig>, TlsError> {
         let provider = self.provider()?;
         let Some(trust) = self.trust(files.trusted.as_deref())? else {
-            let problem = "it is not set, and other nodes are trusted by it";
+            let problem = "not set, but a trust store is required to verify other nodes";
             return Err(TlsError::new("ssl.truststore.location", problem));
         };
         let pairs = self.keys(files.keys.as_deref())?.unwrap_or_default();
@@ -203,13 +204,13 @@ impl Settings {
         trust.check(own, above, Role::Server, now).map_err(|error| {
             let advice = match error {
                 Error::InvalidCertificate(UnknownIssuer | BadSignature) => {
-                    ": add the authority that signed it"
+                    ": add the CA that signed it"
                 }
                 _ => "",
             };
             self.trust_store.error(format!(
-                "it does not trust the certificate of {}, so that nodes with these settings would \
-                 refuse each other ({}){advice}",
+                "the trust store does not trust the certificate of {}, so nodes with these \
+                 settings would reject each other ({}){advice}",
                 self.key_store.place(),
                 rejection::message(&error)
             ))
@@ -227,7 +228,8 @@ impl Settings {
                 self.suites.contains(&name)
             });
             if provider.cipher_suites.is_empty() {
-                let problem = format!("none of them is available; these are: {all}");
+                let problem =
+                    format!("none of the cipher suites is supported; supported suites: {all}");
                 return Err(TlsError::new("ssl.cipher.suites", problem));
             }
         }
@@ -250,7 +252,8 @@ impl Settings {
                 let password = text(store.password.as_ref());
                 store::keys(file, Passwords { store: password, key: key_password }).map(supported)
             }
-            _ => Err("ssl.keystore.key and ssl.keystore.certificate.chain go together".to_owned()),
+            _ => Err("ssl.keystore.key and ssl.keystore.certificate.chain must be set together"
+                .to_owned()),
         };
         pairs.map(Some).map_err(|problem| store.error(problem))
     }
@@ -279,7 +282,7 @@ impl Settings {
             let own = chain.first().map_or(&[][..], |own| own);
             let key = private_key::load(&key, own).map_err(|why| self.key_store.error(why))?;
             if !self.protocols.contains(&&version::TLS13) && private_key::needs_tls13(&*key) {
-                let problem = "an RSASSA-PSS key needs TLSv1.3: add it to ssl.enabled.protocols";
+                let problem = "an RSASSA-PSS key requires TLSv1.3: add it to ssl.enabled.protocols";
                 return Err(self.key_store.error(problem));
             }
             keys.push(Arc::new(CertifiedKey::new(chain, key)));
@@ -311,23 +314,26 @@ impl Store {
             |name: &str, problem: String| Err(TlsError::new(format!("{prefix}.{name}"), problem));
         let has_values = store.key.is_some() || store.certificates.is_some();
         if !["PEM", "PKCS12", "JKS"].contains(&kind.as_str()) {
-            return problem("type", format!("{kind} is none of PEM, PKCS12 and JKS"));
+            return problem("type", format!("invalid type {kind}: expected PEM, PKCS12 or JKS"));
         }
         if has_values && !store.is_pem {
-            return problem("type", format!("{kind} with PEM in the settings: set it to PEM"));
+            return problem(
+                "type",
+                format!("the type is {kind}, but the settings contain inline PEM: set it to PEM"),
+            );
         }
         if has_values && store.location.is_some() {
             return problem(
                 "location",
-                "the settings hold PEM, too: remove one of both".to_owned(),
+                "the settings also contain inline PEM: remove one of the two".to_owned(),
             );
         }
         if store.is_pem && own("password").is_some() {
-            let advice = "PEM has no store password; an encrypted key has ssl.key.password";
+            let advice = "PEM has no store password; use ssl.key.password for an encrypted key";
             return problem("password", format!("remove it: {advice}"));
         }
         if is_key_store && !store.is_pem && store.location.is_some() && store.password.is_none() {
-            return problem("password", format!("it is not set, and {kind} needs one"));
+            return problem("password", format!("not set, but {kind} requires a password"));
         }
         Ok(store)
     }
@@ -409,11 +415,11 @@ fn protocols(
         match name.as_str() {
             "TLSv1.3" => versions.push(&version::TLS13),
             "TLSv1.2" => versions.push(&version::TLS12),
-            _ => warnings.push(format!("ssl.enabled.protocols: {name} is not available")),
+            _ => warnings.push(format!("ssl.enabled.protocols: {name} is not supported")),
         }
     }
     if versions.is_empty() {
-        let problem = "none of them is available: allow TLSv1.2 or TLSv1.3";
+        let problem = "none of the protocols is supported: enable TLSv1.2 or TLSv1.3";
         return Err(TlsError::new("ssl.enabled.protocols", problem));
     }
     Ok(versions)

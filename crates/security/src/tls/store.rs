@@ -56,7 +56,7 @@ pub(super) fn keys(file: &[u8], passwords: Passwords<'_>) -> Result<Vec<KeyPair>
         archive.keys.iter().filter_map(pair).collect::<Vec<_>>()
     };
     if pairs.is_empty() {
-        return Err("it holds no private key with a certificate".to_owned());
+        return Err("the store contains no private key with a certificate".to_owned());
     }
     Ok(pairs)
 }
@@ -81,7 +81,7 @@ pub(super) fn trusted(
         }
     }
     if all.is_empty() {
-        return Err("it holds no trusted certificate".to_owned());
+        return Err("the store contains no trusted certificate".to_owned());
     }
     Ok(all)
 }
@@ -111,11 +111,13 @@ fn entry_certificate(
 /// The key and the chain of a PEM text, or of two.
 pub(super) fn pem_keys(key: &str, chain: &str, password: Option<&str>) -> Result<KeyPair, String> {
     let key = pem::blocks(key)?.into_iter().find(|block| block.label.ends_with("PRIVATE KEY"));
-    let key = key.ok_or("there is no private key (BEGIN PRIVATE KEY)")?;
+    let key = key.ok_or("no private key found (BEGIN PRIVATE KEY)")?;
     if key.is_encrypted {
-        return Err("the private key is encrypted in an old way: `openssl pkcs8 -topk8` makes \
-                    a PKCS#8 key of it"
-            .to_owned());
+        return Err(
+            "the private key uses legacy encryption: convert it to PKCS#8 with `openssl pkcs8 \
+             -topk8`"
+                .to_owned(),
+        );
     }
     let key: PrivateKeyDer<'static> = match key.label.as_str() {
         "PRIVATE KEY" => PrivatePkcs8KeyDer::from(key.content).into(),
@@ -125,7 +127,7 @@ pub(super) fn pem_keys(key: &str, chain: &str, password: Option<&str>) -> Result
             let password = password.ok_or("the private key is encrypted: set ssl.key.password")?;
             PrivatePkcs8KeyDer::from(decrypt(&key.content, password)?).into()
         }
-        label => return Err(format!("a key of the kind {label} is not known")),
+        label => return Err(format!("unsupported key type {label}")),
     };
     let chain = pem_certificates(chain)?;
     // Some tools write the root first.
@@ -142,7 +144,7 @@ pub(super) fn pem_certificates(text: &str) -> Result<Vec<CertificateDer<'static>
     let certificates = blocks.filter(|block| block.label == "CERTIFICATE");
     let certificates: Vec<_> = certificates.map(|block| block.content.into()).collect();
     if certificates.is_empty() {
-        return Err("there is no certificate (BEGIN CERTIFICATE)".to_owned());
+        return Err("no certificate found (BEGIN CERTIFICATE)".to_owned());
     }
     Ok(certificates)
 }
@@ -151,21 +153,22 @@ fn pkcs12(file: &[u8], password: Option<&str>) -> Result<Pkcs12Archive, String> 
     if file.first() != Some(&der::SEQUENCE) {
         let is_pem = file.windows(b"-----BEGIN".len()).any(|part| part == b"-----BEGIN");
         return Err(if is_pem {
-            "it is a PEM file: set the store's type to PEM, and no store password".to_owned()
+            "the file is PEM: set the store type to PEM and remove the store password".to_owned()
         } else {
-            "it is neither a PKCS#12 nor a JKS key store".to_owned()
+            "the file is neither a PKCS#12 nor a JKS key store".to_owned()
         });
     }
     let Some(password) = password else {
-        let readable = unencrypted_part(file).ok_or("it does not read as PKCS#12")?;
+        let readable = unencrypted_part(file).ok_or("failed to parse the file as PKCS#12")?;
         let archive = Pkcs12Archive::from_pkcs12(&readable, "").ok();
         return archive.filter(|archive| !archive.certs.is_empty()).ok_or_else(|| {
-            "its password is not set: set ssl.truststore.password, which may be empty".to_owned()
+            "the store password is not set: set ssl.truststore.password, which may be empty"
+                .to_owned()
         });
     };
     Pkcs12Archive::from_pkcs12(file, password).map_err(|error| match error {
-        p12_keystore::error::Error::MacError(_) => "its password is wrong".to_owned(),
-        error => format!("it does not read as PKCS#12: {error}"),
+        p12_keystore::error::Error::MacError(_) => "the store password is wrong".to_owned(),
+        error => format!("failed to parse the file as PKCS#12: {error}"),
     })
 }
 
@@ -210,7 +213,7 @@ fn decrypt(encrypted: &[u8], password: &str) -> Result<Vec<u8>, String> {
     let archive = Pkcs12Archive::from_pkcs12(&store, password);
     let key = archive.ok().and_then(|archive| Some(archive.keys.first()?.key.as_der().to_vec()));
     key.ok_or_else(|| {
-        "the private key cannot be decrypted: ssl.key.password is wrong, or it is encrypted by \
+        "failed to decrypt the private key: ssl.key.password is wrong, or the encryption is \
          neither PBES2 nor PBE-SHA1-3DES"
             .to_owned()
     })
