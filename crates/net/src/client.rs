@@ -36,7 +36,7 @@ pub struct ClientOptions {
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
     /// No connection.
-    #[error("cannot connect to {address}: {error}")]
+    #[error("failed to connect to {address}: {error}")]
     Connect {
         /// `host:port` as given.
         address: String,
@@ -44,7 +44,7 @@ pub enum ClientError {
         error: io::Error,
     },
     /// The request could not be sent or the answer not received.
-    #[error("connection to {address}: {error}")]
+    #[error("connection to {address} failed: {error}")]
     Io {
         /// `host:port` as given.
         address: String,
@@ -52,7 +52,7 @@ pub enum ClientError {
         error: io::Error,
     },
     /// No answer in time.
-    #[error("no answer from {address} within {after:?}")]
+    #[error("no response from {address} within {after:?}")]
     Timeout {
         /// `host:port` as given.
         address: String,
@@ -60,7 +60,10 @@ pub enum ClientError {
         after: Duration,
     },
     /// The request or answer is larger than allowed, or its size is negative.
-    #[error("a frame of {size} bytes to or from {address}, allowed are 0 to {max}")]
+    #[error(
+        "the size of a frame to or from {address} is {size} bytes, which is not between 0 and \
+         {max}"
+    )]
     FrameSize {
         /// `host:port` as given.
         address: String,
@@ -133,7 +136,7 @@ impl Client {
         };
         let connected = timeout(options.connect_timeout, connect).await;
         let result = connected.unwrap_or_else(|_| {
-            let message = format!("no connection within {:?}", options.connect_timeout);
+            let message = format!("timed out after {:?}", options.connect_timeout);
             Err(io::Error::new(io::ErrorKind::TimedOut, message))
         });
         match result {

@@ -153,7 +153,7 @@ pub enum CloseReason {
     #[error("{0}")]
     Requested(String),
     /// The size field of a frame is not acceptable.
-    #[error("frame size {size} is not within 1 and {max}")]
+    #[error("frame size {size} is not between 1 and {max}")]
     FrameSize {
         /// The size received.
         size: i32,
@@ -161,7 +161,7 @@ pub enum CloseReason {
         max: u32,
     },
     /// The client began a frame and did not finish it in time.
-    #[error("frame of {len} bytes unfinished after {after:?}, {got} bytes received")]
+    #[error("timed out after {after:?} reading a frame of {len} bytes; received {got} bytes")]
     FrameStalled {
         /// Size of the frame, 0 if not even the size was complete.
         len: usize,
@@ -171,13 +171,16 @@ pub enum CloseReason {
         after: Duration,
     },
     /// The client accepted no byte of an answer for too long.
-    #[error("the client did not read its answers for {0:?}")]
+    #[error("the client did not read its responses for {0:?}")]
     WriteStalled(Duration),
     /// Nothing was received or sent for `connections.max.idle.ms`.
     #[error("idle for {0:?}")]
     Idle(Duration),
     /// A file ended before the end of a slice of it.
-    #[error("a file ended at {end}, {missing} bytes before the end of the slice to send")]
+    #[error(
+        "unexpected end of file at position {end}, {missing} bytes before the end of the slice to \
+         send"
+    )]
     FileTooShort {
         /// Where the file ended.
         end: u64,
@@ -185,13 +188,13 @@ pub enum CloseReason {
         missing: u64,
     },
     /// The disk failed while an answer was sent.
-    #[error("cannot read a file to send: {0}")]
+    #[error("failed to read a file for a response: {0}")]
     File(io::Error),
     /// The socket failed.
-    #[error("socket: {0}")]
+    #[error("socket error: {0}")]
     Socket(io::Error),
     /// The server is stopping.
-    #[error("the server is stopping")]
+    #[error("the server is shutting down")]
     Shutdown,
     /// The task was aborted at the end of the grace period, or panicked.
     #[error("aborted")]

@@ -431,9 +431,11 @@ impl Driver {
         let ConnectionInfo { id, peer, listener, .. } = &self.info;
         match left_out {
             Some(left_out) => {
-                tracing::warn!(id, %peer, listener = &**listener, left_out, "closing: {reason}");
+                tracing::warn!(id, %peer, listener = &**listener, left_out, "closing connection: {reason}");
             }
-            None => tracing::debug!(id, %peer, listener = &**listener, "closing: {reason}"),
+            None => {
+                tracing::debug!(id, %peer, listener = &**listener, "closing connection: {reason}")
+            }
         }
     }
 

@@ -66,13 +66,15 @@ impl Greeting {
         let until_stop = poll_fn(|cx| {
             self.waker.register(cx.waker());
             if self.shared.stopping.load(Ordering::Acquire) {
-                let stopping = io::Error::new(io::ErrorKind::Interrupted, "the server is stopping");
+                let stopping =
+                    io::Error::new(io::ErrorKind::Interrupted, "the server is shutting down");
                 return Poll::Ready(Err(stopping.into()));
             }
             shaking.as_mut().poll(cx)
         });
         tokio::time::timeout(HANDSHAKE_MAX, until_stop).await.unwrap_or_else(|_| {
-            let late = format!("the client did not finish its handshake within {HANDSHAKE_MAX:?}");
+            let late =
+                format!("the client did not complete the handshake within {HANDSHAKE_MAX:?}");
             Err(io::Error::new(io::ErrorKind::TimedOut, late).into())
         })
     }
@@ -83,8 +85,10 @@ impl Greeting {
         // Who goes away, as monitors that try the port do, is not worth a line.
         let line = matches!(error, HandshakeError::Tls(_));
         match line.then(|| self.shared.log.allow(Instant::now())).flatten() {
-            Some(left_out) => tracing::warn!(%peer, listener, left_out, "no TLS: {error}"),
-            None => tracing::debug!(%peer, listener, "no TLS: {error}"),
+            Some(left_out) => {
+                tracing::warn!(%peer, listener, left_out, "TLS handshake failed: {error}")
+            }
+            None => tracing::debug!(%peer, listener, "TLS handshake failed: {error}"),
         }
         if line {
             self.acceptor.handshake_failed(peer, &error.to_string());

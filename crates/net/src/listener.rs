@@ -80,7 +80,10 @@ impl BoundListener {
     pub fn bind(host: &str, port: u16, settings: &Settings) -> io::Result<Self> {
         Self::bind_any(host, port, settings).map_err(|error| {
             let host = if host.is_empty() { "all interfaces" } else { host };
-            io::Error::new(error.kind(), format!("cannot listen on {host}, port {port}: {error}"))
+            io::Error::new(
+                error.kind(),
+                format!("failed to listen on {host}, port {port}: {error}"),
+            )
         })
     }
 
@@ -110,7 +113,8 @@ impl BoundListener {
         let host = host.trim_start_matches('[').trim_end_matches(']');
         let addresses: Vec<SocketAddr> = (host, port).to_socket_addrs()?.collect();
         let first = addresses.iter().find(|address| address.is_ipv4()).or(addresses.first());
-        let first = first.ok_or_else(|| io::Error::other("the name has no address"))?;
+        let first =
+            first.ok_or_else(|| io::Error::other("the host name resolves to no address"))?;
         Self::bind_one(*first, settings)
     }
 

@@ -128,7 +128,7 @@ impl NetServer {
         }
         let aborted = registry.abort_all();
         if tokio::time::timeout(ABORT_WAIT, gone()).await.is_err() {
-            tracing::warn!("{} connections do not end", registry.len());
+            tracing::warn!("failed to close {} connections", registry.len());
         }
         aborted
     }
@@ -198,7 +198,7 @@ impl Accepting {
 
     fn refuse(&self, stream: TcpStream, peer: SocketAddr, why: Refusal) {
         add(&self.shared.metrics.refused, 1);
-        tracing::debug!(listener = &*self.place.name, %peer, ?why, "refused");
+        tracing::debug!(listener = &*self.place.name, %peer, ?why, "rejected a connection");
         self.acceptor.refused(peer, why);
         let Refusal::TooFast { pause } = why else { return };
         // A client that is closed at once would come again at once.
@@ -220,7 +220,11 @@ impl Accepting {
         let of_peer = [io::ErrorKind::ConnectionAborted, io::ErrorKind::ConnectionReset];
         if !of_peer.contains(&error.kind()) {
             if let Some(left_out) = self.log.allow(Instant::now()) {
-                tracing::debug!(listener = &*self.place.name, left_out, "cannot accept: {error}");
+                tracing::debug!(
+                    listener = &*self.place.name,
+                    left_out,
+                    "failed to accept a connection: {error}"
+                );
             }
             self.acceptor.failed(error);
             tokio::time::sleep(ACCEPT_PAUSE).await;

@@ -107,7 +107,9 @@ impl Transport {
     /// Why the connection has to end, once all answers are written.
     pub(crate) fn should_close(&self) -> Option<&'static str> {
         let is_used_up = self.tls.as_ref().is_some_and(|tls| tls.is_used_up());
-        is_used_up.then_some("its key has protected all it may, and TLS 1.2 cannot change it")
+        is_used_up.then_some(
+            "the session key reached its usage limit, and TLS 1.2 does not support key updates",
+        )
     }
 
     /// Ends the connection. What was written is still delivered, also if the socket is kept open by someone.

@@ -46,7 +46,7 @@ async fn a_client_that_never_reads_is_not_read_either_and_closed_in_the_end() {
         let used = running.budget.used();
         assert!(used < 1 << 20, "{used} bytes of frames are kept for a client that does not read");
     }
-    assert_eq!(log.wait_closed(1).await, ["the client did not read its answers for 300ms"]);
+    assert_eq!(log.wait_closed(1).await, ["the client did not read its responses for 300ms"]);
     let sent = flood.await.unwrap();
     // What the kernel buffers on both sides, the outbox, and nothing more.
     assert!(sent < 16 << 20, "the client could send {sent} bytes");
@@ -139,9 +139,12 @@ async fn a_stalled_frame_is_dropped_at_its_deadline_and_its_memory_given_back() 
     };
     let (running, log) = start_echo(settings);
     let starts: [(&[u8], &str); 3] = [
-        (&[0, 0], "frame of 0 bytes unfinished after 50ms, 2 bytes received"),
-        (&[0, 0, 0, 9, 1], "frame of 9 bytes unfinished after 50ms, 1 bytes received"),
-        (&[0, 9, 0, 0, 1, 2], "frame of 589824 bytes unfinished after 50ms, 2 bytes received"),
+        (&[0, 0], "timed out after 50ms reading a frame of 0 bytes; received 2 bytes"),
+        (&[0, 0, 0, 9, 1], "timed out after 50ms reading a frame of 9 bytes; received 1 bytes"),
+        (
+            &[0, 9, 0, 0, 1, 2],
+            "timed out after 50ms reading a frame of 589824 bytes; received 2 bytes",
+        ),
     ];
     for (i, (start, want)) in starts.into_iter().enumerate() {
         let mut stream = connect(running.address).await;
@@ -215,7 +218,7 @@ async fn a_stalled_frame_yields_an_exhausted_budget_and_delays_no_small_frame() 
     assert!(log.closed.lock().is_empty());
     send(&mut other, &large).await;
     receive(&mut other).await;
-    assert!(log.wait_closed(1).await[0].contains("unfinished after 5s"));
+    assert!(log.wait_closed(1).await[0].contains("timed out after 5s reading a frame"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

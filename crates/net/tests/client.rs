@@ -50,9 +50,14 @@ async fn failures_name_the_peer_and_the_limit() {
     };
     let address = format!("127.0.0.1:{port}");
     for (request, want) in [
-        ("large", format!("a frame of 101 bytes to or from {address}, allowed are 0 to 100")),
-        ("silence", format!("no answer from {address} within 100ms")),
-        ("close", format!("connection to {address}: ")),
+        (
+            "large",
+            format!(
+                "the size of a frame to or from {address} is 101 bytes, which is not between 0 and 100"
+            ),
+        ),
+        ("silence", format!("no response from {address} within 100ms")),
+        ("close", format!("connection to {address} failed: ")),
     ] {
         let mut client = Client::connect("127.0.0.1", port, options.clone()).await.unwrap();
         let error = client.request(request.as_bytes()).await.unwrap_err().to_string();

@@ -155,7 +155,7 @@ async fn a_small_slice_truncated_while_it_is_read_is_not_sent() {
     send(&mut stream, &request(&[(10, 100)])).await;
     let got = receive_all(&mut stream).await;
     assert!(!got.contains(&7), "no byte of the slice: {got:?}");
-    assert_eq!(log.wait_closed(1).await, ["cannot read a file to send: truncated"]);
+    assert_eq!(log.wait_closed(1).await, ["failed to read a file for a response: truncated"]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -169,7 +169,9 @@ async fn a_file_shorter_than_its_slice_closes_the_connection() {
         let mut want_all = want;
         want_all.extend((FILE_BYTES - 10..FILE_BYTES).map(byte_at));
         assert_eq!(receive_all(&mut stream).await, want_all, "no byte that is not the file's");
-        let reason = format!("a file ended at {end}, 1 bytes before the end of the slice to send");
+        let reason = format!(
+            "unexpected end of file at position {end}, 1 bytes before the end of the slice to send"
+        );
         assert_eq!(log.wait_closed(1).await, [reason]);
     }
 }

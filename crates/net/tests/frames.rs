@@ -82,7 +82,7 @@ async fn a_bad_size_closes_the_connection_after_the_answers_before_it() {
         send(&mut stream, &size.to_be_bytes()).await;
         assert_eq!(receive_all(&mut stream).await, b"", "size {size}");
         let reasons = log.wait_closed(i + 1).await;
-        assert_eq!(reasons[i], format!("frame size {size} is not within 1 and 1000"));
+        assert_eq!(reasons[i], format!("frame size {size} is not between 1 and 1000"));
     }
     assert_eq!(running.metrics.read().bad_frames, 5);
 }

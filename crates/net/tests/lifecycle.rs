@@ -229,7 +229,7 @@ async fn stopping_writes_what_is_ready_and_refuses_the_rest() {
     assert_eq!(receive_all(&mut ready).await.len(), 3_000_004);
     assert_eq!(receive_all(&mut parked).await, b"");
     assert_eq!(stopping.await.unwrap(), 0, "none had to be aborted");
-    assert_eq!(log.wait_closed(2).await, ["the server is stopping"; 2]);
+    assert_eq!(log.wait_closed(2).await, ["the server is shutting down"; 2]);
     assert!(TcpStream::connect(running.address).await.is_err(), "the port is closed");
 }
 

@@ -59,7 +59,7 @@ fn failures_to_bind_name_host_and_port() {
     let port = taken.local_addr().port();
     for host in ["127.0.0.1", "localhost", "does-not-exist.invalid", "192.0.2.1"] {
         let error = BoundListener::bind(host, port, &settings).unwrap_err().to_string();
-        let start = format!("cannot listen on {host}, port {port}: ");
+        let start = format!("failed to listen on {host}, port {port}: ");
         assert!(error.starts_with(&start) && error.len() > start.len(), "{error}");
     }
 }

@@ -195,7 +195,7 @@ async fn files_arrive_whole_between_other_bytes() {
         }
         // A file that ends too early ends the connection, and not with other bytes.
         assert!(client.request(&(LEN as u64).to_be_bytes()).await.is_err());
-        assert!(log.wait_closed(1).await[0].contains("a file ended at"));
+        assert!(log.wait_closed(1).await[0].contains("unexpected end of file at"));
     }
 }
 

@@ -41,19 +41,19 @@ fn explained(error: &rustls::Error) -> String {
     };
     let why = match error {
         Error::InvalidMessage(InvalidMessage::InvalidContentType) => {
-            "the client does not speak TLS: set its security.protocol to SSL or SASL_SSL"
+            "the client does not use TLS; set its security.protocol to SSL or SASL_SSL"
         }
         Error::AlertReceived(
             Alert::UnknownCA | Alert::CertificateUnknown | Alert::BadCertificate,
-        ) => "the client does not trust this node's certificate: check its trust store",
+        ) => "the client does not trust this node's certificate; check its truststore",
         Error::NoCertificatesPresented => {
-            "the client shows no certificate, and ssl.client.auth=required"
+            "the client presented no certificate, but ssl.client.auth=required"
         }
         Error::InvalidCertificate(_) => {
-            "the client's certificate is not trusted: see ssl.truststore.location"
+            "the client's certificate is not trusted; check ssl.truststore.location"
         }
         Error::PeerIncompatible(PeerIncompatible::NoCipherSuitesInCommon) => {
-            "the client knows none of the cipher suites that are allowed here"
+            "the client supports none of the enabled cipher suites"
         }
         _ => return error.to_string(),
     };
