@@ -197,7 +197,7 @@ def a_new_key_comes_into_force_and_old_tickets_hold():
     held = settings("")
     expect(ottla("topic", "list", *held).returncode, 0, "before")
     REALM.new_key(SERVICE)
-    until("the new key", lambda: "keys for Kerberos tickets were read" in NODE.log_tail() or NODE.kind == "kafka")
+    until("the new key", lambda: "loaded the Kerberos keytab" in NODE.log_tail() or NODE.kind == "kafka")
     expect(ottla("topic", "list", *held).returncode, 0, "with a ticket of before")
     clients.produce("go", NODE.login_address, records(topic))
 

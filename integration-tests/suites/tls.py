@@ -296,7 +296,7 @@ def what_cannot_be_honoured_does_not_start():
     needs_ottla()
     for settings, sentence in (
         ({"ssl.keystore.password": "wrong"}, f"ssl.keystore.location={FILES / 'server.p12'}: its password is wrong"),
-        ({"ssl.keystore.location": "/missing"}, "ssl.keystore.location=/missing: it cannot be read"),
+        ({"ssl.keystore.location": "/missing"}, "ssl.keystore.location=/missing: failed to read the file"),
         ({"listener.name.open.ssl.client.auth": "required", "ssl.truststore.location": ""}, "ssl.truststore.location"),
         ({"ssl.principal.mapping.rules": "RULE:x"}, "ssl.principal.mapping.rules"),
     ):

@@ -239,7 +239,7 @@ fn denials_are_logged_as_such_and_hidden_names_stay_hidden() {
     }
     std::fs::write(node.home.join("root"), "sasl.username=root\nsasl.password=pw\n").unwrap();
     let doctor = ["doctor", "--admin", &node.admin, "--data-dir", "data"];
-    assert!(node.run(&doctor, "").out.contains("the node reports the trouble \"denied\""));
+    assert!(node.run(&doctor, "").out.contains("the node reports the health issue \"denied\""));
     assert!(node.run(&[&doctor[..], &["-C", "root"]].concat(), "").out.contains("User:alice"));
 }
 

@@ -129,7 +129,7 @@ impl Drop for Node {
 fn start_formats_only_a_controller_that_names_no_other_node() {
     let [mut node, other, _] = Node::three("start-format");
     for servers in [other.controller.clone(), format!("{},{}", node.controller, other.controller)] {
-        node.with_config(&servers, "start --format").is_rejected("names other nodes");
+        node.with_config(&servers, "start --format").is_rejected("lists other nodes");
     }
     let alias = node.controller.replace("127.0.0.1", "localhost");
     node.with_config(&alias, "start --format").serves();
@@ -205,7 +205,7 @@ fn quorum_variables_that_cannot_be_followed_stop_the_start() {
     for (servers, variable, reason) in [
         ("", "IS_DYNAMIC_QUORUM=yes", "true or false"),
         ("", "IS_DYNAMIC_QUORUM=true", "name its controllers"),
-        (&own, "IS_DYNAMIC_QUORUM=true", "names no other node"),
+        (&own, "IS_DYNAMIC_QUORUM=true", "lists no other node"),
         ("", "KAFKA_INITIAL_CONTROLLERS=0", "set by KAFKA_INITIAL_CONTROLLERS"),
         ("", &missing, "cannot be read"),
     ] {

@@ -218,7 +218,7 @@ impl Node {
         let mut panics = Vec::new();
         loop {
             match self.log.recv_timeout(HANGS) {
-                Ok(line) if line.contains("panicked") || line.contains("defect") => {
+                Ok(line) if line.contains("panicked") || line.contains("internal error") => {
                     panics.push(line)
                 }
                 Ok(_) => {}

@@ -78,12 +78,12 @@ impl Acceptor for BrokerAcceptor {
         let ip = peer.ip().to_canonical();
         let reason = match why {
             Refusal::PerIp { limit } => format!(
-                "connections of {ip} are refused: it has {limit} open, which is \
-                 max.connections.per.ip (or its override). Look for clients that do not close theirs"
+                "rejecting connections from {ip}: it has {limit} open, the limit set by \
+                 max.connections.per.ip or its override. Check for clients that leak connections"
             ),
             Refusal::TooFast { .. } => format!(
-                "connections of {ip} are refused: it opens them faster than its quota \
-                 connection_creation_rate allows. Look for clients that connect for every message"
+                "rejecting connections from {ip}: it exceeds its connection_creation_rate quota. \
+                 Check for clients that reconnect for every message"
             ),
             Refusal::Stopping => return,
         };
@@ -97,8 +97,8 @@ impl Acceptor for BrokerAcceptor {
     fn full(&self) {
         let listener = &self.listener.name;
         let reason = format!(
-            "no connection is accepted on listener {listener} until one is closed: max.connections is \
-             reached, or half of the descriptors that the process may open (`ulimit -n`)"
+            "listener {listener} accepts no new connections until one closes: open connections \
+             have reached max.connections or half of the open file limit (`ulimit -n`)"
         );
         self.broker.connections_refused(listener, &reason);
     }
@@ -127,9 +127,9 @@ impl BrokerAcceptor {
         let (Some(users), Some(certificate)) = (&self.users, &info.certificate) else {
             return Ok(ottla_broker::ANONYMOUS.into());
         };
-        let names = Names::of(certificate).ok_or("the client's certificate does not read")?;
+        let names = Names::of(certificate).ok_or("failed to parse the client's certificate")?;
         let user = users.user(&names.subject).ok_or_else(|| {
-            format!("no rule of ssl.principal.mapping.rules matches {}", names.subject)
+            format!("no rule in ssl.principal.mapping.rules matches {}", names.subject)
         })?;
         Ok(ottla_security::principal::user(&user).into())
     }
@@ -157,7 +157,7 @@ impl ottla_net::Connection for Unknown {
     }
 
     fn closed(&mut self, _: &CloseReason) {
-        tracing::info!("a client was closed: {}", self.0);
+        tracing::info!("closed a client connection: {}", self.0);
     }
 }
 

@@ -72,8 +72,8 @@ pub(crate) fn start(
             if error.kind() == ErrorKind::AddrInUse && !config.is_set("ottla.admin.listener") =>
         {
             tracing::warn!(
-                "no health checks and metrics over HTTP: {address} is in use; set \
-                 ottla.admin.listener to another address, or to nothing"
+                "HTTP health checks and metrics are disabled: {address} is in use; set \
+                 ottla.admin.listener to another address, or to an empty value"
             );
             return Ok(None);
         }
@@ -92,7 +92,7 @@ pub(crate) fn start(
     let builder = thread::Builder::new().name("ottla-admin".to_owned()).stack_size(1 << 20);
     let serve = move || {
         if let Err(error) = run(socket, router, limits, stopped) {
-            tracing::error!("the admin listener ended: {error}");
+            tracing::error!("the admin listener failed: {error}");
         }
     };
     builder.spawn(serve).map_err(StartError::system("start threads"))?;
@@ -122,7 +122,7 @@ fn run(
 fn routes(pages: Pages) -> Router {
     let console = pages.console.routes();
     let alive = || get(async || "alive\n");
-    let lost = async || (StatusCode::NOT_FOUND, "no such page; / is the console\n");
+    let lost = async || (StatusCode::NOT_FOUND, "page not found; the console is at /\n");
     Router::new()
         .route("/livez", alive())
         .route("/live", alive())
@@ -149,7 +149,8 @@ impl Pages {
         for trouble in troubles.iter_mut().filter(|trouble| is_redacted && is_private(trouble)) {
             trouble.subject.clear();
             trouble.sentence = format!(
-                "the node reports the trouble \"{}\"; the details are in its log, and in the console after a login",
+                "the node reports the health issue \"{}\"; for details, see its log or log in to \
+                 the console",
                 trouble.cause.name()
             );
         }

@@ -25,9 +25,9 @@ impl Descriptors {
         let segment = u64::try_from(config.get(keys::LOG_SEGMENT_BYTES)).unwrap_or(0);
         if let Some(limit) = getrlimit(Resource::Fsize).current.filter(|&limit| limit < segment) {
             tracing::warn!(
-                "the process may write files of up to {limit} bytes (ulimit -f, LimitFSIZE=), and \
-                 log.segment.bytes is {segment}: a partition refuses records when its segment has \
-                 that size; raise the limit, or lower log.segment.bytes"
+                "the file size limit of {limit} bytes (ulimit -f, LimitFSIZE=) is below \
+                 log.segment.bytes={segment}, so a partition rejects records once its segment \
+                 reaches the limit; raise the limit, or lower log.segment.bytes"
             );
         }
         shares
@@ -67,7 +67,7 @@ fn raise() -> u64 {
     let now = match setrlimit(Resource::Nofile, limit) {
         Ok(()) => limit.current,
         Err(error) => {
-            tracing::debug!("the limit of open files stays {soft:?}: {error}");
+            tracing::debug!("failed to raise the open file limit from {soft:?}: {error}");
             soft
         }
     };

@@ -247,7 +247,10 @@ impl Disk for RealDisk {
             // This file system has no locks: nobody can hold one.
             Err(error) if is_missing(error) => {
                 let path = path.display();
-                tracing::warn!("{path}: {error}; start no second node on this directory");
+                tracing::warn!(
+                    "failed to lock {path}: {error}; make sure that no other node uses this \
+                     directory"
+                );
                 Ok(Box::new(file))
             }
             // POSIX leaves it open which of the two says "held by another process".

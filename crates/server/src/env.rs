@@ -215,7 +215,9 @@ pub(crate) fn random_bytes<const N: usize>() -> [u8; N] {
             Ok(count) => filled += count,
             Err(rustix::io::Errno::INTR) => {}
             // Ids that are not unique would mix up directories and producers.
-            Err(error) => die(&format!("the system gives no random numbers: {error}")),
+            Err(error) => {
+                die(&format!("failed to get random bytes from the operating system: {error}"))
+            }
         }
     }
     bytes

@@ -10,7 +10,7 @@ use ottla_storage::dirs::DirsError;
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// The configuration file cannot be read.
-    #[error("cannot read {path}: {error}; name the configuration file with --config", path = path.display())]
+    #[error("failed to read {path}: {error}; specify the configuration file with --config", path = path.display())]
     ConfigFile {
         /// The file.
         path: PathBuf,
@@ -26,18 +26,18 @@ pub enum StartError {
         error: ConfigError,
     },
     /// There is no place for data by default.
-    #[error("HOME is not set, so there is no default place for data; name one with --data-dir")]
+    #[error("HOME is not set, so there is no default data directory; specify one with --data-dir")]
     NoDataDir,
     /// A path that configuration cannot carry.
-    #[error("{0:?} is not UTF-8; choose another path")]
+    #[error("{0:?} is not valid UTF-8; choose another path")]
     PathNotText(PathBuf),
     /// A data directory.
     #[error(transparent)]
     Dirs(#[from] DirsError),
     /// A directory that is not formatted, with a configuration file.
     #[error(
-        "{path} is not formatted: it holds no meta.properties. Run `{command}` once for a new node, \
-         or mount the right disk there",
+        "{path} is not formatted: it has no meta.properties. For a new node, run `{command}` once; \
+         otherwise mount the correct volume there",
         path = path.display()
     )]
     Unformatted {
@@ -72,7 +72,7 @@ pub enum StartError {
     #[error("{0}")]
     Tls(String),
     /// Threads, signals.
-    #[error("cannot {what}: {error}")]
+    #[error("failed to {what}: {error}")]
     System {
         /// What was tried.
         what: &'static str,
@@ -106,13 +106,13 @@ impl StartError {
 /// What to do about an address that cannot be listened on.
 fn advice(error: &io::Error) -> &'static str {
     match error.kind() {
-        io::ErrorKind::AddrInUse => {
-            "; another program listens there: stop it, or choose another port"
-        }
+        io::ErrorKind::AddrInUse => "; stop the process that uses the port, or choose another port",
         io::ErrorKind::AddrNotAvailable => {
-            "; this machine does not have that address: name one of its own, or none for all"
+            "; use an address of this host, or omit the host to listen on all interfaces"
         }
-        io::ErrorKind::PermissionDenied => "; ports below 1024 are the administrator's",
+        io::ErrorKind::PermissionDenied => {
+            "; ports below 1024 require root or CAP_NET_BIND_SERVICE"
+        }
         _ => "",
     }
 }

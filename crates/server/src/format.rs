@@ -83,8 +83,8 @@ pub(crate) fn check_is_dir(path: &Path) -> Result<(), StartError> {
     if path.is_dir() || !path.exists() {
         return Ok(());
     }
-    let sentence = "which is no directory: name one for the data";
-    Err(StartError::Format(format!("log.dirs has {}, {sentence}", path.display())))
+    let sentence = "which is not a directory; specify a directory";
+    Err(StartError::Format(format!("log.dirs contains {}, {sentence}", path.display())))
 }
 
 /// The command that formats what is not formatted of a node's directories.
@@ -154,15 +154,22 @@ fn first_voters(
     let voters = match &format.voters {
         FirstVoters::Standalone | FirstVoters::Initial(_) if is_fixed => {
             return fail(
-                "--standalone and --initial-controllers are for a quorum that can change, but controller.quorum.voters is set; remove it and set controller.quorum.bootstrap.servers",
+                "--standalone and --initial-controllers require a dynamic quorum, but \
+                 controller.quorum.voters is set; remove it and set \
+                 controller.quorum.bootstrap.servers",
             );
         }
         FirstVoters::Standalone if !config.is_controller() => {
-            return fail("--standalone is for a controller, but process.roles names none");
+            return fail(
+                "--standalone requires a controller, but process.roles does not include controller",
+            );
         }
         FirstVoters::Configured if !is_fixed && config.is_controller() => {
             return fail(
-                "this node is a controller and controller.quorum.voters is not set: say --standalone if it is the first of its cluster, --initial-controllers if it is one of several, or --no-initial-controllers if it joins others",
+                "this node is a controller and controller.quorum.voters is not set; specify \
+                 --standalone if it is the first controller of its cluster, --initial-controllers \
+                 if it is one of several, or --no-initial-controllers if it joins an existing \
+                 quorum",
             );
         }
         FirstVoters::Configured | FirstVoters::Others => (!is_fixed).then(VoterSet::default),
@@ -176,10 +183,12 @@ fn first_voters(
     let level = format.levels.iter().find(|(name, _)| name == KRAFT_VERSION);
     match (level, &voters) {
         (Some((_, 0)), Some(_)) => fail(
-            "kraft.version 0 is for fixed voters, but controller.quorum.voters is not set; leave the feature out",
+            "kraft.version 0 requires a static quorum, but controller.quorum.voters is not set; \
+             omit the feature",
         ),
         (Some((_, 1..)), None) => fail(
-            "kraft.version 1 is for a quorum that can change, but controller.quorum.voters is set; remove one of the two",
+            "kraft.version 1 requires a dynamic quorum, but controller.quorum.voters is set; \
+             remove one of the two",
         ),
         _ => Ok(voters),
     }
@@ -192,7 +201,7 @@ fn bootstrap(format: &Format, voters: Option<&VoterSet>) -> Result<Vec<u8>, Star
     let version = levels.iter().find(|(name, _)| *name == METADATA_VERSION);
     let version = version.map_or(MetadataVersion::LATEST, |(_, level)| MetadataVersion(*level));
     if !format.credentials.is_empty() && !version.has_scram() {
-        let sentence = "--add-scram needs metadata.version 3.5-IV2 or later";
+        let sentence = "--add-scram requires metadata.version 3.5-IV2 or later";
         return Err(StartError::Format(sentence.to_owned()));
     }
     let mut records = format_records(&levels);
@@ -231,7 +240,7 @@ fn standalone_voter(
     });
     let endpoints: Vec<_> = endpoints.collect();
     if endpoints.is_empty() || endpoints.iter().any(|endpoint| endpoint.port == 0) {
-        let sentence = "--standalone needs a controller listener with a fixed port in listeners";
+        let sentence = "--standalone requires a controller listener with a fixed port in listeners";
         return Err(StartError::Format(sentence.to_owned()));
     }
     let key = ReplicaKey { id: BrokerId(config.node_id()), directory_id };

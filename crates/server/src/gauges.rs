@@ -23,7 +23,7 @@ pub(crate) fn render(page: &mut Page, broker: &Broker) {
 
 fn build(page: &mut Page) {
     const NAME: &str = "ottla_build_info";
-    page.head(NAME, "gauge", "1, with the version that runs.");
+    page.head(NAME, "gauge", "Always 1; the label holds the running version.");
     page.sample(NAME, &[("version", env!("CARGO_PKG_VERSION"))], 1);
 }
 
@@ -35,11 +35,11 @@ fn troubles(page: &mut Page, broker: &Broker) {
         *cases += trouble.count;
     }
     let (current, cases) = ("ottla_troubles", "ottla_trouble_cases");
-    page.head(current, "gauge", "What does not work now, by cause; /readyz says it in words.");
+    page.head(current, "gauge", "Active health issues, by cause; /readyz describes them.");
     for (cause, (subjects, _)) in &causes {
         page.sample(current, &[("cause", cause)], subjects);
     }
-    page.head(cases, "gauge", "How often clients met it since it began.");
+    page.head(cases, "gauge", "Occurrences of the active health issues, by cause.");
     for (cause, (_, count)) in &causes {
         page.sample(cases, &[("cause", cause)], count);
     }
@@ -48,11 +48,11 @@ fn troubles(page: &mut Page, broker: &Broker) {
 fn disks(page: &mut Page, broker: &Broker) {
     let spaces = broker.spaces();
     let (free, size) = ("ottla_log_directory_free_bytes", "ottla_log_directory_size_bytes");
-    page.head(free, "gauge", "What can still be written to the file system of a log directory.");
+    page.head(free, "gauge", "Available disk space of a log directory, in bytes.");
     for space in &spaces {
         page.sample(free, &[("directory", &space.path.display().to_string())], space.available);
     }
-    page.head(size, "gauge", "Size of that file system.");
+    page.head(size, "gauge", "Size of the file system of a log directory, in bytes.");
     for space in &spaces {
         page.sample(size, &[("directory", &space.path.display().to_string())], space.total);
     }
@@ -61,7 +61,7 @@ fn disks(page: &mut Page, broker: &Broker) {
 fn logs(page: &mut Page, broker: &Broker) {
     let partitions = broker.partitions.all();
     let left_out = partitions.len().saturating_sub(SERIES_MAX);
-    let help = "Partitions whose log is not shown by name, because there are too many.";
+    let help = "Partitions omitted from per-partition metrics by the series limit.";
     page.one(("ottla_partitions_not_shown", "gauge", help), left_out);
     let look = |partition: &std::sync::Arc<Partition>| {
         let log = partition.with_log(None, |log, offsets| {
@@ -71,9 +71,9 @@ fn logs(page: &mut Page, broker: &Broker) {
     };
     let logs: Vec<_> = partitions.iter().take(SERIES_MAX).filter_map(look).collect();
     for (at, name, help) in [
-        (0, "kafka_log_log_size", "Bytes of a partition's log."),
-        (1, "kafka_log_log_logstartoffset", "Its first offset."),
-        (2, "kafka_log_log_logendoffset", "The offset of its next record."),
+        (0, "kafka_log_log_size", "Size of a partition's log, in bytes."),
+        (1, "kafka_log_log_logstartoffset", "Log start offset of a partition."),
+        (2, "kafka_log_log_logendoffset", "Log end offset of a partition."),
     ] {
         page.head(name, "gauge", help);
         for (topic, partition, values) in &logs {
@@ -89,7 +89,7 @@ fn groups(page: &mut Page, broker: &Broker) {
         shard.into_iter().for_each(|(state, count)| *states.entry(state).or_default() += count);
     }
     let name = "ottla_groups";
-    page.head(name, "gauge", "Groups coordinated here, by state.");
+    page.head(name, "gauge", "Groups that this broker coordinates, by state.");
     for (state, count) in states {
         page.sample(name, &[("state", state)], count);
     }
@@ -120,13 +120,17 @@ fn groups(page: &mut Page, broker: &Broker) {
     };
     let lags: Vec<_> = positions.into_iter().filter_map(lag).collect();
     let name = "kafka_consumergroup_lag";
-    page.head(name, "gauge", "Records of a partition that a group has not committed yet.");
+    page.head(name, "gauge", "Consumer lag of a group on a partition, in records.");
     for (group, topic, index, lag, _) in &lags {
         let labels = [("consumergroup", &**group), ("topic", &**topic), ("partition", &**index)];
         page.sample(name, &labels, lag);
     }
     let name = "kafka_consumergroup_lag_seconds";
-    page.head(name, "gauge", "How long ago the first of these was written.");
+    page.head(
+        name,
+        "gauge",
+        "Age of the oldest record that a group has not committed, in seconds.",
+    );
     let now = broker.env().now().wall;
     for (group, topic, index, lag, written) in &lags {
         let age = written.map(|written| now.0.saturating_sub(written.0).max(0) as f64 / 1000.0);

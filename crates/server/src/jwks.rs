@@ -56,8 +56,8 @@ impl Jwks {
             failures += 1;
             let Some(left) = self.backoff.max().checked_sub(started.elapsed()) else {
                 return Err(format!(
-                    "no client could authenticate with a bearer token: {error}. Check \
-                     sasl.oauthbearer.jwks.endpoint.url, or raise \
+                    "failed to load the keys for bearer tokens, so no client could authenticate \
+                     with one: {error}. Check sasl.oauthbearer.jwks.endpoint.url, or raise \
                      sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms to wait longer"
                 ));
             };
@@ -95,7 +95,7 @@ impl Jwks {
                 Ok(()) => failures = 0,
                 Err(error) => {
                     if failures == 0 {
-                        tracing::warn!("cannot refresh the keys for bearer tokens: {error}");
+                        tracing::warn!("failed to refresh the keys for bearer tokens: {error}");
                     }
                     failures = failures.saturating_add(1);
                 }

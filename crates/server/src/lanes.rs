@@ -195,7 +195,7 @@ impl Worker {
         match builder.spawn(move || shared.run(&broker)) {
             Ok(thread) => state.thread = Some(thread),
             // Acknowledgements would wait for ever: better the next start.
-            Err(error) => die(&format!("a thread cannot be started: {error}")),
+            Err(error) => die(&format!("failed to start a thread: {error}")),
         }
     }
 }
@@ -225,13 +225,13 @@ impl Shared {
 fn run(broker: &Broker, job: Job) {
     let what = format!("{job:?}");
     if catch_unwind(AssertUnwindSafe(|| broker.run(job))).is_err() {
-        die(&format!("a defect in this program ended the job \"{what}\""));
+        die(&format!("internal error in the job \"{what}\""));
     }
 }
 
 /// Ends the process: what is in memory may no longer agree with the disk, and going on could
 /// acknowledge what is lost. The next start recovers from the disk.
 pub(crate) fn die(why: &str) -> ! {
-    tracing::error!("{why}; the process ends, because its state may be inconsistent");
+    tracing::error!("{why}; exiting because the in-memory state may be inconsistent");
     std::process::exit(70)
 }

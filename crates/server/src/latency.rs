@@ -38,17 +38,17 @@ type Part = fn(&Latencies) -> &Times;
 const FAMILIES: [(&str, &str, Part); 3] = [
     (
         "kafka_network_requestmetrics_totaltimems",
-        "From the beginning of a request until its answer is ready, in milliseconds.",
+        "Time from the start of a request until its response is ready, in milliseconds.",
         |latency| &latency.total,
     ),
     (
         "kafka_network_requestmetrics_localtimems",
-        "In the request's handler, in milliseconds.",
+        "Time spent in the request handler, in milliseconds.",
         |latency| &latency.local,
     ),
     (
         "kafka_network_requestmetrics_remotetimems",
-        "Waiting for replicas, records, the controller or a deadline, in milliseconds.",
+        "Time spent waiting for replicas, records, the controller or a timeout, in milliseconds.",
         |latency| &latency.remote,
     ),
 ];
@@ -70,7 +70,11 @@ pub(crate) fn render(page: &mut Page, broker: &Broker, recent: &mut Recent) {
         }
     }
     recent.remember(read, broker.env().monotonic());
-    page.head(SECONDS, "histogram", "From the beginning of a request until its answer is ready.");
+    page.head(
+        SECONDS,
+        "histogram",
+        "Time from the start of a request until its response is ready, in seconds.",
+    );
     for (request, latency) in &latencies {
         histogram(page, request, &latency.total);
     }

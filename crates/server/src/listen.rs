@@ -196,7 +196,8 @@ fn per_ip_overrides(config: &BrokerConfig) -> BTreeMap<IpAddr, u32> {
                 per_ip_overrides.insert(ip, count);
             }
             _ => tracing::warn!(
-                "max.connections.per.ip.overrides: {pair} is ignored; write the host as an address"
+                "ignoring {pair} in max.connections.per.ip.overrides; specify the host as an IP \
+                 address"
             ),
         }
     }

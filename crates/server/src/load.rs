@@ -178,7 +178,7 @@ fn paths_in_java(file: &Decoded) -> Result<Vec<(String, String, Warning)>, Confi
         let used = |(ours, javas)| if holds_more(javas, ours) { javas } else { ours };
         let used = pairs.map(used).collect::<Vec<_>>().join(",");
         let warning = format!(
-            "{}={} is UTF-8, which Kafka reads as {}; {used} is used",
+            "{}={} is UTF-8, which Kafka reads as {}; using {used}",
             ours.key, ours.value, javas.value
         );
         readings.push((ours.key, used, Warning(warning)));

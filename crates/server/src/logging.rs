@@ -36,7 +36,7 @@ pub(crate) fn init(config: &BrokerConfig) {
 
 /// What the levels of a configuration let through.
 fn filter(levels: &str) -> Result<Targets, String> {
-    let directives = log_directives(levels).ok_or("there is no such level")?;
+    let directives = log_directives(levels).ok_or("unknown log level")?;
     directives.parse::<Targets>().map_err(|error| error.to_string())
 }
 
@@ -53,9 +53,11 @@ fn has_colours() -> bool {
 pub(crate) fn set_levels(directives: &str) {
     let filter = match filter(directives) {
         Ok(filter) => filter,
-        Err(error) => return tracing::warn!("log levels {directives:?} are not used: {error}"),
+        Err(error) => {
+            return tracing::warn!("failed to set the log levels {directives:?}: {error}");
+        }
     };
     if let Some(Err(error)) = FILTER.get().map(|handle| handle.reload(filter)) {
-        tracing::warn!("log levels {directives:?} are not used: {error}");
+        tracing::warn!("failed to set the log levels {directives:?}: {error}");
     }
 }

@@ -81,11 +81,11 @@ fn requests(page: &mut Page, broker: &Broker) {
     let replicated = &metrics.replication_bytes_out;
     let topics = topics(broker);
     for (index, (name, help, counter)) in [
-        ("messagesin", "Records appended for producers.", &metrics.messages_in),
-        ("bytesin", "Bytes appended for producers.", &metrics.bytes_in),
+        ("messagesin", "Records appended by producers.", &metrics.messages_in),
+        ("bytesin", "Bytes appended by producers.", &metrics.bytes_in),
         ("bytesout", "Bytes of records in fetch responses to clients.", &metrics.bytes_out),
-        ("failedproducerequests", "Batches refused.", &metrics.failed_produce),
-        ("failedfetchrequests", "Partitions that could not be read.", &metrics.failed_fetch),
+        ("failedproducerequests", "Produced batches that were rejected.", &metrics.failed_produce),
+        ("failedfetchrequests", "Partition fetches that failed.", &metrics.failed_fetch),
         ("replicationbytesout", "Bytes of records that replicas fetched.", replicated),
     ]
     .into_iter()
@@ -103,12 +103,15 @@ fn requests(page: &mut Page, broker: &Broker) {
     page.head(
         name,
         "counter",
-        "Records that members of share groups acknowledged, by what they said.",
+        "Records that share group members acknowledged, by acknowledgement type.",
     );
     for (kind, counter) in ["accept", "release", "reject"].iter().zip(&metrics.acknowledged) {
         page.sample(name, &[("ackType", kind)], counter.get());
     }
-    let batches = ["Batches for dead-letter topics.", "Times that one was not taken."];
+    let batches = [
+        "Produce requests to dead-letter topics.",
+        "Failed produce requests to dead-letter topics.",
+    ];
     for ((name, help), counter) in
         ["total", "failed"].iter().zip(batches).zip(&metrics.dead_letter_batches)
     {
@@ -117,7 +120,7 @@ fn requests(page: &mut Page, broker: &Broker) {
         page.one((&name, "counter", help), counter.get());
     }
     let left_out = topics.len().saturating_sub(TOPICS_MAX);
-    let help = "Topics whose traffic is not shown by name, because there are too many.";
+    let help = "Topics omitted from per-topic metrics by the series limit.";
     page.one(("ottla_topics_not_shown", "gauge", help), left_out);
     let (mut produce, mut fetch) = (0, 0);
     let name = "kafka_network_requestmetrics_requests_total";
@@ -145,14 +148,11 @@ fn listeners(page: &mut Page, observed: &Observed) {
         served.iter().map(|(name, metrics)| (name.as_str(), metrics.read())).collect();
     type Read = fn(&ottla_net::NetCounters) -> u64;
     let rows: [(&str, &str, &str, Read); 11] = [
-        (
-            "kafka_server_socketservermetrics_connection_count",
-            "gauge",
-            "Connections open now.",
-            |c| c.open(),
-        ),
+        ("kafka_server_socketservermetrics_connection_count", "gauge", "Open connections.", |c| {
+            c.open()
+        }),
         // The same under a name that `promtool check metrics` has no objection to.
-        ("ottla_listener_connections", "gauge", "Connections open now.", |c| c.open()),
+        ("ottla_listener_connections", "gauge", "Open connections.", |c| c.open()),
         (
             "kafka_server_socketservermetrics_connection_creation_total",
             "counter",
@@ -180,21 +180,21 @@ fn listeners(page: &mut Page, observed: &Observed) {
         ("kafka_server_socketservermetrics_response_total", "counter", "Responses sent.", |c| {
             c.responses_out
         }),
-        (
-            "ottla_connections_refused_total",
-            "counter",
-            "Connections closed when they were accepted.",
-            |c| c.refused,
-        ),
+        ("ottla_connections_refused_total", "counter", "Connections rejected on accept.", |c| {
+            c.refused
+        }),
         (
             "ottla_tls_handshakes_failed_total",
             "counter",
-            "Connections closed because they did not get through the handshake of TLS.",
+            "Connections closed because the TLS handshake failed.",
             |c| c.handshakes_failed,
         ),
-        ("ottla_connection_panics_total", "counter", "Connections ended by a defect.", |c| {
-            c.panics
-        }),
+        (
+            "ottla_connection_panics_total",
+            "counter",
+            "Connections closed by an internal error.",
+            |c| c.panics,
+        ),
     ];
     for (name, kind, help, read) in rows {
         page.head(name, kind, help);
@@ -203,12 +203,12 @@ fn listeners(page: &mut Page, observed: &Observed) {
         }
     }
     let days = "ottla_certificate_days";
-    page.head(days, "gauge", "Days until the certificate of a listener ends.");
+    page.head(days, "gauge", "Days until the certificate of a listener expires.");
     for (listener, left) in observed.keys.days() {
         page.sample(days, &[("listener", listener)], left);
     }
     let open = observed.connections.connections();
-    page.one(("ottla_connections", "gauge", "Connections of all listeners."), open);
+    page.one(("ottla_connections", "gauge", "Open connections on all listeners."), open);
 }
 
 /// What the clients that are under a quota use of it, and how they are throttled.
@@ -229,16 +229,19 @@ fn quotas(page: &mut Page, broker: &Broker) {
         }
     };
     for (name, help) in [
-        ("kafka_server_quota_byte_rate", "Bytes per second of clients under a quota."),
+        ("kafka_server_quota_byte_rate", "Byte rate of clients with a quota, in bytes per second."),
         (
             "kafka_server_quota_request_time",
-            "Handler time of such clients, in percent of a thread.",
+            "Request handler time of clients with a quota, in percent of a thread.",
         ),
-        ("kafka_server_quota_mutation_rate", "Partitions per second they create and delete."),
+        (
+            "kafka_server_quota_mutation_rate",
+            "Partitions created or deleted per second by clients with a quota.",
+        ),
     ] {
         family((name, help), &|one| (of(one) == name).then_some(one.rate));
     }
-    let help = "Average pause of their throttled requests, in milliseconds.";
+    let help = "Average throttle time of throttled requests, in milliseconds.";
     family(("kafka_server_quota_throttle_time", help), &|one| Some(one.throttle_ms));
 }
 
@@ -257,13 +260,13 @@ fn transactions(page: &mut Page, broker: &Broker) {
         producers += count;
         late += usize::from(is_late);
     }
-    let help = "Producers that partitions remember.";
+    let help = "Producer ids tracked by the partitions on this broker.";
     page.one(("kafka_server_replicamanager_produceridcount", "gauge", help), producers);
     page.one(
         (
             "kafka_server_replicamanager_partitionswithlatetransactionscount",
             "gauge",
-            "Partitions with a transaction that is open for longer than any timeout.",
+            "Partitions with a transaction open for longer than the maximum timeout.",
         ),
         late,
     );
@@ -271,12 +274,12 @@ fn transactions(page: &mut Page, broker: &Broker) {
         (
             "kafka_server_addpartitionstotxnmanager_verificationfailurerate_total",
             "counter",
-            "Transactions that their coordinator did not confirm to a partition.",
+            "Transaction verifications that failed.",
         ),
         broker.metrics.failed_verification.get(),
     );
     let name = "ottla_transactional_ids";
-    page.head(name, "gauge", "Transactional ids coordinated here, by state.");
+    page.head(name, "gauge", "Transactional ids that this broker coordinates, by state.");
     for (state, count) in broker.transactional_ids() {
         page.sample(name, &[("state", state)], count);
     }
@@ -318,14 +321,14 @@ fn clients(page: &mut Page, broker: &Broker) {
     });
     for (name, (kind, lines)) in families {
         let kind = if kind == SampleKind::Counter { "counter" } else { "gauge" };
-        page.head(&name, kind, "Pushed by clients.");
+        page.head(&name, kind, "Metric pushed by clients (KIP-714).");
         page.0.push_str(&lines.0);
     }
     let (known, series, dropped) = broker.telemetry.counts();
-    let help = "Clients that ask what to push, or push.";
+    let help = "Clients that request telemetry subscriptions or push metrics.";
     page.one(("ottla_telemetry_clients", "gauge", help), known);
-    page.one(("ottla_telemetry_series", "gauge", "Numbers kept of what clients push."), series);
-    let help = "Numbers that clients pushed and that were too many, or had too long names.";
+    page.one(("ottla_telemetry_series", "gauge", "Client telemetry series stored."), series);
+    let help = "Client telemetry samples dropped by the series or name length limit.";
     page.one(("ottla_telemetry_dropped_total", "counter", help), dropped);
 }
 
@@ -345,12 +348,18 @@ fn process(page: &mut Page) {
     let cpu = process.cpu_seconds;
     page.one(("process_cpu_seconds_total", "counter", "CPU time used, in seconds."), cpu);
     let (resident, size) = (process.resident_bytes, process.virtual_bytes);
-    page.one(("process_resident_memory_bytes", "gauge", "Memory resident, in bytes."), resident);
-    page.one(("process_virtual_memory_bytes", "gauge", "Address space, in bytes."), size);
+    page.one(
+        ("process_resident_memory_bytes", "gauge", "Resident memory size, in bytes."),
+        resident,
+    );
+    page.one(("process_virtual_memory_bytes", "gauge", "Virtual memory size, in bytes."), size);
     page.one(("process_threads", "gauge", "Threads."), process.threads);
-    page.one(("process_open_fds", "gauge", "Descriptors open."), process.descriptors);
+    page.one(("process_open_fds", "gauge", "Open file descriptors."), process.descriptors);
     let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
-    page.one(("process_max_fds", "gauge", "Most descriptors."), limit.unwrap_or(u64::MAX));
+    page.one(
+        ("process_max_fds", "gauge", "Maximum number of open file descriptors."),
+        limit.unwrap_or(u64::MAX),
+    );
 }
 
 #[cfg(test)]

@@ -63,7 +63,10 @@ impl Manager {
     fn tell(&self, message: &str) {
         let Some(socket) = &self.socket else { return };
         if let Err(error) = send(socket, message) {
-            tracing::warn!("NOTIFY_SOCKET {}: {error}", socket.display());
+            tracing::warn!(
+                "failed to notify systemd at NOTIFY_SOCKET {}: {error}",
+                socket.display()
+            );
         }
     }
 }

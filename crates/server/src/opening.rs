@@ -45,7 +45,7 @@ pub(crate) fn open_logs(
         let mut said = started;
         while let Some(task) = tasks.get(next.fetch_add(1, Ordering::Relaxed)) {
             if catch_unwind(AssertUnwindSafe(|| broker.open_log(task))).is_err() {
-                die(&format!("a defect in this program ended the opening of {task:?}"));
+                die(&format!("internal error while opening {task:?}"));
             }
             let done = done.fetch_add(1, Ordering::Relaxed) + 1;
             if said.elapsed() >= SAID_EVERY {
@@ -60,7 +60,9 @@ pub(crate) fn open_logs(
         for _ in 0..others {
             let builder = thread::Builder::new().name("ottla-open".into()).stack_size(STACK_BYTES);
             if let Err(error) = builder.spawn_scoped(scope, work) {
-                tracing::warn!("fewer threads open logs than configured: {error}");
+                tracing::warn!(
+                    "failed to start a log recovery thread: {error}; continuing with fewer threads"
+                );
                 break;
             }
         }

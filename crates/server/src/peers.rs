@@ -117,7 +117,7 @@ impl Peers {
                 Ok(started) => _ = vacant.insert(started),
                 // A runtime needs file descriptors: this connection runs on another plane's thread.
                 Err(error) if has_other && ottla_storage::is_out_of_files(&error) => {}
-                Err(error) => crate::lanes::die(&format!("a thread cannot be started: {error}")),
+                Err(error) => crate::lanes::die(&format!("failed to start a thread: {error}")),
             }
         }
         let Some(runtime) = runtimes.get(&plane).or_else(|| runtimes.values().next()) else {
@@ -209,7 +209,7 @@ impl Link {
             }
             let answer = answer.unwrap_or_else(|| {
                 Err(CallError::NoAnswer(format!(
-                    "no answer from {}:{} within {:?}",
+                    "no response from {}:{} within {:?}",
                     self.to.host, self.to.port, call.timeout
                 )))
             });
@@ -293,7 +293,7 @@ impl Link {
     fn not_let_in(&mut self, why: String) -> CallError {
         if self.told.as_ref() != Some(&why) {
             let Address { host, port } = &self.to;
-            tracing::warn!("no connection to the node at {host}:{port}: {why}");
+            tracing::warn!("failed to connect to the node at {host}:{port}: {why}");
             self.told = Some(why.clone());
         }
         CallError::NoAnswer(why)

@@ -30,49 +30,49 @@ pub(crate) fn render(page: &mut Page, broker: &Broker) {
     let fenced = image.brokers().filter(|broker| broker.fenced).count();
     let here = broker.partitions.all().len();
     for (name, help, value) in [
-        ("server_replicamanager_partitioncount", "Partitions here.", here),
-        ("server_replicamanager_leadercount", "Partitions led here.", counts.led),
+        ("server_replicamanager_partitioncount", "Partitions on this broker.", here),
+        ("server_replicamanager_leadercount", "Partitions that this broker leads.", counts.led),
         (
             "server_replicamanager_underreplicatedpartitions",
-            "Partitions led here that lack a replica in sync.",
+            "Under-replicated partitions that this broker leads.",
             counts.under_replicated,
         ),
         (
             "server_replicamanager_underminisrpartitioncount",
-            "Partitions led here with fewer replicas in sync than min.insync.replicas.",
+            "Partitions that this broker leads with an ISR below min.insync.replicas.",
             counts.under_min_isr,
         ),
         (
             "server_replicamanager_atminisrpartitioncount",
-            "Partitions led here with just as many replicas in sync as that.",
+            "Partitions that this broker leads with an ISR at min.insync.replicas.",
             counts.at_min_isr,
         ),
         (
             "server_replicamanager_offlinereplicacount",
-            "Replicas here that cannot be used.",
+            "Offline replicas on this broker.",
             counts.offline,
         ),
-        ("log_logmanager_offlinelogdirectorycount", "Directories out of use.", failed),
+        ("log_logmanager_offlinelogdirectorycount", "Offline log directories.", failed),
         ("controller_kafkacontroller_globaltopiccount", "Topics.", image.topics().count()),
         ("controller_kafkacontroller_globalpartitioncount", "Partitions.", counts.all),
         (
             "controller_kafkacontroller_offlinepartitionscount",
-            "Partitions without a leader that works.",
+            "Partitions without an available leader.",
             counts.leaderless,
         ),
         (
             "controller_kafkacontroller_preferredreplicaimbalancecount",
-            "Partitions that are not led by their first replica.",
+            "Partitions whose leader is not the preferred replica.",
             counts.not_preferred,
         ),
         (
             "controller_kafkacontroller_activebrokercount",
-            "Brokers that are heard from.",
+            "Registered brokers that are unfenced.",
             image.broker_count() - fenced,
         ),
         (
             "controller_kafkacontroller_fencedbrokercount",
-            "Brokers that are registered and not heard from.",
+            "Registered brokers that are fenced.",
             fenced,
         ),
     ] {
@@ -127,17 +127,17 @@ fn changes(page: &mut Page, broker: &Broker) {
     for (name, help, counter) in [
         (
             "server_replicamanager_isrshrinks",
-            "Times that replicas of partitions led here fell out of sync.",
+            "ISR shrinks of partitions that this broker leads.",
             &metrics.isr_shrinks,
         ),
         (
             "server_replicamanager_isrexpands",
-            "Times that they were in sync again.",
+            "ISR expansions of partitions that this broker leads.",
             &metrics.isr_expands,
         ),
         (
             "controller_controllerstats_uncleanleaderelections",
-            "Times that a partition of the cluster got a leader that may lack records.",
+            "Unclean leader elections in the cluster.",
             &metrics.unclean_elections,
         ),
     ] {
@@ -145,13 +145,13 @@ fn changes(page: &mut Page, broker: &Broker) {
     }
     // Kafka's is a timer. Here an election is part of a command, and takes no time of its own.
     let name = "kafka_controller_controllerstats_leaderelectionrateandtimems";
-    page.head(name, "summary", "Times that a partition of the cluster got another leader.");
+    page.head(name, "summary", "Partition leader elections in the cluster.");
     page.sample(&format!("{name}_count"), &[], metrics.leader_elections.get());
     let name = "kafka_server_replicafetchermanager_maxlag";
     page.head(
         name,
         "gauge",
-        "Committed records that the replica here lacks that is furthest behind.",
+        "Maximum lag of a follower replica on this broker, in committed records.",
     );
     page.sample(name, &[("clientId", "Replica")], broker.replica_lag());
 }
@@ -164,18 +164,22 @@ fn quorum(page: &mut Page, broker: &Broker) {
     for (name, help, value) in [
         (
             "controller_kafkacontroller_activecontrollercount",
-            "1 on the controller.",
+            "1 on the active controller, otherwise 0.",
             i64::from(leader.id == broker.node_id()),
         ),
         (
             "server_raftmetrics_current_leader",
-            "The node that leads the metadata quorum; -1 if none is known.",
+            "Node id of the metadata quorum leader; -1 if unknown.",
             i64::from(leader.id.0),
         ),
-        ("server_raftmetrics_current_epoch", "Its epoch.", i64::from(leader.epoch.0)),
+        (
+            "server_raftmetrics_current_epoch",
+            "Current epoch of the metadata quorum.",
+            i64::from(leader.epoch.0),
+        ),
         (
             "server_raftmetrics_high_watermark",
-            "Up to where the metadata log is committed; -1 while that is not known.",
+            "High watermark of the metadata log; -1 if unknown.",
             high_watermark.0,
         ),
     ] {

@@ -69,7 +69,7 @@ pub(crate) fn of_listener(
     }
     if sasl.takes_unsecured_tokens() {
         tracing::warn!(
-            "listener {name} accepts bearer tokens without a signature, which anybody can make: set \
+            "listener {name} accepts unsigned bearer tokens, which any client can forge; set \
              sasl.oauthbearer.jwks.endpoint.url unless this is a test"
         );
     }
@@ -84,8 +84,8 @@ pub(crate) fn of_listener(
             jwks.spawn(&sasl).map_err(StartError::system("start a thread"))?;
         } else {
             return Err(failed(format!(
-                "sasl.oauthbearer.jwks.endpoint.url={}: an address with https:, http: or file: is \
-                 expected",
+                "invalid sasl.oauthbearer.jwks.endpoint.url={}: expected an https:, http: or file: \
+                 URL",
                 http::without_credentials(url)
             )));
         }
@@ -120,7 +120,7 @@ impl KeyFile {
         if let (Self::Keytab(_), Some(kerberos)) = (self, sasl.kerberos()) {
             let keytab = Keytab::parse(&file).map_err(|error| failed(&error))?;
             kerberos.set_keytab(keytab).map_err(|error| failed(&error))?;
-            return Ok(format!("the keys for Kerberos tickets were read from {}", path.display()));
+            return Ok(format!("loaded the Kerberos keytab {}", path.display()));
         }
         let keys = Keys::parse_set(&file).map_err(|error| failed(&error))?;
         let count = keys.len();
@@ -149,7 +149,7 @@ fn watch(sasl: &Weak<Sasl>, file: &KeyFile, mut modified: Option<SystemTime>) {
         }
         match file.load(&sasl) {
             Ok(message) => tracing::info!("{message}"),
-            Err(error) => tracing::warn!("cannot reload the keys for authentication: {error}"),
+            Err(error) => tracing::warn!("failed to reload the JWKS or keytab: {error}"),
         }
     }
 }

@@ -317,14 +317,14 @@ impl Node {
         });
         controller_runtime.shutdown_background();
         if aborted > 0 {
-            tracing::warn!("{aborted} connections did not end in time and were cut");
+            tracing::warn!("aborted {aborted} connections that did not close in time");
         }
         // Timers and jobs first: none may touch a log that is closed.
         self.env.stop();
         let broker = &self.broker;
         let closed = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| broker.shut_down()));
         if closed.is_err() {
-            die("a defect in this program ended the stop; the next start recovers the logs");
+            die("internal error during shutdown; the next start recovers the logs");
         }
         tracing::info!("stopped in {} ms", begun.elapsed().as_millis());
     }

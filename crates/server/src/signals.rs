@@ -61,7 +61,7 @@ impl Signals {
         tokio::spawn(async move {
             let code = self.next().await;
             if !ready.load(Ordering::Acquire) {
-                tracing::info!("stopped while starting");
+                tracing::info!("stopped during startup");
                 std::process::exit(code);
             }
             let first = Instant::now();
@@ -73,7 +73,7 @@ impl Signals {
                     break code;
                 }
             };
-            tracing::warn!("stopped at once: the next start recovers the logs");
+            tracing::warn!("stopped without a graceful shutdown; the next start recovers the logs");
             std::process::exit(code);
         });
         stopped

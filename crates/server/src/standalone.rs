@@ -53,7 +53,9 @@ pub fn stand_alone(config: &BrokerConfig, is_wanted: bool) -> Result<Standalone,
     let data = Path::new(config.metadata_log_dir());
     let refused = |why: String| Err(StartError::Format(why));
     if !config.is_controller() {
-        return refused(format!("node {node} is no controller: process.roles has no controller"));
+        return refused(format!(
+            "node {node} is not a controller: process.roles does not include controller"
+        ));
     }
     let _lock = disk.lock(&data.join(LOCK)).map_err(|error| match error.kind() {
         std::io::ErrorKind::WouldBlock => DirsError::Locked { path: data.to_owned() },
@@ -65,8 +67,9 @@ pub fn stand_alone(config: &BrokerConfig, is_wanted: bool) -> Result<Standalone,
     let key = ReplicaKey { id: node, directory_id: directory_id.unwrap_or(Uuid::ZERO) };
     let Some(me) = found.voters.get(node).filter(|_| found.voters.contains(key)) else {
         return refused(format!(
-            "{} names no voters with node {node} and this directory among them: it did not vote. If \
-             controller.quorum.voters names the voters, take the lost ones out of that line instead",
+            "{} does not list node {node} with this directory as a voter. If \
+             controller.quorum.voters defines the voters, remove the lost ones from that setting \
+             instead",
             dir.display()
         ));
     };
@@ -125,7 +128,7 @@ impl Found {
             })?;
             segment = Some((path, end));
         }
-        let none = || StartError::Format(format!("{} holds no metadata log", dir.display()));
+        let none = || StartError::Format(format!("{} contains no metadata log", dir.display()));
         let segment = segment.ok_or_else(none)?;
         Ok(Self { segment, voters: voters.unwrap_or_default(), log_end, epoch })
     }

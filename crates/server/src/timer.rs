@@ -78,7 +78,7 @@ impl Timer {
             let Some(broker) = broker.upgrade() else { return };
             match catch_unwind(AssertUnwindSafe(|| (self.tick)(&broker))) {
                 Ok(next) => self.schedule(next),
-                Err(_) => die("a defect in this program ended the timers"),
+                Err(_) => die("internal error in the timer thread"),
             }
         }
     }

@@ -94,7 +94,7 @@ impl Keys {
     /// The settings do not say whom to trust.
     pub(crate) fn client(&self, name: &str) -> Result<Arc<ClientConfig>, String> {
         let kept = self.0.iter().find(|kept| kept.listener == name);
-        let kept = kept.ok_or_else(|| format!("listener {name} had no TLS at the start"))?;
+        let kept = kept.ok_or_else(|| format!("listener {name} did not use TLS at startup"))?;
         kept.state.lock().client.clone()
     }
 
@@ -126,11 +126,12 @@ impl Keys {
             let problem = kept.state.lock().problem.clone();
             let sentence = problem.map(|problem| {
                 format!(
-                    "the new keys of listener {listener} are not used, the old ones are: {problem}"
+                    "failed to reload the TLS keys of listener {listener}: {problem}; the previous \
+                     keys remain in use"
                 )
             });
             broker.certificate_trouble(listener, sentence);
-            broker.certificate_trouble(&format!("{listener}, its end"), kept.ends_soon());
+            broker.certificate_trouble(&format!("{listener} (expiry)"), kept.ends_soon());
         }
     }
 
@@ -230,7 +231,11 @@ impl Kept {
             Ok(made) => {
                 if let (Some(tls), Some(new)) = (&self.server, made.server) {
                     let days = days_until(new.names.not_after);
-                    tracing::info!(listener, days, "new connections get the new certificate");
+                    tracing::info!(
+                        listener,
+                        days,
+                        "reloaded the certificate; new connections use it"
+                    );
                     tls.replace(new.config);
                     (state.names, state.lifetime) = (Some(new.names), made.lifetime);
                 }
@@ -250,13 +255,13 @@ impl Kept {
         let days = self.days().filter(|days| is_overdue && *days < DAYS_WARNED)?;
         let listener = &self.listener;
         let when = match days {
-            ..0 => "has ended, and clients refuse it".to_owned(),
-            0 => "ends within a day".to_owned(),
-            1 => "ends in a day".to_owned(),
-            _ => format!("ends in {days} days"),
+            ..0 => "has expired, and clients reject it".to_owned(),
+            0 => "expires within a day".to_owned(),
+            1 => "expires in a day".to_owned(),
+            _ => format!("expires in {days} days"),
         };
         Some(format!(
-            "the certificate of listener {listener} {when}: put a new one in its place, which is used \
+            "the certificate of listener {listener} {when}; replace it, and Ottla reloads it \
              without a restart"
         ))
     }
@@ -325,7 +330,7 @@ fn files(settings: &Settings) -> Result<Files, TlsError> {
         let read = location.map(std::fs::read).transpose();
         read.map_err(|error| TlsError {
             setting: format!("{key}={}", location.unwrap_or_default()),
-            problem: format!("it cannot be read: {error}"),
+            problem: format!("failed to read the file: {error}"),
         })
     };
     Ok(Files {

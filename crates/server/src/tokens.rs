@@ -55,8 +55,8 @@ impl Tokens {
         {
             return Ok(Some(Arc::clone(provider)));
         }
-        let url =
-            get(URL).ok_or_else(|| format!("{URL} is not set, so this node gets no token"))?;
+        let url = get(URL)
+            .ok_or_else(|| format!("{URL} is not set, so this node cannot obtain a token"))?;
         let mut settings = Properties::default();
         settings.extend(
             SETTINGS.iter().filter_map(|key| Some(((*key).to_owned(), get(key)?.to_owned()))),

@@ -137,7 +137,10 @@ fn credentials(
     let name = config.text(key).unwrap_or("GSSAPI").trim();
     let mechanism = Mechanism::from_name(name).ok_or_else(|| {
         let known = Mechanism::ALL.map(Mechanism::name).join(", ");
-        format!("{key}={name}: this node cannot log in with it; it can with {known}")
+        format!(
+            "{key}={name}: this node cannot authenticate with that mechanism; supported mechanisms \
+             are {known}"
+        )
     })?;
     let setting = format!("listener.name.{listener}.{name}.sasl.jaas.config").to_ascii_lowercase();
     // As in Java, the section that says who may log in here also says who this node is elsewhere.
@@ -147,7 +150,10 @@ fn credentials(
     let section = section.map_err(|error| error.to_string())?;
     let module = section.as_ref().and_then(|section| section.for_client(mechanism));
     let module = module.ok_or_else(|| {
-        format!("{setting} is not set to a login module for {name}, and this node authenticates to other nodes with it")
+        format!(
+            "{setting} has no login module for {name}, which this node uses to authenticate to \
+             other nodes"
+        )
     })?;
     let known = || {
         let known = Credentials::from_module(mechanism, module);

@@ -73,6 +73,6 @@ fn the_console_is_there_and_health_is_found_under_its_usual_names() {
     assert_eq!(&status, b"HTTP/1.1 408");
     let lost = get(address, "/%3Cb%3E");
     assert!(lost.starts_with("HTTP/1.1 404 Not Found\r\ncontent-type: text/plain"), "{lost}");
-    assert!(lost.ends_with("no such page; / is the console\n"), "{lost}");
+    assert!(lost.ends_with("page not found; the console is at /\n"), "{lost}");
     node.stop(&runtime);
 }

@@ -38,21 +38,24 @@ impl FromStr for InitialController {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let wrong = |what: &str| {
-            format!("initial controller '{text}': {what}; ID@HOST:PORT:DIRECTORY_ID is expected")
+            format!(
+                "invalid initial controller '{text}': {what}; expected ID@HOST:PORT:DIRECTORY_ID"
+            )
         };
-        let (id, rest) = text.split_once('@').ok_or_else(|| wrong("there is no @"))?;
+        let (id, rest) = text.split_once('@').ok_or_else(|| wrong("the @ is missing"))?;
         let id = id.parse().ok().filter(|id| *id >= 0);
-        let id = id.ok_or_else(|| wrong("the node's id is no number from 0 to 2147483647"))?;
+        let id = id.ok_or_else(|| wrong("the node id is not a number from 0 to 2147483647"))?;
         let mut parts = rest.rsplitn(3, ':');
         let (Some(directory_id), Some(port), Some(host)) =
             (parts.next(), parts.next(), parts.next())
         else {
             return Err(wrong("the host, the port or the directory id is missing"));
         };
-        let directory_id =
-            directory_id.parse().map_err(|_| wrong("the directory id is none of `random-uuid`"))?;
+        let directory_id = directory_id
+            .parse()
+            .map_err(|_| wrong("the directory id is not a UUID as printed by `random-uuid`"))?;
         let port = port.parse().ok().filter(|port| *port > 0);
-        let port = port.ok_or_else(|| wrong("the port is no number from 1 to 65535"))?;
+        let port = port.ok_or_else(|| wrong("the port is not a number from 1 to 65535"))?;
         let address = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
         let host = address.unwrap_or(host).to_owned();
         if host.is_empty() {
@@ -76,13 +79,13 @@ impl FirstVoters {
                 known.id == new.id || known.directory_id == new.directory_id
             };
             if controllers.iter().any(has_twin) {
-                let sentence = "its node or its directory id was named before";
-                return Err(format!("initial controller '{text}': {sentence}"));
+                let sentence = "duplicate node id or directory id";
+                return Err(format!("invalid initial controller '{text}': {sentence}"));
             }
             controllers.push(new);
         }
         if controllers.is_empty() {
-            return Err("--initial-controllers names no controller".to_owned());
+            return Err("--initial-controllers is empty".to_owned());
         }
         Ok(Self::Initial(controllers))
     }
@@ -128,16 +131,16 @@ mod tests {
     fn a_list_that_cannot_be_read_is_refused_with_the_reason() {
         let [first, second] = IDS;
         for (list, reason) in [
-            (String::new(), "names no controller"),
-            (format!("1-h:9093:{first}"), "there is no @"),
-            (format!("x@h:9093:{first}"), "the node's id"),
-            (format!("-1@h:9093:{first}"), "the node's id"),
+            (String::new(), "is empty"),
+            (format!("1-h:9093:{first}"), "the @ is missing"),
+            (format!("x@h:9093:{first}"), "the node id is not"),
+            (format!("-1@h:9093:{first}"), "the node id is not"),
             ("1@h:9093".to_owned(), "is missing"),
             (format!("1@:9093:{first}"), "the host is missing"),
             (format!("1@h:99999:{first}"), "the port"),
             ("1@h:9093:abc".to_owned(), "the directory id"),
-            (format!("1@h:1:{first},1@h:2:{second}"), "named before"),
-            (format!("1@h:1:{first},2@h:2:{first}"), "named before"),
+            (format!("1@h:1:{first},1@h:2:{second}"), "duplicate"),
+            (format!("1@h:1:{first},2@h:2:{first}"), "duplicate"),
         ] {
             let error = FirstVoters::initial(&list).unwrap_err();
             assert!(error.contains(reason), "{list}: {error}");

@@ -126,9 +126,10 @@ fn check_joining(config: &BrokerConfig, plan: &Format, is_alone: bool) -> Result
     let servers = config.get(keys::CONTROLLER_QUORUM_BOOTSTRAP_SERVERS).join(",");
     let Some(cluster_id) = &plan.cluster_id else {
         return Err(StartError::Format(format!(
-            "{} is not formatted, and {BOOTSTRAP_SERVERS}={servers} names other nodes. Run `ottla \
-             storage format --cluster-id ID` with --no-initial-controllers to join their cluster, or \
-             with --standalone or --initial-controllers to found one; in a container, set CLUSTER_ID",
+            "{} is not formatted, and {BOOTSTRAP_SERVERS}={servers} lists other nodes. Run `ottla \
+             storage format --cluster-id ID` with --no-initial-controllers to join their cluster, \
+             or with --standalone or --initial-controllers to create a cluster; in a container, \
+             set CLUSTER_ID",
             config.metadata_log_dir()
         )));
     };
@@ -137,14 +138,14 @@ fn check_joining(config: &BrokerConfig, plan: &Format, is_alone: bool) -> Result
     }
     if is_alone {
         return Err(StartError::Format(format!(
-            "this node is told to join a quorum, but {BOOTSTRAP_SERVERS}={servers} names no other \
-             node; add the cluster's controllers"
+            "this node is configured to join a quorum, but {BOOTSTRAP_SERVERS}={servers} lists no \
+             other node; add the cluster's controllers"
         )));
     }
     tracing::warn!(
-        "this node joins cluster {cluster_id} as an observer and waits for a leader at {servers}. To \
-         found a new cluster instead, start on empty volumes with KAFKA_INITIAL_CONTROLLERS, or run \
-         `ottla storage format` with --standalone or --initial-controllers"
+        "this node joins cluster {cluster_id} as an observer and waits for a leader at {servers}. \
+         To create a new cluster instead, start on empty volumes with KAFKA_INITIAL_CONTROLLERS, \
+         or run `ottla storage format` with --standalone or --initial-controllers"
     );
     Ok(())
 }
