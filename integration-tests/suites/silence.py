@@ -145,9 +145,9 @@ def a_topic_that_is_asked_for_and_cannot_be_created():
         with socket.create_connection(("127.0.0.1", COPIED.port), 5) as connection:
             answer = request(connection, METADATA, 4, struct.pack(">i", 1) + short(b"wanted") + b"\1")
         expect_in(struct.pack(">h", 3) + short(b"wanted"), answer)  # UNKNOWN_TOPIC_OR_PARTITION, as Kafka says
-    line = told(COPIED, 'topic "wanted" is asked for and cannot be created')
+    line = told(COPIED, 'failed to auto-create topic "wanted"')
     expect_in("default.replication.factor", line)
-    expect_in('topic-creation: topic "wanted"', get(COPIED)[1])
+    expect_in('topic-creation: failed to auto-create topic "wanted"', get(COPIED)[1])
 
 
 @scenario
@@ -155,7 +155,7 @@ def an_old_client_is_named_with_its_version():
     for _ in range(3):
         closed(COPIED.port, frame(PRODUCE, 0, struct.pack(">hii", 1, 1000, 0)))
     line = told(COPIED, "Produce v0", "old-app")
-    for part in ("127.0.0.1", "v3 to v13", "Update its client library"):
+    for part in ("127.0.0.1", "v3 to v13", "Upgrade its client library"):
         expect_in(part, line)
     expect_in("old-client: ", get(COPIED)[1])
     expect_in("Produce v0", doctor(COPIED)[1]["WARNING"] + get(COPIED)[1])
@@ -185,7 +185,7 @@ def another_protocol(name, listener):
     source, port = ("127.0.0.1", COPIED.port) if listener == "broker" else ("127.0.0.2", COPIED.controller_port)
     closed(port, data, source)
     closed(port, data, source)
-    expect_in(f"port {port}", told(COPIED, f"{source} speaks ", name))
+    expect_in(f"port {port}", told(COPIED, f"{source} sent ", name))
 
 
 @scenario
@@ -198,7 +198,7 @@ def a_request_that_is_too_large():
 def a_client_at_the_controllers_port():
     with socket.create_connection(("127.0.0.1", COPIED.controller_port), 5) as connection:
         request(connection, API_VERSIONS, 0)  # What Java clients ask; then they give up.
-    expect_in("bootstrap.servers", told(COPIED, "talks to the controller's listener"))
+    expect_in("bootstrap.servers", told(COPIED, "connected to the controller listener"))
 
 
 @scenario
@@ -207,7 +207,7 @@ def connections_over_their_limit():
         request(first, API_VERSIONS, 0)
         closed(COPIED.port, b"", "127.0.0.3")
         closed(COPIED.port, b"", "127.0.0.3")
-    expect_in("max.connections.per.ip", told(COPIED, "connections of 127.0.0.3 are refused"))
+    expect_in("max.connections.per.ip", told(COPIED, "rejecting connections from 127.0.0.3"))
     expect_in("connections: ", get(COPIED)[1])
 
 
@@ -230,8 +230,8 @@ def a_quota_that_holds_a_client_up_for_seconds():
     topics = struct.pack(">i", 40) + b"".join(new_topic(b"held-up-%d" % number) for number in range(40))
     with socket.create_connection(("127.0.0.1", COPIED.port), 5) as connection:
         request(connection, CREATE_TOPICS, 2, topics + struct.pack(">i?", 30_000, False))
-        expect_in('client "it" is slowed down by its', get(COPIED)[1])
-    told(COPIED, 'client "it" is slowed down by its')
+        expect_in('client "it" is throttled by its', get(COPIED)[1])
+    told(COPIED, 'client "it" is throttled by its')
 
 
 @scenario
@@ -241,7 +241,7 @@ def more_clients_than_descriptors():
     held = []
     try:
         until("the limit", lambda: held.append(socket.create_connection(("127.0.0.1", with_few.port), 5)) or
-              lines(with_few, "no connection is accepted"))
+              lines(with_few, "accepts no new connections"))
         expect_in("ulimit -n", get(with_few)[1])
     finally:
         for connection in held:
@@ -259,7 +259,7 @@ def a_full_disk_is_told_and_readers_are_served():
     code, out = ottla(node, "topic", "produce", "t", "--timeout-ms", 5000, text=values)
     expect(code != 0, True, "the producer fails")
     expect_in("No space left", out)
-    expect_in("retention.ms", told(node, f"producers are refused in {node.data}, readers are served: disk full"))
+    expect_in("retention.ms", told(node, f"rejected for {node.data}, but consumers can still fetch: disk full"))
     status, page = get(node)
     expect((status, page.splitlines()[0]), (200, "ready"), "/readyz")
     expect_in("disk-full: ", page)
@@ -278,7 +278,7 @@ def a_full_disk_is_told_and_readers_are_served():
 def who_changed_what_is_in_the_log():
     steps = [
         (("topic", "create", "audited", "-p", "2"), 'topic "audited" created with 2 partitions'),
-        (("topic", "alter", "audited", "-p", "3"), 'topic "audited" enlarged to 3 partitions'),
+        (("topic", "alter", "audited", "-p", "3"), 'topic "audited" expanded to 3 partitions'),
         (("config", "set", "topic", "audited", "retention.ms=5000"), 'topic "audited" altered (retention.ms=5000)'),
         (("quota", "set", "--client-id", "slow", "producer_byte_rate=1000"),
          'client-id "slow" altered (producer_byte_rate=1000)'),
@@ -311,7 +311,7 @@ def levels_have_usual_names_and_wrong_ones_are_refused():
 @scenario
 def thousands_of_changes_are_some_lines():
     # The last scenario: the number is told up to 20 s after the changes, which the first one made.
-    until("their number", lambda: lines(COPIED, "more changes were made"))
+    until("their number", lambda: lines(COPIED, "suppressed log lines for"))
     expect(50 < len(lines(COPIED, 'topic "mass-')) <= 100, True, "lines for 300 topics")
 
 

@@ -72,12 +72,12 @@ impl Broker {
             None => true,
         });
         let topics = names.iter().map(|name| self.automatic_topic(name));
-        self.auto_topics.create(ctx, topics.collect(), " because it was asked for,");
+        self.auto_topics.create(ctx, topics.collect(), " automatically");
     }
 
     /// Asks for the internal topics of a streams application, as [`Broker::create_automatically`].
     pub(crate) fn create_for_streams(&self, ctx: &Context<'_>, topics: Vec<CreatableTopic>) {
-        self.auto_topics.create(ctx, topics, " for a streams group,");
+        self.auto_topics.create(ctx, topics, " for a streams group");
     }
 
     fn automatic_topic(&self, name: &ByteString) -> CreatableTopic {

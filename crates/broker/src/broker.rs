@@ -396,7 +396,7 @@ impl Broker {
         self.moves.stop(self);
         self.close_partitions(now);
         if let Err(error) = self.quorum.close(now) {
-            tracing::warn!("the metadata log was not closed cleanly: {error}");
+            tracing::warn!("failed to close the metadata log cleanly: {error}");
         }
         self.close_directories();
     }

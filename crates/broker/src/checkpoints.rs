@@ -127,7 +127,7 @@ impl Broker {
                     directory.take_offline(&error.to_string());
                 } else {
                     tracing::warn!(
-                        "failed to close the logs, so the next start recovers them: {error}"
+                        "failed to close the logs: {error}; the next start recovers them"
                     );
                     directory.leave_unclean();
                 }
@@ -168,7 +168,8 @@ impl Broker {
             if self.env().monotonic() >= end {
                 directory.leave_unclean();
                 tracing::warn!(
-                    "{} is slow: {} of {} logs were synced, the next start recovers the others",
+                    "timed out syncing {}: {} of {} logs were synced; the next start recovers the \
+                     others",
                     directory.path.display(),
                     at,
                     open.len()
@@ -190,14 +191,17 @@ impl Broker {
         }
         let clean = CleanShutdown { broker_epoch: Some(self.epoch()) };
         for (path, error) in dirs.close(clean) {
-            tracing::warn!("{} was not marked clean: {error}", path.display());
+            tracing::warn!(
+                "failed to write the clean shutdown marker in {}: {error}",
+                path.display()
+            );
         }
     }
 }
 
 fn checkpoint_failed(directory: &Arc<Directory>, error: &ottla_storage::dirs::DirsError) {
     if error.is_temporary() {
-        tracing::warn!("a checkpoint was not written: {error}");
+        tracing::warn!("failed to write a checkpoint: {error}");
     } else {
         directory.take_offline(&error.to_string());
     }

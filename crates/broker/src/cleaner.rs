@@ -124,7 +124,7 @@ impl Broker {
             Ok(Cleaning::Finished) => {
                 let Current { partition, work } = current;
                 let progress = work.progress();
-                tracing::debug!(partition = %partition.name, "compacted below {}", progress.first_dirty);
+                tracing::debug!(partition = %partition.name, "compacted the log up to offset {}", progress.first_dirty);
                 state.progress.insert(id(&partition), progress);
                 self.checkpoint_progress(state);
                 0
@@ -161,7 +161,7 @@ impl Broker {
             }
             Err(CleanError::Storage(error)) => {
                 let error = partition.storage_failed(&error);
-                tracing::warn!(partition = %partition.name, "compaction stopped: {error}");
+                tracing::warn!(partition = %partition.name, "failed to compact the log: {error}");
                 return Err(Stop::Quietly);
             }
         };
@@ -172,7 +172,7 @@ impl Broker {
                     return Err(Stop::Quietly);
                 }
                 Err(error) => {
-                    tracing::warn!(partition = %partition.name, "compaction failed: {error}");
+                    tracing::warn!(partition = %partition.name, "failed to compact the log: {error}");
                     return Err(Stop::Quietly);
                 }
             }
@@ -242,7 +242,9 @@ impl Broker {
             let found = match checkpoint::read(self.disk(), &directory.path, checkpoint::CLEANER) {
                 Ok(found) => found,
                 Err(error) if error.is_temporary() => {
-                    tracing::warn!("compaction waits until its checkpoint can be read: {error}");
+                    tracing::warn!(
+                        "failed to read the cleaner checkpoint: {error}; compaction is postponed"
+                    );
                     return false;
                 }
                 Err(error) => {
@@ -334,6 +336,6 @@ fn refused(state: &mut State, partition: &Partition, error: &StorageError) {
 }
 
 fn give_up(state: &mut State, partition: &Partition, error: &str) {
-    tracing::warn!(partition = %partition.name, "the log is not compacted until a restart: {error}");
+    tracing::warn!(partition = %partition.name, "failed to compact the log: {error}; it is uncleanable until the broker restarts");
     state.uncleanable.insert(id(partition));
 }

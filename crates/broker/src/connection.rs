@@ -341,7 +341,7 @@ impl Connection {
             self.close(reason);
         }
         if self.log_in.as_ref().is_some_and(|log_in| log_in.deadline() <= now) {
-            self.close("the client did not log in".to_owned());
+            self.close("the client did not authenticate in time".to_owned());
         }
     }
 
@@ -395,7 +395,7 @@ impl Connection {
         if self.stuck_at().is_some_and(|at| at <= now.monotonic) {
             self.transaction.on_disconnect(&self.broker);
             self.close(
-                "librdkafka may be stuck after AddOffsetsToTxn; reconnecting wakes it".to_owned(),
+                "librdkafka may be stuck after AddOffsetsToTxn; forcing it to reconnect".to_owned(),
             );
         }
         for index in 0..self.in_flight.len() {
@@ -513,7 +513,7 @@ impl Connection {
         self.rest = None;
         let Routed { mut request, forwarded, body } = routed;
         if self.is_withdrawn(request.row.key) {
-            return self.close("this broker is fenced because of its disk".to_owned());
+            return self.close("this broker is fenced because of a disk failure".to_owned());
         }
         // The API's own decoding rejects an oversized request.
         let forwarded =

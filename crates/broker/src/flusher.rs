@@ -118,7 +118,7 @@ impl Broker {
             }
             Ok(false) => begun.iter().for_each(|(partition, _)| self.flush(partition)),
             Err(error) if is_temporary(&error) => {
-                tracing::warn!("a flush in the background is tried again: {error}");
+                tracing::warn!("failed to flush in the background: {error}; retrying");
                 begun.iter().for_each(|(partition, _)| partition.end_flush());
             }
             Err(error) => {
@@ -151,7 +151,7 @@ impl Broker {
         match self.disk().sync_tree(&directory.path, usize::MAX) {
             Ok(_) => {}
             Err(error) if is_temporary(&error) => {
-                tracing::warn!("{} was not synced: {error}", directory.path.display());
+                tracing::warn!("failed to sync {}: {error}", directory.path.display());
             }
             Err(error) => {
                 directory.take_offline(&format!("{}: {error}", directory.path.display()));

@@ -259,7 +259,7 @@ impl Broker {
             }
             Job::Delete(work) => {
                 if let Err(error) = work.run() {
-                    tracing::warn!("segment files could not be removed: {error}");
+                    tracing::warn!("failed to delete segment files: {error}");
                     if is_temporary(&error) {
                         let at = self.env().now().monotonic.plus_millis(DELETE_AGAIN_MS);
                         self.run_at(at, Job::Delete(work));
@@ -268,7 +268,7 @@ impl Broker {
             }
             Job::RemoveDirectory(path) => {
                 if let Err(error) = self.disk().remove_dir_all(&path) {
-                    tracing::warn!("{} could not be removed: {error}", path.display());
+                    tracing::warn!("failed to delete {}: {error}", path.display());
                     if is_out_of_files(&error) {
                         let at = self.env().now().monotonic.plus_millis(DELETE_AGAIN_MS);
                         self.run_at(at, Job::RemoveDirectory(path));
@@ -330,7 +330,7 @@ impl Broker {
                 Err(error) => Err(error),
             };
             if let Err(error) = done {
-                tracing::warn!(partition = %partition.name, "retention failed: {error}");
+                tracing::warn!(partition = %partition.name, "failed to apply retention: {error}");
             }
         }
     }

@@ -113,9 +113,9 @@ enum Step {
 /// Why a move does not go on.
 #[derive(Debug, thiserror::Error)]
 enum Stop {
-    #[error("the replica cannot be read: {0}")]
+    #[error("failed to read the replica: {0}")]
     Source(#[from] PartitionError),
-    #[error("the copy cannot be written: {0}")]
+    #[error("failed to write the future log: {0}")]
     Copy(#[from] AppendError),
     #[error(transparent)]
     Storage(#[from] StorageError),
@@ -158,7 +158,7 @@ impl Moves {
                 continue;
             };
             if let Err(error) = log.close(now) {
-                tracing::warn!(partition = %entry.partition.name, "the copy was not closed: {error}");
+                tracing::warn!(partition = %entry.partition.name, "failed to close the future log: {error}");
             }
         }
     }
@@ -245,7 +245,7 @@ impl Broker {
             let listing = match dirs::list_logs(self.disk(), &directory.path) {
                 Ok(listing) => listing,
                 Err(error) => {
-                    directory.cleanup_failed("replica moves cannot be resumed", &error);
+                    directory.cleanup_failed("failed to resume replica moves", &error);
                     continue;
                 }
             };
@@ -265,7 +265,7 @@ impl Broker {
                     None => {
                         let named = (found.topic.as_str(), found.partition);
                         if let Err(error) = self.mark_deleted(directory, &found.dir_name, named) {
-                            directory.cleanup_failed("a future log cannot be deleted", &error);
+                            directory.cleanup_failed("failed to delete a future log", &error);
                         }
                     }
                 }
@@ -274,7 +274,7 @@ impl Broker {
     }
 
     fn resume_move(&self, partition: &Arc<Partition>, target: &Arc<Directory>, dir_name: &str) {
-        tracing::info!(partition = %partition.name, to = %target.path.display(), "the move goes on");
+        tracing::info!(partition = %partition.name, to = %target.path.display(), "resuming the replica move");
         let copy = Copy {
             target: Arc::clone(target),
             dir_name: dir_name.to_owned(),
@@ -326,7 +326,7 @@ impl Broker {
             return Ok(Step::Over);
         }
         if wanted.offline().is_some() {
-            return Err(std::io::Error::other("the directory is offline").into());
+            return Err(std::io::Error::other("the log directory is offline").into());
         }
         let copy = match copy {
             Some(copy) => copy,
@@ -339,7 +339,7 @@ impl Broker {
             Err(Stop::Copy(AppendError::Storage(error)) | Stop::Storage(error))
                 if !error.is_fatal() =>
             {
-                tracing::warn!(partition = %partition.name, "the move is tried again: {error}");
+                tracing::warn!(partition = %partition.name, "failed to move the replica: {error}; retrying");
                 return Ok(Step::After(RETRY_MS));
             }
             Err(stop) => return Err(stop),
@@ -499,16 +499,19 @@ impl Broker {
         self.env().schedule(self.env().monotonic());
         if let Err(error) = dirs::sync_names(self.disk(), &target.path) {
             // The old log stays: the name of the new one is not durable.
-            target.cleanup_failed(&format!("the old log of {name} cannot be deleted"), &error);
+            target.cleanup_failed(&format!("failed to delete the old log of {name}"), &error);
             return Ok(true);
         }
         let from = dirs::log_dir_name(&name.topic, name.index);
         if let Err(error) = self.mark_deleted(&old, &from, (&name.topic, name.index)) {
-            old.cleanup_failed(&format!("{name} was moved and cannot be deleted"), &error);
+            old.cleanup_failed(
+                &format!("failed to delete the old log of {name} after its move"),
+                &error,
+            );
         }
         tracing::info!(
             partition = %name, from = %old.path.display(), to = %target.path.display(),
-            "the replica was moved"
+            "moved the replica"
         );
         Ok(true)
     }
@@ -528,7 +531,11 @@ impl Broker {
         if self.disk().exists(&to)? {
             // An earlier move away from there could not delete it.
             let named = (&*partition.name.topic, partition.name.index);
-            self.try_set_aside(&copy.target, named, "has an old log where it is moved to")?;
+            self.try_set_aside(
+                &copy.target,
+                named,
+                "has a stale log in the destination log directory",
+            )?;
         }
         let now = self.env().now();
         let Some(log) = copy.log.as_mut() else { return Ok(false) };
@@ -583,7 +590,7 @@ impl Broker {
     ) {
         tracing::error!(
             partition = %partition.name, to = %wanted.path.display(),
-            "the replica stays where it is: {stop}"
+            "failed to move the replica: {stop}; it stays in its current log directory"
         );
         let fatal = match stop {
             Stop::Source(_) => false,
@@ -593,10 +600,10 @@ impl Broker {
             Stop::Io(error) => !ottla_storage::is_temporary(error) && wanted.offline().is_none(),
         };
         if fatal {
-            wanted.take_offline(&format!("a copy of {} failed: {stop}", partition.name));
+            wanted.take_offline(&format!("failed to copy {}: {stop}", partition.name));
         }
         if let Some(Err(error)) = copy.map(|copy| self.discard(partition, copy)) {
-            tracing::warn!(partition = %partition.name, "the copy was left behind: {error}");
+            tracing::warn!(partition = %partition.name, "failed to delete the future log: {error}");
         }
         self.moves.put(id(partition), None, Some(wanted));
         self.tell_directory(partition, None);

@@ -105,7 +105,7 @@ impl Broker {
         if postponed.partitions.lock().insert((topic.id, index))
             && !matches!(error, OpenError::Starting)
         {
-            tracing::warn!("{}-{index} is opened when there is room: {error}", topic.name);
+            tracing::warn!("failed to open {}-{index}: {error}; retrying later", topic.name);
         }
         if !postponed.scheduled.swap(true, Ordering::AcqRel) {
             self.run_soon(Job::OpenPartitions);
@@ -154,8 +154,7 @@ impl Broker {
             }
             Err(error) if error.is_temporary() => self.postpone(topic, index, &error),
             Err(error) => {
-                directory
-                    .take_offline(&format!("{}-{index} cannot be opened: {error}", topic.name));
+                directory.take_offline(&format!("failed to open {}-{index}: {error}", topic.name));
                 if is_new && self.directories.len() > 1 {
                     self.open_partition(topic, config, index, partition);
                 }
@@ -202,7 +201,7 @@ impl Broker {
             self.try_set_aside(
                 directory,
                 (&topic.name, index),
-                "has no topic id and is fetched again",
+                "has no topic id and will be replicated again",
             )?;
         }
         Ok(found == Some(topic.id))
@@ -287,7 +286,7 @@ impl Broker {
         });
         if let Some(found) = counts {
             for (other, _) in holders.iter().filter(|(other, _)| other.id != found.0.id) {
-                self.set_aside(other, (&topic.name, index), "is in another directory");
+                self.set_aside(other, (&topic.name, index), "also exists in another log directory");
             }
             return Some(found);
         }
@@ -317,7 +316,10 @@ impl Broker {
     /// Renames the directory of a log that does not count to `-stray`: kept, and not loaded.
     fn set_aside(&self, directory: &Directory, (topic, index): (&str, PartitionIndex), why: &str) {
         if let Err(error) = self.try_set_aside(directory, (topic, index), why) {
-            directory.cleanup_failed(&format!("{topic}-{index} cannot be set aside"), &error);
+            directory.cleanup_failed(
+                &format!("failed to rename the stray log of {topic}-{index}"),
+                &error,
+            );
         }
     }
 
@@ -331,7 +333,8 @@ impl Broker {
         let to = dirs::stray_dir_name(topic, index, self.random_uuid());
         dirs::rename_log(self.disk(), &directory.path, &from, &to)?;
         tracing::warn!(
-            "{topic}-{index} {why}; its log is kept as {}: remove it if its records are not needed",
+            "{topic}-{index} {why}; its log is kept as {}: delete it if you do not need its \
+             records",
             directory.path.join(to).display()
         );
         Ok(())
@@ -355,7 +358,7 @@ impl Broker {
                 }
             };
             for name in listing.odd {
-                tracing::warn!(directory = %directory.path.display(), name, "not a partition's directory; it is left alone");
+                tracing::warn!(directory = %directory.path.display(), name, "ignoring an entry that is not a partition directory");
             }
             for log in &listing.logs {
                 match log.kind {
@@ -424,10 +427,10 @@ fn report_recovery(topic: &str, index: PartitionIndex, report: &RecoveryReport) 
     match &report.cut {
         Some(cut) => tracing::warn!(
             topic, partition = index.0, removed_bytes = cut.removed_bytes, kept = ?cut.kept,
-            "the log was cut to end at offset {}: {}", cut.end_offset, cut.why
+            "truncated the log to offset {}: {}", cut.end_offset, cut.why
         ),
         None if scanned > 0 => {
-            tracing::debug!(topic, partition = index.0, scanned, "the log was recovered");
+            tracing::debug!(topic, partition = index.0, scanned, "recovered the log");
         }
         None => {}
     }
@@ -461,9 +464,9 @@ enum OpenError {
     Storage(#[from] StorageError),
     #[error(transparent)]
     Dirs(#[from] dirs::DirsError),
-    #[error("the checkpoints still name an earlier partition")]
+    #[error("the checkpoints still refer to an earlier partition with this name")]
     Checkpoint,
-    #[error("the checkpoints can only be rewritten once the other logs are open")]
+    #[error("the checkpoints cannot be rewritten until the other logs are open")]
     Starting,
 }
 

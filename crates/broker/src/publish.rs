@@ -224,7 +224,7 @@ impl Broker {
         }
         let from = dirs::log_dir_name(&name.topic, name.index);
         if let Err(error) = self.mark_deleted(&directory, &from, (&name.topic, name.index)) {
-            directory.cleanup_failed(&format!("{name} cannot be deleted"), &error);
+            directory.cleanup_failed(&format!("failed to delete {name}"), &error);
         }
     }
 
@@ -242,7 +242,7 @@ impl Broker {
             // Only the sync failed. If a power loss undoes the rename, the next start finds a log that is not
             // this broker's, as after a power loss just before the rename.
             Err(error) if error.is_out_of_files() && is_gone() => {
-                tracing::warn!("the deletion of {from} is not synced: {error}");
+                tracing::warn!("failed to sync the deletion of {from}: {error}");
             }
             renamed => renamed?,
         }

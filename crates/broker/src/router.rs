@@ -23,10 +23,10 @@ pub(crate) struct Routed {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RouteError {
     /// The header is cut short or malformed.
-    #[error("bad request header: {0}")]
+    #[error("invalid request header: {0}")]
     Header(#[from] DecodeError),
     /// The API key is not served on this listener.
-    #[error("API key {key} is not served on listener {listener}")]
+    #[error("API key {key} is not supported on listener {listener}")]
     UnknownApi {
         /// The key asked for.
         key: i16,
@@ -36,7 +36,7 @@ pub(crate) enum RouteError {
         client_id: ByteString,
     },
     /// The version is outside the row's range.
-    #[error("{row:?} v{version} is not supported: v{min} to v{max} are")]
+    #[error("{row:?} v{version} is not supported; supported versions are v{min} to v{max}")]
     UnsupportedVersion {
         /// The API.
         row: &'static Row,

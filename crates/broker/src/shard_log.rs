@@ -34,7 +34,7 @@ pub(crate) enum LoadError {
     #[error(transparent)]
     Partition(#[from] PartitionError),
     /// The file cannot be read.
-    #[error("reading failed: {0}")]
+    #[error("failed to read the log: {0}")]
     Io(#[from] std::io::Error),
     /// A batch or record is damaged.
     #[error("at offset {offset}: {reason}")]

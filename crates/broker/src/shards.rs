@@ -209,7 +209,7 @@ impl<M: Coordinator> AnyShards for Shards<M> {
         let Loads { partitions, records, .. } = std::mem::take(&mut *loads);
         drop(loads);
         if records > 0 {
-            tracing::info!("{}: {records} records of {partitions} partitions loaded", M::TOPIC);
+            tracing::info!("{}: loaded {records} records from {partitions} partitions", M::TOPIC);
         }
     }
 
@@ -610,7 +610,7 @@ impl<M: Machine> Active<M> {
                     // What is the node's fault is told once, with the partition's other refusals.
                     match error.is_ours() {
                         true => {
-                            tracing::debug!(partition = %partition.name, "records refused: {error}")
+                            tracing::debug!(partition = %partition.name, "failed to append coordinator records: {error}")
                         }
                         false => {
                             tracing::warn!(partition = %partition.name, "failed to append coordinator records: {error}")
@@ -639,7 +639,7 @@ impl<M: Machine> Active<M> {
         let producer = output.producer.map_or(ProducerId::NONE, |(id, _)| id);
         for (i, record) in (0..).zip(&output.records) {
             if let Err(error) = self.machine.replay(record, base.plus(i), producer) {
-                tracing::error!(partition = %partition.name, "a coordinator's own record was not understood: {error}");
+                tracing::error!(partition = %partition.name, "failed to replay a record that the coordinator wrote: {error}");
             }
         }
     }

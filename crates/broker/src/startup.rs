@@ -81,7 +81,7 @@ pub enum StartError {
     #[error(transparent)]
     Dirs(#[from] DirsError),
     /// The metadata log.
-    #[error("the metadata log cannot be used: {0}")]
+    #[error("failed to open the metadata log: {0}")]
     Quorum(#[from] QuorumError),
     /// There is no directory for the metadata log.
     #[error("metadata.log.dir {0} is not usable")]
@@ -90,7 +90,7 @@ pub enum StartError {
     #[error(transparent)]
     SuperUsers(#[from] SuperUsersError),
     /// The controller refuses the registration.
-    #[error("the controller refuses this broker: {0}")]
+    #[error("the controller rejected this node: {0}")]
     Refused(ErrorCode),
 }
 
@@ -535,9 +535,15 @@ impl Broker {
             match self.command_now(Command::BrokerHeartbeat(request)) {
                 Ok(Response::BrokerHeartbeat(answer)) if answer.should_shut_down => return,
                 Ok(Response::BrokerHeartbeat(answer)) if answer.error_code == 0 => {}
-                Ok(other) => return tracing::warn!("the controller does not let go: {other:?}"),
+                Ok(other) => {
+                    return tracing::warn!(
+                        "the controller rejected controlled shutdown: {other:?}"
+                    );
+                }
                 Err(error) => {
-                    return tracing::warn!("leaderships are kept over the stop: {error}");
+                    return tracing::warn!(
+                        "failed to move partition leaderships before shutdown: {error}"
+                    );
                 }
             }
         }

@@ -198,9 +198,13 @@ fn reject(dead_letters: &str, brokers: &[(&str, &str)]) -> Node {
 #[test]
 fn what_cannot_go_to_a_dead_letter_topic_is_given_up_with_a_word() {
     for (name, brokers, sentence) in [
-        ("other", vec![], "does not begin with dlq."),
+        ("other", vec![], "does not start with dlq."),
         ("dlq.t", vec![], "topic dlq.t does not exist"),
-        ("t", vec![("errors.deadletterqueue.topic.name.prefix", "t")], "topic t does not allow it"),
+        (
+            "t",
+            vec![("errors.deadletterqueue.topic.name.prefix", "t")],
+            "topic t is not enabled as a dead-letter topic",
+        ),
     ] {
         let node = reject(name, &brokers);
         let troubles = node.broker.current_troubles();

@@ -273,7 +273,7 @@ fn an_unclean_election_tells_which_offsets_are_lost() {
     nodes.run(leader);
     nodes.ok("cluster health --wait=2m");
     let said = nodes.said(leader);
-    assert!(said.contains("offsets 2 to 4 are lost: the leader was elected uncleanly"), "{said}");
+    assert!(said.contains("offsets 2 to 4 are lost: the leader does not have them after an unclean leader election"), "{said}");
     assert_eq!(nodes.ok("topic consume orders").lines().count(), 2);
 }
 

@@ -6,4 +6,4 @@ pub(super) const NO_AUTHORIZER: &str = "no authorizer is configured on this brok
 
 /// Beside INVALID_REQUEST. Kafka closes the connection.
 pub(super) const UNKNOWN: &str =
-    "the filter has the number 0 for a type, an operation or a permission: 1 stands for any";
+    "the ACL filter has an UNKNOWN (0) type, operation or permission; use ANY (1) to match all";

@@ -55,16 +55,16 @@ fn refused(
 ) -> Option<(ErrorCode, String)> {
     let quorum = &ctx.broker.quorum;
     if !raft::is_this_cluster(ctx, request.cluster_id.as_ref()) {
-        let message = "the request is for another cluster".to_owned();
+        let message = "the request's cluster id does not match this cluster".to_owned();
         return Some((ErrorCode::InconsistentClusterId, message));
     }
     if quorum.describe(ctx.now).voters.iter().any(|voter| voter.key.id == key.id) {
-        return Some((ErrorCode::DuplicateVoter, format!("node {} is a voter already", key.id)));
+        return Some((ErrorCode::DuplicateVoter, format!("node {} is already a voter", key.id)));
     }
     let names = ctx.broker.static_config.controller_listener_names();
     let listener = names.first().map_or("", String::as_str);
     if !request.listeners.iter().any(|given| *given.name == *listener) {
-        let message = format!("the request tells no address for the listener {listener}");
+        let message = format!("the request has no endpoint for listener {listener}");
         return Some((ErrorCode::InvalidRequest, message));
     }
     None
@@ -95,9 +95,14 @@ impl Wait<AddRaftVoterResponse> for Joining {
                     .tell((CONTROLLER, &id.to_string()), format_args!("voter {id} added"));
                 Some(AddRaftVoterResponse::default())
             }
-            Some(Err(error)) => Some(answer(error, format!("node {id} does not vote: {error}"))),
+            Some(Err(error)) => {
+                Some(answer(error, format!("failed to add node {id} as a voter: {error}")))
+            }
             None => expired.then(|| {
-                let message = format!("node {id} does not follow the metadata log of this quorum");
+                let message = format!(
+                    "timed out waiting for node {id} to catch up with the metadata log of this \
+                     quorum"
+                );
                 answer(ErrorCode::RequestTimedOut, message)
             }),
         }

@@ -27,7 +27,10 @@ pub(super) fn is_this_broker(ctx: &Context<'_>, name: &str) -> Result<(), Refuse
     let me = ctx.broker.node_id();
     let message = match name.parse::<i32>() {
         Ok(id) if id == me.0 => return Ok(()),
-        Ok(id) => format!("this is broker {me}; ask broker {id} about its configuration"),
+        Ok(id) => format!(
+            "this is broker {me}; send requests for the configuration of broker {id} to that \
+             broker"
+        ),
         Err(_) => format!("{name:?} is not a broker id"),
     };
     Err((ErrorCode::InvalidRequest, Some(message)))
@@ -122,7 +125,7 @@ pub(super) fn check(
 
 fn may_alter(ctx: &Context<'_>, counts: &BTreeMap<Key, usize>, key: &Key) -> Result<(), Refused> {
     if counts.get(key).is_some_and(|count| *count > 1) {
-        let message = "the request names the resource more than once".to_owned();
+        let message = "the resource appears more than once in the request".to_owned();
         return Err((ErrorCode::InvalidRequest, Some(message)));
     }
     let (kind, name) = key;

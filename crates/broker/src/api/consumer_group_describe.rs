@@ -65,7 +65,11 @@ fn shown(ctx: &Context<'_>, group: DescribedGroup) -> DescribedGroup {
     }
     DescribedGroup {
         error_code: ErrorCode::TopicAuthorizationFailed.code(),
-        error_message: Some("The group has members that read topics unknown to the client.".into()),
+        error_message: Some(
+            "The group has members that subscribe to topics that the client is not authorized to \
+             describe."
+                .into(),
+        ),
         group_id: group.group_id,
         ..DescribedGroup::default()
     }

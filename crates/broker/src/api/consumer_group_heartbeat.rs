@@ -52,10 +52,13 @@ fn switched_off(ctx: &Context<'_>) -> Option<String> {
     let protocols = config.get(keys::GROUP_COORDINATOR_REBALANCE_PROTOCOLS);
     if ctx.image.feature(GROUP_VERSION) == 0 {
         Some(format!(
-            "{GROUP_VERSION} is 0: `kafka-features upgrade --feature {GROUP_VERSION}=1`, or {ADVICE}"
+            "{GROUP_VERSION} is 0; run `kafka-features upgrade --feature {GROUP_VERSION}=1`, or \
+             {ADVICE}"
         ))
     } else if !protocols.iter().any(|protocol| protocol == "consumer") {
-        Some(format!("group.coordinator.rebalance.protocols leaves it out: add it, or {ADVICE}"))
+        Some(format!(
+            "group.coordinator.rebalance.protocols does not include consumer; add it, or {ADVICE}"
+        ))
     } else {
         None
     }

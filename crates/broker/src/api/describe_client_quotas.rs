@@ -74,11 +74,11 @@ fn filter(components: &[ComponentData]) -> Result<Filter, (ErrorCode, String)> {
             return Err((ErrorCode::InvalidRequest, "an entity type is empty".to_owned()));
         }
         if filter.contains_key(kind) {
-            let message = format!("the filter names the entity type {kind:?} more than once");
+            let message = format!("entity type {kind:?} appears more than once in the filter");
             return Err((ErrorCode::InvalidRequest, message));
         }
         if !matches!(kind, "user" | "client-id" | "ip") {
-            let message = format!("there is no entity type {kind:?}: user, client-id and ip are");
+            let message = format!("unknown entity type {kind:?}; expected user, client-id or ip");
             return Err((ErrorCode::UnsupportedVersion, message));
         }
         let wanted = match (component.match_type, component.match_.as_deref()) {
@@ -87,14 +87,14 @@ fn filter(components: &[ComponentData]) -> Result<Filter, (ErrorCode, String)> {
             (2, None) => Match::Any,
             (kind @ 0..=2, _) => {
                 let message = if kind == 0 {
-                    "an exact match needs a name"
+                    "an exact match requires a name"
                 } else {
-                    "only an exact match has a name"
+                    "a name is allowed only with an exact match"
                 };
                 return Err((ErrorCode::InvalidRequest, message.to_owned()));
             }
             (kind, _) => {
-                return Err((ErrorCode::InvalidRequest, format!("there is no match type {kind}")));
+                return Err((ErrorCode::InvalidRequest, format!("unknown match type {kind}")));
             }
         };
         filter.insert(kind.to_owned(), wanted);

@@ -76,9 +76,14 @@ impl Handler for DescribeCluster {
 fn refused(ctx: &Context<'_>, wanted: i8, here: i8) -> Option<(ErrorCode, &'static str)> {
     let message = match (wanted, here) {
         (BROKERS, BROKERS) | (CONTROLLERS, CONTROLLERS) => return None,
-        (BROKERS, _) => "this is a controller listener; ask a broker listener for brokers",
-        (CONTROLLERS, _) => "this is a broker listener; ask a controller listener for controllers",
-        _ => "endpoint types are 1 (brokers) and 2 (controllers)",
+        (BROKERS, _) => {
+            "this is a controller listener; send requests for broker endpoints to a broker listener"
+        }
+        (CONTROLLERS, _) => {
+            "this is a broker listener; send requests for controller endpoints to a controller \
+             listener"
+        }
+        _ => "unsupported endpoint type; expected 1 (brokers) or 2 (controllers)",
     };
     let error = match wanted {
         _ if ctx.version() < ENDPOINT_TYPE => ErrorCode::InvalidRequest,

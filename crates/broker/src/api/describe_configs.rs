@@ -216,13 +216,13 @@ fn subject<'a>(
             return invalid("a group id cannot be empty".to_owned());
         }
         ConfigResource::CLIENT_METRICS if name.is_empty() => {
-            return invalid("a client metrics subscription has a name".to_owned());
+            return invalid("a client metrics subscription name cannot be empty".to_owned());
         }
         ConfigResource::GROUP | ConfigResource::CLIENT_METRICS => {}
         other => {
             return invalid(format!(
-                "resource type {other} has no configuration: 2 (topic), 4 (broker), 8 (broker logger), \
-                 16 (client metrics) and 32 (group) have"
+                "unsupported resource type {other}; expected 2 (topic), 4 (broker), 8 (broker \
+                 logger), 16 (client metrics) or 32 (group)"
             ));
         }
     }
@@ -260,7 +260,7 @@ fn loggers(ctx: &Context<'_>) -> Vec<Entry> {
         read_only: false,
         sensitive: false,
         ty: 2,
-        doc: "Level below which log lines are left out.",
+        doc: "The minimum level of messages to log.",
         synonyms: Vec::new(),
     };
     levels.into_iter().map(entry).collect()

@@ -94,7 +94,7 @@ fn one(
             ..DescribeUserScramCredentialsResult::default()
         };
     if count > 1 {
-        let message = "the request names the user more than once";
+        let message = "the user appears more than once in the request";
         return refused(ErrorCode::DuplicateResource, message, user);
     }
     match by_user.get(&*user) {

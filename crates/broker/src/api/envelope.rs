@@ -97,7 +97,7 @@ fn open(ctx: &Context<'_>, request: EnvelopeRequest) -> Result<(Inner, Decoder),
     let listener = &ctx.connection.listener;
     let routed = router::route(listener, request.request_data);
     let Routed { request, body, .. } = routed.map_err(|error| {
-        tracing::debug!("the request in an envelope is refused: {error}");
+        tracing::debug!("rejected a forwarded request: {error}");
         ErrorCode::InvalidRequest
     })?;
     // What only the controller does goes there from the broker that was asked first.
@@ -143,11 +143,11 @@ impl Inner {
             }
             Ok(ErasedReply::Silent) => Reply::Now(refused(ErrorCode::InvalidRequest)),
             Ok(ErasedReply::Close(reason)) => {
-                tracing::debug!("the request in an envelope is refused: {reason}");
+                tracing::debug!("rejected a forwarded request: {reason}");
                 Reply::Now(refused(ErrorCode::InvalidRequest))
             }
             Err(error) => {
-                tracing::debug!("the request in an envelope is refused: {error}");
+                tracing::debug!("rejected a forwarded request: {error}");
                 Reply::Now(refused(ErrorCode::InvalidRequest))
             }
         }
@@ -169,7 +169,7 @@ impl Wait<EnvelopeResponse> for InnerWait {
         match self.wait.poll(&inner, expired) {
             Ok(response) => response.map(sealed),
             Err(reason) => {
-                tracing::debug!("the request in an envelope is refused: {reason}");
+                tracing::debug!("rejected a forwarded request: {reason}");
                 Some(refused(ErrorCode::UnknownServerError))
             }
         }

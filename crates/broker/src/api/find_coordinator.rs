@@ -25,7 +25,8 @@ const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;
 const SHARE: i8 = 2;
 
-const TYPES: &str = "coordinator types are 0 (group) and 1 (transaction)";
+const TYPES: &str =
+    "unsupported coordinator type; expected 0 (group), 1 (transaction) or, from v6, 2 (share)";
 
 /// The first version that asks for several keys (KIP-699).
 const BATCHED: i16 = 4;
@@ -97,7 +98,9 @@ fn sentence(found: &Coordinator) -> ByteString {
         Some(message) if !message.is_empty() => message.clone(),
         _ if found.error_code == ErrorCode::None.code() => ByteString::from_static("NONE"),
         _ if found.error_code == ErrorCode::CoordinatorNotAvailable.code() => {
-            ByteString::from_static("the topic of the coordinator is being created; ask again")
+            ByteString::from_static(
+                "the coordinator's internal topic is being created; retry the request",
+            )
         }
         _ => ByteString::from_static(TYPES),
     }

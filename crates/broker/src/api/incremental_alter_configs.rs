@@ -125,7 +125,7 @@ fn alter_loggers(
     for config in &resource.configs {
         let name = &*config.name;
         if !seen.insert(name) {
-            let message = format!("the request names the logger {name:?} more than once");
+            let message = format!("logger {name:?} appears more than once in the request");
             return refuse(ErrorCode::InvalidRequest, message);
         }
         let operation = Change::from_wire(config.config_operation);
@@ -137,23 +137,25 @@ fn alter_loggers(
                 return refuse(ErrorCode::InvalidRequest, message);
             }
             _ => {
-                let message = "a logger's level can be set or deleted, it is no list".to_owned();
+                let message = "a log level supports only the SET and DELETE operations".to_owned();
                 return refuse(ErrorCode::InvalidRequest, message);
             }
         };
         let Some(logger) = loggers::find(name) else {
-            let message = format!("there is no logger {name:?}; describe the loggers for a list");
+            let message =
+                format!("unknown logger {name:?}; describe the broker loggers to list them");
             return refuse(ErrorCode::InvalidConfig, message);
         };
         let level = match level.map(|level| (level, loggers::level(level))) {
             Some((level, None)) => {
                 let levels = loggers::LEVELS.join(", ");
-                let message = format!("{level:?} is no level of a logger; levels are {levels}");
+                let message = format!("invalid log level {level:?}; valid levels are {levels}");
                 return refuse(ErrorCode::InvalidConfig, message);
             }
             Some((_, level)) => level,
             None if logger == loggers::ROOT => {
-                let message = "the level of the root logger can be set, not deleted".to_owned();
+                let message =
+                    "the level of the root logger cannot be deleted; set it instead".to_owned();
                 return refuse(ErrorCode::InvalidRequest, message);
             }
             None => None,

@@ -47,7 +47,7 @@ pub(super) fn decode<R: Request>(
     let carries_records = row.throttle == Throttle::Produce;
     if size > BYTES_MAX && !carries_records && !is_control_plane(ctx) {
         return Err(Rejection::TooLarge(format!(
-            "it has {size} bytes, and the limit is {BYTES_MAX}"
+            "its size of {size} bytes exceeds the limit of {BYTES_MAX}"
         )));
     }
     let max = if is_control_plane(ctx) { CONTROL_PLANE_ITEMS_MAX } else { row.items_max };

@@ -593,10 +593,10 @@ pub(crate) fn encode<R: Message>(ctx: &Context<'_>, response: &R) -> Result<Resp
             .map_err(|error| {
                 let name = request.row.name();
                 tracing::error!(
-                    "the answer to {name} v{} cannot be encoded: {error}",
+                    "failed to encode the {name} v{} response: {error}",
                     request.version
                 );
-                format!("the answer cannot be encoded: {error}")
+                format!("failed to encode the response: {error}")
             })?;
     let mut slices: Vec<Option<_>> = ctx.take_slices().into_iter().map(Some).collect();
     let mut parts = Vec::with_capacity(encoded.splices.len() * 2 + 1);
@@ -609,7 +609,9 @@ pub(crate) fn encode<R: Message>(ctx: &Context<'_>, response: &R) -> Result<Resp
             parts.push(Part::Bytes(head));
         }
         let slice = usize::try_from(splice.token).ok().and_then(|i| slices.get_mut(i)?.take());
-        parts.push(Part::Slice(slice.ok_or("a log slice of the answer is missing")?));
+        parts.push(Part::Slice(
+            slice.ok_or("internal error: a log slice of the response is missing")?,
+        ));
     }
     if !bytes.is_empty() {
         parts.push(Part::Bytes(bytes));

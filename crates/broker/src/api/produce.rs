@@ -225,7 +225,7 @@ impl Wait<ProduceResponse> for Appending {
     fn reply(&self, response: ProduceResponse) -> Reply<ProduceResponse> {
         let failed = matches!(&self.step, Step::Acknowledging(acknowledge) if acknowledge.failed);
         match self.acks {
-            0 if failed => Reply::Close("a batch sent with acks=0 was refused".to_owned()),
+            0 if failed => Reply::Close("rejected a batch sent with acks=0".to_owned()),
             0 => Reply::Silent,
             _ => Reply::Now(response),
         }
@@ -234,7 +234,7 @@ impl Wait<ProduceResponse> for Appending {
 
 fn refuse_all(request: ProduceRequest, error: ErrorCode) -> Reply<ProduceResponse> {
     if request.acks == 0 {
-        return Reply::Close(format!("a batch sent with acks=0 was refused: {error}"));
+        return Reply::Close(format!("rejected a batch sent with acks=0: {error}"));
     }
     let message = match error {
         ErrorCode::InvalidProducerIdMapping => Some(SEVERAL_PRODUCERS),

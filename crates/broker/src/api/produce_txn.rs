@@ -129,7 +129,7 @@ pub(super) fn unverified(index: i32, error: ErrorCode) -> PartitionProduceRespon
         | ErrorCode::CoordinatorNotAvailable
         | ErrorCode::NotCoordinator => (
             ErrorCode::NotEnoughReplicas,
-            Some(format!("the transaction cannot be verified with its coordinator: {error}")),
+            Some(format!("failed to verify the transaction with its coordinator: {error}")),
         ),
         error => (error, None),
     };

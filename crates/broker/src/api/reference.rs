@@ -7,13 +7,15 @@ use crate::listener::ListenerKind;
 
 const HEAD: &str = "# APIs
 
-Made from the table in `crates/broker/src/api/mod.rs`; do not edit, run `make docs`. *Listeners* says
-whether listeners of brokers, of controllers or both serve it. *Rule* is what an authorizer
-is asked, where one is configured. *Quota* is what counts towards a client quota besides time in handlers, which
-every API listed here does. *Items* is the most array elements that one request may have, at all levels together
-([limits](../SECURITY.md#resource-limits)).
+Generated from `crates/broker/src/api/mod.rs` by `make docs`; do not edit.
 
-| key | API | versions | listeners | rule | quota | items |
+- *Listeners*: whether broker listeners, controller listeners or both serve the API.
+- *ACL*: the permission that the request requires when an authorizer is configured.
+- *Quota*: what counts towards a client quota in addition to request handler time, which counts unless the API is exempt.
+- *Max items*: the maximum number of array elements in one request, summed over all nesting levels. See
+  [Resource limits](../SECURITY.md#resource-limits).
+
+| Key | API | Versions | Listeners | ACL | Quota | Max items |
 | ---: | --- | --- | --- | --- | --- | ---: |
 ";
 
@@ -25,7 +27,7 @@ pub fn reference_markdown() -> String {
         let (min, max) = (row.versions.start(), row.versions.end());
         let versions = if min == max { min.to_string() } else { format!("{min}-{max}") };
         let rule = match row.rule {
-            Rule::Open => "open".to_owned(),
+            Rule::Open => "none".to_owned(),
             Rule::Cluster(operation) => format!("{operation:?} on the cluster"),
             Rule::ClusterEither(one, other) => {
                 format!("{one:?} or {other:?} on the cluster")
@@ -37,17 +39,17 @@ pub fn reference_markdown() -> String {
                 "Write on the transactional id, else IdempotentWrite on the cluster".to_owned()
             }
             Rule::EachResource(operation) => format!("{operation:?} on each resource"),
-            Rule::FilterEach(operation) => format!("shows what may be seen ({operation:?})"),
+            Rule::FilterEach(operation) => format!("results filtered by {operation:?}"),
         };
         let quota = match row.throttle {
             Throttle::Request => String::new(),
-            Throttle::Produce => "bytes of the request".to_owned(),
-            Throttle::Fetch => "bytes of the response".to_owned(),
+            Throttle::Produce => "request bytes".to_owned(),
+            Throttle::Fetch => "response bytes".to_owned(),
             Throttle::Mutation { strict_from } if strict_from <= *min => "partitions".to_owned(),
             Throttle::Mutation { strict_from } => {
-                format!("partitions, refused from v{strict_from}")
+                format!("partition mutations, rejected from v{strict_from}")
             }
-            Throttle::Exempt => "exempt, time too".to_owned(),
+            Throttle::Exempt => "exempt from all quotas".to_owned(),
         };
         let broker = row.is_served_on(ListenerKind::Broker);
         let listeners = match (broker, row.is_served_on(ListenerKind::Controller)) {

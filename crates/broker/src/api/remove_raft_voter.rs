@@ -24,7 +24,7 @@ impl Handler for RemoveRaftVoter {
     ) -> Reply<RemoveRaftVoterResponse> {
         let (id, directory_id) = (BrokerId(request.voter_id), request.voter_directory_id);
         if !raft::is_this_cluster(ctx, request.cluster_id.as_ref()) {
-            let message = "the request is for another cluster".to_owned();
+            let message = "the request's cluster id does not match this cluster".to_owned();
             return Reply::Now(answer(ErrorCode::InconsistentClusterId, message));
         }
         let change = VoterChange::Remove(ReplicaKey { id, directory_id });
@@ -38,11 +38,11 @@ impl Handler for RemoveRaftVoter {
             // The code of Kafka for the only voter, too.
             Some(Err(error @ ErrorCode::VoterNotFound)) => {
                 let which = format!("node {id} with directory {directory_id}");
-                answer(error, format!("{which} is not a voter that can be removed"))
+                answer(error, format!("{which} is not a voter, or is the only voter"))
             }
             said => {
                 let error = said.and_then(Result::err).unwrap_or(ErrorCode::RequestTimedOut);
-                answer(error, format!("node {id} goes on voting: {error}"))
+                answer(error, format!("failed to remove voter {id}: {error}"))
             }
         })
     }

@@ -68,7 +68,9 @@ fn shown(ctx: &Context<'_>, group: DescribedGroup) -> DescribedGroup {
     }
     DescribedGroup {
         error_code: ErrorCode::TopicAuthorizationFailed.code(),
-        error_message: Some("The group reads topics unknown to the client.".into()),
+        error_message: Some(
+            "The group uses topics that the client is not authorized to describe.".into(),
+        ),
         group_id: group.group_id,
         ..DescribedGroup::default()
     }

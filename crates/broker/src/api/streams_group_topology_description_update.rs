@@ -25,7 +25,7 @@ impl Handler for StreamsGroupTopologyDescriptionUpdate {
         let (error, message) = match ctx.check(Operation::Read, Resource::Group(&request.group_id))
         {
             Ok(()) => {
-                let sentence = "There is no plug-in that stores descriptions of topologies.";
+                let sentence = "No plugin is available to store topology descriptions.";
                 (ErrorCode::UnsupportedVersion, Some(sentence.into()))
             }
             Err(error) => (error, None),

@@ -70,9 +70,11 @@ fn freed(error: ErrorCode) -> UpdateFeaturesResponse {
     let message = match error {
         ErrorCode::None => None,
         ErrorCode::InvalidUpdateVersion => {
-            Some("a controller has not fetched the metadata log yet; start all of them".into())
+            Some("a controller has not fetched the metadata log yet; start all controllers".into())
         }
-        error => Some(format!("the voters stay fixed: {error}").into()),
+        error => {
+            Some(format!("failed to upgrade the static quorum to a dynamic quorum: {error}").into())
+        }
     };
     UpdateFeaturesResponse {
         error_code: error.code(),

@@ -86,8 +86,8 @@ impl Asked {
             Command::ElectLeaders(_) => vec![Part::whole("cluster", CLUSTER_NAME, String::new())],
             Command::CreateDelegationToken(_) => token(""),
             // These two name the token by its HMAC, which is its password.
-            Command::RenewDelegationToken(_) => token("a delegation token renewed"),
-            Command::ExpireDelegationToken(_) => token("the expiry of a delegation token changed"),
+            Command::RenewDelegationToken(_) => token("delegation token renewed"),
+            Command::ExpireDelegationToken(_) => token("delegation token expiry changed"),
             _ => return None,
         }))
     }
@@ -155,7 +155,7 @@ fn reassignments(request: &AlterPartitionReassignmentsRequest) -> Vec<Part> {
 
 fn partitions(topic: &CreatePartitionsTopic) -> Part {
     let (name, count) = (quoted(&topic.name), topic.count);
-    Part::named(TOPIC, &topic.name, format!("topic {name} enlarged to {count} partitions"))
+    Part::named(TOPIC, &topic.name, format!("topic {name} expanded to {count} partitions"))
 }
 
 fn changed(resource: &incremental::AlterConfigsResource) -> Part {
@@ -227,7 +227,7 @@ fn quota(entry: &EntryData) -> Part {
 pub(super) fn entity_key<'a>(entity: impl Iterator<Item = (&'a str, Option<&'a str>)>) -> String {
     let words = entity.map(|(kind, name)| match name {
         Some(name) => format!("{} {}", printable(kind), quoted(name)),
-        None => format!("every {}", printable(kind)),
+        None => format!("default {}", printable(kind)),
     });
     let mut words: Vec<_> = words.collect();
     words.sort();

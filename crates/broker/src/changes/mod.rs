@@ -110,7 +110,7 @@ impl Changes {
 
 fn tell_number(left_out: u64) {
     if left_out > 0 {
-        tracing::info!("{left_out} more changes were made, too many for a line each");
+        tracing::info!("suppressed log lines for {left_out} more changes");
     }
 }
 

@@ -51,7 +51,7 @@ impl DiskHealth {
         let failing_for =
             broker.quorum.write_failing_since().map(|since| now.monotonic.since(since));
         let reason = if longest_stall >= timeout {
-            Some("a disk operation has not returned within log.dir.failure.timeout.ms")
+            Some("a disk operation has not completed within log.dir.failure.timeout.ms")
         } else if failing_for.is_some_and(|duration| duration >= METADATA_STALE_AFTER) {
             Some("it cannot write the metadata log")
         } else if self.handover.is_unsupported() {
@@ -64,12 +64,13 @@ impl DiskHealth {
         match reason {
             Some(reason) if !self.wants_fence && is_replaceable(broker, &broker.image()) => {
                 tracing::error!(
-                    "this broker asks to be fenced and rejects clients: {reason}; free or repair the disk"
+                    "this broker requests to be fenced and rejects clients: {reason}; free disk \
+                     space or repair the disk"
                 );
                 self.wants_fence = true;
             }
             None if self.wants_fence => {
-                tracing::info!("the disks work again; this broker asks to be unfenced");
+                tracing::info!("the disks have recovered; this broker requests to be unfenced");
                 self.wants_fence = false;
             }
             _ => {}
@@ -112,7 +113,10 @@ fn report_hung(broker: &Broker, directory: &Directory, is_hung: bool, now: Now) 
     let subject = format!("{path} (hung)");
     if is_hung {
         broker.troubles.stand((Cause::DirectoryOffline, &subject), now, || {
-            format!("a disk operation in {path} has not returned for half of log.dir.failure.timeout.ms; check the disk")
+            format!(
+                "a disk operation in {path} has been blocked for half of \
+                 log.dir.failure.timeout.ms; check the disk"
+            )
         });
     } else {
         broker.troubles.end(now, |trouble| trouble.subject == subject);

@@ -233,7 +233,7 @@ impl State {
         if !may_change || now.monotonic >= self.until {
             return Some(Stage::Refused(error));
         }
-        self.refused(error, "the controller does not register this node yet", now);
+        self.refused(error, "failed to register with the controller, retrying", now);
         None
     }
 
@@ -248,7 +248,10 @@ impl State {
     fn beat(&mut self, broker: &Broker, now: Now) -> Option<Stage> {
         let leaving = self.stage == Stage::Leaving;
         if leaving && now.monotonic >= self.until {
-            tracing::warn!("the controller did not take over the leaderships of this node in time");
+            tracing::warn!(
+                "controlled shutdown timed out before the controller moved this broker's partition \
+                 leaderships"
+            );
             return Some(Stage::Gone);
         }
         if self.asked.is_none() && std::mem::take(&mut self.is_urgent) {
@@ -262,7 +265,7 @@ impl State {
             Ok(Response::BrokerHeartbeat(answer)) => answer,
             Ok(_) => return None,
             Err(error) => {
-                tracing::debug!("no answer to a heartbeat: {error}");
+                tracing::debug!("failed to send a heartbeat to the controller: {error}");
                 self.next_at = now.monotonic.plus(SOON);
                 return None;
             }
@@ -274,14 +277,13 @@ impl State {
             ErrorCode::StaleBrokerEpoch if leaving => return Some(Stage::Gone),
             ErrorCode::StaleBrokerEpoch => {
                 broker.env().give_up(&format!(
-                    "the cluster registered another process as node {}: give each node a node.id of \
-                     its own",
+                    "another process registered as node {}; give each node a unique node.id",
                     broker.node_id()
                 ));
                 return Some(Stage::Refused(error));
             }
             error => {
-                self.refused(error, "the controller refuses heartbeats", now);
+                self.refused(error, "the controller rejected a heartbeat", now);
                 return None;
             }
         }

@@ -170,7 +170,8 @@ impl Probe {
     pub(crate) fn end_session(self, broker: &Broker) {
         if broker.quorum.is_leading() && !broker.presence.is_here(self.id) {
             tracing::warn!(
-                "broker {} is gone: it has no heartbeat connection and its listener refuses connections",
+                "broker {} is gone: it has no heartbeat connection and its listener refuses \
+                 connections",
                 self.id
             );
             broker.quorum.end_session(broker, self.id, self.epoch);

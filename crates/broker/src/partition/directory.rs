@@ -227,7 +227,9 @@ impl Directory {
         let mut refused = self.refused.lock();
         if refused.is_empty() {
             let path = self.path.display();
-            tracing::warn!("flushes in {path} are tried again until they succeed: {error}");
+            tracing::warn!(
+                "failed to flush logs in {path}: {error}; retrying until the flush succeeds"
+            );
         }
         refused.insert(id);
         if matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded) {
@@ -262,7 +264,7 @@ impl Directory {
     /// process only ran out of file descriptors.
     pub(crate) fn cleanup_failed(&self, what: &str, error: &DirsError) {
         if error.is_out_of_files() {
-            tracing::warn!("{what} until the next start: {error}; raise the limit of open files");
+            tracing::warn!("{what}: {error}; raise the open file limit; the next start retries");
         } else {
             self.take_offline(&format!("{what}: {error}"));
         }
@@ -273,7 +275,8 @@ impl Directory {
         if self.offline.set(reason.to_owned()).is_ok() {
             tracing::error!(
                 directory = %self.path.display(),
-                "log directory is offline: {reason}; its partitions refuse requests until a restart has recovered it"
+                "log directory is offline: {reason}; its partitions reject requests until a \
+                 restart recovers it"
             );
             self.node.failed(&self.path, reason);
         }
@@ -313,14 +316,14 @@ impl NodeDirs {
             data.remove(path) && data.is_empty()
         };
         let what = if path == self.metadata {
-            "the directory of the metadata log (metadata.log.dir) has failed"
+            "the metadata log directory (metadata.log.dir) has failed"
         } else if none_left {
-            "all data directories (log.dirs) have failed"
+            "all log directories (log.dirs) have failed"
         } else {
             return;
         };
         self.env.give_up(&format!(
-            "{what}: {reason}; the process ends, and the next start recovers the logs if the disk works again"
+            "{what}: {reason}; exiting. Repair the disk and restart the node to recover the logs"
         ));
     }
 }

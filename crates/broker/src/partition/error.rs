@@ -8,7 +8,7 @@ use ottla_storage::{AppendError, ReadError};
 #[derive(Debug, thiserror::Error)]
 pub enum PartitionError {
     /// The client's idea of the leader epoch is older than ours (KIP-320).
-    #[error("leader epoch {got} in the request, {ours} here")]
+    #[error("the request's leader epoch {got} is older than the current epoch {ours}")]
     FencedLeaderEpoch {
         /// In the request.
         got: LeaderEpoch,
@@ -16,7 +16,7 @@ pub enum PartitionError {
         ours: LeaderEpoch,
     },
     /// The client's idea of the leader epoch is newer than ours.
-    #[error("leader epoch {got} in the request, only {ours} is known here")]
+    #[error("the request's leader epoch {got} is newer than the current epoch {ours}")]
     UnknownLeaderEpoch {
         /// In the request.
         got: LeaderEpoch,
@@ -24,13 +24,13 @@ pub enum PartitionError {
         ours: LeaderEpoch,
     },
     /// The topic is deleted.
-    #[error("the topic is deleted")]
+    #[error("the topic was deleted")]
     Deleted,
     /// This broker does not lead the partition.
-    #[error("this broker does not lead the partition")]
+    #[error("this broker is not the leader of the partition")]
     NotLeader,
     /// Too few replicas are in sync for a batch whose producer waits for all.
-    #[error("{in_sync} replicas are in sync, min.insync.replicas={wanted}")]
+    #[error("the ISR size {in_sync} is below min.insync.replicas={wanted}")]
     NotEnoughReplicas {
         /// How many are.
         in_sync: usize,
@@ -56,7 +56,9 @@ pub enum PartitionError {
     #[error(transparent)]
     Read(ReadError),
     /// A DeleteRecords offset outside the log.
-    #[error("offset {got} is not between the log start {start} and the high watermark {end}")]
+    #[error(
+        "offset {got} is not between the log start offset {start} and the high watermark {end}"
+    )]
     OffsetOutOfRange {
         /// In the request.
         got: Offset,

@@ -127,7 +127,7 @@ impl Partition {
                 return;
             }
             let directory = self.directory.load();
-            directory.take_offline(&format!("fsync of {} failed: {reason}", self.name));
+            directory.take_offline(&format!("failed to fsync {}: {reason}", self.name));
             state.log.go_offline();
             state.take_readers(&mut wakes);
         }

@@ -81,7 +81,7 @@ impl Broker {
         let broker = image.broker(to).filter(|broker| !broker.fenced);
         let listener = broker.and_then(|b| b.listener(config.inter_broker_listener()));
         let Some(listener) = listener else {
-            return then(Err(CallError::Refused(format!("node {to} is down"))));
+            return then(Err(CallError::Refused(format!("broker {to} is unavailable"))));
         };
         let address = Address { host: listener.host.clone(), port: listener.port };
         let call = Call::new((Line::Console, address), frame, timeout, |_, answer| then(answer));

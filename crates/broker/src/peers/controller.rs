@@ -157,7 +157,7 @@ impl ControllerLink {
         let accepted = match answer {
             Ok(answer) => (tried.ask.accept)(Ok(answer)),
             Err(error) => {
-                tracing::debug!("the controller does not answer: {error}");
+                tracing::debug!("no response from the controller: {error}");
                 false
             }
         };
@@ -211,7 +211,7 @@ impl ControllerLink {
         let request = match command.to_request((&client_id, level)) {
             Some(Ok(request)) => request,
             Some(Err(error)) => {
-                tracing::error!("a request to the controller cannot be encoded: {error}");
+                tracing::error!("failed to encode a request to the controller: {error}");
                 return Promise::kept(Err(ErrorCode::UnknownServerError));
             }
             None => return Promise::kept(Err(ErrorCode::NotController)),
@@ -221,7 +221,7 @@ impl ControllerLink {
         let accept = move |answer: Result<Bytes, ErrorCode>| {
             let response = answer.and_then(|answer| {
                 (request.decode)(answer, request.version).map_err(|error| {
-                    tracing::warn!("the controller's answer cannot be read: {error}");
+                    tracing::warn!("failed to decode the controller's response: {error}");
                     ErrorCode::UnknownServerError
                 })
             });

@@ -25,7 +25,7 @@ type Answer = Result<Bytes, ErrorCode>;
 pub(crate) fn forward(ctx: &Context<'_>, frame: Bytes) -> ErasedReply {
     let envelope = match envelope(ctx, frame.clone()) {
         Ok(envelope) => envelope,
-        Err(error) => return ErasedReply::Close(format!("it cannot be forwarded: {error}")),
+        Err(error) => return ErasedReply::Close(format!("failed to forward the request: {error}")),
     };
     let promise: Arc<Promise<Answer>> = Promise::new();
     let kept = Arc::clone(&promise);
@@ -59,7 +59,7 @@ fn envelope(ctx: &Context<'_>, frame: Bytes) -> Result<Bytes, EncodeError> {
 fn open(answer: Bytes) -> Answer {
     let decoded = decode_response::<EnvelopeRequest>(answer, *EnvelopeRequest::VERSIONS.end());
     let (_, envelope) = decoded.map_err(|error| {
-        tracing::warn!("the controller's answer cannot be read: {error}");
+        tracing::warn!("failed to decode the controller's response: {error}");
         ErrorCode::UnknownServerError
     })?;
     match ErrorCode::from_code(envelope.error_code) {
@@ -120,8 +120,12 @@ impl ErasedWait for Forwarded {
                 self.created = Some((answer, topics, ctx.deadline(SEEN_WITHIN_MS)));
                 self.poll(ctx, false)
             }
-            Some(Err(error)) => Err(format!("{name}: the controller refuses it: {error}")),
-            None if expired => Err(format!("{name}: no controller answers")),
+            Some(Err(error)) => {
+                Err(format!("the controller rejected the forwarded {name} request: {error}"))
+            }
+            None if expired => {
+                Err(format!("no controller responded to the forwarded {name} request"))
+            }
             None => Ok(None),
         }
     }

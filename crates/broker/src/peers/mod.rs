@@ -135,14 +135,17 @@ pub(crate) fn ask<R: Request>(
     let frame = match encode(broker, version, request) {
         Ok(frame) => frame,
         Err(error) => {
-            tracing::error!("{} cannot be encoded: {error}", R::NAME);
+            tracing::error!("failed to encode the {} request: {error}", R::NAME);
             return then(broker, Err(CallError::NoAnswer(error.to_string())));
         }
     };
     let read = move |answer: Result<Bytes, CallError>| {
-        let answer = answer.inspect_err(|error| tracing::debug!("{}: {error}", R::NAME))?;
+        let answer =
+            answer.inspect_err(|error| tracing::debug!("{} request failed: {error}", R::NAME))?;
         let decoded = decode_response::<R>(answer, version);
-        let unreadable = decoded.inspect_err(|error| tracing::warn!("{}: {error}", R::NAME));
+        let unreadable = decoded.inspect_err(|error| {
+            tracing::warn!("failed to decode the {} response: {error}", R::NAME)
+        });
         let body = unreadable.map(|(_, body)| body);
         body.map_err(|error| CallError::NoAnswer(error.to_string()))
     };

@@ -38,7 +38,7 @@ impl Decision {
         let reason = match command {
             Command::FenceStale => controller.fencing_reason(context.now)?,
             Command::BrokerHeartbeat(request) if request.want_fence => {
-                format!("broker {} asked to be fenced", request.broker_id)
+                format!("broker {} requested to be fenced", request.broker_id)
             }
             Command::BrokerHeartbeat(_) | Command::BrokerRegistration(_) if is_single => {
                 return None;
@@ -48,7 +48,7 @@ impl Decision {
                 let event = if request.want_shut_down {
                     "is shutting down"
                 } else if broker.fenced {
-                    "has caught up and sends heartbeats"
+                    "has caught up and is sending heartbeats"
                 } else if request.offline_log_dirs.iter().any(|dir| broker.log_dirs.contains(dir)) {
                     "reported a failed log directory"
                 } else {

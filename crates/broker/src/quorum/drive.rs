@@ -225,7 +225,7 @@ impl MetadataQuorum {
             Err(error) => Err(std::io::Error::other(error)),
         };
         if let Some(error) = result.as_ref().err().filter(|error| is_temporary(error)) {
-            tracing::warn!("the flush of the metadata log is tried again: {error}");
+            tracing::warn!("failed to flush the metadata log: {error}; retrying");
             self.state.lock().writes.failed(broker.env().monotonic());
             self.cannot_write(broker, error);
             broker.run_soon(Job::FlushMetadata);
@@ -242,7 +242,7 @@ impl MetadataQuorum {
                 Input::Flushed { end: covers.end_offset }
             }
             Err(error) => {
-                let reason = format!("fsync of the metadata log failed: {error}");
+                let reason = format!("failed to fsync the metadata log: {error}");
                 self.directory.take_offline(&reason);
                 state.flushing = false;
                 Input::LogFailed
@@ -254,7 +254,7 @@ impl MetadataQuorum {
             Err(error) => Err(error.into()),
         };
         if let Err(error) = stepped {
-            tracing::error!("the quorum cannot go on after a flush: {error}");
+            tracing::error!("failed to advance the metadata quorum after a flush: {error}");
         }
         // Under the order lock: a starting node runs a flush of its own and then expects its response, even if
         // this one committed the records.
@@ -330,7 +330,7 @@ impl MetadataQuorum {
         let input = match &written {
             Ok(()) => Input::SnapshotTaken { end: id.end, epoch: id.epoch },
             Err(error) => {
-                tracing::warn!("the metadata snapshot was not written: {error}");
+                tracing::warn!("failed to write the metadata snapshot: {error}");
                 Input::SnapshotFailed
             }
         };
@@ -343,7 +343,7 @@ impl MetadataQuorum {
         if written.is_ok()
             && let Err(error) = self.enforce_retention(broker, now)
         {
-            tracing::warn!("old metadata segments were not removed: {error}");
+            tracing::warn!("failed to delete old metadata segments: {error}");
         }
     }
 
@@ -369,7 +369,7 @@ impl MetadataQuorum {
     pub fn resign(&self, broker: &Broker) {
         let mut todo = Todo::default();
         if let Err(error) = self.step(Input::Shutdown, broker.env().now(), &mut todo) {
-            tracing::warn!("the other controllers wait for this one: {error}");
+            tracing::warn!("failed to resign from the metadata quorum: {error}");
         }
         self.finish(broker, todo);
     }
@@ -439,7 +439,9 @@ impl State {
             Action::TakeSnapshot { .. } => todo.snapshot = true,
             Action::BecameLeader { epoch } => {
                 if !self.raft.is_alone() {
-                    tracing::info!("this node leads the metadata quorum in epoch {epoch}");
+                    tracing::info!(
+                        "this node is the leader of the metadata quorum in epoch {epoch}"
+                    );
                 }
                 self.followers.take_into(&mut todo.wakes);
             }
@@ -473,7 +475,7 @@ impl State {
             self.publish_soon(todo);
         } else if reason != ResignReason::Shutdown {
             tracing::info!(
-                "this node leads the metadata quorum no longer, after epoch {epoch}: {reason:?}"
+                "this node resigned as leader of the metadata quorum in epoch {epoch}: {reason:?}"
             );
         }
     }

@@ -125,7 +125,7 @@ impl MetadataQuorum {
         if let Err(error) = done {
             if !error.is_temporary() || now.monotonic >= *self.follow_error_at.lock() {
                 *self.follow_error_at.lock() = now.monotonic.plus(ERROR_LOG_INTERVAL);
-                tracing::error!("the metadata log cannot be followed: {error}");
+                tracing::error!("failed to replicate the metadata log: {error}");
             }
             self.cannot_write(broker, &error);
             self.state.lock().raft.fetch_failed(number, FetchFailure::Other, now);
@@ -391,22 +391,23 @@ fn load(broker: &Broker, mut loading: Loading) {
         move |broker, answer| {
             let (number, id) = (loading.number, loading.id);
             let failed = |reason: &str| {
-                tracing::warn!("the metadata snapshot cannot be loaded: {reason}");
+                tracing::warn!("failed to load the metadata snapshot: {reason}");
                 let answer = Answer::Failed(FetchFailure::Other);
                 broker.env().submit(Job::FollowMetadata(Followed { number, answer }));
             };
-            let Ok(answer) = answer else { return failed("no answer") };
+            let Ok(answer) = answer else { return failed("no response from the leader") };
             let piece = answer.topics.first().and_then(|topic| topic.partitions.first());
             let Some(piece) = piece.filter(|piece| piece.error_code == 0 && answer.error_code == 0)
             else {
-                return failed("the leader refuses it");
+                return failed("the leader rejected the request");
             };
             let ottla_protocol::Records::Bytes(bytes) = &piece.unaligned_records else {
-                return failed("a piece without bytes");
+                return failed("the response contains no data");
             };
             if piece.size > SNAPSHOT_BYTES_MAX || bytes.is_empty() {
                 return failed(&format!(
-                    "it has {} bytes, {} of them came",
+                    "the snapshot is too large or the response is empty (size {} bytes, received \
+                     {})",
                     piece.size,
                     bytes.len()
                 ));

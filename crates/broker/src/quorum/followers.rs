@@ -155,7 +155,7 @@ impl MetadataQuorum {
             // A newer one replaced it meanwhile.
             std::io::ErrorKind::NotFound => ErrorCode::SnapshotNotFound,
             _ => {
-                tracing::warn!("{} cannot be read: {error}", path.display());
+                tracing::warn!("failed to read {}: {error}", path.display());
                 ErrorCode::KafkaStorageError
             }
         };
@@ -232,7 +232,7 @@ impl MetadataQuorum {
         let _order = self.order.lock();
         let mut state = self.state.lock();
         state.raft.change_voters(change).map_err(|error| {
-            tracing::warn!("the voters of the metadata quorum stay as they are: {error}");
+            tracing::warn!("failed to change the voters of the metadata quorum: {error}");
             Ok(ErrorCode::from(&error))
         })?;
         self.carry_out(state, Vec::new(), now, todo).map_err(Err)?;
@@ -291,7 +291,7 @@ impl State {
         let slice = self.log.read(fetch.offset, fetch.bytes_max, end, true);
         let slice = slice.map_err(|error| match error {
             ReadError::Storage(error) => {
-                tracing::error!("the metadata log cannot be read: {error}");
+                tracing::error!("failed to read the metadata log: {error}");
                 ErrorCode::KafkaStorageError
             }
             error @ ReadError::OutOfRange { .. } => error.code(),

@@ -63,7 +63,7 @@ const REST: Duration = Duration::from_millis(500);
 #[derive(Debug, thiserror::Error)]
 pub enum QuorumError {
     /// A file operation failed.
-    #[error("cannot {action} {path}: {source}")]
+    #[error("failed to {action} {path}: {source}")]
     Io {
         /// What was tried.
         action: &'static str,
@@ -90,20 +90,21 @@ pub enum QuorumError {
         reason: String,
     },
     /// A record does not fit the ones before it.
-    #[error("metadata record does not fit: {0}")]
+    #[error("failed to replay a metadata record: {0}")]
     Replay(String),
     /// A record cannot be encoded.
-    #[error("metadata record cannot be encoded: {0}")]
+    #[error("failed to encode a metadata record: {0}")]
     Encode(String),
     /// The quorum refuses.
     #[error(transparent)]
     Raft(#[from] RaftError),
     /// A batch that must not stay could not be cut off.
-    #[error("the metadata log holds a change that failed and cannot be taken back: {0}")]
+    #[error("failed to truncate a failed change from the metadata log: {0}")]
     NotTakenBack(#[source] StorageError),
     /// `quorum-state` is unreadable.
     #[error(
-        "{path}: {reason}; it says which votes this node gave: restore it, do not delete it in a cluster of several voters"
+        "{path}: {reason}; this file records the node's votes: restore it, and do not delete it if \
+         the quorum has several voters"
     )]
     QuorumState {
         /// The file.
@@ -371,7 +372,7 @@ impl MetadataQuorum {
                 ErrorCode::KafkaStorageError
             };
         }
-        tracing::error!("a metadata change was not written: {error}");
+        tracing::error!("failed to write a metadata change: {error}");
         if matches!(error, QuorumError::Raft(_)) {
             return ErrorCode::RequestTimedOut;
         }

@@ -270,7 +270,7 @@ pub(super) fn replay(
             told(provenance, voters);
         }
         if next == at {
-            return Err(damaged(&"no whole batch can be read here"));
+            return Err(damaged(&"no complete batch at this offset"));
         }
         at = next;
     }

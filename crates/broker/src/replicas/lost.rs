@@ -24,11 +24,16 @@ impl Broker {
         let (first, last) = (log.end, end.0 - 1);
         // The leader is in that state until another replica is in sync with it.
         if now.is_some_and(|now| now.leader_recovery == LeaderRecovery::Recovering) {
-            tracing::error!(partition = %partition.name, "offsets {first} to {last} are lost: the leader was \
-                elected uncleanly, and does not have them");
+            tracing::error!(
+                partition = %partition.name,
+                "offsets {first} to {last} are lost: the leader does not have them after an \
+                 unclean leader election"
+            );
         } else {
-            tracing::info!(partition = %partition.name, "offsets {first} to {last} are removed, as the leader \
-                does not have them");
+            tracing::info!(
+                partition = %partition.name,
+                "truncated offsets {first} to {last}, which the leader does not have"
+            );
         }
     }
 }

@@ -46,7 +46,7 @@ impl Kerberos {
     /// They are not those of the service.
     pub fn set_keytab(&self, keytab: Keytab) -> Result<(), String> {
         if let Some(own) = self.service.principal.as_ref().filter(|own| !keytab.has(own)) {
-            return Err(format!("there is no key of {own} for AES, but of: {keytab}"));
+            return Err(format!("the keytab has no AES key for {own}; it contains: {keytab}"));
         }
         self.keytab.store(keytab.into());
         Ok(())

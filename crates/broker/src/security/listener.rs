@@ -42,7 +42,7 @@ pub struct Sasl {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SaslError {
     /// There is no such mechanism here.
-    #[error("{key} has {mechanism}, which is not available: {} are", Mechanism::ALL.map(Mechanism::name).join(", "))]
+    #[error("{key} contains the unsupported mechanism {mechanism}; supported mechanisms are {}", Mechanism::ALL.map(Mechanism::name).join(", "))]
     Mechanism {
         /// The setting.
         key: String,
@@ -50,15 +50,15 @@ pub enum SaslError {
         mechanism: String,
     },
     /// There is none at all.
-    #[error("{key} names no mechanism, so nobody could log in at the listener")]
+    #[error("{key} is empty, so no client could authenticate on the listener")]
     NoMechanism {
         /// The setting.
         key: String,
     },
     /// The login module is missing.
     #[error(
-        "{key} is not set to a login module for {mechanism}, which the listener has enabled: set it \
-         to one such as {example}"
+        "{key} has no login module for the enabled mechanism {mechanism}; set one, for example \
+         {example}"
     )]
     NoModule {
         /// The setting.
@@ -263,7 +263,7 @@ impl Sasl {
 
     /// Validates a bearer token.
     pub(super) fn bearer(&self, token: &str, now_ms: i64) -> Result<Bearer, TokenError> {
-        let none = || TokenError("the listener takes no tokens".to_owned());
+        let none = || TokenError("the listener does not accept bearer tokens".to_owned());
         let keys = self.keys.load();
         self.validator.as_ref().ok_or_else(none)?.check(&keys, token, now_ms).inspect_err(|_| {
             if let Some(callback) = self.on_unknown_key.get().filter(|_| keys.lacks_key_for(token))
@@ -316,7 +316,7 @@ pub fn login_modules(
     let Some(file) = jaas_file else { return Ok(None) };
     let own = format!("{}.KafkaServer", listener.to_ascii_lowercase());
     Section::find_in_file(file, &[&own, "KafkaServer"], properties).map_err(|error| {
-        let key = "the file of java.security.auth.login.config".to_owned();
+        let key = "the JAAS file (java.security.auth.login.config)".to_owned();
         SaslError::Module { key, error }
     })
 }
@@ -362,7 +362,10 @@ fn validator(settings: &Settings<'_>) -> Result<(Validator, Option<String>), Sas
         return Ok((validator, None));
     }
     let url = url.ok_or_else(|| {
-        missing("sasl.oauthbearer.jwks.endpoint.url", "without keys no token can be checked")
+        missing(
+            "sasl.oauthbearer.jwks.endpoint.url",
+            "tokens cannot be validated without signing keys",
+        )
     })?;
     let may_lack = |key: &str| get(key).is_some_and(|value| value.eq_ignore_ascii_case("true"));
     let audience = get("sasl.oauthbearer.expected.audience");
@@ -372,7 +375,7 @@ fn validator(settings: &Settings<'_>) -> Result<(Validator, Option<String>), Sas
     }
     let issuer = get("sasl.oauthbearer.expected.issuer");
     if issuer.is_none() && !may_lack("sasl.oauthbearer.allow.unverified.issuer") {
-        let why = "a token of another issuer would be accepted";
+        let why = "a token from another issuer would be accepted";
         return Err(missing("sasl.oauthbearer.expected.issuer", why));
     }
     let list = |names: &str| names.split(',').map(|name| name.trim().to_owned()).collect();

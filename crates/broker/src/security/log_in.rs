@@ -126,27 +126,30 @@ impl LogIn {
         {
             // One of a version that is not known does not count.
             let is_second = body.is_some() && std::mem::replace(has_versions, true);
-            let closed = || Verdict::Close("ApiVersions twice before the log-in".to_owned());
+            let closed =
+                || Verdict::Close("second ApiVersions request before authentication".to_owned());
             return (if is_second { closed() } else { Verdict::Handle }, None);
         }
         let is_over = self.is_over(ctx.now.monotonic);
         let verdict = match (&self.state, key) {
             (State::Fresh { .. } | State::In, ApiKey::SaslHandshake) => self.handshake(ctx, body),
-            (State::Fresh { .. }, _) => {
-                Verdict::Close(format!("{} before the log-in", ctx.request.row.name()))
-            }
+            (State::Fresh { .. }, _) => Verdict::Close(format!(
+                "unexpected {} request before authentication",
+                ctx.request.row.name()
+            )),
             (State::Exchange { .. }, ApiKey::SaslAuthenticate) => {
                 return self.authenticate(ctx, body);
             }
             (State::Exchange { .. }, _) => {
-                let reason = format!("{} in the middle of a log-in", ctx.request.row.name());
+                let reason =
+                    format!("unexpected {} request during authentication", ctx.request.row.name());
                 match (ctx.request.row.refuse)(ctx, ErrorCode::IllegalSaslState) {
                     Some(response) => Verdict::Refuse(response, reason),
                     None => Verdict::Close(reason),
                 }
             }
             (State::In, _) if is_over => Verdict::Close(
-                "the session is over, and the client did not log in again".to_owned(),
+                "the SASL session expired and the client did not re-authenticate".to_owned(),
             ),
             (State::In, ApiKey::SaslAuthenticate) => {
                 // The words are Kafka's.
@@ -179,7 +182,7 @@ impl LogIn {
             }
             if session.mechanism.name() != &*request.mechanism {
                 return Verdict::Close(format!(
-                    "a session of {} cannot go on with {:?}",
+                    "cannot change the SASL mechanism from {} to {:?} during re-authentication",
                     session.mechanism, request.mechanism
                 ));
             }
@@ -188,7 +191,7 @@ impl LogIn {
         let chosen = enabled.iter().find(|one| one.name() == &*request.mechanism).copied();
         let Some(mechanism) = chosen else {
             let reason =
-                format!("the listener does not take the mechanism {:?}", request.mechanism);
+                format!("SASL mechanism {:?} is not enabled on the listener", request.mechanism);
             audit(ctx, &request.mechanism, Err(&reason));
             return refuse(ctx, &names(ErrorCode::UnsupportedSaslMechanism, enabled), reason);
         };
@@ -285,7 +288,10 @@ impl LogIn {
     ) -> Result<(Vec<u8>, Option<Login>), Refusal> {
         let users = Users { ctx, sasl: &self.sasl };
         let State::Exchange { mechanism, exchange, .. } = &mut self.state else {
-            return Err(Refusal { message: None, reason: "no mechanism was chosen".to_owned() });
+            return Err(Refusal {
+                message: None,
+                reason: "no SASL mechanism was negotiated".to_owned(),
+            });
         };
         let mechanism = *mechanism;
         let (answer, login) = match exchange.step(message, &users)? {
@@ -296,7 +302,8 @@ impl LogIn {
             && session.principal != login.principal
         {
             let (old, new) = (&session.principal, &login.principal);
-            let reason = format!("the session of {old} cannot go on as {new}");
+            let reason =
+                format!("cannot change the principal from {old} to {new} during re-authentication");
             let message = format!(
                 "Cannot change principals during re-authentication from {}: {}",
                 old.replacen(':', ".", 1),

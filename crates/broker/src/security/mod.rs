@@ -212,17 +212,20 @@ impl Context<'_> {
         let Ask { principal, host, operation, resource } = ask;
         let (kind, name) = (resource.kind(), quoted(resource.name()));
         let subject = format!("{principal} {operation} {kind} {name}");
-        self.connection.trail.refused(&format!("may not {operation} the {kind} {name}"), self.now);
+        self.connection
+            .trail
+            .refused(&format!("not authorized to {operation} the {kind} {name}"), self.now);
         self.broker.troubles.meet((Cause::Denied, &subject), self.now, || {
             let why = match reason {
-                Reason::Rule(acl) => format!("the rule {} denies it", quoted(&acl.to_string())),
+                Reason::Rule(acl) => format!("the ACL {} denies it", quoted(&acl.to_string())),
                 _ => format!(
-                    "no rule allows it. `ottla acl add` makes one, `ottla acl why` explains ({})",
+                    "no ACL allows it. Add one with `ottla acl add`, or run `ottla acl why` for \
+                     details ({})",
                     self.request.row.name()
                 ),
             };
             let who = quoted(principal);
-            format!("{who} at {host} may not {operation} the {kind} {name}: {why}")
+            format!("{who} at {host} is not authorized to {operation} the {kind} {name}: {why}")
         });
     }
 }

@@ -63,7 +63,8 @@ impl Directory for Users<'_> {
     }
 
     fn ticket(&self, token: &[u8]) -> Result<Accepted, KerberosError> {
-        let none = || KerberosError::Refused("the listener takes no tickets".to_owned());
+        let none =
+            || KerberosError::Refused("the listener does not accept Kerberos tickets".to_owned());
         let kerberos = self.sasl.kerberos.as_ref().ok_or_else(none)?;
         kerberos.accept(token, (self.ctx.now.wall.0 / 1000, &self.nonce()))
     }

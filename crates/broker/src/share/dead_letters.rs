@@ -157,7 +157,9 @@ impl Broker {
                 work.appended = Some(appended);
                 self.run_at(now.monotonic.plus_millis(LOOK_MS), Job::DeadLetters(work));
             }
-            Ok(_) => self.dead_letters_failed(work, "its replicas did not take them in time"),
+            Ok(_) => {
+                self.dead_letters_failed(work, "timed out waiting for the records to be replicated")
+            }
             Err(error) => self.dead_letters_failed(work, &error.to_string()),
         }
     }
@@ -246,7 +248,10 @@ impl Broker {
             self.tell_of_dead_letters(&work, reason, now);
             return self.archive_all(&work);
         }
-        tracing::debug!("dead letters of {} wait: {reason}", work.key());
+        tracing::debug!(
+            "failed to write dead-letter records of {}: {reason}; retrying",
+            work.key()
+        );
         let pause = PAUSE_MS.saturating_mul(1 << (work.failures - 1)).min(PAUSE_MAX_MS);
         self.run_at(now.monotonic.plus_millis(pause), Job::DeadLetters(work));
     }
@@ -268,7 +273,10 @@ impl Broker {
     fn tell_of_dead_letters(&self, work: &DeadLetterWork, reason: &str, now: Now) {
         let group = &work.key().group;
         self.troubles.meet((Cause::DeadLetters, group), now, || {
-            format!("share group {group} gives up records without a copy: {reason}")
+            format!(
+                "share group {group} archives records without writing them to its dead-letter \
+                 topic: {reason}"
+            )
         });
     }
 
@@ -283,8 +291,8 @@ impl Broker {
         let prefix = config.get(keys::ERRORS_DEADLETTERQUEUE_TOPIC_NAME_PREFIX);
         if !name.starts_with(prefix) {
             return Err(Obstacle::Lasting(format!(
-                "errors.deadletterqueue.topic.name={name} does not begin with {prefix}, as \
-                 errors.deadletterqueue.topic.name.prefix wants"
+                "errors.deadletterqueue.topic.name={name} does not start with {prefix}, which \
+                 errors.deadletterqueue.topic.name.prefix requires"
             )));
         }
         let image = self.image();
@@ -301,7 +309,8 @@ impl Broker {
         let settings = topics::config(&image, &config, &name);
         if !settings.takes_dead_letters {
             return Err(Obstacle::Lasting(format!(
-                "topic {name} does not allow it; set errors.deadletterqueue.group.enable=true for it"
+                "topic {name} is not enabled as a dead-letter topic; set \
+                 errors.deadletterqueue.group.enable=true on it"
             )));
         }
         let count = i32::try_from(topic.partition_count()).unwrap_or(i32::MAX).max(1);
@@ -461,7 +470,7 @@ fn sources(partition: &Partition, first: i64, last: i64) -> Result<Sources, Stri
 fn refusal(answer: Option<ProduceResponse>) -> Option<String> {
     let topics = answer.into_iter().flat_map(|answer| answer.responses);
     let part = topics.flat_map(|topic| topic.partition_responses).next();
-    let Some(part) = part else { return Some("its leader does not answer".to_owned()) };
+    let Some(part) = part else { return Some("no response from the partition leader".to_owned()) };
     match ErrorCode::from_code(part.error_code).unwrap_or(ErrorCode::UnknownServerError) {
         ErrorCode::None => None,
         error => Some(part.error_message.map_or(error.to_string(), |m| m.to_string())),

@@ -447,7 +447,7 @@ impl SharedPartition {
         };
         let Some(mut slice) = outcome.slice else { return Ok((None, None)) };
         let batches = headers(&slice).map_err(|error| {
-            tracing::warn!("{} cannot be read for share groups: {error}", self.partition.name);
+            tracing::warn!("failed to read {} for share groups: {error}", self.partition.name);
             ErrorCode::KafkaStorageError
         })?;
         let (aborted, good): (Vec<_>, Vec<_>) =

@@ -127,7 +127,7 @@ fn inflated(compression: Compression, bytes: &[u8], max: usize) -> Result<Bytes,
         Ok(Some(inflated)) => Ok(inflated.into()),
         Ok(None) => Err(ErrorCode::TelemetryTooLarge),
         Err(error) => {
-            tracing::debug!("pushed metrics cannot be decompressed: {error}");
+            tracing::debug!("failed to decompress client metrics: {error}");
             Err(ErrorCode::InvalidRecord)
         }
     }

@@ -134,7 +134,7 @@ fn read_attribute(bytes: &[u8]) -> Result<Option<(&str, String)>, OtlpError> {
 }
 
 fn text(bytes: &[u8]) -> Result<&str, OtlpError> {
-    std::str::from_utf8(bytes).map_err(|_| OtlpError("a text is not UTF-8"))
+    std::str::from_utf8(bytes).map_err(|_| OtlpError("a string is not valid UTF-8"))
 }
 
 /// The messages in one field, in order.
@@ -161,14 +161,14 @@ impl<'a> Fields<'a> {
     fn varint(&mut self) -> Result<u64, OtlpError> {
         let mut value = 0;
         for shift in (0..70).step_by(7) {
-            let (first, rest) = self.0.split_first().ok_or(OtlpError("it ends inside a number"))?;
+            let (first, rest) = self.0.split_first().ok_or(OtlpError("a varint is truncated"))?;
             self.0 = rest;
             value |= u64::from(first & 0x7f).checked_shl(shift).unwrap_or(0);
             if *first < 0x80 {
                 return Ok(value);
             }
         }
-        Err(OtlpError("a number has more than ten bytes"))
+        Err(OtlpError("a varint is longer than ten bytes"))
     }
 
     fn take(&mut self, count: u64) -> Result<&'a [u8], OtlpError> {
@@ -194,7 +194,7 @@ impl<'a> Fields<'a> {
                 self.take(4)?;
                 Value::Fixed32
             }
-            _ => return Err(OtlpError("a field has a wire type that there is not")),
+            _ => return Err(OtlpError("a field has an unknown wire type")),
         };
         Ok((tag >> 3, value))
     }

@@ -65,7 +65,7 @@ impl Subscriptions {
                 }
                 Err(error) => {
                     let name = &*resource.name;
-                    tracing::warn!(name, "a client metrics subscription is not used: {error}");
+                    tracing::warn!(name, "ignoring a client metrics subscription: {error}");
                     None
                 }
             }

@@ -121,7 +121,13 @@ impl Troubles {
         for trouble in ended {
             let minutes = now.wall.0.saturating_sub(trouble.since.0) / 60_000;
             let (cause, subject, count) = (trouble.cause.name(), trouble.subject, trouble.count);
-            tracing::info!(trouble = cause, count, minutes, "over: {}", printable(&subject));
+            tracing::info!(
+                trouble = cause,
+                count,
+                minutes,
+                "health issue resolved: {}",
+                printable(&subject)
+            );
         }
     }
 
@@ -162,7 +168,10 @@ impl Register {
             return None;
         }
         let sentence = match is_full {
-            true => format!("more than {SUBJECTS_MAX} of these; the others are only counted"),
+            true => format!(
+                "more than {SUBJECTS_MAX} health issues have this cause; further ones are only \
+                 counted"
+            ),
             false => sentence(),
         };
         let trouble = Trouble {

@@ -32,9 +32,9 @@ impl Broker {
                 let topic = &*partition.name.topic;
                 self.troubles.meet((Cause::InSyncReplicas, topic), now, || {
                     format!(
-                        "producers with acks=all are refused in topic {}: min.insync.replicas is \
-                         {wanted} and {in_sync} in sync. Bring the missing brokers back, or lower \
-                         min.insync.replicas",
+                        "produce requests with acks=all are rejected for topic {}: \
+                         min.insync.replicas is {wanted} and the ISR size is {in_sync}. Restore \
+                         the missing brokers, or lower min.insync.replicas",
                         quoted(topic)
                     )
                 });
@@ -56,9 +56,9 @@ impl Broker {
         let name = partition.name.to_string();
         self.troubles.stand((Cause::CoordinatorLoad, &name), now, || {
             format!(
-                "{name} cannot be read, so the groups or transactions that it keeps have no \
-                 coordinator: {reason}. Restart the node; if it stays, look at the log with `ottla log \
-                 dump`"
+                "failed to load {name}, so its groups or transactions have no coordinator: \
+                 {reason}. Restart the node; if the error persists, inspect the log with `ottla \
+                 log dump`"
             )
         });
     }
@@ -66,7 +66,7 @@ impl Broker {
     /// A read failed in the disk. Where its directory is online still, descriptors are short.
     pub(crate) fn read_refused(&self, partition: &Partition, now: Now) {
         if partition.directory().offline().is_none() {
-            self.files_are_short("logs", "a segment could not be opened", now);
+            self.files_are_short("logs", "failed to open a segment", now);
         }
     }
 
@@ -75,8 +75,8 @@ impl Broker {
         let path = directory.path.display().to_string();
         self.troubles.meet((Cause::DiskFull, &path), now, || {
             format!(
-                "producers are refused in {path}, readers are served: {reason}. Lower retention.ms or \
-                 retention.bytes, delete topics, or take a larger disk"
+                "produce requests are rejected for {path}, but consumers can still fetch: \
+                 {reason}. Lower retention.ms or retention.bytes, delete topics, or add disk space"
             )
         });
     }
@@ -85,8 +85,8 @@ impl Broker {
     fn files_are_short(&self, what: &str, reason: &str, now: Now) {
         self.troubles.meet((Cause::OpenFiles, what), now, || {
             format!(
-                "the process has no descriptor left for {what}: raise the limit (`ulimit -n`, \
-                 LimitNOFILE of the service) ({reason})"
+                "no file descriptors are left for {what}: {reason}; raise the open file limit \
+                 (`ulimit -n`, or LimitNOFILE in the systemd unit)"
             )
         });
     }
@@ -100,16 +100,16 @@ impl Broker {
     ) {
         let (name, ip) = (row.name(), ip(info.peer));
         let (least, most) = (row.versions.start(), row.versions.end());
-        info.trail.refused(&format!("{name} v{version} is not served"), now);
+        info.trail.refused(&format!("{name} v{version} is not supported"), now);
         self.troubles.meet((Cause::Version, &format!("{name} v{version} from {ip}")), now, || {
             format!(
-                "{} at {ip} is disconnected: it sends {name} v{version}, \
-                 served are v{least} to v{most}, as in Kafka 4. {}",
+                "disconnected {} at {ip}: it sent {name} v{version}, but the supported versions \
+                 are v{least} to v{most}, as in Kafka 4. {}",
                 client(client_id),
                 if version < *least {
-                    "Update its client library"
+                    "Upgrade its client library"
                 } else {
-                    "It does not heed ApiVersions; look for a setting that names a broker version"
+                    "It ignores ApiVersions; check it for a setting that pins the broker version"
                 }
             )
         });
@@ -129,11 +129,11 @@ impl Broker {
             return;
         }
         let subject = format!("API {key} from {ip}");
-        info.trail.refused(&format!("API {key} is not served"), now);
+        info.trail.refused(&format!("API {key} is not supported"), now);
         self.troubles.meet((Cause::Version, &subject), now, || {
             let name = row.map_or_else(|| format!("API {key}"), |row| row.name().to_owned());
             format!(
-                "{} at {ip} is disconnected: {name} is not served on listener {}",
+                "disconnected {} at {ip}: {name} is not supported on listener {}",
                 client(client_id),
                 info.listener.name
             )
@@ -145,8 +145,8 @@ impl Broker {
         let ip = ip(info.peer);
         self.troubles.meet((Cause::Listener, &ip.to_string()), now, || {
             format!(
-                "{} at {ip} talks to the controller's listener {} (port {}), which serves no \
-                 clients: its bootstrap.servers must name a broker's listener",
+                "{} at {ip} connected to the controller listener {} (port {}), which does not \
+                 serve clients; set its bootstrap.servers to a broker listener",
                 client(client_id),
                 info.listener.name,
                 info.listener.port
@@ -163,9 +163,9 @@ impl Broker {
         let (ip, listener) = (ip(info.peer), &info.listener.name);
         self.troubles.meet((Cause::FrameSize, &ip.to_string()), now, || {
             format!(
-                "{ip} is disconnected from listener {listener}: a request of {size} bytes is not \
-                 within 1 and {max}. Either it is no Kafka client, or socket.request.max.bytes is too \
-                 small for its batches"
+                "disconnected {ip} from listener {listener}: the request size of {size} bytes is \
+                 not between 1 and {max}. Either it is not a Kafka client, or \
+                 socket.request.max.bytes is too small for its batches"
             )
         });
     }
@@ -175,7 +175,7 @@ impl Broker {
         self.troubles.meet((Cause::Protocol, &format!("{what} from {ip}")), now, || {
             let (listener, port) = (&info.listener.name, info.listener.port);
             format!(
-                "{ip} speaks {what} to listener {listener} (port {port}), which takes Kafka's \
+                "{ip} sent {what} to listener {listener} (port {port}), which expects the Kafka \
                  protocol without TLS: {advice}"
             )
         });
@@ -186,7 +186,7 @@ impl Broker {
         let (ip, listener) = (ip(ctx.connection.peer), &ctx.connection.listener.name);
         ctx.connection.trail.refused(reason, ctx.now);
         self.troubles.meet((Cause::LogIn, &ip.to_string()), ctx.now, || {
-            format!("{ip} is not let in at listener {listener}: {}", printable(reason))
+            format!("authentication failed for {ip} on listener {listener}: {}", printable(reason))
         });
     }
 
@@ -195,7 +195,8 @@ impl Broker {
         ctx.connection.trail.refused(reason, ctx.now);
         self.troubles.meet((Cause::GroupProtocol, group), ctx.now, || {
             format!(
-                "{} at {} wants the protocol of KIP-848 for group {}, which is off: {reason}",
+                "{} at {} requested the consumer group protocol (KIP-848) for group {}, but it is \
+                 disabled: {reason}",
                 client(&ctx.request.client_id),
                 ip(ctx.connection.peer),
                 quoted(group)
@@ -231,10 +232,13 @@ impl Troubles {
     /// A request exceeds a limit of its API; its connection is closed.
     pub(crate) fn request_too_large(&self, ctx: &Context<'_>, reason: &str) {
         let (ip, api) = (ip(ctx.connection.peer), ctx.request.row.name());
-        ctx.connection.trail.refused(&format!("{api} is too large"), ctx.now);
+        ctx.connection.trail.refused(&format!("the {api} request is too large"), ctx.now);
         self.meet((Cause::FrameSize, &format!("{api} from {ip}")), ctx.now, || {
             let client = client(&ctx.request.client_id);
-            format!("rejected a {api} request of {client} at {ip}: {reason}. Split it into smaller requests")
+            format!(
+                "rejected a {api} request from {client} at {ip}: {reason}. Split it into smaller \
+                 requests"
+            )
         });
     }
 
@@ -252,14 +256,15 @@ impl Troubles {
             let cause =
                 if is_coordinators { Cause::CoordinatorTopic } else { Cause::TopicCreation };
             self.meet((cause, name), now, || {
-                let reason = topic.error_message.as_deref().unwrap_or("the controller refuses");
+                let reason =
+                    topic.error_message.as_deref().unwrap_or("the controller rejected the request");
                 let reason = reason.trim_end_matches('.');
                 if is_coordinators {
                     return format!("{name} cannot be created: {reason}");
                 }
                 format!(
-                    "topic {} is asked for and cannot be created: {reason}. See \
-                     default.replication.factor and num.partitions, or create it yourself",
+                    "failed to auto-create topic {}: {reason}. Check default.replication.factor \
+                     and num.partitions, or create the topic manually",
                     quoted(name)
                 )
             });
@@ -275,14 +280,14 @@ fn client(id: &str) -> String {
     if id.is_empty() { "a client".to_owned() } else { format!("client {}", quoted(id)) }
 }
 
-const NOT_KAFKA: &str = "the port or the program is mixed up";
+const NOT_KAFKA: &str = "check that the client uses the right port";
 
 /// What the first four bytes of a connection look like, where they are no size of a request, and what
 /// to do.
 fn looks_like(bytes: [u8; 4]) -> Option<(&'static str, &'static str)> {
-    const TLS: &str = "set security.protocol=PLAINTEXT in the client, this listener has no TLS";
-    const HTTP: &str = "health and metrics are at ottla.admin.listener";
-    const PROXY: &str = "switch the PROXY protocol off in the load balancer";
+    const TLS: &str = "set security.protocol=PLAINTEXT in the client";
+    const HTTP: &str = "health checks and metrics are served on ottla.admin.listener";
+    const PROXY: &str = "disable the PROXY protocol in the load balancer";
     match &bytes {
         [0x16, 0x03, ..] => Some(("TLS", TLS)),
         b"GET " | b"HEAD" | b"POST" | b"PUT " | b"DELE" | b"OPTI" | b"PATC" | b"CONN" | b"TRAC"

@@ -97,8 +97,9 @@ impl Broker {
         if is_below(LOW_PERCENT) {
             self.troubles.stand((Cause::DiskLow, &path), now, || {
                 format!(
-                    "{path} has {} MiB free of {}: producers are refused when it is full. Lower \
-                     retention.ms or retention.bytes, delete topics, or take a larger disk",
+                    "low disk space: {path} has {} MiB free of {} MiB, and produce requests are \
+                     rejected when it is full. Lower retention.ms or retention.bytes, delete \
+                     topics, or add disk space",
                     available >> 20,
                     total >> 20
                 )
@@ -117,8 +118,8 @@ impl Broker {
             let path = directory.path.display().to_string();
             self.troubles.stand((Cause::DirectoryOffline, &path), now, || {
                 format!(
-                    "{path} is offline: {reason}. Its partitions refuse requests: see to the disk, \
-                     then restart the node, which recovers them"
+                    "{path} is offline: {reason}. Its partitions reject requests; repair the disk, \
+                     then restart the node to recover them"
                 )
             });
         }
@@ -148,17 +149,17 @@ impl Broker {
             OFFSETS_TOPIC => (
                 "offsets.topic.replication.factor",
                 config.get(keys::OFFSETS_TOPIC_REPLICATION_FACTOR),
-                "consumer groups do not work",
+                "consumer groups are unavailable",
             ),
             TRANSACTIONS_TOPIC => (
                 "transaction.state.log.replication.factor",
                 config.get(keys::TRANSACTION_STATE_LOG_REPLICATION_FACTOR),
-                "transactions do not work",
+                "transactions are unavailable",
             ),
             SHARE_STATE_TOPIC => (
                 "share.coordinator.state.topic.replication.factor",
                 config.get(keys::SHARE_COORDINATOR_STATE_TOPIC_REPLICATION_FACTOR),
-                "share groups do not work",
+                "share groups are unavailable",
             ),
             _ => return None,
         };
@@ -189,8 +190,8 @@ impl Broker {
             let quota = usage.quota.name();
             self.troubles.stand((Cause::Quota, &format!("{quota} {who}")), now, || {
                 format!(
-                    "{who} is slowed down by its {quota} quota, {:.0} ms for each request: raise the \
-                     quota (`ottla quota`) if that is not meant",
+                    "{who} is throttled by its {quota} quota, {:.0} ms per request; if this is not \
+                     intended, raise the quota with `ottla quota`",
                     usage.throttle_ms
                 )
             });

@@ -170,7 +170,7 @@ fn a_request_beyond_a_limit_is_rejected_before_it_takes_memory() {
         encode_request(0, 5, None, &request).unwrap().bytes.slice(4..)
     };
     for (frame, want) in
-        [(frame(200_001, 1), "more than 200000 items"), (frame(600, 30_000), "limit is 16777216")]
+        [(frame(200_001, 1), "more than 200000 items"), (frame(600, 30_000), "limit of 16777216")]
     {
         let mut client = node.connect();
         assert!(peak_of(|| client.send(&node, frame)) < 1 << 20);
