@@ -32,34 +32,34 @@ pub(crate) use advice::{parse, started_with};
 
 /// The help of the whole command, by what people come for. A test compares it with the commands.
 const HELP: &str = "\
-A Kafka broker in one binary, and the command for people.
+A Kafka-compatible broker and its command-line tools in one binary.
 
 Usage: ottla <COMMAND>
 
 Run a node:
-  start        Start a broker; it runs until SIGTERM or SIGINT
-  container    Start a broker in a container, configured as Kafka's images are
-  storage      Data directories: format, info, backup, restore
-  health       Ask a broker whether it serves: ApiVersions and Metadata
-  doctor       Look for what keeps clients, disks or limits from working
-  top          Watch nodes, busiest topics and clients, and groups that are behind
+  start        Start a broker and run until SIGTERM or SIGINT
+  container    Start a broker in a container, configured like the Kafka images
+  storage      Format, inspect, back up and restore log directories
+  health       Check that a broker responds to ApiVersions and Metadata requests
+  doctor       Diagnose connectivity, disk and resource limit problems
+  top          Monitor nodes, the busiest topics and clients, and consumer lag
 
-Work with a cluster, this or any other that speaks Kafka's protocol:
-  topic        Topics: create, alter, delete, produce, consume, tail, backup, restore and more
-  group        Groups of consumers: list, describe, lag, reset, delete
-  config       Settings of topics, brokers, groups and client metrics
-  quota        Quotas of users, client ids and addresses
-  user         Users that log in with SCRAM: list, add, remove
-  acl          Access rules: list, add, remove, why
-  txn          Transactions: list, describe, producers, abort
-  cluster      The cluster: info, health, drain, balance, remove
-  migrate      From Apache Kafka to this program and back, node by node: check, node
+Manage an Ottla or Kafka cluster:
+  topic        Manage, back up and restore topics; produce and consume records
+  group        Manage consumer groups, show consumer lag and reset offsets
+  config       Manage the configuration of topics, brokers, groups and client metrics
+  quota        Manage quotas for users, client IDs and IP addresses
+  user         Manage SCRAM users
+  acl          Manage ACLs and explain authorization decisions
+  txn          Inspect transactions and abort hanging ones
+  cluster      Check cluster health, balance replicas and decommission brokers
+  migrate      Migrate from Apache Kafka to Ottla, or back, one node at a time
 
-Besides:
-  debug        Collect state, settings, metrics and logs for whoever looks for a fault
-  log          Look into the files of a data directory
-  completions  Print a script that completes commands in a shell
-  kafka-...    Kafka's own tools, also by links with these names:
+Other commands:
+  debug        Collect state, configuration, metrics and logs for troubleshooting
+  log          Inspect the files in a log directory
+  completions  Print a shell completion script
+  kafka-...    Kafka's command-line tools, also available as symlinks with these names:
                kafka-acls, kafka-broker-api-versions, kafka-client-metrics, kafka-cluster,
                kafka-configs, kafka-console-consumer, kafka-console-producer,
                kafka-consumer-groups, kafka-consumer-perf-test, kafka-delegation-tokens,
@@ -69,14 +69,16 @@ Besides:
                kafka-server-stop, kafka-storage, kafka-topics, kafka-transactions
 
 Options:
-  -h, --help     Print help; `ottla COMMAND --help` tells more
+  -h, --help     Print help; see `ottla COMMAND --help` for details
   -V, --version  Print the version
 
-Before or after the command: -b HOST:PORT (or OTTLA_BROKERS) says which cluster, -C FILE (or
-OTTLA_CLIENT_CONFIG) has the log-in and other settings of a client, -o json or yaml is for programs.
+Global options, before or after a command that connects to a cluster:
+  -b HOST:PORT   Bootstrap servers (or OTTLA_BROKERS)
+  -C FILE        Client configuration for authentication and TLS (or OTTLA_CLIENT_CONFIG)
+  -o FORMAT      Output format: table, json or yaml
 
-Exit codes: 0 done, 1 failed, 2 wrong usage, 3 no broker reached, 4 what was named is not there; one
-sentence on standard error says why.
+Exit codes: 0 success, 1 failure, 2 usage error, 3 no broker reachable, 4 resource not found.
+Error messages go to standard error.
 ";
 
 /// A Kafka broker in one binary.
@@ -89,75 +91,74 @@ pub(crate) struct Args {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Start a broker; it runs until SIGTERM or SIGINT
+    /// Start a broker and run until SIGTERM or SIGINT
     ///
-    /// Without --config this is a cluster of one node on port 9092 that keeps its data in
-    /// $XDG_DATA_HOME/ottla, else ~/.local/share/ottla, formatted at the first start. With --config
-    /// the directories must have been formatted with `ottla storage format`, unless --format is
-    /// given.
+    /// Without --config, Ottla runs a single-node cluster on port 9092 and stores its data in
+    /// $XDG_DATA_HOME/ottla (or ~/.local/share/ottla), which it formats on the first start. With
+    /// --config, format the log directories first with `ottla storage format`, or pass --format.
     #[command(after_help = START_EXAMPLES)]
     Start(StartArgs),
-    /// Start a broker in a container, configured as Kafka's images are
+    /// Start a broker in a container, configured like the Kafka images
     #[command(subcommand, arg_required_else_help = true, after_help = container::EXAMPLES)]
     Container(container::Command),
-    /// Data directories: format, info, backup, restore
+    /// Format, inspect, back up and restore log directories
     #[command(subcommand_required = true, arg_required_else_help = true)]
     Storage(StorageArgs),
-    /// Ask a broker whether it serves: ApiVersions and Metadata
+    /// Check that a broker responds to ApiVersions and Metadata requests
     ///
-    /// Prints one line. For health checks of containers.
+    /// Prints one line. Intended for container health checks.
     #[command(after_help = HEALTH_EXAMPLES)]
     Health(HealthArgs),
-    /// Look for what keeps clients, disks or limits from working
+    /// Diagnose connectivity, disk and resource limit problems
     #[command(after_help = doctor::EXAMPLES)]
     Doctor(DoctorArgs),
-    /// Watch nodes, busiest topics and clients, and groups that are behind
+    /// Monitor nodes, the busiest topics and clients, and consumer lag
     #[command(after_help = top::EXAMPLES)]
     Top(TopArgs),
-    /// Topics: create, alter, delete, produce, consume, tail, backup, restore and more
+    /// Manage, back up and restore topics; produce and consume records
     #[command(subcommand_required = true, arg_required_else_help = true)]
     Topic(TopicArgs),
-    /// Groups of consumers: list, describe, lag, reset, delete
+    /// Manage consumer groups, show consumer lag and reset offsets
     #[command(visible_aliases = ["share-group", "streams-group"], subcommand_required = true, arg_required_else_help = true)]
     Group(GroupArgs),
-    /// Settings of topics, brokers, groups and client metrics
+    /// Manage the configuration of topics, brokers, groups and client metrics
     #[command(subcommand_required = true, arg_required_else_help = true)]
     Config(ConfigurationArgs),
-    /// Quotas of users, client ids and addresses
+    /// Manage quotas for users, client IDs and IP addresses
     #[command(subcommand_required = true, arg_required_else_help = true)]
     Quota(QuotaArgs),
-    /// Users that log in with SCRAM: list, add, remove
+    /// Manage SCRAM users
     #[command(subcommand_required = true, arg_required_else_help = true)]
     User(UserArgs),
-    /// Access rules: list, add, remove, why
+    /// Manage ACLs and explain authorization decisions
     #[command(subcommand_required = true, arg_required_else_help = true)]
     Acl(AclArgs),
-    /// Transactions: list, describe, producers, abort
+    /// Inspect transactions and abort hanging ones
     #[command(subcommand_required = true, arg_required_else_help = true)]
     Txn(TxnArgs),
-    /// The cluster: info, health, drain, balance, remove
+    /// Check cluster health, balance replicas and decommission brokers
     #[command(subcommand_required = true, arg_required_else_help = true)]
     Cluster(ClusterArgs),
-    /// From Apache Kafka to this program and back, node by node: check, node
+    /// Migrate from Apache Kafka to Ottla, or back, one node at a time
     #[command(subcommand_required = true, arg_required_else_help = true)]
     Migrate(MigrateArgs),
-    /// Collect state, settings, metrics and logs for whoever looks for a fault
+    /// Collect state, configuration, metrics and logs for troubleshooting
     #[command(subcommand_required = true, arg_required_else_help = true)]
     Debug(DebugArgs),
-    /// Look into the files of a data directory
+    /// Inspect the files in a log directory
     #[command(subcommand_required = true, arg_required_else_help = true)]
     Log(LogArgs),
-    /// Print a script that completes commands in a shell
+    /// Print a shell completion script
     #[command(after_help = COMPLETION_EXAMPLES)]
     Completions {
-        /// The shell
+        /// Shell to generate the script for
         #[arg(value_enum)]
         shell: Shell,
     },
-    /// Write manual pages of all commands to a folder, for packages
+    /// Write man pages for all commands to a directory, for packaging
     #[command(hide = true)]
     Manual {
-        /// The folder
+        /// Output directory
         folder: PathBuf,
     },
 }
@@ -174,57 +175,61 @@ const START_EXAMPLES: &str = "Examples:
   ottla start /etc/kafka/server.properties
   ottla start --secure ~/secure-ottla
 
-The first SIGTERM or SIGINT stops in order (exit code 0), a second one at once (143, 130).";
+The first SIGTERM or SIGINT starts a graceful shutdown (exit code 0). A second one stops the broker
+immediately (exit code 143 or 130).";
 
 const HEALTH_EXAMPLES: &str = "Examples:
   ottla health
   ottla health -b broker-1:9092
 
-Exit codes: 0 it serves, 1 it does not, 2 wrong usage.";
+Exit codes: 0 healthy, 1 unhealthy, 2 usage error.";
 
 const FORMAT_EXAMPLES: &str = "Examples:
   ottla storage format --standalone --config server.properties
   ottla storage format --cluster-id \"$(ottla storage random-uuid)\" --config server.properties
   ottla storage format --standalone --config server.properties --release-version 4.3
 
-Three controllers begin together; each of them is formatted with the same ids:
+To bootstrap a quorum of three controllers, format each one with the same IDs:
   ottla storage format --config server.properties --cluster-id \"$CLUSTER\" --initial-controllers \\
     \"1@a:9093:$DIRECTORY_1,2@b:9093:$DIRECTORY_2,3@c:9093:$DIRECTORY_3\"";
 
 const STANDALONE_EXAMPLES: &str = "\
-What only the lost controllers knew is gone. They must never come back with their old disks: there would
-be two clusters. Of several that are left take the one whose log ends last. docs/ACCIDENTS.md has all steps.
+Metadata that only the lost controllers had is lost. Never restart them with their old disks: that
+would create a second cluster. If several controllers survive, choose the one with the most recent
+metadata log. See \"Quorum loss\" in docs/DISASTER-RECOVERY.md for the full procedure.
+
+Examples:
   ottla storage standalone --config server.properties
   ottla storage standalone --config server.properties --execute";
 
 /// Where the configuration comes from.
 #[derive(Debug, ClapArgs)]
 pub(crate) struct ConfigArgs {
-    /// The configuration, a server.properties as Kafka's
+    /// Configuration file in Kafka's server.properties format
     #[arg(short, long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// A setting that wins over the file; may be repeated
+    /// Override a setting from the configuration file; may be repeated
     #[arg(long = "set", value_name = "KEY=VALUE", value_parser = setting)]
     overrides: Vec<(String, String)>,
-    /// The data directory; wins over log.dirs
+    /// Log directory; overrides log.dirs
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
 }
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct StartArgs {
-    /// The configuration, as with --config
+    /// Configuration file; same as --config
     #[arg(value_name = "FILE", conflicts_with = "config")]
     file: Option<PathBuf>,
     #[command(flatten)]
     config: ConfigArgs,
-    /// Listen on this port, on all interfaces; wins over listeners
+    /// Listen on this port on all interfaces; overrides listeners
     #[arg(long, value_name = "PORT", conflicts_with_all = ["config", "file"])]
     port: Option<u16>,
-    /// Keep a node with TLS, a user and access rules in this directory; made at the first start
+    /// Run a node with TLS, authentication and ACLs from this directory, created on the first start
     #[arg(long, value_name = "DIR", conflicts_with_all = ["config", "file", "data_dir", "format"])]
     secure: Option<PathBuf>,
-    /// Format directories that are not formatted, as a single node
+    /// Format unformatted log directories as a single-node cluster
     #[arg(long)]
     format: bool,
     /// Write the log as JSON, one object per line (ottla.log.format)
@@ -234,8 +239,8 @@ pub(crate) struct StartArgs {
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct StorageArgs {
-    /// The form of the output
-    #[arg(short, long, global = true, value_enum, default_value_t, value_name = "FORM")]
+    /// Output format
+    #[arg(short, long, global = true, value_enum, default_value_t, value_name = "FORMAT")]
     pub(crate) output: Format,
     #[command(subcommand)]
     pub(crate) command: StorageCommand,
@@ -243,21 +248,21 @@ pub(crate) struct StorageArgs {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum StorageCommand {
-    /// Give the data directories of a node their identity, once
+    /// Format the log directories of a node before its first start
     #[command(after_help = FORMAT_EXAMPLES)]
     Format(FormatArgs),
-    /// Show the identity of the data directories
+    /// Show the cluster, node and directory IDs of the log directories
     Info(ConfigArgs),
-    /// Make a stopped controller the only voter, after most of them were lost for good
+    /// Make a stopped controller the only voter after permanent quorum loss
     #[command(after_help = STANDALONE_EXAMPLES)]
     Standalone(StandaloneArgs),
-    /// Copy the data directories of a node, which may run
+    /// Back up the log directories of a running or stopped node
     #[command(after_help = backup::EXAMPLES)]
     Backup(BackupArgs),
-    /// Put such a copy back
+    /// Restore log directories from a backup
     #[command(after_help = backup::RESTORE_EXAMPLES)]
     Restore(RestoreArgs),
-    /// Print a random id, for --cluster-id
+    /// Print a random ID for use with --cluster-id
     RandomUuid,
 }
 
@@ -265,7 +270,7 @@ pub(crate) enum StorageCommand {
 pub(crate) struct StandaloneArgs {
     #[command(flatten)]
     pub(crate) config: ConfigArgs,
-    /// Do it; without this only what there is gets shown
+    /// Apply the change; without this flag, only show the current state
     #[arg(long)]
     pub(crate) execute: bool,
 }
@@ -274,13 +279,13 @@ pub(crate) struct StandaloneArgs {
 pub(crate) struct FormatArgs {
     #[command(flatten)]
     config: ConfigArgs,
-    /// The cluster's id, the same on all its nodes; a random one if it is not given
+    /// Cluster ID, identical on all nodes; random by default
     #[arg(short = 't', long, value_name = "ID")]
     pub(crate) cluster_id: Option<String>,
-    /// This node is the first controller of its cluster, the only voter until others are added
+    /// Bootstrap a new cluster with this controller as the only voter
     #[arg(short, long, conflicts_with_all = ["initial_controllers", "no_initial_controllers"])]
     pub(crate) standalone: bool,
-    /// The first controllers of the cluster, this node among them; the same list on each
+    /// Initial controllers of the cluster, including this node; use the same list on each
     #[arg(
         short = 'I',
         long,
@@ -288,19 +293,19 @@ pub(crate) struct FormatArgs {
         conflicts_with = "no_initial_controllers"
     )]
     pub(crate) initial_controllers: Option<String>,
-    /// This node joins a cluster, which it finds through controller.quorum.bootstrap.servers
+    /// Join an existing cluster through controller.quorum.bootstrap.servers
     #[arg(short = 'N', long)]
     pub(crate) no_initial_controllers: bool,
-    /// A user that the cluster begins with; may be repeated
+    /// Create an initial SCRAM user; may be repeated
     #[arg(short = 'S', long, value_name = "SCRAM-SHA-256=[name=USER,password=TEXT]")]
     pub(crate) add_scram: Vec<String>,
-    /// Leave directories as they are that are formatted
+    /// Skip directories that are already formatted
     #[arg(short = 'g', long)]
     pub(crate) ignore_formatted: bool,
-    /// The metadata version to begin with, such as 4.3; the latest if it is not given
+    /// Initial metadata version, such as 4.3; the latest by default
     #[arg(short, long, value_name = "VERSION")]
     pub(crate) release_version: Option<String>,
-    /// The level of a feature to begin with; may be repeated
+    /// Initial level of a feature; may be repeated
     #[arg(short, long = "feature", value_name = "NAME=LEVEL", value_parser = setting)]
     pub(crate) features: Vec<(String, String)>,
 }
@@ -309,10 +314,10 @@ pub(crate) struct FormatArgs {
 pub(crate) struct HealthArgs {
     #[command(flatten)]
     pub(crate) servers: Servers,
-    /// The form of the output
-    #[arg(short, long, value_enum, default_value_t, value_name = "FORM")]
+    /// Output format
+    #[arg(short, long, value_enum, default_value_t, value_name = "FORMAT")]
     pub(crate) output: Format,
-    /// How long it may take, in milliseconds
+    /// Timeout in milliseconds
     #[arg(long, value_name = "MS", default_value_t = 5000)]
     pub(crate) timeout_ms: u64,
 }

@@ -46,6 +46,6 @@ pub(crate) fn forget_closed_output() {
 pub(crate) fn output_error(error: &io::Error) -> Failure {
     match error.kind() {
         io::ErrorKind::BrokenPipe => Failure::OutputClosed,
-        _ => Failure::Failed(format!("cannot write the output: {error}")),
+        _ => Failure::Failed(format!("failed to write the output: {error}")),
     }
 }

@@ -14,7 +14,7 @@ pub(crate) fn run(args: &HealthArgs) -> Outcome {
     let within = Duration::from_millis(args.timeout_ms);
     let target = args.servers.target(within)?;
     let asked = async {
-        let late = |_| Failure::Unreachable(format!("no answer within {within:?}"));
+        let late = |_| Failure::Unreachable(format!("no response within {within:?}"));
         tokio::time::timeout(within, Cluster::connect(target)).await.map_err(late)?
     };
     let mut out = Out::new(args.output);
@@ -22,7 +22,7 @@ pub(crate) fn run(args: &HealthArgs) -> Outcome {
         // It serves those who get in, and a health check need not be one of them.
         Err(Failure::Access(why)) if !args.servers.has_settings() => {
             let value = json!({"serving": true, "brokers": null, "controller": null});
-            out.report(&value, || format!("serving those who get in: {why}"))?;
+            out.report(&value, || format!("serving authenticated clients: {why}"))?;
             return out.flush();
         }
         // The exit code says no more than that it does not serve.
@@ -30,7 +30,7 @@ pub(crate) fn run(args: &HealthArgs) -> Outcome {
     };
     match cluster.nodes.len() {
         0 => {
-            let text = "it answers, but no broker of the cluster serves clients";
+            let text = "the node responds, but the cluster has no active broker";
             Err(Failure::Failed(text.to_owned()))
         }
         count => {

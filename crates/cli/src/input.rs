@@ -47,7 +47,9 @@ impl Encoding {
         let units: Vec<u16> = pairs.iter().map(|pair| unit(*pair)).collect();
         match String::from_utf16(&units) {
             Ok(text) if rest.is_empty() => Ok(text),
-            _ => Err("the text is cut or damaged: its byte order mark says UTF-16".to_owned()),
+            _ => {
+                Err("the text has a UTF-16 byte order mark but is truncated or corrupt".to_owned())
+            }
         }
     }
 }
@@ -57,7 +59,8 @@ pub(crate) fn read_manifest(dir: &Path, name: &str) -> Outcome<Value> {
     let path = dir.join(name);
     let text = read_text(&path).map_err(|failure| match failure {
         Failure::NotFound(_) => Failure::NotFound(format!(
-            "{} is not there: the directory holds no such copy, or one that did not come to its end",
+            "{} does not exist: the directory contains no backup of this type, or the backup is \
+             incomplete",
             path.display()
         )),
         other => other,
@@ -74,12 +77,12 @@ pub(crate) fn read_text(path: &Path) -> Outcome<String> {
         .map_err(|error| file_error(path, &error))?;
     let wrong = |what: &str| Failure::Failed(format!("{}: {what}", path.display()));
     if bytes.len() as u64 > FILE_BYTES_MAX {
-        return Err(wrong("a file of more than 256 MiB is not read"));
+        return Err(wrong("the file exceeds the limit of 256 MiB"));
     }
     let (encoding, mark) = Encoding::of(&bytes);
     let text = encoding.decode(bytes.get(mark..).unwrap_or_default()).map_err(|why| wrong(&why))?;
     if text.contains('\0') {
-        return Err(wrong("there are zero bytes in the text: save the file as UTF-8"));
+        return Err(wrong("the text contains NUL bytes: save the file as UTF-8"));
     }
     Ok(text)
 }

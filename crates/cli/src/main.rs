@@ -1,6 +1,6 @@
 //! The `ottla` binary: starts a broker, and is the command for people.
 //!
-//! Exit codes are in docs/COMMAND.md: 0 done, 1 failed, 2 wrong usage, 3 no broker reached, 4 not
+//! Exit codes are in docs/CLI.md: 0 done, 1 failed, 2 wrong usage, 3 no broker reached, 4 not
 //! there, 70 a defect of the program, 128 and a signal's number when one ended it.
 #![allow(clippy::disallowed_methods, reason = "a command reads clocks and files")]
 

@@ -10,6 +10,6 @@ use crate::failure::{Failure, Outcome};
 /// Writes a page for each command to a folder: `ottla.1`, `ottla-topic.1`, `ottla-topic-create.1`.
 pub(crate) fn write(folder: &Path) -> Outcome {
     clap_mangen::generate_to(Args::command(), folder).map_err(|error| {
-        Failure::Failed(format!("cannot write manual pages to {}: {error}", folder.display()))
+        Failure::Failed(format!("failed to write man pages to {}: {error}", folder.display()))
     })
 }

@@ -14,10 +14,10 @@ use crate::failure::{Outcome, output_error};
 /// The form of the output.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum)]
 pub(crate) enum Format {
-    /// For people
+    /// Human-readable text
     #[default]
     Table,
-    /// One JSON document; of records, one object a line
+    /// One JSON document; for records, one object per line
     Json,
     /// One YAML document
     Yaml,
@@ -128,10 +128,26 @@ impl Out {
     }
 }
 
-/// Columns of equal width; numbers to the right. The header is the member's name.
+/// The heading of a column: its JSON field name, or the conventional term where the two differ.
+fn heading(field: &str) -> String {
+    let term = match field {
+        "behind" => "lag",
+        "found" => "details",
+        "kind" => "type",
+        "leads" => "leaders",
+        "refused" => "error",
+        "rule" => "permission",
+        "since" => "started",
+        "until" => "deadline",
+        "why" | "why_not" => "reason",
+        other => other,
+    };
+    term.to_uppercase().replace('_', "-")
+}
+
+/// Columns of equal width; numbers to the right.
 pub(crate) fn table(columns: &[&str], rows: &[Value]) -> String {
-    let header: Vec<String> =
-        columns.iter().map(|name| name.to_uppercase().replace('_', "-")).collect();
+    let header: Vec<String> = columns.iter().map(|name| heading(name)).collect();
     let cells: Vec<Vec<String>> =
         rows.iter().map(|row| columns.iter().map(|name| cell(row.get(*name))).collect()).collect();
     let width = |at: usize| {
@@ -271,6 +287,7 @@ longer        1000  -    -
 ";
         assert_eq!(table(&["topic", "end_offset", "isr", "ok"], &rows), want);
         assert_eq!(table(&["a", "b"], &[]), "A  B\n");
+        assert_eq!(table(&["behind", "why_not"], &[]), "LAG  REASON\n");
     }
 
     #[test]

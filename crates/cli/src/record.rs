@@ -59,11 +59,11 @@ fn bytes_value(bytes: Option<&[u8]>) -> Value {
 /// Says which member is not what it should be.
 pub(crate) fn from_json(line: &str) -> Result<Line, String> {
     let value: Value = serde_json::from_str(line).map_err(|error| match error.is_eof() {
-        true => "the line ends within an object: a record is one line".to_owned(),
-        false => format!("no JSON: {error}"),
+        true => "incomplete JSON object: each record must be on one line".to_owned(),
+        false => format!("invalid JSON: {error}"),
     })?;
     let Value::Object(members) = value else {
-        return Err("a JSON object is expected, such as {\"key\":\"k\",\"value\":\"v\"}".into());
+        return Err("expected a JSON object, such as {\"key\":\"k\",\"value\":\"v\"}".into());
     };
     let mut parsed = Line {
         partition: None,
@@ -77,7 +77,7 @@ pub(crate) fn from_json(line: &str) -> Result<Line, String> {
         timed: false,
     };
     for (name, value) in members {
-        let wrong = |what: &str| format!("{name}: {what} is expected, not {value}");
+        let wrong = |what: &str| format!("{name}: expected {what}, got {value}");
         match name.as_str() {
             "key" => parsed.record.key = read_bytes(&name, &value)?.map(Cow::Owned),
             "value" => parsed.record.value = read_bytes(&name, &value)?.map(Cow::Owned),
@@ -86,7 +86,7 @@ pub(crate) fn from_json(line: &str) -> Result<Line, String> {
             "partition" => {
                 let index = value.as_i64().and_then(|index| i32::try_from(index).ok());
                 let index = index.filter(|index| *index >= 0);
-                parsed.partition = Some(index.ok_or_else(|| wrong("a partition's number"))?);
+                parsed.partition = Some(index.ok_or_else(|| wrong("a partition number"))?);
             }
             "timestamp" if value.is_null() => {}
             "timestamp" => {
@@ -94,14 +94,15 @@ pub(crate) fn from_json(line: &str) -> Result<Line, String> {
                     Value::String(text) => crate::time::parse_time(text).ok(),
                     other => other.as_i64(),
                 };
-                let millis = millis.ok_or_else(|| wrong("a time in milliseconds since 1970"))?;
+                let millis = millis.ok_or_else(|| wrong("a Unix timestamp in milliseconds"))?;
                 parsed.record.timestamp = Timestamp(millis);
                 parsed.timed = true;
             }
             "offset" | "topic" => {}
             _ => {
                 return Err(format!(
-                    "{name} is no member of a record: key, value, headers, timestamp, partition are"
+                    "unknown record field {name}; expected key, value, headers, timestamp or \
+                     partition"
                 ));
             }
         }
@@ -123,7 +124,7 @@ fn read_bytes(name: &str, value: &Value) -> Result<Option<Vec<u8>>, String> {
 }
 
 fn not_bytes(name: &str, value: &Value) -> String {
-    format!("{name}: a string, null or {{\"{BASE64}\": \"...\"}} is expected, not {value}")
+    format!("{name}: expected a string, null or {{\"{BASE64}\": \"...\"}}, got {value}")
 }
 
 /// `[{"key": ..., "value": ...}, ...]`, or an object for names that occur once.
@@ -148,7 +149,7 @@ fn read_headers(value: &Value) -> Result<Vec<RecordHeader<'static>>, String> {
                 header(member("key")?, member("value")?)
             })
             .collect(),
-        other => Err(format!("headers: an array or object is expected, not {other}")),
+        other => Err(format!("headers: expected an array or object, got {other}")),
     }
 }
 
@@ -222,12 +223,12 @@ mod tests {
     #[test]
     fn a_line_that_is_no_record_is_refused_with_the_member_that_is_wrong() {
         for (line, part) in [
-            ("x", "no JSON"),
-            ("[]", "a JSON object is expected"),
-            ("{\"value\":1}", "value: a string, null or"),
-            ("{\"value\":{\"base64\":\"*\"}}", "value: a string, null or"),
-            ("{\"vlaue\":\"1\"}", "vlaue is no member"),
-            ("{\"partition\":-1}", "partition: a partition's number"),
+            ("x", "invalid JSON"),
+            ("[]", "expected a JSON object"),
+            ("{\"value\":1}", "value: expected a string, null or"),
+            ("{\"value\":{\"base64\":\"*\"}}", "value: expected a string, null or"),
+            ("{\"vlaue\":\"1\"}", "unknown record field vlaue"),
+            ("{\"partition\":-1}", "partition: expected a partition number"),
             ("{\"headers\":[{\"value\":\"1\"}]}", "a key is null or missing"),
         ] {
             let error = from_json(line).unwrap_err();

@@ -48,7 +48,7 @@ fn certificates(hosts: &[String]) -> Result<(String, String), rcgen::Error> {
         params.not_after = date_time_ymd(this_year + VALID_YEARS, 1, 1);
         Ok::<_, rcgen::Error>(params)
     };
-    let mut authority = params(Vec::new(), "Ottla's own authority")?;
+    let mut authority = params(Vec::new(), "Ottla CA")?;
     authority.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     authority.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     let authority_key = KeyPair::generate()?;

@@ -26,7 +26,7 @@ pub(crate) fn prepare(dir: &Path, port: Option<u16>) -> Outcome<Options> {
         (false, _) => make(&dir, port.unwrap_or(DEFAULT_PORT))?,
         (true, Some(_)) => {
             return Err(Failure::Usage(format!(
-                "{} is there already: the port stands in its files",
+                "{} already exists and its files set the port; omit --port",
                 dir.display()
             )));
         }
@@ -42,7 +42,7 @@ fn tell(dir: &Path) -> Outcome {
     let word = |name: &str| crate::client::text::shell_word(&at(name)).into_owned();
     let (java, librdkafka) = (word("java.properties"), word("librdkafka.conf"));
     let text = format!(
-        "ottla: clients log in as {USER} with what is in {}:\n  \
+        "ottla: clients authenticate as {USER} with the files in {}:\n  \
          ottla         ottla -C {java} topic list\n  \
          Java          the properties in {java}\n  \
          librdkafka    kcat -F {librdkafka} -L\n  \

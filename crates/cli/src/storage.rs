@@ -66,10 +66,8 @@ fn format(args: &FormatArgs, out: &mut Out) -> Outcome {
             .new
             .iter()
             .map(|path| format!("Formatted {} for cluster {cluster_id}.\n", path.display()));
-        let old = done
-            .old
-            .iter()
-            .map(|path| format!("Left {} as it is: already formatted.\n", path.display()));
+        let old =
+            done.old.iter().map(|path| format!("Skipped {}: already formatted.\n", path.display()));
         new.chain(old).collect()
     })
 }
@@ -99,7 +97,9 @@ pub(crate) fn levels(
         let version = MetadataVersion::from_name(release).ok_or_else(|| {
             let (oldest, latest) =
                 (MetadataVersion::MINIMUM.name(), MetadataVersion::LATEST.name());
-            format!("--release-version {release} is not known; {oldest} to {latest} are")
+            format!(
+                "unknown --release-version {release}; supported versions are {oldest} to {latest}"
+            )
         })?;
         levels.push((METADATA_VERSION.to_owned(), version.0));
         if version != MetadataVersion::LATEST {
@@ -112,16 +112,16 @@ pub(crate) fn levels(
     for (name, level) in asked {
         let feature = features::find(name).ok_or_else(|| {
             let known: Vec<_> = features::FEATURES.iter().map(|feature| feature.name).collect();
-            format!("--feature {name} is not known; there are {}", known.join(", "))
+            format!("unknown --feature {name}; supported features are {}", known.join(", "))
         })?;
         let range = feature.min..=feature.max;
         let level = level.parse().ok().filter(|level| *level == 0 || range.contains(level));
         let level = level.ok_or_else(|| {
-            format!("--feature {name}: a level of {} to {} is expected", feature.min, feature.max)
+            format!("--feature {name}: expected a level from {} to {}", feature.min, feature.max)
         })?;
         if name == METADATA_VERSION && release.is_some() {
             return Err(
-                "--release-version and --feature metadata.version exclude each other".into()
+                "--release-version and --feature metadata.version are mutually exclusive".into()
             );
         }
         levels.retain(|(known, _)| known != name);
@@ -196,10 +196,13 @@ fn standalone(args: &StandaloneArgs, out: &mut Out) -> Outcome {
         let names: Vec<_> = voters.iter().map(ToString::to_string).collect();
         let (names, end, epoch) = (names.join(", "), found.log_end, found.epoch);
         match args.execute {
-            true => format!("Node {node} is the only voter; {names} were. Start it.\n"),
+            true => format!(
+                "Node {node} is now the only voter (previous voters: {names}). Start the node.\n"
+            ),
             false => format!(
-                "Node {node}: voters {names}; the metadata log ends at {end}, in epoch {epoch}.\nNothing was \
-                 changed: add --execute to make it the only voter.\n"
+                "Node {node}: voters {names}; the metadata log ends at offset {end}, epoch \
+                 {epoch}.\nNothing was changed: add --execute to make this node the only \
+                 voter.\n"
             ),
         }
     })

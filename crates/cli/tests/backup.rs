@@ -35,7 +35,7 @@ fn a_running_node_is_copied_and_its_copy_is_a_node() {
     let restore = format!("storage restore --from {} --data-dir {}", copy.display(), new.display());
     ok(&restore);
     for refused in [&backup, &restore] {
-        assert!(fails(refused).1.contains("is not empty; nothing is overwritten"));
+        assert!(fails(refused).1.contains("is not empty; existing data is never overwritten"));
     }
 
     let restored = start_on(new, free_ports(1)[0]);
@@ -56,13 +56,13 @@ fn a_directory_without_a_whole_copy_is_refused() {
     let data = format!("--data-dir {}", new.display());
     let (code, why) = fails(&format!("storage restore --from {} {data}", empty.display()));
     assert_eq!(code, 4);
-    assert!(why.contains("did not come to its end"), "{why}");
+    assert!(why.contains("the backup is incomplete"), "{why}");
     let (code, why) = fails(&format!("storage backup --to {}/x {data}", empty.display()));
     assert_eq!(code, 4);
-    assert!(why.contains("is no data directory"), "{why}");
+    assert!(why.contains("is not a log directory"), "{why}");
     let (code, why) = fails(&format!("topic restore --from {}", empty.display()));
     assert_eq!(code, 4);
-    assert!(why.contains("did not come to its end"), "{why}");
+    assert!(why.contains("the backup is incomplete"), "{why}");
 }
 
 #[test]
@@ -102,10 +102,10 @@ fn topics_are_copied_and_come_back_with_their_groups() {
     let again = fails(&format!("topic backup {topic} --to {}", to.display()));
     assert!(again.1.contains("exists"), "{}", again.1);
     let from = format!("topic restore --from {}", to.display());
-    assert!(fails(&from).1.contains("is there already; delete it"));
+    assert!(fails(&from).1.contains("already exists; delete it"));
     let (code, why) = fails(&format!("{from} nothing"));
     assert_eq!(code, 4);
-    assert!(why.contains(&format!("it has {other}, {topic}")), "{why}");
+    assert!(why.contains(&format!("which contains {other}, {topic}")), "{why}");
     assert_eq!(fails(&format!("{from} --as both")).0, 2);
 
     let named = fresh("named");
@@ -117,13 +117,13 @@ fn topics_are_copied_and_come_back_with_their_groups() {
 
     // Nothing is made while one of them is there.
     ok(&format!("topic delete {other}"));
-    assert!(fails(&from).1.contains("is there already"));
+    assert!(fails(&from).1.contains("already exists"));
     assert_eq!(fails(&format!("topic describe {other}")).0, 4);
     ok(&format!("topic delete {topic}"));
     let done = run(&from.split(' ').collect::<Vec<_>>(), b"");
     assert_eq!(done.code, 0, "{}", done.err);
     assert!(
-        done.out.contains("2 topic(s) with 4 record(s) are back, 1 group(s) go on"),
+        done.out.contains("Restored 2 topic(s) with 4 record(s) and the offsets of 1 group(s)"),
         "{}",
         done.out
     );

@@ -89,7 +89,7 @@ fn topics_of_a_node_that_was_alone_get_more_replicas() {
                     transaction.state.log.num.partitions=5\n";
     let nodes = Trio::start("replicas", settings);
     nodes.ok("cluster health --wait=2m");
-    assert!(nodes.ok("topic replicas 3 --internal").starts_with("There are no internal topics"));
+    assert!(nodes.ok("topic replicas 3 --internal").starts_with("No internal topics exist"));
     nodes.ok("topic create orders -p 6 -r 1");
     nodes.ok("topic produce orders a b c");
     nodes.ok("topic consume orders -g readers");
@@ -125,7 +125,7 @@ fn topics_of_a_node_that_was_alone_get_more_replicas() {
     let done = nodes.ask("topic replicas 4 orders");
     assert_eq!(
         (done.code, done.err.as_str()),
-        (1, "ottla: 4 replicas need 4 brokers, and there are 3: 1, 2, 3\n")
+        (1, "ottla: replication factor 4 requires 4 brokers, but the cluster has 3: 1, 2, 3\n")
     );
 }
 
@@ -219,7 +219,7 @@ fn a_node_is_drained_while_another_dies_and_then_forgotten() {
     nodes.ok("topic produce orders a b c");
     let refused = nodes.ask("cluster remove 3");
     assert_eq!(refused.code, 1);
-    assert!(refused.err.contains("node 3 runs: stop it first"), "{}", refused.err);
+    assert!(refused.err.contains("node 3 is still running; stop it first"), "{}", refused.err);
 
     let mut draining = nodes.command("cluster drain 3 --execute --at-a-time 1");
     let mut draining = draining.stdout(std::process::Stdio::null()).spawn().unwrap();
@@ -240,7 +240,10 @@ fn a_node_is_drained_while_another_dies_and_then_forgotten() {
         told = done.out + &done.err;
         done.code == 0
     });
-    assert_eq!(told, "Node 3 has no vote any more; 2 have one.\nNode 3 is removed.\n");
+    assert_eq!(
+        told,
+        "Removed node 3 from the controller quorum; 2 voter(s) remain.\nRemoved node 3.\n"
+    );
     assert_eq!(nodes.ask("cluster remove 3").code, 4);
     nodes.ok("cluster health --wait=1m");
     assert_eq!(nodes.ok("topic consume orders").lines().count(), 3);
@@ -429,7 +432,7 @@ fn one_controller_that_is_left_goes_on_with_new_ones() {
     [3, 2, 1].into_iter().for_each(|id| nodes.kill(id));
     let standalone = format!("storage standalone --config {}", nodes.config(1).display());
     assert!(nodes.ok(&standalone).contains("voters 1, 2, 3; the metadata log ends at"));
-    assert!(nodes.ok(&format!("{standalone} --execute")).contains("Node 1 is the only voter"));
+    assert!(nodes.ok(&format!("{standalone} --execute")).contains("Node 1 is now the only voter"));
     nodes.run(1);
     until("the others taken for dead", || {
         let told = nodes.ask("cluster health").out;

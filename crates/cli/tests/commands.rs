@@ -80,7 +80,7 @@ fn a_wrong_line_is_named_and_what_stands_before_it_is_not_lost() {
     let done =
         run(&["topic", "produce", &topic, "-i", "json"], b"{\"value\":\"1\"}\n{\"value\":2}\n");
     assert_eq!(done.code, 1);
-    assert!(done.err.contains("line 2: value: a string, null or"), "{}", done.err);
+    assert!(done.err.contains("line 2: value: expected a string, null or"), "{}", done.err);
     assert_eq!(ok(&format!("topic consume {topic} -o json")).lines().count(), 1);
 }
 
@@ -177,7 +177,7 @@ fn lag_is_watched_until_a_signal() {
     ok(&format!("topic create {topic}"));
     ok(&format!("topic consume {topic} -g {group}"));
     let mut watch = support::start(&format!("group lag {group} --watch --interval 0.05"));
-    let head = |lag| format!("Group {group}: Empty, {lag} record(s) behind");
+    let head = |lag| format!("Group {group}: Empty, total lag {lag}");
     assert_eq!(watch.line(), head(0));
     ok(&format!("topic produce {topic} 1 2 3"));
     while watch.line() != head(3) {}
@@ -197,7 +197,11 @@ fn a_group_goes_on_where_it_stopped_and_is_reset_and_deleted() {
     let lag = || json(&format!("group lag {group}"))[0]["lag"].clone();
     assert_eq!(lag(), 3);
     let (code, error) = fails(&format!("group lag {group} --max 2"));
-    assert_eq!((code, error.contains("3 records behind, more than 2")), (1, true), "{error}");
+    assert_eq!(
+        (code, error.contains("a lag of 3 records, above the maximum of 2")),
+        (1, true),
+        "{error}"
+    );
     assert_eq!(count(""), 3);
     assert_eq!((lag(), count("")), (json!(0), 0));
     let described = json(&format!("group describe {group}"));
@@ -446,7 +450,7 @@ fn a_bundle_has_everything_but_the_token_of_the_page() {
     let words =
         format!("debug bundle --admin 127.0.0.1:1 --log {} {}", log.display(), file.display());
     assert_eq!(fails(&format!("{words} --log {}", home.join("missing").display())).0, 4);
-    assert_eq!(ok(&words), format!("12 files are in {}.\n", file.display()));
+    assert_eq!(ok(&words), format!("Wrote 12 files to {}.\n", file.display()));
     let mut archive =
         tar::Archive::new(flate2::read::GzDecoder::new(std::fs::File::open(&file).unwrap()));
     let read = |mut entry: tar::Entry<'_, _>| {
@@ -466,5 +470,5 @@ fn a_bundle_has_everything_but_the_token_of_the_page() {
     );
     let (code, error) = fails(&words);
     assert_eq!(code, 1);
-    assert!(error.contains("cannot write"), "never over another file: {error}");
+    assert!(error.contains("failed to write"), "never over another file: {error}");
 }

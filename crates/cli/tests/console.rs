@@ -178,7 +178,7 @@ fn a_session_honours_the_reauthentication_time_and_top_logs_in_again() {
     node.set_password("alice", "pw");
     let session = node.log_in(&json!({"user": "alice", "password": "pw"}));
     let top = ["top", "--once", "--interval", "2.1", "--admin", &node.admin];
-    assert!(node.run(&top, "").err.contains("requires a login"));
+    assert!(node.run(&top, "").err.contains("requires authentication"));
     let module = "sasl.jaas.config=ScramLoginModule required username=\"alice\" password=\"pw\";";
     std::fs::write(node.home.join("java"), module).unwrap();
     assert!(node.ok(&[&top[..], &["-C", "java"]].concat()).contains("1 topics"));

@@ -24,8 +24,8 @@ const DATA: &str = "/var/lib/ottla";
 #[test]
 fn the_sessions_in_the_documentation_are_what_the_commands_print() {
     // One after the other: each sees the topics of the node.
-    play("COMMAND.md");
-    play("ACCIDENTS.md");
+    play("CLI.md");
+    play("DISASTER-RECOVERY.md");
 }
 
 fn play(page: &str) {
@@ -85,7 +85,7 @@ fn masked(text: &str) -> String {
         (r"limit \S+, can be raised to \S+", "LIMIT"),
         (r"(?m)^(ok|WARNING) +(fsync|space|memory|open files|clock) .*$", "$2"),
         (r"(?m)^(fsync|space|memory|open files|clock): .*$", ""),
-        (r"Everything is well\.", ""),
+        (r"All checks passed\.", ""),
         (r"[ \t]+", " "),
         (r"\n\n+", "\n"),
     ];

@@ -204,10 +204,10 @@ fn quorum_variables_that_cannot_be_followed_stop_the_start() {
     let missing = format!("KAFKA_INITIAL_CONTROLLERS_FILE={}/missing", node.dir.display());
     for (servers, variable, reason) in [
         ("", "IS_DYNAMIC_QUORUM=yes", "true or false"),
-        ("", "IS_DYNAMIC_QUORUM=true", "name its controllers"),
+        ("", "IS_DYNAMIC_QUORUM=true", "list its controllers"),
         (&own, "IS_DYNAMIC_QUORUM=true", "names no other node"),
         ("", "KAFKA_INITIAL_CONTROLLERS=0", "set by KAFKA_INITIAL_CONTROLLERS"),
-        ("", &missing, "cannot be read"),
+        ("", &missing, "failed to read"),
     ] {
         node.container(servers, &[variable]).is_rejected(reason);
     }

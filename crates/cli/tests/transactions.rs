@@ -109,7 +109,7 @@ fn an_open_transaction_is_named_with_since_and_until() {
     assert!(shown["until"].as_str() > shown["since"].as_str(), "{shown}");
     assert_eq!(json(&format!("txn list --hanging -t {topic}")), json!([]));
     let (code, error) = fails(&format!("txn abort {topic}:0 --start-offset 0"));
-    assert_eq!((code, error.contains("does not hang")), (1, true), "{error}");
+    assert_eq!((code, error.contains("is not hanging")), (1, true), "{error}");
     assert_eq!(ok(&format!("topic consume {topic} --read-committed -o json")), "");
     let request = EndTxnRequest {
         transactional_id: id.as_str().into(),
@@ -140,7 +140,11 @@ fn a_transaction_that_no_coordinator_knows_is_found_and_aborted() {
     );
     assert_eq!(found[0]["transactional_id"], json!(null));
     let (code, error) = fails(&format!("txn abort {topic}:0 --start-offset 7"));
-    assert_eq!((code, error.contains("no open transaction that began at 7")), (4, true), "{error}");
+    assert_eq!(
+        (code, error.contains("no open transaction that starts at offset 7")),
+        (4, true),
+        "{error}"
+    );
     ok(&format!("txn abort {topic}:0 --start-offset 0"));
     assert_eq!(json(&format!("txn list --hanging -t {topic}")), json!([]));
     ok(&format!("topic produce {topic} free"));

@@ -135,8 +135,8 @@ fn advise_settings(error: &mut clap::Error) {
     let key = given.trim_start_matches('-').split('=').next().unwrap_or_default();
     let key = key.replace(['-', '_'], ".");
     let tip = match ottla_config::Kind::Broker.find(&key).is_some() {
-        true => format!("a setting of the broker is given with '--set {key}=VALUE'"),
-        false => "settings of the broker are given with '--set KEY=VALUE'".to_owned(),
+        true => format!("to set this broker setting, use '--set {key}=VALUE'"),
+        false => "to set a broker setting, use '--set KEY=VALUE'".to_owned(),
     };
     error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
 }

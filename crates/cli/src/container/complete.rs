@@ -347,7 +347,8 @@ impl Draft {
         for key in INTERNAL_REPLICAS {
             let set = self.get(key).to_owned();
             if set.parse::<i16>().is_ok_and(|count| count > 1) {
-                self.notes.push(format!("{key}={set}: 1 is used, no other node is configured"));
+                self.notes
+                    .push(format!("{key}={set}: using 1 because no other node is configured"));
                 self.set(key, "1");
             }
             self.or(key, "1");

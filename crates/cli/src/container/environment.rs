@@ -27,7 +27,8 @@ pub(super) struct Environment {
 /// Variables without effect, by the reason. A star stands for any end of a name.
 const WITHOUT_EFFECT: [(&str, &[&str]); 3] = [
     (
-        "only tune a JVM, and there is none; metrics are on /metrics of ottla.admin.listener",
+        "only tune a JVM, which Ottla does not use; metrics are at /metrics on \
+         ottla.admin.listener",
         &[
             "KAFKA_DEBUG",
             "KAFKA_GC_LOG_OPTS",
@@ -40,8 +41,8 @@ const WITHOUT_EFFECT: [(&str, &[&str]); 3] = [
             "KAFKA_TOOLS_LOG4J_LOGLEVEL",
         ],
     ),
-    ("are for a REST proxy, which is not in this image", &["KAFKA_REST_*"]),
-    ("are for ZooKeeper, which is not needed: this node runs by itself", &["KAFKA_ZOOKEEPER_*"]),
+    ("configure a REST proxy, which this image does not include", &["KAFKA_REST_*"]),
+    ("configure ZooKeeper, which Ottla does not use", &["KAFKA_ZOOKEEPER_*"]),
 ];
 
 /// Variables that describe an image or steer its scripts. Nothing is lost with them.
@@ -97,7 +98,7 @@ impl Environment {
                     || is_any(&OF_IMAGES, name)
                     || is_any(&CLUSTER_IDS, name) => {}
                 _ if is_injected(name, value) => {
-                    let why = "are Kubernetes' own, for Services that are called like this";
+                    let why = "are set by Kubernetes for Services with a matching name";
                     idle.entry(why).or_default().insert(name);
                 }
                 _ => match without_effect(name) {
@@ -118,7 +119,7 @@ impl Environment {
         read.topics = topics.filter(|topic| !topic.is_empty()).map(str::to_owned).collect();
         let note = |(why, names): (&str, BTreeSet<&str>)| {
             let names: Vec<_> = names.into_iter().collect();
-            format!("{}: without effect; such variables {why}", names.join(", "))
+            format!("{}: ignored; these variables {why}", names.join(", "))
         };
         read.notes = idle.into_iter().map(note).collect();
         read
@@ -132,12 +133,12 @@ impl Environment {
     ) {
         let key = key_of(name);
         if key.starts_with("zookeeper.") {
-            let why = "are for ZooKeeper, which is not needed: this node runs by itself";
+            let why = "configure ZooKeeper, which Ottla does not use";
             idle.entry(why).or_default().insert(name);
         } else if is_key(&key) {
             self.set(&key, value, name);
         } else if !key.is_empty() {
-            let why = "name no setting of a Kafka 4.4 broker";
+            let why = "do not match any Kafka 4.4 broker setting";
             idle.entry(why).or_default().insert(name);
         }
     }

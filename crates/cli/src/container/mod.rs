@@ -35,38 +35,38 @@ pub(crate) const EXAMPLES: &str = "Examples:
   KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://localhost:19092 ottla container run
   ottla container run KAFKA_NUM_PARTITIONS=3
 
-docs/CONTAINERS.md says which variables there are.";
+See docs/CONTAINERS.md for the supported variables.";
 
 const SECRETS: &str = "Example:
   ottla container secrets --hosts node1,node2,node3 -b node1:9092,node2:9092,node3:9092
 
-Files that are there stay as they are. docker/compose.secure.yaml shows who uses them.";
+Existing files are not overwritten. See docker/compose.secure.yaml for an example of their use.";
 
 /// What is written last into a directory of secrets: with it the others are there, too.
 const PASSWORD: &str = "password";
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Start a broker as the environment says
+    /// Start a broker configured from environment variables
     Run {
-        /// Variables that win over the environment
+        /// Variables that override the environment
         #[arg(value_name = "NAME=VALUE", value_parser = crate::tool::pair)]
         variables: Vec<(String, String)>,
     },
-    /// Write the configuration that the environment makes to /etc/kafka/kafka.properties
+    /// Write the configuration from the environment to /etc/kafka/kafka.properties
     Configure,
-    /// Start a broker with that file
+    /// Start a broker with /etc/kafka/kafka.properties
     Launch,
-    /// Make what nodes with TLS and log-ins need, once: keys, a password, and settings for clients
+    /// Generate TLS keys, a password and client configuration files for a secured cluster
     #[command(after_help = SECRETS)]
     Secrets {
-        /// The directory for the files
+        /// Output directory
         #[arg(value_name = "DIR", default_value = "/etc/kafka/secrets")]
         dir: PathBuf,
-        /// The names of the nodes, for their certificate
+        /// Host names to include in the server certificate
         #[arg(long, value_name = "NAME,...", value_delimiter = ',', required = true)]
         hosts: Vec<String>,
-        /// Where clients find the nodes, for their settings
+        /// Bootstrap servers to write to the client configuration files
         #[arg(short, long, value_name = "HOST:PORT,...", default_value = "localhost:9092")]
         bootstrap_server: String,
     },
@@ -90,7 +90,7 @@ pub(crate) fn run(command: Command, started: Instant) -> Outcome {
             let text = configuration(&environment)?;
             load(&text, &environment)?;
             std::fs::write(PROPERTIES, text)
-                .map_err(|error| Failure::Failed(format!("cannot write {PROPERTIES}: {error}")))
+                .map_err(|error| Failure::Failed(format!("failed to write {PROPERTIES}: {error}")))
         }
         Some(Command::Launch) => match std::fs::read_to_string(PROPERTIES) {
             Ok(text) => launch(&text, &environment, started),
@@ -103,7 +103,7 @@ pub(crate) fn run(command: Command, started: Instant) -> Outcome {
 fn make_secrets(dir: &Path, hosts: &[String], servers: &str) -> Outcome {
     let password = dir.join(PASSWORD);
     if password.exists() {
-        println!("ottla: {} is complete", dir.display());
+        println!("ottla: {} already contains the secrets", dir.display());
         return Ok(());
     }
     std::fs::create_dir_all(dir).map_err(|error| file_error(dir, &error))?;
@@ -113,13 +113,13 @@ fn make_secrets(dir: &Path, hosts: &[String], servers: &str) -> Outcome {
     let known = known.into_iter().find(|path| path.exists() && !unfinished.exists());
     if let Some(path) = known {
         let path = path.display();
-        return Err(Failure::Failed(format!("{path} is there already: name another directory")));
+        return Err(Failure::Failed(format!("{path} already exists; specify another directory")));
     }
     secrets::write(&unfinished, "", 0o600)?;
     secrets::write(&unfinished, &secrets::make(dir, hosts, servers)?, 0o600)?;
     std::fs::rename(&unfinished, &password).map_err(|error| file_error(&password, &error))?;
     println!(
-        "ottla: {} has keys, the password of {}, and settings for clients",
+        "ottla: {} now contains the keys, the password of {} and client configuration files",
         dir.display(),
         secrets::USER
     );
@@ -135,7 +135,7 @@ fn configuration(environment: &Environment) -> Outcome<String> {
             .and_then(|decoded| settings_of_file(&decoded.text))
             .map_err(|error| Failure::Failed(format!("{path}: {error}")))?;
         settings.extend(mounted);
-        println!("ottla: {path} is read");
+        println!("ottla: loaded {path}");
         if let Some(warning) = warning {
             println!("ottla: {path}: {warning}");
         }
@@ -193,8 +193,8 @@ fn check_id(settings: &Settings) -> Result<(), String> {
     match set.into_iter().flatten().find(|(_, id)| id.trim().parse::<i32>().is_err()) {
         None => Ok(()),
         Some((key, id)) => Err(format!(
-            "{key}={id}: a whole number of 32 bits is expected, or a name that ends with a hyphen \
-             and one, such as ottla-0"
+            "{key}={id}: expected a 32-bit integer, or a name that ends with a hyphen and an \
+             integer, such as ottla-0"
         )),
     }
 }
@@ -205,9 +205,9 @@ fn launch(text: &str, environment: &Environment, started: Instant) -> Outcome {
     let gateway = surroundings::gateway();
     if let (Some(open), Some(_)) = (told.iter().find(|told| told.server.host.is_empty()), gateway) {
         println!(
-            "ottla: clients on this container's host are told localhost:{0}, other containers the \
-             address that they reached. Where the host's port is not {0}, or for clients on other \
-             machines, set KAFKA_ADVERTISED_LISTENERS",
+            "ottla: advertising localhost:{0} to clients on the container's host; other \
+             containers get the address that they connected to. If the host port is not {0}, or \
+             for clients on other machines, set KAFKA_ADVERTISED_LISTENERS",
             open.server.port
         );
     }
@@ -311,7 +311,7 @@ mod tests {
         let (key, hosts) = (dir.join("server.pem"), ["node1".to_owned()]);
         std::fs::write(&key, "own").unwrap();
         let refusal = make_secrets(&dir, &hosts, "node1:9092").unwrap_err().to_string();
-        assert!(refusal.contains("server.pem is there already"), "{refusal}");
+        assert!(refusal.contains("server.pem already exists"), "{refusal}");
         assert_eq!(std::fs::read_to_string(&key).unwrap(), "own");
         std::fs::write(dir.join("password.new"), "").unwrap();
         make_secrets(&dir, &hosts, "node1:9092").unwrap();
@@ -332,8 +332,8 @@ mod tests {
             assert_eq!(
                 refusal.to_string(),
                 format!(
-                    "{key}=ottla: a whole number of 32 bits is expected, or a name that ends with \
-                     a hyphen and one, such as ottla-0 (set by {name})"
+                    "{key}=ottla: expected a 32-bit integer, or a name that ends with a hyphen and \
+                     an integer, such as ottla-0 (set by {name})"
                 )
             );
         }

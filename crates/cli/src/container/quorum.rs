@@ -20,12 +20,13 @@ const BOOTSTRAP_SERVERS: &str = "controller.quorum.bootstrap.servers";
 /// The initial voters that the variables request.
 pub(super) fn first_voters(variables: &Variables) -> Outcome<FirstVoters> {
     let joins = variables.get(IS_DYNAMIC)?.map_or(Ok(false), |value| {
-        let invalid = format!("{IS_DYNAMIC}={value}: true or false is expected");
+        let invalid = format!("{IS_DYNAMIC}={value}: expected true or false");
         value.to_ascii_lowercase().parse().map_err(|_| Failure::Failed(invalid))
     })?;
     match variables.get(INITIAL_CONTROLLERS)?.filter(|list| !list.trim().is_empty()) {
         Some(_) if joins => Err(Failure::Failed(format!(
-            "{INITIAL_CONTROLLERS} founds a quorum and {IS_DYNAMIC}=true joins one; remove one of them"
+            "{INITIAL_CONTROLLERS} bootstraps a new quorum, but {IS_DYNAMIC}=true joins an \
+             existing one; remove one of them"
         ))),
         Some(list) => FirstVoters::initial(&list)
             .map_err(|error| Failure::Failed(format!("{error} (set by {INITIAL_CONTROLLERS})"))),
@@ -42,7 +43,7 @@ pub(super) fn complete(settings: &mut Settings, voters: &FirstVoters) -> Outcome
     let mut servers = list(settings, BOOTSTRAP_SERVERS);
     if *voters == FirstVoters::Others && servers.is_empty() {
         return Err(Failure::Failed(format!(
-            "{IS_DYNAMIC}=true joins a quorum; name its controllers in \
+            "{IS_DYNAMIC}=true joins an existing quorum; list its controllers in \
              KAFKA_CONTROLLER_QUORUM_BOOTSTRAP_SERVERS"
         )));
     }

@@ -127,8 +127,7 @@ pub(super) fn complete(
     }
     let is_idle = |name: &&str| !(if is_any(&TLS, name) { has_tls } else { has_log_in });
     let idle: Vec<_> = variables.0.keys().map(String::as_str).filter(is_idle).collect();
-    let why =
-        "without effect; such variables are for listeners with TLS or SASL, of which there is none";
+    let why = "ignored; these variables apply to TLS or SASL listeners, and none is configured";
     Ok((!idle.is_empty()).then(|| format!("{}: {why}", idle.join(", "))))
 }
 
@@ -282,15 +281,14 @@ impl Users {
             match (variables.get(&user)?, variables.get(&password)?) {
                 (Some(user), Some(password)) => Ok(Some((user, password))),
                 (None, None) => Ok(None),
-                _ => Err(Failure::Failed(format!(
-                    "{user} and {password}: one is set without the other"
-                ))),
+                _ => Err(Failure::Failed(format!("{user} and {password} must be set together"))),
             }
         };
         let (names, passwords) = (words("KAFKA_CLIENT_USERS")?, words("KAFKA_CLIENT_PASSWORDS")?);
         if names.len() != passwords.len() {
             return Err(Failure::Failed(format!(
-                "KAFKA_CLIENT_USERS names {} users, KAFKA_CLIENT_PASSWORDS has {} passwords: each user needs one",
+                "KAFKA_CLIENT_USERS has {} users, but KAFKA_CLIENT_PASSWORDS has {} passwords; \
+                 set one password per user",
                 names.len(),
                 passwords.len()
             )));
@@ -304,8 +302,9 @@ impl Users {
         let twice = users.each().find(|(name, password)| known.get(name) != Some(password));
         match twice {
             Some((name, _)) => Err(Failure::Failed(format!(
-                "the user {name} has two passwords in KAFKA_CLIENT_PASSWORDS, KAFKA_INTER_BROKER_PASSWORD and \
-                 KAFKA_CONTROLLER_PASSWORD: give one"
+                "user {name} has conflicting passwords in KAFKA_CLIENT_PASSWORDS, \
+                 KAFKA_INTER_BROKER_PASSWORD and KAFKA_CONTROLLER_PASSWORD; use the same \
+                 password"
             ))),
             None => Ok((!known.is_empty()).then_some(users)),
         }
@@ -336,7 +335,7 @@ impl Variables {
 /// What is in a file that a variable names, without the ends of lines after it.
 fn read(variable: &str, path: &Path) -> Outcome<String> {
     let text = std::fs::read_to_string(path).map_err(|error| {
-        Failure::Failed(format!("{} (set by {variable}) cannot be read: {error}", path.display()))
+        Failure::Failed(format!("failed to read {} (set by {variable}): {error}", path.display()))
     })?;
     Ok(text.trim_end_matches(['\r', '\n']).to_owned())
 }
@@ -417,7 +416,7 @@ mod tests {
         assert_eq!(settings["ssl.client.auth"], "required", "whoever has the keys");
         let (_, note) = completed("OUTSIDE:PLAINTEXT", &named, &folders).unwrap();
         let note = note.unwrap();
-        assert!(note.contains("KAFKA_SSL_KEYSTORE_FILENAME: without effect"), "{note}");
+        assert!(note.contains("KAFKA_SSL_KEYSTORE_FILENAME: ignored"), "{note}");
         fs::remove_dir_all(dir).unwrap();
     }
 
@@ -459,17 +458,18 @@ mod tests {
         assert!(first_users(&config("PLAIN"), &given).unwrap().is_empty());
         for (wrong, reason) in [
             (vec![("KAFKA_CLIENT_USERS", "alice")], "1 users"),
-            (vec![("KAFKA_CONTROLLER_USER", "node")], "without the other"),
+            (vec![("KAFKA_CONTROLLER_USER", "node")], "must be set together"),
             (
                 vec![("KAFKA_CLIENT_USERS", "node"), ("KAFKA_CLIENT_PASSWORDS", "e")],
-                "two passwords",
+                "conflicting passwords",
             ),
             (
                 vec![("KAFKA_CLIENT_USERS", "a"), ("KAFKA_CLIENT_PASSWORDS_FILE", "/no/file")],
                 "/no/file",
             ),
         ] {
-            let others: &[_] = if reason == "two passwords" { &variables[2..4] } else { &[] };
+            let others: &[_] =
+                if reason == "conflicting passwords" { &variables[2..4] } else { &[] };
             let error = completed(map, &[others, &wrong].concat(), &folders).unwrap_err();
             assert!(error.to_string().contains(reason), "{error}");
         }

@@ -17,7 +17,7 @@ use crate::tool::topic::{NewTopic, creation};
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// Pause before a topic is asked for again that lacks brokers.
 const PAUSE: Duration = Duration::from_millis(200);
-const EXPECTED: &str = "NAME:PARTITIONS:REPLICAS:POLICY is expected, the last three if wanted";
+const EXPECTED: &str = "expected NAME[:PARTITIONS[:REPLICAS[:POLICY]]]";
 
 /// A topic as the variable writes it.
 #[derive(Debug, PartialEq, Eq)]
@@ -36,7 +36,7 @@ pub(super) fn create(topics: &[String], node: &Node) {
             created.map_err(|failure| failure.to_string())
         });
         if let Err(error) = created {
-            println!("ottla: KAFKA_CREATE_TOPICS has {text}, which is not created: {error}");
+            println!("ottla: failed to create {text} from KAFKA_CREATE_TOPICS: {error}");
         }
     }
 }
@@ -65,8 +65,8 @@ async fn create_one(wanted: &Wanted<'_>, node: &Node) -> Outcome {
         return Ok(());
     }
     let Some((_, at)) = node.addresses().iter().find(|(name, _)| is_open(name)) else {
-        let text = "every listener has TLS or wants a log-in; `ottla -C FILE topic create` makes it as \
-                    a user who may";
+        let text = "every listener requires TLS or authentication; run `ottla -C FILE topic create` as \
+             an authorized user";
         return Err(Failure::Access(text.to_owned()));
     };
     let host = match at.ip() {

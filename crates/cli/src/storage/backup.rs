@@ -20,16 +20,20 @@ use crate::output::{Out, show_bytes};
 use crate::progress::Progress;
 use crate::time::{now_millis, show_millis};
 
-pub(crate) const EXAMPLES: &str =
-    "The node may run, and may be one of Apache Kafka. The copy is what all its logs held at one moment,
-as after a power cut, with transactions as whole as their coordinators know them. Run it as the user
-who owns the files. Of a cluster of several nodes, copy topics: `ottla topic backup`. Examples:
+pub(crate) const EXAMPLES: &str = "\
+The node can be running, and can be an Apache Kafka node. The backup is crash-consistent: it holds
+all logs as of one point in time, and its transactions are consistent with their coordinators. Run
+the command as the user that owns the files. For a multi-node cluster, use `ottla topic backup`.
+
+Examples:
   ottla storage backup --to /backup/monday
   ottla storage backup --to /backup/monday --config /etc/kafka/server.properties
-  ottla start --port 19092 --data-dir /backup/monday/1      look into it; this changes the copy";
+  ottla start --port 19092 --data-dir /backup/monday/1    # inspect the backup; this modifies it";
 
 pub(crate) const RESTORE_EXAMPLES: &str =
-    "The directories must be empty or absent: nothing is overwritten. Examples:
+    "The log directories must be empty or absent. Existing data is never overwritten.
+
+Examples:
   ottla storage restore --from /backup/monday
   ottla storage restore --from /backup/monday --config /etc/kafka/server.properties";
 
@@ -40,7 +44,7 @@ const OF_DIRECTORY: [&str; 2] = [META_PROPERTIES, "log-start-offset-checkpoint"]
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct BackupArgs {
-    /// The directory to write; it must be new or empty
+    /// Backup directory; must be new or empty
     #[arg(long, value_name = "DIR")]
     to: PathBuf,
     #[command(flatten)]
@@ -49,7 +53,7 @@ pub(crate) struct BackupArgs {
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct RestoreArgs {
-    /// The directory that `ottla storage backup` wrote
+    /// Backup directory written by `ottla storage backup`
     #[arg(long, value_name = "DIR")]
     from: PathBuf,
     #[command(flatten)]
@@ -62,7 +66,7 @@ pub(super) fn backup(args: &BackupArgs, out: &mut Out) -> Outcome {
     let identity = MetaProperties::read(&RealDisk::default(), first(&dirs)).map_err(failed)?;
     let identity = identity.ok_or_else(|| {
         let dir = first(&dirs).display();
-        Failure::NotFound(format!("{dir} is no data directory: it holds no {META_PROPERTIES}"))
+        Failure::NotFound(format!("{dir} is not a log directory: {META_PROPERTIES} is missing"))
     })?;
     make_empty(&args.to)?;
     // Each segment is held open until it is copied.
@@ -124,7 +128,10 @@ pub(super) fn backup(args: &BackupArgs, out: &mut Out) -> Outcome {
     out.report(&manifest, || {
         let (logs, bytes, to) = (logs.len(), show_bytes(bytes), args.to.display());
         let from = crate::client::text::shell_word(&to.to_string()).into_owned();
-        format!("{logs} logs, {bytes}, are in {to}. `ottla storage restore --from {from}` puts them back.\n")
+        format!(
+            "Backed up {logs} logs ({bytes}) to {to}. To restore them, run `ottla storage \
+             restore --from {from}`.\n"
+        )
     })
 }
 
@@ -134,13 +141,13 @@ pub(super) fn restore(args: &RestoreArgs, out: &mut Out) -> Outcome {
     let count = manifest.get("directories").and_then(Value::as_array).map_or(0, Vec::len);
     if count == 0 {
         let path = args.from.join(MANIFEST).display().to_string();
-        return Err(Failure::Failed(format!("{path} names no data directories")));
+        return Err(Failure::Failed(format!("{path} lists no log directories")));
     }
     let dirs = directories(&args.config)?;
     if dirs.len() != count {
         return Err(Failure::Failed(format!(
-            "the node had {count} data directories, and the configuration names {}; give it as many in \
-             log.dirs, in the same order",
+            "the backup has {count} log directories, but the configuration has {}; list the same \
+             number in log.dirs, in the same order",
             dirs.len()
         )));
     }
@@ -169,7 +176,7 @@ pub(super) fn restore(args: &RestoreArgs, out: &mut Out) -> Outcome {
     let node = manifest.get("node").and_then(Value::as_i64).unwrap_or(0);
     let made = manifest.get("made").and_then(Value::as_str).unwrap_or_default();
     out.report(&json!({"node": node, "made": made, "directories": names}), || {
-        format!("Node {node} as of {made} is in {}. Start it.\n", names.join(", "))
+        format!("Restored node {node} as of {made} to {}. Start the node.\n", names.join(", "))
     })
 }
 
@@ -202,8 +209,8 @@ fn copy(log: &Log, to: &Path, progress: &mut Progress) -> Outcome {
         let copied = copied.map_err(|error| file_error(&path, &error))?;
         if copied < piece.len {
             return Err(Failure::Failed(format!(
-                "{}/{} was cut from {} to {copied} bytes while it was copied, as a follower does that \
-                 changes its leader; try again",
+                "{}/{} was truncated from {} to {copied} bytes during the backup, which can \
+                 happen on a follower after a leader change; try again",
                 log.name, piece.name, piece.len
             )));
         }
@@ -250,9 +257,10 @@ fn make_empty(dir: &Path) -> Outcome {
     let mut entries = fs::read_dir(dir).map_err(|error| file_error(dir, &error))?;
     match entries.find(|entry| entry.as_ref().map_or(true, |one| one.file_name() != "lost+found")) {
         None => Ok(()),
-        Some(_) => {
-            Err(Failure::Failed(format!("{} is not empty; nothing is overwritten", dir.display())))
-        }
+        Some(_) => Err(Failure::Failed(format!(
+            "{} is not empty; existing data is never overwritten",
+            dir.display()
+        ))),
     }
 }
 
@@ -264,7 +272,7 @@ fn check_space(dir: &Path, bytes: u64) -> Outcome {
     let space = RealDisk::default().space(dir).map_err(|error| file_error(dir, &error))?;
     if space.available < bytes {
         return Err(Failure::Failed(format!(
-            "{} are needed, and {} are free at {}",
+            "not enough disk space: {} required, {} free at {}",
             show_bytes(bytes),
             show_bytes(space.available),
             dir.display()

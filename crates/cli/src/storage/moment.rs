@@ -69,8 +69,8 @@ pub(super) fn capture(dirs: &[PathBuf]) -> Outcome<Vec<Log>> {
         }
         if Instant::now() > deadline {
             return Err(Failure::Failed(format!(
-                "for {} s there was no moment without a change of a transaction or of the logs' files; \
-                 try again when fewer transactions run",
+                "failed to find a consistent backup point within {} s: transactions or log files \
+                 kept changing; try again when fewer transactions are running",
                 PATIENCE.as_secs()
             )));
         }
@@ -165,7 +165,7 @@ fn open(path: &Path, (dir, name): (usize, String)) -> Outcome<Option<Log>> {
         if Instant::now() > deadline {
             let path = path.display();
             return Err(Failure::Failed(format!(
-                "the files of {path} are replaced again and again"
+                "failed to back up {path}: its files keep being replaced"
             )));
         }
         std::thread::sleep(Duration::from_millis(5));

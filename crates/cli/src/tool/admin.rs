@@ -66,8 +66,9 @@ impl Admin {
         }
         if !self.log_in()? {
             return Err(Failure::Access(format!(
-                "the console at {} requires a login: name a user and password with --client-config, or set \
-                 {TOKEN_VARIABLE} to the token of the link in the node's log",
+                "the console at {} requires authentication; provide a user and password with \
+                 --client-config, or set {TOKEN_VARIABLE} to the token from the console link in \
+                 the node's log",
                 self.address
             )));
         }
@@ -97,7 +98,8 @@ impl Admin {
     fn lost(&self, error: &ureq::Error) -> Failure {
         let address = &self.address;
         Failure::Unreachable(format!(
-            "no console at {address}: {error}. Name the node's ottla.admin.listener with --admin"
+            "failed to connect to the console at {address}: {error}; specify the node's \
+             ottla.admin.listener with --admin"
         ))
     }
 }
@@ -124,13 +126,13 @@ fn password(settings: &Properties) -> Option<Value> {
 
 fn text(mut response: Response<Body>) -> Outcome<String> {
     let text = response.body_mut().read_to_string();
-    text.map_err(|error| Failure::Failed(format!("the answer breaks off: {error}")))
+    text.map_err(|error| Failure::Failed(format!("failed to read the response: {error}")))
 }
 
 fn read(response: Response<Body>) -> Outcome<Value> {
     let is_success = response.status().is_success();
     let value: Value = serde_json::from_str(&text(response)?)
-        .map_err(|_| Failure::Failed("this is no console of Ottla".to_owned()))?;
+        .map_err(|_| Failure::Failed("the server is not an Ottla console".to_owned()))?;
     match value.get("error").and_then(Value::as_str) {
         Some(why) if !is_success => Err(Failure::Access(why.to_owned())),
         _ => Ok(value),

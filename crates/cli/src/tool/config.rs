@@ -22,14 +22,14 @@ use crate::failure::{Failure, Outcome, check};
 use crate::output::Out;
 
 const EXAMPLES: &str = "Examples:
-  ottla config list topic orders              what is set on the topic
-  ottla config list topic orders --all        with every default
+  ottla config list topic orders              # overrides only
+  ottla config list topic orders --all        # including defaults
   ottla config list broker 1
   ottla config get topic orders retention.ms
   ottla config set topic orders retention.ms=86400000 cleanup.policy=compact,delete
   ottla config set broker default log.cleaner.threads=2
   ottla config unset topic orders retention.ms
-  ottla config list client-metrics            the names there are";
+  ottla config list client-metrics            # resource names";
 
 #[derive(Debug, ClapArgs)]
 #[command(after_help = EXAMPLES)]
@@ -42,50 +42,50 @@ pub(crate) struct ConfigArgs {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Show settings: what was set, or everything
+    /// List the configuration overrides of a resource, or all its settings
     List {
-        /// Of what
+        /// Resource type
         #[arg(value_enum, value_name = "TYPE")]
         kind: Kind,
-        /// Its name; without it, the names there are
+        /// Resource name; omit it to list the resources of this type
         name: Option<String>,
-        /// Defaults, too
+        /// Include default values
         #[arg(short, long)]
         all: bool,
-        /// What each setting means
+        /// Include the documentation of each setting
         #[arg(short, long)]
         doc: bool,
     },
-    /// Show the values of some settings
+    /// Show the values of specific settings
     Get {
-        /// Of what
+        /// Resource type
         #[arg(value_enum, value_name = "TYPE")]
         kind: Kind,
-        /// Its name
+        /// Resource name
         name: String,
-        /// The settings
+        /// Setting names
         #[arg(required = true, value_name = "KEY")]
         keys: Vec<String>,
     },
-    /// Set settings
+    /// Set configuration values
     Set {
-        /// Of what
+        /// Resource type
         #[arg(value_enum, value_name = "TYPE")]
         kind: Kind,
-        /// Its name
+        /// Resource name
         name: String,
-        /// The settings
+        /// Settings to apply
         #[arg(required = true, value_name = "KEY=VALUE", value_parser = pair)]
         settings: Vec<(String, String)>,
     },
-    /// Return settings to their defaults
+    /// Reset settings to their defaults
     Unset {
-        /// Of what
+        /// Resource type
         #[arg(value_enum, value_name = "TYPE")]
         kind: Kind,
-        /// Its name
+        /// Resource name
         name: String,
-        /// The settings
+        /// Setting names
         #[arg(required = true, value_name = "KEY")]
         keys: Vec<String>,
     },
@@ -96,9 +96,9 @@ enum Command {
 pub(crate) enum Kind {
     /// A topic
     Topic = 2,
-    /// A broker by its id, or all of them by the name "default"
+    /// A broker by ID, or "default" for the cluster-wide defaults
     Broker = 4,
-    /// What a broker logs, by its id
+    /// The log levels of a broker, by ID
     BrokerLogger = 8,
     /// A metrics subscription (KIP-714)
     ClientMetrics = 16,
@@ -273,7 +273,8 @@ async fn get(
         let entry = described.entries.iter().find(|entry| entry.name == *key);
         let entry = entry.ok_or_else(|| {
             Failure::NotFound(format!(
-                "{resource} has no setting {key}; `ottla config list --all` shows what there is"
+                "{resource} has no setting {key}; run `ottla config list --all` to list its \
+                 settings"
             ))
         })?;
         rows.push(entry.row());
@@ -294,7 +295,7 @@ async fn change(
     }
     alter(cluster, &resource, changes).await?;
     let value = json!({"type": kind.word(), "name": name, "settings": changes.len()});
-    out.report(&value, || format!("{} setting(s) of {resource} changed.", changes.len()))
+    out.report(&value, || format!("Updated {} setting(s) of {resource}.", changes.len()))
 }
 
 async fn names_of(kind: Kind, cluster: &mut Cluster, out: &mut Out) -> Outcome {
@@ -330,7 +331,9 @@ pub(crate) async fn describe(
     doc: bool,
 ) -> Outcome<Described> {
     let mut found = describe_many(cluster, std::slice::from_ref(resource), doc).await?;
-    found.pop().ok_or_else(|| Failure::Failed(format!("the broker does not tell of {resource}")))
+    found
+        .pop()
+        .ok_or_else(|| Failure::Failed(format!("the broker returned no result for {resource}")))
 }
 
 /// The settings of resources, in their order.

@@ -16,9 +16,11 @@ use super::Servers;
 use super::admin::Admin;
 use crate::failure::{Failure, Outcome};
 
-pub(crate) const EXAMPLES: &str =
-    "Passwords and keys are not in it: brokers do not tell them. Names of topics, groups,
-users and hosts are. What cannot be had is left out, with the reason in its place. Examples:
+pub(crate) const EXAMPLES: &str = "\
+The bundle contains the names of topics, groups, users and hosts. It contains no passwords or keys,
+because brokers do not return them. An item that cannot be collected is replaced by the error.
+
+Examples:
   ottla debug bundle
   journalctl -u ottla --since today > ottla.log; ottla debug bundle --log ottla.log fault.tar.gz";
 
@@ -50,20 +52,20 @@ pub(crate) struct DebugArgs {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Collect state, settings, metrics and logs in one file, for whoever looks for a fault
+    /// Collect state, configuration, metrics and logs in one archive for troubleshooting
     #[command(after_help = EXAMPLES)]
     Bundle(Bundle),
 }
 
 #[derive(Debug, ClapArgs)]
 struct Bundle {
-    /// The file to write
+    /// Output file
     #[arg(value_name = "FILE", default_value = "ottla-debug.tar.gz")]
     file: PathBuf,
-    /// A log to put in, of a large one its end; may be repeated
+    /// Log file to include (only the end of a large file); may be repeated
     #[arg(long = "log", value_name = "FILE")]
     logs: Vec<PathBuf>,
-    /// The node's admin listener (ottla.admin.listener)
+    /// Admin listener of the node (ottla.admin.listener)
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:9644")]
     admin: String,
 }
@@ -74,7 +76,7 @@ pub(crate) fn run(args: &DebugArgs) -> Outcome {
     let logs: Vec<Vec<u8>> = bundle.logs.iter().map(|log| end_of(log)).collect::<Outcome<_>>()?;
     let path = &bundle.file;
     let cannot = |error: std::io::Error| {
-        Failure::Failed(format!("cannot write {}: {error}", path.display()))
+        Failure::Failed(format!("failed to write {}: {error}", path.display()))
     };
     // Only for its owner: it names users and hosts.
     let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path);
@@ -111,7 +113,7 @@ pub(crate) fn run(args: &DebugArgs) -> Outcome {
     }
     archive.into_inner().and_then(GzEncoder::finish).map_err(cannot)?;
     let mut out = crate::output::Out::new(crate::output::Format::Table);
-    out.line(&format!("{count} files are in {}.", path.display()))?;
+    out.line(&format!("Wrote {count} files to {}.", path.display()))?;
     out.flush()
 }
 
@@ -159,7 +161,7 @@ fn pages(address: &str, servers: &Servers) -> Vec<(&'static str, Outcome<String>
 
 fn end_of(path: &Path) -> Outcome<Vec<u8>> {
     let cannot = |error: std::io::Error| {
-        Failure::NotFound(format!("cannot read {}: {error}", path.display()))
+        Failure::NotFound(format!("failed to read {}: {error}", path.display()))
     };
     let mut file = File::open(path).map_err(cannot)?;
     let length = file.metadata().map_err(cannot)?.len();

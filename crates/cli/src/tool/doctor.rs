@@ -16,13 +16,15 @@ use crate::args::ConfigArgs;
 use crate::failure::{Failure, Outcome};
 use crate::output::{Format, Out, table};
 
-pub(crate) const EXAMPLES: &str = "It dials the brokers and every address that they advertise. Of this machine it looks at memory,
-open files and the clock, and at the data directories that --config, --data-dir or a node without
-configuration use: whether they can be written to, how full they are, how long an fsync takes (a
-few small files are written and removed). The node itself is asked at its admin listener for what it
-knows to be wrong: at --admin, else where the configuration has ottla.admin.listener.
+pub(crate) const EXAMPLES: &str = "\
+Connects to the brokers and to every advertised address. On the local machine, checks memory, the
+open file limit, the clock and the log directories (from --config, --data-dir or the default):
+write access, free disk space and fsync latency, for which it writes and removes a few small files.
+Also requests the node's health issues from its admin listener (--admin or ottla.admin.listener).
 
-Exit code 1 if a check failed; warnings do not count. Examples:
+The exit code is 1 if a check fails. Warnings do not affect it.
+
+Examples:
   ottla doctor
   ottla doctor -b broker-1:9092
   ottla doctor --config /etc/kafka/server.properties";
@@ -33,10 +35,11 @@ pub(crate) struct DoctorArgs {
     common: Common,
     #[command(flatten)]
     config: ConfigArgs,
-    /// Only this machine; no broker is dialled
+    /// Check only the local machine; do not connect to a broker
     #[arg(long)]
     local: bool,
-    /// The node's admin listener; empty for none [default: ottla.admin.listener, 127.0.0.1:9644]
+    /// Admin listener of the node; empty to skip this check [default: ottla.admin.listener,
+    /// 127.0.0.1:9644]
     #[arg(long, value_name = "HOST:PORT")]
     admin: Option<String>,
 }
@@ -141,9 +144,15 @@ fn directories(args: &ConfigArgs, config: &BrokerConfig) -> Vec<PathBuf> {
 }
 
 pub(super) fn show(findings: &[Finding], out: &mut Out) -> Outcome {
-    let rows: Vec<_> = findings.iter().map(Finding::value).collect();
+    let mut rows: Vec<_> = findings.iter().map(Finding::value).collect();
     if out.format != Format::Table {
         return out.report(&Value::Array(rows), String::new);
+    }
+    // The JSON value "log-in" is released; the table shows the conventional term.
+    for check in rows.iter_mut().filter_map(|row| row.get_mut("check")) {
+        if check.as_str() == Some("log-in") {
+            *check = Value::from("authentication");
+        }
     }
     out.text(&table(&["result", "check", "found"], &rows))?;
     let advised: Vec<_> = findings
@@ -151,7 +160,7 @@ pub(super) fn show(findings: &[Finding], out: &mut Out) -> Outcome {
         .filter_map(|finding| Some(format!("{}: {}", finding.check, finding.advice?)))
         .collect();
     if findings.iter().all(|finding| finding.verdict == Verdict::Ok) {
-        return out.line("\nEverything is well.");
+        return out.line("\nAll checks passed.");
     }
     out.line("")?;
     advised.iter().try_for_each(|line| out.line(line))

@@ -33,24 +33,24 @@ use crate::properties::Properties;
 pub(crate) struct Common {
     #[command(flatten)]
     servers: Servers,
-    /// The form of the output
+    /// Output format
     #[arg(
         short,
         long,
         global = true,
         value_enum,
         default_value_t,
-        value_name = "FORM",
-        help_heading = "Everywhere"
+        value_name = "FORMAT",
+        help_heading = "Global options"
     )]
     pub(crate) output: Format,
-    /// How long one thing may take, in milliseconds, retries included
+    /// Timeout for each operation in milliseconds, including retries
     #[arg(
         long,
         global = true,
         default_value_t = 30_000,
         value_name = "MS",
-        help_heading = "Everywhere"
+        help_heading = "Global options"
     )]
     pub(crate) timeout_ms: u64,
 }
@@ -58,8 +58,7 @@ pub(crate) struct Common {
 /// Which cluster, and how it lets this command in.
 #[derive(Debug, Clone, ClapArgs)]
 pub(crate) struct Servers {
-    /// Brokers to begin with; the first that answers tells the others [default: localhost:9092, or
-    /// bootstrap.servers of --client-config]
+    /// Bootstrap servers [default: localhost:9092, or bootstrap.servers from --client-config]
     #[arg(
         short,
         long,
@@ -67,10 +66,10 @@ pub(crate) struct Servers {
         env = "OTTLA_BROKERS",
         alias = "bootstrap-server",
         value_name = "HOST:PORT,...",
-        help_heading = "Everywhere"
+        help_heading = "Global options"
     )]
     brokers: Option<String>,
-    /// A client's settings: its log-in and what it trusts, as Kafka's clients and librdkafka have them
+    /// Client configuration file with authentication and TLS settings, in Java or librdkafka format
     #[arg(
         short = 'C',
         long,
@@ -79,7 +78,7 @@ pub(crate) struct Servers {
         alias = "command-config",
         value_name = "FILE",
         value_parser = OsStringValueParser::new().map(PathBuf::from),
-        help_heading = "Everywhere"
+        help_heading = "Global options"
     )]
     client_config: Option<PathBuf>,
 }
@@ -123,7 +122,7 @@ pub(crate) fn block_on<T>(work: impl Future<Output = T>) -> Outcome<T> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
-        .map_err(|error| Failure::Failed(format!("cannot start: {error}")))?;
+        .map_err(|error| Failure::Failed(format!("failed to start the async runtime: {error}")))?;
     let work: Pin<Box<dyn Future<Output = T> + '_>> = Box::pin(work);
     Ok(runtime.block_on(work))
 }
@@ -145,9 +144,9 @@ pub(crate) fn run(
 
 /// Reads `KEY=VALUE`.
 pub(crate) fn pair(text: &str) -> Result<(String, String), String> {
-    let (key, value) = text.split_once('=').ok_or("KEY=VALUE is expected")?;
+    let (key, value) = text.split_once('=').ok_or("expected KEY=VALUE")?;
     if key.trim().is_empty() {
-        return Err("KEY=VALUE is expected, and the key is empty".to_owned());
+        return Err("expected KEY=VALUE with a non-empty key".to_owned());
     }
     Ok((key.trim().to_owned(), value.to_owned()))
 }

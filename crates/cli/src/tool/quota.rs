@@ -9,10 +9,14 @@ use crate::client::quotas::{Component, alter, describe};
 use crate::failure::{Failure, Outcome};
 use crate::output::Out;
 
-const EXAMPLES: &str = "Quotas: producer_byte_rate and consumer_byte_rate in bytes a second,
-request_percentage of one thread, controller_mutation_rate; of an address connection_creation_rate.
+const EXAMPLES: &str =
+    "Quotas for users and client IDs: producer_byte_rate and consumer_byte_rate (bytes per second),
+request_percentage (of one thread) and controller_mutation_rate. For IP addresses:
+connection_creation_rate.
 
-The name \"default\" stands for everybody who has no quota of his own. Examples:
+The name \"default\" applies to every entity that has no quota of its own.
+
+Examples:
   ottla quota list
   ottla quota list --user alice
   ottla quota set --user alice producer_byte_rate=1048576
@@ -30,13 +34,13 @@ pub(crate) struct QuotaArgs {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Show quotas
+    /// List quotas
     List(EntityArgs),
-    /// Set quotas of a user, a client id, both together, or an address
+    /// Set quotas for a user, a client ID, a user and client ID pair, or an IP address
     Set {
         #[command(flatten)]
         entity: EntityArgs,
-        /// The quotas
+        /// Quotas to set
         #[arg(required = true, value_name = "KEY=VALUE", value_parser = pair)]
         quotas: Vec<(String, String)>,
     },
@@ -44,7 +48,7 @@ enum Command {
     Unset {
         #[command(flatten)]
         entity: EntityArgs,
-        /// The quotas
+        /// Quota names
         #[arg(required = true, value_name = "KEY")]
         keys: Vec<String>,
     },
@@ -52,13 +56,13 @@ enum Command {
 
 #[derive(Debug, ClapArgs)]
 struct EntityArgs {
-    /// A user
+    /// User name
     #[arg(short, long, value_name = "NAME")]
     user: Option<String>,
-    /// A client id
+    /// Client ID
     #[arg(short, long, value_name = "ID")]
     client_id: Option<String>,
-    /// An address
+    /// IP address
     #[arg(short, long, value_name = "ADDRESS", conflicts_with_all = ["user", "client_id"])]
     ip: Option<String>,
 }
@@ -76,7 +80,9 @@ impl EntityArgs {
     fn required(&self) -> Outcome<Vec<Component>> {
         let components = self.components();
         if components.is_empty() {
-            return Err(Failure::Usage("say whose: --user, --client-id or --ip".to_owned()));
+            return Err(Failure::Usage(
+                "specify an entity with --user, --client-id or --ip".to_owned(),
+            ));
         }
         Ok(components)
     }
@@ -107,7 +113,7 @@ pub(crate) fn run(args: QuotaArgs) -> Outcome {
 }
 
 fn done(count: usize, out: &mut Out) -> Outcome {
-    out.report(&json!({"quotas": count}), || format!("{count} quota(s) changed."))
+    out.report(&json!({"quotas": count}), || format!("Updated {count} quota(s)."))
 }
 
 async fn list(entity: &[Component], cluster: &mut Cluster, out: &mut Out) -> Outcome {

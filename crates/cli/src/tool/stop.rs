@@ -11,7 +11,8 @@ const SIGTERM: u8 = 15;
 /// what it began can be ended in order.
 pub(crate) async fn until_signal<T>(work: impl Future<Output = Outcome<T>>) -> Outcome<T> {
     let take = |kind| {
-        signal(kind).map_err(|error| Failure::Failed(format!("cannot handle signals: {error}")))
+        signal(kind)
+            .map_err(|error| Failure::Failed(format!("failed to install signal handlers: {error}")))
     };
     let (mut interrupt, mut terminate) =
         (take(SignalKind::interrupt())?, take(SignalKind::terminate())?);

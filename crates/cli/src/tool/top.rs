@@ -15,9 +15,11 @@ use crate::failure::{Failure, Outcome};
 use crate::output::{Format, Out, table};
 
 pub(crate) const EXAMPLES: &str =
-    "It asks the console of one node, which knows the others. A node that
-requires a login takes the user and password of --client-config, or the token of the link in its
-log from OTTLA_CONSOLE_TOKEN. Examples:
+    "Reads cluster-wide metrics from the console of one node. If the node requires authentication,
+provide a user and password with --client-config, or set OTTLA_CONSOLE_TOKEN to the token from the
+console link in the node's log.
+
+Examples:
   ottla top
   ottla top --admin 127.0.0.1:9645
   ottla top --once -o json";
@@ -28,26 +30,27 @@ const CLIENTS: usize = 5;
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct TopArgs {
-    /// The node's admin listener (ottla.admin.listener)
+    /// Admin listener of the node (ottla.admin.listener)
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:9644")]
     admin: String,
-    /// A client's settings with the user to log in as
+    /// Client configuration file with the credentials for the console
     #[arg(short = 'C', long, env = "OTTLA_CLIENT_CONFIG", value_name = "FILE")]
     client_config: Option<PathBuf>,
-    /// Time between two looks, in seconds
+    /// Refresh interval in seconds
     #[arg(long, value_name = "SECONDS", default_value_t = 2.0)]
     interval: f64,
-    /// Look once
+    /// Print once and exit
     #[arg(long)]
     once: bool,
-    /// The form of the output
-    #[arg(short, long, value_enum, default_value_t, value_name = "FORM")]
+    /// Output format
+    #[arg(short, long, value_enum, default_value_t, value_name = "FORMAT")]
     output: Format,
 }
 
 pub(crate) fn run(args: &TopArgs) -> Outcome {
-    let every = Duration::try_from_secs_f64(args.interval)
-        .map_err(|_| Failure::Usage(format!("--interval {} is no time", args.interval)))?;
+    let every = Duration::try_from_secs_f64(args.interval).map_err(|_| {
+        Failure::Usage(format!("--interval {} is not a valid duration", args.interval))
+    })?;
     let settings = args.client_config.as_deref().filter(|path| !path.as_os_str().is_empty());
     let mut console = Admin::new(&args.admin, settings)?;
     let mut out = Out::new(args.output);
@@ -180,7 +183,7 @@ mod tests {
         });
         let text = text(&seen);
         for want in
-            ["In 2 KiB/s, 10 records/s; out -/s", "X the disk is full", "g      Stable       7"]
+            ["In 2 KiB/s, 10 records/s; out -/s", "X the disk is full", "g      Stable    7"]
         {
             assert!(text.contains(want), "{want}: {text}");
         }

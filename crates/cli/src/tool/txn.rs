@@ -12,10 +12,11 @@ use crate::failure::{Failure, Outcome};
 use crate::output::Out;
 use crate::time::{now_millis, show_duration, show_millis};
 
-const EXAMPLES: &str = "A consumer with isolation.level=read_committed reads up to the first open
-transaction of a partition. `producers` shows who that is, since when, and when its coordinator
-will abort it. A transaction that its coordinator does not know of (any more) hangs: nobody
-will end it but `abort`. Examples:
+const EXAMPLES: &str = "A consumer with isolation.level=read_committed reads only up to the first open transaction of a
+partition. `producers` shows the producer of that transaction, when it started and when the
+coordinator will abort it. A hanging transaction is unknown to its coordinator; only `abort` ends it.
+
+Examples:
   ottla txn list
   ottla txn list --hanging
   ottla txn producers orders:0
@@ -33,38 +34,38 @@ pub(crate) struct TxnArgs {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// List transactional ids, or transactions that hang
+    /// List transactional IDs or hanging transactions
     List {
-        /// Only those in this state, such as Ongoing
+        /// Only transactions in this state, such as Ongoing
         #[arg(short, long, conflicts_with = "hanging")]
         state: Option<String>,
-        /// Transactions open in a partition that no coordinator will end
+        /// List hanging transactions: open in a partition, but no coordinator will complete them
         #[arg(long)]
         hanging: bool,
-        /// With --hanging: the topics to look at, all if not given
+        /// With --hanging: topics to check; all by default
         #[arg(short, long = "topic", value_name = "TOPIC", requires = "hanging")]
         topics: Vec<String>,
     },
-    /// Show transactions by their transactional ids
+    /// Describe transactions by transactional ID
     Describe {
-        /// The transactional ids
+        /// Transactional IDs
         #[arg(required = true, value_name = "ID")]
         ids: Vec<String>,
     },
-    /// Show who writes to partitions, and which open transaction holds one back
+    /// Show the active producers of partitions and their open transactions
     Producers {
-        /// A topic, or some of its partitions
+        /// Topic, optionally with partitions
         #[arg(required = true, value_name = "TOPIC[:0,1]")]
         topics: Vec<Scope>,
     },
-    /// Abort a transaction that hangs in a partition
+    /// Abort a hanging transaction in a partition
     ///
-    /// Writes the abort marker to the one partition, as the coordinator would have done.
+    /// Writes an abort marker to that partition only, as the coordinator would.
     Abort {
-        /// The partition
+        /// Topic and partition
         #[arg(value_name = "TOPIC:PARTITION")]
         partition: Scope,
-        /// The first offset of the transaction, as `ottla txn list --hanging` shows it
+        /// First offset of the transaction, as shown by `ottla txn list --hanging`
         #[arg(long, value_name = "OFFSET")]
         start_offset: i64,
     },
@@ -198,22 +199,22 @@ async fn hanging(topics: &[String], cluster: &mut Cluster, out: &mut Out) -> Out
 }
 
 async fn abort(scope: &Scope, start_offset: i64, cluster: &mut Cluster, out: &mut Out) -> Outcome {
-    let partition = scope
-        .one()
-        .ok_or_else(|| Failure::Usage("one partition is expected, such as orders:0".to_owned()))?;
+    let partition = scope.one().ok_or_else(|| {
+        Failure::Usage("expected exactly one partition, such as orders:0".to_owned())
+    })?;
     let open = find(cluster, std::slice::from_ref(&partition), (None, true)).await?;
     let found = open.iter().find(|found| found.producer.current_txn_start_offset == start_offset);
     let found = found.ok_or_else(|| {
         Failure::NotFound(format!(
-            "{partition} has no open transaction that began at {start_offset}; \
-             `ottla txn producers {}:{}` shows what it has",
+            "{partition} has no open transaction that starts at offset {start_offset}; run \
+             `ottla txn producers {}:{}` to list its transactions",
             partition.topic, partition.partition
         ))
     })?;
     if !hangs(found) {
         let id = found.transaction.as_ref().map(|txn| txn.transactional_id.to_string());
         return Err(Failure::Failed(format!(
-            "the transaction belongs to {} and does not hang: its coordinator ends it by {}",
+            "the transaction belongs to {} and is not hanging: its coordinator will end it by {}",
             id.unwrap_or_default(),
             found.transaction.as_ref().and_then(until).unwrap_or_default()
         )));

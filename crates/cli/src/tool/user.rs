@@ -22,15 +22,18 @@ use crate::failure::{Failure, Outcome, check, file_error};
 use crate::input::Lines;
 use crate::output::Out;
 
-const EXAMPLES: &str = "A password is asked for on a terminal, else it is the first line of standard input; it is never
-an argument, where others on this machine could read it. Examples:
+const EXAMPLES: &str = "On a terminal, the command prompts for the password; otherwise it reads the first line of standard
+input. The password is never an argument, because other local users could read it.
+
+Examples:
   ottla user list
   ottla user add alice
   ottla user add alice --password-file /run/secrets/alice
   openssl rand -hex 16 | tee alice.password | ottla user add alice
   ottla user remove alice
 
-Log in with sasl.mechanism=SCRAM-SHA-512 or SCRAM-SHA-256. What a user may do is in `ottla acl`.";
+Clients authenticate with sasl.mechanism=SCRAM-SHA-512 or SCRAM-SHA-256. Grant permissions with
+`ottla acl`.";
 
 /// What Kafka takes: fewer are too easy to guess, more keep its brokers busy.
 pub(crate) const ITERATIONS: i32 = 4096;
@@ -47,13 +50,13 @@ pub(crate) struct UserArgs {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Show who can log in, and how
+    /// List users and their SCRAM mechanisms
     List,
-    /// Add a user, or give one another password
+    /// Add a user or change a password
     Add(AddArgs),
-    /// Remove a user; his access rules stay
+    /// Remove a user; the user's ACLs are kept
     Remove {
-        /// The user
+        /// User name
         #[arg(value_name = "NAME")]
         user: String,
     },
@@ -61,16 +64,17 @@ enum Command {
 
 #[derive(Debug, ClapArgs)]
 struct AddArgs {
-    /// The user
+    /// User name
     #[arg(value_name = "NAME")]
     user: String,
-    /// A file whose first line is the password
+    /// Read the password from the first line of this file
     #[arg(long, value_name = "FILE")]
     password_file: Option<PathBuf>,
-    /// How the user logs in: SCRAM-SHA-256 or SCRAM-SHA-512; may be repeated [default: both]
+    /// SASL mechanism: SCRAM-SHA-256 or SCRAM-SHA-512; may be repeated [default: both]
     #[arg(short, long = "mechanism", value_name = "MECHANISM", value_parser = scram)]
     mechanisms: Vec<Hash>,
-    /// Rounds of the hash: more make a stolen one harder to guess, and a log-in slower
+    /// SCRAM iteration count; higher values resist brute-force attacks better but slow down
+    /// authentication
     #[arg(
         short,
         long,
@@ -85,7 +89,7 @@ struct AddArgs {
 pub(crate) fn scram(name: &str) -> Result<Hash, String> {
     match Mechanism::from_name(&name.to_ascii_uppercase()) {
         Some(Mechanism::Scram(hash)) => Ok(hash),
-        _ => Err("SCRAM-SHA-256 or SCRAM-SHA-512 is expected".to_owned()),
+        _ => Err("expected SCRAM-SHA-256 or SCRAM-SHA-512".to_owned()),
     }
 }
 
@@ -131,7 +135,7 @@ async fn set(add: &AddArgs, password: &Secret, cluster: &mut Cluster, out: &mut 
     }
     let names: Vec<_> = hashes.iter().map(|hash| Mechanism::Scram(*hash).name()).collect();
     out.report(&json!({"user": add.user, "mechanisms": names}), || {
-        format!("User {} can log in with {}.", escape(&add.user), names.join(" and "))
+        format!("User {} can authenticate with {}.", escape(&add.user), names.join(" and "))
     })
 }
 
@@ -140,7 +144,7 @@ async fn remove(user: &str, cluster: &mut Cluster, out: &mut Out) -> Outcome {
     let hashes: Vec<_> =
         found.iter().flat_map(|(_, all)| all).filter_map(|credential| credential.hash).collect();
     if hashes.is_empty() {
-        let text = format!("there is no user {user}; `ottla user list` shows who there is");
+        let text = format!("user {user} does not exist; run `ottla user list` to list users");
         return Err(Failure::NotFound(text));
     }
     for hash in hashes {
@@ -148,7 +152,7 @@ async fn remove(user: &str, cluster: &mut Cluster, out: &mut Out) -> Outcome {
     }
     out.report(&json!({"user": user}), || {
         format!(
-            "User {} is removed. His connections stay open, and his access rules stay: \
+            "Removed user {}. Existing connections stay open, and the user's ACLs are kept; see \
              `ottla acl list {}`",
             escape(user),
             shell_word(user)
@@ -209,9 +213,9 @@ fn password(add: &AddArgs) -> Outcome<Secret> {
             first_line(file, path)?
         }
         None if stdin.is_terminal() => {
-            let password = ask(&format!("Password of {}: ", add.user))?;
-            if !password.is(ask("The same again: ")?.reveal()) {
-                return Err(Failure::Failed("the two are not the same".to_owned()));
+            let password = ask(&format!("Password for {}: ", add.user))?;
+            if !password.is(ask("Confirm password: ")?.reveal()) {
+                return Err(Failure::Failed("the passwords do not match".to_owned()));
             }
             password
         }
@@ -226,12 +230,13 @@ fn password(add: &AddArgs) -> Outcome<Secret> {
 fn first_line(input: impl Read, name: &Path) -> Outcome<Secret> {
     let mut lines = Lines::new(input);
     let line = lines.next()?.map(|line| Secret::from(line.text));
-    line.ok_or_else(|| Failure::Failed(format!("{}: there is no password", name.display())))
+    line.ok_or_else(|| Failure::Failed(format!("{}: no password found", name.display())))
 }
 
 /// Asks on the terminal, which does not show what is typed: not even by somebody who is faster than this.
 fn ask(question: &str) -> Outcome<Secret> {
-    let failed = |error: io::Error| Failure::Failed(format!("the terminal: {error}"));
+    let failed =
+        |error: io::Error| Failure::Failed(format!("failed to read from the terminal: {error}"));
     let stdin = io::stdin();
     let usual = tcgetattr(&stdin).map_err(|error| failed(error.into()))?;
     let mut silent = usual.clone();

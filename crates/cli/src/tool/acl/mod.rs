@@ -14,20 +14,23 @@ use crate::client::acls::{EVERY, exactly};
 use crate::failure::{Failure, Outcome};
 use crate::output::Out;
 
-const EXAMPLES: &str = "A rule is USER OPERATION KIND NAME. Kinds are topic, group, txn (transactional ids), cluster (without
-a name), token and user; operations read, write, create, delete, alter, describe, describe-configs,
-alter-configs, all and more, several with commas. A name that ends in * stands for all that begin so.
+const EXAMPLES: &str = "\
+An ACL has the form USER OPERATION TYPE NAME. The resource types are topic, group, txn
+(transactional ID), cluster (no name), token and user. Operations include read, write, create,
+delete, alter, describe, describe-configs, alter-configs and all; separate several with commas.
+A trailing * in the name matches a prefix.
+
 Examples:
   ottla acl add alice write topic orders
   ottla acl add billing read topic 'orders-*'
-  ottla acl add billing read group billing        (a consumer needs both)
+  ottla acl add billing read group billing        # a consumer needs topic and group ACLs
   ottla acl add bob all topic '*' --host 10.1.0.0/16
-  ottla acl add mallory all topic '*' --deny      (wins over everything that is allowed)
+  ottla acl add mallory all topic '*' --deny      # deny takes precedence over allow
   ottla acl list alice
   ottla acl list --about topic orders
   ottla acl why alice read topic orders
   ottla acl remove alice write topic orders
-  ottla acl remove alice                          (all of them; shows them until --execute is added)";
+  ottla acl remove alice                          # all ACLs of alice; a dry run without --execute";
 
 #[derive(Debug, ClapArgs)]
 #[command(after_help = EXAMPLES)]
@@ -40,36 +43,36 @@ pub(crate) struct AclArgs {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Show rules: all, those of a user, or those about a resource
+    /// List ACLs, optionally for one user or resource
     List {
-        /// Whose rules; * is what holds for everybody
+        /// Show only the ACLs of this user; * is the wildcard principal
         #[arg(value_name = "USER", value_parser = principal)]
         user: Option<String>,
-        /// A resource: the rules of every pattern that stands for it
-        #[arg(long, value_names = ["KIND", "NAME"], num_args = 1..=2)]
+        /// Show only the ACLs whose pattern matches this resource
+        #[arg(long, value_names = ["TYPE", "NAME"], num_args = 1..=2)]
         about: Option<Vec<String>>,
     },
-    /// Allow something, or deny it
+    /// Add an allow or deny ACL
     Add(RuleArgs),
-    /// Remove a rule, or all rules of a user
+    /// Remove an ACL, or all ACLs of a user
     Remove {
         #[command(flatten)]
         rule: SomeRuleArgs,
-        /// Remove all rules of a user, not only show them
+        /// Remove all ACLs of the user instead of only listing them
         #[arg(long, conflicts_with = "operations")]
         execute: bool,
     },
-    /// Say which rule decides whether a user may do something, or which one is missing
+    /// Explain which ACL allows or denies an operation, or which ACL is missing
     Why(why::Args),
 }
 
 /// A rule in words.
 #[derive(Debug, ClapArgs)]
 struct RuleArgs {
-    /// Who; * is everybody
+    /// User or principal; * matches all users
     #[arg(value_name = "USER", value_parser = principal)]
     user: String,
-    /// What, such as read or read,write
+    /// Operations, such as read or read,write
     #[arg(value_name = "OPERATION,...")]
     operations: String,
     #[command(flatten)]
@@ -80,10 +83,10 @@ struct RuleArgs {
 
 #[derive(Debug, ClapArgs)]
 struct How {
-    /// Only from this address or CIDR block
+    /// Apply only to this IP address or CIDR block
     #[arg(long, value_name = "ADDRESS", default_value = "*")]
     host: String,
-    /// The rule denies
+    /// Deny the operations instead of allowing them
     #[arg(long)]
     deny: bool,
 }
@@ -91,10 +94,10 @@ struct How {
 /// A user, or a rule.
 #[derive(Debug, ClapArgs)]
 struct SomeRuleArgs {
-    /// Who; * is what holds for everybody
+    /// User or principal; * is the wildcard principal
     #[arg(value_name = "USER", value_parser = principal)]
     user: String,
-    /// What, such as read or read,write
+    /// Operations, such as read or read,write
     #[arg(value_name = "OPERATION,...", requires = "kind")]
     operations: Option<String>,
     #[command(flatten)]
@@ -173,7 +176,7 @@ async fn remove(acls: &[Acl], cluster: &mut Cluster, out: &mut Out) -> Outcome {
     if gone.is_empty() {
         let rules: Vec<_> = acls.iter().map(words::sentence).collect();
         return Err(Failure::NotFound(format!(
-            "no rule says: {}; `ottla acl list` shows what there is",
+            "no matching ACL: {}; run `ottla acl list` to list ACLs",
             rules.join("; ")
         )));
     }
@@ -185,7 +188,7 @@ async fn remove_all(user: &str, execute: bool, cluster: &mut Cluster, out: &mut 
     let filter = Filter { principal: Some(user), ..EVERY };
     let found = cluster.acls(&filter).await?;
     if found.is_empty() {
-        let text = format!("there is no rule for {user}; `ottla acl list` shows what there is");
+        let text = format!("no ACLs found for {user}; run `ottla acl list` to list ACLs");
         return Err(Failure::NotFound(text));
     }
     if execute {
@@ -195,5 +198,9 @@ async fn remove_all(user: &str, execute: bool, cluster: &mut Cluster, out: &mut 
     if out.format != crate::output::Format::Table {
         return Ok(());
     }
-    out.line(if execute { "\nRemoved." } else { "\nNothing was removed: add --execute to do it." })
+    out.line(if execute {
+        "\nRemoved."
+    } else {
+        "\nNothing was removed: add --execute to remove these ACLs."
+    })
 }

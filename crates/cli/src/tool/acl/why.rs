@@ -17,15 +17,15 @@ use crate::output::Out;
 
 #[derive(Debug, ClapArgs)]
 pub(super) struct Args {
-    /// Who
+    /// User or principal
     #[arg(value_name = "USER", value_parser = principal)]
     user: String,
-    /// What, such as read or read,write
+    /// Operations, such as read or read,write
     #[arg(value_name = "OPERATION,...")]
     operations: String,
     #[command(flatten)]
     subject: Subject,
-    /// The address that the user comes from; rules for certain addresses count only with it
+    /// Client IP address; required to evaluate host-specific ACLs
     #[arg(long, value_name = "ADDRESS")]
     host: Option<IpAddr>,
 }
@@ -91,37 +91,44 @@ fn explain(ask: &Ask<'_>, decision: Decision<'_>, elsewhere: Option<&Acl>) -> St
     let may = if decision.allowed { "may" } else { "may not" };
     let mut text = format!("{user} {may} {operation} {what}: ");
     text.push_str(&match decision.reason {
-        Reason::Rule(acl) if decision.allowed => format!("a rule says that {}", words::sentence(acl)),
+        Reason::Rule(acl) if decision.allowed => {
+            format!("allowed by the ACL \"{}\"", words::sentence(acl))
+        }
         Reason::Rule(acl) => {
             let name = words::name(acl).map(|name| format!(" {}", shell_word(&name)));
             let who = shell_word(words::user(&acl.principal));
             let denied = words::operation(acl.operation);
-            let host = if acl.host == "*" { String::new() } else { format!(" --host {}", shell_word(&acl.host)) };
+            let host = if acl.host == "*" {
+                String::new()
+            } else {
+                format!(" --host {}", shell_word(&acl.host))
+            };
             format!(
-                "a rule says that {}, which wins over all that allow it. `ottla acl remove {who} {denied} \
-                 {kind}{}{host} --deny` takes it away",
+                "denied by the ACL \"{}\", which takes precedence over allow ACLs. To remove it, \
+                 run `ottla acl remove {who} {denied} {kind}{}{host} --deny`",
                 words::sentence(acl),
                 name.unwrap_or_default()
             )
         }
         Reason::SuperUser | Reason::NoMatch => {
-            format!("no rule allows it. `ottla acl add {asked}` adds one")
+            format!("no ACL allows it. To add one, run `ottla acl add {asked}`")
         }
         Reason::NoRule => format!(
-            "no rule is about {what}, unless the broker has allow.everyone.if.no.acl.found=true. `ottla \
-             acl add {asked}` adds one"
+            "no ACL matches {what}, so access is denied unless the broker has \
+             allow.everyone.if.no.acl.found=true. To add one, run `ottla acl add {asked}`"
         ),
     });
     if let Some(acl) = elsewhere {
         text.push_str(&format!(
-            ". From some addresses it may be otherwise, since {}: --host ADDRESS asks for one",
+            ". The result may differ by client address because of the ACL \"{}\"; check an \
+             address with --host ADDRESS",
             words::sentence(acl)
         ));
     }
     text.push('.');
     if !decision.allowed {
         text.push_str(
-            " Who is in super.users of the broker may do everything; it does not tell who.",
+            " Principals in super.users bypass ACLs; the broker does not report that list.",
         );
     }
     text
@@ -165,24 +172,28 @@ mod tests {
             (
                 Operation::Read,
                 "o-2",
-                "alice may read topic o-2: a rule says that alice may read topic o-*.",
+                "alice may read topic o-2: allowed by the ACL \"alice may read topic o-*\".",
             ),
             (
                 Operation::Read,
                 "o-1",
-                "a rule says that everybody may not read topic o-1, which wins over all that allow it. \
-                 `ottla acl remove '*' read topic o-1 --deny`",
+                "denied by the ACL \"everybody may not read topic o-1\", which takes precedence over \
+                 allow ACLs. To remove it, run `ottla acl remove '*' read topic o-1 --deny`",
             ),
             (
                 Operation::Write,
                 "o-2",
-                "no rule allows it. `ottla acl add alice write topic o-2` adds one",
+                "no ACL allows it. To add one, run `ottla acl add alice write topic o-2`",
             ),
-            (Operation::Write, "t", "since alice may write topic t from 10.0.0.1: --host ADDRESS"),
+            (
+                Operation::Write,
+                "t",
+                "the ACL \"alice may write topic t from 10.0.0.1\"; check an address with --host ADDRESS",
+            ),
             (
                 Operation::Read,
                 "x y",
-                "allow.everyone.if.no.acl.found=true. `ottla acl add alice read topic 'x y'`",
+                "allow.everyone.if.no.acl.found=true. To add one, run `ottla acl add alice read topic 'x y'`",
             ),
         ] {
             let text = why(&rules, operation, topic);

@@ -22,13 +22,13 @@ const KINDS: [(&str, ResourceType); 6] = [
 /// What a rule is about.
 #[derive(Debug, Clone, ClapArgs)]
 pub(super) struct Subject {
-    /// topic, group, txn, cluster, token or user
-    #[arg(value_name = "KIND", value_parser = kind)]
+    /// Resource type: topic, group, txn, cluster, token or user
+    #[arg(value_name = "TYPE", value_parser = kind)]
     pub(super) kind: ResourceType,
-    /// Its name; one that ends in * stands for all that begin so
+    /// Resource name; a trailing * matches a prefix
     #[arg(value_name = "NAME")]
     name: Option<String>,
-    /// The name is meant as it is, also if it ends in *
+    /// Treat the name as a literal, even if it ends in *
     #[arg(long)]
     literal: bool,
 }
@@ -36,13 +36,13 @@ pub(super) struct Subject {
 /// The same where it may be left out.
 #[derive(Debug, Clone, ClapArgs)]
 pub(super) struct SomeSubject {
-    /// topic, group, txn, cluster, token or user
-    #[arg(value_name = "KIND", value_parser = kind)]
+    /// Resource type: topic, group, txn, cluster, token or user
+    #[arg(value_name = "TYPE", value_parser = kind)]
     kind: Option<ResourceType>,
-    /// Its name; one that ends in * stands for all that begin so
+    /// Resource name; a trailing * matches a prefix
     #[arg(value_name = "NAME")]
     name: Option<String>,
-    /// The name is meant as it is, also if it ends in *
+    /// Treat the name as a literal, even if it ends in *
     #[arg(long)]
     literal: bool,
 }
@@ -64,12 +64,12 @@ impl Subject {
         match (self.kind, self.name.as_deref()) {
             (ResourceType::Cluster, None | Some(CLUSTER_NAME)) => Ok(CLUSTER_NAME),
             (ResourceType::Cluster, Some(name)) => {
-                Err(Failure::Usage(format!("the cluster has no name: leave {name} out")))
+                Err(Failure::Usage(format!("the cluster resource takes no name; omit {name}")))
             }
             (_, Some(name)) if !name.is_empty() => Ok(name),
             (kind, _) => {
                 let kind = word(kind);
-                Err(Failure::Usage(format!("which {kind}? Its name is missing; '*' is every one")))
+                Err(Failure::Usage(format!("missing {kind} name; use '*' to match all")))
             }
         }
     }
@@ -87,7 +87,7 @@ impl Subject {
 fn kind(word: &str) -> Result<ResourceType, String> {
     let known = KINDS.iter().find(|(known, _)| known.eq_ignore_ascii_case(word));
     let found = known.map(|(_, kind)| *kind).or_else(|| ResourceType::from_name(word));
-    found.ok_or_else(|| "topic, group, txn, cluster, token or user is expected".to_owned())
+    found.ok_or_else(|| "expected topic, group, txn, cluster, token or user".to_owned())
 }
 
 /// The word for a kind.
@@ -103,7 +103,7 @@ pub(super) fn principal(text: &str) -> Result<String, String> {
     };
     match text.split_once(':') {
         Some((kind, name)) if is_type(kind) && !name.is_empty() => Ok(text.to_owned()),
-        _ if text.is_empty() => Err("a user is expected".to_owned()),
+        _ if text.is_empty() => Err("expected a user name".to_owned()),
         _ => Ok(ottla_security::principal::user(text)),
     }
 }
@@ -122,7 +122,10 @@ pub(super) fn parse_operations(text: &str, kind: ResourceType) -> Outcome<Vec<Op
                 let all: Vec<_> =
                     operations(kind).iter().map(|one| operation(one.code())).collect();
                 let all = all.join(", ");
-                Failure::Usage(format!("{word}: of a {} there are all, {all}", self::word(kind)))
+                Failure::Usage(format!(
+                    "invalid operation {word} for resource type {}; expected one of: all, {all}",
+                    self::word(kind)
+                ))
             },
         )
     };
@@ -140,8 +143,8 @@ pub(super) fn acls(
     let is_address = host == "*" || host.contains('/') || host.parse::<std::net::IpAddr>().is_ok();
     if !is_valid_host(host) || !is_address {
         return Err(Failure::Usage(format!(
-            "--host {host}: an address or a CIDR block such as 10.1.0.0/16 is expected; rules with names \
-             are never met"
+            "--host {host}: expected an IP address or a CIDR block such as 10.1.0.0/16; ACLs \
+             never match host names"
         )));
     }
     let acl = |operation: Operation| Acl {
@@ -181,8 +184,8 @@ pub(super) fn sentence(acl: &Acl) -> String {
     let kind = if kind == "cluster" { "the cluster" } else { kind };
     let name = name(acl).map(|name| format!(" {name}")).unwrap_or_default();
     let what = match Operation::from_code(acl.operation) {
-        Some(Operation::All) if may == "may" => "do everything with".to_owned(),
-        Some(Operation::All) => "do anything with".to_owned(),
+        Some(Operation::All) if may == "may" => "perform all operations on".to_owned(),
+        Some(Operation::All) => "perform any operation on".to_owned(),
         _ => operation(acl.operation),
     };
     let from = match acl.host.as_str() {
@@ -257,7 +260,7 @@ mod tests {
             ),
             (
                 "Group:x all txn *",
-                "Group:x may do everything with txn *: ALLOW ALL to Group:x from * on LITERAL TRANSACTIONAL_ID *",
+                "Group:x may perform all operations on txn *: ALLOW ALL to Group:x from * on LITERAL TRANSACTIONAL_ID *",
             ),
             (
                 "CN=a:b create cluster",
@@ -279,11 +282,11 @@ mod tests {
     fn lines_that_mean_nothing_are_refused() {
         for (line, host, want) in [
             ("a read topic", "*", "which topic?"),
-            ("a read cluster", "*", "of a cluster there are all, create"),
-            ("a alter cluster x", "*", "has no name"),
+            ("a read cluster", "*", "type cluster; expected one of: all, create"),
+            ("a alter cluster x", "*", "takes no name"),
             ("a fly topic t", "*", "fly: of a topic"),
             ("a read topics t", "*", "topic, group"),
-            ("a read topic t", "localhost", "never met"),
+            ("a read topic t", "localhost", "never match host names"),
             ("a read topic t", "10.0.0.0/33", "CIDR"),
         ] {
             let error = say(line, host, Permission::Allow).unwrap_err();

@@ -24,26 +24,26 @@ pub(crate) struct ClusterArgs {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Show brokers, quorum and features
+    /// Show the brokers, controller quorum and feature levels
     Info,
-    /// Look for partitions that lack a leader or replicas, and tell which nodes may be stopped
+    /// Report offline and under-replicated partitions, and which nodes are safe to stop
     #[command(after_help = health::EXAMPLES)]
     Health(health::Args),
-    /// Move everything off a broker, so that it can go
+    /// Reassign all replicas away from a broker to decommission it
     #[command(after_help = spread::EXAMPLES)]
     Drain {
-        /// The broker's id
+        /// Broker ID
         node: i32,
         #[command(flatten)]
         how: spread::Args,
     },
-    /// Move replicas so that the brokers have alike
+    /// Reassign replicas to balance them across brokers
     #[command(after_help = spread::EXAMPLES)]
     Balance(spread::Args),
-    /// Forget a node that is gone for good: its registration and its vote
+    /// Unregister a decommissioned node and remove it from the controller quorum
     #[command(after_help = remove::EXAMPLES)]
     Remove {
-        /// The node's id
+        /// Node ID
         node: i32,
     },
 }

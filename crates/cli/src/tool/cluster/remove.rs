@@ -9,10 +9,11 @@ use crate::client::Cluster;
 use crate::failure::{Failure, Outcome, check};
 use crate::output::Out;
 
-pub(super) const EXAMPLES: &str =
-    "The node has to be drained and stopped before. Run again, it goes on where it
-failed. Examples:
-  ottla cluster drain 3 --execute && systemctl stop ottla    on node 3, or with its service
+pub(super) const EXAMPLES: &str = "\
+Drain and stop the node first. If the command fails, run it again to resume.
+
+Examples:
+  ottla cluster drain 3 --execute && systemctl stop ottla    # run on node 3
   ottla cluster remove 3";
 
 pub(super) async fn run(node: i32, cluster: &mut Cluster, out: &mut Out) -> Outcome {
@@ -23,7 +24,8 @@ pub(super) async fn run(node: i32, cluster: &mut Cluster, out: &mut Out) -> Outc
     let broker = answer.brokers.iter().find(|broker| broker.broker_id == node);
     if broker.is_some_and(|broker| !broker.is_fenced) {
         return fail(format!(
-            "node {node} runs: stop it first, or the controllers take it for dead in a few seconds"
+            "node {node} is still running; stop it first, or, if it just stopped, wait a few \
+             seconds for the controller to fence it"
         ));
     }
     let topics = cluster.all_topics().await?;
@@ -31,8 +33,8 @@ pub(super) async fn run(node: i32, cluster: &mut Cluster, out: &mut Out) -> Outc
     let replicas = parts.filter(|part| part.replica_nodes.contains(&node)).count();
     if replicas > 0 {
         return fail(format!(
-            "node {node} has replicas of {replicas} partition(s): `ottla cluster drain {node} --execute` \
-             gives them to others"
+            "node {node} still has replicas of {replicas} partition(s); reassign them with \
+             `ottla cluster drain {node} --execute`"
         ));
     }
     let quorum = describe_quorum(cluster).await?;
@@ -48,7 +50,10 @@ pub(super) async fn run(node: i32, cluster: &mut Cluster, out: &mut Out) -> Outc
         let answer = cluster.controller(&request, i16::MAX).await?;
         let what = format!("controller {node}");
         check(&what, answer.error_code, answer.error_message.as_deref())?;
-        out.line(&format!("Node {node} has no vote any more; {} have one.", voters.len() - 1))?;
+        out.line(&format!(
+            "Removed node {node} from the controller quorum; {} voter(s) remain.",
+            voters.len() - 1
+        ))?;
     }
     if broker.is_some() {
         let request = UnregisterBrokerRequest { broker_id: node, ..Default::default() };
@@ -56,7 +61,7 @@ pub(super) async fn run(node: i32, cluster: &mut Cluster, out: &mut Out) -> Outc
         check(format_args!("broker {node}"), answer.error_code, answer.error_message.as_deref())?;
     }
     match (voter, broker) {
-        (None, None) => Err(Failure::NotFound(format!("there is no node {node}"))),
-        _ => out.line(&format!("Node {node} is removed.")),
+        (None, None) => Err(Failure::NotFound(format!("node {node} does not exist"))),
+        _ => out.line(&format!("Removed node {node}.")),
     }
 }

@@ -15,9 +15,9 @@ use super::Finding;
 use crate::client::Address;
 use crate::time::{now_millis, show_duration, show_millis};
 
-const RENEW: &str = "have it renewed before clients refuse it";
-const RENEWED: &str =
-    "clients refuse it: renew it, or set the clock of this machine if it is wrong";
+const RENEW: &str = "renew the certificate before it expires and clients reject it";
+const RENEWED: &str = "clients reject an expired certificate; renew it, or correct this machine's clock if it is \
+     wrong";
 const DAY_MS: i64 = 86_400_000;
 /// Most authorities have renewed a certificate by then.
 const SOON_MS: i64 = 14 * DAY_MS;
@@ -33,7 +33,7 @@ pub(super) fn look(address: &Address, within: Duration) -> Option<Finding> {
 fn judge(address: &Address, names: &Names, now: i64, is_overdue: bool) -> Finding {
     let until = names.not_after.saturating_mul(1000);
     let found = format!(
-        "{address} shows {} for {}, valid until {}",
+        "{address} presents {} for {}, valid until {}",
         names.subject,
         names.alternatives.join(", "),
         show_millis(until)
@@ -41,7 +41,7 @@ fn judge(address: &Address, names: &Names, now: i64, is_overdue: bool) -> Findin
     match until.saturating_sub(now) {
         ..0 => Finding::failed("certificate", found, RENEWED),
         left @ 0..SOON_MS if is_overdue => {
-            let found = format!("{found}, {} from now", show_duration(left));
+            let found = format!("{found}, expires in {}", show_duration(left));
             Finding::warning("certificate", found, RENEW)
         }
         _ => Finding::ok("certificate", found),
@@ -52,7 +52,9 @@ fn judge(address: &Address, names: &Names, now: i64, is_overdue: bool) -> Findin
 #[allow(deprecated, reason = "the providers with post-quantum algorithms need a C library")]
 fn shown(address: &Address, within: Duration) -> io::Result<Option<CertificateDer<'static>>> {
     let mut addresses = (address.host.as_str(), address.port).to_socket_addrs()?;
-    let first = addresses.next().ok_or_else(|| io::Error::other("the name has no address"))?;
+    let first = addresses
+        .next()
+        .ok_or_else(|| io::Error::other("the host name did not resolve to an address"))?;
     let mut stream = TcpStream::connect_timeout(&first, within)?;
     stream.set_read_timeout(Some(within))?;
     stream.set_write_timeout(Some(within))?;

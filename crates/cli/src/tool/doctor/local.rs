@@ -29,9 +29,9 @@ const CLOCK_LEAST: i64 = 1_735_689_600_000;
 const CLOCK_AHEAD: Duration = Duration::from_secs(60);
 const TMPFS: i64 = 0x0102_1994;
 
-const NO_DIR: &str = "create it, or name the right one; it must belong to the user that runs the \
-    node";
-const CLOCK: &str = "records are timed and deleted by the clock: set it, and keep it set (NTP)";
+const NO_DIR: &str =
+    "create the directory or specify the correct one; the user that runs the node must own it";
+const CLOCK: &str = "record timestamps and retention depend on the clock; synchronize it with NTP";
 
 /// Looks at the machine and at data directories.
 pub(super) fn look(dirs: &[impl AsRef<Path>]) -> Vec<Finding> {
@@ -53,7 +53,7 @@ fn directory(dir: &Path, findings: &mut Vec<Finding>) {
             return;
         }
         Ok(mut times) => {
-            findings.push(Finding::ok("directory", format!("{name} can be written to")));
+            findings.push(Finding::ok("directory", format!("{name} is writable")));
             times.sort_unstable();
             let at = |part: usize| times.get(part).copied().unwrap_or_default();
             let (median, worst) = (at(SYNCS / 2), at(SYNCS - 1));
@@ -63,11 +63,11 @@ fn directory(dir: &Path, findings: &mut Vec<Finding>) {
                 worst.as_secs_f64() * 1000.0
             );
             findings.push(if is_memory(dir) {
-                let advice = "this is memory (tmpfs): everything is lost with the machine";
+                let advice = "the directory is in memory (tmpfs); all data is lost when the machine restarts";
                 Finding::warning("fsync", found, advice)
             } else if median > SYNC_SLOW {
-                let advice = "every change of metadata, and with flush.messages=1 every \
-                    acknowledgement, waits that long: a local SSD takes a few milliseconds";
+                let advice = "every metadata change, and every acknowledgement with flush.messages=1, \
+                     waits for an fsync; a local SSD takes a few milliseconds";
                 Finding::warning("fsync", found, advice)
             } else {
                 Finding::ok("fsync", found)
@@ -84,11 +84,11 @@ fn directory(dir: &Path, findings: &mut Vec<Finding>) {
             );
             let percent = space.available.saturating_mul(100) / space.total.max(1);
             findings.push(if percent < SPACE_OUT {
-                let advice = "producers are refused when it is full: make room, lower \
-                    retention.ms or retention.bytes, or take a larger disk";
+                let advice = "the broker rejects produce requests when the disk is full; free disk space, \
+                     lower retention.ms or retention.bytes, or use a larger disk";
                 Finding::failed("space", found, advice)
             } else if percent < SPACE_LOW {
-                let advice = "lower retention.ms or retention.bytes before it is full";
+                let advice = "lower retention.ms or retention.bytes before the disk is full";
                 Finding::warning("space", found, advice)
             } else {
                 Finding::ok("space", found)
@@ -124,16 +124,16 @@ fn is_memory(dir: &Path) -> bool {
 
 fn memory() -> Finding {
     let Ok(text) = fs::read_to_string("/proc/meminfo") else {
-        return Finding::ok("memory", "not known on this system");
+        return Finding::ok("memory", "not available on this system");
     };
     let (total, free) = (meminfo(&text, "MemTotal:"), meminfo(&text, "MemAvailable:"));
     let limit = ottla_server::cgroup_memory_limit();
     let mut found = format!("{} available of {}", show_bytes(free), show_bytes(total));
     if let Some(limit) = limit {
-        found.push_str(&format!(", this group is limited to {}", show_bytes(limit)));
+        found.push_str(&format!(", cgroup limit {}", show_bytes(limit)));
     }
     if free.min(limit.unwrap_or(u64::MAX)) < MEMORY_LOW {
-        let advice = "reads come from the disk when the page cache has no room";
+        let advice = "with little memory for the page cache, reads go to the disk";
         Finding::warning("memory", found, advice)
     } else {
         Finding::ok("memory", found)
@@ -154,8 +154,8 @@ fn open_files() -> Finding {
     let found =
         format!("limit {}, can be raised to {}", words(limit.current), words(limit.maximum));
     if limit.current.is_some_and(|current| current < FILES_LOW) {
-        let advice = "a partition takes a few descriptors, a connection one: raise it with \
-            `ulimit -n`, or LimitNOFILE of the service";
+        let advice = "each partition uses a few file descriptors and each connection uses one; raise the \
+             limit with `ulimit -n`, or LimitNOFILE in the systemd unit";
         Finding::warning("open files", found, advice)
     } else {
         Finding::ok("open files", found)
@@ -166,17 +166,20 @@ fn open_files() -> Finding {
 fn clock(dirs: &[impl AsRef<Path>]) -> Finding {
     let now = now_millis();
     if now < CLOCK_LEAST {
-        return Finding::failed("clock", format!("it is {}", show_millis(now)), CLOCK);
+        return Finding::failed("clock", format!("system time is {}", show_millis(now)), CLOCK);
     }
     let newest = dirs.iter().filter_map(|dir| newest_file(dir.as_ref())).max();
     let ahead = newest.and_then(|newest| newest.duration_since(SystemTime::now()).ok());
     match ahead.filter(|ahead| *ahead > CLOCK_AHEAD) {
         Some(ahead) => {
             let ahead = show_duration(i64::try_from(ahead.as_millis()).unwrap_or(i64::MAX));
-            let found = format!("it is {}, a file is {ahead} ahead", show_millis(now));
+            let found = format!(
+                "system time is {}, but a file was modified {ahead} in the future",
+                show_millis(now)
+            );
             Finding::warning("clock", found, CLOCK)
         }
-        None => Finding::ok("clock", format!("it is {}", show_millis(now))),
+        None => Finding::ok("clock", format!("system time is {}", show_millis(now))),
     }
 }
 

@@ -9,15 +9,17 @@ use crate::failure::{Failure, Outcome};
 /// More than this between two machines of one site is odd.
 const SLOW: Duration = Duration::from_millis(200);
 
-const NOT_RUNNING: &str = "start the broker, or say where it is with -b HOST:PORT; a firewall or a \
-    listener on another interface looks the same";
-const NOT_ADVERTISED: &str = "clients are sent there after the first answer: set \
-    advertised.listeners to what they can reach, or open the way";
-const LOOPBACK: &str = "clients on other machines are sent to themselves: set \
-    advertised.listeners to this machine's name";
-const OTHER_CLUSTER: &str = "another cluster answers there: the address or a tunnel is mixed up";
+const NOT_RUNNING: &str = "start the broker, or specify its address with -b HOST:PORT; also check the firewall and the \
+     interface that the listener binds to";
+const NOT_ADVERTISED: &str = "clients connect to this address after bootstrapping; set advertised.listeners to an address \
+     that they can reach, or allow traffic to this one";
+const LOOPBACK: &str = "remote clients would connect to their own machine; set advertised.listeners to this \
+     machine's host name";
+const OTHER_CLUSTER: &str =
+    "a different cluster responds at this address; check the address and any tunnels";
 
-const NOT_LET_IN: &str = "the client's settings, -C FILE, have to fit the listener";
+const NOT_LET_IN: &str =
+    "the client configuration (-C FILE) must match the listener's security settings";
 
 /// What to do when a broker cannot be used.
 fn advice(failure: &Failure, usual: &'static str) -> &'static str {
@@ -45,7 +47,7 @@ pub(super) async fn look(target: Target) -> Vec<Finding> {
     }
     let Some(first) = reached.first().cloned() else { return findings };
     if let Some(who) = target.access.who() {
-        findings.push(Finding::ok("log-in", format!("{first} lets {who} in")));
+        findings.push(Finding::ok("log-in", format!("authenticated to {first} as {who}")));
     }
     match advertised(&target, &first).await {
         Ok(more) => findings.extend(more),
@@ -65,11 +67,15 @@ async fn dial(address: &Address, target: &Target) -> Outcome<Duration> {
 }
 
 fn answered(check: &'static str, address: &Address, took: Duration) -> Finding {
-    let found = format!("{address} answers in {:.1} ms", took.as_secs_f64() * 1000.0);
+    let found = format!("{address} responded in {:.1} ms", took.as_secs_f64() * 1000.0);
     if took < SLOW {
         Finding::ok(check, found)
     } else {
-        Finding::warning(check, found, "slow: name resolution, the network, or a busy broker")
+        Finding::warning(
+            check,
+            found,
+            "the response was slow; check DNS, the network and the broker's load",
+        )
     }
 }
 
@@ -92,7 +98,9 @@ async fn advertised(target: &Target, home: &Address) -> Outcome<Vec<Finding>> {
                 Finding::failed("advertised", found, advice)
             }
             Ok((other, _)) if other != id => {
-                let found = format!("broker {node} advertises {address}, which is not it");
+                let found = format!(
+                    "broker {node} advertises {address}, but a different server responds there"
+                );
                 Finding::failed("advertised", found, OTHER_CLUSTER)
             }
             Ok(_) if is_loopback(&address) && !is_loopback(home) => {
@@ -103,7 +111,7 @@ async fn advertised(target: &Target, home: &Address) -> Outcome<Vec<Finding>> {
         });
     }
     if findings.is_empty() {
-        let found = "the cluster has no broker for clients";
+        let found = "the cluster has no active broker";
         findings.push(Finding::failed("advertised", found, NOT_RUNNING));
     }
     Ok(findings)

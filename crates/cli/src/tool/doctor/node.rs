@@ -16,13 +16,13 @@ const ANSWER_BYTES_MAX: u64 = 1 << 20;
 /// Nobody waits longer for a page that is made from memory.
 const WAIT: Duration = Duration::from_secs(5);
 
-const UNREACHABLE: &str = "name the node's ottla.admin.listener with --admin HOST:PORT, or --admin '' \
-    to leave it out";
-const CLOCKS: &str = "certificates and tokens are valid for a time, and records carry times: have both \
-    machines set by NTP";
+const UNREACHABLE: &str = "specify the node's ottla.admin.listener with --admin HOST:PORT, or skip this check with \
+     --admin ''";
+const CLOCKS: &str = "certificate and token validity and record timestamps depend on the clock; synchronize both \
+     machines with NTP";
 /// Answers and seconds that are cut off account for less.
 const CLOCKS_APART_MS: i64 = 10_000;
-const STARTING: &str = "wait until its log says that it is ready";
+const STARTING: &str = "wait until the node logs that it is ready";
 
 /// Asks the admin listener at `address`. `is_named`: somebody said that there is one.
 pub(super) fn look(address: &str, is_named: bool, settings: Option<&Path>) -> Vec<Finding> {
@@ -37,7 +37,9 @@ pub(super) fn look(address: &str, is_named: bool, settings: Option<&Path>) -> Ve
             vec![Finding::failed("node", format!("{address}: {error}"), UNREACHABLE)]
         }
         Err(_) => {
-            let found = format!("no admin listener of Ottla at {address}; --admin names another");
+            let found = format!(
+                "no Ottla admin listener at {address}; specify another address with --admin"
+            );
             vec![Finding::ok("node", found)]
         }
     }
@@ -63,7 +65,7 @@ fn findings(address: &str, answer: &Value) -> Vec<Finding> {
         findings.push(Finding::told("node", found, trouble["grave"] == true));
     }
     if findings.is_empty() {
-        findings.push(Finding::ok("node", format!("{node} at {address} knows of no trouble")));
+        findings.push(Finding::ok("node", format!("{node} at {address} reports no health issues")));
     }
     findings
 }
@@ -102,14 +104,16 @@ fn date(head: &str) -> Option<i64> {
 /// `GET /troubles` in HTTP/1.0, after whose answer the connection ends. The node's clock comes with it.
 fn ask(address: &str) -> io::Result<(Value, Option<i64>)> {
     let mut addresses = address.to_socket_addrs()?;
-    let first = addresses.next().ok_or_else(|| io::Error::other("the name has no address"))?;
+    let first = addresses
+        .next()
+        .ok_or_else(|| io::Error::other("the host name did not resolve to an address"))?;
     let mut stream = TcpStream::connect_timeout(&first, WAIT)?;
     stream.set_read_timeout(Some(WAIT))?;
     stream.set_write_timeout(Some(WAIT))?;
     write!(stream, "GET /troubles HTTP/1.0\r\nHost: {address}\r\n\r\n")?;
     let mut answer = String::new();
     stream.take(ANSWER_BYTES_MAX).read_to_string(&mut answer)?;
-    let refuse = || io::Error::other("something else than Ottla's admin listener answers");
+    let refuse = || io::Error::other("the server is not an Ottla admin listener");
     let (head, body) = answer.split_once("\r\n\r\n").ok_or_else(refuse)?;
     if head.split(' ').nth(1) != Some("200") {
         return Err(refuse());
@@ -143,7 +147,7 @@ mod tests {
         let verdicts = |answer: &Value| -> Vec<_> {
             findings("a", answer).into_iter().map(|one| (one.verdict, one.found)).collect()
         };
-        let well = "node 1 of cluster c at a knows of no trouble".to_owned();
+        let well = "node 1 of cluster c at a reports no health issues".to_owned();
         assert_eq!(verdicts(&answer), [(Verdict::Ok, well)]);
         answer["troubles"] = json!([trouble(true, 1), trouble(false, 3)]);
         let want = [

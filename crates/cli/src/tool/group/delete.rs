@@ -12,10 +12,10 @@ use crate::tool::first_of;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// The groups
+    /// Group IDs
     #[arg(required = true, value_name = "GROUP")]
     groups: Vec<String>,
-    /// Only what is committed for this topic, or some of its partitions; may be repeated
+    /// Delete only the committed offsets of this topic or these partitions; may be repeated
     #[arg(short, long = "topic", value_name = "TOPIC[:0,1]")]
     topics: Vec<Scope>,
 }

@@ -11,7 +11,7 @@ use crate::output::{Out, cell, table};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// The groups
+    /// Group IDs
     #[arg(required = true, value_name = "GROUP")]
     groups: Vec<String>,
 }

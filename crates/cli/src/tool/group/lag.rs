@@ -13,25 +13,26 @@ use crate::failure::{Failure, Outcome};
 use crate::output::{Format, Out, cell, table};
 use crate::tool::stop::until_signal;
 
-pub(crate) const EXAMPLES: &str = "Examples:
-  ottla group lag                  every group
-  ottla group lag audit --watch    again every two seconds
-  ottla group lag audit --max 1000 exit code 1 if it is more than 1000 behind";
+pub(crate) const EXAMPLES: &str = "\
+Examples:
+  ottla group lag                     # all groups
+  ottla group lag audit --watch       # refresh every two seconds
+  ottla group lag audit --max 1000    # exit code 1 if the lag exceeds 1000 records";
 
 const CLEAR_SCREEN: &str = "\x1b[H\x1b[2J";
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// The groups; all if none is named
+    /// Group IDs; all groups by default
     #[arg(value_name = "GROUP")]
     groups: Vec<String>,
-    /// Show it again and again, until Ctrl-C
+    /// Refresh until interrupted with Ctrl-C
     #[arg(short, long)]
     watch: bool,
-    /// Time between two looks, in seconds
+    /// Refresh interval in seconds
     #[arg(long, value_name = "SECONDS", default_value_t = 2.0, requires = "watch")]
     interval: f64,
-    /// Fail if one group is more than so many records behind
+    /// Fail if the lag of any group exceeds this number of records
     #[arg(long, value_name = "RECORDS", conflicts_with = "watch")]
     max: Option<i64>,
 }
@@ -42,8 +43,9 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
         show(out, &values)?;
         return too_far(&values, args.max);
     }
-    let every = Duration::try_from_secs_f64(args.interval)
-        .map_err(|_| Failure::Usage(format!("--interval {} is no time", args.interval)))?;
+    let every = Duration::try_from_secs_f64(args.interval).map_err(|_| {
+        Failure::Usage(format!("--interval {} is not a valid duration", args.interval))
+    })?;
     let screen = out.format == Format::Table && std::io::stdout().is_terminal();
     until_signal(async {
         loop {
@@ -111,12 +113,8 @@ fn text(group: &Value) -> String {
     let member = |name| cell(group.get(name));
     let partitions = group.get("partitions").and_then(Value::as_array).unwrap_or(&none);
     let columns = ["topic", "partition", "committed", "end", "lag", "client_id", "host"];
-    let head = format!(
-        "Group {}: {}, {} record(s) behind\n",
-        member("group"),
-        member("state"),
-        member("lag")
-    );
+    let head =
+        format!("Group {}: {}, total lag {}\n", member("group"), member("state"), member("lag"));
     if partitions.is_empty() { head } else { head + "\n" + &table(&columns, partitions) }
 }
 
@@ -128,7 +126,9 @@ fn too_far(groups: &[Value], max: Option<i64>) -> Outcome {
         Some(group) => {
             let name = group.get("group").and_then(Value::as_str).unwrap_or_default();
             let lag = lag(group);
-            Err(Failure::Failed(format!("group {name} is {lag} records behind, more than {max}")))
+            Err(Failure::Failed(format!(
+                "group {name} has a lag of {lag} records, above the maximum of {max}"
+            )))
         }
     }
 }

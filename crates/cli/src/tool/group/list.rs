@@ -9,7 +9,7 @@ use crate::pattern::Pattern;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// A regular expression for the whole name
+    /// Regular expression that must match the whole group ID
     pattern: Option<String>,
     /// Only groups in this state, such as Stable or Empty
     #[arg(short, long)]

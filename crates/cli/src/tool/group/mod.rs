@@ -26,10 +26,10 @@ enum Command {
     List(list::Args),
     /// Show a group's state and members
     Describe(describe::Args),
-    /// Show how far a group is behind, by partition
+    /// Show consumer lag per partition
     #[command(after_help = lag::EXAMPLES)]
     Lag(lag::Args),
-    /// Move what a group has committed
+    /// Reset the committed offsets of a group
     #[command(after_help = reset::EXAMPLES)]
     Reset(reset::Args),
     /// Delete groups, or some of their offsets
@@ -49,6 +49,6 @@ pub(crate) fn run(args: GroupArgs) -> Outcome {
 /// The failure for a group that is not there.
 pub(crate) fn no_group(name: &str) -> crate::failure::Failure {
     crate::failure::Failure::NotFound(format!(
-        "there is no group {name}; `ottla group list` shows what there is"
+        "group {name} does not exist; run `ottla group list` to list groups"
     ))
 }

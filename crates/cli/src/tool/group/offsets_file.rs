@@ -12,7 +12,7 @@ use crate::input::read_text;
 
 /// What parts the fields of a line.
 const SEPARATORS: [u8; 3] = [b',', b';', b'\t'];
-const EXPECTED: &str = "topic,partition,offset or group,topic,partition,offset is expected";
+const EXPECTED: &str = "expected topic,partition,offset or group,topic,partition,offset";
 
 /// Offsets of partitions.
 pub(crate) type Offsets = BTreeMap<TopicPartition, i64>;
@@ -178,7 +178,7 @@ impl Columns {
         let partition = number("partition", field("partition", self.partition)?)?;
         let offset = number("offset", field("offset", self.offset)?)?;
         if row.iter().skip(self.width).any(|field| !field.is_empty()) {
-            return Err("there are too many fields".to_owned());
+            return Err("too many fields".to_owned());
         }
         Ok((group, TopicPartition::new(topic, partition), offset))
     }
@@ -188,14 +188,14 @@ impl Columns {
 fn number<T: std::str::FromStr>(name: &str, field: &str) -> Result<T, String> {
     let digits = field.bytes().all(|byte| byte.is_ascii_digit());
     let number = if digits { field.parse().ok() } else { None };
-    number.ok_or_else(|| format!("the {name} is no whole number"))
+    number.ok_or_else(|| format!("the {name} is not a non-negative integer"))
 }
 
 fn from_json(text: &str) -> Result<OffsetsFile, String> {
     let rows: Vec<Value> = serde_json::from_str(text).map_err(|error| error.to_string())?;
     let mut file = OffsetsFile::default();
     for row in &rows {
-        let wrong = || format!("topic, partition and to are expected: {row}");
+        let wrong = || format!("expected the fields topic, partition and to: {row}");
         let topic = row.get("topic").and_then(Value::as_str).ok_or_else(wrong)?;
         let partition = row.get("partition").and_then(Value::as_i64);
         let partition = partition.and_then(|index| i32::try_from(index).ok()).ok_or_else(wrong)?;
@@ -203,7 +203,7 @@ fn from_json(text: &str) -> Result<OffsetsFile, String> {
         let group = row.get("group").and_then(Value::as_str);
         file.add(group, TopicPartition::new(topic, partition), offset);
     }
-    if file.groups.is_empty() { Err("there are no offsets".to_owned()) } else { Ok(file) }
+    if file.groups.is_empty() { Err("no offsets found".to_owned()) } else { Ok(file) }
 }
 
 #[cfg(test)]
@@ -247,19 +247,19 @@ mod tests {
         for (text, want) in [
             (
                 "t,0\n",
-                "line 1: topic,partition,offset or group,topic,partition,offset is expected: t,0",
+                "line 1: expected topic,partition,offset or group,topic,partition,offset: t,0",
             ),
             ("t,0,3\nt,1,\n", "line 2: the offset is missing: t,1,"),
-            ("t,0,3\n\nt,1,4,x\n", "line 3: there are too many fields: t,1,4,x"),
-            ("t;0;1,2E+15\n", "line 1: the offset is no whole number: t;0;1,2E+15"),
-            ("t,0,2.0\n", "line 1: the offset is no whole number: t,0,2.0"),
-            ("t,0,-2\n", "line 1: the offset is no whole number: t,0,-2"),
-            ("Thema,Teil,Stelle\n", "line 1: the partition is no whole number: Thema,Teil,Stelle"),
-            ("sep=;\nt;x;1\n", "line 2: the partition is no whole number: t;x;1"),
+            ("t,0,3\n\nt,1,4,x\n", "line 3: too many fields: t,1,4,x"),
+            ("t;0;1,2E+15\n", "line 1: the offset is not a non-negative integer: t;0;1,2E+15"),
+            ("t,0,2.0\n", "line 1: the offset is not a non-negative integer: t,0,2.0"),
+            ("t,0,-2\n", "line 1: the offset is not a non-negative integer: t,0,-2"),
             (
-                "\n",
-                "no offsets: topic,partition,offset or group,topic,partition,offset is expected",
+                "Thema,Teil,Stelle\n",
+                "line 1: the partition is not a non-negative integer: Thema,Teil,Stelle",
             ),
+            ("sep=;\nt;x;1\n", "line 2: the partition is not a non-negative integer: t;x;1"),
+            ("\n", "no offsets: expected topic,partition,offset or group,topic,partition,offset"),
         ] {
             assert_eq!(from_csv(text).unwrap_err(), want, "{text:?}");
         }

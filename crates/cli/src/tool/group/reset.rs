@@ -8,35 +8,37 @@ use crate::client::reset::{Scope, To, apply, plan};
 use crate::failure::{Failure, Outcome};
 use crate::output::{Format, Out};
 
-pub(crate) const EXAMPLES: &str = "Places:
-  earliest, latest         the start, the end of each partition
-  current                  what is committed now
-  offset:N                 an offset
-  datetime:TIME            the first record that is not older, such as datetime:2026-01-31T12:00
-  duration:LENGTH          the same, so long before now: duration:PT1H, duration:7d
-  shift:N                  N forward, or back with a minus
-  file:PATH                topic,partition,offset a line, with or without a group before them, or
-                           what `-o json` printed
+pub(crate) const EXAMPLES: &str = "\
+Positions:
+  earliest, latest         the start or the end of each partition
+  current                  the committed offset
+  offset:N                 offset N
+  datetime:TIME            the first record at or after TIME, such as datetime:2026-01-31T12:00
+  duration:LENGTH          the same, relative to now: duration:PT1H, duration:7d
+  shift:N                  N records forward, or backward if N is negative
+  file:PATH                one [group,]topic,partition,offset per line, or the output of `-o json`
 
-What lies before the start or after the end of a partition becomes the start or the end. The group
-must have no members. Examples:
+An offset that is out of range is clamped to the start or the end of the partition. The group must
+have no active members.
+
+Examples:
   ottla group reset audit --to earliest
   ottla group reset audit --to shift:-100 --topic orders:0,1 --execute";
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// The group
+    /// Group ID
     group: String,
-    /// The place to move to
-    #[arg(long, value_name = "PLACE")]
+    /// Position to reset the offsets to
+    #[arg(long, value_name = "POSITION")]
     to: To,
-    /// A topic, or some of its partitions; may be repeated, what is committed if not given
+    /// Topic or partitions to reset; may be repeated; by default, all with committed offsets
     #[arg(short, long = "topic", value_name = "TOPIC[:0,1]")]
     topics: Vec<Scope>,
-    /// Show only what would be moved; so it is without --execute
+    /// Only show the new offsets; the default without --execute
     #[arg(long, conflicts_with = "execute")]
     dry_run: bool,
-    /// Move
+    /// Commit the new offsets
     #[arg(long)]
     execute: bool,
 }
@@ -47,7 +49,7 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
     let moves = plan(cluster, &args.group, (&args.topics, &args.to), offsets).await?;
     if moves.is_empty() {
         return Err(Failure::NotFound(format!(
-            "group {} has committed nothing; name topics with --topic",
+            "group {} has no committed offsets; specify topics with --topic",
             args.group
         )));
     }
@@ -66,7 +68,7 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
     out.rows(&["topic", "partition", "from", "to", "note"], rows.collect())?;
     match (out.format, args.execute) {
         (Format::Table, true) => out.line("\nMoved."),
-        (Format::Table, false) => out.line("\nNothing was moved: add --execute to do it."),
+        (Format::Table, false) => out.line("\nNo offsets were reset: add --execute to reset them."),
         _ => Ok(()),
     }
 }
@@ -87,6 +89,6 @@ pub(crate) fn offsets_of<'f>(
     file: Option<&'f OffsetsFile>,
     group: &str,
 ) -> Outcome<Option<&'f Offsets>> {
-    let none = || Failure::NotFound(format!("the file has no offsets of group {group}"));
+    let none = || Failure::NotFound(format!("the file has no offsets for group {group}"));
     file.map(|file| file.of(group).ok_or_else(none)).transpose()
 }

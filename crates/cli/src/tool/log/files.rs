@@ -110,7 +110,7 @@ fn print(path: &Path, columns: &[&str], rows: Vec<Value>, out: &mut Out) -> Outc
 /// Checkpoints and their kin are text as it is.
 fn text(path: &Path, bytes: &[u8], out: &mut Out) -> Outcome<bool> {
     let Ok(text) = std::str::from_utf8(bytes) else {
-        eprintln!("ottla: {} is no file of a log that this command knows", path.display());
+        eprintln!("ottla: {} is not a recognized log file type", path.display());
         return Ok(false);
     };
     if out.format == Format::Table {

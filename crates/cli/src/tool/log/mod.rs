@@ -13,19 +13,21 @@ use crate::failure::{Failure, Outcome, file_error};
 use crate::output::{Format, Out, show_bytes};
 use crate::progress::Progress;
 
-const EXAMPLES: &str =
-    "Files: segments (.log) and metadata snapshots (.checkpoint), indexes (.index, .timeindex,
-.txnindex), producer snapshots (.snapshot), and the checkpoints in text. A directory stands for the
-files in it; a running broker may be writing to them. Examples:
+const EXAMPLES: &str = "\
+Supported files: segments (.log), metadata snapshots (.checkpoint), indexes (.index, .timeindex,
+.txnindex), producer snapshots (.snapshot) and text checkpoints. For a directory, the command dumps
+the files in it. The broker can be running.
+
+Examples:
   ottla log dump /data/orders-0
   ottla log dump /data/orders-0/00000000000000000000.log -r --from 4711 -n 10
-  ottla log dump /data/__consumer_offsets-12 -r       keys and values decoded
+  ottla log dump /data/__consumer_offsets-12 -r    # decodes keys and values
   ottla log dump /data/__cluster_metadata-0 -r -o json | jq .";
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct LogArgs {
-    /// The form of the output
-    #[arg(short, long, global = true, value_enum, default_value_t, value_name = "FORM")]
+    /// Output format
+    #[arg(short, long, global = true, value_enum, default_value_t, value_name = "FORMAT")]
     output: Format,
     #[command(subcommand)]
     command: Command,
@@ -33,26 +35,26 @@ pub(crate) struct LogArgs {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Print what segments, indexes, snapshots and checkpoints hold
+    /// Print the contents of segments, indexes, snapshots and checkpoints
     #[command(after_help = EXAMPLES)]
     Dump(DumpArgs),
 }
 
 #[derive(Debug, ClapArgs)]
 struct DumpArgs {
-    /// Files, or directories of partitions
+    /// Files or partition directories
     #[arg(required = true, value_name = "PATH")]
     paths: Vec<PathBuf>,
-    /// Records, too; without it, only their batches
+    /// Print records as well as batches
     #[arg(short, long)]
     records: bool,
-    /// How keys and values are decoded; by the name of the directory if not given
-    #[arg(long = "as", value_enum, value_name = "WHAT")]
+    /// Decoder for keys and values; inferred from the directory name by default
+    #[arg(long = "as", value_enum, value_name = "DECODER")]
     decode: Option<Decode>,
-    /// Leave out what lies before this offset
+    /// Start at this offset
     #[arg(long, value_name = "OFFSET", default_value_t = 0)]
     from: i64,
-    /// Stop after so many batches of a segment
+    /// Maximum number of batches to print per segment
     #[arg(short = 'n', long, value_name = "COUNT")]
     count: Option<u64>,
 }
@@ -60,7 +62,7 @@ struct DumpArgs {
 /// What the records of a log are.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Decode {
-    /// Text, or bytes
+    /// Text or raw bytes
     Plain,
     /// `__consumer_offsets`
     Offsets,
@@ -118,8 +120,8 @@ fn dump(args: &DumpArgs, out: &mut Out) -> Outcome {
     progress.finish();
     match damaged {
         0 => Ok(()),
-        1 => Err(Failure::Failed("a file is damaged, see above".to_owned())),
-        count => Err(Failure::Failed(format!("{count} files are damaged, see above"))),
+        1 => Err(Failure::Failed("a file is corrupt; see the errors above".to_owned())),
+        count => Err(Failure::Failed(format!("{count} files are corrupt; see the errors above"))),
     }
 }
 
@@ -161,7 +163,7 @@ fn list(dir: &Path) -> Outcome<Vec<(PathBuf, u64)>> {
     }
     if found.is_empty() {
         return Err(Failure::NotFound(format!(
-            "{} holds no file of a log; name the directory of a partition, such as {}",
+            "{} contains no log files; specify a partition directory, such as {}",
             dir.display(),
             dir.join("orders-0").display()
         )));

@@ -97,12 +97,16 @@ fn read_entry(input: &mut impl Read, left: u64) -> Result<Bytes, String> {
     };
     take(&mut bytes, MAGIC_END as u64)?;
     if bytes.iter().all(|byte| *byte == 0) {
-        return Err(format!("zeros, as a preallocated file has them: {left} bytes are left"));
+        return Err(format!("found zeros, as in a preallocated file; {left} bytes remain"));
     }
     let bounds = entry_bounds(&bytes).map_err(|error| error.to_string())?;
-    let bounds = bounds.ok_or_else(|| format!("the file ends after {left} bytes of an entry"))?;
+    let bounds = bounds
+        .ok_or_else(|| format!("truncated entry: the file ends after {left} of its bytes"))?;
     if bounds.size as u64 > left {
-        return Err(format!("an entry of {} bytes, but only {left} are left", bounds.size));
+        return Err(format!(
+            "truncated entry: its size is {} bytes, but only {left} remain",
+            bounds.size
+        ));
     }
     take(&mut bytes, (bounds.size - MAGIC_END) as u64)?;
     Ok(bytes.into())
@@ -261,7 +265,7 @@ fn legacy(place: &Place<'_>, message: &LegacyMessage<'_>, out: &mut Out) -> Outc
     let time = message.timestamp.map_or(-1, |time| time.0);
     if out.format == Format::Table {
         return out.line(&format!(
-            "{}  a message of format {}  at {}  {} B  {}  {}",
+            "{}  message format v{}  at {}  {} B  {}  {}",
             message.offset,
             message.magic,
             place.position,

@@ -14,19 +14,20 @@ use crate::tool::doctor::{Finding, Verdict, show};
 use crate::tool::{Common, run as with_cluster};
 
 pub(super) const EXAMPLES: &str =
-    "It changes nothing. Settings that brokers keep secret, such as passwords, are not looked at:
-`ottla doctor --local --config server.properties` on each node does that. Examples:
+    "The check is read-only. It cannot see sensitive settings such as passwords; to check those, run
+`ottla doctor --local --config server.properties` on each node.
+
+Examples:
   ottla migrate check -b kafka-1:9092
   ottla migrate check -b kafka-1:9092 -C admin.properties";
 
-const VERSION: &str =
-    "update the brokers with this program, or the cluster to a version that it knows";
-const QUORUM: &str = "move the metadata from ZooKeeper to KRaft with Kafka 3.9 first";
-const SETTINGS: &str = "change it on the node, and restart that while it is Kafka still";
-const TIERED: &str = "tiered storage is not there yet: bring the topic's data back first \
-    (remote.log.delete.on.disable=false keeps it readable until then)";
+const VERSION: &str = "upgrade Ottla, or move the cluster to a version that Ottla supports";
+const QUORUM: &str = "migrate the metadata from ZooKeeper to KRaft with Kafka 3.9 first";
+const SETTINGS: &str = "change the setting and restart the node while it still runs Kafka";
+const TIERED: &str = "Ottla does not support tiered storage; move the topic's data back to local storage first \
+     (remote.log.delete.on.disable=false keeps it readable until then)";
 const HEALTH: &str =
-    "`ottla cluster health` says why; a node is stopped only when the others can do without it";
+    "run `ottla cluster health` for details; the migration stops a node only when that is safe";
 
 pub(super) fn run(common: &Common) -> Outcome {
     with_cluster(common, async |cluster, out| {
@@ -38,14 +39,16 @@ pub(super) fn run(common: &Common) -> Outcome {
         }
         findings.push(topics(cluster).await?);
         findings.push(match health::problems(cluster).await? {
-            0 => Finding::ok("replicas", "all are in sync"),
-            count => {
-                Finding::warning("replicas", format!("{count} partitions lack something"), HEALTH)
-            }
+            0 => Finding::ok("replicas", "all replicas are in sync"),
+            count => Finding::warning(
+                "replicas",
+                format!("{count} partitions are offline or under-replicated"),
+                HEALTH,
+            ),
         });
         show(&findings, out)?;
         if findings.iter().any(|finding| finding.verdict == Verdict::Failed) {
-            return Err(Failure::Failed("something stands in the way".to_owned()));
+            return Err(Failure::Failed("the cluster is not ready to migrate".to_owned()));
         }
         plan(&ids, quorum.as_ref(), out)
     })
@@ -63,7 +66,7 @@ async fn versions(cluster: &mut Cluster, quorum: Option<&PartitionData>) -> Outc
         if !range.as_ref().is_some_and(|range| range.contains(level)) {
             let known =
                 range.map_or("none".to_owned(), |r| format!("{} to {}", r.start(), r.end()));
-            let found = format!("{name} is at level {level}; this program knows {known}");
+            let found = format!("{name} is at level {level}; Ottla supports {known}");
             return Ok(Finding::failed("version", found, VERSION));
         }
     }
@@ -91,7 +94,7 @@ async fn settings(cluster: &mut Cluster, id: i32) -> Outcome<Vec<Finding>> {
         Ok((_, warnings)) if warnings.is_empty() => {
             vec![Finding::ok(
                 "settings",
-                format!("{node}: {} settings are understood", given.len()),
+                format!("{node}: {} settings are recognized", given.len()),
             )]
         }
         Ok((_, warnings)) => warnings
@@ -125,14 +128,15 @@ fn plan(ids: &[i32], quorum: Option<&PartitionData>, out: &mut Out) -> Outcome {
     let leader = quorum.map(|quorum| quorum.leader_id);
     let mut order = ids.to_vec();
     order.sort_by_key(|id| (Some(*id) == leader, *id));
-    out.line("\nOn each node's machine, one after the other:")?;
+    out.line("\nRun these commands one at a time, each on the machine of its node:")?;
     for id in order {
         out.line(&format!(
             "  ottla migrate node {id} --stop 'systemctl stop kafka' --start 'systemctl start ottla'"
         ))?;
     }
     out.line(
-        "\nThe service ottla runs `ottla start --config /etc/kafka/server.properties`, with the file, the data \
-         \ndirectories and the user that Kafka has. The way back is the same with the commands exchanged.",
+        "\nThe ottla service must run `ottla start --config /etc/kafka/server.properties` with \
+         Kafka's configuration\nfile, log directories and user. To roll back, swap the --stop \
+         and --start commands.",
     )
 }

@@ -18,10 +18,10 @@ pub(crate) struct MigrateArgs {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Look for what stands in the way, and say what to run on each node
+    /// Check that the cluster can be migrated, and print the command for each node
     #[command(after_help = check::EXAMPLES)]
     Check,
-    /// Stop one node and start it as another program, while the others serve
+    /// Switch one node between Kafka and Ottla while the cluster stays available
     #[command(after_help = node::EXAMPLES)]
     Node(node::Args),
 }

@@ -18,17 +18,17 @@ pub(crate) const EXAMPLES: &str = "Examples:
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// The topic
+    /// Topic name
     topic: String,
-    /// The new number of partitions, larger than now
+    /// New partition count; must be greater than the current count
     ///
-    /// Records with a key may then go to other partitions than before.
+    /// Adding partitions can change the partition that a key maps to.
     #[arg(short, long, value_name = "COUNT")]
     partitions: Option<i32>,
-    /// A setting; may be repeated
+    /// Topic setting to apply; may be repeated
     #[arg(short, long = "config", value_name = "KEY=VALUE", value_parser = pair)]
     configs: Vec<(String, String)>,
-    /// A setting that returns to its default; may be repeated
+    /// Topic setting to reset to its default; may be repeated
     #[arg(short, long, value_name = "KEY")]
     unset: Vec<String>,
 }
@@ -39,7 +39,7 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
     let changes: Vec<Change> = set.chain(unset).collect();
     if args.partitions.is_none() && changes.is_empty() {
         return Err(Failure::Usage(
-            "nothing to change: give --partitions, --config or --unset".into(),
+            "nothing to change; specify --partitions, --config or --unset".into(),
         ));
     }
     cluster.topic(&args.topic).await?;

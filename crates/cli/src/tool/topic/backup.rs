@@ -26,9 +26,11 @@ use crate::time::{now_millis, show_millis};
 use crate::tool::config::{Kind, Resource, describe};
 
 pub(super) const EXAMPLES: &str =
-    "Of each partition everything up to its end at the start; of transactions those that are committed.
-A transaction that is committed at this very moment may be there in some of its partitions only.
-With the topics go their settings and what every group has committed in them. Examples:
+    "Backs up each partition up to its end offset at the start of the backup. Of transactional records,
+only committed ones are included; a transaction that commits just as the backup starts may appear
+in only some of its partitions. The backup includes topic settings and committed group offsets.
+
+Examples:
   ottla topic backup orders payments --to /backup/monday
   ottla topic backup --all --to /backup/monday";
 
@@ -43,13 +45,13 @@ const OPEN_BYTES: usize = 64 << 20;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// The topics
+    /// Topic names
     #[arg(value_name = "TOPIC", required_unless_present = "all")]
     topics: Vec<String>,
-    /// All topics but the internal ones
+    /// Back up all topics except internal ones
     #[arg(long, conflicts_with = "topics")]
     all: bool,
-    /// The directory to write; it must be new
+    /// Backup directory; must be new
     #[arg(long, value_name = "DIR")]
     to: PathBuf,
 }
@@ -116,7 +118,8 @@ pub(super) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
     out.report(&told, || {
         let (count, bytes, to) = (topics.len(), show_bytes(bytes), args.to.display());
         format!(
-            "{count} topic(s) with {records} record(s), {bytes}, and the offsets of {} group(s) are in {to}.\n",
+            "Backed up {count} topic(s) with {records} record(s) ({bytes}) and the offsets of {} \
+             group(s) to {to}.\n",
             groups.len()
         )
     })

@@ -17,14 +17,14 @@ use crate::time::parse_time;
 use crate::tool::stop::until_signal;
 
 pub(crate) const EXAMPLES: &str = "Examples:
-  ottla topic consume orders                      everything there is now
-  ottla topic consume orders --from -10           the last ten of each partition
+  ottla topic consume orders                      # all current records
+  ottla topic consume orders --from -10           # the last ten records of each partition
   ottla topic consume orders --from 2026-01-31T12:00 -n 1
   ottla topic consume orders -o json > orders.jsonl
-  ottla topic consume orders -g audit --follow    as a member of a group, on and on
+  ottla topic consume orders -g audit --follow    # continuously, in a consumer group
 
-With --group the command is a member of the group (classic protocol, range assignment), begins at
-what the group has committed, commits every five seconds and at the end, and leaves.";
+With --group, the command joins the consumer group (classic protocol, range assignor) and starts at
+its committed offsets. It commits every five seconds and on exit, and then leaves the group.";
 
 /// How long one fetch waits for records.
 const WAIT: Duration = Duration::from_millis(500);
@@ -33,42 +33,42 @@ const COMMIT_EVERY: Duration = Duration::from_secs(5);
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// The topic
+    /// Topic name
     topic: String,
-    /// Where to begin: earliest, latest, an offset, -COUNT from the end, or a time
+    /// Start position: earliest, latest, an offset, -COUNT from the end, or a timestamp
     #[arg(
-        short, long, value_name = "PLACE", default_value = "earliest", value_parser = start,
+        short, long, value_name = "POSITION", default_value = "earliest", value_parser = start,
         allow_hyphen_values = true
     )]
     from: Start,
-    /// Wait for more at the end
+    /// Keep waiting for new records
     #[arg(short = 'F', long)]
     follow: bool,
-    /// Stop after so many records
+    /// Maximum number of records to print
     #[arg(short = 'n', long, value_name = "COUNT")]
     count: Option<u64>,
-    /// A partition to read; may be repeated, all if not given
+    /// Partition to read; may be repeated; all by default
     #[arg(short, long = "partition", value_name = "NUMBER")]
     partitions: Vec<i32>,
-    /// Read as a member of this consumer group
+    /// Consume as a member of this consumer group
     #[arg(short, long, conflicts_with = "partitions")]
     group: Option<String>,
-    /// Leave out records of transactions that are open or were aborted
+    /// Skip records of open and aborted transactions
     #[arg(long)]
     read_committed: bool,
 }
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct TailArgs {
-    /// The topic
+    /// Topic name
     topic: String,
-    /// How many of the latest records of each partition
+    /// Number of recent records to print per partition
     #[arg(short = 'n', long, value_name = "COUNT", default_value_t = 10)]
     count: u32,
-    /// A partition to read; may be repeated, all if not given
+    /// Partition to read; may be repeated; all by default
     #[arg(short, long = "partition", value_name = "NUMBER")]
     partitions: Vec<i32>,
-    /// Leave out records of transactions that are open or were aborted
+    /// Skip records of open and aborted transactions
     #[arg(long)]
     read_committed: bool,
 }
@@ -150,7 +150,10 @@ fn start(text: &str) -> Result<Start, String> {
         return Ok(Start::Offset(offset));
     }
     parse_time(text).map(Start::Time).map_err(|_| {
-        format!("{text}: earliest, latest, an offset, -COUNT or a time such as 2026-01-31T12:00")
+        format!(
+            "invalid position {text}; expected earliest, latest, an offset, -COUNT or a \
+             timestamp such as 2026-01-31T12:00"
+        )
     })
 }
 

@@ -19,21 +19,21 @@ pub(crate) const EXAMPLES: &str = "Examples:
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// The name: letters, digits, dots, underscores, dashes
+    /// Topic name: letters, digits, dots, underscores and hyphens
     topic: String,
-    /// How many partitions; the broker's num.partitions if not given
+    /// Number of partitions; the broker's num.partitions by default
     #[arg(short, long, value_name = "COUNT")]
     partitions: Option<i32>,
-    /// How many replicas of each; the broker's default.replication.factor if not given
+    /// Replication factor; the broker's default.replication.factor by default
     #[arg(short, long, value_name = "COUNT", alias = "replication-factor")]
     replicas: Option<i16>,
-    /// A setting of the topic; may be repeated
+    /// Topic setting; may be repeated
     #[arg(short, long = "config", value_name = "KEY=VALUE", value_parser = pair)]
     configs: Vec<(String, String)>,
-    /// Succeed if the topic is there already
+    /// Succeed if the topic already exists
     #[arg(long)]
     if_not_exists: bool,
-    /// Check, do not create
+    /// Validate the request without creating the topic
     #[arg(long)]
     dry_run: bool,
 }
@@ -78,7 +78,7 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
         "replicas": made.replication_factor,
     });
     out.report(&value, || match there {
-        true => format!("Topic {} is there already.", args.topic),
+        true => format!("Topic {} already exists.", args.topic),
         false => format!(
             "Topic {} {done}: {} partition(s), {} replica(s).",
             args.topic, made.num_partitions, made.replication_factor
@@ -92,7 +92,7 @@ pub(crate) async fn create(
     new: &NewTopic<'_>,
 ) -> Outcome<CreatableTopicResult> {
     let answer = cluster.controller(&creation(new, cluster.timeout_ms()), i16::MAX).await?;
-    let none = || Failure::Failed(format!("the broker did not say what became of {}", new.name));
+    let none = || Failure::Failed(format!("the broker returned no result for {}", new.name));
     answer.topics.into_iter().next().ok_or_else(none)
 }
 

@@ -16,26 +16,26 @@ const DELETE_MAX: i16 = 5;
 
 pub(super) const EXAMPLES: &str = "Examples:
   ottla topic delete orders
-  ottla topic delete orders --dry-run             what would go
-  ottla topic delete --matching 'tmp-.*'          what would go, too
+  ottla topic delete orders --dry-run             # show what would be deleted
+  ottla topic delete --matching 'tmp-.*'          # also a dry run
   ottla topic delete --matching 'tmp-.*' --execute";
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// The topics
+    /// Topic names
     #[arg(required_unless_present = "matching", value_name = "TOPIC")]
     topics: Vec<String>,
-    /// All topics whose whole name matches a regular expression, but for internal ones; only shown
-    /// unless --execute is given
+    /// Select all non-internal topics whose whole name matches this regular expression; a dry run
+    /// without --execute
     #[arg(short, long, value_name = "PATTERN", conflicts_with = "topics")]
     matching: Option<String>,
-    /// Show what would be deleted, and delete nothing
+    /// Only show what would be deleted
     #[arg(long, conflicts_with = "execute")]
     dry_run: bool,
-    /// Delete what --matching finds
+    /// Delete the topics that --matching selects
     #[arg(long, requires = "matching")]
     execute: bool,
-    /// Succeed if a topic is not there
+    /// Succeed if a topic does not exist
     #[arg(long)]
     if_exists: bool,
 }
@@ -95,7 +95,7 @@ async fn preview(args: &Args, topics: &[String], cluster: &mut Cluster, out: &mu
         out.line("")?;
         out.line(match args.dry_run {
             true => "Nothing was deleted.",
-            false => "Nothing was deleted: add --execute to do it.",
+            false => "Nothing was deleted: add --execute to delete these topics.",
         })?;
     }
     Ok(())

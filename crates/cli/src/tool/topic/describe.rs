@@ -18,7 +18,7 @@ const PARTITIONS_PER_ANSWER: i32 = 2000;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// The topics
+    /// Topic names
     #[arg(required = true, value_name = "TOPIC")]
     topics: Vec<String>,
 }

@@ -9,9 +9,9 @@ use crate::pattern::Pattern;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// A regular expression for the whole name
+    /// Regular expression that must match the whole topic name
     pattern: Option<String>,
-    /// Topics of Kafka's own, too
+    /// Include internal topics
     #[arg(short, long)]
     internal: bool,
 }

@@ -40,27 +40,27 @@ enum Command {
     Create(create::Args),
     /// Show topics with their partitions and settings
     Describe(describe::Args),
-    /// Add partitions, change settings
+    /// Add partitions or change topic settings
     #[command(after_help = alter::EXAMPLES)]
     Alter(alter::Args),
-    /// Raise the number of replicas
+    /// Increase the replication factor
     #[command(after_help = replicas::EXAMPLES)]
     Replicas(replicas::Args),
-    /// Delete topics with their records
+    /// Delete topics and their records
     #[command(after_help = delete::EXAMPLES)]
     Delete(delete::Args),
-    /// Write records from arguments or standard input
+    /// Produce records from arguments or standard input
     #[command(after_help = produce::EXAMPLES)]
     Produce(produce::Args),
-    /// Print records, up to the ends found at the start
+    /// Consume records up to the current end offsets
     #[command(after_help = consume::EXAMPLES)]
     Consume(consume::Args),
-    /// Print the latest records and follow
+    /// Print the latest records and wait for new ones
     Tail(consume::TailArgs),
-    /// Copy topics into a directory, with their settings and how far groups have read
+    /// Back up topics, their settings and committed group offsets to a directory
     #[command(after_help = backup::EXAMPLES)]
     Backup(backup::Args),
-    /// Put such a copy back
+    /// Restore topics from a backup
     #[command(after_help = restore::EXAMPLES)]
     Restore(restore::Args),
 }

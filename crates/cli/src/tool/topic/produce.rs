@@ -19,51 +19,51 @@ use crate::time::now_millis;
 use crate::tool::pair;
 
 pub(crate) const EXAMPLES: &str = "Examples:
-  ottla topic produce orders hello world          two records
+  ottla topic produce orders hello world          # two records
   ottla topic produce orders -k 42 -H kind=new '{\"id\":42}'
-  ottla topic produce orders < lines.txt          a record a line
-  ottla topic produce orders -s : < pairs.txt     KEY:VALUE a line
+  ottla topic produce orders < lines.txt          # one record per line
+  ottla topic produce orders -s : < pairs.txt     # one KEY:VALUE per line
   ottla topic consume a -o json | ottla topic produce b -i json
 
-A line of JSON is an object with key, value, headers, timestamp and partition, all optional; bytes
-that are no text are written {\"base64\": \"...\"}.";
+Each JSON line is an object with the optional fields key, value, headers, timestamp and partition.
+Write binary data as {\"base64\": \"...\"}.";
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// The topic
+    /// Topic name
     topic: String,
-    /// Values to write; without any, standard input is read
+    /// Record values; read from standard input if omitted
     #[arg(value_name = "VALUE")]
     values: Vec<String>,
-    /// The form of standard input
-    #[arg(short, long, value_enum, default_value_t, value_name = "FORM")]
+    /// Format of standard input
+    #[arg(short, long, value_enum, default_value_t, value_name = "FORMAT")]
     input: Input,
-    /// The key of every record
+    /// Key for every record
     #[arg(short, long)]
     key: Option<String>,
-    /// In text: what separates key and value of a line
+    /// Separator between key and value in text input
     #[arg(short = 's', long, value_name = "TEXT", conflicts_with = "key")]
     key_separator: Option<String>,
-    /// A header of every record; may be repeated
+    /// Header to add to every record; may be repeated
     #[arg(short = 'H', long = "header", value_name = "NAME=VALUE", value_parser = pair)]
     headers: Vec<(String, String)>,
-    /// The partition; without it the key's hash decides, and without a key it changes by batch
+    /// Target partition; by default, chosen by key hash, or per batch for records without a key
     #[arg(short, long, value_name = "NUMBER")]
     partition: Option<i32>,
-    /// How batches are compressed
+    /// Compression codec
     #[arg(short = 'z', long, value_enum, default_value_t, value_name = "CODEC")]
     compression: Codec,
-    /// Who must have a record before it counts: all in-sync replicas, the leader, or nobody
-    #[arg(long, value_enum, default_value_t, value_name = "WHO")]
+    /// Required acknowledgements: all in-sync replicas, the leader only, or none
+    #[arg(long, value_enum, default_value_t, value_name = "ACKS")]
     acks: Acks,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum)]
 enum Input {
-    /// A value a line
+    /// One value per line
     #[default]
     Text,
-    /// A JSON object a line
+    /// One JSON object per line
     Json,
 }
 
@@ -103,8 +103,8 @@ impl From<Codec> for Compression {
 pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Outcome {
     cluster.topic(&args.topic).await.map_err(|failure| match failure {
         Failure::NotFound(_) => Failure::NotFound(format!(
-            "there is no topic {0}; `ottla topic create {1}` makes it, `ottla topic list` shows what \
-             there is",
+            "topic {0} does not exist; create it with `ottla topic create {1}`, or run `ottla \
+             topic list` to list topics",
             args.topic,
             crate::client::text::shell_word(&args.topic)
         )),
@@ -140,7 +140,7 @@ async fn read(args: &Args, cluster: &mut Cluster, producer: &mut Producer) -> Ou
 async fn lines(args: &Args, cluster: &mut Cluster, producer: &mut Producer) -> Outcome {
     let stdin = std::io::stdin();
     if stdin.is_terminal() {
-        eprintln!("ottla: a record a line; Ctrl-D ends");
+        eprintln!("ottla: enter one record per line; press Ctrl-D to finish");
     }
     let mut input = Lines::new(stdin.lock());
     let mut progress = Progress::of_input();
@@ -177,7 +177,9 @@ impl Args {
             Some(separator) => {
                 let at = find(line, separator.as_bytes()).ok_or_else(|| {
                     let line = String::from_utf8_lossy(line);
-                    Failure::Failed(format!("there is no {separator:?} in the line {line:?}"))
+                    Failure::Failed(format!(
+                        "key separator {separator:?} not found in line {line:?}"
+                    ))
                 })?;
                 let (key, rest) = line.split_at(at);
                 (Some(key), rest.get(separator.len()..).unwrap_or_default())

@@ -20,27 +20,30 @@ use crate::tool::log::segment::Entries;
 use crate::tool::stop::until_signal;
 
 pub(super) const EXAMPLES: &str =
-    "The topics must not be there: they are made with the settings that they had. Records keep their
-partitions, order, times, keys and headers, and get new offsets from 0 on; groups go on at the same
-records. What is older than a topic's retention goes again soon: raise it with -c. Examples:
+    "The topics must not exist; they are created with their original settings. Records keep their
+partition, order, timestamp, key and headers, and get new offsets starting at 0. Consumer groups
+resume at the same records. Records older than the topic's retention are deleted soon after the
+restore; raise the retention with -c to keep them.
+
+Examples:
   ottla topic restore --from /backup/monday
   ottla topic restore orders --from /backup/monday --as orders-of-monday -c retention.ms=-1";
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// Some of the topics; all if none is given
+    /// Topics to restore; all by default
     #[arg(value_name = "TOPIC")]
     topics: Vec<String>,
-    /// The directory that `ottla topic backup` wrote
+    /// Backup directory written by `ottla topic backup`
     #[arg(long, value_name = "DIR")]
     from: PathBuf,
-    /// Another name for the one topic; groups stay where they are
+    /// Restore a single topic under this name; group offsets are not restored
     #[arg(long = "as", value_name = "NAME")]
     name: Option<String>,
-    /// How many replicas of each partition; as many as before if not given
+    /// Replication factor; the original one by default
     #[arg(short, long, value_name = "COUNT")]
     replicas: Option<i16>,
-    /// A setting instead of the one that the topic had; may be repeated
+    /// Override a topic setting from the backup; may be repeated
     #[arg(short, long = "config", value_name = "KEY=VALUE", value_parser = crate::tool::pair)]
     configs: Vec<(String, String)>,
 }
@@ -70,7 +73,7 @@ pub(super) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
             let there: Vec<_> = all.iter().map(name_of).collect();
             let there = there.join(", ");
             return Err(Failure::NotFound(format!(
-                "no topic {wanted} in the copy; it has {there}"
+                "topic {wanted} is not in the backup, which contains {there}"
             )));
         }
     }
@@ -79,7 +82,9 @@ pub(super) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
     let chosen: Vec<_> = all.iter().filter(is_chosen).collect();
     if args.name.is_some() && chosen.len() != 1 {
         let count = chosen.len();
-        return Err(Failure::Usage(format!("--as names one topic, and {count} are chosen")));
+        return Err(Failure::Usage(format!(
+            "--as requires exactly one topic, but {count} are selected"
+        )));
     }
     let mut marks = marks(&groups);
     let there = cluster.all_topics().await?;
@@ -87,7 +92,7 @@ pub(super) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
     let targets = chosen.iter().map(|topic| args.name.as_deref().unwrap_or(text(topic, "topic")));
     if let Some(name) = targets.into_iter().find(|name| is_there(name)) {
         return Err(Failure::Failed(format!(
-            "topic {name} is there already; delete it, or restore into another with --as"
+            "topic {name} already exists; delete it, or restore under another name with --as"
         )));
     }
     let mut settings = Vec::new();
@@ -118,7 +123,7 @@ pub(super) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
     let value = json!({"topics": chosen.len(), "records": sent, "groups": moved});
     out.report(&value, || {
         format!(
-            "{} topic(s) with {sent} record(s) are back, {moved} group(s) go on.\n",
+            "Restored {} topic(s) with {sent} record(s) and the offsets of {moved} group(s).\n",
             chosen.len()
         )
     })
@@ -212,7 +217,7 @@ async fn write(
     ahead.for_each(|(_, new)| *new = count);
     producer.flush(cluster).await?;
     if u64::try_from(count).ok() != Some(expected) {
-        return Err(broken(format!("{count} record(s) are there, and there were {expected}")));
+        return Err(broken(format!("found {count} record(s), expected {expected}")));
     }
     Ok(producer.sent)
 }
@@ -241,7 +246,7 @@ async fn commit(
             Ok(()) => moved += 1,
             Err(failure @ Failure::Refused(_)) => {
                 crate::failure::tell(format_args!(
-                    "ottla: group {id} stays where it is: {failure}"
+                    "ottla: failed to restore the offsets of group {id}: {failure}"
                 ));
             }
             Err(failure) => return Err(failure),

@@ -182,7 +182,7 @@ async fn quorum(cluster: &mut Cluster) -> Outcome<Quorum> {
         Ok(Ok(Some(found))) => return Ok(Quorum::Voters(voters(&found))),
         Ok(Err(failure)) if super::may_pass(&failure) => failure.to_string(),
         Ok(Err(failure)) => return Err(failure),
-        Err(_) => format!("no answer within {} ms", patience.as_millis()),
+        Err(_) => format!("no response within {} ms", patience.as_millis()),
     };
     cluster.disconnect();
     Ok(Quorum::Leaderless(why))
@@ -206,7 +206,7 @@ fn voters(found: &PartitionData) -> BTreeMap<i32, Option<String>> {
         } else if silence(voter.last_caught_up_timestamp) > SILENCE_MS {
             let end = leader.map_or(0, |leader| leader.log_end_offset);
             let behind = (end - voter.log_end_offset).max(0);
-            Some(format!("it is {behind} record(s) of the metadata log behind"))
+            Some(format!("its metadata log lags by {behind} record(s)"))
         } else {
             None
         }
@@ -224,6 +224,6 @@ pub(super) async fn ask<R: Request>(
     let asked = tokio::time::timeout(patience, cluster.broker(node, request, i16::MAX)).await;
     asked.unwrap_or_else(|_| {
         cluster.forget(node);
-        Err(Failure::Unreachable(format!("no answer within {} ms", patience.as_millis())))
+        Err(Failure::Unreachable(format!("no response within {} ms", patience.as_millis())))
     })
 }

@@ -17,26 +17,27 @@ use crate::time::{patience, show_duration};
 use crate::tool::stop::until_signal;
 use crate::tool::{Common, block_on};
 
-pub(super) const EXAMPLES: &str = "Examples:
+pub(super) const EXAMPLES: &str = "\
+Examples:
   ottla cluster health
-  ottla cluster health --wait=5m         until everything is well
+  ottla cluster health --wait=5m    # wait until the cluster is healthy
   ottla cluster health --node 1 --wait && systemctl restart ottla
 
-Exit codes: 0 everything is well, or with --node: it is safe to stop; 1 not; 3 no broker answers;
-4 there is no such node.";
+Exit codes: 0 healthy (with --node: safe to stop), 1 unhealthy (with --node: not safe to stop),
+3 no broker reachable, 4 node not found.";
 
 /// The pause between two looks.
 const PAUSE: Duration = Duration::from_secs(1);
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
-    /// Only whether this node is safe to stop now
+    /// Check only whether this node is safe to stop
     ///
-    /// It is if no partition would lose its leader or fall below min.insync.replicas, and the
-    /// controllers would keep their majority.
+    /// A node is safe to stop if no partition would lose its leader or fall below
+    /// min.insync.replicas, and the controller quorum would keep its majority.
     #[arg(short, long, value_name = "ID")]
     node: Option<i32>,
-    /// Wait until it is so, for 10 minutes if no duration is given
+    /// Wait until the check passes; the default duration is 10 minutes
     #[arg(
         short,
         long,
@@ -130,13 +131,16 @@ impl Until {
     /// Why nothing more is done once the patience is at its end.
     fn missed(self) -> String {
         match self {
-            Self::Well => "not all is as it should be; `ottla cluster health` says what".to_owned(),
+            Self::Well => {
+                "the cluster is unhealthy; run `ottla cluster health` for details".to_owned()
+            }
             Self::SafeToStop(node) => format!(
-                "the others cannot do without node {node}; `ottla cluster health --node {node}` says why"
+                "node {node} is not safe to stop; run `ottla cluster health --node {node}` for \
+                 details"
             ),
-            Self::Back(node) => format!(
-                "node {node} does not have everything yet; `ottla cluster health` says what it lacks"
-            ),
+            Self::Back(node) => {
+                format!("node {node} has not caught up yet; run `ottla cluster health` for details")
+            }
         }
     }
 }

@@ -68,7 +68,7 @@ fn show_node(node: i32, look: &Look, out: &mut Out) -> Outcome {
     let Some(harm) = all.get(&node) else {
         let known: Vec<_> = all.keys().map(ToString::to_string).collect();
         let known = known.join(", ");
-        return Err(Failure::NotFound(format!("there is no node {node}; there are {known}")));
+        return Err(Failure::NotFound(format!("node {node} does not exist; known nodes: {known}")));
     };
     out.report(&node_value(node, harm, look), || match harm.is_none() {
         true if look.is_down(node) => format!("Node {node} is down."),
@@ -107,7 +107,7 @@ fn show_all(look: &Look, out: &mut Out) -> Outcome {
             text.push('\n');
         }
         text.push_str(&match faults(look).next() {
-            None if problems.is_empty() => "Everything is well.\n".to_owned(),
+            None if problems.is_empty() => "The cluster is healthy.\n".to_owned(),
             None => String::new(),
             Some(_) => faults_text(look),
         });
@@ -115,7 +115,7 @@ fn show_all(look: &Look, out: &mut Out) -> Outcome {
     })?;
     match found {
         0 => Ok(()),
-        count => Err(Failure::Failed(format!("{count} problem(s)"))),
+        count => Err(Failure::Failed(format!("{count} health issue(s)"))),
     }
 }
 
@@ -127,18 +127,20 @@ fn problems(look: &Look) -> Vec<String> {
             None => {}
             Some(Broker::Down) => problems.push(format!("broker {id} is down")),
             Some(Broker::Silent(why)) => {
-                problems.push(format!("broker {id} does not answer: {why}"))
+                problems.push(format!("broker {id} is not responding: {why}"))
             }
             Some(Broker::Up(failed)) => problems.extend(
-                failed.iter().map(|path| format!("directory {path} of broker {id} has failed")),
+                failed.iter().map(|path| format!("log directory {path} of broker {id} has failed")),
             ),
         }
     }
     match &look.quorum {
         Quorum::Untold => {}
-        Quorum::Leaderless(why) => problems.push(format!("the controllers have no leader: {why}")),
+        Quorum::Leaderless(why) => {
+            problems.push(format!("the controller quorum has no leader: {why}"))
+        }
         Quorum::Voters(voters) => problems.extend(voters.iter().filter_map(|(id, fault)| {
-            Some(format!("controller {id} does not follow: {}", fault.as_ref()?))
+            Some(format!("controller {id} is not in sync: {}", fault.as_ref()?))
         })),
     }
     problems
@@ -154,7 +156,7 @@ fn line((part, state): (&Partition, State)) -> String {
     let what = match state {
         State::Offline => format!("{name} has no leader"),
         State::UnderMinIsr => {
-            format!("{name} has {isr} of {all} replicas in sync, and {min} are needed")
+            format!("{name} has {isr} of {all} replicas in sync, but min.insync.replicas is {min}")
         }
         State::UnderReplicated => format!("{name} has {isr} of {all} replicas in sync"),
     };
@@ -167,20 +169,20 @@ fn line((part, state): (&Partition, State)) -> String {
 fn reason(one: &Missing, behind: Option<i64>) -> String {
     let why = match &one.why {
         Why::NodeDown => "down".to_owned(),
-        Why::NoAnswer => "no answer".to_owned(),
+        Why::NoAnswer => "no response".to_owned(),
         Why::Directory(failed) => format!("{} has failed", failed.join(" or ")),
-        Why::NoReplica if one.is_moving => "not there yet".to_owned(),
-        Why::NoReplica => "it has no such replica".to_owned(),
+        Why::NoReplica if one.is_moving => "replica not created yet".to_owned(),
+        Why::NoReplica => "replica missing".to_owned(),
         Why::Throttled(rate) => {
-            format!("throttled to {} a second", show_bytes(u64::try_from(*rate).unwrap_or(0)))
+            format!("throttled to {}/s", show_bytes(u64::try_from(*rate).unwrap_or(0)))
         }
         Why::Lag if behind.is_some() => String::new(),
         Why::Lag => "behind".to_owned(),
     };
     let moving = if one.is_moving { "being reassigned" } else { "" };
     let behind = match behind.filter(|_| matches!(one.why, Why::Throttled(_) | Why::Lag)) {
-        Some(0) => "caught up just now".to_owned(),
-        Some(records) => format!("{records} record(s) behind"),
+        Some(0) => "just caught up".to_owned(),
+        Some(records) => format!("lagging by {records} record(s)"),
         None => String::new(),
     };
     let parts = [moving, &why, &behind];
@@ -253,14 +255,14 @@ fn faults_text(look: &Look) -> String {
             "partitions": ranges(&group.partitions),
             "state": state.name(),
             "node": group.missing.map(|one| one.node),
-            "why": group.missing.map_or("no leader is elected".to_owned(), |one| reason(one, group.behind)),
+            "why": group.missing.map_or("no leader elected".to_owned(), |one| reason(one, group.behind)),
         })
     });
     let rows: Vec<_> = rows.collect();
     let table = table(&["topic", "partitions", "state", "node", "why"], &rows);
     let more = match hidden {
         0 => String::new(),
-        _ => format!("and {hidden} more; --output json has all\n"),
+        _ => format!("and {hidden} more; use --output json to list all\n"),
     };
     format!("Partitions: {counts}\n\n{table}{more}")
 }
@@ -342,9 +344,9 @@ fn sentence(harm: &Harm) -> String {
         .map(|(all, what)| format!("{} partition(s) {what} ({})", all.len(), topics(all)))
         .collect();
     parts.extend(harm.controllers.map(|controllers| match controllers {
-        Controllers::Leaderless => "the controllers have no leader".to_owned(),
+        Controllers::Leaderless => "the controller quorum has no leader".to_owned(),
         Controllers::Minority { left, all } => {
-            format!("{left} of {all} controllers would be left, no majority")
+            format!("the quorum would lose its majority ({left} of {all} controllers left)")
         }
     }));
     parts.join("; ")
@@ -385,10 +387,13 @@ mod tests {
         let text = faults_text(&Look { partitions, ..Look::default() });
         let lines: Vec<_> = text.lines().collect();
         assert_eq!(lines[0], "Partitions: 5029 under-replicated");
-        assert_eq!(lines[3], "big    0,2-4999    under-replicated     2  4999 record(s) behind");
+        assert_eq!(
+            lines[3],
+            "big    0,2-4999    under-replicated     2  lagging by 4999 record(s)"
+        );
         assert_eq!(
             (lines.len(), lines[lines.len() - 1]),
-            (24, "and 11 more; --output json has all")
+            (24, "and 11 more; use --output json to list all")
         );
     }
 

@@ -21,10 +21,12 @@ use crate::kafka::reassign::{clear_throttles, limit_brokers, slow_down};
 use crate::output::{Format, Out, show_bytes};
 use crate::tool::stop::until_signal;
 
-pub(super) const EXAMPLES: &str =
-    "It shows what would be moved; --execute moves it, a few partitions at a time, and
-returns when all is there. Stopped or failed, it goes on when it is run again. `ottla cluster
-balance` brings data back to a broker that was drained. Examples:
+pub(super) const EXAMPLES: &str = "\
+Without --execute, the command only shows the plan. With --execute, it reassigns a few partitions
+at a time and returns when all are complete. If it is interrupted or fails, run it again to resume.
+`ottla cluster balance` also moves replicas back to a drained broker.
+
+Examples:
   ottla cluster drain 3 --execute --rate 50000000
   ottla cluster balance";
 
@@ -33,14 +35,14 @@ const PAUSE: Duration = Duration::from_secs(1);
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
-    /// Move, rather than show what would be moved
+    /// Run the reassignment instead of only showing the plan
     #[arg(long)]
     execute: bool,
-    /// How many partitions move at the same time
+    /// Number of partitions to reassign concurrently
     #[arg(long, value_name = "NUMBER", default_value_t = 5)]
     at_a_time: usize,
-    /// Bytes per second that each broker sends and receives for it; if not given as many as leave the
-    /// brokers quick for others
+    /// Replication throttle per broker in bytes per second; by default, the rate adapts to keep the
+    /// brokers responsive
     #[arg(long, value_name = "BYTES", requires = "execute")]
     rate: Option<i64>,
 }
@@ -59,9 +61,9 @@ pub(super) async fn run(goal: Goal, args: &Args, cluster: &mut Cluster, out: &mu
     show(&moves, out)?;
     if moves.is_empty() || !args.execute {
         let hint = if moves.is_empty() {
-            "Nothing has to move."
+            "No partitions need to be reassigned."
         } else {
-            "\nNothing was moved: add --execute."
+            "\nNothing was reassigned: add --execute to apply this plan."
         };
         return if out.format == Format::Table { out.line(hint) } else { Ok(()) };
     }
@@ -123,7 +125,7 @@ async fn carry_out(
             }
         }
         if out.format == Format::Table {
-            out.line(&format!("Moving {} of {} partitions.", wanted.len(), moves.len()))?;
+            out.line(&format!("Reassigning {} of {} partitions.", wanted.len(), moves.len()))?;
         }
         let moving: Vec<_> = wanted.keys().cloned().collect();
         let rate = match (args.rate, &pace) {
@@ -152,8 +154,9 @@ fn plan(goal: Goal, layout: &Layout) -> Outcome<Vec<Move>> {
         Goal::Drained(node) => layout.clone().drain(node).map_err(|partition| {
             let replicas = layout.partitions.get(&partition).map_or(0, |p| p.replicas.len());
             Failure::Failed(format!(
-                "{partition} has {replicas} replicas, and without node {node} there is no other broker for \
-                 one of them: add a broker first, or take a replica away with `ottla topic replicas`"
+                "{partition} has {replicas} replicas, and too few brokers would remain without \
+                 node {node}; add a broker first, or lower the replication factor with `ottla \
+                 kafka-reassign-partitions`"
             ))
         }),
     }

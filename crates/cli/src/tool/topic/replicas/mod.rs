@@ -18,8 +18,8 @@ use crate::tool::first_of;
 use crate::tool::stop::until_signal;
 
 pub(super) const EXAMPLES: &str = "Examples:
-  ottla topic replicas 3 --internal --dry-run    what would be done
-  ottla topic replicas 3 --internal              after a node that ran alone got company
+  ottla topic replicas 3 --internal --dry-run    # show the plan
+  ottla topic replicas 3 --internal              # after adding brokers to a single node
   ottla topic replicas 3 orders payments";
 
 const COLUMNS: [&str; 6] =
@@ -30,22 +30,22 @@ const PAUSE: Duration = Duration::from_millis(500);
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// How many replicas each partition is to have; partitions that have more keep them
+    /// Target replication factor; partitions with more replicas keep them
     #[arg(value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..))]
     count: u16,
-    /// The topics
+    /// Topic names
     #[arg(value_name = "TOPIC", required_unless_present = "internal")]
     topics: Vec<String>,
-    /// All internal topics
+    /// Select all internal topics
     ///
-    /// Where the min.insync.replicas of such a topic was set for fewer replicas, it is raised, too: to 2
-    /// for three replicas or more.
+    /// If min.insync.replicas of an internal topic was set for fewer replicas, it is raised too: to
+    /// 2 for three or more replicas.
     #[arg(short, long)]
     internal: bool,
-    /// Show what would be done, and do nothing
+    /// Only show the plan
     #[arg(long)]
     dry_run: bool,
-    /// How long to wait until the new replicas are in sync
+    /// How long to wait for the new replicas to join the ISR
     #[arg(short, long, value_name = "DURATION", default_value = "10m", value_parser = patience)]
     wait: Duration,
 }
@@ -78,7 +78,7 @@ impl Step {
 pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Outcome {
     let topics = topics(args, cluster).await?;
     if topics.is_empty() {
-        return out.report(&json!([]), || "There are no internal topics yet.".to_owned());
+        return out.report(&json!([]), || "No internal topics exist yet.".to_owned());
     }
     let count = usize::from(args.count);
     let brokers = brokers(cluster, count).await?;
@@ -137,7 +137,7 @@ async fn brokers(cluster: &mut Cluster, count: usize) -> Outcome<Brokers> {
     if brokers.len() < count {
         let ids: Vec<_> = brokers.keys().map(ToString::to_string).collect();
         return Err(Failure::Failed(format!(
-            "{count} replicas need {count} brokers, and there are {}: {}",
+            "replication factor {count} requires {count} brokers, but the cluster has {}: {}",
             brokers.len(),
             ids.join(", ")
         )));
@@ -216,8 +216,9 @@ async fn in_sync(args: &Args, steps: &[Step], cluster: &mut Cluster) -> Outcome 
                 if begun.elapsed() >= args.wait {
                     progress.finish();
                     return Err(Failure::Failed(format!(
-                        "{} of {all} replicas are not in sync yet. They are still copied; `ottla cluster \
-                         health` tells how far they are, and this command waits again",
+                        "{} of {all} replicas are not in sync yet. Replication continues; run \
+                         `ottla cluster health` to see the progress, or repeat this command to \
+                         keep waiting",
                         all - done
                     )));
                 }
