@@ -1,6 +1,8 @@
 //! The command line.
 
 mod advice;
+#[cfg(test)]
+mod reference;
 
 use std::path::PathBuf;
 
