@@ -205,7 +205,7 @@ def a_user_who_is_removed_cannot_log_in():
     expect((sorted(described.split()), code), (sorted(want.split()), 0), "kafka-configs")
     admin("user", "remove", name)
     until("the removal", lambda: ottla("-C", path, "topic", "list")[2] == 1)
-    expect_in(f"log-in of {name}", ottla("-C", path, "topic", "list")[1])
+    expect_in(f"failed to authenticate to {ADDRESS} as {name}", ottla("-C", path, "topic", "list")[1])
     expect(ottla("-C", settings("admin", "PLAIN", "admin", PASSWORD), "user", "remove", name)[2], 4, "exit code")
 
 
@@ -213,8 +213,8 @@ def a_user_who_is_removed_cannot_log_in():
 def a_log_in_that_fails_is_told_as_that():
     good = settings("admin", "PLAIN", "admin", PASSWORD)
     for what, address, path, want in (
-            ("no log-in", ADDRESS, None, "wants a log-in, with one of"),
-            ("a wrong password", ADDRESS, settings("wrong", "PLAIN", "admin", "no"), "log-in of admin with PLAIN"),
+            ("no log-in", ADDRESS, None, "requires SASL authentication with one of"),
+            ("a wrong password", ADDRESS, settings("wrong", "PLAIN", "admin", "no"), "as admin with PLAIN"),
             ("a log-in that is not asked for", NODE.address, good, "takes no log-in")):
         environment = {"OTTLA_CLIENT_CONFIG": path or ""}
         _, errors, code = ottla("-b", address, "topic", "list", env=environment)
@@ -291,11 +291,11 @@ def a_secure_node_is_made_by_one_command_and_its_files_are_for_clients():
             expect(code, 0, out + errors)
             expect_in("DNS:localhost", out)
             written_and_read(directory, address, java, fresh(f"secure-{len(more)}"))
-            expect_in("speaks TLS", ottla("-b", address, "topic", "list")[1])
+            expect_in("requires TLS", ottla("-b", address, "topic", "list")[1])
             for config in ([], ["-C", java]):
                 out, errors, code = ottla("health", "-b", address, *config)
                 expect((out.split()[0].strip(":"), code), ("serving", 0), errors)
-            expect_in("is not for 127.0.0.2", ottla("-b", f"127.0.0.2:{port}", "-C", java, "topic", "list")[1])
+            expect_in("is not valid for 127.0.0.2", ottla("-b", f"127.0.0.2:{port}", "-C", java, "topic", "list")[1])
         finally:
             node.terminate()
             node.wait(30)

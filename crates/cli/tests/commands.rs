@@ -27,7 +27,7 @@ fn a_topic_is_created_described_altered_and_deleted() {
     ok(&format!("topic delete {topic}"));
     let (code, error) = fails(&format!("topic describe {topic}"));
     assert_eq!(code, 4);
-    assert!(error.contains(&format!("there is no topic {topic}; `ottla topic list`")), "{error}");
+    assert!(error.contains(&format!("{topic} does not exist; run `ottla topic list`")), "{error}");
     assert_eq!(fails(&format!("topic delete {topic}")).0, 4);
     ok(&format!("topic delete {topic} --if-exists"));
 }
@@ -104,7 +104,7 @@ fn values_keys_and_headers_come_from_the_command_line() {
     assert_eq!(first["partition"], 0);
     let (code, error) = fails(&format!("topic produce {topic} -p 9 x"));
     assert_eq!(code, 4);
-    assert!(error.contains("has no partition 9; it has 4"), "{error}");
+    assert!(error.contains("has no partition 9; its partition count is 4"), "{error}");
 }
 
 #[test]
@@ -162,7 +162,7 @@ fn a_member_that_is_interrupted_commits_and_leaves() {
     assert_eq!(state()["members"][0]["partitions"], json!([format!("{topic}:0")]));
     let (code, error) = fails(&format!("group reset {group} -t {topic} --to earliest --execute"));
     assert_eq!(
-        (code, error.contains("the group has members; stop them first")),
+        (code, error.contains("the group has active members; stop them first")),
         (1, true),
         "{error}"
     );
@@ -275,8 +275,8 @@ fn the_cluster_tells_of_itself() {
 fn nobody_there_is_exit_code_3_with_a_next_step() {
     let (code, error) = fails("topic list -b 127.0.0.1:1 --timeout-ms 2000");
     assert_eq!(code, 3);
-    assert!(error.contains("cannot reach 127.0.0.1:1"), "{error}");
-    assert!(error.contains("`ottla doctor -b 127.0.0.1:1` looks into it"), "{error}");
+    assert!(error.contains("failed to connect to 127.0.0.1:1"), "{error}");
+    assert!(error.contains("run `ottla doctor -b 127.0.0.1:1`"), "{error}");
     assert_eq!(fails("topic list -b nonsense:x").0, 2);
     assert_eq!(fails("topic lsit").0, 2);
     assert_eq!(fails("health -b 127.0.0.1:1").0, 1);

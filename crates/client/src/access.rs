@@ -62,8 +62,8 @@ impl Access {
             "SASL_SSL" => (true, true),
             _ => {
                 return Err(format!(
-                    "security.protocol={protocol} is not known: PLAINTEXT, SSL, SASL_PLAINTEXT and \
-                     SASL_SSL are"
+                    "invalid security.protocol={protocol}: expected PLAINTEXT, SSL, \
+                     SASL_PLAINTEXT or SASL_SSL"
                 ));
             }
         };
@@ -92,11 +92,10 @@ impl Login {
         let names: Vec<_> = Mechanism::ALL.iter().map(|mechanism| mechanism.name()).collect();
         let names = names.join(", ");
         let name = settings.first(&["sasl.mechanism", "sasl.mechanisms"]).ok_or_else(|| {
-            format!("sasl.mechanism is missing: it names what the server takes, one of {names}")
+            format!("sasl.mechanism is missing; set it to the server's mechanism, one of {names}")
         })?;
-        let mechanism = Mechanism::from_name(name).ok_or_else(|| {
-            format!("sasl.mechanism={name} is not there: this command logs in with one of {names}")
-        })?;
+        let mechanism = Mechanism::from_name(name)
+            .ok_or_else(|| format!("unsupported sasl.mechanism={name}: expected one of {names}"))?;
         let source = match mechanism {
             Mechanism::OauthBearer => bearer(settings)?,
             Mechanism::Gssapi => Source::Kerberos(ticket_holder(settings)?),
@@ -137,7 +136,7 @@ impl Login {
             }
             Source::Provider(provider) => provider.client(),
             Source::Kerberos(user) => user.name(),
-            _ => "the bearer of the token",
+            _ => "the token's principal",
         }
     }
 }
@@ -155,11 +154,11 @@ fn password(mechanism: Mechanism, settings: &Properties) -> Result<Credentials, 
             password: password.into(),
             is_token: false,
         }),
-        (Some(_), None) => Err("sasl.password is missing beside sasl.username".to_owned()),
-        (None, Some(_)) => Err("sasl.username is missing beside sasl.password".to_owned()),
+        (Some(_), None) => Err("sasl.password is missing; sasl.username requires it".to_owned()),
+        (None, Some(_)) => Err("sasl.username is missing; sasl.password requires it".to_owned()),
         (None, None) => Err(format!(
-            "a log-in with {mechanism} needs a user and a password: set sasl.username and \
-             sasl.password, or sasl.jaas.config as for Java's clients"
+            "{mechanism} authentication requires a username and a password; set sasl.username and \
+             sasl.password, or sasl.jaas.config as for Java clients"
         )),
     }
 }
@@ -193,13 +192,15 @@ fn ticket_holder(settings: &Properties) -> Result<kerberos::User, String> {
         (Some(keytab), Some(principal)) => {
             Ok(kerberos::User::of_keytab(Some(keytab), principal, service, tickets))
         }
-        (Some(_), None) => Err("sasl.kerberos.principal is missing beside the keytab".to_owned()),
+        (Some(_), None) => {
+            Err("sasl.kerberos.principal is missing; a keytab requires it".to_owned())
+        }
         _ => kerberos::User::of_cache(None, service, tickets),
     }
 }
 
-const NO_TOKEN: &str = "a log-in with OAUTHBEARER needs a token: write it to a file, and set \
-    sasl.oauthbearer.token.endpoint.url=file:///PATH";
+const NO_TOKEN: &str = "OAUTHBEARER authentication requires a token; write it to a file and set \
+     sasl.oauthbearer.token.endpoint.url=file:///PATH";
 
 /// The login module that the settings have, or that Java's clients are pointed to.
 fn module(mechanism: Mechanism, settings: &Properties) -> Result<Option<Module>, String> {
@@ -260,7 +261,7 @@ mod tests {
                 PLAIN.replace("=PLAIN\n", "=GSSAPI\nsasl.kerberos.keytab=/k\n"),
                 "sasl.kerberos.principal",
             ),
-            (PLAIN.to_owned(), "needs a user and a password"),
+            (PLAIN.to_owned(), "requires a username and a password"),
             (format!("{PLAIN}sasl.username=a\n"), "sasl.password is missing"),
             (format!("{PLAIN}sasl.jaas.config=X required username=hidden;\n"), "add password="),
             (format!("{PLAIN}sasl.jaas.config=X required password=hidden\n"), "; is expected"),

@@ -76,7 +76,7 @@ impl Cluster {
             ..Default::default()
         };
         let answer = self.any(&request).await?;
-        check("access rules", answer.error_code, answer.error_message.as_deref())?;
+        check("failed to describe ACLs", answer.error_code, answer.error_message.as_deref())?;
         let mut found = Vec::new();
         for resource in &answer.resources {
             found.extend(resource.acls.iter().map(|acl| Acl {
@@ -114,7 +114,7 @@ impl Cluster {
         let answer = self.controller(&request, i16::MAX).await?;
         for (acl, result) in acls.iter().zip(&answer.results) {
             let message = result.error_message.as_deref();
-            check(format_args!("rule {acl}"), result.error_code, message)?;
+            check(format_args!("failed to create ACL {acl}"), result.error_code, message)?;
         }
         Ok(())
     }
@@ -137,11 +137,11 @@ impl Cluster {
         let answer = self.controller(&request, i16::MAX).await?;
         let mut gone = Vec::new();
         for result in &answer.filter_results {
-            check("access rules", result.error_code, result.error_message.as_deref())?;
+            check("failed to delete ACLs", result.error_code, result.error_message.as_deref())?;
             for acl in &result.matching_acls {
                 let found = removed(acl);
                 let message = acl.error_message.as_deref();
-                check(format_args!("rule {found}"), acl.error_code, message)?;
+                check(format_args!("failed to delete ACL {found}"), acl.error_code, message)?;
                 gone.push(found);
             }
         }

@@ -49,7 +49,7 @@ impl Link {
             Self::Socket(client) => Ok(client.receive().await?),
             Self::Carried(carrier, sent) => match sent.pop_front() {
                 Some(frame) => carrier.request(frame).await,
-                None => Err(Failure::Failed("nothing was asked".to_owned())),
+                None => Err(Failure::Failed("no request is in flight".to_owned())),
             },
         }
     }

@@ -44,7 +44,7 @@ impl FromStr for Address {
 
     /// `host`, `host:port`, `[v6]:port`, also with a protocol in front as listeners have it.
     fn from_str(text: &str) -> Result<Self, String> {
-        let wrong = || format!("{text} is no address: HOST:PORT is expected");
+        let wrong = || format!("invalid address {text}: expected HOST:PORT");
         let rest = text.split_once("://").map_or(text, |(_, rest)| rest);
         let (host, port) = match rest.rsplit_once(':') {
             Some((host, port)) if !port.ends_with(']') => {
@@ -108,7 +108,7 @@ impl Connection {
             unanswered: 0,
         };
         let answer = connection.call(&ApiVersionsRequest::default(), i16::MAX).await?;
-        check(format_args!("ApiVersions at {address}"), answer.error_code, None)?;
+        check(format_args!("ApiVersions request to {address} failed"), answer.error_code, None)?;
         let ranges =
             answer.api_keys.iter().map(|api| (api.api_key, (api.min_version, api.max_version)));
         connection.versions = ranges.collect();
@@ -150,7 +150,8 @@ impl Connection {
         let ours = key.stable_versions();
         let none = || {
             Failure::Failed(format!(
-                "the broker at {} does not serve {key}: it is too old, or not made for this",
+                "the broker at {} does not support {key}: it is too old, or this listener does \
+                 not serve that API",
                 self.address
             ))
         };
@@ -158,7 +159,8 @@ impl Connection {
         let version = high.min(*ours.end()).min(max);
         if version < low || version < *ours.start() {
             return Err(Failure::Failed(format!(
-                "the broker at {} serves versions {low} to {high} of {key}, this command speaks {} to {}",
+                "the broker at {} supports versions {low} to {high} of {key}, but this client \
+                 supports {} to {}",
                 self.address,
                 ours.start(),
                 (*ours.end()).min(max)
@@ -213,7 +215,7 @@ impl Connection {
         let (id, answer) = decode_response::<R>(frame, sent.version)
             .map_err(|error| self.broken(R::KEY, &error))?;
         if id != sent.id {
-            let why = format_args!("correlation id {id} instead of {}", sent.id);
+            let why = format_args!("received correlation id {id}, expected {}", sent.id);
             return Err(self.broken(R::KEY, &why));
         }
         Ok(answer)
@@ -221,7 +223,9 @@ impl Connection {
 
     fn broken(&self, key: ApiKey, why: &dyn fmt::Display) -> Failure {
         let address = &self.address;
-        Failure::Failed(format!("the answer of {address} to {key} is no Kafka broker's: {why}"))
+        Failure::Failed(format!(
+            "invalid {key} response from {address}: {why}; check that it is a Kafka broker"
+        ))
     }
 }
 

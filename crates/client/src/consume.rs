@@ -218,13 +218,15 @@ impl Fetcher {
                 let starts = cluster.offsets_at(std::slice::from_ref(partition), At::Earliest);
                 let start = starts.await?.get(partition).copied().unwrap_or(0);
                 eprintln!(
-                    "ottla: {partition}: offset {position} is not there (any more); going on at {start}"
+                    "ottla: {partition}: offset {position} is out of range; resetting to offset \
+                     {start}"
                 );
                 self.positions.insert(partition.clone(), start);
                 Ok(Next::More)
             }
             code => {
-                let failure = check(format_args!("fetching {partition}"), part.error_code, None);
+                let failure =
+                    check(format_args!("failed to fetch from {partition}"), part.error_code, None);
                 let moving = code == Some(ErrorCode::UnknownTopicOrPartition);
                 match failure {
                     Err(failure) if moving || is_passing_code(part.error_code) => {

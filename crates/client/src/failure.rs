@@ -99,12 +99,14 @@ impl Refusal {
     /// What to do about it, where that is known.
     fn advice(&self) -> Option<&'static str> {
         Some(match self.known()? {
-            ErrorCode::UnknownTopicOrPartition => "`ottla topic list` shows what there is",
-            ErrorCode::GroupIdNotFound => "`ottla group list` shows what there is",
-            ErrorCode::TransactionalIdNotFound => "`ottla txn list` shows what there is",
-            ErrorCode::NonEmptyGroup => "stop its members first; `ottla group describe` shows them",
+            ErrorCode::UnknownTopicOrPartition => "run `ottla topic list` to see the topics",
+            ErrorCode::GroupIdNotFound => "run `ottla group list` to see the groups",
+            ErrorCode::TransactionalIdNotFound => "run `ottla txn list` to see the transactions",
+            ErrorCode::NonEmptyGroup => {
+                "stop the group's members first; `ottla group describe` lists them"
+            }
             ErrorCode::UnknownMemberId | ErrorCode::IllegalGeneration => {
-                "the group has members; stop them first"
+                "the group has active members; stop them first"
             }
             ErrorCode::UnsupportedVersion => "`ottla cluster info` shows the broker's features",
             ErrorCode::TopicAuthorizationFailed
@@ -112,10 +114,11 @@ impl Refusal {
             | ErrorCode::ClusterAuthorizationFailed
             | ErrorCode::TransactionalIdAuthorizationFailed
             | ErrorCode::DelegationTokenAuthorizationFailed => {
-                "`ottla acl why`, as an administrator, names the rule that is missing or denies it"
+                "run `ottla acl why` as an administrator to see which ACL is missing or denies \
+                 access"
             }
             ErrorCode::SecurityDisabled => {
-                "authorizer.class.name in the brokers' configuration brings access rules into force"
+                "to enable ACLs, set authorizer.class.name in the broker configuration"
             }
             _ => return None,
         })
@@ -144,7 +147,7 @@ impl fmt::Display for Failure {
             | Self::NotFound(text) => f.write_str(text),
             Self::Refused(refusal) => refusal.fmt(f),
             Self::OutputClosed => f.write_str("the output was closed"),
-            Self::Signal(number) => write!(f, "ended by signal {number}"),
+            Self::Signal(number) => write!(f, "interrupted by signal {number}"),
         }
     }
 }
@@ -171,11 +174,11 @@ impl From<ClientError> for Failure {
             ClientError::FrameSize { address, size, .. } => match size_as_text(*size) {
                 // An alert, which is what a server says to a client that does not begin with TLS.
                 Some([0x15, 3, ..]) => Self::Access(format!(
-                    "{address} speaks TLS: security.protocol=SSL, or SASL_SSL with a log-in, belongs into \
-                     the client's settings"
+                    "{address} requires TLS; set security.protocol=SSL, or SASL_SSL for SASL \
+                     authentication, in the client configuration"
                 )),
                 Some([b'H', b'T', b'T', b'P']) => Self::Unreachable(format!(
-                    "{address} is a web server: clients of Kafka need the port of a broker"
+                    "{address} is a web server, not a Kafka listener; use the broker's port"
                 )),
                 _ => Self::Unreachable(error.to_string()),
             },
@@ -228,7 +231,7 @@ mod tests {
         };
         let tls = of([0x15, 3, 3, 0]);
         assert!(
-            matches!(&tls, Failure::Access(text) if text.starts_with("h:1 speaks TLS")),
+            matches!(&tls, Failure::Access(text) if text.starts_with("h:1 requires TLS")),
             "{tls}"
         );
         let web = of(*b"HTTP");
@@ -242,7 +245,7 @@ mod tests {
     #[test]
     fn a_refusal_says_what_why_and_what_to_do() {
         let error = check("topic t", 3, None).unwrap_err();
-        let want = "topic t: UNKNOWN_TOPIC_OR_PARTITION; `ottla topic list` shows what there is";
+        let want = "topic t: UNKNOWN_TOPIC_OR_PARTITION; run `ottla topic list` to see the topics";
         assert_eq!(error.to_string(), want);
         let error = check("topic t", 40, Some("Unknown topic config name: x.")).unwrap_err();
         assert_eq!(error.to_string(), "topic t: Unknown topic config name: x (INVALID_CONFIG)");

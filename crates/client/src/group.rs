@@ -88,7 +88,11 @@ impl Cluster {
             let deadline = self.deadline();
             let answer = crate::until(deadline, async || {
                 let answer = self.broker(id, &ListGroupsRequest::default(), i16::MAX).await?;
-                check(format_args!("ListGroups at broker {id}"), answer.error_code, None)?;
+                check(
+                    format_args!("failed to list the groups of broker {id}"),
+                    answer.error_code,
+                    None,
+                )?;
                 Ok(answer)
             });
             groups.extend(answer.await?.groups);
@@ -261,7 +265,7 @@ impl Cluster {
         for topic in &answer.topics {
             for part in &topic.partitions {
                 let what = format_args!(
-                    "committing {}-{} for group {group}",
+                    "failed to commit the offset of {}-{} for group {group}",
                     topic.name, part.partition_index
                 );
                 check(what, part.error_code, None)?;

@@ -110,7 +110,7 @@ impl Endpoint {
         }
         let Some(settings) = &self.tls else { return Ok(with_system_trust(builder)) };
         let tls = tls::config(settings)
-            .map_err(|error| format!("the TLS settings for the identity provider: {error}"))?;
+            .map_err(|error| format!("invalid TLS settings for the identity provider: {error}"))?;
         Ok(https::agent(builder.build(), tls))
     }
 }

@@ -60,7 +60,7 @@ impl User {
             return Self::of_cache(module.option("ticketCache"), service.or(own), tickets);
         }
         let principal =
-            module.option("principal").ok_or("the login module has no option principal")?;
+            module.option("principal").ok_or("the login module requires the option principal")?;
         Ok(Self::of_keytab(module.option("keyTab"), principal, service.or(own), tickets))
     }
 
@@ -91,7 +91,8 @@ impl User {
             Some((_, Some(("FILE", path)))) => path.into(),
             Some((name, _)) => {
                 return Err(format!(
-                    "the tickets are in {name}: only files can be read; run kinit -c FILE"
+                    "unsupported credential cache {name}: only file caches can be read; run kinit \
+                     -c FILE"
                 ));
             }
             None => {
@@ -108,7 +109,7 @@ impl User {
     pub fn name(&self) -> &str {
         match &self.source {
             Source::Keytab { principal, .. } => principal,
-            Source::Cache(_) => "the user of kinit",
+            Source::Cache(_) => "the ticket cache's principal",
         }
     }
 
@@ -132,10 +133,11 @@ impl User {
                 Box::new(read(path, Keytab::parse)?),
                 Principal::parse(principal, &default),
             ),
-            Source::Cache(path) => Granting::Cache(
-                read(path, Cache::parse)
-                    .map_err(|error| format!("{error}: run kinit, or log in with a keytab"))?,
-            ),
+            Source::Cache(path) => {
+                Granting::Cache(read(path, Cache::parse).map_err(|error| {
+                    format!("{error}; run kinit, or authenticate with a keytab")
+                })?)
+            }
         };
         let client = granting.client().clone();
         let realm = realms.of_host(host).unwrap_or(&client.realm);
@@ -219,8 +221,8 @@ async fn ask(realms: &Realms, ask: Ask) -> Result<Ticket, String> {
             Err(error) => failure = Some(error.to_string()),
         }
     }
-    let why = failure.unwrap_or_else(|| "krb5.conf names none".to_owned());
-    Err(format!("no KDC of {} answers: {why}", ask.realm))
+    let why = failure.unwrap_or_else(|| "krb5.conf lists no KDC for this realm".to_owned());
+    Err(format!("failed to reach a KDC of {}: {why}", ask.realm))
 }
 
 fn read<T>(path: &Path, parse: fn(&[u8]) -> Result<T, KerberosError>) -> Result<T, String> {

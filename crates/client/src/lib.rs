@@ -115,7 +115,7 @@ impl Target {
         let parts = list.split(',').map(str::trim).filter(|part| !part.is_empty());
         let brokers: Vec<Address> = parts.map(str::parse).collect::<Result<_, _>>()?;
         if brokers.is_empty() {
-            return Err("no broker is named: HOST:PORT is expected".to_owned());
+            return Err("no bootstrap server given: expected HOST:PORT".to_owned());
         }
         Ok(Self { brokers, timeout, access: Arc::default(), are_controllers: false })
     }
@@ -185,8 +185,8 @@ impl Cluster {
         }
         let list = target.list();
         Err(Failure::Unreachable(format!(
-            "cannot reach {list}: {}. Is the broker running, and is this its address? \
-             `ottla doctor -b {}` looks into it",
+            "failed to connect to {list}: {}; check that the broker is running at this address, \
+             or run `ottla doctor -b {}`",
             problems.join("; "),
             text::shell_word(&list)
         )))
@@ -240,8 +240,8 @@ impl Cluster {
         };
         self.connection(&address).await.map_err(|failure| match failure {
             Failure::Unreachable(why) => Failure::Unreachable(format!(
-                "broker {id} advertises {address}, and that cannot be reached: {why}. \
-                 `ottla doctor` looks into it"
+                "failed to connect to broker {id} at its advertised address {address}: {why}; run \
+                 `ottla doctor` to diagnose"
             )),
             other => other,
         })
@@ -250,7 +250,10 @@ impl Cluster {
     /// The failure for a broker id that the cluster does not have.
     pub fn no_broker(&self, id: i32) -> Failure {
         let known: Vec<_> = self.nodes.keys().map(ToString::to_string).collect();
-        Failure::NotFound(format!("there is no broker {id}; there are {}", known.join(", ")))
+        Failure::NotFound(format!(
+            "broker {id} does not exist; known brokers: {}",
+            known.join(", ")
+        ))
     }
 
     /// Asks any broker.
@@ -454,7 +457,11 @@ impl Cluster {
         loop {
             let answer = self.any_max(&request, FIND_COORDINATOR_MAX).await?;
             let message = answer.error_message.as_deref();
-            match check(format_args!("the coordinator of {key}"), answer.error_code, message) {
+            match check(
+                format_args!("failed to find the coordinator of {key}"),
+                answer.error_code,
+                message,
+            ) {
                 Ok(()) => return Ok(self.remember((kind, key.to_owned()), &answer)),
                 Err(failure) if is_passing(&failure) && Instant::now() < deadline => {
                     tokio::time::sleep(RETRY_PAUSE).await;
@@ -515,7 +522,9 @@ fn node_address(
 
 /// The failure for a topic that is not there.
 pub fn no_topic(name: &str) -> Failure {
-    Failure::NotFound(format!("there is no topic {name}; `ottla topic list` shows what there is"))
+    Failure::NotFound(format!(
+        "topic {name} does not exist; run `ottla topic list` to see the topics"
+    ))
 }
 
 /// Whether asking again may help.
@@ -581,7 +590,8 @@ fn base64(bytes: impl AsRef<[u8]>) -> String {
 /// Random text that nobody can guess.
 pub(crate) fn random_text() -> Result<String, String> {
     let chance: Result<rand::Random<[u8; 24]>, _> = rand::generate(&rand::SystemRandom::new());
-    let chance = chance.map_err(|_| "the system gives no random numbers".to_owned())?;
+    let chance =
+        chance.map_err(|_| "failed to get random bytes from the operating system".to_owned())?;
     Ok(chance.expose().iter().map(|byte| format!("{byte:02x}")).collect())
 }
 

@@ -24,7 +24,9 @@ pub(super) async fn log_in(
     let refused = |error: LoginError| {
         let (who, mechanism) = (login.who(), login.mechanism);
         login.refused();
-        Failure::Access(format!("{address}, log-in of {who} with {mechanism}: {error}"))
+        Failure::Access(format!(
+            "failed to authenticate to {address} as {who} with {mechanism}: {error}"
+        ))
     };
     let nonce = random_text().map_err(Failure::Failed)?;
     let begun = Instant::now();
@@ -61,9 +63,9 @@ pub(super) async fn missing(address: &Address, target: &Target) -> Option<Failur
     let protocol = if target.access.has_tls() { "SASL_SSL" } else { "SASL_PLAINTEXT" };
     let names: Vec<_> = answer.mechanisms.iter().map(|name| &**name).collect();
     Some(Failure::Access(format!(
-        "{address} wants a log-in, with one of {}: set security.protocol={protocol}, sasl.mechanism, \
-         sasl.username and sasl.password in a file, and name it with --client-config (Kafka's tools: \
-         --command-config)",
+        "{address} requires SASL authentication with one of {}; set security.protocol={protocol}, \
+         sasl.mechanism, sasl.username and sasl.password in a file and pass it with \
+         --client-config (Kafka's tools: --command-config)",
         names.join(", ")
     )))
 }
@@ -76,7 +78,7 @@ pub(super) async fn in_the_clear(address: &Address, target: &Target) -> Option<F
     }
     Connection::open(address, target.timeout, &Arc::default()).await.ok()?;
     Some(Failure::Access(format!(
-        "{address} does not speak TLS: security.protocol=PLAINTEXT, or SASL_PLAINTEXT with a log-in, is what \
-         fits, and nothing is secret on the way then"
+        "{address} does not use TLS; to connect without encryption, set \
+         security.protocol=PLAINTEXT, or SASL_PLAINTEXT for SASL authentication"
     )))
 }

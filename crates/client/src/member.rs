@@ -106,7 +106,7 @@ impl Member {
         if self.again(joined.error_code, &joined.member_id) {
             return Ok(false);
         }
-        check(format_args!("joining group {}", self.group), joined.error_code, None)?;
+        check(format_args!("failed to join group {}", self.group), joined.error_code, None)?;
         self.id = joined.member_id.clone();
         self.generation = joined.generation_id;
         let assignments = if joined.leader == joined.member_id {
@@ -125,7 +125,7 @@ impl Member {
         if self.again(synced.error_code, &ByteString::new()) {
             return Ok(false);
         }
-        check(format_args!("joining group {}", self.group), synced.error_code, None)?;
+        check(format_args!("failed to join group {}", self.group), synced.error_code, None)?;
         self.assignment = read_assignment(&synced.assignment)?;
         self.heartbeat = Instant::now();
         Ok(true)
@@ -215,7 +215,7 @@ impl Member {
         if self.again(code, &ByteString::new()) {
             return Ok(true);
         }
-        check(format_args!("staying in group {}", self.group), code, None).map(|()| false)
+        check(format_args!("heartbeat to group {} failed", self.group), code, None).map(|()| false)
     }
 
     /// Leaves, so that the others need not wait for the session to end.
@@ -246,7 +246,7 @@ impl Member {
                 Some(Connection::open(&address, REBALANCE, &cluster.target.access).await?);
         }
         let Some(connection) = &mut self.connection else {
-            return Err(Failure::Unreachable("no connection to the group's coordinator".into()));
+            return Err(Failure::Unreachable("no connection to the group coordinator".into()));
         };
         let answer = connection.call(request, max).await;
         if answer.is_err() {
@@ -270,7 +270,7 @@ fn blob<M: Message>(message: &M) -> Outcome<Bytes> {
 /// Reads a blob of any version: later ones only append fields.
 pub fn read_blob<M: Message>(bytes: &Bytes) -> Outcome<M> {
     let wrong = |why: &dyn std::fmt::Display| {
-        Failure::Failed(format!("a member's {} cannot be read: {why}", M::NAME))
+        Failure::Failed(format!("failed to decode a member's {}: {why}", M::NAME))
     };
     let Some((version, _)) = bytes.split_first_chunk() else {
         return Err(wrong(&"it is empty"));

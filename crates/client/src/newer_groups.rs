@@ -83,12 +83,12 @@ impl Cluster {
         };
         let place = (Coordinator::Group, group);
         let answer = self.coordinated(place, &request, i16::MAX, |a| a.error_code).await?;
-        let what = format_args!("moving share group {group}");
+        let what = format_args!("failed to reset the offsets of share group {group}");
         check(what, answer.error_code, answer.error_message.as_deref())?;
         for topic in &answer.responses {
             for part in &topic.partitions {
                 let what = format_args!(
-                    "moving share group {group} in {}-{}",
+                    "failed to reset the offset of share group {group} in {}-{}",
                     topic.topic_name, part.partition_index
                 );
                 check(what, part.error_code, part.error_message.as_deref())?;

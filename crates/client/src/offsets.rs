@@ -66,7 +66,7 @@ impl Cluster {
             let part = parts.iter().find(|part| part.partition_index == wanted.partition);
             let Some(part) = part else {
                 return Err(Failure::NotFound(format!(
-                    "topic {} has no partition {}; it has {}",
+                    "topic {} has no partition {}; its partition count is {}",
                     wanted.topic,
                     wanted.partition,
                     parts.len()
@@ -88,7 +88,7 @@ impl Cluster {
         match refused.into_iter().next() {
             None => Ok(found),
             Some((partition, code)) => {
-                let what = format!("the offset of {partition}");
+                let what = format!("failed to list the offsets of {partition}");
                 Err(Failure::Refused(Refusal { what, code, message: None }))
             }
         }

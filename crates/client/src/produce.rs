@@ -147,7 +147,9 @@ impl Producer {
         if let Some(named) = named {
             let there = usize::try_from(named).is_ok_and(|index| index < count);
             return there.then_some(named).ok_or_else(|| {
-                Failure::NotFound(format!("topic {topic} has no partition {named}; it has {count}"))
+                Failure::NotFound(format!(
+                    "topic {topic} has no partition {named}; its partition count is {count}"
+                ))
             });
         }
         let index = match key {
@@ -286,6 +288,6 @@ fn acknowledged(partition: &TopicPartition, part: &PartitionProduceResponse) -> 
     let record = part.record_errors.first();
     let detail = record.and_then(|error| error.batch_index_error_message.as_deref());
     let message = part.error_message.as_deref().or(detail).map(str::to_owned);
-    let what = format!("producing to {partition}");
+    let what = format!("failed to produce to {partition}");
     Err(Failure::Refused(Refusal { what, code: part.error_code, message }))
 }

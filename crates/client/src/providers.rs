@@ -17,7 +17,7 @@ impl Host for LocalHost {
         let mut bytes = Vec::new();
         let read = std::fs::File::open(path)
             .and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes))
-            .map_err(|error| format!("cannot read {}: {error}", path.display()))?;
+            .map_err(|error| format!("failed to read {}: {error}", path.display()))?;
         if read as u64 > FILE_BYTES_MAX {
             return Err(format!("{} is larger than {FILE_BYTES_MAX} bytes", path.display()));
         }
@@ -25,7 +25,7 @@ impl Host for LocalHost {
     }
 
     fn real_path(&self, path: &Path) -> Result<PathBuf, String> {
-        path.canonicalize().map_err(|error| format!("cannot read {}: {error}", path.display()))
+        path.canonicalize().map_err(|error| format!("failed to read {}: {error}", path.display()))
     }
 
     fn variable(&self, name: &str) -> Option<String> {

@@ -91,7 +91,7 @@ pub async fn alter(
     };
     let answer = cluster.controller(&request, i16::MAX).await?;
     for entry in &answer.entries {
-        check("the quotas", entry.error_code, entry.error_message.as_deref())?;
+        check("client quotas", entry.error_code, entry.error_message.as_deref())?;
     }
     Ok(())
 }

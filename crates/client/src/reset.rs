@@ -60,7 +60,8 @@ impl FromStr for To {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let (kind, value) = text.split_once([':', '=']).unwrap_or((text, ""));
-        let number = || value.parse().map_err(|_| format!("{kind}:N with a number is expected"));
+        let number =
+            || value.parse().map_err(|_| format!("expected {kind}:N, where N is a number"));
         match (kind, value) {
             ("earliest", "") => Ok(Self::Earliest),
             ("latest", "") => Ok(Self::Latest),
@@ -70,8 +71,8 @@ impl FromStr for To {
             ("datetime", _) => parse_time(value).map(Self::Time),
             ("duration", _) => parse_duration(value).map(Self::Duration),
             ("file", path) if !path.is_empty() => Ok(Self::File(path.into())),
-            _ => Err("earliest, latest, current, offset:N, shift:N, datetime:TIME, \
-                      duration:LENGTH or file:PATH is expected"
+            _ => Err("expected earliest, latest, current, offset:N, shift:N, datetime:TIME, \
+                      duration:LENGTH or file:PATH"
                 .to_owned()),
         }
     }
@@ -101,8 +102,9 @@ impl FromStr for Scope {
             return Ok(Self { topic: text.to_owned(), partitions: Vec::new() });
         };
         let partitions: Result<_, _> = list.split(',').map(|part| part.trim().parse()).collect();
-        let partitions = partitions
-            .map_err(|_| format!("{text}: TOPIC or TOPIC:0,1 with partitions is expected"))?;
+        let partitions = partitions.map_err(|_| {
+            format!("invalid topic {text}: expected TOPIC, or TOPIC:0,1 with partitions")
+        })?;
         Ok(Self { topic: topic.to_owned(), partitions })
     }
 }
@@ -111,8 +113,8 @@ impl Move {
     /// Why it is not where it was asked for.
     pub fn note(&self) -> Option<String> {
         match (self.outside, self.nothing_since) {
-            (Some(asked), _) => Some(format!("{asked} is not there")),
-            (None, true) => Some("no record since then".to_owned()),
+            (Some(asked), _) => Some(format!("offset {asked} is out of range")),
+            (None, true) => Some("no records since that time".to_owned()),
             (None, false) => None,
         }
     }
@@ -201,7 +203,7 @@ pub async fn plan(
 }
 
 fn nothing_to_shift(group: &str, partition: &TopicPartition) -> Failure {
-    Failure::Failed(format!("group {group} has committed nothing in {partition} to shift from"))
+    Failure::Failed(format!("group {group} has no committed offset in {partition} to shift from"))
 }
 
 #[cfg(test)]

@@ -45,14 +45,18 @@ pub fn show_duration(millis: i64) -> String {
 /// seconds, fractions, and `Z` or an offset; UTC without).
 pub fn parse_time(text: &str) -> Result<i64, String> {
     let wrong = || {
-        format!("{text} is no time: 2026-01-31T12:00:00Z, or milliseconds since 1970, is expected")
+        format!(
+            "invalid time {text}: expected a time such as 2026-01-31T12:00:00Z, or milliseconds \
+             since 1970"
+        )
     };
     if let Some(millis) = number(text) {
         // 20260131 is a date without its hyphens, and 1769860800 are seconds.
         return match text.len() {
-            2..=11 => {
-                Err(format!("{text} is no time in milliseconds: 2026-01-31T12:00:00Z is safer"))
-            }
+            2..=11 => Err(format!(
+                "{text} is not a plausible time in milliseconds; use the form \
+                 2026-01-31T12:00:00Z"
+            )),
             _ => Ok(millis),
         };
     }
@@ -122,7 +126,7 @@ pub fn parse_iso_duration(text: &str) -> Result<i64, String> {
         let letters = text.trim_start_matches(['-', '+', 'P', 'p']);
         let date = letters.split(['T', 't']).next().unwrap_or_default();
         let hint = if date.contains(['M', 'm', 'Y', 'y']) { months } else { "" };
-        format!("{text} is no duration: P7D, PT1H30M or PT0.5S is expected{hint}")
+        format!("invalid duration {text}: expected a duration such as P7D, PT1H30M or PT0.5S{hint}")
     })
 }
 
@@ -157,7 +161,9 @@ pub fn parse_duration(text: &str) -> Result<i64, String> {
     if text.starts_with(['P', 'p', '-', '+']) {
         return parse_iso_duration(text);
     }
-    let wrong = || format!("{text} is no duration: PT1H30M, 1h30m, 7d or 90s is expected");
+    let wrong = || {
+        format!("invalid duration {text}: expected a duration such as PT1H30M, 1h30m, 7d or 90s")
+    };
     let mut rest = text;
     let mut total: i64 = 0;
     while !rest.is_empty() {

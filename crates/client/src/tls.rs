@@ -27,8 +27,9 @@ pub(super) fn config(settings: &Properties) -> Result<Arc<ClientConfig>, String>
     let verifies = settings.first(&["enable.ssl.certificate.verification"]);
     if verifies.is_some_and(|text| text.eq_ignore_ascii_case("false")) {
         return Err(
-            "enable.ssl.certificate.verification=false: whoever is in between could read the \
-                    password; name the authority of the server's certificate in ssl.ca.location"
+            "enable.ssl.certificate.verification=false is not supported: a man in the middle \
+             could read the password; set ssl.ca.location to the CA certificate that signed the \
+             server's certificate"
                 .to_owned(),
         );
     }
@@ -44,7 +45,7 @@ pub(super) fn config(settings: &Properties) -> Result<Arc<ClientConfig>, String>
 }
 
 fn read(path: &str) -> Result<Vec<u8>, String> {
-    std::fs::read(path).map_err(|error| format!("{path}: {error}"))
+    std::fs::read(path).map_err(|error| format!("failed to read {path}: {error}"))
 }
 
 /// The file of the authorities that this system trusts.
@@ -81,56 +82,61 @@ pub fn problem(error: &io::Error) -> Option<String> {
     Some(match error {
         Error::InvalidCertificate(why) => match why {
             CertificateError::UnknownIssuer => {
-                "its certificate is signed by an authority that the client does not trust: name that \
-                 authority's certificate in ssl.truststore.location (librdkafka: ssl.ca.location)"
+                "the server certificate is signed by a CA that the client does not trust; set \
+                 ssl.truststore.location (librdkafka: ssl.ca.location) to that CA's certificate"
                     .to_owned()
             }
             CertificateError::Expired | CertificateError::ExpiredContext { .. } => {
-                "its certificate has expired: renew it, or set the clock of this machine".to_owned()
+                "the server certificate has expired; renew it, or correct this machine's clock"
+                    .to_owned()
             }
             CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. } => {
-                "its certificate is not valid yet: the clock of this machine is behind, or the other's \
-                 ahead"
+                "the server certificate is not valid yet; this machine's clock is behind, or the \
+                 server's is ahead"
                     .to_owned()
             }
             CertificateError::NotValidForName => {
-                "its certificate is for other names: reach it by one of them".to_owned()
+                "the server certificate does not match the host name; connect with a name that it \
+                 lists"
+                    .to_owned()
             }
             CertificateError::NotValidForNameContext { expected, presented }
                 if presented.is_empty() =>
             {
                 format!(
-                    "its certificate is not for {}: it has no subject alternative name, so reissue \
-                     it with one",
+                    "the server certificate is not valid for {}: it has no subject alternative \
+                     name; reissue it with one",
                     expected.to_str()
                 )
             }
             CertificateError::NotValidForNameContext { expected, presented } => format!(
-                "its certificate is not for {}, but for {}: reach it by such a name, or give it a \
-                 certificate with this one",
+                "the server certificate is not valid for {}, only for {}; connect with one of \
+                 those names, or reissue it with this one",
                 expected.to_str(),
                 presented.iter().map(|name| bare(name)).collect::<Vec<_>>().join(", ")
             ),
-            CertificateError::Other(reason) => format!("its certificate is not accepted: {reason}"),
-            other => format!("its certificate is not accepted: {other}"),
+            CertificateError::Other(reason) => format!("invalid server certificate: {reason}"),
+            other => format!("invalid server certificate: {other}"),
         },
         Error::AlertReceived(AlertDescription::CertificateRequired) => {
-            "it wants a certificate of the client: set ssl.keystore.location".to_owned()
+            "the server requires a client certificate; set ssl.keystore.location".to_owned()
         }
         // What Java's servers say to a client without one.
         Error::AlertReceived(AlertDescription::BadCertificate) => {
-            "it wants a certificate of the client, or another one: set ssl.keystore.location".to_owned()
+            "the server requires a client certificate, or rejected this one; set \
+             ssl.keystore.location"
+                .to_owned()
         }
         Error::AlertReceived(
             alert @ (AlertDescription::CertificateUnknown | AlertDescription::UnknownCA),
-        ) => format!("it does not trust the client's certificate ({alert:?})"),
-        Error::AlertReceived(alert) => format!("it ends the TLS handshake: {alert:?}"),
+        ) => format!("the server does not trust the client certificate ({alert:?})"),
+        Error::AlertReceived(alert) => format!("the server aborted the TLS handshake: {alert:?}"),
         Error::InvalidMessage(_) => {
-            "it does not speak TLS: security.protocol=PLAINTEXT, or SASL_PLAINTEXT with a log-in, is \
-             what fits, in the clear"
+            "the server does not use TLS; to connect without encryption, set \
+             security.protocol=PLAINTEXT, or SASL_PLAINTEXT for SASL authentication"
                 .to_owned()
         }
-        other => format!("no TLS connection: {other}"),
+        other => format!("TLS connection failed: {other}"),
     })
 }
 

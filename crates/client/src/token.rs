@@ -75,7 +75,7 @@ impl Provider {
     /// The identity of the client, for messages.
     pub(super) fn client(&self) -> &str {
         match &self.0 {
-            Source::File(_) => "the bearer of the token",
+            Source::File(_) => "the token's principal",
             Source::Endpoint(grant) => &grant.id,
         }
     }
@@ -224,7 +224,10 @@ impl Grant {
             let why =
                 text("error_description").or_else(|| text("error")).unwrap_or("no reason given");
             let why: String = why.chars().filter(|c| !c.is_control()).take(300).collect();
-            return Err(format!("the provider issues no token to {}: {why} ({status})", self.id));
+            return Err(format!(
+                "the identity provider did not issue a token to {}: {why} ({status})",
+                self.id
+            ));
         };
         // Some providers send the number as a string, and some omit it.
         let stated =
@@ -244,10 +247,10 @@ fn time_left(token: &str) -> Option<Duration> {
 
 fn read_token(path: &str) -> Result<Secret, String> {
     match std::fs::read_to_string(path) {
-        Ok(text) if text.trim().is_empty() => Err("it is empty".to_owned()),
+        Ok(text) if text.trim().is_empty() => Err("the file is empty".to_owned()),
         text => text.map(|text| text.trim().into()).map_err(|error| error.to_string()),
     }
-    .map_err(|why| format!("the token in {path}: {why}"))
+    .map_err(|why| format!("failed to read the token from {path}: {why}"))
 }
 
 #[cfg(test)]
@@ -299,7 +302,7 @@ mod tests {
         assert!(request.contains(&basic) && request.contains("scope=a+b"), "{request}");
         let (refused, _) = fetched(r#"401 {"error":"invalid_client"}"#, "");
         let refused = refused.unwrap_err();
-        assert!(refused.contains("no token to me: invalid_client (401"), "{refused}");
+        assert!(refused.contains("not issue a token to me: invalid_client (401"), "{refused}");
         assert!(Provider::new("http://h/", &Properties::default(), None).is_err());
     }
 

@@ -47,14 +47,18 @@ pub async fn list_all(
         let deadline = cluster.deadline();
         let answer = crate::until(deadline, async || {
             let answer = cluster.broker(id, &request, i16::MAX).await?;
-            check(format_args!("ListTransactions at broker {id}"), answer.error_code, None)?;
+            check(
+                format_args!("failed to list the transactions of broker {id}"),
+                answer.error_code,
+                None,
+            )?;
             Ok(answer)
         });
         let answer = answer.await?;
         if let (Some(state), false) = (&state, answer.unknown_state_filters.is_empty()) {
             return Err(Failure::Usage(format!(
-                "{state} is no state of a transaction: Empty, Ongoing, PrepareCommit, \
-                 PrepareAbort, CompleteCommit, CompleteAbort are"
+                "unknown transaction state {state}: expected Empty, Ongoing, PrepareCommit, \
+                 PrepareAbort, CompleteCommit or CompleteAbort"
             )));
         }
         all.extend(answer.transaction_states.into_iter().map(|found| (id, found)));
@@ -73,7 +77,8 @@ pub async fn describe_one(cluster: &mut Cluster, id: &str) -> Outcome<Transactio
     };
     let answer = cluster.coordinated(place, &request, i16::MAX, code).await?;
     let found = answer.transaction_states.into_iter().next();
-    let found = found.ok_or_else(|| Failure::NotFound(format!("no transactional id {id}")))?;
+    let found =
+        found.ok_or_else(|| Failure::NotFound(format!("transactional id {id} does not exist")))?;
     check(format_args!("transactional id {id}"), found.error_code, None)?;
     Ok(found)
 }
@@ -106,7 +111,11 @@ pub async fn find(
             for part in topic.partitions {
                 let partition = TopicPartition::new(&*topic.name, part.partition_index);
                 let message = part.error_message.as_deref();
-                check(format_args!("producers of {partition}"), part.error_code, message)?;
+                check(
+                    format_args!("failed to describe the producers of {partition}"),
+                    part.error_code,
+                    message,
+                )?;
                 for producer in part.active_producers {
                     if open && producer.current_txn_start_offset < 0 {
                         continue;
@@ -169,8 +178,9 @@ pub fn hangs(found: &Found) -> bool {
 /// Writes the marker that the coordinator did not.
 pub async fn write_abort(cluster: &mut Cluster, found: &Found) -> Outcome {
     let (partition, producer) = (&found.partition, &found.producer);
-    let epoch = i16::try_from(producer.producer_epoch)
-        .map_err(|_| Failure::Failed(format!("epoch {} is none", producer.producer_epoch)))?;
+    let epoch = i16::try_from(producer.producer_epoch).map_err(|_| {
+        Failure::Failed(format!("invalid producer epoch {}", producer.producer_epoch))
+    })?;
     let request = WriteTxnMarkersRequest {
         markers: vec![WritableTxnMarker {
             producer_id: producer.producer_id,
@@ -191,7 +201,11 @@ pub async fn write_abort(cluster: &mut Cluster, found: &Found) -> Outcome {
         let answer = cluster.broker(leader, &request, i16::MAX).await?;
         for marker in &answer.markers {
             for part in marker.topics.iter().flat_map(|topic| &topic.partitions) {
-                check(format_args!("aborting in {partition}"), part.error_code, None)?;
+                check(
+                    format_args!("failed to abort the transaction in {partition}"),
+                    part.error_code,
+                    None,
+                )?;
             }
         }
     }
