@@ -226,8 +226,8 @@ fn denials_are_logged_as_such_and_hidden_names_stay_hidden() {
     assert_eq!(status(&node.post(RECORDS, &root, &json!({"value": "x"}))), 200);
     let log = node.log();
     assert!(log.contains("User:alice at 127.0.0.1 is not allowed to write a record"), "{log}");
-    assert!(log.contains("User:root at 127.0.0.1 writes a record"), "{log}");
-    assert!(!log.contains("User:alice at 127.0.0.1 writes"), "{log}");
+    assert!(log.contains("User:root at 127.0.0.1 wrote a record"), "{log}");
+    assert!(!log.contains("User:alice at 127.0.0.1 wrote"), "{log}");
 
     for page in ["/readyz", "/troubles"] {
         for (session, has_details) in [("", false), (&*alice, false), (&*root, true)] {

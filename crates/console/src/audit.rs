@@ -53,9 +53,11 @@ pub(crate) fn session(broker: &Broker, person: &Person, event: SessionEvent) {
     }
     let who = Who(person);
     match event {
-        SessionEvent::LoggedIn => tracing::info!("{who} logs in at the console"),
+        SessionEvent::LoggedIn => tracing::info!("{who} logged in to the console"),
         // Anybody can cause these. A wrong password is also a trouble, which is logged once.
-        SessionEvent::Rejected(why) => tracing::debug!("the console rejects {who}: {why}"),
+        SessionEvent::Rejected(why) => {
+            tracing::debug!("console authentication failed for {who}: {why}");
+        }
         SessionEvent::Ended(why) => tracing::info!("the console session of {who} ended: {why}"),
     }
 }
@@ -64,22 +66,22 @@ pub(crate) fn session(broker: &Broker, person: &Person, event: SessionEvent) {
 pub(crate) fn action(broker: &Broker, person: &Person, action: Action<'_>, outcome: Outcome<'_>) {
     broker.env().audit(&audit_event(person, action, outcome));
     let who = Who(person);
-    let (verb, object) = match action {
-        Action::Produce { topic } => ("write", format!("a record to topic {topic:?}")),
+    let (verb, done, object) = match action {
+        Action::Produce { topic } => ("write", "wrote", format!("a record to topic {topic:?}")),
         Action::ResetOffsets { group, to } => {
-            ("move", format!("group {group:?} to {}", escape(to)))
+            ("reset", "reset", format!("the offsets of group {group:?} to {}", escape(to)))
         }
     };
     match outcome {
-        Outcome::Succeeded => tracing::info!("{who} {verb}s {object}, at the console"),
+        Outcome::Succeeded => tracing::info!("{who} {done} {object} from the console"),
         Outcome::Denied(why) => {
             tracing::info!(
-                "{who} is not allowed to {verb} {object}, at the console: {}",
+                "{who} is not allowed to {verb} {object} from the console: {}",
                 escape(why)
             );
         }
         Outcome::Failed(why) => {
-            tracing::info!("{who} failed to {verb} {object}, at the console: {}", escape(why));
+            tracing::info!("{who} failed to {verb} {object} from the console: {}", escape(why));
         }
     }
 }

@@ -258,7 +258,7 @@ impl Cluster {
                         Err(Silence::Other)
                     }
                     Ok(Err(error)) => Err(Silence::NoAnswer(error.to_string())),
-                    Err(_) => Err(Silence::NoAnswer("this node is stopping".to_owned())),
+                    Err(_) => Err(Silence::NoAnswer("this node is shutting down".to_owned())),
                 },
             }
         }

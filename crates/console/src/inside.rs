@@ -174,7 +174,7 @@ fn flatten(response: Response) -> Outcome<Bytes> {
             Part::Slice(slice) => {
                 let read = slice.read().map_err(|error| Failure::Failed(error.to_string()))?;
                 if !slice.is_intact() {
-                    let why = "the records were cut off while they were read: look again";
+                    let why = "the log was truncated during the read; try again";
                     return Err(Failure::Failed(why.to_owned()));
                 }
                 bytes.extend_from_slice(&read);
@@ -203,13 +203,17 @@ impl Other {
             match answer.await.unwrap_or_else(|_| Err(CallError::NoAnswer(gone(node)))) {
                 Ok(answer) => return unwrap(answer),
                 Err(CallError::Disconnected(_)) => strangers.add(broker, node),
-                Err(error) => return Err(Failure::Unreachable(format!("node {node}: {error}"))),
+                Err(error) => {
+                    return Err(Failure::Unreachable(format!(
+                        "failed to query node {node}: {error}"
+                    )));
+                }
             }
         }
         if !may_borrow {
             return Err(Failure::Access(format!(
-                "node {node} runs Apache Kafka, or another release: its access rules are not known here, and \
-                 only administrators may ask it through this page"
+                "node {node} runs Apache Kafka or another Ottla release: the console cannot check \
+                 its ACLs, so only administrators may query it"
             )));
         }
         let (sender, answer) = oneshot::channel();
@@ -220,12 +224,13 @@ impl Other {
             let _ = sender.send(answer);
         });
         let answer = answer.await.unwrap_or_else(|_| Err(CallError::NoAnswer(gone(node))));
-        answer.map_err(|error| Failure::Unreachable(format!("node {node}: {error}")))
+        answer
+            .map_err(|error| Failure::Unreachable(format!("failed to query node {node}: {error}")))
     }
 }
 
 fn gone(node: BrokerId) -> String {
-    format!("node {node} does not answer")
+    format!("node {node} did not respond")
 }
 
 /// What is in the answer to an Envelope.
@@ -236,9 +241,13 @@ pub(crate) fn unwrap(answer: Bytes) -> Outcome<Bytes> {
     if envelope.error_code != 0 {
         let code =
             ErrorCode::from_code(envelope.error_code).unwrap_or(ErrorCode::UnknownServerError);
-        return Err(Failure::Failed(format!("another node refuses the question: {code}")));
+        return Err(Failure::Failed(format!(
+            "another node rejected the forwarded request: {code}"
+        )));
     }
-    envelope.response_data.ok_or_else(|| Failure::Failed("an empty answer".to_owned()))
+    envelope
+        .response_data
+        .ok_or_else(|| Failure::Failed("another node sent an empty response".to_owned()))
 }
 
 impl Carrier for Other {

@@ -123,7 +123,7 @@ async fn read_body(
     body: Body,
 ) -> Result<(Bytes, Option<OwnedSemaphorePermit>), Problem> {
     let too_large = || {
-        let sentence = format!("a request has at most {BODY_BYTES_MAX} bytes");
+        let sentence = format!("the request body exceeds the limit of {BODY_BYTES_MAX} bytes");
         Problem::new(StatusCode::PAYLOAD_TOO_LARGE, sentence)
     };
     let size = body.size_hint().upper();
@@ -135,8 +135,7 @@ async fn read_body(
         Ok((to_bytes(body, BODY_BYTES_MAX).await.map_err(|_| too_large())?, permit))
     };
     tokio::time::timeout(BODY_TIME, read).await.unwrap_or_else(|_| {
-        let sentence =
-            format!("the request's body did not arrive within {} s", BODY_TIME.as_secs());
+        let sentence = format!("the request body did not arrive within {} s", BODY_TIME.as_secs());
         Err(Problem::new(StatusCode::REQUEST_TIMEOUT, sentence))
     })
 }
@@ -163,9 +162,9 @@ async fn serve(
     let answer = match work.await {
         Ok(Ok(answer)) => answer,
         Ok(Err(_)) => {
-            Err(Problem::new(StatusCode::GATEWAY_TIMEOUT, "the cluster did not answer in time"))
+            Err(Problem::new(StatusCode::GATEWAY_TIMEOUT, "the cluster did not respond in time"))
         }
-        Err(_) => Err(Problem::new(StatusCode::INTERNAL_SERVER_ERROR, "a defect in this program")),
+        Err(_) => Err(Problem::new(StatusCode::INTERNAL_SERVER_ERROR, "internal error")),
     };
     match answer {
         Ok(answer) => {

@@ -24,7 +24,7 @@ impl Problem {
     }
 
     pub(crate) fn not_there(what: &str) -> Self {
-        Self::new(StatusCode::NOT_FOUND, format!("{what} is not there"))
+        Self::new(StatusCode::NOT_FOUND, format!("{what} does not exist"))
     }
 
     pub(crate) fn denied(sentence: impl Into<String>) -> Self {

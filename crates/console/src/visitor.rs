@@ -112,14 +112,14 @@ impl Door {
         let host = text(headers, header::HOST.as_str()).unwrap_or_default();
         if !self.is_own_name(host) {
             return Err(Problem::denied(format!(
-                "this page is not called {host}: open it by an address, by localhost or by a name in \
-                 advertised.listeners, or add the name to ottla.admin.host.names"
+                "Host header {host} is not allowed; use an IP address, localhost or a host name \
+                 in advertised.listeners, or add the name to ottla.admin.host.names"
             )));
         }
         if head.method != Method::GET && !is_of_own_page(headers, host, &self.proxies) {
             return Err(Problem::denied(
-                "another site's page changes nothing here; behind a proxy, add the host and port of the \
-                 browser's address to ottla.admin.host.names",
+                "cross-origin request rejected; behind a proxy, add the host and port of the \
+                 browser's URL to ottla.admin.host.names",
             ));
         }
         let address = peer.ip().to_canonical();
@@ -153,8 +153,8 @@ impl Door {
     /// How somebody gets in.
     pub(crate) fn advice(&self) -> String {
         match self.token {
-            Some(_) => "open the link that the node wrote into its log when it started".to_owned(),
-            None => "log in with a user of the brokers".to_owned(),
+            Some(_) => "open the console link that the node logged at startup".to_owned(),
+            None => "log in with a SASL username and password".to_owned(),
         }
     }
 
@@ -167,8 +167,8 @@ impl Door {
     pub(crate) fn by_token(&self, address: IpAddr, token: &str) -> Result<String, Problem> {
         let person = person(self.broker.config().get(keys::OTTLA_ADMIN_TOKEN_PRINCIPAL), address);
         if self.token.as_deref().map(key) != Some(key(token)) {
-            let why =
-                "the token is not that of this start of the node: open the link of its latest one";
+            let why = "invalid token: it changes whenever the node starts; open the latest \
+                       link in the node's log";
             return Err(self.reject(&person, why));
         }
         Ok(self.open(Session::new(person, None, self.broker.env().monotonic(), None)))
@@ -202,9 +202,10 @@ impl Door {
         }
         let claimed: String = user.chars().take(USER_CHARS_MAX).collect();
         let why = match self.has_users() {
-            true => "the user or the password is wrong",
+            true => "invalid username or password",
             false => {
-                "no listener of this node accepts a password alone: use the link in the node's log"
+                "no listener of this node supports password-only authentication; use the link in \
+                 the node's log"
             }
         };
         Err(self.reject(&person(&ottla_security::principal::user(&claimed), address), why))
@@ -298,16 +299,17 @@ impl Visitor {
         let (kind, name) = (resource.kind(), resource.name());
         let who = &self.person.principal;
         Err(Problem::denied(format!(
-            "{who} may not {operation} the {kind} {name}: `ottla acl why` names the rule"
+            "{who} is not authorized to {operation} the {kind} {name}; run `ottla acl why` to see \
+             which ACL applies"
         )))
     }
 
     /// Adds to a denial how the node's token gets another principal.
     pub(crate) fn explain(&self, mut problem: Problem) -> Problem {
         if self.has_token && problem.status == StatusCode::FORBIDDEN {
-            problem
-                .sentence
-                .push_str(". ottla.admin.token.principal sets the principal of the node's link");
+            problem.sentence.push_str(
+                ". To change the principal of the login link, set ottla.admin.token.principal",
+            );
         }
         problem
     }

@@ -21,10 +21,10 @@ async function send(method, path, body) {
   try {
     answer = await fetch(`/api/v1/${path}`, { method, headers, body: JSON.stringify(body) });
   } catch {
-    throw new Refusal(0, "The node does not answer. Is it running?");
+    throw new Refusal(0, "Failed to reach the node; check that it is running.");
   }
   const told = await answer.json().catch(() => ({}));
-  if (!answer.ok) throw new Refusal(answer.status, told.error ?? `The node answers with ${answer.status}.`);
+  if (!answer.ok) throw new Refusal(answer.status, told.error ?? `Request failed with HTTP status ${answer.status}.`);
   return told;
 }
 

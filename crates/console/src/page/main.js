@@ -13,8 +13,8 @@ import { oneTopic, topics } from "./topics.js";
 const EVERY = 4000;
 
 /** The views that are always one step away; their numbers are keys. */
-const VIEWS = [["", "Overview"], ["topics", "Topics"], ["groups", "Groups"], ["nodes", "Nodes"], ["clients", "Clients"],
-  ["access", "Access"]];
+const VIEWS = [["", "Overview"], ["topics", "Topics"], ["groups", "Consumer groups"], ["nodes", "Nodes"],
+  ["clients", "Clients"], ["access", "Access control"]];
 
 const main = /** @type {HTMLElement} */ (document.querySelector("main"));
 const nav = document.querySelector("nav");
@@ -44,7 +44,7 @@ async function draw() {
   refresh = undefined;
   const path = location.hash.replace(/^#\/?/, "").split("?")[0].split("/").map(decodeURIComponent);
   fill(nav, VIEWS.map(([view, name], index) => h("a", {
-    href: `#/${view}`, "aria-current": view === path[0] && "page", title: `Key ${index + 1}`,
+    href: `#/${view}`, "aria-current": view === path[0] && "page", title: `Shortcut: ${index + 1}`,
   }, name)));
   const place = h("div");
   try {
@@ -61,7 +61,7 @@ async function draw() {
 }
 
 /** @param {unknown} error */
-const sentence = (error) => (error instanceof Refusal ? error.message : `A defect in this page: ${error}`);
+const sentence = (error) => (error instanceof Refusal ? error.message : `Internal error in the console: ${error}`);
 
 async function leave() {
   await remove("session");
@@ -83,7 +83,7 @@ function logIn(session) {
   };
   fill(main, h("h1", null, "Log in"), session.has_users
     ? h("form", { class: "bar", submit: enter },
-      h("label", null, "User", h("input", { name: "user", autocomplete: "username", required: true })),
+      h("label", null, "Username", h("input", { name: "user", autocomplete: "username", required: true })),
       h("label", null, "Password",
         h("input", { name: "password", type: "password", autocomplete: "current-password", required: true })),
       h("button", { class: "main" }, "Log in"))

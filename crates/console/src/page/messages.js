@@ -36,7 +36,7 @@ function indented(text) {
 
 /** What bytes show, as JSON, text or hexadecimal numbers. @param {any} data @param {string} form */
 function shown(data, form) {
-  if (data == null) return "none";
+  if (data == null) return "null";
   const raw = () => Uint8Array.from(atob(data.base64), (letter) => letter.charCodeAt(0));
   if (form === "hex") return hex(data.base64 == null ? new TextEncoder().encode(data.text) : raw());
   if (data.text == null) {
@@ -56,7 +56,7 @@ function shown(data, form) {
 }
 
 /** The start of a text in one line. @param {any} data */
-const line = (data) => (data == null ? "none" : plain((data.text ?? `${data.base64}`).slice(0, 300).replace(/\s+/g, " ")));
+const line = (data) => (data == null ? "null" : plain((data.text ?? `${data.base64}`).slice(0, 300).replace(/\s+/g, " ")));
 
 /** @param {any} record @param {string} form @param {string} topic */
 function one(record, form, topic) {
@@ -76,8 +76,8 @@ function one(record, form, topic) {
       { name: "Value", show: (row) => h("code", null, shown(row.value, "text")) },
     ], record.headers),
     record.headers_omitted > 0 && h("p", { class: "soft" }, `${record.headers_omitted} more headers are not shown.`),
-    h("p", { class: "soft" }, `${record.value?.schema == null ? "" : `Schema ${record.value.schema}, `}${bytes(size)}${isCut ? ", of which the start is shown" : ""}. `,
-      h("button", { title: copy, click: () => navigator.clipboard?.writeText(copy) }, "Copy the command that reads it"))),
+    h("p", { class: "soft" }, `${record.value?.schema == null ? "" : `Schema ${record.value.schema}, `}${bytes(size)}${isCut ? " (truncated)" : ""}. `,
+      h("button", { title: copy, click: () => navigator.clipboard?.writeText(copy) }, "Copy consume command"))),
   { once: true });
   return details;
 }
@@ -85,25 +85,25 @@ function one(record, form, topic) {
 /** @type {import("./main.js").View} */
 export async function messages(place, _session, topic) {
   const [list, said, bar] = [h("div", { class: "scroll" }), h("div"), h("progress", { max: 1, value: 0, hidden: true })];
-  const more = h("button", { type: "button", hidden: true }, "More");
+  const more = h("button", { type: "button", hidden: true }, "Load more");
   /** @type {any[]} */
   let records = [];
   let [next, turn, total] = ["", 0, 0];
   const choose = (/** @type {string} */ name, /** @type {[string, string][]} */ options) =>
     h("select", { name }, options.map(([value, text]) => h("option", { value }, text)));
   const form = h("form", { class: "bar", submit: (/** @type {Event} */ event) => { event.preventDefault(); void begin(); } },
-    h("label", null, "Show", choose("from", [["newest", "the newest"], ["start", "from the start"],
-      ["offset", "from an offset"], ["time", "from a time"], ["end", "new ones as they come"]])),
-    h("label", null, "Place", h("input", { name: "at", placeholder: "offset, or 2026-01-31 12:00", size: 20 })),
+    h("label", null, "Start from", choose("from", [["newest", "Newest"], ["start", "Oldest"],
+      ["offset", "Offset"], ["time", "Timestamp"], ["end", "Live tail"]])),
+    h("label", null, "Offset or timestamp", h("input", { name: "at", placeholder: "42 or 2026-01-31 12:00", size: 20 })),
     h("label", null, "Partition", h("input", { name: "partition", type: "number", min: 0, placeholder: "all" })),
-    h("label", null, "With", h("input", { name: "search", type: "search", autocomplete: "off" })),
-    h("label", null, "in", choose("in", [["everywhere", "everything"], ["key", "the key"], ["value", "the value"],
-      ["headers", "headers"]])),
-    h("label", null, "as", choose("form", [["json", "JSON"], ["text", "text"], ["hex", "hex"]])),
-    h("button", { class: "main" }, "Look"));
+    h("label", null, "Filter", h("input", { name: "search", type: "search", autocomplete: "off" })),
+    h("label", null, "Filter in", choose("in", [["everywhere", "All fields"], ["key", "Key"], ["value", "Value"],
+      ["headers", "Headers"]])),
+    h("label", null, "Format", choose("form", [["json", "JSON"], ["text", "Text"], ["hex", "Hex"]])),
+    h("button", { class: "main" }, "Search"));
 
   const wish = (/** @type {string} */ name) => String(new FormData(form).get(name) ?? "");
-  const draw = () => fill(list, records.length === 0 ? h("p", { class: "empty" }, "No records yet.")
+  const draw = () => fill(list, records.length === 0 ? h("p", { class: "empty" }, "No records found.")
     : records.map((record) => one(record, wish("form"), topic)));
 
   function place_() {
@@ -131,8 +131,8 @@ export async function messages(place, _session, topic) {
       bar.hidden = told.left === 0;
       bar.value = total / Math.max(1, total + told.left);
       more.hidden = isLive || told.left === 0 || wish("from") === "newest";
-      fill(said, h("p", { class: "soft" }, `${count(records.length)} shown, ${count(total)} looked at`
-        + (told.left > 0 ? `, ${count(told.left)} left` : "")));
+      fill(said, h("p", { class: "soft" }, `${count(records.length)} shown, ${count(total)} scanned`
+        + (told.left > 0 ? `, ${count(told.left)} remaining` : "")));
       draw();
       if (told.left === 0) return;
     } while (!isLive && wish("from") !== "newest" && records.length < want);

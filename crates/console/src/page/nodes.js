@@ -7,7 +7,7 @@ import { ago, bytes, count, listing, notice, rate, sign, span, table } from "./s
 /** @param {any} node */
 const state = (node) => {
   if (node.state === "up") return sign("good", node.is_ottla ? "up" : "up (Apache Kafka)");
-  return sign(node.state === "down" ? "bad" : "warn", node.state === "silent" ? "does not answer" : node.state);
+  return sign(node.state === "down" ? "bad" : "warn", node.state === "silent" ? "not responding" : node.state);
 };
 
 /** @param {any} node */
@@ -24,7 +24,7 @@ const disks = (node) => (node.directories ?? []).map((/** @type {any} */ directo
 export const nodeColumns = [
   { name: "Node", show: (row) => [`${row.id} `, row.is_controller && h("span", { class: "tag" }, "controller")] },
   { name: "State", show: state },
-  { name: "Leads", number: true, show: (row) => count(row.leads) },
+  { name: "Leader partitions", number: true, show: (row) => count(row.leads) },
   { name: "Requests", number: true, wide: true, show: (row) => rate(row.requests) },
   { name: "CPU", number: true, show: (row) => (row.cpu == null ? "–" : `${(100 * row.cpu).toFixed(1)} %`) },
   { name: "Memory", number: true, wide: true, show: (row) => bytes(row.process?.resident_bytes) },
@@ -35,17 +35,17 @@ export const nodeColumns = [
 export async function nodes(place) {
   const refresh = async () => {
     const { rows } = await get("nodes");
-    fill(place, h("h1", null, "Nodes"), table(nodeColumns, rows), h("h2", null, "Addresses"), table([
+    fill(place, h("h1", null, "Nodes"), table(nodeColumns, rows), h("h2", null, "Details"), table([
       { name: "Node", show: (row) => `${row.id}` },
-      { name: "Clients connect to", show: (row) => row.listeners.map((/** @type {any} */ one) =>
+      { name: "Advertised listeners", show: (row) => row.listeners.map((/** @type {any} */ one) =>
         h("div", null, h("code", null, `${one.host}:${one.port}`), ` ${one.name}`)) },
       { name: "Rack", show: (row) => row.rack ?? "–" },
       { name: "Connections", number: true, show: (row) => count(row.connections) },
       { name: "Version", wide: true, show: (row) => row.version ?? "–" },
-      { name: "Up for", number: true, wide: true,
+      { name: "Uptime", number: true, wide: true,
         show: (row) => (row.process?.started ? span(Date.now() - row.process.started) : "–") },
-      { name: "Certificates end in", wide: true, show: (row) => (row.certificates ?? []).map((/** @type {any} */ [name, end]) =>
-        h("div", null, `${name}: ${span(end - Date.now())}`)) },
+      { name: "Certificate expiry", wide: true, show: (row) => (row.certificates ?? []).map((/** @type {any} */ [name, end]) =>
+        h("div", null, `${name}: ${end > Date.now() ? `in ${span(end - Date.now())}` : "expired"}`)) },
     ], rows));
   };
   await refresh();
@@ -57,20 +57,20 @@ export async function clients(place) {
   place.append(h("h1", null, "Clients"));
   const refresh = listing(place, {
     load: (query) => get("clients", query),
-    search: "Client id, user, address or library",
+    search: "Search by client ID, user, address or library",
     sorted: "traffic",
-    empty: "Nobody is connected.",
+    empty: "No clients are connected.",
     above: (page) => page.silent.length > 0
-      && notice(`Not told by node ${page.silent.join(", ")}, which is down or runs another program.`),
+      && notice(`No client data from node ${page.silent.join(", ")}: it is down or does not run Ottla.`),
     columns: [
-      { name: "Client", sort: "client_id", show: (row) => [row.client_id || "–", h("div", { class: "soft" }, row.software)] },
+      { name: "Client ID", sort: "client_id", show: (row) => [row.client_id || "–", h("div", { class: "soft" }, row.software)] },
       { name: "Address", show: (row) => [row.address, h("div", { class: "soft" }, `node ${row.node}, ${row.listener}`)] },
       { name: "User", wide: true, show: (row) => row.user.replace(/^User:/, "") },
-      { name: "Sent, received", sort: "traffic", number: true, show: (row) => [bytes(row.received), h("div", null, bytes(row.sent))] },
+      { name: "Sent / received", sort: "traffic", number: true, show: (row) => [bytes(row.received), h("div", null, bytes(row.sent))] },
       { name: "Requests", sort: "requests", number: true, wide: true, show: (row) => count(row.requests) },
-      { name: "Last", sort: "last", number: true, show: (row) => ago(row.last) },
-      { name: "Refused", sort: "error", show: (row) => [
-        row.paused_ms > 0 && h("div", null, sign("warn", `waits ${span(row.paused_ms)} for its quota`)),
+      { name: "Last request", sort: "last", number: true, show: (row) => ago(row.last) },
+      { name: "Last error", sort: "error", show: (row) => [
+        row.paused_ms > 0 && h("div", null, sign("warn", `throttled for ${span(row.paused_ms)}`)),
         row.error && [row.error, h("span", { class: "soft" }, ` ${ago(row.error_at)}`)]] },
     ],
   });
@@ -81,16 +81,16 @@ export async function clients(place) {
 /** @type {import("./main.js").View} */
 export async function access(place) {
   const told = await get("access");
-  fill(place, h("h1", null, "Access"), h("h2", null, "Users"), table([
+  fill(place, h("h1", null, "Access control"), h("h2", null, "SCRAM users"), table([
     { name: "User", show: (row) => row.name },
-    { name: "Log-in", show: (row) => row.mechanisms.join(", ") },
-  ], told.users, { empty: "No user has a password in the cluster: “ottla user add NAME” makes one." }),
-  h("h2", null, "Rules"), told.has_rules
-    ? table([{ name: "Rule", show: (row) => h("code", null, row) }], told.rules,
-      { empty: "None: only super users may do anything. “ottla acl add” makes one." })
-    : notice("No access rules are in force: everybody may do everything."),
+    { name: "SASL mechanisms", show: (row) => row.mechanisms.join(", ") },
+  ], told.users, { empty: "No SCRAM users. Create one with “ottla user add NAME”." }),
+  h("h2", null, "ACLs"), told.has_rules
+    ? table([{ name: "ACL", show: (row) => h("code", null, row) }], told.rules,
+      { empty: "No ACLs: only super users have access. Create one with “ottla acl add”." })
+    : notice("Authorization is disabled: all operations are allowed."),
   h("h2", null, "Quotas"), table([
-    { name: "Of", show: (row) => row.of.map((/** @type {any} */ one) => `${one.kind} ${one.name ?? "(everybody else)"}`).join(", ") },
+    { name: "Entity", show: (row) => row.of.map((/** @type {any} */ one) => `${one.kind} ${one.name ?? "(default)"}`).join(", ") },
     { name: "Quota", show: (row) => row.values.map((/** @type {any} */ one) => h("div", null, `${one.key} = ${count(one.value)}`)) },
-  ], told.quotas, { empty: "Nobody has one: “ottla quota set” makes one." }));
+  ], told.quotas, { empty: "No quotas. Set one with “ottla quota set”." }));
 }

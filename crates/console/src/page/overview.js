@@ -8,9 +8,9 @@ import { ago, bytes, count, figures, link, rate, sign, table } from "./show.js";
 /** @param {any} told */
 function marks({ marks, may_see_nodes: maySee }) {
   if (!maySee) return null;
-  if (marks.length === 0) return h("ul", { class: "marks" }, h("li", null, sign("good", "Everything works.")));
+  if (marks.length === 0) return h("ul", { class: "marks" }, h("li", null, sign("good", "No health issues.")));
   return h("ul", { class: "marks", id: "marks" }, marks.map((/** @type {any} */ mark) =>
-    h("li", null, h("span", { class: `sign ${mark.grave ? "bad" : "warn"}`, title: mark.grave ? "grave" : "to watch" },
+    h("li", null, h("span", { class: `sign ${mark.grave ? "bad" : "warn"}`, title: mark.grave ? "Critical" : "Warning" },
       mark.grave ? "✕" : "▲"),
     h("span", null, mark.sentence, " ", h("span", { class: "soft" },
       mark.node != null && `Node ${mark.node}`, mark.since && `, ${ago(mark.since)}`)))));
@@ -33,20 +33,20 @@ export async function overview(place) {
     fill(place, h("h1", null, "Cluster ", h("small", null, told.cluster)),
       marks(told),
       figures([["Brokers", count(told.brokers)], ["Topics", count(told.topics)], ["Partitions", count(told.partitions)],
-        ["Groups", count(told.groups)], ["Records in", rate(traffic.records_in)], ["In", rate(traffic.bytes_in, bytes)],
-        ["Out", rate(traffic.bytes_out, bytes)]]),
+        ["Consumer groups", count(told.groups)], ["Records in", rate(traffic.records_in)],
+        ["Bytes in", rate(traffic.bytes_in, bytes)], ["Bytes out", rate(traffic.bytes_out, bytes)]]),
       h("div", { class: "columns" },
         h("section", null, h("h2", null, "Busiest topics"), table([
           { name: "Topic", show: (row) => [link(`topics/${part(row.name)}`, row.name), share(row, most)] },
           { name: "Records in", number: true, show: (row) => rate(row.records_in) },
-          { name: "In", number: true, show: (row) => rate(row.bytes_in, bytes) },
-          { name: "Out", number: true, show: (row) => rate(row.bytes_out, bytes) },
-        ], busiest, { empty: isFirst ? "Rates come with the next look." : "Nothing moves at the moment." })),
-        h("section", null, h("h2", null, "Groups that are behind"), table([
+          { name: "Bytes in", number: true, show: (row) => rate(row.bytes_in, bytes) },
+          { name: "Bytes out", number: true, show: (row) => rate(row.bytes_out, bytes) },
+        ], busiest, { empty: isFirst ? "Measuring…" : "No traffic." })),
+        h("section", null, h("h2", null, "Consumer lag"), table([
           { name: "Group", show: (row) => link(`groups/${part(row.id)}`, row.id) },
           { name: "State", show: (row) => row.state },
-          { name: "Records behind", number: true, show: (row) => count(row.lag) },
-        ], behind, { empty: "All groups have read everything." }))),
+          { name: "Lag", number: true, show: (row) => count(row.lag) },
+        ], behind, { empty: "No consumer group has lag." }))),
       told.may_see_nodes && [h("h2", null, "Nodes"), table(nodeColumns, told.nodes)]);
   };
   await refresh();

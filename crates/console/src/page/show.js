@@ -26,7 +26,7 @@ export const rate = (value, form = (number) => (number < 10 ? tenths : whole).fo
 /** A length of time. @param {number | null | undefined} millis */
 export function span(millis) {
   if (millis == null) return NONE;
-  if (millis < 0) return "for ever";
+  if (millis < 0) return "unlimited";
   /** @type {[number, string][]} */
   const units = [[86_400_000, "d"], [3_600_000, "h"], [60_000, "min"], [1000, "s"]];
   const [size, name] = units.find(([size]) => millis >= size * (size > 1000 ? 2 : 1)) ?? [1, "ms"];
@@ -38,7 +38,7 @@ export const ago = (time) => (time ? `${span(Math.max(0, Date.now() - time))} ag
 
 /** A moment. @param {number} time */
 export function moment(time) {
-  if (time < 0) return "no time";
+  if (time < 0) return "no timestamp";
   const date = new Date(time);
   return Number.isNaN(date.getTime()) ? String(time) : date.toISOString().replace("T", " ").replace("Z", "");
 }
@@ -109,14 +109,14 @@ export function listing(place, list) {
     // A slow answer to an older question would replace the newer one.
     if (mine !== turn) return;
     const sort = (/** @type {string} */ by) => { sorted = by; from = 0; void refresh(); };
-    const empty = search.value ? `Nothing has “${search.value}” in it.` : list.empty;
+    const empty = search.value ? `No results for “${search.value}”.` : list.empty;
     fill(rows, list.above?.(page), table(list.columns, page.rows, { empty, sorted, sort }));
     const go = (/** @type {number} */ to) => () => { from = to; void refresh(); };
     const last = Math.min(page.total, from + SIZE);
     fill(pager, page.total > SIZE && [
-      h("button", { type: "button", disabled: from === 0, click: go(Math.max(0, from - SIZE)) }, "Back"),
+      h("button", { type: "button", disabled: from === 0, click: go(Math.max(0, from - SIZE)) }, "Previous"),
       `${count(from + 1)} to ${count(last)} of ${count(page.total)}`,
-      h("button", { type: "button", disabled: last >= page.total, click: go(from + SIZE) }, "Further"),
+      h("button", { type: "button", disabled: last >= page.total, click: go(from + SIZE) }, "Next"),
     ]);
   }
   place.append(bar, rows, pager);

@@ -48,9 +48,11 @@ impl Schema {
             Reader { names: &self.names, rest: record, out: Text::default(), is_too_deep: false };
         let decoded = match (reader.value(&self.schema, 0), reader.rest.len()) {
             (None, _) if reader.is_too_deep => Err(too_deep()),
-            (None, _) => Err("the record is not what its Avro schema says".to_owned()),
+            (None, _) => Err("the record does not match its Avro schema".to_owned()),
             (Some(()), 0) => Ok(()),
-            (Some(()), left) => Err(format!("{left} bytes follow what the Avro schema says")),
+            (Some(()), left) => Err(format!(
+                "the record has {left} trailing bytes that its Avro schema does not describe"
+            )),
         };
         reader.out.finish(decoded)
     }
@@ -280,7 +282,7 @@ mod tests {
         for len in 0..record.len() {
             assert!(schema().read(&record[..len]).is_err(), "{len}");
         }
-        assert!(schema().read(&RECORD).unwrap_err().contains("9 bytes follow"));
+        assert!(schema().read(&RECORD).unwrap_err().contains("has 9 trailing bytes"));
     }
 
     #[test]

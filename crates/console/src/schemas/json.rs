@@ -67,7 +67,7 @@ impl io::Write for Text {
 }
 
 pub(super) fn too_deep() -> String {
-    format!("the record nests more than {DEPTH_MAX} levels")
+    format!("the record is nested more than {DEPTH_MAX} levels deep")
 }
 
 /// A record that is JSON already, without its white space. No tree is built: that takes 100 times the bytes.

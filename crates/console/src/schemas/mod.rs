@@ -120,7 +120,9 @@ impl Registry {
                     continue;
                 }
                 if parts.len() >= REFERENCES_MAX {
-                    return Err(format!("schema {id} refers to more than {REFERENCES_MAX} others"));
+                    return Err(format!(
+                        "schema {id} references more than {REFERENCES_MAX} other schemas"
+                    ));
                 }
                 let subject = percent_encoding::utf8_percent_encode(
                     &subject,
@@ -131,14 +133,14 @@ impl Registry {
                 wanted.push(part.references);
             }
         }
-        let failed = |why: String| format!("schema {id}: {why}");
+        let failed = |why: String| format!("failed to parse schema {id}: {why}");
         match told.schema_type.as_deref().unwrap_or("AVRO") {
             "AVRO" => avro::Schema::new(&told.schema, &parts).map(Schema::Avro).map_err(failed),
             "PROTOBUF" => {
                 protobuf::Schema::new(told.schema, parts).map(Schema::Protobuf).map_err(failed)
             }
             "JSON" => Ok(Schema::Json),
-            other => Err(format!("schema {id} is of type {other}, which cannot be read here")),
+            other => Err(format!("schema {id} has the unsupported type {other}")),
         }
     }
 

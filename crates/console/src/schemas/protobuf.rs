@@ -41,7 +41,8 @@ impl Schema {
     /// The record as JSON text.
     pub(super) fn read(&self, mut record: &[u8]) -> Result<String, String> {
         let message = self.message(&mut record);
-        let message = message.ok_or("the record names a message that its Protobuf schema lacks")?;
+        let message = message
+            .ok_or("the record refers to a message type that is not in its Protobuf schema")?;
         let read = decode(message, record)?;
         let options = SerializeOptions::new().skip_default_fields(false).use_proto_field_name(true);
         let mut text = Text::default();

@@ -16,7 +16,7 @@ const VALUE_BYTES: usize = 128;
 /// The first node of the B-tree that holds a message's fields.
 const MESSAGE_BYTES: usize = 768;
 
-const MALFORMED: &str = "the record is not what its Protobuf schema says";
+const MALFORMED: &str = "the record does not match its Protobuf schema";
 
 /// Decodes a message that is safe to write as JSON.
 pub(super) fn decode(
@@ -97,7 +97,10 @@ impl Budget {
             let name = any.type_url.rsplit('/').next().unwrap_or_default();
             let payload = descriptor.parent_pool().get_message_by_name(name);
             let payload = payload.ok_or_else(|| {
-                format!("an Any holds the message {name:.200}, which the Protobuf schema lacks")
+                format!(
+                    "an Any field contains the message type {name:.200}, which is not in the \
+                     Protobuf schema"
+                )
             })?;
             return self.decode(payload, &any.value, depth + 1).map(drop);
         }

@@ -33,7 +33,7 @@ pub(super) async fn list(look: Look<'_>) -> Answered {
         "error" => {
             rows.sort_by_key(|(_, client)| Reverse(client.error.as_ref().map(|(at, _)| *at)));
         }
-        other => return Err(Problem::wrong(format!("sort={other} is no column"))),
+        other => return Err(Problem::wrong(format!("unknown sort column {other}"))),
     }
     let mut page = look.page(rows, |(node, client)| {
         json!({

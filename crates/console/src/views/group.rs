@@ -117,7 +117,7 @@ struct Reset {
 pub(super) async fn reset(look: Look<'_>, id: &str) -> Answered {
     let reset: Reset = look.asked.read()?;
     if reset.to.starts_with("file") {
-        return Err(Problem::wrong("a file's offsets are for `ottla group reset`"));
+        return Err(Problem::wrong("to reset offsets from a file, use `ottla group reset`"));
     }
     let to: To = reset.to.parse().map_err(Problem::wrong)?;
     let work = plan_and_apply(look, id, &reset, &to);

@@ -33,7 +33,7 @@ pub(super) async fn list(look: Look<'_>) -> Answered {
         "lag" => groups.sort_by_key(|group| Reverse(group.lag)),
         "members" => groups.sort_by_key(|group| Reverse(group.members)),
         "state" => groups.sort_by(|a, b| a.state.cmp(&b.state)),
-        other => return Err(Problem::wrong(format!("sort={other} is no column"))),
+        other => return Err(Problem::wrong(format!("unknown sort column {other}"))),
     }
     look.page(groups, |group| {
         json!({

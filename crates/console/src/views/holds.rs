@@ -133,17 +133,19 @@ impl Facts<'_> {
         let (changes, seconds) = self.changes;
         if changes >= RESTLESS {
             let sentence = format!(
-                "its members came, went or changed {changes} times in the last {}: each time they stop reading. \
-                 Look for members that are put out (max.poll.interval.ms, session.timeout.ms) or restart",
+                "group membership changed {changes} times in the last {}, and each rebalance \
+                 interrupts consumption; look for members that restart or time out \
+                 (max.poll.interval.ms, session.timeout.ms)",
                 span(seconds * 1000)
             );
             holds.push(Hold { cause: "rebalance", sentence });
         } else if changing.contains(&&*self.group.state) {
-            let sentence = "it rebalances now: its members wait for each other".to_owned();
+            let sentence =
+                "the group is rebalancing: its members are waiting for each other".to_owned();
             holds.push(Hold { cause: "rebalance", sentence });
         }
         if members.is_empty() {
-            let sentence = "nobody reads: the group has no members".to_owned();
+            let sentence = "the group has no active members".to_owned();
             holds.push(Hold { cause: "nobody", sentence });
         }
         if holds.is_empty() {
@@ -153,8 +155,8 @@ impl Facts<'_> {
             && holds.is_empty()
         {
             let sentence = format!(
-                "producers write faster than its members read: it fell back by {growth} records in {}. More \
-                 members help, up to one for each partition",
+                "producers are faster than the consumers: lag grew by {growth} records in {}; add \
+                 consumers, up to one per partition",
                 span((seconds * 1000.0) as i64)
             );
             holds.push(Hold { cause: "pace", sentence });
@@ -173,16 +175,18 @@ impl Facts<'_> {
         let since = begun.filter(|begun| *begun >= 0).unwrap_or(producer.last_timestamp);
         let end = match hangs(found) {
             true => format!(
-                "No coordinator will end it: `ottla txn abort {}:{} --start-offset {start}` does",
+                "It is a hanging transaction that no coordinator will end; abort it with `ottla \
+                 txn abort {}:{} --start-offset {start}`",
                 partition.topic, partition.partition
             ),
-            false => "Readers of committed records wait until it ends".to_owned(),
+            false => "Consumers with isolation.level=read_committed wait until it ends".to_owned(),
         };
         let age = span(self.now - since);
         Hold {
             cause: "transaction",
             sentence: format!(
-                "an open transaction of {who} holds back {partition} at offset {start} since {age}. {end}"
+                "an open transaction of {who} has blocked {partition} at offset {start} for \
+                 {age}. {end}"
             ),
         }
     }
@@ -198,7 +202,7 @@ impl Facts<'_> {
         Some(Hold {
             cause: "throttle",
             sentence: format!(
-                "a quota slows down {}: `ottla quota list` shows which there are",
+                "a quota throttles {}; run `ottla quota list` to see the quotas",
                 name(member)
             ),
         })
@@ -226,13 +230,14 @@ impl Facts<'_> {
         let sentence = match quiet {
             _ if lag == 0 => return None,
             Some(quiet) => format!(
-                "{name} has {lag} records to read and has committed nothing for {}: it is stuck, or a batch takes \
-                 it that long",
+                "{name} has a lag of {lag} records and has committed nothing for {}: it is stuck, \
+                 or takes that long to process a batch",
                 span(quiet)
             ),
             None if self.group.members.len() > 1 && share >= SLOW_SHARE => {
                 format!(
-                    "{name} is slower than the others: {lag} of {all} records are for it to read"
+                    "{name} is slower than the others: it accounts for {lag} of the group's lag \
+                     of {all} records"
                 )
             }
             None => return None,
@@ -345,7 +350,7 @@ mod tests {
         let clients = [client("client-a", 0), client("client-b", NOW + 100)];
         let throttled = holds(|facts| facts.clients = clients.to_vec(), [10, 10]);
         assert_eq!(throttled.len(), 1);
-        assert!(throttled[0].sentence.contains("slows down member \"client-b\""), "{throttled:?}");
+        assert!(throttled[0].sentence.contains("throttles member \"client-b\""), "{throttled:?}");
         let restless = holds(|facts| facts.changes = (7, 300), [10, 10]);
         assert!(restless[0].sentence.contains("7 times in the last 5 min"), "{restless:?}");
         let pace = holds(|facts| facts.growth = Some((500, 10.0)), [10, 10]);

@@ -63,15 +63,13 @@ pub(super) fn find(
     for (lack, (count, example)) in lacks {
         let what = match count {
             1 => format!("partition {example}"),
-            _ => format!("{count} partitions, {example} among them,"),
+            _ => format!("{count} partitions, including {example},"),
         };
+        let verb = if count == 1 { "is" } else { "are" };
         let (grave, sentence) = match &lack {
-            Lack::Leader(nodes) => {
-                (true, format!("{what} cannot be written or read: {}", why(nodes, down)))
-            }
+            Lack::Leader(nodes) => (true, format!("{what} {verb} offline: {}", why(nodes, down))),
             Lack::Copies(nodes) => {
-                let verb = if count == 1 { "lacks" } else { "lack" };
-                (false, format!("{what} {verb} a copy in sync: {}", why(nodes, down)))
+                (false, format!("{what} {verb} under-replicated: {}", why(nodes, down)))
             }
         };
         marks.push(Mark { grave, sentence, node: None, since: None });
@@ -86,13 +84,13 @@ pub(super) fn find(
             })),
             Err(Silence::Down) => marks.push(Mark {
                 grave: false,
-                sentence: format!("node {id} is down, or cannot reach the controllers"),
+                sentence: format!("node {id} is down or cannot reach the controllers"),
                 node: None,
                 since: None,
             }),
             Err(Silence::NoAnswer(error)) => marks.push(Mark {
                 grave: false,
-                sentence: format!("node {id} does not answer: {error}"),
+                sentence: format!("node {id} is not responding: {error}"),
                 node: None,
                 since: None,
             }),
@@ -118,7 +116,7 @@ pub(super) fn why(nodes: &BTreeSet<i32>, is_down: impl Fn(i32) -> bool) -> Strin
         parts.push(format!("{} {} down", list(&down), verb(&down, "is", "are")));
     }
     if !up.is_empty() {
-        parts.push(format!("{} {} yet to catch up", list(&up), verb(&up, "has", "have")));
+        parts.push(format!("{} {} not caught up yet", list(&up), verb(&up, "has", "have")));
     }
     parts.join(", and ")
 }
@@ -132,6 +130,6 @@ mod tests {
         let why = |nodes: &[i32]| why(&nodes.iter().copied().collect(), |id| id < 3);
         assert_eq!(why(&[1]), "node 1 is down");
         assert_eq!(why(&[1, 2]), "nodes 1, 2 are down");
-        assert_eq!(why(&[2, 3]), "node 2 is down, and node 3 has yet to catch up");
+        assert_eq!(why(&[2, 3]), "node 2 is down, and node 3 has not caught up yet");
     }
 }

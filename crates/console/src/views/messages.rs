@@ -166,9 +166,9 @@ async fn begin(
     let from = asked.text("from").unwrap_or_default();
     let (kind, value) = from.split_once(':').unwrap_or((from, ""));
     let number = || -> Result<i64, Problem> {
-        value
-            .parse()
-            .map_err(|_| Problem::wrong(format!("from={from}: {kind}:N with a number is expected")))
+        value.parse().map_err(|_| {
+            Problem::wrong(format!("invalid from={from}: expected {kind}:N, where N is a number"))
+        })
     };
     match kind {
         "start" => Ok(starts.clone()),
@@ -184,7 +184,7 @@ async fn begin(
             Ok(places)
         }
         _ => Err(Problem::wrong(format!(
-            "from={from}: newest, start, end, offset:N or time:MS is expected"
+            "invalid from={from}: expected newest, start, end, offset:N or time:MS"
         ))),
     }
 }
@@ -196,7 +196,9 @@ fn read_places(topic: &str, text: &str) -> Result<Places, Problem> {
         Some((TopicPartition::new(topic, partition.parse().ok()?), offset.parse().ok()?))
     };
     let places: Option<Places> = text.split(',').map(one).collect();
-    places.ok_or_else(|| Problem::wrong(format!("at={text}: what `next` said is expected")))
+    places.ok_or_else(|| {
+        Problem::wrong(format!("invalid at={text}: expected the `next` value of a response"))
+    })
 }
 
 /// A record as it is shown.

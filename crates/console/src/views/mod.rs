@@ -113,14 +113,15 @@ impl Asked {
 
     /// A number of the query.
     fn number<T: std::str::FromStr>(&self, name: &str) -> Result<Option<T>, Problem> {
-        let wrong = |text: &str| Problem::wrong(format!("{name}={text}: a number is expected"));
+        let wrong =
+            |text: &str| Problem::wrong(format!("invalid {name}={text}: expected a number"));
         self.text(name).map(|text| text.parse().map_err(|_| wrong(text))).transpose()
     }
 
     /// The body, as a change has it.
     fn read<T: DeserializeOwned>(&self) -> Result<T, Problem> {
         serde_json::from_slice(&self.body)
-            .map_err(|error| Problem::wrong(format!("the body is not understood: {error}")))
+            .map_err(|error| Problem::wrong(format!("invalid request body: {error}")))
     }
 }
 
@@ -163,7 +164,7 @@ impl Look<'_> {
             true => work.await,
             false => {
                 let how = self.console.door.advice();
-                Err(Problem::new(StatusCode::UNAUTHORIZED, format!("to change something, {how}")))
+                Err(Problem::new(StatusCode::UNAUTHORIZED, format!("to make changes, {how}")))
             }
         };
         unfinished.report(match &done {

@@ -114,7 +114,7 @@ pub(super) async fn list(look: Look<'_>) -> Answered {
         "bytes_out" => rows.sort_by(by(|row| row.bytes_out.unwrap_or(0.0))),
         "readers" => rows.sort_by(by(|row| row.readers as f64)),
         "lacking" => rows.sort_by(by(|row| (row.leaderless * 1000 + row.lacking) as f64)),
-        other => return Err(Problem::wrong(format!("sort={other} is no column"))),
+        other => return Err(Problem::wrong(format!("unknown sort column {other}"))),
     }
     let broker = &look.console.cluster.broker;
     let (image, config) = (broker.image(), broker.config());
