@@ -85,6 +85,13 @@ def ask(node, method="GET", path="/api/v1/topics", headers=None, body=None):
         connection.close()
 
 
+def shows_healthy(node, browser):
+    """Whether the overview shows no health issue, except low disk space if the host's disk is nearly full."""
+    causes = [issue["cause"] for issue in json.loads(ask(node, path="/troubles")[1])["troubles"]]
+    expect([cause for cause in causes if cause != "disk-low"], [], "health issues")
+    return len(browser.find("#marks li")) == len(causes) and ("No health issues." in browser.text()) == (not causes)
+
+
 @scenario
 def each_view_shows_what_kafkas_tools_show():
     node, browser = Cluster.get()
@@ -94,7 +101,8 @@ def each_view_shows_what_kafkas_tools_show():
     run_tool(node.address, "kafka-configs", "--alter", "--entity-type", "clients", "--entity-name", "batch",
              "--add-config", "consumer_byte_rate=1048576")
     address = admin_address(node)
-    browser.open(address).wait_for("No health issues.")
+    browser.open(address)
+    until("an overview without health issues", lambda: shows_healthy(node, browser))
     browser.wait_for("billing")
     browser.open(address, "topics").wait_for("orders")
     described = run_tool(node.address, "kafka-topics", "--describe", "--topic", "orders")

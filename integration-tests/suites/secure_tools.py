@@ -287,7 +287,9 @@ def a_secure_node_is_made_by_one_command_and_its_files_are_for_clients():
             node = subprocess.Popen([*command, *more], stdin=subprocess.DEVNULL, stdout=log, stderr=log)
         try:
             until("the node", lambda: ottla("-C", java, "topic", "list")[2] == 0)
-            out, errors, code = ottla("-C", java, "doctor", "--admin", f"127.0.0.1:{admin_port}")
+            # Without a default data directory, the doctor does not check the host's free space.
+            out, errors, code = ottla("-C", java, "doctor", "--admin", f"127.0.0.1:{admin_port}",
+                                      env={"XDG_DATA_HOME": str(NODE.directory / "no-data")})
             expect(code, 0, out + errors)
             expect_in("DNS:localhost", out)
             written_and_read(directory, address, java, fresh(f"secure-{len(more)}"))

@@ -286,8 +286,13 @@ fn nobody_there_is_exit_code_3_with_a_next_step() {
 fn the_doctor_dials_what_is_advertised_and_tries_the_disk() {
     let dir = scratch("doctor");
     let line = format!("doctor --data-dir {} -o json --admin {}", dir.display(), node().admin);
-    let rows: Value = serde_json::from_str(&ok(&line)).unwrap();
-    let checks: Vec<_> = rows.as_array().unwrap().iter().map(|row| row["check"].clone()).collect();
+    let done = run(&line.split_whitespace().collect::<Vec<_>>(), b"");
+    let rows: Vec<Value> = serde_json::from_str(&done.out).unwrap();
+    // The space check fails if the host's disk is nearly full. No other check may fail.
+    let failed: Vec<_> = rows.iter().filter(|row| row["result"] == "FAILED").collect();
+    assert!(failed.iter().all(|row| row["check"] == "space"), "{}", done.out);
+    assert_eq!(done.code, i32::from(!failed.is_empty()), "{}{}", done.out, done.err);
+    let checks: Vec<_> = rows.iter().map(|row| row["check"].clone()).collect();
     assert_eq!(checks[..3], ["broker", "advertised", "node"]);
     let want = ["directory", "fsync", "space", "memory", "open files", "clock"];
     assert_eq!(checks[checks.len() - want.len()..], want);

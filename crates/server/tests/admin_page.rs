@@ -16,6 +16,12 @@ fn get(address: SocketAddr, path: &str) -> String {
     answer
 }
 
+/// The body of a response without the `disk-low` line, which changes with the host's free space.
+fn stable_body(response: &str) -> String {
+    let body = response.rsplit("\r\n\r\n").next().unwrap();
+    body.split_inclusive('\n').filter(|line| !line.starts_with("disk-low: ")).collect()
+}
+
 #[test]
 fn the_console_is_there_and_health_is_found_under_its_usual_names() {
     let pairs = [
@@ -56,7 +62,7 @@ fn the_console_is_there_and_health_is_found_under_its_usual_names() {
         ("/ready", "/readyz"),
         ("/live", "/livez"),
     ] {
-        let body = |path| get(address, path).rsplit("\r\n\r\n").next().unwrap().to_owned();
+        let body = |path| stable_body(&get(address, path));
         assert_eq!(body(path), body(like), "{path}");
         assert!(!body(path).is_empty());
     }
