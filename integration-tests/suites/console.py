@@ -85,6 +85,13 @@ def ask(node, method="GET", path="/api/v1/topics", headers=None, body=None):
         connection.close()
 
 
+def shows_healthy(node, browser):
+    """Whether the overview shows no health issue, except low disk space if the host's disk is nearly full."""
+    causes = [issue["cause"] for issue in json.loads(ask(node, path="/troubles")[1])["troubles"]]
+    expect([cause for cause in causes if cause != "disk-low"], [], "health issues")
+    return len(browser.find("#marks li")) == len(causes) and ("No health issues." in browser.text()) == (not causes)
+
+
 @scenario
 def each_view_shows_what_kafkas_tools_show():
     node, browser = Cluster.get()
@@ -94,22 +101,24 @@ def each_view_shows_what_kafkas_tools_show():
     run_tool(node.address, "kafka-configs", "--alter", "--entity-type", "clients", "--entity-name", "batch",
              "--add-config", "consumer_byte_rate=1048576")
     address = admin_address(node)
-    browser.open(address).wait_for("Everything works.")
+    browser.open(address)
+    until("an overview without health issues", lambda: shows_healthy(node, browser))
     browser.wait_for("billing")
     browser.open(address, "topics").wait_for("orders")
     described = run_tool(node.address, "kafka-topics", "--describe", "--topic", "orders")
     expect_in("PartitionCount: 6", described)
-    expect(browser.row("orders")[1], "6 × 1")
-    browser.open(address, "topics/orders").wait_for("Read by")
+    expect(browser.row("orders")[1:3], ["6", "1"], "partitions and replication factor")
+    browser.open(address, "topics/orders").wait_for("Replication factor")
     ends = run_tool(node.address, "kafka-get-offsets", "--topic", "orders").split()
     for line in ends:
         _, partition, end = line.split(":")
-        expect(browser.row(partition)[4], f"0 to {end}", f"partition {partition}")
+        expect(browser.row(partition)[2:4], ["1", "1"], f"replicas and ISR of partition {partition}")
+        expect(browser.row(partition)[5], f"0 to {end}", f"partition {partition}")
     told = run_tool(node.address, "kafka-consumer-groups", "--describe", "--group", "billing")
     lags = [int(line.split()[5]) for line in told.splitlines() if line.startswith("billing")]
     browser.open(address, "groups").wait_for("billing")
     expect(browser.row("billing")[-1], str(sum(lags)), "the group's lag")
-    browser.open(address, "groups/billing").wait_for("nobody reads")
+    browser.open(address, "groups/billing").wait_for("the group has no active members")
     browser.open(address, "topics/orders/messages").wait_for("50 shown")
     newest = [element.text for element in browser.find(".record summary")]
     expect(len(newest), 50)
@@ -131,16 +140,16 @@ def messages_are_searched_and_read_from_any_place():
     browser.open(address, "topics/orders/messages").wait_for("50 shown")
     browser.type("search", '"number": 123}')
     browser.first("select[name=from] option[value=start]").click()
-    browser.click("Look")
-    browser.wait_for("1 shown, 600 looked at")
+    browser.click("Search")
+    browser.wait_for("1 shown, 600 scanned")
     browser.first(".record summary").click()
     expect_in('"number": 123', browser.first(".record pre").text)
     browser.type("search", "")
     browser.type("at", "97")
     browser.type("partition", "5")
     browser.first("select[name=from] option[value=offset]").click()
-    browser.click("Look")
-    browser.wait_for("3 shown, 3 looked at")
+    browser.click("Search")
+    browser.wait_for("3 shown, 3 scanned")
     browser.type("partition", "")
     browser.first("select[name=from] option[value=end]").click()
     browser.wait_for("0 shown")
@@ -233,7 +242,7 @@ def a_group_is_told_what_holds_it_back():
     first = until("a record", lambda: slowed.poll(0.5))
     slowed.commit(message=first, asynchronous=False)
     slowed.poll(0.1)
-    browser.open(address, "groups/batches").wait_for('a quota slows down member "batch"', 60)
+    browser.open(address, "groups/batches").wait_for('a quota throttles member "batch"', 60)
     slowed.close()
     expect(browser.complaints(), [])
 
@@ -256,12 +265,12 @@ def a_dead_node_is_named_where_it_is_missed():
     commit(node, "far-readers", {("far", 0): 5})
     # What the other node holds is shown by this one.
     browser.open(address, "topics/far").wait_for("node 2")
-    expect(browser.row("0")[3], "20", "records")
+    expect(browser.row("0")[4], "20", "records")
     browser.open(address, "topics/far/messages").wait_for("20 shown")
-    browser.open(f"127.0.0.1:{other.admin_port}", "groups/far-readers").wait_for("nobody reads")
+    browser.open(f"127.0.0.1:{other.admin_port}", "groups/far-readers").wait_for("the group has no active members")
     other.kill()
     browser.open(address, "groups/far-readers").wait_for("far-0 cannot be read: node 2 is down", 60)
-    browser.open(address).wait_for("cannot be written or read: node 2 is down")
+    browser.open(address).wait_for("offline: node 2 is down")
     other.remove()
 
 
@@ -287,7 +296,7 @@ def text_of_clients_stays_text():
         if view != "topics/texts" and view != "":
             expect_in("<img src=x", text)
     browser.open(address, "groups").first("tbody a").click()
-    browser.wait_for("What holds it back")
+    browser.wait_for("Causes of lag")
     expect(browser.complaints(), [])
 
 
@@ -310,7 +319,7 @@ def who_is_not_let_in_sees_nothing_and_changes_nothing():
     path = "/api/v1/topics/orders/messages"
     expect(ask(node, "POST", path, {}, body)[0], 401, "without a log-in")
     _, told = ask(node, "POST", "/api/v1/session", {}, {"token": "0" * 64})
-    expect_in("the token is not that", told)
+    expect_in("invalid token", told)
     connection = http.client.HTTPConnection("127.0.0.1", node.admin_port)
     connection.request("POST", "/api/v1/session", json.dumps({"token": token_of(node)}))
     cookie = connection.getresponse().headers["Set-Cookie"]
@@ -329,24 +338,24 @@ def with_the_link_of_the_log_records_are_written_and_groups_are_moved():
     node, browser = Cluster.get()
     address = admin_address(node)
     browser.open(address, f"#token={token_of(node)}").wait_for("Log out")
-    browser.open(address, "topics/orders").wait_for("Write a record")
-    browser.click("Write a record")
+    browser.open(address, "topics/orders").wait_for("Produce a record")
+    browser.click("Produce a record")
     browser.type("key", "by-hand")
     browser.type("value", "hello")
-    browser.click("Write")
-    browser.wait_for("Written.")
+    browser.click("Produce")
+    browser.wait_for("Record produced.")
     browser.open(address, "topics/orders/messages").wait_for("by-hand")
-    browser.open(address, "groups/billing").wait_for("Move to another place")
-    browser.click("Move to another place…")
+    browser.open(address, "groups/billing").wait_for("Reset offsets")
+    browser.click("Reset offsets…")
     browser.type("to", "latest")
-    browser.click("Show what would be done")
+    browser.click("Preview")
     browser.wait_for("101" if "101" in browser.text() else "100")
-    browser.click("Move")
-    browser.wait_for("Moved.")
+    browser.click("Reset")
+    browser.wait_for("Offsets reset.")
     told = run_tool(node.address, "kafka-consumer-groups", "--describe", "--group", "billing")
     lags = [line.split()[5] for line in told.splitlines() if line.startswith("billing")]
     expect(set(lags), {"0"}, "lags")
-    expect_in("moves group \"billing\" to latest", node.log.read_text())
+    expect_in("reset the offsets of group \"billing\" to latest", node.log.read_text())
     browser.click("Close")
     browser.click("Log out")
     until("logged out", lambda: "Log out" not in browser.text())
@@ -378,15 +387,15 @@ def users_see_what_their_rules_let_them():
     admin.create_acls([rule])[rule].result(30)
     browser.open(address).wait_for("Log in")
     expect("closed" in ask(secure)[1], False, "without a log-in")
-    for user, password, told in (("alice", "wrong", "the user or the password is wrong"), ("alice", "a", "User:alice")):
+    for user, password, told in (("alice", "wrong", "invalid username or password"), ("alice", "a", "User:alice")):
         browser.type("user", user)
         browser.type("password", password)
         browser.click("Log in")
         browser.wait_for(told)
     browser.open(address, "topics").wait_for("open")
     expect("closed" in browser.text(), False, "a topic that alice may not know of")
-    browser.open(address, "topics/closed").wait_for("may not")
-    browser.open(address, "nodes").wait_for("may not")
+    browser.open(address, "topics/closed").wait_for("is not authorized to")
+    browser.open(address, "nodes").wait_for("is not authorized to")
     secure.remove()
 
 
