@@ -1,18 +1,22 @@
 # Two commands set everything up on a machine with a Rust toolchain: `make run` and `make test`.
 CARGO ?= cargo
 ARGS ?=
+# Selecting the whole workspace keeps the features, and so the build, the same for every test target.
+UNIT = $(CARGO) test --workspace --exclude ottla-fuzz --quiet
+TARGET := $(abspath $(or $(CARGO_TARGET_DIR),target))
 
-.PHONY: run run-secure cluster build install test check unit integration sim fuzz fuzz-short bench kill-loop kill-cluster sync-mutations soak-compaction \
-	soak-cluster upgrade-test sim-mutations sim-coverage txn-chaos streams connect docs image dist
+.PHONY: run run-secure cluster build install test test-system check unit conformance licenses unit-slow system integration sim fuzz \
+	fuzz-short bench kill-loop kill-cluster sync-mutations soak-compaction soak-cluster upgrade-test sim-mutations sim-coverage txn-chaos \
+	streams connect docs image dist
 
 run:            ## build, then start a broker on localhost:9092
-	$(CARGO) run --release --bin ottla -- start $(ARGS)
+	$(CARGO) run --profile optimized --bin ottla -- start $(ARGS)
 
-run-secure:     ## the same with TLS, a user and access rules; prints where the settings for clients are
-	$(CARGO) run --release --bin ottla -- start --secure target/secure $(ARGS)
+run-secure:     ## the same with TLS, authentication and ACLs; prints where the client settings are
+	$(CARGO) run --profile optimized --bin ottla -- start --secure target/secure $(ARGS)
 
-cluster:        ## build, then start three nodes on localhost:9092, 9093 and 9094 that replicate
-	$(CARGO) build --release --bin ottla
+cluster:        ## build, then start three nodes on localhost:9092, 9093 and 9094
+	$(CARGO) build --profile optimized --bin ottla
 	scripts/cluster
 
 build:          ## the release binary, target/release/ottla
@@ -21,14 +25,31 @@ build:          ## the release binary, target/release/ottla
 install:        ## the release binary, on the PATH (Cargo's bin directory)
 	$(CARGO) install --locked --path crates/cli
 
-test:           ## everything that must pass before a change lands, with the minutes of each part
-	scripts/test check unit fuzz-short integration
+test:           ## lints, unit tests, simulation and client conformance, without root; prints the minutes of each part
+	scripts/test check unit conformance
 
-check:          ## formatting, lints, crate graph, licences
+test-system:    ## the slow tests, and those that need root, a browser or a KDC
+	scripts/test licenses unit-slow system
+
+check:          ## formatting, lints, types, crate graph, links
 	scripts/check
 
 unit:           ## unit, property, crash and simulation tests
-	$(CARGO) test --workspace --quiet
+	$(UNIT)
+
+conformance:    ## kcat, Java and librdkafka against one node and three
+	$(UNIT) --no-run
+	OTTLA_BIN=$${OTTLA_BIN:-$(TARGET)/debug/ottla} integration-tests/run --tier conformance
+	OTTLA_BIN=$${OTTLA_BIN:-$(TARGET)/debug/ottla} integration-tests/run --tier conformance --nodes 3
+
+licenses:       ## licenses and sources of the dependencies
+	scripts/check-licenses
+
+unit-slow:      ## the tests that `unit` reports as ignored, among them the short fuzz run
+	$(CARGO) test --workspace --quiet --tests -- --ignored
+
+system:         ## the other integration suites
+	integration-tests/run --tier system
 
 sim:            ## a hundred thousand seeds of groups, transactions and one broker, and 70 minutes of random clusters; takes hours
 	GROUP_SEEDS=100000 $(CARGO) test --release -p ottla-coordinator --test coordinator
@@ -42,7 +63,7 @@ sim-mutations:  ## reverts each of several fixes; randomly drawn seeds have to f
 sim-coverage:   ## the simulation's line coverage of the cluster code
 	scripts/sim-coverage $(ARGS)
 
-integration:    ## black-box tests with other people's clients
+integration:    ## the suites of `conformance` and `system`, on one node
 	integration-tests/run
 
 fuzz-short:     ## a few seconds of fuzzing per target, the same inputs in every run
@@ -51,14 +72,14 @@ fuzz-short:     ## a few seconds of fuzzing per target, the same inputs in every
 fuzz:           ## libFuzzer, FUZZ_SECONDS (3600) per target; FUZZ_TARGETS=... for some
 	scripts/fuzz long $(FUZZ_TARGETS)
 
-bench:          ## beside Kafka where ../shared/peers exists, and micro-benchmarks
-	scripts/bench $(ARGS)
+bench:          ## benchmarks beside Apache Kafka; see benchmarks/README.md
+	benchmarks/run $(ARGS)
 
-kill-loop:      ## SIGKILL under load, again and again, every record and transaction accounted for
+kill-loop:      ## repeats SIGKILL under load, and verifies every record and transaction
 	integration-tests/kill-loop --rounds 100
 	integration-tests/kill-loop-transactions --rounds 50
 
-kill-cluster:   ## nodes of Ottla and Kafka in one cluster, killed in turn, under either's controllers and both's
+kill-cluster:   ## kills the nodes of a mixed Ottla and Kafka cluster in turn
 	integration-tests/kill-cluster --controller kafka --controllers 3
 	integration-tests/kill-cluster --controller ottla --controllers 3
 	integration-tests/kill-cluster --controller ottla,kafka,ottla
@@ -90,5 +111,5 @@ image:          ## the container images ottla:dev and ottla:dev-slim
 dist:           ## an archive and a Debian package, in .build/dist
 	scripts/dist
 
-docs:           ## regenerate docs/reference from the tables in the code
-	OTTLA_BLESS=1 $(CARGO) test --workspace --quiet reference
+docs:           ## regenerate docs/reference from the code
+	OTTLA_BLESS=1 $(UNIT) reference

@@ -11,7 +11,7 @@ use crate::tls;
 /// The outcome of a command.
 pub type Outcome<T = ()> = Result<T, Failure>;
 
-/// Why a command failed. The exit codes are in docs/COMMAND.md and do not change.
+/// Why a command failed. The exit codes are in docs/CLI.md and do not change.
 #[derive(Debug)]
 pub enum Failure {
     /// A broker said no, a file is not what it should be, or a check found a problem. Exit code 1.

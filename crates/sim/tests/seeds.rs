@@ -25,11 +25,10 @@ fn transactions_are_committed_aborted_and_fenced_by_the_hundred() {
     assert!(committed > 500 && processed > 100 && aborted > 200 && fenced > 100, "{all:?}");
 }
 
-/// A quarter of a thousand, of which every second is about transactions: the test runner plays the
-/// quarters side by side.
+/// Every second seed exercises transactions. The ranges are separate tests so that they run in parallel.
 #[track_caller]
-fn play(quarter: u64) {
-    for seed in quarter * 250..(quarter + 1) * 250 {
+fn play(seeds: std::ops::Range<u64>) {
+    for seed in seeds {
         let failure = run(seed, &Options { keep: true, ..Options::default() }).err();
         let text = failure.map(|failure| failure.to_string()).unwrap_or_default();
         assert!(text.is_empty(), "{text}");
@@ -37,21 +36,23 @@ fn play(quarter: u64) {
 }
 
 #[test]
-fn seeds_0_to_249_hold() {
-    play(0);
+fn seeds_0_to_99_hold() {
+    play(0..100);
 }
 
 #[test]
-fn seeds_250_to_499_hold() {
-    play(1);
+fn seeds_100_to_199_hold() {
+    play(100..200);
 }
 
 #[test]
-fn seeds_500_to_749_hold() {
-    play(2);
+#[ignore = "slow: `make test-system` runs it"]
+fn seeds_200_to_599_hold() {
+    play(200..600);
 }
 
 #[test]
-fn seeds_750_to_999_hold() {
-    play(3);
+#[ignore = "slow: `make test-system` runs it"]
+fn seeds_600_to_999_hold() {
+    play(600..1000);
 }

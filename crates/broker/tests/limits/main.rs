@@ -145,16 +145,19 @@ fn excessive(elements: Elements, bytes_max: usize) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "slow: `make test-system` runs it"]
 fn a_repeated_item_takes_bounded_memory() {
     assert_eq!(excessive(Elements::Repeated, COUNT * ITEM_BYTES_MAX), [""; 0]);
 }
 
 #[test]
+#[ignore = "slow: `make test-system` runs it"]
 fn distinct_items_take_bounded_memory() {
     assert_eq!(excessive(Elements::Distinct, COUNT * ITEM_BYTES_MAX), [""; 0]);
 }
 
 #[test]
+#[ignore = "slow: `make test-system` runs it"]
 fn a_long_name_is_not_copied_for_each_item() {
     assert_eq!(excessive(Elements::BesideLongNames(30_000), COUNT * ITEM_BYTES_MAX), [""; 0]);
 }
