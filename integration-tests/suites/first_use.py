@@ -1,4 +1,4 @@
-"""A new user's path: a clone, a short `server.properties`, the command of the README, and the programs of the
+"""A new user's path: a clone, a short `server.properties`, the command of the manual, and the programs of the
 quickstart by the commands that stand beside them."""
 
 import os
@@ -26,7 +26,7 @@ REPLICATION = "offsets.topic.replication.factor"
 
 
 class Node:
-    """A node in `home`, started by the README's command with the binary on the PATH."""
+    """A node in `home`, started by the manual's command with the binary on the PATH."""
 
     def __init__(self, home, clone, more=""):
         self.port, controller, admin = free_ports(3)
@@ -35,8 +35,8 @@ class Node:
         (home / "bin").mkdir()
         (home / "bin" / "ottla").symlink_to(OTTLA)
         (home / "server.properties").write_text(SHORT.format(home=home, port=self.port, controller=controller) + more)
-        readme = (clone / "README.md").read_text()
-        command = re.search(r"^ottla start --config server.properties --format", readme, re.MULTILINE).group()
+        manual = (clone / "docs" / "CONFIGURATION.md").read_text()
+        command = re.search(r"^ottla start --config server.properties --format", manual, re.MULTILINE).group()
         # Only so that several nodes can be tested on one machine.
         words = [*shlex.split(command), "--set", f"ottla.admin.listener=127.0.0.1:{admin}"]
         env = {**os.environ, "PATH": f"{home}/bin:{os.environ['PATH']}"}

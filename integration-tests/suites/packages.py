@@ -73,7 +73,7 @@ def the_debian_package_is_installed_and_runs():
 
 @scenario
 def the_archive_is_installed_and_runs():
-    """As docs/SERVICE.md says."""
+    """As docs/INSTALL.md says."""
     install(r"""
         cd /packages
         tar xf ottla-*.tar.gz
