@@ -1,0 +1,167 @@
+"""The sections that produce and consume with librdkafka: one node and three nodes."""
+
+import time
+from dataclasses import dataclass, field
+
+from suite import BenchmarkError, brokers, kbench, machine, probe, schedule
+from suite.brokers import Deployment
+from suite.results import CPU, LATENCY, RESOURCES, THROUGHPUT, Sample, Section
+from suite.schedule import Plan, Workload
+
+# A producer stops early after this long, which bounds the duration of a run. A warm-up needs all of its data.
+PRODUCE_SECONDS, WARM_UP_PRODUCE_SECONDS = 2, 20
+CONSUME_PASSES = 2
+LATENCY_RATE, LATENCY_SECONDS = 5000, 2
+FAILOVER_RATE = 1000
+
+
+def run_client(side: Deployment, client: kbench.Client) -> tuple[dict[str, float], machine.Meter]:
+    with machine.Meter(side.pids, [client.pid]) as meter:
+        return client.finish(), meter
+
+
+@dataclass
+class Throughput:
+    """Produces to a new topic as fast as possible, and optionally consumes the records."""
+
+    name: str
+    mib: int
+    partitions: int = 1
+    record_bytes: int = 1024
+    producer: kbench.Properties = field(default_factory=dict)
+    round_robin: bool = False
+    tls: bool = False
+    consume: bool = False
+    # How often a warm-up pass uses its topic. This saves time where Kafka is slow to create one.
+    warm_up_repeats: int = 1
+
+    def __str__(self) -> str:
+        return self.name
+
+    def __call__(self, side: Deployment, plan: Plan) -> list[Sample]:
+        with side.topic(self.partitions) as topic:
+            return [sample for _ in range(self.warm_up_repeats if plan.warming_up else 1) for sample in self.run(side, plan, topic)]
+
+    def run(self, side: Deployment, plan: Plan, topic: str) -> list[Sample]:
+        address = side.tls_address if self.tls else side.address
+        security = {"security.protocol": "SSL", "ssl.ca.location": side.certificate} if self.tls else {}
+        limits = ["-n", int(plan.mib(self.mib) * machine.MIB / self.record_bytes),
+                  "-d", WARM_UP_PRODUCE_SECONDS if plan.warming_up else PRODUCE_SECONDS]
+        with kbench.start("produce", address, topic, "-p", self.partitions, "-s", self.record_bytes, *limits,
+                          *["-R"] * self.round_robin, producer={**self.producer, **security}) as client:
+            if not plan.warming_up:
+                machine.touch_memory(1.25 * plan.mib(self.mib) * len(side.nodes))
+            produced, meter = run_client(side, client)
+        samples = self.samples("Produce", produced, meter)
+        if self.consume:
+            # The producer also sent one record to each partition before the measurement. A seek waits for the pending fetch.
+            with kbench.start("consume", address, topic, "-p", self.partitions, "-n", int(produced["records"]) + self.partitions,
+                              "-i", CONSUME_PASSES, consumer={"fetch.wait.max.ms": 10, **security}) as client:
+                samples += self.samples("Consume", *run_client(side, client))
+        return samples
+
+    def samples(self, verb: str, result: dict[str, float], meter: machine.Meter) -> list[Sample]:
+        workload, gigabytes = f"{verb}, {self.name}", result["records"] * self.record_bytes / 1e9
+        return [Sample(workload, "CPU s/GB", CPU, meter.cpu / gigabytes, meter.noise),
+                Sample(workload, "MB/s", THROUGHPUT, 1000 * gigabytes / result["seconds"], meter.noise)]
+
+
+@dataclass
+class Latency:
+    """Produces and consumes records at a fixed rate."""
+
+    name: str
+    linger_ms: int
+
+    def __str__(self) -> str:
+        return self.name
+
+    def __call__(self, side: Deployment, plan: Plan) -> list[Sample]:
+        with side.topic(1) as topic, kbench.start("latency", side.address, topic, "-r", LATENCY_RATE, "-d", plan.seconds(LATENCY_SECONDS),
+                                                  producer={"linger.ms": self.linger_ms}) as client:
+            machine.touch_memory(plan.mib(32) * len(side.nodes))
+            result, meter = run_client(side, client)
+        return [Sample(self.name, "CPU µs/record", CPU, 1e6 * meter.cpu / result["records"], meter.noise),
+                Sample(self.name, "p50 ms", LATENCY, result["p50_ms"], meter.noise),
+                Sample(self.name, "p99 ms", LATENCY, result["p99_ms"], meter.noise)]
+
+
+class Memory:
+    def __str__(self) -> str:
+        return "Memory after the workloads"
+
+    def __call__(self, side: Deployment, plan: Plan) -> list[Sample]:
+        with machine.Meter(side.pids) as meter:
+            time.sleep(0.1)
+        return [Sample(str(self), "RSS MiB", RESOURCES, machine.rss_mib(side.pids), meter.noise)]
+
+
+class Failover:
+    """Kills a partition leader that is not the active controller, and checks that no acknowledged record is missing."""
+
+    def __str__(self) -> str:
+        return "Failover after SIGKILL of the leader"
+
+    def __call__(self, side: Deployment, plan: Plan) -> list[Sample]:
+        controller = side.leader()
+        if controller is None:
+            raise BenchmarkError("failed to find the active controller")
+        victim, *survivors = sorted(side.nodes, key=lambda node: node.id == controller)
+        with side.topic(1, [node.id for node in (victim, *survivors)]) as topic:
+            def partition() -> probe.Partition:
+                return probe.metadata(survivors[0].address, [topic])[1][0]
+
+            if partition().leader != victim.id:
+                raise BenchmarkError(f"failed to place the partition leader on node {victim.id}")
+            try:
+                with kbench.start("steady", side.address, topic, "-r", FAILOVER_RATE, producer=kbench.IDEMPOTENT) as client:
+                    with machine.Meter([node.pid for node in survivors], [client.pid]) as meter:
+                        client.signal()
+                        time.sleep(1)
+                        victim.kill()
+                        probe.wait_for("a new leader", lambda: partition().leader not in (-1, victim.id))
+                        time.sleep(0.5)
+                        result = client.finish()
+                with kbench.start("consume", survivors[0].address, topic, "-n", int(result["records"]) + 1) as client:
+                    client.finish()
+            finally:
+                if not victim.running():
+                    victim.start()
+            probe.wait_for("the restarted node to rejoin the ISR", lambda: len(partition().isr) == len(side.nodes))
+        return [Sample(str(self), "longest gap ms", RESOURCES, result["max_gap_ms"], meter.noise)]
+
+
+# The short queue drains quickly when the producer reaches its time limit.
+SMALL_BATCHES = {"batch.size": 16_384, "queue.buffering.max.kbytes": 2048}
+LATENCIES = [Latency("Single records, linger.ms=0", 0), Latency("5,000 records/s, linger.ms=5", 5)]
+ONE_NODE: list[Workload] = [
+    *LATENCIES,
+    Throughput("acks=1", 512, producer={"acks": 1}),
+    Throughput("acks=all", 512, consume=True),
+    Throughput("16 KiB batches", 192, producer=SMALL_BATCHES),
+    Throughput("100 B records", 128, record_bytes=100),
+    Throughput("lz4", 384, producer={"compression.type": "lz4"}),
+    Throughput("16 partitions", 512, partitions=16),
+    Throughput("TLS", 384, tls=True, consume=True),
+]
+MANY_PARTITIONS = Throughput("1,000 partitions", 256, partitions=1000, round_robin=True, consume=True, warm_up_repeats=3)
+THREE_NODES: list[Workload] = [
+    *LATENCIES,
+    Throughput("1 MB batches", 256),
+    Throughput("16 KiB batches", 64, producer=SMALL_BATCHES),
+]
+
+
+def one_node(section: Section, plan: Plan) -> None:
+    with brokers.both(1, "one-node", tls=True) as sides:
+        schedule.warm_up(section, sides["kafka"], ONE_NODE, plan, passes=3, seconds=75)
+        schedule.warm_up(section, sides["kafka"], [MANY_PARTITIONS], plan, passes=1, seconds=0)
+        schedule.measure(section, sides, [*ONE_NODE, MANY_PARTITIONS, Memory()], plan)
+
+
+def three_nodes(section: Section, plan: Plan) -> None:
+    with brokers.both(3, "three-nodes") as sides:
+        schedule.warm_up(section, sides["kafka"], THREE_NODES, plan, passes=5, seconds=120)
+        schedule.measure(section, sides, [*THREE_NODES, Memory()], plan)
+        # Failover comes last, because it replaces warm JVMs with cold ones.
+        schedule.measure(section, sides, [Failover()], plan)

@@ -1,0 +1,85 @@
+"""Reads CPU time, memory and hardware facts from Linux."""
+
+import os
+import platform
+import subprocess
+import tempfile
+import time
+from collections.abc import Iterable
+from pathlib import Path
+
+MIB = 1 << 20
+
+
+def cpu_seconds(pids: Iterable[int]) -> float:
+    """User and system time of the processes, with a finer resolution than the 10 ms of /proc/PID/stat."""
+    # This is the clock id that clock_getcpuclockid(3) returns on Linux.
+    return sum(time.clock_gettime(~pid << 3 | 2) for pid in pids)
+
+
+def busy_seconds() -> float:
+    """CPU time of the whole machine, including time stolen by the hypervisor."""
+    user, nice, system, _idle, _iowait, irq, softirq, steal = map(int, Path("/proc/stat").read_text().split()[1:9])
+    return (user + nice + system + irq + softirq + steal) / os.sysconf("SC_CLK_TCK")
+
+
+def field(path: str, name: str) -> str:
+    """The value of a "name: value" line, or an empty string."""
+    lines = (line.partition(":") for line in Path(path).read_text().splitlines())
+    return next((value.strip() for key, _, value in lines if key.strip() == name), "")
+
+
+def mib(path: str, name: str) -> float:
+    return int(field(path, name).split()[0]) / 1024
+
+
+def rss_mib(pids: Iterable[int]) -> float:
+    return sum(mib(f"/proc/{pid}/status", "VmRSS") for pid in pids)
+
+
+class Meter:
+    """Measures a `with` block: its duration, the CPU time of the brokers, and the noise.
+
+    Noise is the number of cores that everything except the brokers, the clients and this program used.
+    """
+
+    def __init__(self, brokers: Iterable[int], clients: Iterable[int] = ()) -> None:
+        self.brokers, self.clients = list(brokers), list(clients)
+        self.seconds = self.cpu = self.noise = 0.0
+
+    def read(self) -> tuple[float, float, float]:
+        brokers = cpu_seconds(self.brokers)
+        return time.monotonic(), brokers, busy_seconds() - brokers - cpu_seconds(self.clients) - sum(os.times()[:4])
+
+    def __enter__(self) -> "Meter":
+        self.start = self.read()
+        return self
+
+    def __exit__(self, error: object, *_: object) -> None:
+        if error is None:
+            self.seconds, self.cpu, others = (end - start for start, end in zip(self.start, self.read()))
+            self.noise = max(0.0, others / self.seconds)
+
+
+def touch_memory(size_mib: float) -> None:
+    """Fills page cache and frees it, so that the next writer gets pages that are already backed.
+
+    In a virtual machine the first touch of a page can cost more than the broker's own work. The hypervisor may also
+    take free pages back, so call this immediately before a measurement.
+    """
+    block = bytes(MIB)
+    with tempfile.TemporaryFile(buffering=0) as file:
+        for _ in range(int(min(size_mib, mib("/proc/meminfo", "MemAvailable") / 4))):
+            file.write(block)
+
+
+def hardware() -> dict[str, str]:
+    file_system = subprocess.check_output(["df", "--output=fstype", tempfile.gettempdir()], text=True).split()[-1]
+    virtual = "hypervisor" in field("/proc/cpuinfo", "flags").split()
+    model = field("/proc/cpuinfo", "model name") or "unknown model"
+    return {
+        "CPU": f"{len(os.sched_getaffinity(0))} cores, {model}, {platform.machine()}" + (", virtual machine" if virtual else ""),
+        "Memory": f"{mib('/proc/meminfo', 'MemTotal') / 1024:.0f} GiB",
+        "File system": file_system,
+        "Kernel": f"Linux {platform.release().split('-')[0]}",
+    }

@@ -1,0 +1,140 @@
+"""A minimal Kafka client for topic administration and readiness checks. It has no timers that could distort a measurement."""
+
+import socket
+import struct
+import time
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass
+
+from harness.broker import request
+
+from suite import BenchmarkError
+
+LIST_OFFSETS, METADATA, CREATE_TOPICS, DELETE_TOPICS = 2, 3, 19, 20
+TIMEOUT_SECONDS = 120
+
+
+@dataclass
+class Partition:
+    topic: str
+    index: int
+    leader: int
+    isr: list[int]
+
+
+class Reader:
+    def __init__(self, data: bytes) -> None:
+        self.data, self.position = data, 0
+
+    def integer(self, size: int = 4) -> int:
+        self.position += size
+        if self.position > len(self.data):
+            raise BenchmarkError("failed to decode a response: it is truncated")
+        return int.from_bytes(self.data[self.position - size:self.position], "big", signed=True)
+
+    def string(self) -> str:
+        size = max(0, self.integer(2))
+        self.position += size
+        return self.data[self.position - size:self.position].decode()
+
+    def elements(self) -> range:
+        return range(self.integer())
+
+    def integers(self) -> list[int]:
+        return [self.integer() for _ in self.elements()]
+
+
+def int32(value: int) -> bytes:
+    return struct.pack(">i", value)
+
+
+def string(text: str) -> bytes:
+    return struct.pack(">h", len(text.encode())) + text.encode()
+
+
+def array(elements: Iterable[bytes]) -> bytes:
+    encoded = list(elements)
+    return int32(len(encoded)) + b"".join(encoded)
+
+
+def call(address: str, api_key: int, version: int, body: bytes) -> Reader:
+    host, port = address.rsplit(":", 1)
+    with socket.create_connection((host, int(port)), TIMEOUT_SECONDS) as connection:
+        return Reader(request(connection, api_key, version, body))
+
+
+def metadata(address: str, topics: Iterable[str]) -> tuple[dict[int, str], list[Partition]]:
+    """Returns the broker addresses by id and the partitions of the topics. It does not auto-create topics."""
+    response = call(address, METADATA, 4, array(map(string, topics)) + b"\0")
+    _throttle = response.integer()
+    brokers, partitions = {}, []
+    for _ in response.elements():
+        node, host, port, _rack = response.integer(), response.string(), response.integer(), response.string()
+        brokers[node] = f"{host}:{port}"
+    _cluster, _controller = response.string(), response.integer()
+    for _ in response.elements():
+        _error, topic, _internal = response.integer(2), response.string(), response.integer(1)
+        for _ in response.elements():
+            _error, index, leader, _replicas = response.integer(2), response.integer(), response.integer(), response.integers()
+            partitions.append(Partition(topic, index, leader, response.integers()))
+    return brokers, partitions
+
+
+def lists_offsets(address: str, partitions: list[Partition]) -> bool:
+    by_topic: dict[str, list[bytes]] = {}
+    for partition in partitions:
+        by_topic.setdefault(partition.topic, []).append(struct.pack(">iq", partition.index, -2))
+    response = call(address, LIST_OFFSETS, 1, int32(-1) + array(string(topic) + array(asked) for topic, asked in by_topic.items()))
+    for _ in response.elements():
+        response.string()
+        for _ in response.elements():
+            _index, error, _timestamp, _offset = response.integer(), response.integer(2), response.integer(8), response.integer(8)
+            if error:
+                return False
+    return True
+
+
+def is_served(address: str, topics: dict[str, int]) -> bool:
+    """Whether every partition's leader responds to ListOffsets. Metadata names leaders before their logs are open."""
+    brokers, partitions = metadata(address, topics)
+    leaders = {partition.leader for partition in partitions}
+    if len(partitions) != sum(topics.values()) or not leaders <= brokers.keys():
+        return False
+    return all(lists_offsets(brokers[leader], [one for one in partitions if one.leader == leader]) for leader in leaders)
+
+
+def wait_for(what: str, condition: Callable[[], object]) -> None:
+    """Polls at 2% of the elapsed time, which is precise for short waits and cheap for long ones."""
+    start, cause = time.monotonic(), ""
+    while (elapsed := time.monotonic() - start) < TIMEOUT_SECONDS:
+        try:
+            if condition():
+                return
+        except OSError as error:
+            cause = f": {error}"
+        time.sleep(max(0.001, elapsed / 50))
+    raise BenchmarkError(f"timed out after {TIMEOUT_SECONDS} s waiting for {what}{cause}")
+
+
+def create_topics(address: str, topics: dict[str, int], replication_factor: int, replicas: Sequence[int] = ()) -> None:
+    """Creates topics (name: partitions) and waits until they are served. `replicas` assigns every partition explicitly."""
+    def encode(name: str, partitions: int) -> bytes:
+        if replicas:
+            assignment = array(int32(index) + array(map(int32, replicas)) for index in range(partitions))
+            return string(name) + struct.pack(">ih", -1, -1) + assignment + array([])
+        return string(name) + struct.pack(">ih", partitions, replication_factor) + array([]) + array([])
+
+    response = call(address, CREATE_TOPICS, 2, array(encode(*topic) for topic in topics.items()) + int32(60_000) + b"\0")
+    _throttle = response.integer()
+    for _ in response.elements():
+        name, error, message = response.string(), response.integer(2), response.string()
+        if error:
+            raise BenchmarkError(f"failed to create topic {name}: error code {error} {message}")
+    wait_for("the new partitions", lambda: is_served(address, topics))
+
+
+def delete_topic(address: str, name: str) -> None:
+    response = call(address, DELETE_TOPICS, 1, array([string(name)]) + int32(60_000))
+    _throttle, _count, _name, error = response.integer(), response.integer(), response.string(), response.integer(2)
+    if error:
+        raise BenchmarkError(f"failed to delete topic {name}: error code {error}")
