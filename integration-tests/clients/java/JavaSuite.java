@@ -367,9 +367,9 @@ public final class JavaSuite {
     void logDirs() throws Exception {
         String topic = topic("dirs", 2);
         fill(topic, 10);
-        int id = admin.describeCluster().nodes().get().iterator().next().id();
-        var dirs = admin.describeLogDirs(List.of(id)).allDescriptions().get().get(id);
-        long size = dirs.values().stream().flatMap(dir -> dir.replicaInfos().entrySet().stream())
+        var ids = admin.describeCluster().nodes().get().stream().map(node -> node.id()).toList();
+        var brokers = admin.describeLogDirs(ids).allDescriptions().get();
+        long size = brokers.values().stream().flatMap(dirs -> dirs.values().stream()).flatMap(dir -> dir.replicaInfos().entrySet().stream())
             .filter(replica -> replica.getKey().topic().equals(topic)).mapToLong(replica -> replica.getValue().size()).sum();
         expect(size > 100, true);
     }

@@ -35,7 +35,7 @@ pub(super) fn check(disk: &dyn Disk, dir: &Path) -> Result<(), QuorumError> {
 fn error(dir: &Path, text: &str) -> QuorumError {
     let what = format!(
         "{text}. The controller has lost committed metadata. Restore its metadata directory, or \
-         accept the loss; then delete this file (see \"Quorum loss\" in docs/DISASTER-RECOVERY.md)"
+         accept the loss; then delete this file (see \"Diverged metadata\" in docs/DISASTER-RECOVERY.md)"
     );
     DirsError::Malformed { path: dir.join(MARKER), what }.into()
 }
