@@ -191,7 +191,7 @@ def a_share_group_is_moved():
     expect(accept(topic, group, 10), 10, "first")
     tool = [OTTLA, "share-group", "-b", NODE.address]
     expect_in(f"Group {group}: Empty, total lag 0", run([*tool, "lag", group])[0])
-    expect_in("Moved.", run([*tool, "reset", group, "--to", "offset:4", "--execute"])[0])
+    expect_in("Offsets were reset.", run([*tool, "reset", group, "--to", "offset:4", "--execute"])[0])
     expect_in(f"Group {group}: Empty, total lag 6", run([*tool, "lag", group])[0])
     expect(accept(topic, group, 6), 6, "once more")
     listed = run([*tool, "list", "--type", "share"])[0].splitlines()

@@ -281,10 +281,10 @@ mod tests {
     #[test]
     fn lines_that_mean_nothing_are_refused() {
         for (line, host, want) in [
-            ("a read topic", "*", "which topic?"),
+            ("a read topic", "*", "missing topic name"),
             ("a read cluster", "*", "type cluster; expected one of: all, create"),
             ("a alter cluster x", "*", "takes no name"),
-            ("a fly topic t", "*", "fly: of a topic"),
+            ("a fly topic t", "*", "invalid operation fly for resource type topic"),
             ("a read topics t", "*", "topic, group"),
             ("a read topic t", "localhost", "never match host names"),
             ("a read topic t", "10.0.0.0/33", "CIDR"),

@@ -67,7 +67,7 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
     });
     out.rows(&["topic", "partition", "from", "to", "note"], rows.collect())?;
     match (out.format, args.execute) {
-        (Format::Table, true) => out.line("\nMoved."),
+        (Format::Table, true) => out.line("\nOffsets were reset."),
         (Format::Table, false) => out.line("\nNo offsets were reset: add --execute to reset them."),
         _ => Ok(()),
     }
