@@ -1,8 +1,27 @@
-# Two images from the folders that docker/build makes (`make image`). Nothing is downloaded here.
+# Builds Ottla's images from source, with only Docker on the host. Run it in the repository root:
+#
+#   docker build --file docker/Dockerfile --tag ottla:dev .
+#
+# It uses no syntax that needs BuildKit, so the classic builder works too.
+
+# Debian 12 with gcc and a Rust toolchain that satisfies rust-version in Cargo.toml. Empty selects the default below.
+ARG RUST_IMAGE
+FROM ${RUST_IMAGE:-rust:1.95-slim-bookworm} AS build
+WORKDIR /src
+COPY Cargo.toml Cargo.lock ./
+COPY crates crates
+COPY scripts/static-binary scripts/
+# The Cargo profile. `optimized` compiles faster, because it omits link-time optimization.
+ARG PROFILE=release
+RUN binary=$(scripts/static-binary) && mv "$binary" /ottla && rm -rf target
+COPY docker docker
+RUN OTTLA_BIN=/ottla IMAGE_DIR=/image docker/build --folders
+
+# `make image` assembles the layers on the host and uses only the stages below: see docker/build.
 
 # The binary and certificates: docker build --target plain
 FROM scratch AS plain
-COPY plain/ /
+COPY --from=build /image/plain/ /
 # One id for all, as Kafka's images have it: Testcontainers for Go reads it from here.
 ENV PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin:/opt/kafka/bin \
     CLUSTER_ID=5L6g3nShT-eMCtK--X86sw
@@ -15,5 +34,5 @@ CMD ["ottla", "container", "run"]
 # The same with a shell, and with the start scripts and tools of the images that it takes the place of.
 # Without HEALTHCHECK, as they are: Testcontainers would wait for its next turn. See compose.yaml.
 FROM plain
-COPY userland/ /
+COPY --from=build /image/userland/ /
 CMD ["/etc/kafka/docker/run"]

@@ -3,6 +3,14 @@
 services:
   kafka:
     image: ottla:dev
+    # The image is built locally. Remove this line to use one from a registry.
+    pull_policy: never
+    build:
+      context: ..
+      dockerfile: docker/Dockerfile
+      args:
+        RUST_IMAGE: ${OTTLA_RUST_IMAGE:-}
+        PROFILE: ${OTTLA_PROFILE:-optimized}
     ports:
       - "9092:9092"
     environment:

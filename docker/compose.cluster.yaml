@@ -1,7 +1,11 @@
 # Three nodes, each a controller and a broker; any one of them may die. Programs on this machine connect to
 # localhost:9092,localhost:9093,localhost:9094, containers beside them to node1:29092,node2:29092,node3:29092.
+#
+#   docker compose -f docker/compose.cluster.yaml up --build
 x-node: &node
   image: ottla:dev
+  # The image is built locally. Remove this line to use one from a registry.
+  pull_policy: never
   restart: unless-stopped
   stop_grace_period: 30s
   healthcheck:
@@ -31,6 +35,13 @@ x-environment: &environment
 services:
   node1:
     <<: *node
+    # Only this service builds the image, which all services use: concurrent builds would race on its tag.
+    build:
+      context: ..
+      dockerfile: docker/Dockerfile
+      args:
+        RUST_IMAGE: ${OTTLA_RUST_IMAGE:-}
+        PROFILE: ${OTTLA_PROFILE:-optimized}
     ports:
       - "9092:9092"
     environment:

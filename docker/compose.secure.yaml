@@ -7,6 +7,8 @@
 # node1:29092,node2:29092,node3:29092.
 x-node: &node
   image: ottla:dev
+  # The image is built locally. Remove this line to use one from a registry.
+  pull_policy: never
   restart: unless-stopped
   stop_grace_period: 30s
   depends_on:
@@ -55,6 +57,14 @@ x-environment: &environment
 services:
   secrets:
     image: ottla:dev
+    pull_policy: never
+    # Only this service builds the image, which all services use: concurrent builds would race on its tag.
+    build:
+      context: ..
+      dockerfile: docker/Dockerfile
+      args:
+        RUST_IMAGE: ${OTTLA_RUST_IMAGE:-}
+        PROFILE: ${OTTLA_PROFILE:-optimized}
     command: ["ottla", "container", "secrets", "--hosts", "node1,node2,node3", "-b", "localhost:9092,localhost:9093,localhost:9094"]
     volumes:
       - secrets:/etc/kafka/secrets

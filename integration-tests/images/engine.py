@@ -10,8 +10,6 @@ from pathlib import Path
 
 from images.container import build
 
-HOME = Path(__file__).resolve().parent.parent
-
 
 def start():
     """An engine with the images of this checkout, which ends with this program."""
@@ -24,12 +22,13 @@ def start():
 
 
 class Engine:
-    """A running engine with the images that `make image` builds, made of the folders of docker/build."""
+    """A running engine with the images that `make image` builds, made of the folders of docker/build. Without
+    `folders` it has no images."""
 
     # Testcontainers for Node reads the tag as a version.
     image = "ottla:8.1.0"
 
-    def __init__(self, folders):
+    def __init__(self, folders: Path | None = None):
         self.directory = Path(tempfile.mkdtemp(prefix="integration-engine-"))
         self.network = f"it-engine-{os.getpid()}"
         self.env = {
@@ -51,14 +50,17 @@ class Engine:
                 stdin=subprocess.DEVNULL, stdout=log, stderr=subprocess.STDOUT, cwd=self.directory)
         try:
             self.wait()
-            docker = ["docker", "build", "--quiet", "--file", HOME.parent / "docker" / "Dockerfile"]
-            for options in (["--target", "plain", "--tag", "ottla:dev-slim"], ["--tag", "ottla:dev", "--tag", self.image]):
-                code, out = self.run(*docker, *options, folders)
-                if code:
-                    raise AssertionError(out)
+            if folders:
+                self.build_images(folders)
         except BaseException:
             self.remove()
             raise
+
+    def build_images(self, folders: Path) -> None:
+        for options in (["--target", "plain", "--tag", "ottla:dev-slim"], ["--tag", "ottla:dev", "--tag", self.image]):
+            code, out = self.run("docker", "build", "--quiet", *options, folders)
+            if code:
+                raise AssertionError(out)
 
     def wait(self, seconds=60):
         deadline = time.monotonic() + seconds
