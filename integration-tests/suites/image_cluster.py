@@ -156,6 +156,9 @@ def kubernetes_starts_updates_and_keeps_its_pods():
 
 
 def main():
+    if os.geteuid() != 0:
+        print("SKIP image-cluster: root is needed for namespaces", flush=True)
+        return
     build(FOLDERS)
     run_scenarios()
 
