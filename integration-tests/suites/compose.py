@@ -125,7 +125,9 @@ def the_dashboard_shows_what_the_broker_measures():
         project.client("client.py", 9092, 9092)
         page = project.run("exec", "-T", "kafka", "wget", "-q", "-O", "-", "http://localhost:9644/metrics")
         shown = re.findall(r"\b(?:kafka|ottla)_\w+", (DOCKER / "dashboards" / "ottla.json").read_text())
-        expect([name for name in shown if f"# TYPE {name} " not in page], [], "shown and not measured")
+        summaries = re.findall(r"^# TYPE (\S+) summary", page, re.M)
+        measured = {*re.findall(r"^# TYPE (\S+) ", page, re.M), *(f"{name}_count" for name in summaries)}
+        expect([name for name in shown if name not in measured], [], "shown and not measured")
 
 
 def main():
