@@ -1,7 +1,11 @@
 # Three nodes, each a controller and a broker; any one of them may die. Programs on this machine connect to
 # localhost:9092,localhost:9093,localhost:9094, containers beside them to node1:29092,node2:29092,node3:29092.
+#
+#   docker compose -f docker/compose.cluster.yaml up --build
 x-node: &node
   image: ottla:dev
+  # The image is built locally. Remove this line to use one from a registry.
+  pull_policy: never
   restart: unless-stopped
   stop_grace_period: 30s
   healthcheck:
@@ -31,12 +35,19 @@ x-environment: &environment
 services:
   node1:
     <<: *node
+    # Only this service builds the image, which all services use: concurrent builds would race on its tag.
+    build:
+      context: ..
+      dockerfile: docker/Dockerfile
+      args:
+        RUST_IMAGE: ${OTTLA_RUST_IMAGE:-}
+        PROFILE: ${OTTLA_PROFILE:-optimized}
     ports:
       - "9092:9092"
     environment:
       <<: *environment
       KAFKA_NODE_ID: 1
-      KAFKA_ADVERTISED_LISTENERS: INSIDE://node1:29092,OUTSIDE://localhost:9092
+      KAFKA_ADVERTISED_LISTENERS: INSIDE://node1:29092,OUTSIDE://localhost:9092,CONTROLLER://node1:29093
     volumes:
       - node1:/var/lib/kafka/data
 
@@ -47,7 +58,7 @@ services:
     environment:
       <<: *environment
       KAFKA_NODE_ID: 2
-      KAFKA_ADVERTISED_LISTENERS: INSIDE://node2:29092,OUTSIDE://localhost:9093
+      KAFKA_ADVERTISED_LISTENERS: INSIDE://node2:29092,OUTSIDE://localhost:9093,CONTROLLER://node2:29093
     volumes:
       - node2:/var/lib/kafka/data
 
@@ -58,7 +69,7 @@ services:
     environment:
       <<: *environment
       KAFKA_NODE_ID: 3
-      KAFKA_ADVERTISED_LISTENERS: INSIDE://node3:29092,OUTSIDE://localhost:9094
+      KAFKA_ADVERTISED_LISTENERS: INSIDE://node3:29092,OUTSIDE://localhost:9094,CONTROLLER://node3:29093
     volumes:
       - node3:/var/lib/kafka/data
 
