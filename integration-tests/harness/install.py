@@ -37,6 +37,7 @@ PROGRAMS = {
     "kadmin.local": ["krb5-admin-server"],
     "kinit": ["krb5-user", "libsasl2-modules-gssapi-mit"],
     "docker-compose": ["docker-compose"],
+    "mmdebstrap": ["mmdebstrap"],
     "go": ["golang-go"],
 }
 
@@ -55,7 +56,7 @@ NEEDS = {
     "image-cluster": ["venv"],
     "testcontainers": ["testcontainers"],
     "compose": ["venv", "compose"],
-    "compose-build": ["venv", "compose"],
+    "compose-build": ["venv", "compose", "rust-image"],
     "packages": [],
     "java": ["java"],
     "confluent": ["venv"],
@@ -310,6 +311,11 @@ def install_javascript():
     stamped(target, source / "package.json", build=build)
 
 
+def install_rust_image():
+    need("mmdebstrap")
+    run("cargo", "fetch", "--locked", cwd=HOME.parent)
+
+
 def install_browser():
     need("chromium", "chromedriver", "prometheus", "promtool")
 
@@ -337,6 +343,7 @@ PARTS = {
     "kcat": lambda: need("kcat"),
     "kdc": lambda: need("krb5kdc", "kadmin.local", "kinit"),
     "compose": lambda: need("dockerd", "docker-compose"),
+    "rust-image": install_rust_image,
     "tools": lambda: resolve_jars("tools"),
     "kafka": lambda: resolve_jars("broker"),
     "java": install_java,
