@@ -12,7 +12,7 @@ COPY Cargo.toml Cargo.lock ./
 COPY crates crates
 COPY fuzz fuzz
 COPY scripts/static-binary scripts/
-# The Cargo profile. `optimized` compiles faster, because it omits link-time optimization.
+# The Cargo profile. `optimized` compiles faster, because it optimizes less.
 ARG PROFILE=release
 RUN binary=$(scripts/static-binary) && mv "$binary" /ottla && rm -rf target
 COPY docker docker

@@ -1,7 +1,7 @@
 """Installs the clients that the suites use, by package name through their ordinary package managers.
 
-Everything that can goes below one cache directory, so a second run installs nothing. System packages are announced. Each part is keyed by the
-content of the files that pin its versions; changing a pin installs anew.
+Everything that can goes below one cache directory, so a second run installs nothing. System packages are announced.
+Each part is keyed by the content of the files that pin its versions; changing a pin installs anew.
 """
 
 import fcntl
