@@ -13,7 +13,7 @@ use crate::node_support::{DIR, Node};
 /// `file, mode, repair, position, chunk`, again and again.
 pub fn node(data: &[u8]) {
     let mut input = Input::new(data);
-    let disk = used_disk(data.len() % 2 == 0);
+    let disk = used_disk(data.len().is_multiple_of(2));
     while !input.is_empty() {
         damage(&disk, &mut input);
     }
