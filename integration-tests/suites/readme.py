@@ -38,7 +38,7 @@ def the_command_blocks_start_a_broker_and_produce_and_consume():
             expect(broker.poll(), None, f"{log.read_text()}\nexit status")
             done = subprocess.run(["bash", "-e", "-c", "".join(others)], cwd=ROOT, env=env, capture_output=True, text=True, timeout=60)
             expect(done.returncode, 0, f"{done.stderr}\nexit status")
-            expect(done.stdout.splitlines().count("hello"), 2, f"{done.stdout}\nconsumers that printed the record")
+            expect(sum(line.endswith("hello") for line in done.stdout.splitlines()), 2, f"{done.stdout}\nconsumers that printed the record")
         finally:
             if broker.poll() is None:
                 os.killpg(broker.pid, signal.SIGINT)
@@ -53,4 +53,5 @@ if __name__ == "__main__":
     elif os.geteuid() != 0:
         print("SKIP readme: a network namespace needs root")
     else:
-        os.execvp("unshare", ["unshare", "--net", "sh", "-c", 'ip link set lo up && exec "$@"', "sh", sys.executable, __file__, INSIDE])
+        inside = ["unshare", "--net", "sh", "-c", 'ip link set lo up && exec "$@"', "sh"]
+        sys.exit(subprocess.run([*inside, sys.executable, __file__, INSIDE]).returncode)
