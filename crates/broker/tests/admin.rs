@@ -80,7 +80,7 @@ fn loggers_and_other_brokers_are_answered_here_and_the_rest_by_the_controller() 
     );
     let refused = InvalidRequest;
     assert_eq!(got, [None, None, UnknownTopicOrPartition, refused, refused, refused, None]);
-    assert_eq!(broker.env.log_levels.lock().as_slice(), ["info,ottla_broker::api=DEBUG"]);
+    assert_eq!(broker.env.log_levels.lock().as_slice(), ["info,ottla_broker::request::api=DEBUG"]);
 
     for (wish, want) in [
         ((name, SET, Some("LOUD")), InvalidConfig),

@@ -18,7 +18,7 @@ pub struct AppendOutcome {
     pub committed: bool,
     /// Whether the leader has it as safe as it makes it: what `acks=1` waits for.
     pub taken: bool,
-    /// Whether the caller must submit [`crate::jobs::Job::Flush`] for this partition.
+    /// Whether the caller must submit [`crate::broker::jobs::Job::Flush`] for this partition.
     pub flush: bool,
 }
 

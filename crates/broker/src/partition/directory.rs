@@ -13,7 +13,7 @@ use ottla_protocol::ids::PartitionIndex;
 use ottla_storage::dirs::DirsError;
 use parking_lot::Mutex;
 
-use crate::env::Env;
+use crate::broker::env::Env;
 
 /// A log directory as its partitions see it. Once offline it stays so until a restart has recovered
 /// it: after a failed fsync, pages may be marked clean that never reached the disk.

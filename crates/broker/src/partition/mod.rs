@@ -13,8 +13,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+pub use append::AppendOutcome;
 use arc_swap::ArcSwap;
 use bytestring::ByteString;
+pub use directory::Directory;
+pub(crate) use directory::{NodeDirs, PartitionId, Purpose, is_directory_id};
+pub use error::{GivenUp, PartitionError};
+use flush::Flush;
+pub(crate) use flush::Unsynced;
 use ottla_config::{CompressionType, TimestampType as TopicTimestampType, TopicConfig};
 use ottla_protocol::Uuid;
 use ottla_protocol::ids::{LeaderEpoch, Monotonic, Now, Offset, PartitionIndex};
@@ -25,18 +31,11 @@ use ottla_storage::{
     StorageError,
 };
 use parking_lot::Mutex;
-
-pub use append::AppendOutcome;
-pub use directory::Directory;
-pub(crate) use directory::{NodeDirs, PartitionId, Purpose, is_directory_id};
-pub use error::{GivenUp, PartitionError};
-pub(crate) use flush::Unsynced;
+use role::Replicas;
 pub(crate) use role::{Assignment, FollowerLog, Told};
 
-use crate::metrics::Traffic;
+use crate::observability::metrics::Traffic;
 use crate::wait::{WaitList, Waiter, Wakes};
-use flush::Flush;
-use role::Replicas;
 
 /// Names a partition for people and for the wire.
 #[derive(Debug, Clone, PartialEq, Eq)]

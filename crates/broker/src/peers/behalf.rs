@@ -26,7 +26,7 @@ pub struct Person {
 
 impl Person {
     /// A request frame of this person, as one node gives it to another (KIP-590).
-    pub(super) fn envelope(&self, frame: Bytes) -> Result<EnvelopeRequest, EncodeError> {
+    pub(crate) fn envelope(&self, frame: Bytes) -> Result<EnvelopeRequest, EncodeError> {
         let (kind, name) = self.principal.split_once(':').unwrap_or_default();
         let principal = DefaultPrincipalData {
             type_: kind.into(),

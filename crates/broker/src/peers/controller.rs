@@ -19,7 +19,7 @@ use crate::quorum::CommandResult;
 use crate::wait::Promise;
 
 /// How long a request is tried: as long as a client waits at the most for what its broker forwards.
-pub(super) const TRIED_FOR: Duration = Duration::from_secs(30);
+pub(crate) const TRIED_FOR: Duration = Duration::from_secs(30);
 
 /// How soon a request is sent again that found no controller.
 const AGAIN_AFTER: Duration = Duration::from_millis(50);
@@ -30,7 +30,7 @@ type Accept = Box<dyn FnMut(Result<Bytes, ErrorCode>) -> bool + Send>;
 
 /// The classes of requests to the controller. Each has its own connection, so none waits behind another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Traffic {
+pub(crate) enum Traffic {
     /// Clients' requests in an Envelope.
     Forwarded,
     /// AddRaftVoter and RemoveRaftVoter, which may wait for a node that is down.
@@ -68,13 +68,13 @@ fn millis(setting: i32) -> Duration {
 }
 
 /// A request for the active controller.
-pub(super) struct Ask {
-    pub(super) traffic: Traffic,
+pub(crate) struct Ask {
+    pub(crate) traffic: Traffic,
     /// Its size in front.
-    pub(super) frame: Bytes,
+    pub(crate) frame: Bytes,
     /// Afterwards it is given up.
-    pub(super) until: Monotonic,
-    pub(super) accept: Accept,
+    pub(crate) until: Monotonic,
+    pub(crate) accept: Accept,
 }
 
 /// A request that is not answered yet.
@@ -105,7 +105,7 @@ pub(crate) struct ControllerLink {
 
 impl ControllerLink {
     /// Sends a request to whoever is the active controller.
-    pub(super) fn ask(&self, broker: &Broker, ask: Ask) {
+    pub(crate) fn ask(&self, broker: &Broker, ask: Ask) {
         let tried = Tried { ask, sent_to: None, attempt: 0, again_at: Monotonic(0) };
         let number = {
             let mut asks = self.asks.lock();

@@ -1,27 +1,22 @@
 //! Requests of this node to others, as data: the environment sends them, and whatever becomes of one
 //! comes back through [`Call::answer`].
 
-mod behalf;
-mod controller;
-mod forward;
-mod outbox;
-pub(crate) mod share_states;
-pub(crate) mod transactions;
+pub(crate) mod behalf;
+pub(crate) mod controller;
+pub(crate) mod liveness;
+pub(crate) mod probe;
 
 use std::time::Duration;
 
+pub use behalf::Person;
 use bytes::Bytes;
+pub(crate) use controller::ControllerLink;
 use ottla_protocol::codec::{EncodeError, Request};
 use ottla_protocol::frame::{decode_response, encode_request};
 use ottla_protocol::ids::BrokerId;
 use ottla_raft::Address;
 
 use crate::Broker;
-
-pub use behalf::Person;
-pub(crate) use controller::ControllerLink;
-pub(crate) use forward::forward;
-pub(crate) use outbox::{Outboxes, Target};
 
 /// The kind of traffic that a request belongs to. Requests with the same line, [`Channel`] and address
 /// share a connection and wait for each other's responses; all others are independent.

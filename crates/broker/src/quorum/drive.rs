@@ -18,7 +18,7 @@ use super::retention::Retention;
 use super::status::StateGuard;
 use super::{CommandResult, MetadataQuorum, QuorumError, SessionClock, State, files, open};
 use crate::Broker;
-use crate::jobs::Job;
+use crate::broker::jobs::Job;
 use crate::wait::{Promise, Wakes};
 
 /// An input for the quorum, and who waits for its answer.
@@ -178,7 +178,7 @@ impl MetadataQuorum {
             }
         }
         for order in todo.asks {
-            super::ask::send(broker, order);
+            super::requests::send(broker, order);
         }
         if todo.activate {
             drop(broker.controller_command(broker.env().now(), Command::Activate));

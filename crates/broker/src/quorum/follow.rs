@@ -12,15 +12,16 @@ use ottla_protocol::codec::Message;
 use ottla_protocol::ids::{BrokerId, LeaderEpoch, Now, Offset};
 use ottla_protocol::messages::fetch_request::{FetchPartition, FetchTopic, ReplicaState};
 use ottla_protocol::messages::fetch_response::PartitionData;
-use ottla_protocol::messages::fetch_snapshot_request as snapshot_request;
-use ottla_protocol::messages::{FetchRequest, FetchResponse, FetchSnapshotRequest};
+use ottla_protocol::messages::{
+    FetchRequest, FetchResponse, FetchSnapshotRequest, fetch_snapshot_request as snapshot_request,
+};
 use ottla_protocol::{ErrorCode, Uuid};
 use ottla_raft::{Address, FetchFailure, FetchOrder, FetchPlace, Fetched, Follow, SnapshotKey};
 
 use super::drive::Todo;
 use super::{MetadataQuorum, QuorumError, State, files, open};
 use crate::Broker;
-use crate::jobs::Job;
+use crate::broker::jobs::Job;
 use crate::peers::{self, CallError, Line};
 
 /// The first version that tells the address of the leader and takes a directory id (KIP-853). In the next one
@@ -75,7 +76,7 @@ impl MetadataQuorum {
         let (number, to) = (order.number, order.to.clone());
         let request = fetch_request(broker, self.directory.id, &order);
         let timeout = Duration::from_millis(u64::from(WAIT_MS.unsigned_abs())) + GRACE;
-        let timeout = timeout.max(super::ask::timeout(broker));
+        let timeout = timeout.max(super::requests::timeout(broker));
         let latest = broker.image().metadata_version().request_version::<FetchRequest>();
         let version = if votes { latest } else { OBSERVER_VERSION };
         peers::ask(
@@ -387,7 +388,7 @@ fn load(broker: &Broker, mut loading: Loading) {
         broker,
         to,
         &request,
-        super::ask::timeout(broker).max(GRACE),
+        super::requests::timeout(broker).max(GRACE),
         move |broker, answer| {
             let (number, id) = (loading.number, loading.id);
             let failed = |reason: &str| {

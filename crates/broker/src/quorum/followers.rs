@@ -12,7 +12,7 @@ use ottla_storage::{LogSlice, OpenMode, ReadError};
 use super::drive::Todo;
 use super::{CommandResult, MetadataQuorum, Pending, QuorumError, State, files};
 use crate::Broker;
-use crate::jobs::Job;
+use crate::broker::jobs::Job;
 use crate::wait::{Promise, Waiter};
 
 /// How far a change of the voters has to be before whoever asked for it is answered.

@@ -6,7 +6,6 @@
 //! on a lane of its own, and only then a client gets its response. Other nodes get theirs at the commit.
 //! The lock is not held while the disk syncs.
 
-mod ask;
 mod decisions;
 mod divergence;
 mod drive;
@@ -15,6 +14,7 @@ mod follow;
 mod followers;
 mod known_topics;
 mod open;
+mod requests;
 mod retention;
 mod session_clock;
 mod status;
@@ -25,36 +25,33 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use decisions::{Decision, DecisionLog};
+pub use drive::Step;
+use drive::Todo;
+pub use follow::Followed;
+pub use followers::{LogFetch, LogFound, LogRead, QuorumLeader, SnapshotPiece, Until};
+pub use open::OpenQuorum;
 use ottla_config::BrokerConfig;
 use ottla_metadata::batch::{BATCH_BYTES_MAX, BatchPlace, EncodedBatch, encode_batches};
 use ottla_metadata::{
     Command, CommandContext, Controller, Image, Outcome, Provenance, Response, VersionedRecord,
 };
-use ottla_protocol::ErrorCode;
-use ottla_protocol::Uuid;
 use ottla_protocol::ids::{BrokerId, LeaderEpoch, Monotonic, Now, Offset};
 use ottla_protocol::messages::{BeginTransactionRecord, EndTransactionRecord};
+use ottla_protocol::{ErrorCode, Uuid};
 use ottla_raft::{
     Append, Endpoint, Input, Quorum, RaftError, ReplicaKey, SnapshotKey, Voter, VoterSet,
 };
 use ottla_storage::{AppendError, Disk, Log, StorageError, is_temporary};
 use parking_lot::Mutex;
-
-use crate::Broker;
-use crate::jobs::Job;
-use crate::partition::Directory;
-use crate::wait::{Promise, WaitList};
-
-use decisions::{Decision, DecisionLog};
-use drive::Todo;
 use session_clock::SessionClock;
 use status::StateLock;
 use write_health::WriteHealth;
 
-pub use drive::Step;
-pub use follow::Followed;
-pub use followers::{LogFetch, LogFound, LogRead, QuorumLeader, SnapshotPiece, Until};
-pub use open::OpenQuorum;
+use crate::Broker;
+use crate::broker::jobs::Job;
+use crate::partition::Directory;
+use crate::wait::{Promise, WaitList};
 
 /// How long the controller waits after a failed write before it does something by itself.
 const REST: Duration = Duration::from_millis(500);
@@ -155,7 +152,7 @@ pub struct MetadataQuorum {
     decisions: DecisionLog,
     /// When a failure to follow the log is logged again; it repeats with every fetch.
     follow_error_at: Mutex<Monotonic>,
-    in_flight: Mutex<ask::InFlight>,
+    in_flight: Mutex<requests::InFlight>,
     pub(crate) known_topics: known_topics::KnownTopics,
 }
 

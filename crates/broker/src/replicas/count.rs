@@ -3,7 +3,7 @@
 use ottla_metadata::{LeaderRecovery, PartitionImage, TopicImage};
 use ottla_protocol::ids::BrokerId;
 
-use crate::metrics::Metrics;
+use crate::observability::metrics::Metrics;
 
 impl Metrics {
     /// Counts elections, and the changes of ISRs where `me` leads. Several at once count as one.

@@ -21,7 +21,7 @@ use ottla_replication::{FetchFound, FetchPlan, FetchWish, Fetcher, FollowerStep,
 use parking_lot::Mutex;
 
 use crate::Broker;
-use crate::jobs::Job;
+use crate::broker::jobs::Job;
 use crate::log_limit::LogLimit;
 use crate::partition::{Directory, FollowerLog, Partition, PartitionError, Told};
 use crate::peers::Line;

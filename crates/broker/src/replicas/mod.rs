@@ -11,14 +11,13 @@ mod throttle;
 
 use std::time::Duration;
 
-use ottla_config::keys;
-use ottla_metadata::PartitionImage;
-use ottla_replication::LeaderState;
-
 pub(crate) use fetch::{Fetched, Fetchers, FitReplica};
 pub(crate) use followers::Followers;
 pub(crate) use isr::{Proposals, alter_partition, partition_errors};
 pub(crate) use leaderless::Leaderless;
+use ottla_config::keys;
+use ottla_metadata::PartitionImage;
+use ottla_replication::LeaderState;
 pub(crate) use throttle::{Side, Throttles};
 
 use crate::Broker;

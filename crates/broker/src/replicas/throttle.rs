@@ -14,8 +14,8 @@ use ottla_replication::PartitionKey;
 use parking_lot::Mutex;
 
 use crate::Broker;
+use crate::clients::quotas::{Bucket, Supply};
 use crate::partition::Partition;
-use crate::quotas::{Bucket, Supply};
 
 /// The part that this broker has in a replication.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -17,7 +17,7 @@ pub struct Kerberos {
 
 impl Kerberos {
     /// From the options of Java's `Krb5LoginModule`. `realm` is that of the machine.
-    pub(super) fn new(
+    pub(crate) fn new(
         module: &Module,
         rules: &str,
         realm: Option<&str>,
@@ -52,7 +52,7 @@ impl Kerberos {
         Ok(())
     }
 
-    pub(super) fn accept(
+    pub(crate) fn accept(
         &self,
         token: &[u8],
         chance: (i64, &str),

@@ -1,14 +1,13 @@
 //! Who may do what at this broker: handlers ask, the access rules of the metadata decide.
 
 mod kerberos;
-mod listener;
-mod log_in;
-mod users;
+mod sasl;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+pub use kerberos::Kerberos;
 use ottla_config::{BrokerConfig, keys};
 use ottla_coordinator::TopicFilter;
 use ottla_metadata::Image;
@@ -18,23 +17,20 @@ use ottla_security::{
     Ask, Authorizer, Operation, Reason, Resource, ResourceType, Secret, SuperUsersError,
 };
 use parking_lot::Mutex;
-
-pub use kerberos::Kerberos;
-pub use listener::{Machine, Sasl, SaslError, login_modules};
-pub(crate) use log_in::{LogIn, Verdict};
+pub use sasl::{Machine, Sasl, SaslError, login_modules};
 
 use crate::Broker;
-use crate::audit::{AuditActor, AuditEvent, AuditKind, AuditOutcome};
-use crate::context::Context;
-use crate::env::Env;
+use crate::broker::env::Env;
+use crate::observability::audit::{AuditActor, AuditEvent, AuditKind, AuditOutcome};
+use crate::observability::health::{Cause, quoted};
 use crate::peers::Person;
-use crate::troubles::{Cause, quoted};
+use crate::request::context::Context;
 
 /// What a refused request says beside the code.
 pub(crate) const NOT_AUTHORIZED: &str = "not authorized";
 
 /// Most delegation tokens whose keys are remembered.
-const TOKENS_MAX: usize = 10_000;
+pub(crate) const TOKENS_MAX: usize = 10_000;
 
 /// The security of a node.
 #[derive(Debug)]
@@ -44,11 +40,11 @@ pub struct Security {
     /// Whether the metadata was caught up with: before, rules may be missing.
     has_rules: AtomicBool,
     /// From which answers to unknown users are made.
-    decoy: Secret,
+    pub(crate) decoy: Secret,
     /// `delegation.token.secret.key`.
-    token_secret: Option<Secret>,
+    pub(crate) token_secret: Option<Secret>,
     /// What was made of tokens' passwords, which takes a while.
-    token_keys: Mutex<BTreeMap<(Hash, String), ScramKeys>>,
+    pub(crate) token_keys: Mutex<BTreeMap<(Hash, String), ScramKeys>>,
 }
 
 impl Security {

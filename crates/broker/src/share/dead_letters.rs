@@ -23,12 +23,12 @@ use ottla_protocol::{ErrorCode, Records};
 
 use super::{SharedPartition, settings};
 use crate::Broker;
-use crate::append::{BatchValidator, append_batch};
-use crate::jobs::Job;
+use crate::broker::jobs::Job;
+use crate::log::append::{BatchValidator, append_batch};
+use crate::log::topic_config;
+use crate::observability::health::Cause;
 use crate::partition::{Isolation, Partition, Read};
 use crate::peers::Line;
-use crate::topics;
-use crate::troubles::Cause;
 
 /// The version of Produce that all brokers speak that this one may be in a cluster with; it names topics.
 const PRODUCE_VERSION: i16 = 11;
@@ -306,7 +306,7 @@ impl Broker {
             self.create_dead_letter_topic(&name);
             return Err(Obstacle::Passing(format!("topic {name} does not exist yet")));
         };
-        let settings = topics::config(&image, &config, &name);
+        let settings = topic_config::config(&image, &config, &name);
         if !settings.takes_dead_letters {
             return Err(Obstacle::Lasting(format!(
                 "topic {name} is not enabled as a dead-letter topic; set \
@@ -329,8 +329,8 @@ impl Broker {
 
     fn create_dead_letter_topic(&self, name: &str) {
         let configs = vec![
-            topics::setting("errors.deadletterqueue.group.enable", "true"),
-            topics::setting("message.timestamp.type", "CreateTime"),
+            topic_config::setting("errors.deadletterqueue.group.enable", "true"),
+            topic_config::setting("message.timestamp.type", "CreateTime"),
         ];
         let topic = CreatableTopic {
             name: name.into(),

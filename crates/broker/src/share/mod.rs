@@ -5,15 +5,14 @@
 //! the lock is released, and who acknowledged waits for that. If it cannot be stored, the state in memory
 //! is given up and read again.
 
-mod coordinator;
 mod dead_letters;
-mod persister;
 mod sessions;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytestring::ByteString;
+pub use dead_letters::DeadLetterWork;
 use ottla_config::{GroupConfig, OffsetReset};
 use ottla_coordinator::{
     Acknowledge, Acquire, Acquired, DeadLetters, ShareChange, ShareKey, ShareLimits,
@@ -26,13 +25,10 @@ use ottla_protocol::records::{BATCH_HEADER_LEN, BatchHeader};
 use ottla_protocol::{ErrorCode, Uuid};
 use ottla_storage::{AbortedTxn, LogSlice, StorageError};
 use parking_lot::Mutex;
-
-pub(crate) use coordinator::{SHARE_STATE_TOPIC, ShareStates, shard_of};
-pub use dead_letters::DeadLetterWork;
 pub(crate) use sessions::{FINAL, INITIAL, Member, ShareSession, ShareSessions};
 
 use crate::Broker;
-use crate::jobs::Job;
+use crate::broker::jobs::Job;
 use crate::partition::{Isolation, Partition, Read, ReadOutcome};
 use crate::wait::{Promise, WaitList, Waiter, Wakes};
 
@@ -50,7 +46,7 @@ const DEAD_LETTERS_FROM: i16 = 2;
 pub(crate) struct Shares {
     partitions: Mutex<BTreeMap<ShareKey, Arc<SharedPartition>>>,
     pub(crate) sessions: ShareSessions,
-    pub(crate) persister: Arc<persister::Persister>,
+    pub(crate) persister: Arc<crate::coordinator::share_persister::Persister>,
 }
 
 /// A partition as one share group reads it.

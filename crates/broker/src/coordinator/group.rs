@@ -1,0 +1,145 @@
+//! The group coordinator on this broker: a shard per partition of `__consumer_offsets` that it leads.
+
+use ottla_config::{BrokerConfig, Key, TopicConfig, keys};
+use ottla_coordinator::{
+    Assignor, ConsumerConfig, GroupAction, GroupConfig, GroupShard, GroupTime, ShareGroupConfig,
+    StreamsConfig,
+};
+use ottla_metadata::Image;
+use ottla_protocol::records::Compression;
+
+use crate::Broker;
+use crate::coordinator::runtime::{Coordinator, Shards};
+use crate::coordinator::shard_log::LogSettings;
+use crate::log::topic_config;
+
+/// The topic that group state is stored in.
+pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
+
+/// All group shards of this broker.
+pub type Groups = Shards<GroupShard>;
+
+/// A time with its bounds.
+fn time(config: &BrokerConfig, keys: [Key<i32>; 3]) -> GroupTime {
+    let [default, min, max] = keys.map(|key| config.get(key));
+    GroupTime { default, min, max }
+}
+
+fn consumer_config(config: &BrokerConfig) -> ConsumerConfig {
+    let time = |default, min, max| time(config, [default, min, max]);
+    let assignors = config.get(keys::GROUP_CONSUMER_ASSIGNORS);
+    let migration = config.get(keys::GROUP_CONSUMER_MIGRATION_POLICY).to_ascii_lowercase();
+    ConsumerConfig {
+        may_upgrade: ["upgrade", "bidirectional"].contains(&&*migration),
+        may_downgrade: ["downgrade", "bidirectional"].contains(&&*migration),
+        size_max: usize::try_from(config.get(keys::GROUP_CONSUMER_MAX_SIZE)).unwrap_or(0),
+        assignors: assignors.iter().filter_map(|name| Assignor::from_name(name)).collect(),
+        session_timeout: time(
+            keys::GROUP_CONSUMER_SESSION_TIMEOUT_MS,
+            keys::GROUP_CONSUMER_MIN_SESSION_TIMEOUT_MS,
+            keys::GROUP_CONSUMER_MAX_SESSION_TIMEOUT_MS,
+        ),
+        heartbeat_interval: time(
+            keys::GROUP_CONSUMER_HEARTBEAT_INTERVAL_MS,
+            keys::GROUP_CONSUMER_MIN_HEARTBEAT_INTERVAL_MS,
+            keys::GROUP_CONSUMER_MAX_HEARTBEAT_INTERVAL_MS,
+        ),
+        assignment_interval: time(
+            keys::GROUP_CONSUMER_ASSIGNMENT_INTERVAL_MS,
+            keys::GROUP_CONSUMER_MIN_ASSIGNMENT_INTERVAL_MS,
+            keys::GROUP_CONSUMER_MAX_ASSIGNMENT_INTERVAL_MS,
+        ),
+    }
+}
+
+fn streams_config(config: &BrokerConfig) -> StreamsConfig {
+    let time = |default, min, max| time(config, [default, min, max]);
+    let free = |default| GroupTime { default: config.get(default), min: 0, max: i32::MAX };
+    StreamsConfig {
+        size_max: usize::try_from(config.get(keys::GROUP_STREAMS_MAX_SIZE)).unwrap_or(0),
+        session_timeout: time(
+            keys::GROUP_STREAMS_SESSION_TIMEOUT_MS,
+            keys::GROUP_STREAMS_MIN_SESSION_TIMEOUT_MS,
+            keys::GROUP_STREAMS_MAX_SESSION_TIMEOUT_MS,
+        ),
+        heartbeat_interval: time(
+            keys::GROUP_STREAMS_HEARTBEAT_INTERVAL_MS,
+            keys::GROUP_STREAMS_MIN_HEARTBEAT_INTERVAL_MS,
+            keys::GROUP_STREAMS_MAX_HEARTBEAT_INTERVAL_MS,
+        ),
+        assignment_interval: time(
+            keys::GROUP_STREAMS_ASSIGNMENT_INTERVAL_MS,
+            keys::GROUP_STREAMS_MIN_ASSIGNMENT_INTERVAL_MS,
+            keys::GROUP_STREAMS_MAX_ASSIGNMENT_INTERVAL_MS,
+        ),
+        initial_delay: free(keys::GROUP_STREAMS_INITIAL_REBALANCE_DELAY_MS),
+        standbys: GroupTime {
+            max: config.get(keys::GROUP_STREAMS_MAX_STANDBY_REPLICAS),
+            ..free(keys::GROUP_STREAMS_NUM_STANDBY_REPLICAS)
+        },
+    }
+}
+
+fn share_config(config: &BrokerConfig) -> ShareGroupConfig {
+    let time = |default, min, max| time(config, [default, min, max]);
+    ShareGroupConfig {
+        size_max: usize::try_from(config.get(keys::GROUP_SHARE_MAX_SIZE)).unwrap_or(0),
+        session_timeout: time(
+            keys::GROUP_SHARE_SESSION_TIMEOUT_MS,
+            keys::GROUP_SHARE_MIN_SESSION_TIMEOUT_MS,
+            keys::GROUP_SHARE_MAX_SESSION_TIMEOUT_MS,
+        ),
+        heartbeat_interval: time(
+            keys::GROUP_SHARE_HEARTBEAT_INTERVAL_MS,
+            keys::GROUP_SHARE_MIN_HEARTBEAT_INTERVAL_MS,
+            keys::GROUP_SHARE_MAX_HEARTBEAT_INTERVAL_MS,
+        ),
+        assignment_interval: time(
+            keys::GROUP_SHARE_ASSIGNMENT_INTERVAL_MS,
+            keys::GROUP_SHARE_MIN_ASSIGNMENT_INTERVAL_MS,
+            keys::GROUP_SHARE_MAX_ASSIGNMENT_INTERVAL_MS,
+        ),
+    }
+}
+
+impl Coordinator for GroupShard {
+    const TOPIC: &'static str = OFFSETS_TOPIC;
+
+    fn shards(broker: &Broker) -> &Shards<Self> {
+        &broker.groups
+    }
+
+    fn config(config: &BrokerConfig, image: &Image) -> GroupConfig {
+        let count = |value: i32| usize::try_from(value).unwrap_or(0);
+        let (topic, _) =
+            TopicConfig::defaults(config).with(&topic_config::overrides(image, OFFSETS_TOPIC));
+        GroupConfig {
+            group_size_max: count(config.get(keys::GROUP_MAX_SIZE)),
+            session_timeout_ms_min: config.get(keys::GROUP_MIN_SESSION_TIMEOUT_MS),
+            session_timeout_ms_max: config.get(keys::GROUP_MAX_SESSION_TIMEOUT_MS),
+            initial_rebalance_delay_ms: config.get(keys::GROUP_INITIAL_REBALANCE_DELAY_MS),
+            offset_metadata_max: count(config.get(keys::OFFSET_METADATA_MAX_BYTES)),
+            offsets_retention_ms: i64::from(config.get(keys::OFFSETS_RETENTION_MINUTES)) * 60_000,
+            retention_check_interval_ms: config.get(keys::OFFSETS_RETENTION_CHECK_INTERVAL_MS),
+            message_bytes_max: count(topic.max_message_bytes),
+            consumer: consumer_config(config),
+            share: share_config(config),
+            streams: streams_config(config),
+            ..GroupConfig::default()
+        }
+    }
+
+    fn log_settings(config: &BrokerConfig) -> LogSettings {
+        let codec = i16::try_from(config.get(keys::OFFSETS_TOPIC_COMPRESSION_CODEC)).ok();
+        LogSettings {
+            // A start refuses other numbers.
+            compression: codec.and_then(Compression::from_id).unwrap_or(Compression::None),
+            commit_timeout_ms: Some(config.get(keys::OFFSETS_COMMIT_TIMEOUT_MS).into()),
+            load_bytes: config.get(keys::OFFSETS_LOAD_BUFFER_SIZE).unsigned_abs(),
+        }
+    }
+
+    fn act(broker: &Broker, _index: i32, action: GroupAction) {
+        broker.act_for_group(action);
+    }
+}

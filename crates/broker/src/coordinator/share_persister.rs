@@ -1,0 +1,275 @@
+//! Delivers commands to the share coordinator, wherever it is, and retries them while it moves or loads.
+//!
+//! A share partition has one request in flight to another broker, so that a read follows the writes before it. Writes
+//! that wait are merged. Repeating a write is safe: the start offset and the delivery states only move forward.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use bytestring::ByteString;
+use ottla_coordinator::{ShareKey, ShareState, ShareStateAsk, ShareStateCommand, TopicPartition};
+use ottla_protocol::ErrorCode;
+use ottla_protocol::ids::Monotonic;
+use parking_lot::Mutex;
+
+use crate::coordinator::outbox::Target;
+use crate::coordinator::runtime::{Submission, own_context};
+use crate::coordinator::share::{SHARE_STATE_TOPIC, shard_of};
+use crate::coordinator::share_rpc;
+use crate::log_limit::LogLimit;
+use crate::observability::health::quoted;
+use crate::{Broker, Env};
+
+/// Longer than a failover by session timeout (9 s), shorter than a client's request timeout (30 s).
+const RETRY_FOR_MS: i64 = 20_000;
+const BACKOFF_MS: i64 = 20;
+const BACKOFF_MAX_MS: i64 = 500;
+/// Commands that wait for one share partition; further ones fail with COORDINATOR_NOT_AVAILABLE.
+const QUEUED_MAX: usize = 10_000;
+
+type OnResponse = Box<dyn FnOnce(ShareState) + Send>;
+
+/// The commands that are not complete yet, by share partition.
+#[derive(Default)]
+pub(crate) struct Persister {
+    queues: Mutex<BTreeMap<ShareKey, Queue>>,
+    sequence: AtomicU64,
+    failures: LogLimit,
+}
+
+#[derive(Default)]
+struct Queue {
+    /// By sequence number, so that a retry returns to its place.
+    waiting: BTreeMap<u64, Operation>,
+    is_sending: bool,
+    retry_at: Monotonic,
+}
+
+struct Operation {
+    sequence: u64,
+    command: ShareStateCommand,
+    /// `None`: the caller retries.
+    deadline: Option<Monotonic>,
+    backoff_ms: i64,
+    callbacks: Vec<OnResponse>,
+}
+
+impl Persister {
+    /// Sends a command, with retries. `on_response` runs once, perhaps at once, and must not block.
+    pub(crate) fn submit(
+        self: &Arc<Self>,
+        broker: &Broker,
+        command: ShareStateCommand,
+        on_response: impl FnOnce(ShareState) + Send + 'static,
+    ) {
+        if broker.image().topic(SHARE_STATE_TOPIC).is_none() {
+            // No state exists yet. Only an initialization waits for the topic.
+            match command.ask {
+                ShareStateAsk::Initialize { .. } => {}
+                ShareStateAsk::Summarize | ShareStateAsk::Delete => {
+                    return on_response(ShareState::none(ErrorCode::None));
+                }
+                ShareStateAsk::Read { .. } | ShareStateAsk::Write { .. } => {
+                    return on_response(unavailable());
+                }
+            }
+        }
+        // No epoch fences a deletion, so a late retry could remove the state of a recreated group.
+        let is_retried = !matches!(command.ask, ShareStateAsk::Delete);
+        let deadline = is_retried.then(|| broker.env().monotonic().plus_millis(RETRY_FOR_MS));
+        self.enqueue(broker, command, deadline, Box::new(on_response));
+    }
+
+    /// Sends a command that the caller repeats periodically. It fails while another one is in progress.
+    pub(crate) fn try_once(
+        self: &Arc<Self>,
+        broker: &Broker,
+        command: ShareStateCommand,
+        on_response: impl FnOnce(ShareState) + Send + 'static,
+    ) {
+        if self.queues.lock().contains_key(&command.key) {
+            return on_response(unavailable());
+        }
+        self.enqueue(broker, command, None, Box::new(on_response));
+    }
+
+    /// Sends the retries that are due. Returns the time of the next one.
+    pub(crate) fn tick(self: &Arc<Self>, broker: &Broker) -> Monotonic {
+        let keys: Vec<_> = self.queues.lock().keys().cloned().collect();
+        keys.iter().for_each(|key| self.send_waiting(broker, key));
+        let queues = self.queues.lock();
+        let paused = queues.values().filter(|queue| !queue.is_sending);
+        paused.map(|queue| queue.retry_at).min().unwrap_or(Monotonic::NEVER)
+    }
+
+    fn enqueue(
+        self: &Arc<Self>,
+        broker: &Broker,
+        command: ShareStateCommand,
+        deadline: Option<Monotonic>,
+        on_response: OnResponse,
+    ) {
+        let key = command.key.clone();
+        let mut queues = self.queues.lock();
+        let waiting = &mut queues.entry(key.clone()).or_default().waiting;
+        if waiting.len() >= QUEUED_MAX {
+            drop(queues);
+            return on_response(unavailable());
+        }
+        let sequence = self.sequence.fetch_add(1, Ordering::Relaxed);
+        let callbacks = vec![on_response];
+        waiting.insert(
+            sequence,
+            Operation { sequence, command, deadline, backoff_ms: BACKOFF_MS, callbacks },
+        );
+        drop(queues);
+        self.send_waiting(broker, &key);
+    }
+
+    fn send_waiting(self: &Arc<Self>, broker: &Broker, key: &ShareKey) {
+        while let Some(operation) = self.begin_sending(key, broker.env()) {
+            let (this, command) = (Arc::clone(self), operation.command.clone());
+            let is_expired = operation.deadline.is_some_and(|at| at <= broker.env().monotonic());
+            match coordinator(broker, key).filter(|_| !is_expired) {
+                None => self.finish(broker.env(), operation, &unavailable()),
+                // The local shard keeps the order itself, so the next command need not wait.
+                Some(target) if target.leader == broker.node_id() => {
+                    let submission =
+                        Submission { command, context: own_context(broker.env()), guard: None };
+                    let (index, env) = (target.partition.partition, Arc::clone(&broker.env));
+                    let promise = broker.share_states.submit_as(broker, index, submission);
+                    promise.on_kept(move |state| this.finish(&*env, operation, state));
+                }
+                Some(target) => {
+                    let key = key.clone();
+                    let on_response = move |broker: &Broker, state| {
+                        this.finish(broker.env(), operation, &state);
+                        this.end_sending(&key);
+                        this.send_waiting(broker, &key);
+                    };
+                    return share_rpc::send(broker, target, command, Box::new(on_response));
+                }
+            }
+            self.end_sending(key);
+        }
+    }
+
+    fn begin_sending(&self, key: &ShareKey, env: &dyn Env) -> Option<Operation> {
+        let mut queues = self.queues.lock();
+        let queue = queues.get_mut(key).filter(|queue| !queue.is_sending)?;
+        if queue.retry_at > env.monotonic() {
+            env.schedule(queue.retry_at);
+            return None;
+        }
+        let Some((_, mut operation)) = queue.waiting.pop_first() else {
+            queues.remove(key);
+            return None;
+        };
+        while let Some(next) = queue.waiting.first_entry()
+            && operation.callbacks.len() < QUEUED_MAX
+            && merge_writes(&mut operation.command.ask, &next.get().command.ask)
+        {
+            operation.callbacks.extend(next.remove().callbacks);
+        }
+        queue.is_sending = true;
+        Some(operation)
+    }
+
+    fn end_sending(&self, key: &ShareKey) {
+        if let Some(queue) = self.queues.lock().get_mut(key) {
+            queue.is_sending = false;
+        }
+    }
+
+    /// Completes an operation, or queues its retry.
+    fn finish(&self, env: &dyn Env, mut operation: Operation, state: &ShareState) {
+        let ShareStateCommand { key, ask } = &operation.command;
+        if let Some(deadline) = operation.deadline.filter(|_| is_retriable(ask, state.error)) {
+            let now = env.monotonic();
+            if now < deadline {
+                let mut queues = self.queues.lock();
+                let queue = queues.entry(key.clone()).or_default();
+                queue.retry_at = now.plus_millis(operation.backoff_ms);
+                operation.backoff_ms = (operation.backoff_ms * 2).min(BACKOFF_MAX_MS);
+                queue.waiting.insert(operation.sequence, operation);
+                return env.schedule(queue.retry_at);
+            }
+            if self.failures.allows("share state requests", now) {
+                tracing::warn!(
+                    "the share coordinator of {} was unavailable for {RETRY_FOR_MS} ms, so records may be \
+                     delivered again; check the replicas of {SHARE_STATE_TOPIC}",
+                    quoted(&key.to_string())
+                );
+            }
+        }
+        operation.callbacks.into_iter().for_each(|callback| callback(state.clone()));
+    }
+}
+
+fn coordinator(broker: &Broker, key: &ShareKey) -> Option<Target> {
+    let image = broker.image();
+    let topic = ByteString::from_static(SHARE_STATE_TOPIC);
+    Target::find(&image, TopicPartition { topic, partition: shard_of(&image, key).ok()? })
+}
+
+const fn unavailable() -> ShareState {
+    ShareState::none(ErrorCode::CoordinatorNotAvailable)
+}
+
+const fn is_retriable(ask: &ShareStateAsk, error: ErrorCode) -> bool {
+    match error {
+        ErrorCode::CoordinatorNotAvailable
+        | ErrorCode::CoordinatorLoadInProgress
+        | ErrorCode::NotCoordinator
+        | ErrorCode::NetworkException
+        | ErrorCode::RequestTimedOut => true,
+        // The coordinator's metadata may not have a new topic yet.
+        ErrorCode::UnknownTopicOrPartition => matches!(ask, ShareStateAsk::Initialize { .. }),
+        _ => false,
+    }
+}
+
+/// Adds `next` to `first` if both are writes with the same epochs. Returns whether it did.
+fn merge_writes(first: &mut ShareStateAsk, next: &ShareStateAsk) -> bool {
+    use ShareStateAsk::Write;
+    match (first, next) {
+        (
+            Write { state_epoch, leader_epoch, start_offset, complete_count, batches },
+            Write {
+                state_epoch: state,
+                leader_epoch: leader,
+                start_offset: start,
+                complete_count: count,
+                batches: more,
+            },
+        ) if (*state_epoch, *leader_epoch) == (*state, *leader) => {
+            // The count is relative to the start offset.
+            (*start_offset, *complete_count) =
+                (*start_offset, *complete_count).max((*start, *count));
+            batches.extend(more);
+            true
+        }
+        _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_merged_write_keeps_the_count_of_its_start_offset() {
+        let write = |start_offset, complete_count| ShareStateAsk::Write {
+            state_epoch: 0,
+            leader_epoch: 0,
+            start_offset,
+            complete_count,
+            batches: Vec::new(),
+        };
+        for (mut first, next) in [(write(7, 1), write(3, 4)), (write(3, 4), write(7, 1))] {
+            assert!(merge_writes(&mut first, &next));
+            assert_eq!(first, write(7, 1));
+        }
+    }
+}

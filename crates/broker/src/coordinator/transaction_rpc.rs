@@ -1,0 +1,225 @@
+//! Transactions over several brokers: markers for partitions that others lead, and questions to a
+//! coordinator that is another broker.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytestring::ByteString;
+use ottla_config::keys;
+use ottla_coordinator::{
+    AddPartitions, MarkerOutcome, MarkerResults, Markers, TopicPartition, TxnCommand, TxnResponse,
+};
+use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::add_partitions_to_txn_request::{
+    AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction,
+};
+use ottla_protocol::messages::write_txn_markers_request::{
+    WritableTxnMarker, WritableTxnMarkerTopic,
+};
+use ottla_protocol::messages::{
+    AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, WriteTxnMarkersRequest,
+    WriteTxnMarkersResponse,
+};
+
+use crate::Broker;
+use crate::coordinator::outbox::{Batch, CHANNELS, Outbox, Outboxes, Slot, Target, error_of};
+use crate::wait::Promise;
+
+/// The version of AddPartitionsToTxn that brokers speak with each other (KIP-890).
+const PARTITIONS_VERSION: i16 = 5;
+
+/// Sends the markers of a transaction to the leaders of `targets`, and reports the results to its shard.
+pub(crate) fn send_markers(broker: &Broker, shard: i32, markers: Markers, targets: Vec<Target>) {
+    let markers = Arc::new(markers);
+    let items = targets.into_iter().map(|target| {
+        let partitions = vec![target.partition.clone()];
+        (target, MarkerItem { shard, markers: Arc::clone(&markers), partitions })
+    });
+    broker.outboxes.markers.send(broker, items);
+}
+
+/// Verifies or adds partitions at a transaction coordinator on another broker.
+pub(crate) fn verify(
+    broker: &Broker,
+    target: Target,
+    command: TxnCommand,
+) -> Arc<Promise<TxnResponse>> {
+    let (add, verify_only) = match command {
+        TxnCommand::VerifyPartitions(add) => (add, true),
+        TxnCommand::AddPartitions { add, .. } => (add, false),
+        other => return Promise::kept(other.refuse(ErrorCode::NotCoordinator)),
+    };
+    // A queued item must not keep the frame of its Produce request alive.
+    let add = AddPartitions { transactional_id: ByteString::from(&*add.transactional_id), ..add };
+    let promise = Promise::new();
+    let item = VerificationItem { add, verify_only, promise: Arc::clone(&promise) };
+    broker.outboxes.verifications.send(broker, [(target, item)]);
+    promise
+}
+
+/// The marker of one transaction for some of its partitions.
+pub(crate) struct MarkerItem {
+    shard: i32,
+    markers: Arc<Markers>,
+    partitions: Vec<TopicPartition>,
+}
+
+impl MarkerItem {
+    fn encode(&self) -> WritableTxnMarker {
+        let topics = by_topic(&self.partitions).into_iter().map(|(name, partition_indexes)| {
+            WritableTxnMarkerTopic { name, partition_indexes, ..WritableTxnMarkerTopic::default() }
+        });
+        WritableTxnMarker {
+            producer_id: self.markers.producer_id.0,
+            producer_epoch: self.markers.producer_epoch.0,
+            transaction_result: self.markers.commit,
+            topics: topics.collect(),
+            coordinator_epoch: self.markers.coordinator_epoch().0,
+            transaction_version: i8::try_from(self.markers.transaction_version).unwrap_or(0),
+            ..WritableTxnMarker::default()
+        }
+    }
+
+    fn complete(self, broker: &Broker, response: Option<&WriteTxnMarkersResponse>) {
+        let all = response.into_iter().flat_map(|response| &response.markers);
+        let own = all.filter(|marker| marker.producer_id == self.markers.producer_id.0);
+        let results = self.partitions.into_iter().map(|of| {
+            let topics = own.clone().flat_map(|marker| &marker.topics);
+            let mut partitions = topics.filter(|t| t.name == of.topic).flat_map(|t| &t.partitions);
+            let found = partitions.find(|partition| partition.partition_index == of.partition);
+            match error_of(found.map(|partition| partition.error_code)) {
+                ErrorCode::None => (of, MarkerOutcome::Written),
+                error => (of, MarkerOutcome::Failed(error)),
+            }
+        });
+        let (id, transactional_id) = (self.markers.id, self.markers.transactional_id.clone());
+        let results = MarkerResults { id, transactional_id, results: results.collect() };
+        broker.report_markers(self.shard, results);
+    }
+}
+
+/// One WriteTxnMarkers request. The response identifies markers by producer id, so each id occurs once.
+#[derive(Default)]
+pub(crate) struct MarkerBatch(BTreeMap<i64, MarkerItem>);
+
+impl Batch for MarkerBatch {
+    type Item = MarkerItem;
+    const FIRST_CHANNEL: u8 = 0;
+
+    fn outbox(outboxes: &Outboxes) -> &Outbox<Self> {
+        &outboxes.markers
+    }
+
+    fn accepts(&self, item: &MarkerItem) -> bool {
+        let known = self.0.get(&item.markers.producer_id.0);
+        known.is_none_or(|known| Arc::ptr_eq(&known.markers, &item.markers))
+    }
+
+    fn push(&mut self, mut item: MarkerItem) {
+        let partitions = std::mem::take(&mut item.partitions);
+        self.0.entry(item.markers.producer_id.0).or_insert(item).partitions.extend(partitions);
+    }
+
+    fn send(self, broker: &Broker, slot: Slot) {
+        let markers = self.0.values().map(MarkerItem::encode).collect();
+        let request = WriteTxnMarkersRequest { markers, ..Default::default() };
+        // Version 2 carries the transaction version, with which the leader rejects late markers (KIP-1228).
+        let version = broker.image().metadata_version().request_version::<WriteTxnMarkersRequest>();
+        let to = (slot.route(), slot.to, version);
+        broker.ask_broker(to, &request, request_timeout(broker), move |broker, response| {
+            slot.release::<Self>(broker, response.is_some());
+            self.0.into_values().for_each(|item| item.complete(broker, response.as_ref()));
+        });
+    }
+
+    fn fail(broker: &Broker, item: MarkerItem) {
+        item.complete(broker, None);
+    }
+}
+
+/// The partitions of one Produce or TxnOffsetCommit request.
+pub(crate) struct VerificationItem {
+    add: AddPartitions,
+    verify_only: bool,
+    promise: Arc<Promise<TxnResponse>>,
+}
+
+impl VerificationItem {
+    fn encode(&self) -> AddPartitionsToTxnTransaction {
+        let topics = by_topic(&self.add.partitions).into_iter().map(|(name, partitions)| {
+            AddPartitionsToTxnTopic { name, partitions, ..AddPartitionsToTxnTopic::default() }
+        });
+        AddPartitionsToTxnTransaction {
+            transactional_id: self.add.transactional_id.clone(),
+            producer_id: self.add.producer_id.0,
+            producer_epoch: self.add.producer_epoch.0,
+            verify_only: self.verify_only,
+            topics: topics.collect(),
+            ..AddPartitionsToTxnTransaction::default()
+        }
+    }
+
+    fn complete(self, response: Option<&AddPartitionsToTxnResponse>) {
+        let top_level = response.map(|response| response.error_code).filter(|code| *code != 0);
+        let mut all = response.into_iter().flat_map(|response| &response.results_by_transaction);
+        let own = all.find(|result| result.transactional_id == self.add.transactional_id);
+        let results = self.add.partitions.into_iter().map(|of| {
+            let topics = own.into_iter().flat_map(|own| &own.topic_results);
+            let mut partitions =
+                topics.filter(|t| t.name == of.topic).flat_map(|t| &t.results_by_partition);
+            let found = partitions.find(|result| result.partition_index == of.partition);
+            let error = error_of(top_level.or(found.map(|result| result.partition_error_code)));
+            (of, error)
+        });
+        self.promise.keep(TxnResponse::VerifyPartitions(results.collect()));
+    }
+}
+
+/// One AddPartitionsToTxn request, in which each transactional id occurs once.
+#[derive(Default)]
+pub(crate) struct VerificationBatch(BTreeMap<ByteString, VerificationItem>);
+
+impl Batch for VerificationBatch {
+    type Item = VerificationItem;
+    const FIRST_CHANNEL: u8 = CHANNELS;
+
+    fn outbox(outboxes: &Outboxes) -> &Outbox<Self> {
+        &outboxes.verifications
+    }
+
+    fn accepts(&self, item: &VerificationItem) -> bool {
+        !self.0.contains_key(&item.add.transactional_id)
+    }
+
+    fn push(&mut self, item: VerificationItem) {
+        self.0.insert(item.add.transactional_id.clone(), item);
+    }
+
+    fn send(self, broker: &Broker, slot: Slot) {
+        let transactions = self.0.values().map(VerificationItem::encode).collect();
+        let request = AddPartitionsToTxnRequest { transactions, ..Default::default() };
+        let to = (slot.route(), slot.to, PARTITIONS_VERSION);
+        broker.ask_broker(to, &request, request_timeout(broker), move |broker, response| {
+            slot.release::<Self>(broker, response.is_some());
+            self.0.into_values().for_each(|item| item.complete(response.as_ref()));
+        });
+    }
+
+    fn fail(_: &Broker, item: VerificationItem) {
+        item.complete(None);
+    }
+}
+
+fn request_timeout(broker: &Broker) -> Duration {
+    let millis = broker.config().get(keys::REQUEST_TIMEOUT_MS);
+    Duration::from_millis(u64::try_from(millis).unwrap_or(0))
+}
+
+fn by_topic(partitions: &[TopicPartition]) -> BTreeMap<ByteString, Vec<i32>> {
+    let mut topics: BTreeMap<_, Vec<i32>> = BTreeMap::new();
+    for of in partitions {
+        topics.entry(of.topic.clone()).or_default().push(of.partition);
+    }
+    topics
+}

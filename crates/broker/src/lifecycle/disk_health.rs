@@ -1,0 +1,143 @@
+//! Handles this broker's full, hung and failed disks.
+//!
+//! It first hands over the affected leaderships ([`Handover`]). If that is not enough, it withdraws: it asks to be
+//! fenced and closes client connections, until the disk works again. A broker stays in service if no other one has a
+//! replica in sync to take over.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use ottla_config::keys;
+use ottla_metadata::Image;
+use ottla_protocol::Uuid;
+use ottla_protocol::ids::{Monotonic, Now};
+
+use crate::Broker;
+use crate::lifecycle::handover::Handover;
+use crate::observability::health::Cause;
+use crate::partition::Directory;
+
+/// How long writes to the metadata log may fail before the broker's metadata counts as stale.
+const METADATA_STALE_AFTER: Duration = Duration::from_secs(2);
+
+#[derive(Default)]
+pub(crate) struct DiskHealth {
+    handover: Handover,
+    /// When each failed log directory was noticed.
+    failed: BTreeMap<Uuid, Monotonic>,
+    wants_fence: bool,
+}
+
+impl DiskHealth {
+    pub(crate) fn wants_fence(&self) -> bool {
+        self.wants_fence
+    }
+
+    /// Runs at least once per heartbeat. Returns whether the controller needs a heartbeat at once.
+    pub(crate) fn check(&mut self, broker: &Broker, now: Now) -> bool {
+        let timeout_ms = broker.config().get(keys::LOG_DIR_FAILURE_TIMEOUT_MS);
+        let timeout = Duration::from_millis(timeout_ms.unsigned_abs());
+        let before = (self.failed.len(), self.wants_fence);
+        let mut longest_stall = Duration::ZERO;
+        for directory in broker.directories() {
+            let stall = broker.env().disk_stall(&directory.path);
+            if directory.has_metadata_log() || broker.env().disk_stall_blocks(&directory.path) {
+                longest_stall = longest_stall.max(stall);
+            }
+            report_hung(broker, directory, stall >= timeout / 2, now);
+            self.check_reported(broker, directory, timeout, now.monotonic);
+        }
+        self.handover.tick(broker, now);
+        let failing_for =
+            broker.quorum.write_failing_since().map(|since| now.monotonic.since(since));
+        let reason = if longest_stall >= timeout {
+            Some("a disk operation has not completed within log.dir.failure.timeout.ms")
+        } else if failing_for.is_some_and(|duration| duration >= METADATA_STALE_AFTER) {
+            Some("it cannot write the metadata log")
+        } else if self.handover.is_unsupported() {
+            Some(
+                "a log directory is full or hung, and the controller does not support a leadership handover",
+            )
+        } else {
+            None
+        };
+        match reason {
+            Some(reason) if !self.wants_fence && is_replaceable(broker, &broker.image()) => {
+                tracing::error!(
+                    "this broker requests to be fenced and rejects clients: {reason}; free disk \
+                     space or repair the disk"
+                );
+                self.wants_fence = true;
+            }
+            None if self.wants_fence => {
+                tracing::info!("the disks have recovered; this broker requests to be unfenced");
+                self.wants_fence = false;
+            }
+            _ => {}
+        }
+        before != (self.failed.len(), self.wants_fence)
+    }
+
+    /// Exits if the controller does not learn of a failed directory in time: only the end of the session can move
+    /// its leaderships then (KIP-858).
+    fn check_reported(
+        &mut self,
+        broker: &Broker,
+        directory: &Directory,
+        timeout: Duration,
+        now: Monotonic,
+    ) {
+        if directory.offline().is_none() {
+            return;
+        }
+        let since = *self.failed.entry(directory.id).or_insert(now);
+        let image = broker.image();
+        let registered = image.broker(broker.node_id()).filter(|registered| !registered.fenced);
+        let is_unreported = registered.is_some_and(|me| me.log_dirs.contains(&directory.id));
+        if is_unreported && now.since(since) > timeout && image.broker_count() > 1 {
+            broker.env().give_up(&format!(
+                "failed to report the offline log directory {} to the controller within \
+                 log.dir.failure.timeout.ms={}; exiting so that other brokers take over its partitions",
+                directory.path.display(),
+                timeout.as_millis()
+            ));
+        }
+    }
+}
+
+fn report_hung(broker: &Broker, directory: &Directory, is_hung: bool, now: Now) {
+    if !directory.set_hung(is_hung) {
+        return;
+    }
+    let path = directory.path.display();
+    let subject = format!("{path} (hung)");
+    if is_hung {
+        broker.troubles.stand((Cause::DirectoryOffline, &subject), now, || {
+            format!(
+                "a disk operation in {path} has been blocked for half of \
+                 log.dir.failure.timeout.ms; check the disk"
+            )
+        });
+    } else {
+        broker.troubles.end(now, |trouble| trouble.subject == subject);
+    }
+}
+
+/// Whether clients gain from leaving this broker: another one can lead one of its partitions, or it has none.
+fn is_replaceable(broker: &Broker, image: &Image) -> bool {
+    let me = broker.node_id();
+    let all = image
+        .topics()
+        .flat_map(|topic| topic.partitions().map(|(index, state)| (topic.id, index, state)));
+    let mut local = all.filter(|(_, _, state)| state.replicas.contains(&me)).peekable();
+    if local.peek().is_none() {
+        return image.brokers().any(|other| other.id != me && image.is_alive(other.id));
+    }
+    // The disk may have frozen this image, so a fenced ELR member may be back, and the controller may have accepted
+    // an ISR expansion.
+    local.any(|(topic, index, state)| {
+        let replica = broker.partitions.get(topic, index.0);
+        state.isr.iter().chain(&state.elr).any(|id| *id != me)
+            || replica.is_some_and(|replica| replica.has_undecided_isr_proposal())
+    })
+}

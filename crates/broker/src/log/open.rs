@@ -1,0 +1,481 @@
+//! Opens or creates the log of a replica, in the right log directory, and sets aside logs that are no replicas.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use bytestring::ByteString;
+use ottla_config::TopicConfig;
+use ottla_metadata::{Image, PartitionImage, TopicImage};
+use ottla_protocol::Uuid;
+use ottla_protocol::ids::{Offset, PartitionIndex};
+use ottla_storage::dirs::{self, PartitionMetadata};
+use ottla_storage::{Log, OpenLog, RecoveryReport, StorageError};
+use parking_lot::Mutex;
+
+use crate::Broker;
+use crate::broker::jobs::Job;
+use crate::broker::startup::Leftovers;
+use crate::log::topic_config;
+use crate::partition::{Directory, Partition, PartitionId, PartitionName, is_directory_id};
+
+/// Replicas without an open log, mostly because of a full disk. No more than there are partitions.
+#[derive(Default)]
+pub(crate) struct Postponed {
+    /// A job that tries again is on its way.
+    scheduled: AtomicBool,
+    partitions: Mutex<BTreeSet<PartitionId>>,
+    /// Why the start cannot prepare the log directories; `serve` reports it.
+    pub(crate) start_error: Mutex<Option<dirs::DirsError>>,
+}
+
+impl Postponed {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.partitions.lock().is_empty()
+    }
+
+    /// The topic names and indexes of those replicas.
+    pub(crate) fn names(&self, image: &Image) -> Vec<(Arc<str>, PartitionIndex)> {
+        let name =
+            |&(id, index): &PartitionId| Some((Arc::clone(&image.topic_by_id(id)?.name), index));
+        self.partitions.lock().iter().filter_map(name).collect()
+    }
+
+    /// Leaves a new replica of a tiered topic without a log.
+    pub(crate) fn skip_tiered(&self, topic: &TopicImage, index: PartitionIndex) {
+        if self.partitions.lock().insert((topic.id, index)) {
+            tracing::error!(
+                "failed to create the replica {}-{index}: the topic has remote.storage.enable=true and this \
+                 broker does not support tiered storage; reassign the replica to a Kafka broker",
+                topic.name
+            );
+        }
+    }
+}
+
+impl Broker {
+    /// Opens what a full disk refused to open.
+    pub(crate) fn open_postponed(&self) {
+        let applied = self.publisher.applied.lock();
+        self.publisher.postponed.scheduled.store(false, Ordering::Release);
+        if self.opened.load(Ordering::Acquire) {
+            self.announce_replicas(&applied, &self.retry_postponed(&applied));
+        }
+    }
+
+    /// Returns the topics that it tried.
+    pub(crate) fn retry_postponed(&self, image: &Image) -> BTreeSet<Uuid> {
+        let postponed = &self.publisher.postponed.partitions;
+        let ids: BTreeSet<Uuid> = postponed.lock().iter().map(|(id, _)| *id).collect();
+        for topic in ids.iter().filter_map(|id| image.topic_by_id(*id)) {
+            self.apply_topic(image, topic);
+        }
+        postponed.lock().retain(|&(id, index)| {
+            image.partition(id, index).is_some_and(|state| state.replicas.contains(&self.node_id()))
+                && self.partitions.get(id, index.0).is_none()
+        });
+        ids
+    }
+
+    /// Rejects log directories that hold a replica of a tiered topic. Opening it would advance the log start offset
+    /// and truncate the leader epoch checkpoint to the local segments, and Kafka would then delete the remote ones.
+    pub(crate) fn check_not_tiered(&self, image: &Image) -> Result<(), dirs::DirsError> {
+        for topic in image.topics().filter(|topic| topic_config::is_tiered(image, &topic.name)) {
+            let local = topic.partitions().filter(|(_, p)| p.replicas.contains(&self.node_id()));
+            let mut paths = local.flat_map(|(index, _)| {
+                let name = dirs::log_dir_name(&topic.name, index);
+                self.directories.iter().map(move |directory| directory.path.join(&name))
+            });
+            if let Some(path) = paths.find(|path| self.disk().exists(path).unwrap_or(false)) {
+                let what = format!(
+                    "topic {} has remote.storage.enable=true and this broker does not support tiered storage. No \
+                     partition was changed: run this node with Kafka, or reassign the topic to other brokers",
+                    topic.name
+                );
+                return Err(dirs::DirsError::Malformed { path, what });
+            }
+        }
+        Ok(())
+    }
+
+    /// Has the opening of a partition tried again: with all others that wait, by one job.
+    fn postpone(&self, topic: &TopicImage, index: PartitionIndex, error: &OpenError) {
+        let postponed = &self.publisher.postponed;
+        if postponed.partitions.lock().insert((topic.id, index))
+            && !matches!(error, OpenError::Starting)
+        {
+            tracing::warn!("failed to open {}-{index}: {error}; retrying later", topic.name);
+        }
+        if !postponed.scheduled.swap(true, Ordering::AcqRel) {
+            self.run_soon(Job::OpenPartitions);
+        }
+    }
+
+    /// Opens or creates the log of a partition. A full disk postpones it; other errors take the
+    /// directory offline, and a new log then goes to another directory.
+    pub(crate) fn open_partition(
+        &self,
+        topic: &TopicImage,
+        config: &Arc<TopicConfig>,
+        index: PartitionIndex,
+        partition: &PartitionImage,
+    ) {
+        let assigned = partition.directory_of(self.node_id());
+        let Some((directory, leftovers)) = self.directory_for(topic, index, assigned) else {
+            tracing::error!(topic = &*topic.name, %index, "no log directory is online for this partition");
+            return;
+        };
+        if directory.offline().is_some() {
+            return;
+        }
+        let path = directory.path.join(dirs::log_dir_name(&topic.name, index));
+        let is_new = !self.disk().exists(&path).unwrap_or(false);
+        let replica =
+            Replica { topic, index, state: partition, directory, leftovers, path, is_new };
+        match self.open_in(&replica, config) {
+            Ok(OpenedLog { log, must_sync, high_watermark }) => {
+                let name = PartitionName {
+                    topic: ByteString::from(&*topic.name),
+                    topic_id: topic.id,
+                    index,
+                };
+                let opened = Partition::new(name, Arc::clone(directory), log, Arc::clone(config));
+                if partition.replicas.len() > 1 {
+                    opened.resume_high_watermark(high_watermark);
+                }
+                self.apply_leadership(&opened, partition);
+                let opened = Arc::new(opened);
+                directory.changed.everything();
+                if must_sync {
+                    self.recovered.lock().push(Arc::clone(&opened));
+                }
+                self.partitions.insert(opened);
+            }
+            Err(error) if error.is_temporary() => self.postpone(topic, index, &error),
+            Err(error) => {
+                directory.take_offline(&format!("failed to open {}-{index}: {error}", topic.name));
+                if is_new && self.directories.len() > 1 {
+                    self.open_partition(topic, config, index, partition);
+                }
+            }
+        }
+    }
+
+    /// Removes the log and the checkpoint entries that an earlier topic of the same name may have left. Returns
+    /// whether a log with this topic's id exists.
+    fn remove_predecessor(&self, replica: &Replica<'_>) -> Result<bool, OpenError> {
+        let &Replica { topic, index, state, directory, leftovers, ref path, is_new } = replica;
+        let found = match PartitionMetadata::read(self.disk(), path) {
+            // It is not synced when a log is created, so a crash may have cut it.
+            Err(dirs::DirsError::Malformed { .. }) => None,
+            read => read?.map(|metadata| metadata.topic_id),
+        };
+        let is_foreign = found.is_some_and(|id| id != topic.id);
+        // Records without a topic id may be a deleted topic's, unless the metadata log rules that out, and
+        // a replica that cannot be elected fetches them again. Otherwise they stay: they may be the last copy, because
+        // the leader in the metadata may have crashed too.
+        let me = self.node_id();
+        let is_unknown = found.is_none()
+            && !self.quorum.known_topics.identifies(topic.id, directory.id, state.directory_of(me));
+        let is_redundant =
+            state.leader().is_some() && !state.isr.contains(&me) && !state.elr.contains(&me);
+        let is_doubtful = !is_new && is_unknown && is_redundant && self.log_bytes(path) > 0;
+        let starts_empty = is_foreign || is_doubtful || (is_new && state.replicas.len() > 1);
+        let name = (ByteString::from(&*topic.name), index);
+        if starts_empty && leftovers.has(&topic.name, index) {
+            if !self.opened.load(Ordering::Acquire) {
+                return Err(OpenError::Starting);
+            }
+            directory.changed.everything();
+            directory.checkpoints.lock().insert(name.clone());
+            leftovers.forget(&topic.name, index);
+        }
+        if !self.forget_checkpoints(directory, &name) {
+            return Err(OpenError::Checkpoint);
+        }
+        if is_foreign {
+            let from = dirs::log_dir_name(&topic.name, index);
+            self.mark_deleted(directory, &from, (&topic.name, index))?;
+        } else if is_doubtful {
+            self.try_set_aside(
+                directory,
+                (&topic.name, index),
+                "has no topic id and will be replicated again",
+            )?;
+        }
+        Ok(found == Some(topic.id))
+    }
+
+    fn open_in(
+        &self,
+        replica: &Replica<'_>,
+        topic_config: &TopicConfig,
+    ) -> Result<OpenedLog, OpenError> {
+        let &Replica { topic, index, leftovers, ref path, .. } = replica;
+        let has_topic_id = self.remove_predecessor(replica)?;
+        let (recovery_point, log_start_offset) = leftovers.offsets(&topic.name, index);
+        let high_watermark = leftovers.high_watermark(&topic.name, index);
+        // The last shutdown does not cover a log created since: a full disk may have interrupted its creation.
+        let clean = leftovers.is_clean() && !self.opened.load(Ordering::Acquire);
+        let now = self.env().now();
+        let options = OpenLog { recovery_point, log_start_offset, clean, now };
+        let config = self.config();
+        let log_config = topic_config::log_config(topic_config, &config, self.env().random());
+        let disk = self.log_disk.clone();
+        let (mut log, mut report) = Log::open(disk, path.clone(), log_config, options)?;
+        leftovers.forget(&topic.name, index);
+        report_recovery(&topic.name, index, &report);
+        if report.must_sync && self.opened.load(Ordering::Acquire) {
+            log.sync(now)?;
+            report.must_sync = false;
+        }
+        if !has_topic_id {
+            PartitionMetadata { topic_id: topic.id }.write_unsynced(self.disk(), path)?;
+        }
+        Ok(OpenedLog { log, must_sync: report.must_sync, high_watermark })
+    }
+
+    /// The directory that a partition lives in: where its files are, where the controller says, or
+    /// the one with the fewest partitions, of those that are not cordoned. A crash while the
+    /// partition is moved, or a full disk while its log was made, may leave files in two: then those
+    /// count that the controller names, else those of this topic with records, and the others are
+    /// set aside.
+    fn directory_for(
+        &self,
+        topic: &TopicImage,
+        index: PartitionIndex,
+        assigned: Option<Uuid>,
+    ) -> Option<(&Arc<Directory>, &Leftovers)> {
+        let all = self.directories.iter().zip(&self.leftovers);
+        let mut all = all.filter(|(directory, _)| directory.holds_replicas());
+        if self.directories.len() == 1 {
+            return all.next();
+        }
+        let is_named = |(directory, _): &(&Arc<Directory>, &Leftovers)| {
+            assigned.is_some_and(|id| id == directory.id)
+        };
+        let named = all.clone().find(is_named);
+        if named.is_some_and(|(directory, _)| directory.offline().is_some()) {
+            // The files may be there: the partition must not begin anew elsewhere.
+            return named;
+        }
+        if named.is_none()
+            && assigned.is_some_and(is_directory_id)
+            && let Some(unreadable) =
+                all.clone().find(|(directory, _)| !is_directory_id(directory.id))
+        {
+            // The same holds for a directory whose id could not be read.
+            return Some(unreadable);
+        }
+        let name = dirs::log_dir_name(&topic.name, index);
+        let online = all.filter(|(directory, _)| directory.offline().is_none());
+        let has_files = |(directory, _): &(&Arc<Directory>, &Leftovers)| {
+            self.disk().exists(&directory.path.join(&name)).unwrap_or(false)
+        };
+        let holders: Vec<_> = online.clone().filter(has_files).collect();
+        let counts = holders.iter().copied().find(is_named).or_else(|| {
+            let rank = |holder: &&(&Arc<Directory>, _)| {
+                let dir = holder.0.path.join(&name);
+                // One of a topic that had this name before does not count, whatever it holds.
+                let another = PartitionMetadata::read(self.disk(), &dir)
+                    .is_ok_and(|known| known.is_some_and(|known| known.topic_id != topic.id));
+                (!another, self.log_bytes(&dir))
+            };
+            holders.iter().filter(|_| holders.len() > 1).max_by_key(rank).copied()
+        });
+        if let Some(found) = counts {
+            for (other, _) in holders.iter().filter(|(other, _)| other.id != found.0.id) {
+                self.set_aside(other, (&topic.name, index), "also exists in another log directory");
+            }
+            return Some(found);
+        }
+        let fewest = || {
+            let fullness = |directory: &Directory| {
+                (
+                    self.is_cordoned(directory),
+                    directory.is_stalled(),
+                    self.partitions.count_in(directory.id),
+                )
+            };
+            online
+                .filter(|(directory, _)| directory.accepts_replicas())
+                .min_by_key(|(directory, _)| fullness(directory))
+        };
+        holders.first().copied().or(named).or_else(fewest)
+    }
+
+    /// How many bytes the segments in a directory have. One that cannot be read is not taken for
+    /// empty: opening it says what is wrong.
+    fn log_bytes(&self, dir: &Path) -> u64 {
+        let Ok(entries) = self.disk().list(dir) else { return u64::MAX };
+        let logs = entries.iter().filter(|entry| entry.name.ends_with(".log"));
+        logs.map(|entry| entry.len).sum()
+    }
+
+    /// Renames the directory of a log that does not count to `-stray`: kept, and not loaded.
+    fn set_aside(&self, directory: &Directory, (topic, index): (&str, PartitionIndex), why: &str) {
+        if let Err(error) = self.try_set_aside(directory, (topic, index), why) {
+            directory.cleanup_failed(
+                &format!("failed to rename the stray log of {topic}-{index}"),
+                &error,
+            );
+        }
+    }
+
+    pub(crate) fn try_set_aside(
+        &self,
+        directory: &Directory,
+        (topic, index): (&str, PartitionIndex),
+        why: &str,
+    ) -> Result<(), dirs::DirsError> {
+        let from = dirs::log_dir_name(topic, index);
+        let to = dirs::stray_dir_name(topic, index, self.random_uuid());
+        dirs::rename_log(self.disk(), &directory.path, &from, &to)?;
+        tracing::warn!(
+            "{topic}-{index} {why}; its log is kept as {}: delete it if you do not need its \
+             records",
+            directory.path.join(to).display()
+        );
+        Ok(())
+    }
+
+    /// Removes what earlier runs renamed to `-delete`, sets logs aside that are not this broker's any
+    /// more, and reports directories that are no logs.
+    ///
+    /// Fails if no file descriptor is left: a log that was not promoted would be created anew, empty.
+    pub(crate) fn remove_leftover_directories(&self) -> Result<(), dirs::DirsError> {
+        for (directory, leftovers) in self.directories.iter().zip(&self.leftovers) {
+            if directory.offline().is_some() {
+                continue;
+            }
+            let listing = match dirs::list_logs(self.disk(), &directory.path) {
+                Ok(listing) => listing,
+                Err(error) if error.is_out_of_files() => return Err(error),
+                Err(error) => {
+                    directory.take_offline(&error.to_string());
+                    continue;
+                }
+            };
+            for name in listing.odd {
+                tracing::warn!(directory = %directory.path.display(), name, "ignoring an entry that is not a partition directory");
+            }
+            for log in &listing.logs {
+                match log.kind {
+                    dirs::LogKind::Delete => {
+                        self.env().submit(Job::RemoveDirectory(directory.path.join(&log.dir_name)));
+                    }
+                    dirs::LogKind::Normal if !self.is_replica(&log.topic, log.partition) => {
+                        let why = "is not assigned to this broker, probably after a deletion or reassignment";
+                        self.set_aside(directory, (&log.topic, log.partition), why);
+                    }
+                    dirs::LogKind::Future if self.is_abandoned(directory, log) => {
+                        leftovers.require_recovery();
+                        self.promote(directory, log)?;
+                    }
+                    dirs::LogKind::Normal | dirs::LogKind::Future | dirs::LogKind::Stray => {}
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether a future log is all that is left of a replica: the controller recorded the move, and the source
+    /// directory failed before the switch.
+    fn is_abandoned(&self, directory: &Directory, future: &dirs::FoundLog) -> bool {
+        let image = self.image();
+        let Some(topic) = image.topic(&future.topic) else { return false };
+        let assigned =
+            topic.partition(future.partition).and_then(|p| p.directory_of(self.node_id()));
+        let stored = PartitionMetadata::read(self.disk(), &directory.path.join(&future.dir_name));
+        let name = dirs::log_dir_name(&future.topic, future.partition);
+        let mut online = self.directories.iter().filter(|other| other.offline().is_none());
+        assigned == Some(directory.id)
+            && stored.is_ok_and(|stored| stored.is_some_and(|stored| stored.topic_id == topic.id))
+            && !online.any(|other| self.disk().exists(&other.path.join(&name)).unwrap_or(true))
+    }
+
+    /// Makes a future log the replica's log.
+    fn promote(
+        &self,
+        directory: &Directory,
+        future: &dirs::FoundLog,
+    ) -> Result<(), dirs::DirsError> {
+        let name = dirs::log_dir_name(&future.topic, future.partition);
+        match dirs::rename_log(self.disk(), &directory.path, &future.dir_name, &name) {
+            Ok(()) => tracing::warn!(
+                "the source directory of the move of {name} is gone; using the future log in {}",
+                directory.path.display()
+            ),
+            Err(error) if error.is_out_of_files() => return Err(error),
+            Err(error) => directory.take_offline(&error.to_string()),
+        }
+        Ok(())
+    }
+
+    /// Whether the metadata gives this broker a replica.
+    fn is_replica(&self, topic: &str, index: PartitionIndex) -> bool {
+        let image = self.image();
+        let partition = image.topic(topic).and_then(|topic| topic.partition(index));
+        partition.is_some_and(|partition| partition.replicas.contains(&self.node_id()))
+    }
+}
+
+/// Says what recovery found, where it is more than nothing.
+fn report_recovery(topic: &str, index: PartitionIndex, report: &RecoveryReport) {
+    let scanned = report.scanned_bytes;
+    match &report.cut {
+        Some(cut) => tracing::warn!(
+            topic, partition = index.0, removed_bytes = cut.removed_bytes, kept = ?cut.kept,
+            "truncated the log to offset {}: {}", cut.end_offset, cut.why
+        ),
+        None if scanned > 0 => {
+            tracing::debug!(topic, partition = index.0, scanned, "recovered the log");
+        }
+        None => {}
+    }
+}
+
+/// A replica whose log is about to be opened.
+struct Replica<'a> {
+    topic: &'a TopicImage,
+    index: PartitionIndex,
+    state: &'a PartitionImage,
+    directory: &'a Arc<Directory>,
+    leftovers: &'a Leftovers,
+    path: PathBuf,
+    /// Nothing exists at `path`.
+    is_new: bool,
+}
+
+/// A log that was opened.
+struct OpenedLog {
+    log: Log,
+    /// Recovered records are not on the disk yet.
+    must_sync: bool,
+    /// What the last run wrote down.
+    high_watermark: Offset,
+}
+
+/// Why a partition's log could not be opened.
+#[derive(Debug, thiserror::Error)]
+enum OpenError {
+    #[error(transparent)]
+    Storage(#[from] StorageError),
+    #[error(transparent)]
+    Dirs(#[from] dirs::DirsError),
+    #[error("the checkpoints still refer to an earlier partition with this name")]
+    Checkpoint,
+    #[error("the checkpoints cannot be rewritten until the other logs are open")]
+    Starting,
+}
+
+impl OpenError {
+    fn is_temporary(&self) -> bool {
+        match self {
+            Self::Storage(error) => !error.is_fatal(),
+            Self::Dirs(error) => error.is_temporary(),
+            Self::Checkpoint | Self::Starting => true,
+        }
+    }
+}

@@ -1,0 +1,72 @@
+//! The events of the audit log. The environment writes them: see [`crate::Env::audit`].
+
+use std::net::IpAddr;
+
+use crate::request::context::Context;
+
+/// The category of an event.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum AuditKind {
+    /// A client presented credentials.
+    Authentication,
+    /// The authorizer denied an operation.
+    Authorization,
+    /// A client requested an administrative change.
+    Change,
+}
+
+/// How an attempt ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum AuditOutcome {
+    /// It took effect.
+    Success,
+    /// It did not.
+    Failure,
+    /// The authorizer denied it.
+    Denied,
+    /// The controller lost its leadership before the commit. The change may have taken effect.
+    Unknown,
+}
+
+/// The client that caused an event.
+#[derive(Debug, Clone, Copy)]
+pub struct AuditActor<'a> {
+    /// `None` if authentication failed.
+    pub principal: Option<&'a str>,
+    /// The client's address, also for a forwarded request.
+    pub address: IpAddr,
+    /// The listener's name.
+    pub listener: &'a str,
+    /// `client.id`; empty if there is none.
+    pub client_id: &'a str,
+}
+
+impl<'a> AuditActor<'a> {
+    pub(crate) fn of(ctx: &Context<'a>) -> Self {
+        Self {
+            principal: Some(&ctx.connection.principal),
+            address: ctx.connection.peer.ip().to_canonical(),
+            listener: &ctx.connection.listener.name,
+            client_id: &ctx.request.client_id,
+        }
+    }
+}
+
+/// One entry of the audit log. It contains no secret.
+#[derive(Debug, Clone, Copy)]
+pub struct AuditEvent<'a> {
+    /// The category.
+    pub kind: AuditKind,
+    /// How it ended.
+    pub outcome: AuditOutcome,
+    /// The client.
+    pub actor: AuditActor<'a>,
+    /// The SASL mechanism, the denied operation, or the API of the change.
+    pub action: &'a str,
+    /// The resource's type and name.
+    pub resource: Option<(&'a str, &'a str)>,
+    /// The change, or the reason of the failure.
+    pub detail: &'a str,
+}

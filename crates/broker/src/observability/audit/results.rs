@@ -1,0 +1,199 @@
+//! Reads the outcome of administrative changes from the controller's responses.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use ottla_metadata::Response;
+use ottla_metadata::names::is_internal_topic;
+use ottla_protocol::Uuid;
+use ottla_protocol::messages::{
+    CreateTopicsResponse, DeleteAclsResponse, DeleteTopicsResponse, ElectLeadersResponse,
+};
+use ottla_security::{Acl, ResourceType};
+
+use super::requested::{entity_key, resource_key};
+use super::{TOPIC, Teller};
+use crate::observability::health::quoted;
+
+/// The error codes of a response, by the key of each part. The empty key holds the code of the whole response.
+pub(super) struct ErrorCodes(BTreeMap<String, VecDeque<i16>>);
+
+impl FromIterator<(String, i16)> for ErrorCodes {
+    fn from_iter<I: IntoIterator<Item = (String, i16)>>(parts: I) -> Self {
+        let mut codes = BTreeMap::<_, VecDeque<_>>::new();
+        for (key, code) in parts {
+            codes.entry(key).or_default().push_back(code);
+        }
+        Self(codes)
+    }
+}
+
+impl ErrorCodes {
+    /// The code of the request's next part with this key. A request may name a resource twice, with different results.
+    pub(super) fn take(&mut self, key: &str) -> Option<i16> {
+        let key = if self.0.contains_key(key) { key } else { "" };
+        let codes = self.0.get_mut(key)?;
+        if codes.len() > 1 { codes.pop_front() } else { codes.front().copied() }
+    }
+}
+
+pub(super) fn error_codes(response: &Response) -> ErrorCodes {
+    let whole = |code: i16| ErrorCodes::from_iter([(String::new(), code)]);
+    match response {
+        Response::CreateTopics(r) => {
+            r.topics.iter().map(|t| (t.name.to_string(), t.error_code)).collect()
+        }
+        Response::DeleteTopics(r) => {
+            let keys = r.responses.iter().flat_map(|topic| {
+                let name = topic.name.as_ref().map(ToString::to_string);
+                name.into_iter()
+                    .chain([topic.topic_id.to_string()])
+                    .map(|key| (key, topic.error_code))
+            });
+            keys.collect()
+        }
+        Response::CreatePartitions(r) => {
+            r.results.iter().map(|t| (t.name.to_string(), t.error_code)).collect()
+        }
+        Response::IncrementalAlterConfigs(r) => r
+            .responses
+            .iter()
+            .map(|r| (resource_key(r.resource_type, &r.resource_name), r.error_code))
+            .collect(),
+        Response::AlterConfigs(r) => r
+            .responses
+            .iter()
+            .map(|r| (resource_key(r.resource_type, &r.resource_name), r.error_code))
+            .collect(),
+        Response::AlterClientQuotas(r) => {
+            let parts = r.entries.iter().map(|entry| {
+                let entity = entry
+                    .entity
+                    .iter()
+                    .map(|part| (&*part.entity_type, part.entity_name.as_deref()));
+                (entity_key(entity), entry.error_code)
+            });
+            parts.collect()
+        }
+        Response::AlterUserScramCredentials(r) => {
+            r.results.iter().map(|u| (u.user.to_string(), u.error_code)).collect()
+        }
+        Response::CreateAcls(r) => {
+            r.results.iter().enumerate().map(|(at, acl)| (at.to_string(), acl.error_code)).collect()
+        }
+        Response::AlterPartitionReassignments(r) if r.error_code == 0 => {
+            let parts = r.responses.iter().flat_map(|topic| {
+                topic
+                    .partitions
+                    .iter()
+                    .map(|p| (format!("{} {}", p.partition_index, topic.name), p.error_code))
+            });
+            parts.collect()
+        }
+        Response::AlterPartitionReassignments(r) => whole(r.error_code),
+        Response::UpdateFeatures(r) => {
+            whole(first_error(r.results.iter().map(|f| f.error_code).chain([r.error_code])))
+        }
+        Response::DeleteAcls(r) => {
+            whole(first_error(r.filter_results.iter().map(|filter| filter.error_code)))
+        }
+        Response::UnregisterBroker(r) => whole(r.error_code),
+        Response::UnregisterController(r) => whole(r.error_code),
+        Response::ElectLeaders(r) => whole(r.error_code),
+        Response::CreateDelegationToken(r) => whole(r.error_code),
+        Response::RenewDelegationToken(r) => whole(r.error_code),
+        Response::ExpireDelegationToken(r) => whole(r.error_code),
+        _ => ErrorCodes(BTreeMap::new()),
+    }
+}
+
+fn first_error(mut codes: impl Iterator<Item = i16>) -> i16 {
+    codes.find(|code| *code != 0).unwrap_or(0)
+}
+
+/// Reports the changes that only the response describes. `why` is said of topics that were created.
+pub(crate) fn report(response: &Response, teller: &Teller, why: &str) {
+    match response {
+        Response::CreateTopics(response) => created_topics(response, teller, why),
+        Response::DeleteTopics(response) => deleted_topics(response, teller),
+        Response::DeleteAcls(response) => deleted_acls(response, teller),
+        Response::ElectLeaders(response) => elections(response, teller),
+        Response::CreateDelegationToken(token) if token.error_code == 0 => {
+            let owner = quoted(&format!("{}:{}", token.principal_type, token.principal_name));
+            let line = format!("delegation token {} created for {owner}", quoted(&token.token_id));
+            teller.tell(("delegation-token", &token.token_id), line);
+        }
+        _ => {}
+    }
+}
+
+fn created_topics(response: &CreateTopicsResponse, teller: &Teller, why: &str) {
+    for topic in response.topics.iter().filter(|topic| topic.error_code == 0) {
+        if teller.is_own_broker && is_internal_topic(&topic.name) {
+            continue; // The broker logs it, with the client that caused it.
+        }
+        let (name, partitions) = (quoted(&topic.name), topic.num_partitions);
+        let replicas = topic.replication_factor;
+        teller.tell((TOPIC, &topic.name), format_args!(
+            "topic {name} created{why} with {partitions} partitions, replication factor {replicas},"
+        ));
+    }
+}
+
+fn deleted_topics(response: &DeleteTopicsResponse, teller: &Teller) {
+    for topic in response.responses.iter().filter(|topic| topic.error_code == 0) {
+        let id = topic.topic_id.to_string();
+        let name = topic.name.as_deref().unwrap_or(&id);
+        teller.tell((TOPIC, name), format_args!("topic {} deleted", quoted(name)));
+    }
+}
+
+fn deleted_acls(response: &DeleteAclsResponse, teller: &Teller) {
+    let matching = response.filter_results.iter().flat_map(|filter| &filter.matching_acls);
+    for found in matching.filter(|found| found.error_code == 0) {
+        let acl = Acl {
+            id: Uuid::ZERO,
+            resource_type: found.resource_type,
+            resource_name: found.resource_name.to_string(),
+            pattern_type: found.pattern_type,
+            principal: found.principal.to_string(),
+            host: found.host.to_string(),
+            operation: found.operation,
+            permission: found.permission_type,
+        };
+        teller.tell((acl_kind(&acl), &acl.resource_name), acl_line(&acl, "deleted"));
+    }
+}
+
+fn elections(response: &ElectLeadersResponse, teller: &Teller) {
+    for topic in &response.replica_election_results {
+        let elected = topic.partition_result.iter().filter(|result| result.error_code == 0).count();
+        if elected > 0 {
+            let line = format!(
+                "leaders of {elected} partitions of topic {} elected",
+                quoted(&topic.topic)
+            );
+            teller.tell((TOPIC, &topic.topic), line);
+        }
+    }
+}
+
+pub(super) fn acl_kind(acl: &Acl) -> &'static str {
+    ResourceType::from_code(acl.resource_type).map_or("acl", ResourceType::name)
+}
+
+pub(super) fn acl_line(acl: &Acl, what: &str) -> String {
+    format!("ACL {:?} {what}", acl.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_resource_that_is_named_twice_gets_each_result() {
+        let parts = [("bob", 0), ("eve", 3), ("bob", 42)].map(|(key, code)| (key.to_owned(), code));
+        let mut codes = ErrorCodes::from_iter(parts);
+        let taken = ["bob", "eve", "bob", "eve", "other"].map(|key| codes.take(key));
+        assert_eq!(taken, [Some(0), Some(3), Some(42), Some(3), None]);
+    }
+}

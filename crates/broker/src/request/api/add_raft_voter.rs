@@ -1,0 +1,122 @@
+//! AddRaftVoter (KIP-853): a controller that follows the metadata log becomes a voter.
+
+use std::sync::Arc;
+
+use ottla_protocol::ErrorCode;
+use ottla_protocol::ids::{BrokerId, Monotonic};
+use ottla_protocol::messages::add_raft_voter_request::Listener;
+use ottla_protocol::messages::{AddRaftVoterRequest, AddRaftVoterResponse};
+use ottla_raft::{Endpoint, KRAFT_VERSIONS, ReplicaKey, Voter, VoterChange};
+
+use super::{Handler, Operation, Reply, Rule, Wait, raft};
+use crate::observability::audit::{CONTROLLER, Teller};
+use crate::quorum::{CommandResult, Until};
+use crate::request::context::Context;
+use crate::wait::Promise;
+
+/// The AddRaftVoter API.
+pub(super) struct AddRaftVoter;
+
+impl Handler for AddRaftVoter {
+    type Request = AddRaftVoterRequest;
+    const VERSIONS: std::ops::RangeInclusive<i16> = 0..=1;
+    const RULE: Rule = Rule::Cluster(Operation::Alter);
+
+    fn handle(ctx: &Context<'_>, request: AddRaftVoterRequest) -> Reply<AddRaftVoterResponse> {
+        let key =
+            ReplicaKey { id: BrokerId(request.voter_id), directory_id: request.voter_directory_id };
+        if let Some((error, message)) = refused(ctx, &request, key) {
+            return Reply::Now(answer(error, message));
+        }
+        let endpoint = |at: &Listener| Endpoint {
+            listener: at.name.to_string(),
+            host: at.host.to_string(),
+            port: at.port,
+        };
+        let voter = Voter {
+            key,
+            endpoints: request.listeners.iter().map(endpoint).collect(),
+            kraft_versions: KRAFT_VERSIONS,
+        };
+        let until = if request.ack_when_committed { Until::Committed } else { Until::Written };
+        let deadline = ctx.deadline(request.timeout_ms);
+        let mut wait = Joining { voter, deadline, until, asked: None };
+        match wait.poll(ctx, request.timeout_ms <= 0) {
+            Some(response) => Reply::Now(response),
+            None => Reply::wait(wait),
+        }
+    }
+}
+
+fn refused(
+    ctx: &Context<'_>,
+    request: &AddRaftVoterRequest,
+    key: ReplicaKey,
+) -> Option<(ErrorCode, String)> {
+    let quorum = &ctx.broker.quorum;
+    if !raft::is_this_cluster(ctx, request.cluster_id.as_ref()) {
+        let message = "the request's cluster id does not match this cluster".to_owned();
+        return Some((ErrorCode::InconsistentClusterId, message));
+    }
+    if quorum.describe(ctx.now).voters.iter().any(|voter| voter.key.id == key.id) {
+        return Some((ErrorCode::DuplicateVoter, format!("node {} is already a voter", key.id)));
+    }
+    let names = ctx.broker.static_config.controller_listener_names();
+    let listener = names.first().map_or("", String::as_str);
+    if !request.listeners.iter().any(|given| *given.name == *listener) {
+        let message = format!("the request has no endpoint for listener {listener}");
+        return Some((ErrorCode::InvalidRequest, message));
+    }
+    None
+}
+
+/// A node that is to vote has to follow the log first, and to hold what is committed.
+struct Joining {
+    voter: Voter,
+    deadline: Monotonic,
+    until: Until,
+    asked: Option<Arc<Promise<CommandResult>>>,
+}
+
+impl Wait<AddRaftVoterResponse> for Joining {
+    fn poll(&mut self, ctx: &Context<'_>, expired: bool) -> Option<AddRaftVoterResponse> {
+        let (quorum, id) = (&ctx.broker.quorum, self.voter.key.id);
+        if self.asked.is_none() {
+            quorum.on_observer(ctx.waiter);
+            if quorum.is_caught_up(self.voter.key, ctx.now) {
+                let change = VoterChange::Add(self.voter.clone());
+                self.asked = Some(quorum.change_voters(ctx.broker, change, self.until));
+            }
+        }
+        let said = self.asked.as_ref().and_then(|asked| asked.take(ctx.waiter));
+        match said {
+            Some(Ok(_)) => {
+                Teller::new(ctx)
+                    .tell((CONTROLLER, &id.to_string()), format_args!("voter {id} added"));
+                Some(AddRaftVoterResponse::default())
+            }
+            Some(Err(error)) => {
+                Some(answer(error, format!("failed to add node {id} as a voter: {error}")))
+            }
+            None => expired.then(|| {
+                let message = format!(
+                    "timed out waiting for node {id} to catch up with the metadata log of this \
+                     quorum"
+                );
+                answer(ErrorCode::RequestTimedOut, message)
+            }),
+        }
+    }
+
+    fn deadline(&self) -> Monotonic {
+        self.deadline
+    }
+}
+
+fn answer(error: ErrorCode, message: String) -> AddRaftVoterResponse {
+    AddRaftVoterResponse {
+        error_code: error.code(),
+        error_message: Some(message.into()),
+        ..AddRaftVoterResponse::default()
+    }
+}

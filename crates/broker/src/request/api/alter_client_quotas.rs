@@ -1,0 +1,63 @@
+//! AlterClientQuotas (KIP-546): sets and removes client quotas.
+
+use bytestring::ByteString;
+use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::alter_client_quotas_response::{EntityData, EntryData};
+use ottla_protocol::messages::{AlterClientQuotasRequest, AlterClientQuotasResponse};
+
+use super::{Handler, Operation, Reply, Rule, forward};
+use crate::request::context::Context;
+use crate::security::NOT_AUTHORIZED;
+
+/// The AlterClientQuotas API.
+pub(super) struct AlterClientQuotas;
+
+impl Handler for AlterClientQuotas {
+    type Request = AlterClientQuotasRequest;
+    const VERSIONS: std::ops::RangeInclusive<i16> = 0..=1;
+    const RULE: Rule = Rule::Cluster(Operation::AlterConfigs);
+
+    fn handle(
+        ctx: &Context<'_>,
+        request: AlterClientQuotasRequest,
+    ) -> Reply<AlterClientQuotasResponse> {
+        let entities = entities(&request);
+        forward::forward(ctx, request, forward::TIMEOUT_MS, move |error| {
+            answer(entities, error, None)
+        })
+    }
+
+    fn refused(
+        _: &Context<'_>,
+        request: &AlterClientQuotasRequest,
+        error: ErrorCode,
+    ) -> Option<AlterClientQuotasResponse> {
+        Some(answer(entities(request), error, Some(NOT_AUTHORIZED.into())))
+    }
+}
+
+fn entities(request: &AlterClientQuotasRequest) -> Vec<Vec<EntityData>> {
+    let part = |part: &ottla_protocol::messages::alter_client_quotas_request::EntityData| {
+        let (entity_type, entity_name) = (part.entity_type.clone(), part.entity_name.clone());
+        EntityData { entity_type, entity_name, ..EntityData::default() }
+    };
+    request.entries.iter().map(|entry| entry.entity.iter().map(part).collect()).collect()
+}
+
+/// The same error for each entity.
+fn answer(
+    entities: Vec<Vec<EntityData>>,
+    error: ErrorCode,
+    message: Option<ByteString>,
+) -> AlterClientQuotasResponse {
+    let entry = |entity| EntryData {
+        error_code: error.code(),
+        error_message: message.clone(),
+        entity,
+        ..EntryData::default()
+    };
+    AlterClientQuotasResponse {
+        entries: entities.into_iter().map(entry).collect(),
+        ..AlterClientQuotasResponse::default()
+    }
+}

@@ -1,0 +1,76 @@
+//! ConsumerGroupDescribe (KIP-848): consumer groups with their members.
+
+use ottla_coordinator::{Command, Response};
+use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::consumer_group_describe_response::{DescribedGroup, Member};
+use ottla_protocol::messages::{ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse};
+use ottla_security::Resource;
+
+use super::describe_groups::submit_allowed;
+use super::{Handler, Operation, Reply, Rule, group};
+use crate::request::context::Context;
+
+/// The ConsumerGroupDescribe API.
+pub(super) struct ConsumerGroupDescribe;
+
+impl Handler for ConsumerGroupDescribe {
+    type Request = ConsumerGroupDescribeRequest;
+    const VERSIONS: std::ops::RangeInclusive<i16> = 0..=1;
+    const RULE: Rule = Rule::Group(Operation::Describe);
+
+    fn cost(_: &Context<'_>, _: &ConsumerGroupDescribeRequest) -> usize {
+        super::limits::UNKNOWN_COST
+    }
+
+    fn handle(
+        ctx: &Context<'_>,
+        request: ConsumerGroupDescribeRequest,
+    ) -> Reply<ConsumerGroupDescribeResponse> {
+        let operations = request.include_authorized_operations;
+        let promises = submit_allowed(
+            ctx,
+            request.group_ids,
+            Operation::Describe,
+            Command::DescribeConsumerGroups,
+        );
+        group::gather_with(ctx, promises, move |ctx, responses| {
+            let groups = responses.into_iter().flat_map(|response| match response {
+                Response::DescribeConsumerGroups(groups) => groups,
+                _ => Vec::new(),
+            });
+            let groups = groups.map(|group| {
+                let mut group = shown(ctx, group);
+                if operations && group.error_code == 0 {
+                    let resource = Resource::Group(&group.group_id);
+                    group.authorized_operations = super::operations::of(ctx, resource);
+                }
+                group
+            });
+            ConsumerGroupDescribeResponse { groups: groups.collect(), ..Default::default() }
+        })
+    }
+}
+
+/// The group, if the client may know of all topics that its members read.
+fn shown(ctx: &Context<'_>, group: DescribedGroup) -> DescribedGroup {
+    let topics = |member: &Member| {
+        let assignments = [&member.assignment, &member.target_assignment];
+        let assigned = assignments.into_iter().flat_map(|assignment| &assignment.topic_partitions);
+        let mut names = assigned.map(|topic| &topic.topic_name);
+        let sees = |name: &str| ctx.may_see(Operation::Describe, Resource::Topic(name));
+        names.all(|name| sees(name)) && member.subscribed_topic_names.iter().all(|name| sees(name))
+    };
+    if group.members.iter().all(topics) {
+        return group;
+    }
+    DescribedGroup {
+        error_code: ErrorCode::TopicAuthorizationFailed.code(),
+        error_message: Some(
+            "The group has members that subscribe to topics that the client is not authorized to \
+             describe."
+                .into(),
+        ),
+        group_id: group.group_id,
+        ..DescribedGroup::default()
+    }
+}

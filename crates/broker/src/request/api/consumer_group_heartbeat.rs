@@ -1,0 +1,73 @@
+//! ConsumerGroupHeartbeat (KIP-848): how the members of consumer groups join, go on and leave.
+
+use ottla_config::keys;
+use ottla_coordinator::{Command, Response};
+use ottla_metadata::features::GROUP_VERSION;
+use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
+use ottla_security::Resource;
+
+use super::{Handler, Operation, Reply, Rule, group};
+use crate::request::context::Context;
+
+/// The ConsumerGroupHeartbeat API.
+pub(super) struct ConsumerGroupHeartbeat;
+
+impl Handler for ConsumerGroupHeartbeat {
+    type Request = ConsumerGroupHeartbeatRequest;
+    const VERSIONS: std::ops::RangeInclusive<i16> = 0..=1;
+    const RULE: Rule = Rule::Group(Operation::Read);
+
+    fn handle(
+        ctx: &Context<'_>,
+        request: ConsumerGroupHeartbeatRequest,
+    ) -> Reply<ConsumerGroupHeartbeatResponse> {
+        if let Some(reason) = switched_off(ctx) {
+            ctx.broker.group_protocol_refused(ctx, &request.group_id, &reason);
+            return refuse(ErrorCode::UnsupportedVersion, Some(&reason));
+        }
+        if let Err(error) = ctx.check(Operation::Read, Resource::Group(&request.group_id)) {
+            return refuse(error, None);
+        }
+        for name in request.subscribed_topic_names.iter().flatten() {
+            if let Err(error) = ctx.check(Operation::Describe, Resource::Topic(name)) {
+                return refuse(error, None);
+            }
+        }
+        let (group_id, filter) = (request.group_id.clone(), ctx.topic_filter());
+        let command = Command::ConsumerGroupHeartbeat { request: Box::new(request), filter };
+        group::ask(ctx, &group_id, command, |response| match response {
+            Response::ConsumerGroupHeartbeat(response) => Some(response),
+            _ => None,
+        })
+    }
+}
+
+/// What always helps.
+const ADVICE: &str = "set group.protocol=classic in the consumer";
+
+/// Why there are no groups of this protocol here, if there are none.
+fn switched_off(ctx: &Context<'_>) -> Option<String> {
+    let config = ctx.broker.config();
+    let protocols = config.get(keys::GROUP_COORDINATOR_REBALANCE_PROTOCOLS);
+    if ctx.image.feature(GROUP_VERSION) == 0 {
+        Some(format!(
+            "{GROUP_VERSION} is 0; run `kafka-features upgrade --feature {GROUP_VERSION}=1`, or \
+             {ADVICE}"
+        ))
+    } else if !protocols.iter().any(|protocol| protocol == "consumer") {
+        Some(format!(
+            "group.coordinator.rebalance.protocols does not include consumer; add it, or {ADVICE}"
+        ))
+    } else {
+        None
+    }
+}
+
+fn refuse(error: ErrorCode, reason: Option<&str>) -> Reply<ConsumerGroupHeartbeatResponse> {
+    Reply::Now(ConsumerGroupHeartbeatResponse {
+        error_code: error.code(),
+        error_message: reason.map(Into::into),
+        ..ConsumerGroupHeartbeatResponse::default()
+    })
+}

@@ -1,0 +1,55 @@
+//! CreateAcls (KIP-140, 290): adds access rules.
+
+use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::create_acls_response::AclCreationResult;
+use ottla_protocol::messages::{CreateAclsRequest, CreateAclsResponse};
+
+use super::{Handler, Operation, Reply, Rule, acls, forward};
+use crate::request::context::Context;
+use crate::security::NOT_AUTHORIZED;
+
+/// The CreateAcls API.
+pub(super) struct CreateAcls;
+
+impl Handler for CreateAcls {
+    type Request = CreateAclsRequest;
+    const VERSIONS: std::ops::RangeInclusive<i16> = 1..=3;
+    const RULE: Rule = Rule::Cluster(Operation::Alter);
+
+    fn handle(ctx: &Context<'_>, request: CreateAclsRequest) -> Reply<CreateAclsResponse> {
+        if !ctx.broker.security.is_on() {
+            return Reply::Now(answer(&request, ErrorCode::SecurityDisabled, acls::NO_AUTHORIZER));
+        }
+        let count = request.creations.len();
+        forward::forward(ctx, request, forward::TIMEOUT_MS, move |error| CreateAclsResponse {
+            results: vec![result(error, ""); count],
+            ..CreateAclsResponse::default()
+        })
+    }
+
+    fn refused(
+        _: &Context<'_>,
+        request: &CreateAclsRequest,
+        error: ErrorCode,
+    ) -> Option<CreateAclsResponse> {
+        Some(answer(request, error, NOT_AUTHORIZED))
+    }
+}
+
+/// The same error for each rule.
+fn answer(
+    request: &CreateAclsRequest,
+    error: ErrorCode,
+    message: &'static str,
+) -> CreateAclsResponse {
+    let results = vec![result(error, message); request.creations.len()];
+    CreateAclsResponse { results, ..CreateAclsResponse::default() }
+}
+
+fn result(error: ErrorCode, message: &'static str) -> AclCreationResult {
+    AclCreationResult {
+        error_code: error.code(),
+        error_message: Some(message.into()),
+        ..AclCreationResult::default()
+    }
+}

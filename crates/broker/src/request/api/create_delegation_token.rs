@@ -1,0 +1,73 @@
+//! CreateDelegationToken (KIP-48, 373): a password of limited life, for oneself or for somebody else.
+
+use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::{CreateDelegationTokenRequest, CreateDelegationTokenResponse};
+use ottla_security::{Resource, principal};
+
+use super::{Handler, Operation, Reply, Rule, delegation_token, forward};
+use crate::request::context::Context;
+
+/// The CreateDelegationToken API.
+pub(super) struct CreateDelegationToken;
+
+impl Handler for CreateDelegationToken {
+    type Request = CreateDelegationTokenRequest;
+    const VERSIONS: std::ops::RangeInclusive<i16> = 1..=3;
+    // For others CreateTokens on the user.
+    const RULE: Rule = Rule::Open;
+
+    fn handle(
+        ctx: &Context<'_>,
+        request: CreateDelegationTokenRequest,
+    ) -> Reply<CreateDelegationTokenResponse> {
+        let requester = ctx.connection.principal.clone();
+        // An empty owner stands for the requester (KIP-373).
+        let owner = match (&request.owner_principal_type, &request.owner_principal_name) {
+            (Some(kind), Some(name)) if !name.is_empty() => format!("{kind}:{name}"),
+            _ => requester.to_string(),
+        };
+        let version = ctx.version();
+        let failed = {
+            let owner = owner.clone();
+            let requester = requester.clone();
+            move |error| failed(version, (&owner, &requester), error)
+        };
+        if !delegation_token::is_allowed(ctx) {
+            return Reply::Now(failed(ErrorCode::DelegationTokenRequestNotAllowed));
+        }
+        if *owner != *requester
+            && let Err(error) = ctx.check(Operation::CreateTokens, Resource::User(&owner))
+        {
+            return Reply::Now(failed(error));
+        }
+        forward::forward_then(ctx, request, forward::TIMEOUT_MS, move |result| {
+            let mut response: CreateDelegationTokenResponse = result.unwrap_or_else(failed);
+            if version < 3 {
+                response.token_requester_principal_type = Default::default();
+                response.token_requester_principal_name = Default::default();
+            }
+            response
+        })
+    }
+}
+
+fn failed(
+    version: i16,
+    (owner, requester): (&str, &str),
+    error: ErrorCode,
+) -> CreateDelegationTokenResponse {
+    let owner = principal::split(owner).unwrap_or_default();
+    // Who asked is told from version 3 on (KIP-373).
+    let requester = principal::split(requester).filter(|_| version >= 3).unwrap_or_default();
+    CreateDelegationTokenResponse {
+        error_code: error.code(),
+        principal_type: owner.0.into(),
+        principal_name: owner.1.into(),
+        token_requester_principal_type: requester.0.into(),
+        token_requester_principal_name: requester.1.into(),
+        issue_timestamp_ms: -1,
+        expiry_timestamp_ms: -1,
+        max_timestamp_ms: -1,
+        ..CreateDelegationTokenResponse::default()
+    }
+}

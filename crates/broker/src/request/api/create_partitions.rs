@@ -1,0 +1,56 @@
+//! CreatePartitions (KIP-195).
+
+use bytestring::ByteString;
+use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::create_partitions_response::CreatePartitionsTopicResult;
+use ottla_protocol::messages::{CreatePartitionsRequest, CreatePartitionsResponse};
+use ottla_security::Resource;
+
+use super::{Handler, Operation, Reply, Rule, forward};
+use crate::request::context::Context;
+
+/// The CreatePartitions API.
+pub(super) struct CreatePartitions;
+
+impl Handler for CreatePartitions {
+    type Request = CreatePartitionsRequest;
+    const VERSIONS: std::ops::RangeInclusive<i16> = 0..=3;
+    const RULE: Rule = Rule::EachTopic(Operation::Alter);
+
+    fn handle(
+        ctx: &Context<'_>,
+        mut request: CreatePartitionsRequest,
+    ) -> Reply<CreatePartitionsResponse> {
+        let mut refused = Vec::new();
+        request.topics.retain(|topic| {
+            let checked = ctx.check(Operation::Alter, Resource::Topic(&topic.name));
+            refused.extend(checked.err().map(|error| failed(topic.name.clone(), error)));
+            checked.is_ok()
+        });
+        let answer = |mut results: Vec<_>, refused| {
+            results.extend(refused);
+            CreatePartitionsResponse { results, ..CreatePartitionsResponse::default() }
+        };
+        if request.topics.is_empty() {
+            return Reply::Now(answer(Vec::new(), refused));
+        }
+        let names: Vec<_> = request.topics.iter().map(|topic| topic.name.clone()).collect();
+        let timeout_ms = request.timeout_ms;
+        forward::forward_then(ctx, request, timeout_ms, move |result| match result {
+            Ok(CreatePartitionsResponse { results, throttle_time_ms, .. }) => {
+                CreatePartitionsResponse { throttle_time_ms, ..answer(results, refused) }
+            }
+            Err(error) => {
+                answer(names.into_iter().map(|name| failed(name, error)).collect(), refused)
+            }
+        })
+    }
+}
+
+fn failed(name: ByteString, error: ErrorCode) -> CreatePartitionsTopicResult {
+    CreatePartitionsTopicResult {
+        name,
+        error_code: error.code(),
+        ..CreatePartitionsTopicResult::default()
+    }
+}

@@ -1,0 +1,62 @@
+//! DeleteAcls (KIP-140, 290): removes the access rules that filters are for.
+
+use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::delete_acls_response::DeleteAclsFilterResult;
+use ottla_protocol::messages::{DeleteAclsRequest, DeleteAclsResponse};
+
+use super::{Handler, Operation, Reply, Rule, acls, forward};
+use crate::request::context::Context;
+use crate::security::NOT_AUTHORIZED;
+
+/// The DeleteAcls API.
+pub(super) struct DeleteAcls;
+
+impl Handler for DeleteAcls {
+    type Request = DeleteAclsRequest;
+    const VERSIONS: std::ops::RangeInclusive<i16> = 1..=3;
+    const RULE: Rule = Rule::Cluster(Operation::Alter);
+
+    fn handle(ctx: &Context<'_>, request: DeleteAclsRequest) -> Reply<DeleteAclsResponse> {
+        if !ctx.broker.security.is_on() {
+            return Reply::Now(answer(&request, ErrorCode::SecurityDisabled, acls::NO_AUTHORIZER));
+        }
+        let is_unknown = request.filters.iter().any(|filter| {
+            let numbers = [filter.resource_type_filter, filter.pattern_type_filter];
+            numbers.contains(&0) || filter.operation == 0 || filter.permission_type == 0
+        });
+        if is_unknown {
+            return Reply::Now(answer(&request, ErrorCode::InvalidRequest, acls::UNKNOWN));
+        }
+        let count = request.filters.len();
+        forward::forward(ctx, request, forward::TIMEOUT_MS, move |error| DeleteAclsResponse {
+            filter_results: vec![result(error, ""); count],
+            ..DeleteAclsResponse::default()
+        })
+    }
+
+    fn refused(
+        _: &Context<'_>,
+        request: &DeleteAclsRequest,
+        error: ErrorCode,
+    ) -> Option<DeleteAclsResponse> {
+        Some(answer(request, error, NOT_AUTHORIZED))
+    }
+}
+
+/// The same error for each filter.
+fn answer(
+    request: &DeleteAclsRequest,
+    error: ErrorCode,
+    message: &'static str,
+) -> DeleteAclsResponse {
+    let filter_results = vec![result(error, message); request.filters.len()];
+    DeleteAclsResponse { filter_results, ..DeleteAclsResponse::default() }
+}
+
+fn result(error: ErrorCode, message: &'static str) -> DeleteAclsFilterResult {
+    DeleteAclsFilterResult {
+        error_code: error.code(),
+        error_message: Some(message.into()),
+        ..DeleteAclsFilterResult::default()
+    }
+}

@@ -1,0 +1,107 @@
+//! DeleteGroups (KIP-229): removes empty groups with their offsets.
+//!
+//! The states of a share group go first (KIP-932). A later group with the same id would otherwise inherit them.
+
+use std::collections::BTreeMap;
+
+use bytestring::ByteString;
+use ottla_coordinator::{Command, Response, ShareKey};
+use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::delete_groups_response::DeletableGroupResult;
+use ottla_protocol::messages::{DeleteGroupsRequest, DeleteGroupsResponse};
+use ottla_security::Resource;
+
+use super::gather::gather_then;
+use super::share_group_offsets::{delete_state, deletion_error};
+use super::{Handler, Operation, Reply, Rule, describe_groups, group};
+use crate::coordinator::share::SHARE_STATE_TOPIC;
+use crate::observability::audit::{GROUP, Teller};
+use crate::observability::health::quoted;
+use crate::request::context::Context;
+
+/// The DeleteGroups API.
+pub(super) struct DeleteGroups;
+
+/// The groups that must stay, each with its error.
+type Failures = BTreeMap<ByteString, ErrorCode>;
+
+impl Handler for DeleteGroups {
+    type Request = DeleteGroupsRequest;
+    const VERSIONS: std::ops::RangeInclusive<i16> = 0..=3;
+    const RULE: Rule = Rule::Group(Operation::Delete);
+
+    fn handle(ctx: &Context<'_>, request: DeleteGroupsRequest) -> Reply<DeleteGroupsResponse> {
+        let mut groups = request.groups_names;
+        super::dedup_by_key(&mut groups, ByteString::clone);
+        if ctx.image.topic(SHARE_STATE_TOPIC).is_none() {
+            return delete(ctx, groups, Failures::new());
+        }
+        let mut allowed = groups.clone();
+        allowed.retain(|id| ctx.may_see(Operation::Delete, Resource::Group(id)));
+        let uninitialize =
+            |id: &ByteString| group::submit(ctx, id, Command::UninitializeShareGroup(id.clone()));
+        gather_then(ctx, allowed.iter().map(uninitialize).collect(), move |ctx, responses| {
+            let (mut keys, mut failures) = (Vec::new(), Failures::new());
+            for (id, response) in allowed.into_iter().zip(responses) {
+                match response {
+                    Response::ShareGroup(Ok(group)) if group.is_empty => {
+                        keys.extend(group.partitions)
+                    }
+                    Response::ShareGroup(Ok(_)) => {
+                        failures.insert(id, ErrorCode::NonEmptyGroup);
+                    }
+                    Response::ShareGroup(Err(error)) if error != ErrorCode::GroupIdNotFound => {
+                        failures.insert(id, error);
+                    }
+                    _ => {}
+                }
+            }
+            delete_states_first(ctx, keys, groups, failures)
+        })
+    }
+}
+
+fn delete_states_first(
+    ctx: &Context<'_>,
+    keys: Vec<ShareKey>,
+    groups: Vec<ByteString>,
+    mut failures: Failures,
+) -> Reply<DeleteGroupsResponse> {
+    let deletions = keys.iter().map(|key| delete_state(ctx, key.clone())).collect();
+    gather_then(ctx, deletions, move |ctx, states| {
+        let failed =
+            keys.into_iter().zip(states).filter(|(_, state)| state.error != ErrorCode::None);
+        failures.extend(failed.map(|(key, state)| (key.group, deletion_error(state.error))));
+        delete(ctx, groups, failures)
+    })
+}
+
+fn delete(
+    ctx: &Context<'_>,
+    mut groups: Vec<ByteString>,
+    failures: Failures,
+) -> Reply<DeleteGroupsResponse> {
+    groups.retain(|id| !failures.contains_key(id));
+    let promises =
+        describe_groups::submit_allowed(ctx, groups, Operation::Delete, Command::DeleteGroups);
+    let teller = Teller::new(ctx);
+    group::gather(ctx, promises, move |responses| {
+        let results = responses.into_iter().flat_map(|response| match response {
+            Response::DeleteGroups(results) => results,
+            _ => Vec::new(),
+        });
+        let failed = failures.into_iter().map(|(group_id, error)| DeletableGroupResult {
+            group_id,
+            error_code: error.code(),
+            ..Default::default()
+        });
+        let results: Vec<_> = results.chain(failed).collect();
+        for group in results.iter().filter(|group| group.error_code == 0) {
+            teller.tell(
+                (GROUP, &group.group_id),
+                format_args!("group {} deleted", quoted(&group.group_id)),
+            );
+        }
+        DeleteGroupsResponse { results, ..Default::default() }
+    })
+}

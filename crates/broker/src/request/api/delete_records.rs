@@ -1,0 +1,144 @@
+//! DeleteRecords (KIP-107): moves the log start offset forward, and responds once every live replica has.
+
+use std::sync::Arc;
+
+use bytestring::ByteString;
+use ottla_metadata::names::is_internal_topic;
+use ottla_protocol::ErrorCode;
+use ottla_protocol::ids::{Monotonic, Offset};
+use ottla_protocol::messages::delete_records_response::{
+    DeleteRecordsPartitionResult, DeleteRecordsTopicResult,
+};
+use ottla_protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse};
+use ottla_security::Resource;
+
+use super::{Handler, Operation, Reply, Rule, Wait};
+use crate::broker::jobs::Job;
+use crate::observability::audit::{TOPIC, Teller};
+use crate::observability::health::quoted;
+use crate::partition::Partition;
+use crate::request::context::Context;
+
+/// The DeleteRecords API.
+pub(super) struct DeleteRecords;
+
+/// Stands for the high watermark in a request.
+const TO_HIGH_WATERMARK: i64 = -1;
+
+impl Handler for DeleteRecords {
+    type Request = DeleteRecordsRequest;
+    const VERSIONS: std::ops::RangeInclusive<i16> = 0..=2;
+    const RULE: Rule = Rule::EachTopic(Operation::Delete);
+
+    fn handle(ctx: &Context<'_>, request: DeleteRecordsRequest) -> Reply<DeleteRecordsResponse> {
+        let topics = request.topics.into_iter().map(|topic| {
+            let partitions = topic.partitions.iter().map(|wanted| {
+                let index = wanted.partition_index;
+                (index, delete(ctx, &topic.name, index, wanted.offset))
+            });
+            TopicDeletions { partitions: partitions.collect(), name: topic.name }
+        });
+        let topics: Vec<_> = topics.collect();
+        if topics.iter().flat_map(|topic| &topic.partitions).any(|(_, deletion)| deletion.is_ok()) {
+            // Segments below the new log start offsets go now rather than with the next round of retention.
+            ctx.broker.env().submit(Job::Retention);
+        }
+        Reply::wait(Replicating { topics, deadline: ctx.deadline(request.timeout_ms) })
+    }
+}
+
+/// A request that waits for the low watermarks: a follower that became leader earlier would serve the records again.
+struct Replicating {
+    topics: Vec<TopicDeletions>,
+    deadline: Monotonic,
+}
+
+struct TopicDeletions {
+    name: ByteString,
+    partitions: Vec<(i32, Result<Deletion, ErrorCode>)>,
+}
+
+/// A deletion that the leader has applied.
+struct Deletion {
+    partition: Arc<Partition>,
+    below: Offset,
+}
+
+impl Deletion {
+    /// The low watermark, with REQUEST_TIMED_OUT while it is below the requested offset.
+    fn progress(&self, ctx: &Context<'_>) -> (Offset, ErrorCode) {
+        self.partition.on_commit(ctx.waiter);
+        let (image, name) = (ctx.broker.image(), &self.partition.name);
+        let state = image.partition(name.topic_id, name.index);
+        let is_live =
+            |id| image.is_alive(id) && state.is_some_and(|state| !image.has_lost(state, id));
+        match self.partition.low_watermark(is_live) {
+            Ok(low) if low >= self.below => (low, ErrorCode::None),
+            Ok(low) => (low, ErrorCode::RequestTimedOut),
+            Err(error) => (Offset::NONE, ErrorCode::from(&error)),
+        }
+    }
+}
+
+impl Wait<DeleteRecordsResponse> for Replicating {
+    fn poll(&mut self, ctx: &Context<'_>, expired: bool) -> Option<DeleteRecordsResponse> {
+        ctx.broker.on_image(ctx.waiter);
+        let result = |(index, deletion): &(i32, Result<Deletion, ErrorCode>)| {
+            let (low_watermark, error) = match deletion {
+                Ok(deletion) => deletion.progress(ctx),
+                Err(error) => (Offset::NONE, *error),
+            };
+            (expired || error != ErrorCode::RequestTimedOut).then(|| DeleteRecordsPartitionResult {
+                partition_index: *index,
+                low_watermark: low_watermark.0,
+                error_code: error.code(),
+                ..DeleteRecordsPartitionResult::default()
+            })
+        };
+        let topics = self.topics.iter().map(|topic| {
+            Some(DeleteRecordsTopicResult {
+                partitions: topic.partitions.iter().map(result).collect::<Option<_>>()?,
+                name: topic.name.clone(),
+                ..DeleteRecordsTopicResult::default()
+            })
+        });
+        Some(DeleteRecordsResponse { topics: topics.collect::<Option<_>>()?, ..Default::default() })
+    }
+
+    fn deadline(&self) -> Monotonic {
+        self.deadline
+    }
+}
+
+/// Advances the leader's log start offset.
+fn delete(ctx: &Context<'_>, topic: &str, index: i32, offset: i64) -> Result<Deletion, ErrorCode> {
+    ctx.check(Operation::Delete, Resource::Topic(topic))?;
+    if is_internal_topic(topic) && ctx.image.topic(topic).is_some() {
+        return Err(ErrorCode::InvalidTopicException);
+    }
+    let partition = ctx.partition(topic, index)?;
+    let (offsets, deletable) = partition
+        .with_log(None, |log, offsets| (offsets, log.config().cleanup_delete))
+        .map_err(|error| ErrorCode::from(&error))?;
+    if !deletable {
+        return Err(ErrorCode::PolicyViolation);
+    }
+    let to = if offset == TO_HIGH_WATERMARK { offsets.high_watermark } else { Offset(offset) };
+    if to < Offset::ZERO || to > offsets.high_watermark {
+        return Err(ErrorCode::OffsetOutOfRange);
+    }
+    let start = partition
+        .update_log(|log, _| {
+            log.increase_log_start_offset(to);
+            Ok(log.log_start_offset())
+        })
+        .map_err(|error| ErrorCode::from(&error))?;
+    Teller::new(ctx).tell(
+        (TOPIC, topic),
+        format_args!(
+            "records of topic {} partition {index} below offset {start} deleted",
+            quoted(topic)
+        ),
+    );
+    Ok(Deletion { partition, below: to })
+}

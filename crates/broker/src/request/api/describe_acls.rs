@@ -1,0 +1,90 @@
+//! DescribeAcls (KIP-140, 290): the access rules that a filter is for, by resource.
+
+use std::collections::BTreeMap;
+
+use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::describe_acls_response::{AclDescription, DescribeAclsResource};
+use ottla_protocol::messages::{DescribeAclsRequest, DescribeAclsResponse};
+use ottla_security::{Acl, Filter};
+
+use super::{Handler, Operation, Reply, Rule, acls};
+use crate::clients::listener::ListenerKind;
+use crate::request::context::Context;
+use crate::security::NOT_AUTHORIZED;
+
+/// The DescribeAcls API.
+pub(super) struct DescribeAcls;
+
+impl Handler for DescribeAcls {
+    type Request = DescribeAclsRequest;
+    const VERSIONS: std::ops::RangeInclusive<i16> = 1..=3;
+    const RULE: Rule = Rule::Cluster(Operation::Describe);
+
+    fn cost(_: &Context<'_>, _: &DescribeAclsRequest) -> usize {
+        super::limits::UNKNOWN_COST
+    }
+
+    fn handle(ctx: &Context<'_>, request: DescribeAclsRequest) -> Reply<DescribeAclsResponse> {
+        if !ctx.broker.security.is_on() {
+            return Reply::Now(failed(ErrorCode::SecurityDisabled, acls::NO_AUTHORIZER));
+        }
+        let filter = Filter {
+            resource_type: request.resource_type_filter,
+            resource_name: request.resource_name_filter.as_deref(),
+            pattern_type: request.pattern_type_filter,
+            principal: request.principal_filter.as_deref(),
+            host: request.host_filter.as_deref(),
+            operation: request.operation,
+            permission: request.permission_type,
+        };
+        if !filter.is_known() {
+            return Reply::Now(failed(ErrorCode::InvalidRequest, acls::UNKNOWN));
+        }
+        let mut resources: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for acl in ctx.image.rules().iter().filter(|acl| filter.has(acl)) {
+            let key = (acl.resource_type, acl.pattern_type, &acl.resource_name);
+            resources.entry(key).or_default().push(description(acl));
+        }
+        let resources = resources.into_iter().map(|((resource_type, pattern_type, name), acls)| {
+            DescribeAclsResource {
+                resource_type,
+                resource_name: name.as_str().into(),
+                pattern_type,
+                acls,
+                ..DescribeAclsResource::default()
+            }
+        });
+        Reply::Now(DescribeAclsResponse {
+            error_message: None,
+            resources: resources.collect(),
+            ..DescribeAclsResponse::default()
+        })
+    }
+
+    fn refused(
+        ctx: &Context<'_>,
+        _: &DescribeAclsRequest,
+        error: ErrorCode,
+    ) -> Option<DescribeAclsResponse> {
+        let is_controller = ctx.connection.listener.kind == ListenerKind::Controller;
+        Some(failed(error, if is_controller { "" } else { NOT_AUTHORIZED }))
+    }
+}
+
+fn failed(error: ErrorCode, message: &'static str) -> DescribeAclsResponse {
+    DescribeAclsResponse {
+        error_code: error.code(),
+        error_message: Some(message.into()),
+        ..DescribeAclsResponse::default()
+    }
+}
+
+fn description(acl: &Acl) -> AclDescription {
+    AclDescription {
+        principal: acl.principal.as_str().into(),
+        host: acl.host.as_str().into(),
+        operation: acl.operation,
+        permission_type: acl.permission,
+        ..AclDescription::default()
+    }
+}

@@ -1,0 +1,291 @@
+//! DescribeConfigs (KIP-133, 226, 569): values with where they come from.
+//!
+//! A resource of five bytes in the request takes kilobytes in the response. The handler therefore encodes one resource at
+//! a time, and resources with the same settings share their encoded entries.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use bytestring::ByteString;
+use ottla_config::{Entry, Settings, Source, keys};
+use ottla_metadata::ConfigResource;
+use ottla_metadata::names::validate_topic_name;
+use ottla_protocol::ErrorCode;
+use ottla_protocol::codec::{EncodeError, Encoder, Message};
+use ottla_protocol::messages::describe_configs_request::DescribeConfigsResource;
+use ottla_protocol::messages::describe_configs_response::{
+    DescribeConfigsResourceResult, DescribeConfigsSynonym,
+};
+use ottla_protocol::messages::{DescribeConfigsRequest, DescribeConfigsResponse, ResponseHeader};
+
+use super::config_resource::{self, Refused};
+use super::{ErasedReply, Operation, Row, Rule};
+use crate::request::connection::{Part, Response};
+use crate::request::context::Context;
+
+/// Once a response has this many bytes, further resources get INVALID_REQUEST.
+const RESPONSE_BYTES_MAX: usize = 256 << 20;
+/// The same for its memory, in which shared entries count once.
+const MEMORY_BYTES_MAX: usize = 48 << 20;
+/// Describing a resource costs about as much as this many items of other APIs.
+const RESOURCE_COST: usize = 200;
+/// The first version with compact lengths and tagged fields.
+const FLEXIBLE_FROM: i16 = 4;
+
+/// The row of the DescribeConfigs API.
+pub(super) const fn row() -> Row {
+    let rule = Rule::EachResource(Operation::DescribeConfigs);
+    Row::new::<DescribeConfigsRequest>(1..=4, rule, |ctx, body| super::run(ctx, body, cost, handle))
+}
+
+fn cost(_: &Context<'_>, request: &DescribeConfigsRequest) -> usize {
+    request.resources.len().saturating_mul(RESOURCE_COST)
+}
+
+fn handle(ctx: &Context<'_>, request: DescribeConfigsRequest) -> ErasedReply {
+    let builder = Builder {
+        ctx,
+        request: &request,
+        shared: BTreeMap::new(),
+        parts: Vec::new(),
+        bytes: 0,
+        memory: 0,
+    };
+    builder.build().map_or_else(|error| ErasedReply::Close(error.to_string()), ErasedReply::Ready)
+}
+
+/// Everything that a resource's entries depend on.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Subject<'a> {
+    kind: i8,
+    /// The resource stands for the defaults of all brokers.
+    is_default: bool,
+    overrides: Option<&'a Settings>,
+    /// Empty for all keys, as in Kafka.
+    keys: BTreeSet<&'a str>,
+}
+
+struct Builder<'a> {
+    ctx: &'a Context<'a>,
+    request: &'a DescribeConfigsRequest,
+    shared: BTreeMap<Subject<'a>, Bytes>,
+    parts: Vec<Part>,
+    bytes: usize,
+    memory: usize,
+}
+
+impl<'a> Builder<'a> {
+    fn build(mut self) -> Result<Response, EncodeError> {
+        let (ctx, request) = (self.ctx, self.request);
+        let no_entries = self.encode_entries(&[])?;
+        for resource in &request.resources {
+            match self.check_room().and_then(|()| subject(ctx, resource)) {
+                Ok(subject) => {
+                    self.push_head(resource, ErrorCode::None, Some(""))?;
+                    let entries = self.entries(subject)?;
+                    self.push(entries);
+                }
+                Err((error, message)) => {
+                    self.push_head(resource, error, message.as_deref())?;
+                    self.push(no_entries.clone());
+                }
+            }
+        }
+        if self.is_flexible() {
+            self.push(Bytes::from_static(&[0])); // No tagged fields.
+        }
+        let head = self.encode_head()?;
+        let size = u32::try_from(head.len() + self.bytes).unwrap_or(u32::MAX);
+        self.parts.insert(0, Part::Bytes([&size.to_be_bytes()[..], &head].concat().into()));
+        Ok(Response { parts: self.parts })
+    }
+
+    fn is_flexible(&self) -> bool {
+        self.ctx.version() >= FLEXIBLE_FROM
+    }
+
+    fn check_room(&self) -> Result<(), Refused> {
+        if self.bytes < RESPONSE_BYTES_MAX && self.memory < MEMORY_BYTES_MAX {
+            return Ok(());
+        }
+        Err((ErrorCode::InvalidRequest, Some("too many resources; split the request".to_owned())))
+    }
+
+    fn push(&mut self, bytes: Bytes) {
+        self.bytes += bytes.len();
+        self.parts.push(Part::Bytes(bytes));
+    }
+
+    /// The response header and the fields before the first result.
+    fn encode_head(&self) -> Result<Bytes, EncodeError> {
+        let request = self.ctx.request;
+        let mut throttled = DescribeConfigsResponse::default();
+        self.ctx.count_answer(&mut throttled);
+        let header =
+            ResponseHeader { correlation_id: request.correlation_id, ..Default::default() };
+        let count = i32::try_from(self.request.resources.len()).unwrap_or(i32::MAX);
+        let encoded = Encoder::run(&|e| {
+            header.encode(e, request.row.key.response_header_version(request.version))?;
+            e.i32(throttled.throttle_time_ms);
+            if self.is_flexible() {
+                e.uvarint(count.unsigned_abs() + 1)
+            } else {
+                e.i32(count)
+            }
+            Ok(())
+        });
+        Ok(encoded?.bytes)
+    }
+
+    /// Adds the fields of a result before its entries.
+    fn push_head(
+        &mut self,
+        resource: &DescribeConfigsResource,
+        error: ErrorCode,
+        message: Option<&str>,
+    ) -> Result<(), EncodeError> {
+        let flexible = self.is_flexible();
+        let encoded = Encoder::run(&|e| {
+            e.i16(error.code());
+            match message {
+                Some(message) => e.string(flexible, message, "ErrorMessage")?,
+                None => e.null_string(flexible),
+            }
+            e.i8(resource.resource_type);
+            e.string(flexible, &resource.resource_name, "ResourceName")
+        })?;
+        self.memory += encoded.bytes.len();
+        self.push(encoded.bytes);
+        Ok(())
+    }
+
+    fn entries(&mut self, subject: Subject<'a>) -> Result<Bytes, EncodeError> {
+        if let Some(shared) = self.shared.get(&subject) {
+            return Ok(shared.clone());
+        }
+        let (synonyms, docs) = (self.request.include_synonyms, self.request.include_documentation);
+        let mut entries = describe(self.ctx, &subject);
+        entries.retain(|entry| subject.keys.is_empty() || subject.keys.contains(&*entry.name));
+        let entries: Vec<_> =
+            entries.into_iter().map(|entry| value(entry, synonyms, docs)).collect();
+        let encoded = self.encode_entries(&entries)?;
+        // Computing them takes time even if the request's keys leave nothing.
+        self.memory += encoded.len().max(1024);
+        self.shared.insert(subject, encoded.clone());
+        Ok(encoded)
+    }
+
+    /// The entries of a result, and its end.
+    fn encode_entries(
+        &self,
+        entries: &[DescribeConfigsResourceResult],
+    ) -> Result<Bytes, EncodeError> {
+        let encoded = Encoder::run(&|e| {
+            e.vec(self.ctx.version(), self.is_flexible(), entries, "Configs")?;
+            if self.is_flexible() {
+                e.uvarint(0);
+            }
+            Ok(())
+        });
+        Ok(encoded?.bytes)
+    }
+}
+
+/// Authorizes and validates a resource.
+fn subject<'a>(
+    ctx: &'a Context<'_>,
+    resource: &'a DescribeConfigsResource,
+) -> Result<Subject<'a>, Refused> {
+    let (kind, name) = (resource.resource_type, &*resource.resource_name);
+    let invalid = |message: String| Err((ErrorCode::InvalidRequest, Some(message)));
+    config_resource::check(ctx, Operation::DescribeConfigs, (kind, name))?;
+    match kind {
+        ConfigResource::TOPIC => {
+            if let Err(error) = validate_topic_name(name) {
+                return Err((ErrorCode::InvalidTopicException, Some(error.to_string())));
+            }
+            if ctx.image.topic(name).is_none() {
+                return Err((ErrorCode::UnknownTopicOrPartition, None));
+            }
+        }
+        ConfigResource::BROKER if name.is_empty() => {}
+        ConfigResource::BROKER | config_resource::BROKER_LOGGER => {
+            config_resource::is_this_broker(ctx, name)?;
+        }
+        ConfigResource::GROUP if name.is_empty() => {
+            return invalid("a group id cannot be empty".to_owned());
+        }
+        ConfigResource::CLIENT_METRICS if name.is_empty() => {
+            return invalid("a client metrics subscription name cannot be empty".to_owned());
+        }
+        ConfigResource::GROUP | ConfigResource::CLIENT_METRICS => {}
+        other => {
+            return invalid(format!(
+                "unsupported resource type {other}; expected 2 (topic), 4 (broker), 8 (broker \
+                 logger), 16 (client metrics) or 32 (group)"
+            ));
+        }
+    }
+    Ok(Subject {
+        kind,
+        is_default: name.is_empty(),
+        overrides: ctx.image.config(&ConfigResource::new(kind, name)),
+        keys: resource.configuration_keys.iter().flatten().map(|key| &**key).collect(),
+    })
+}
+
+fn describe(ctx: &Context<'_>, subject: &Subject<'_>) -> Vec<Entry> {
+    let (config, none) = (ctx.broker.config(), Settings::new());
+    let overrides = subject.overrides.unwrap_or(&none);
+    match subject.kind {
+        ConfigResource::TOPIC => ottla_config::describe_topic(overrides, &config),
+        ConfigResource::BROKER if subject.is_default => {
+            ottla_config::describe_broker_defaults(&config)
+        }
+        ConfigResource::BROKER => ottla_config::describe_broker(&config),
+        ConfigResource::GROUP => ottla_config::describe_group(overrides, &config),
+        ConfigResource::CLIENT_METRICS => ottla_config::describe_client_metrics(overrides),
+        _ => loggers(ctx),
+    }
+}
+
+/// The loggers of this process.
+fn loggers(ctx: &Context<'_>) -> Vec<Entry> {
+    let config = ctx.broker.config();
+    let levels = ctx.broker.loggers.describe(config.get(keys::OTTLA_LOG_LEVEL));
+    let entry = |(name, level): (&str, &str)| Entry {
+        name: name.to_owned(),
+        value: Some(level.to_owned()),
+        source: Source::DynamicBrokerLogger,
+        read_only: false,
+        sensitive: false,
+        ty: 2,
+        doc: "The minimum level of messages to log.",
+        synonyms: Vec::new(),
+    };
+    levels.into_iter().map(entry).collect()
+}
+
+fn value(entry: Entry, synonyms: bool, docs: bool) -> DescribeConfigsResourceResult {
+    let synonym = |synonym: ottla_config::Synonym| DescribeConfigsSynonym {
+        name: synonym.name.into(),
+        value: synonym.value.map(ByteString::from),
+        source: synonym.source as i8,
+        ..DescribeConfigsSynonym::default()
+    };
+    DescribeConfigsResourceResult {
+        name: entry.name.into(),
+        value: entry.value.map(ByteString::from),
+        read_only: entry.read_only,
+        config_source: entry.source as i8,
+        is_sensitive: entry.sensitive,
+        synonyms: if synonyms {
+            entry.synonyms.into_iter().map(synonym).collect()
+        } else {
+            Vec::new()
+        },
+        config_type: entry.ty,
+        documentation: docs.then(|| ByteString::from_static(entry.doc)),
+        ..DescribeConfigsResourceResult::default()
+    }
+}

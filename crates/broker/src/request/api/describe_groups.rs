@@ -1,0 +1,82 @@
+//! DescribeGroups (KIP-1043): classic groups with their members.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytestring::ByteString;
+use ottla_coordinator::{Command, Response};
+use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::{DescribeGroupsRequest, DescribeGroupsResponse};
+use ottla_security::Resource;
+
+use super::{Handler, Operation, Reply, Rule, group};
+use crate::request::context::Context;
+use crate::wait::Promise;
+
+/// The DescribeGroups API.
+pub(super) struct DescribeGroups;
+
+impl Handler for DescribeGroups {
+    type Request = DescribeGroupsRequest;
+    const VERSIONS: std::ops::RangeInclusive<i16> = 0..=6;
+    const RULE: Rule = Rule::Group(Operation::Describe);
+
+    fn cost(_: &Context<'_>, _: &DescribeGroupsRequest) -> usize {
+        super::limits::UNKNOWN_COST
+    }
+
+    fn handle(ctx: &Context<'_>, request: DescribeGroupsRequest) -> Reply<DescribeGroupsResponse> {
+        let operations = request.include_authorized_operations;
+        let promises =
+            submit_allowed(ctx, request.groups, Operation::Describe, Command::DescribeGroups);
+        group::gather_with(ctx, promises, move |ctx, responses| {
+            let groups = responses.into_iter().flat_map(|response| match response {
+                Response::DescribeGroups(groups) => groups,
+                _ => Vec::new(),
+            });
+            let mut groups: Vec<_> = groups.collect();
+            if operations {
+                for group in groups.iter_mut().filter(|group| group.error_code == 0) {
+                    group.authorized_operations =
+                        super::operations::of(ctx, Resource::Group(&group.group_id));
+                }
+            }
+            DescribeGroupsResponse { groups, ..Default::default() }
+        })
+    }
+}
+
+/// Asks about groups. Those that the client may not do that with are refused.
+pub(super) fn submit_allowed(
+    ctx: &Context<'_>,
+    mut groups: Vec<ByteString>,
+    operation: Operation,
+    command: fn(Vec<ByteString>) -> Command,
+) -> Vec<Arc<Promise<Response>>> {
+    super::dedup_by_key(&mut groups, ByteString::clone);
+    let may = |group: &ByteString| ctx.may(operation, Resource::Group(group));
+    let (allowed, refused): (Vec<_>, Vec<_>) = groups.into_iter().partition(may);
+    let mut promises = submit_each(ctx, allowed, command);
+    if !refused.is_empty() {
+        let error = ErrorCode::GroupAuthorizationFailed;
+        promises.push(Promise::kept(command(refused).refuse(error)));
+    }
+    promises
+}
+
+/// Hands each shard the groups that belong to it. Without a group topic each group is refused.
+fn submit_each(
+    ctx: &Context<'_>,
+    groups: Vec<ByteString>,
+    command: fn(Vec<ByteString>) -> Command,
+) -> Vec<Arc<Promise<Response>>> {
+    let mut by_shard: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for group in groups {
+        by_shard.entry(group::shard_of(ctx, &group)).or_default().push(group);
+    }
+    let submit = |(shard, groups)| match shard {
+        Ok(index) => ctx.broker.groups.submit(ctx, index, command(groups)),
+        Err(error) => Promise::kept(command(groups).refuse(error)),
+    };
+    by_shard.into_iter().map(submit).collect()
+}

@@ -1,0 +1,74 @@
+//! DescribeProducers (KIP-664): the idempotent and transactional producers a partition knows.
+
+use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::describe_producers_response::{
+    PartitionResponse, ProducerState, TopicResponse,
+};
+use ottla_protocol::messages::{DescribeProducersRequest, DescribeProducersResponse};
+use ottla_security::Resource;
+
+use super::{Handler, Operation, Reply, Rule};
+use crate::request::context::Context;
+use crate::security::NOT_AUTHORIZED;
+
+/// The DescribeProducers API.
+pub(super) struct DescribeProducers;
+
+impl Handler for DescribeProducers {
+    type Request = DescribeProducersRequest;
+    const VERSIONS: std::ops::RangeInclusive<i16> = 0..=0;
+    const RULE: Rule = Rule::EachTopic(Operation::Read);
+
+    fn cost(_: &Context<'_>, _: &DescribeProducersRequest) -> usize {
+        super::limits::UNKNOWN_COST
+    }
+
+    fn handle(
+        ctx: &Context<'_>,
+        request: DescribeProducersRequest,
+    ) -> Reply<DescribeProducersResponse> {
+        let mut seen = std::collections::BTreeSet::new();
+        let topics = request.topics.into_iter().map(|mut topic| {
+            topic.partition_indexes.retain(|index| seen.insert((topic.name.clone(), *index)));
+            let partitions = topic.partition_indexes.iter().map(|&index| {
+                let mut answer =
+                    PartitionResponse { partition_index: index, ..PartitionResponse::default() };
+                match producers(ctx, &topic.name, index) {
+                    Ok(producers) => answer.active_producers = producers,
+                    Err(error) => {
+                        answer.error_code = error.code();
+                        if error == ErrorCode::TopicAuthorizationFailed {
+                            answer.error_message = Some(NOT_AUTHORIZED.into());
+                        }
+                    }
+                }
+                answer
+            });
+            TopicResponse {
+                partitions: partitions.collect(),
+                name: topic.name,
+                ..TopicResponse::default()
+            }
+        });
+        Reply::Now(DescribeProducersResponse { topics: topics.collect(), ..Default::default() })
+    }
+}
+
+fn producers(ctx: &Context<'_>, topic: &str, index: i32) -> Result<Vec<ProducerState>, ErrorCode> {
+    ctx.check(Operation::Read, Resource::Topic(topic))?;
+    let partition = ctx.partition(topic, index)?;
+    // Followers answer, too: people look for what hangs on one broker.
+    let list = partition.with_replica(|log, _| {
+        let producers = log.producers().map(|state| ProducerState {
+            producer_id: state.producer_id.0,
+            producer_epoch: i32::from(state.epoch.0),
+            last_sequence: state.last_sequence(),
+            last_timestamp: state.last_timestamp.0,
+            coordinator_epoch: state.coordinator_epoch,
+            current_txn_start_offset: state.txn_first_offset.map_or(-1, |offset| offset.0),
+            ..ProducerState::default()
+        });
+        producers.collect()
+    });
+    list.map_err(|error| ErrorCode::from(&error))
+}

@@ -1,0 +1,52 @@
+//! DescribeTransactions (KIP-664): where transactional ids stand.
+
+use bytestring::ByteString;
+use ottla_coordinator::{TxnCommand, TxnResponse};
+use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::{DescribeTransactionsRequest, DescribeTransactionsResponse};
+use ottla_security::Resource;
+
+use super::{Handler, Operation, Reply, Rule, gather, transaction};
+use crate::request::context::Context;
+use crate::wait::Promise;
+
+/// The DescribeTransactions API.
+pub(super) struct DescribeTransactions;
+
+impl Handler for DescribeTransactions {
+    type Request = DescribeTransactionsRequest;
+    const VERSIONS: std::ops::RangeInclusive<i16> = 0..=0;
+    const RULE: Rule = Rule::TransactionalId(Operation::Describe);
+
+    fn cost(_: &Context<'_>, _: &DescribeTransactionsRequest) -> usize {
+        super::limits::UNKNOWN_COST
+    }
+
+    fn handle(
+        ctx: &Context<'_>,
+        mut request: DescribeTransactionsRequest,
+    ) -> Reply<DescribeTransactionsResponse> {
+        super::dedup_by_key(&mut request.transactional_ids, ByteString::clone);
+        let may = |id: &ByteString| ctx.may(Operation::Describe, Resource::TransactionalId(id));
+        let (ids, refused): (Vec<_>, Vec<_>) = request.transactional_ids.into_iter().partition(may);
+        let mut promises = transaction::submit_each(ctx, ids, TxnCommand::DescribeTransactions);
+        if !refused.is_empty() {
+            let command = TxnCommand::DescribeTransactions(refused);
+            let error = ErrorCode::TransactionalIdAuthorizationFailed;
+            promises.push(Promise::kept(command.refuse(error)));
+        }
+        gather::gather_with(ctx, promises, |ctx, responses| {
+            let states = responses.into_iter().flat_map(|response| match response {
+                TxnResponse::DescribeTransactions(states) => states,
+                _ => Vec::new(),
+            });
+            let mut states: Vec<_> = states.collect();
+            let sees = |topic: &str| ctx.may_see(Operation::Describe, Resource::Topic(topic));
+            states.iter_mut().for_each(|state| state.topics.retain(|topic| sees(&topic.topic)));
+            DescribeTransactionsResponse {
+                transaction_states: states,
+                ..DescribeTransactionsResponse::default()
+            }
+        })
+    }
+}

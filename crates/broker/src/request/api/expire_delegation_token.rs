@@ -1,0 +1,31 @@
+//! ExpireDelegationToken (KIP-48): ends a token. Its owner and its renewers may.
+
+use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::{ExpireDelegationTokenRequest, ExpireDelegationTokenResponse};
+
+use super::{Handler, Reply, Rule, delegation_token, forward};
+use crate::request::context::Context;
+
+/// The ExpireDelegationToken API.
+pub(super) struct ExpireDelegationToken;
+
+impl Handler for ExpireDelegationToken {
+    type Request = ExpireDelegationTokenRequest;
+    const VERSIONS: std::ops::RangeInclusive<i16> = 1..=2;
+    const RULE: Rule = Rule::Open;
+
+    fn handle(
+        ctx: &Context<'_>,
+        request: ExpireDelegationTokenRequest,
+    ) -> Reply<ExpireDelegationTokenResponse> {
+        let failed = |error: ErrorCode| ExpireDelegationTokenResponse {
+            error_code: error.code(),
+            expiry_timestamp_ms: -1,
+            ..ExpireDelegationTokenResponse::default()
+        };
+        if !delegation_token::is_allowed(ctx) {
+            return Reply::Now(failed(ErrorCode::DelegationTokenRequestNotAllowed));
+        }
+        forward::forward(ctx, request, forward::TIMEOUT_MS, failed)
+    }
+}

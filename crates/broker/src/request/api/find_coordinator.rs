@@ -1,0 +1,149 @@
+//! FindCoordinator (KIP-98, 699, 932): which broker coordinates a group or a transactional id.
+
+use bytestring::ByteString;
+use ottla_coordinator::{CoordinatorKind, partition_for};
+use ottla_metadata::PartitionImage;
+use ottla_protocol::ErrorCode;
+use ottla_protocol::ids::PartitionIndex;
+use ottla_protocol::messages::find_coordinator_response::Coordinator;
+use ottla_protocol::messages::{FindCoordinatorRequest, FindCoordinatorResponse};
+use ottla_security::Resource;
+
+use super::{Handler, Operation, Reply, Rule};
+use crate::coordinator::group::OFFSETS_TOPIC;
+use crate::coordinator::share::SHARE_STATE_TOPIC;
+use crate::coordinator::transaction::TRANSACTIONS_TOPIC;
+use crate::observability::health::Cause;
+use crate::request::context::{BrokerEndpoint, Context};
+use crate::security::NOT_AUTHORIZED;
+
+/// The FindCoordinator API.
+pub(super) struct FindCoordinator;
+
+/// Key types.
+const GROUP: i8 = 0;
+const TRANSACTION: i8 = 1;
+const SHARE: i8 = 2;
+
+const TYPES: &str =
+    "unsupported coordinator type; expected 0 (group), 1 (transaction) or, from v6, 2 (share)";
+
+/// The first version that asks for several keys (KIP-699).
+const BATCHED: i16 = 4;
+
+/// The first version that asks for share coordinators.
+const SHARED: i16 = 6;
+
+impl Handler for FindCoordinator {
+    type Request = FindCoordinatorRequest;
+    const VERSIONS: std::ops::RangeInclusive<i16> = 0..=6;
+    const RULE: Rule = Rule::Group(Operation::Describe);
+
+    fn handle(
+        ctx: &Context<'_>,
+        request: FindCoordinatorRequest,
+    ) -> Reply<FindCoordinatorResponse> {
+        let keys =
+            if ctx.version() >= BATCHED { request.coordinator_keys } else { vec![request.key] };
+        let found: Vec<_> = keys.into_iter().map(|key| find(ctx, request.key_type, key)).collect();
+        if ctx.version() >= BATCHED {
+            let response = FindCoordinatorResponse { coordinators: found, ..Default::default() };
+            return Reply::Now(response);
+        }
+        let Some(first) = found.into_iter().next() else {
+            return Reply::Now(FindCoordinatorResponse::default());
+        };
+        Reply::Now(FindCoordinatorResponse {
+            error_code: first.error_code,
+            error_message: Some(sentence(&first)),
+            node_id: first.node_id,
+            host: first.host,
+            port: first.port,
+            ..FindCoordinatorResponse::default()
+        })
+    }
+}
+
+fn find(ctx: &Context<'_>, key_type: i8, key: ByteString) -> Coordinator {
+    let checked = match key_type {
+        GROUP => ctx.check(Operation::Describe, Resource::Group(&key)),
+        TRANSACTION => ctx.check(Operation::Describe, Resource::TransactionalId(&key)),
+        SHARE => ctx.check(Operation::ClusterAction, Resource::Cluster),
+        _ => Ok(()),
+    };
+    if let Err(error) = checked {
+        let is_named = key_type == SHARE || ctx.version() < BATCHED;
+        return refused(key, error, if is_named { NOT_AUTHORIZED } else { "" });
+    }
+    match key_type {
+        GROUP => coordinator(ctx, key, OFFSETS_TOPIC),
+        TRANSACTION => coordinator(ctx, key, TRANSACTIONS_TOPIC),
+        // Kafka says no sentence about the keys of share groups.
+        SHARE if ctx.version() < SHARED || !is_share_key(&key) => {
+            refused(key, ErrorCode::InvalidRequest, "")
+        }
+        SHARE => coordinator(ctx, key, SHARE_STATE_TOPIC),
+        _ => refused(key, ErrorCode::InvalidRequest, TYPES),
+    }
+}
+
+/// Whether a key is `group:topicId:partition`.
+fn is_share_key(key: &str) -> bool {
+    CoordinatorKind::Share.partition(key, 1).is_ok()
+}
+
+/// Versions before batches always have a sentence, "NONE" for success.
+fn sentence(found: &Coordinator) -> ByteString {
+    match &found.error_message {
+        Some(message) if !message.is_empty() => message.clone(),
+        _ if found.error_code == ErrorCode::None.code() => ByteString::from_static("NONE"),
+        _ if found.error_code == ErrorCode::CoordinatorNotAvailable.code() => {
+            ByteString::from_static(
+                "the coordinator's internal topic is being created; retry the request",
+            )
+        }
+        _ => ByteString::from_static(TYPES),
+    }
+}
+
+/// The coordinator that stores `key` in a topic, which is created for the first one who asks.
+fn coordinator(ctx: &Context<'_>, key: ByteString, topic: &'static str) -> Coordinator {
+    if let Some(found) = ctx.image.topic(topic) {
+        let partitions = i32::try_from(found.partition_count()).unwrap_or(i32::MAX);
+        let index = PartitionIndex(partition_for(&key, partitions));
+        let leader = found.partition(index).and_then(PartitionImage::leader);
+        let broker = ctx.all_endpoints().find(|broker| Some(broker.id) == leader);
+        return match broker {
+            Some(broker) => at(key, &broker),
+            None => refused(key, ErrorCode::CoordinatorNotAvailable, ""),
+        };
+    }
+    ctx.broker.create_automatically(ctx, vec![topic.into()]);
+    let refused = refused(key, ErrorCode::CoordinatorNotAvailable, "");
+    match ctx.broker.troubles.sentence(Cause::CoordinatorTopic, topic) {
+        Some(reason) => Coordinator { error_message: Some(reason.into()), ..refused },
+        None => refused,
+    }
+}
+
+fn at(key: ByteString, broker: &BrokerEndpoint) -> Coordinator {
+    Coordinator {
+        key,
+        node_id: broker.id.0,
+        host: broker.endpoint.host.as_str().into(),
+        port: i32::from(broker.endpoint.port),
+        error_message: Some(ByteString::new()),
+        ..Coordinator::default()
+    }
+}
+
+fn refused(key: ByteString, error: ErrorCode, message: &'static str) -> Coordinator {
+    Coordinator {
+        key,
+        node_id: -1,
+        port: -1,
+        error_code: error.code(),
+        error_message: Some(ByteString::from_static(message)),
+        ..Coordinator::default()
+    }
+}

@@ -1,0 +1,102 @@
+//! Waiting for the answers of coordinators.
+
+use std::sync::Arc;
+
+use ottla_protocol::ids::Monotonic;
+
+use super::{Reply, Wait};
+use crate::request::context::Context;
+use crate::wait::Promise;
+
+/// Waits for several answers and then makes the response of them, in their order.
+pub(super) fn gather<A: Send + 'static, R: Send + 'static>(
+    ctx: &Context<'_>,
+    promises: Vec<Arc<Promise<A>>>,
+    finish: impl FnOnce(Vec<A>) -> R + Send + 'static,
+) -> Reply<R> {
+    gather_with(ctx, promises, |_, answers| finish(answers))
+}
+
+/// The same for a response that depends on what the client may see.
+pub(super) fn gather_with<A: Send + 'static, R: Send + 'static>(
+    ctx: &Context<'_>,
+    promises: Vec<Arc<Promise<A>>>,
+    finish: impl FnOnce(&Context<'_>, Vec<A>) -> R + Send + 'static,
+) -> Reply<R> {
+    let slots = promises.into_iter().map(|promise| (promise, None)).collect();
+    let mut gather = Gather { slots, finish: Some(Box::new(finish)) };
+    match gather.poll(ctx, false) {
+        Some(response) => Reply::Now(response),
+        None => Reply::wait(gather),
+    }
+}
+
+type Finish<A, R> = Box<dyn FnOnce(&Context<'_>, Vec<A>) -> R + Send>;
+
+struct Gather<A, R> {
+    slots: Vec<(Arc<Promise<A>>, Option<A>)>,
+    finish: Option<Finish<A, R>>,
+}
+
+impl<A: Send, R: Send> Wait<R> for Gather<A, R> {
+    fn poll(&mut self, ctx: &Context<'_>, _expired: bool) -> Option<R> {
+        for (promise, answer) in &mut self.slots {
+            if answer.is_none() {
+                *answer = promise.take(ctx.waiter);
+            }
+        }
+        if self.slots.iter().any(|(_, answer)| answer.is_none()) {
+            return None;
+        }
+        let answers = self.slots.drain(..).filter_map(|(_, answer)| answer).collect();
+        self.finish.take().map(|finish| finish(ctx, answers))
+    }
+
+    fn deadline(&self) -> Monotonic {
+        // The coordinator gives every command an answer in its own time.
+        Monotonic::NEVER
+    }
+}
+
+/// Waits for several answers, and then for what follows from them.
+pub(super) fn gather_then<A: Send + 'static, R: Send + 'static>(
+    ctx: &Context<'_>,
+    promises: Vec<Arc<Promise<A>>>,
+    next: impl FnOnce(&Context<'_>, Vec<A>) -> Reply<R> + Send + 'static,
+) -> Reply<R> {
+    match gather_with(ctx, promises, next) {
+        Reply::Now(reply) => reply,
+        Reply::Wait(first) => Reply::wait(Chain::First(first)),
+        Reply::Silent => Reply::Silent,
+        Reply::Close(reason) => Reply::Close(reason),
+    }
+}
+
+enum Chain<R> {
+    First(Box<dyn Wait<Reply<R>>>),
+    Second(Box<dyn Wait<R>>),
+}
+
+impl<R: Send> Wait<R> for Chain<R> {
+    fn poll(&mut self, ctx: &Context<'_>, expired: bool) -> Option<R> {
+        if let Self::First(first) = self {
+            match first.poll(ctx, expired)? {
+                Reply::Now(response) => return Some(response),
+                Reply::Wait(second) => *self = Self::Second(second),
+                // No API that waits in steps ends without an answer.
+                Reply::Silent | Reply::Close(_) => return None,
+            }
+        }
+        match self {
+            Self::First(_) => None,
+            Self::Second(second) => second.poll(ctx, expired),
+        }
+    }
+
+    fn deadline(&self) -> Monotonic {
+        match self {
+            Self::First(first) => first.deadline(),
+            Self::Second(second) => second.deadline(),
+        }
+    }
+}

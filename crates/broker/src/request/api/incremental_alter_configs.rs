@@ -1,0 +1,175 @@
+//! IncrementalAlterConfigs (KIP-339, 412): sets, deletes, and changes lists of configuration values.
+//! The levels of this process's loggers change here, everything else at the controller.
+
+use std::collections::BTreeSet;
+
+use bytestring::ByteString;
+use ottla_config::{Operation as Change, Source, keys};
+use ottla_metadata::ConfigResource;
+use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::incremental_alter_configs_request::AlterConfigsResource;
+use ottla_protocol::messages::incremental_alter_configs_response::AlterConfigsResourceResponse;
+use ottla_protocol::messages::{IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse};
+
+use super::config_resource::{self, BROKER_LOGGER, Key, Refused};
+use super::{Handler, Operation, Reply, Rule, forward};
+use crate::observability::audit::{BROKER, Teller};
+use crate::observability::loggers;
+use crate::request::context::Context;
+
+/// The IncrementalAlterConfigs API.
+pub(super) struct IncrementalAlterConfigs;
+
+impl Handler for IncrementalAlterConfigs {
+    type Request = IncrementalAlterConfigsRequest;
+    const VERSIONS: std::ops::RangeInclusive<i16> = 0..=1;
+    const RULE: Rule = Rule::EachResource(Operation::AlterConfigs);
+
+    fn handle(
+        ctx: &Context<'_>,
+        mut request: IncrementalAlterConfigsRequest,
+    ) -> Reply<IncrementalAlterConfigsResponse> {
+        let validate_only = request.validate_only;
+        let (slots, rest) = config_resource::decide_here(
+            ctx,
+            request.resources,
+            |resource| (resource.resource_type, resource.resource_name.clone()),
+            |resource| match resource.resource_type {
+                BROKER_LOGGER => Some(alter_loggers(ctx, resource, validate_only)),
+                ConfigResource::BROKER => check_sasl(ctx, resource)
+                    .and_then(|()| check_keys(ctx, resource))
+                    .err()
+                    .map(Err),
+                _ => None,
+            },
+        );
+        request.resources = rest;
+        let merge = |forwarded, missing| IncrementalAlterConfigsResponse {
+            responses: config_resource::merge(slots, forwarded, missing, answer),
+            ..IncrementalAlterConfigsResponse::default()
+        };
+        if request.resources.is_empty() {
+            return Reply::Now(merge(Vec::new(), ErrorCode::None));
+        }
+        forward::forward_then(ctx, request, forward::TIMEOUT_MS, |result| match result {
+            Ok(IncrementalAlterConfigsResponse { responses, .. }) => {
+                merge(responses, ErrorCode::UnknownServerError)
+            }
+            Err(error) => merge(Vec::new(), error),
+        })
+    }
+}
+
+fn answer(
+    (resource_type, resource_name): Key,
+    error: ErrorCode,
+    error_message: Option<ByteString>,
+) -> AlterConfigsResourceResponse {
+    AlterConfigsResourceResponse {
+        error_code: error.code(),
+        error_message,
+        resource_type,
+        resource_name,
+        ..AlterConfigsResourceResponse::default()
+    }
+}
+
+/// Deleting a stored SASL setting stays possible.
+fn check_sasl(ctx: &Context<'_>, resource: &AlterConfigsResource) -> Result<(), Refused> {
+    let written = resource
+        .configs
+        .iter()
+        .filter(|change| Change::from_wire(change.config_operation) != Some(Change::Delete));
+    config_resource::check_static_sasl(ctx, written.map(|change| &*change.name))
+}
+
+/// New keys and certificates are read before the controller hears of them: it does not have their files.
+fn check_keys(ctx: &Context<'_>, resource: &AlterConfigsResource) -> Result<(), Refused> {
+    let listener = |name: &str| {
+        let (listener, key) = name.strip_prefix("listener.name.")?.split_once('.')?;
+        key.starts_with("ssl.").then(|| listener.to_owned())
+    };
+    let listeners: BTreeSet<String> =
+        resource.configs.iter().filter_map(|config| listener(&config.name)).collect();
+    if listeners.is_empty() {
+        return Ok(());
+    }
+    let config = ctx.broker.config();
+    let layer = |source| config.layer(source).cloned().unwrap_or_default();
+    let mut own = layer(Source::DynamicBroker);
+    for change in &resource.configs {
+        match (Change::from_wire(change.config_operation), &change.value) {
+            (Some(Change::Set), Some(value)) => {
+                own.insert(change.name.to_string(), value.to_string());
+            }
+            (Some(Change::Delete), _) => {
+                own.remove(&*change.name);
+            }
+            _ => {}
+        }
+    }
+    let (changed, _) = config.with_dynamic(layer(Source::DynamicDefaultBroker), own);
+    let check = |listener: &String| ctx.broker.env().check_keys(&changed, listener);
+    let checked = listeners.iter().try_for_each(check);
+    checked.map_err(|why| (ErrorCode::InvalidRequest, Some(why)))
+}
+
+fn alter_loggers(
+    ctx: &Context<'_>,
+    resource: &AlterConfigsResource,
+    validate_only: bool,
+) -> Result<(), Refused> {
+    let refuse = |error, message: String| Err((error, Some(message)));
+    let mut seen = BTreeSet::new();
+    let mut changes = Vec::new();
+    for config in &resource.configs {
+        let name = &*config.name;
+        if !seen.insert(name) {
+            let message = format!("logger {name:?} appears more than once in the request");
+            return refuse(ErrorCode::InvalidRequest, message);
+        }
+        let operation = Change::from_wire(config.config_operation);
+        let level = match (operation, config.value.as_deref()) {
+            (Some(Change::Delete), _) => None,
+            (Some(Change::Set), Some(level)) => Some(level),
+            (Some(Change::Set), None) => {
+                let message = format!("logger {name:?} has no level in the request");
+                return refuse(ErrorCode::InvalidRequest, message);
+            }
+            _ => {
+                let message = "a log level supports only the SET and DELETE operations".to_owned();
+                return refuse(ErrorCode::InvalidRequest, message);
+            }
+        };
+        let Some(logger) = loggers::find(name) else {
+            let message =
+                format!("unknown logger {name:?}; describe the broker loggers to list them");
+            return refuse(ErrorCode::InvalidConfig, message);
+        };
+        let level = match level.map(|level| (level, loggers::level(level))) {
+            Some((level, None)) => {
+                let levels = loggers::LEVELS.join(", ");
+                let message = format!("invalid log level {level:?}; valid levels are {levels}");
+                return refuse(ErrorCode::InvalidConfig, message);
+            }
+            Some((_, level)) => level,
+            None if logger == loggers::ROOT => {
+                let message =
+                    "the level of the root logger cannot be deleted; set it instead".to_owned();
+                return refuse(ErrorCode::InvalidRequest, message);
+            }
+            None => None,
+        };
+        changes.push((logger, level));
+    }
+    if !validate_only {
+        let config = ctx.broker.config();
+        let base = config.get(keys::OTTLA_LOG_LEVEL);
+        ctx.broker.env().set_log_levels(&ctx.broker.loggers.change(&changes, base));
+        Teller::new(ctx).tell(
+            (BROKER, &resource.resource_name),
+            format_args!("log levels altered ({changes:?})"),
+        );
+    }
+    Ok(())
+}

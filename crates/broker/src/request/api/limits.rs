@@ -1,0 +1,83 @@
+//! Limits on the size of one request. They bound the memory and the time that its handler needs.
+
+use ottla_protocol::ApiKey;
+use ottla_protocol::codec::{DecodeError, Decoder, Request};
+
+use super::{Row, Throttle};
+use crate::clients::listener::ListenerKind;
+use crate::request::context::Context;
+
+/// The default limit on a request's items: twice the partitions of the largest cluster that is tested.
+pub(super) const ITEMS_MAX: usize = 200_000;
+
+/// The limit for requests between nodes on a controller listener. They may list every replica of every partition.
+const CONTROL_PLANE_ITEMS_MAX: usize = 2_000_000;
+
+/// The largest request of a client, except Produce.
+pub(super) const BYTES_MAX: usize = 16 << 20;
+
+/// The limit on items times the longest string. Handlers copy a name into the record or error message of each item.
+pub(super) const EXPANDED_BYTES_MAX: usize = 64 << 20;
+
+/// A request of up to this cost takes a few milliseconds, and runs on its network thread.
+const INLINE_COST_MAX: usize = 10_000;
+
+/// The same for Produce, Fetch and requests between brokers, which should not queue behind administrators.
+const DATA_PATH_INLINE_COST_MAX: usize = 50_000;
+
+/// The bytes of a request that cost as much as one item.
+const BYTES_PER_ITEM: usize = 100;
+
+/// The cost of a request whose response grows with state that is not cheap to count.
+pub(super) const UNKNOWN_COST: usize = usize::MAX;
+
+/// Why a request is not handled.
+pub(super) enum Rejection {
+    Malformed(DecodeError),
+    /// The limit that it exceeds, as a clause.
+    TooLarge(String),
+}
+
+/// Decodes a request within its API's limits. Returns it with its cost, in items.
+pub(super) fn decode<R: Request>(
+    ctx: &Context<'_>,
+    mut body: Decoder,
+) -> Result<(R, usize), Rejection> {
+    let (row, size) = (ctx.request.row, ctx.request.size);
+    let carries_records = row.throttle == Throttle::Produce;
+    if size > BYTES_MAX && !carries_records && !is_control_plane(ctx) {
+        return Err(Rejection::TooLarge(format!(
+            "its size of {size} bytes exceeds the limit of {BYTES_MAX}"
+        )));
+    }
+    let max = if is_control_plane(ctx) { CONTROL_PLANE_ITEMS_MAX } else { row.items_max };
+    body.limit_items(max);
+    let decoded = R::decode(&mut body, ctx.version());
+    let (items, longest) = (body.items(), body.longest_string());
+    if items > max {
+        return Err(Rejection::TooLarge(format!("it has more than {max} items")));
+    }
+    if items.saturating_mul(longest) > EXPANDED_BYTES_MAX && !is_control_plane(ctx) {
+        return Err(Rejection::TooLarge(format!(
+            "its {items} items times its longest string of {longest} bytes exceed {EXPANDED_BYTES_MAX}"
+        )));
+    }
+    let cost = if carries_records { items } else { items.max(size / BYTES_PER_ITEM) };
+    Ok((decoded.map_err(Rejection::Malformed)?, cost))
+}
+
+/// Whether a request of this cost has to pass [`crate::request::admission`].
+pub(super) fn is_expensive(ctx: &Context<'_>, cost: usize) -> bool {
+    let max =
+        if is_data_path(ctx.request.row) { DATA_PATH_INLINE_COST_MAX } else { INLINE_COST_MAX };
+    // The request inside an Envelope passes admission by itself, and would wait for the Envelope's slot.
+    cost > max && !is_control_plane(ctx) && ctx.request.row.key != ApiKey::Envelope
+}
+
+fn is_data_path(row: &Row) -> bool {
+    matches!(row.throttle, Throttle::Produce | Throttle::Fetch | Throttle::Exempt)
+}
+
+fn is_control_plane(ctx: &Context<'_>) -> bool {
+    ctx.connection.listener.kind == ListenerKind::Controller && is_data_path(ctx.request.row)
+}

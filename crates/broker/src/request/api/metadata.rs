@@ -1,0 +1,282 @@
+//! Metadata (KIP-4, 516, 700, 1102): brokers, and topics with their partitions' leaders. Topics that
+//! do not exist are created when the client and `auto.create.topics.enable` allow it.
+
+use std::time::Duration;
+
+use bytestring::ByteString;
+use ottla_config::keys;
+use ottla_metadata::names::{is_internal_topic, validate_topic_name};
+use ottla_metadata::{PartitionImage, TopicImage};
+use ottla_protocol::ids::{BrokerId, Monotonic, PartitionIndex};
+use ottla_protocol::messages::metadata_request::MetadataRequestTopic;
+use ottla_protocol::messages::metadata_response::{
+    MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
+};
+use ottla_protocol::messages::{MetadataRequest, MetadataResponse};
+use ottla_protocol::{ErrorCode, Uuid};
+use ottla_security::Resource;
+
+use super::{Handler, Operation, Reply, Rule, Wait, operations};
+use crate::clients::librdkafka::is_librdkafka;
+use crate::partition::is_directory_id;
+use crate::request::context::Context;
+
+/// The Metadata API.
+pub(super) struct Metadata;
+
+/// The first version in which a null name with a topic id may be asked for.
+const BY_ID: i16 = 12;
+
+impl Handler for Metadata {
+    type Request = MetadataRequest;
+    const VERSIONS: std::ops::RangeInclusive<i16> = 0..=13;
+    const RULE: Rule = Rule::FilterEach(Operation::Describe);
+
+    fn cost(ctx: &Context<'_>, request: &MetadataRequest) -> usize {
+        let Some(wanted) = request.topics.as_ref().filter(|_| !wants_all(ctx, request)) else {
+            return ctx.image.topics().map(TopicImage::partition_count).sum();
+        };
+        let find = |topic: &MetadataRequestTopic| match &topic.name {
+            Some(name) if topic.topic_id.is_zero() => ctx.image.topic(name),
+            _ => ctx.image.topic_by_id(topic.topic_id),
+        };
+        // The items of a longer request make it expensive anyway.
+        wanted.iter().take(10_000).filter_map(find).map(TopicImage::partition_count).sum()
+    }
+
+    /// A client that lost a leader asks at once, and if it is told of the same one only a second later
+    /// again. So who asks here waits while another leader may be about to be chosen. A client may know of the
+    /// loss before this node does: librdkafka, which pauses longest, waits a moment for each repeated request.
+    fn handle(ctx: &Context<'_>, request: MetadataRequest) -> Reply<MetadataResponse> {
+        let now = ctx.now.monotonic;
+        let asks_again = ctx.connection.trail.requests() > FIRST_REQUESTS
+            && is_librdkafka(&ctx.connection.software);
+        if let Some(until) = ctx.broker.presence.news_until(&ctx.image, now) {
+            Reply::wait(News { request, until, is_certain: true })
+        } else if asks_again && ctx.image.broker_count() > 1 {
+            Reply::wait(News { request, until: now.plus(MOMENT), is_certain: false })
+        } else {
+            Reply::Now(answer(ctx, request))
+        }
+    }
+}
+
+/// Connections of other brokers break within such a time once a process is gone.
+const MOMENT: Duration = Duration::from_millis(10);
+
+/// What a client asks when it starts, which does not wait: ApiVersions, the brokers, its topics.
+const FIRST_REQUESTS: u64 = 3;
+
+/// A request that waits for news of a broker that seems to be gone.
+struct News {
+    request: MetadataRequest,
+    until: Monotonic,
+    /// There is such a broker; else one may be found to be gone until then.
+    is_certain: bool,
+}
+
+impl Wait<MetadataResponse> for News {
+    fn poll(&mut self, ctx: &Context<'_>, expired: bool) -> Option<MetadataResponse> {
+        ctx.broker.on_image(ctx.waiter);
+        let news = ctx.broker.presence.news_until(&ctx.image, ctx.now.monotonic);
+        if let Some(until) = news.filter(|_| !self.is_certain) {
+            (self.until, self.is_certain) = (until, true);
+            return None;
+        }
+        let waits = news.is_some() || !self.is_certain;
+        (expired || !waits).then(|| answer(ctx, std::mem::take(&mut self.request)))
+    }
+
+    fn deadline(&self) -> Monotonic {
+        self.until
+    }
+}
+
+fn wants_all(ctx: &Context<'_>, request: &MetadataRequest) -> bool {
+    request.topics.as_ref().is_none_or(|topics| topics.is_empty() && ctx.version() == 0)
+}
+
+fn answer(ctx: &Context<'_>, request: MetadataRequest) -> MetadataResponse {
+    let all = wants_all(ctx, &request);
+    let operations = request.include_topic_authorized_operations;
+    let mut topics: Vec<_> = if all {
+        let sees =
+            |topic: &&TopicImage| ctx.may_see(Operation::Describe, Resource::Topic(&topic.name));
+        ctx.image.topics().filter(sees).map(|topic| known(ctx, topic, operations)).collect()
+    } else {
+        let mut wanted = request.topics.unwrap_or_default();
+        if let Some(refused) = refuse(ctx, &wanted) {
+            return refused;
+        }
+        super::dedup_by_key(&mut wanted, |topic| {
+            (topic.topic_id, topic.name.clone().filter(|_| topic.topic_id.is_zero()))
+        });
+        let create = request.allow_auto_topic_creation
+            && ctx.broker.config().get(keys::AUTO_CREATE_TOPICS_ENABLE);
+        named(ctx, &wanted, create, operations)
+    };
+    topics.dedup_by(|a, b| a.name == b.name && a.topic_id == b.topic_id);
+    let lists_fenced = is_librdkafka(&ctx.connection.software);
+    let listed = ctx.all_endpoints().filter(|broker| {
+        !broker.is_fenced
+            || (lists_fenced && ctx.broker.presence.fenced.is_listed(broker.id, ctx.now.monotonic))
+    });
+    let brokers = listed.map(|broker| MetadataResponseBroker {
+        node_id: broker.id.0,
+        host: broker.endpoint.host.into(),
+        port: i32::from(broker.endpoint.port),
+        rack: broker.rack,
+        ..MetadataResponseBroker::default()
+    });
+    let mut response = MetadataResponse {
+        brokers: brokers.collect(),
+        cluster_id: Some(ctx.broker.cluster_id().into()),
+        controller_id: ctx.broker.node_id().0,
+        topics,
+        ..MetadataResponse::default()
+    };
+    if request.include_cluster_authorized_operations {
+        response.cluster_authorized_operations = operations::of(ctx, Resource::Cluster);
+    }
+    response
+}
+
+/// Requests that Kafka answers without looking further: a missing name.
+fn refuse(ctx: &Context<'_>, wanted: &[MetadataRequestTopic]) -> Option<MetadataResponse> {
+    let by_id_too_early = |t: &MetadataRequestTopic| {
+        ctx.version() < BY_ID && (t.name.is_none() || !t.topic_id.is_zero())
+    };
+    let nothing = |t: &MetadataRequestTopic| t.name.is_none() && t.topic_id.is_zero();
+    let error = if wanted.iter().any(by_id_too_early) {
+        ErrorCode::InvalidRequest
+    } else if wanted.iter().any(nothing) {
+        // Kafka fails on it without a better word.
+        ErrorCode::UnknownServerError
+    } else {
+        return None;
+    };
+    let topics = wanted.iter().map(|t| {
+        let name = t.name.clone().unwrap_or_default();
+        failed(Some(name), t.topic_id, error)
+    });
+    Some(MetadataResponse { topics: topics.collect(), ..MetadataResponse::default() })
+}
+
+fn named(
+    ctx: &Context<'_>,
+    wanted: &[MetadataRequestTopic],
+    create: bool,
+    operations: bool,
+) -> Vec<MetadataResponseTopic> {
+    let mut missing = Vec::new();
+    let mut seen = std::collections::BTreeSet::new();
+    let mut topics = Vec::with_capacity(wanted.len());
+    for topic in wanted {
+        let answer = if !topic.topic_id.is_zero() {
+            match ctx.image.topic_by_id(topic.topic_id) {
+                Some(found) => match ctx.check(Operation::Describe, Resource::Topic(&found.name)) {
+                    Ok(()) => known(ctx, found, operations),
+                    Err(error) => failed(None, topic.topic_id, error),
+                },
+                None => failed(None, topic.topic_id, ErrorCode::UnknownTopicId),
+            }
+        } else {
+            let name = topic.name.clone().unwrap_or_default();
+            let checked = ctx.check(Operation::Describe, Resource::Topic(&name));
+            match ctx.image.topic(&name) {
+                _ if checked.is_err() => {
+                    failed(Some(name), Uuid::ZERO, ErrorCode::TopicAuthorizationFailed)
+                }
+                Some(found) => known(ctx, found, operations),
+                None if validate_topic_name(&name).is_err() => {
+                    failed(Some(name), Uuid::ZERO, ErrorCode::InvalidTopicException)
+                }
+                None if create && !may_create(ctx, &name) => {
+                    failed(Some(name), Uuid::ZERO, ErrorCode::TopicAuthorizationFailed)
+                }
+                None => {
+                    if create {
+                        missing.push(name.clone());
+                    }
+                    failed(Some(name), Uuid::ZERO, ErrorCode::UnknownTopicOrPartition)
+                }
+            }
+        };
+        if seen.insert((answer.name.clone(), answer.topic_id)) {
+            topics.push(answer);
+        }
+    }
+    ctx.broker.create_automatically(ctx, missing);
+    topics
+}
+
+/// Whether a topic may be made for the client because it asks for it.
+fn may_create(ctx: &Context<'_>, name: &str) -> bool {
+    ctx.may_see(Operation::Create, Resource::Cluster)
+        || ctx.may(Operation::Create, Resource::Topic(name))
+}
+
+fn failed(name: Option<ByteString>, topic_id: Uuid, error: ErrorCode) -> MetadataResponseTopic {
+    MetadataResponseTopic { error_code: error.code(), name, topic_id, ..Default::default() }
+}
+
+fn known(ctx: &Context<'_>, topic: &TopicImage, operations: bool) -> MetadataResponseTopic {
+    let partitions = topic.partitions().map(|(index, p)| partition(ctx, index, p));
+    MetadataResponseTopic {
+        name: Some(ByteString::from(&*topic.name)),
+        topic_id: topic.id,
+        is_internal: is_internal_topic(&topic.name),
+        partitions: partitions.collect(),
+        topic_authorized_operations: if operations {
+            operations::of(ctx, Resource::Topic(&topic.name))
+        } else {
+            i32::MIN
+        },
+        ..MetadataResponseTopic::default()
+    }
+}
+
+fn partition(
+    ctx: &Context<'_>,
+    index: PartitionIndex,
+    partition: &PartitionImage,
+) -> MetadataResponsePartition {
+    let error = leader_error(ctx, partition);
+    MetadataResponsePartition {
+        error_code: error.code(),
+        partition_index: index.0,
+        leader_id: partition.leader.0,
+        leader_epoch: partition.leader_epoch.0,
+        replica_nodes: ids(&partition.replicas),
+        isr_nodes: ids(&partition.isr),
+        offline_replicas: offline(ctx, partition),
+        ..MetadataResponsePartition::default()
+    }
+}
+
+/// LEADER_NOT_AVAILABLE without a leader that can be reached.
+pub(super) fn leader_error(ctx: &Context<'_>, partition: &PartitionImage) -> ErrorCode {
+    match partition.leader() {
+        Some(leader) if ctx.image.is_alive(leader) => ErrorCode::None,
+        _ => ErrorCode::LeaderNotAvailable,
+    }
+}
+
+/// The numbers of brokers.
+pub(super) fn ids(brokers: &[BrokerId]) -> Vec<i32> {
+    brokers.iter().map(|id| id.0).collect()
+}
+
+/// The replicas whose broker is fenced or whose log directory has failed (KIP-858).
+pub(super) fn offline(ctx: &Context<'_>, partition: &PartitionImage) -> Vec<i32> {
+    let is_online = |id: BrokerId| {
+        let Some(broker) = ctx.image.broker(id).filter(|broker| !broker.fenced) else {
+            return false;
+        };
+        let directory = partition.directory_of(id);
+        let directory =
+            directory.filter(|dir| is_directory_id(*dir) || *dir == Uuid::LOST_DIRECTORY);
+        broker.log_dirs.is_empty() || directory.is_none_or(|dir| broker.log_dirs.contains(&dir))
+    };
+    partition.replicas.iter().filter(|id| !is_online(**id)).map(|id| id.0).collect()
+}

@@ -1,0 +1,169 @@
+//! OffsetCommit (KIP-98, 345, 848, 1241): stores a group's positions.
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+
+use bytestring::ByteString;
+use ottla_coordinator::{Command, Response};
+use ottla_metadata::TopicImage;
+use ottla_protocol::ids::PartitionIndex;
+use ottla_protocol::messages::offset_commit_request::OffsetCommitRequestTopic;
+use ottla_protocol::messages::offset_commit_response::{
+    OffsetCommitResponsePartition, OffsetCommitResponseTopic,
+};
+use ottla_protocol::messages::{OffsetCommitRequest, OffsetCommitResponse};
+use ottla_protocol::{ErrorCode, Uuid};
+use ottla_security::Resource;
+
+use super::{Handler, Operation, Reply, Rule, group};
+use crate::observability::audit::Teller;
+use crate::request::context::Context;
+use crate::wait::Promise;
+
+/// The OffsetCommit API.
+pub(super) struct OffsetCommit;
+
+/// The first version by topic id.
+const BY_ID: i16 = 10;
+
+impl Handler for OffsetCommit {
+    type Request = OffsetCommitRequest;
+    const VERSIONS: std::ops::RangeInclusive<i16> = 2..=10;
+    const RULE: Rule = Rule::Group(Operation::Read);
+
+    fn handle(ctx: &Context<'_>, mut request: OffsetCommitRequest) -> Reply<OffsetCommitResponse> {
+        if let Err(error) = ctx.check(Operation::Read, Resource::Group(&request.group_id)) {
+            let refused = Command::OffsetCommit(request).refuse(error);
+            return group::gather(ctx, vec![Promise::kept(refused)], |responses| {
+                match responses.into_iter().next() {
+                    Some(Response::OffsetCommit(response)) => response,
+                    _ => OffsetCommitResponse::default(),
+                }
+            });
+        }
+        let mut answers = Answers { by_id: ctx.version() >= BY_ID, ..Answers::default() };
+        for topic in &mut request.topics {
+            if let Some(missing) = take_unknown(ctx, topic) {
+                answers.add(missing);
+            }
+        }
+        request.topics.retain(|topic| !topic.partitions.is_empty());
+        if request.topics.is_empty() && !answers.topics.is_empty() {
+            let topics = answers.topics;
+            return Reply::Now(OffsetCommitResponse { topics, ..Default::default() });
+        }
+        let group_id = request.group_id.clone();
+        let is_member = request.generation_id_or_member_epoch >= 0 || !request.member_id.is_empty();
+        let teller = (!is_member).then(|| Teller::new(ctx));
+        let promise = group::submit(ctx, &group_id, Command::OffsetCommit(request));
+        group::gather(ctx, vec![promise], move |responses| {
+            let mut response = match responses.into_iter().next() {
+                Some(Response::OffsetCommit(response)) => response,
+                _ => OffsetCommitResponse::default(),
+            };
+            let mut partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
+            if let Some(teller) = teller
+                && partitions.any(|partition| partition.error_code == 0)
+            {
+                teller.tell_offsets(&group_id);
+            }
+            if !answers.topics.is_empty() {
+                response.topics.drain(..).for_each(|topic| answers.add(topic));
+                response.topics = answers.topics;
+            }
+            response
+        })
+    }
+}
+
+/// One answer per topic, those of refused partitions first.
+#[derive(Default)]
+struct Answers {
+    by_id: bool,
+    topics: Vec<OffsetCommitResponseTopic>,
+    /// Where a topic is, by its id or its name.
+    places: BTreeMap<(Uuid, ByteString), usize>,
+}
+
+impl Answers {
+    fn add(&mut self, topic: OffsetCommitResponseTopic) {
+        let key = if self.by_id {
+            (topic.topic_id, ByteString::new())
+        } else {
+            (Uuid::ZERO, topic.name.clone())
+        };
+        match self.places.entry(key) {
+            Entry::Vacant(entry) => {
+                entry.insert(self.topics.len());
+                self.topics.push(topic);
+            }
+            Entry::Occupied(entry) => {
+                if let Some(first) = self.topics.get_mut(*entry.get()) {
+                    first.partitions.extend(topic.partitions);
+                }
+            }
+        }
+    }
+}
+
+/// The topic of a committed offset, and the error if the client may not read it or there is none.
+pub(super) fn readable<'a>(
+    ctx: &'a Context<'_>,
+    by_id: bool,
+    (id, name): (Uuid, &str),
+) -> (Option<&'a TopicImage>, ErrorCode) {
+    let (found, error) = match by_id {
+        true => (ctx.image.topic_by_id(id), ErrorCode::UnknownTopicId),
+        false => (ctx.image.topic(name), ErrorCode::UnknownTopicOrPartition),
+    };
+    let name = found.map_or(name, |topic| &topic.name);
+    // An id that does not exist is told to everybody.
+    let checked = match by_id && found.is_none() {
+        true => Ok(()),
+        false => ctx.check(Operation::Read, Resource::Topic(name)),
+    };
+    match checked {
+        Ok(()) => (found, error),
+        Err(error) => (None, error),
+    }
+}
+
+/// Takes the partitions that do not exist out of the request and answers them. A topic id is
+/// resolved: the coordinator stores offsets under the topic's name. A topic that does not exist is
+/// answered also if no partition of it is named.
+fn take_unknown(
+    ctx: &Context<'_>,
+    topic: &mut OffsetCommitRequestTopic,
+) -> Option<OffsetCommitResponseTopic> {
+    let (found, error) = readable(ctx, ctx.version() >= BY_ID, (topic.topic_id, &topic.name));
+    let mut refused = OffsetCommitResponseTopic {
+        name: topic.name.clone(),
+        topic_id: topic.topic_id,
+        ..OffsetCommitResponseTopic::default()
+    };
+    let mut refuse = |partition_index, error: ErrorCode| {
+        refused.partitions.push(OffsetCommitResponsePartition {
+            partition_index,
+            error_code: error.code(),
+            ..OffsetCommitResponsePartition::default()
+        });
+    };
+    match found {
+        None => {
+            topic.partitions.drain(..).for_each(|p| refuse(p.partition_index, error));
+            return Some(refused);
+        }
+        Some(found) => {
+            topic.name = ByteString::from(&*found.name);
+            topic.topic_id = found.id;
+            topic.partitions.retain(|p| {
+                let known = found.partition(PartitionIndex(p.partition_index)).is_some();
+                if !known {
+                    refuse(p.partition_index, ErrorCode::UnknownTopicOrPartition);
+                }
+                known
+            });
+        }
+    }
+    (!refused.partitions.is_empty()).then_some(refused)
+}

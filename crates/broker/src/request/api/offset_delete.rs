@@ -1,0 +1,85 @@
+//! OffsetDelete (KIP-496): removes a group's positions for topics it does not read.
+
+use ottla_coordinator::{Command, Response};
+use ottla_protocol::Uuid;
+use ottla_protocol::ids::PartitionIndex;
+use ottla_protocol::messages::offset_delete_response::{
+    OffsetDeleteResponsePartition, OffsetDeleteResponseTopic,
+};
+use ottla_protocol::messages::{OffsetDeleteRequest, OffsetDeleteResponse};
+use ottla_security::Resource;
+
+use super::offset_commit::readable;
+use super::{Handler, Operation, Reply, Rule, group};
+use crate::observability::audit::{GROUP, Teller};
+use crate::observability::health::quoted;
+use crate::request::context::Context;
+
+/// The OffsetDelete API.
+pub(super) struct OffsetDelete;
+
+impl Handler for OffsetDelete {
+    type Request = OffsetDeleteRequest;
+    const VERSIONS: std::ops::RangeInclusive<i16> = 0..=0;
+    const RULE: Rule = Rule::Group(Operation::Delete);
+
+    fn handle(ctx: &Context<'_>, mut request: OffsetDeleteRequest) -> Reply<OffsetDeleteResponse> {
+        if let Err(error) = ctx.check(Operation::Delete, Resource::Group(&request.group_id)) {
+            let error_code = error.code();
+            return Reply::Now(OffsetDeleteResponse { error_code, ..Default::default() });
+        }
+        let mut refused = Vec::new();
+        for topic in &mut request.topics {
+            let (found, error) = readable(ctx, false, (Uuid::ZERO, &topic.name));
+            let mut unknown = Vec::new();
+            topic.partitions.retain(|p| {
+                let index = PartitionIndex(p.partition_index);
+                let known = found.is_some_and(|topic| topic.partition(index).is_some());
+                if !known {
+                    unknown.push(OffsetDeleteResponsePartition {
+                        partition_index: p.partition_index,
+                        error_code: error.code(),
+                    });
+                }
+                known
+            });
+            if !unknown.is_empty() {
+                refused.push(OffsetDeleteResponseTopic {
+                    name: topic.name.clone(),
+                    partitions: unknown,
+                });
+            }
+        }
+        request.topics.retain(|topic| !topic.partitions.is_empty());
+        let group_id = request.group_id.clone();
+        let teller = Teller::new(ctx);
+        let promise = group::submit(ctx, &group_id, Command::OffsetDelete(request));
+        group::gather(ctx, vec![promise], move |responses| {
+            let mut response = match responses.into_iter().next() {
+                Some(Response::OffsetDelete(response)) => response,
+                _ => OffsetDeleteResponse::default(),
+            };
+            if response.error_code == 0 {
+                for topic in &response.topics {
+                    let deleted =
+                        topic.partitions.iter().filter(|part| part.error_code == 0).count();
+                    if deleted > 0 {
+                        let (group, topic) = (quoted(&group_id), quoted(&topic.name));
+                        teller.tell((GROUP, &group_id), format_args!(
+                            "offsets of group {group} for {deleted} partitions of topic {topic} deleted"
+                        ));
+                    }
+                }
+                response.topics.extend(refused);
+                super::merge_by_key(
+                    &mut response.topics,
+                    |topic| topic.name.clone(),
+                    |first, topic| {
+                        first.partitions.extend(topic.partitions);
+                    },
+                );
+            }
+            response
+        })
+    }
+}

@@ -1,0 +1,141 @@
+//! OffsetFetch (KIP-447, 709, 848, 1241): a group's committed positions.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytestring::ByteString;
+use ottla_coordinator::{Command, Response, offset_fetch_groups, offset_fetch_response};
+use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::offset_fetch_request::{
+    OffsetFetchRequestGroup, OffsetFetchRequestTopics,
+};
+use ottla_protocol::messages::offset_fetch_response::{
+    OffsetFetchResponsePartitions, OffsetFetchResponseTopics,
+};
+use ottla_protocol::messages::{OffsetFetchRequest, OffsetFetchResponse};
+use ottla_security::Resource;
+
+use super::{Handler, Operation, Reply, Rule, group};
+use crate::request::context::Context;
+use crate::wait::Promise;
+
+/// The OffsetFetch API.
+pub(super) struct OffsetFetch;
+
+/// The first version by topic id.
+const BY_ID: i16 = 10;
+
+/// The most groups of one request. A group takes ten times the memory of a partition.
+const GROUPS_MAX: usize = 50_000;
+
+impl Handler for OffsetFetch {
+    type Request = OffsetFetchRequest;
+    const VERSIONS: std::ops::RangeInclusive<i16> = 1..=10;
+    const RULE: Rule = Rule::Group(Operation::Describe);
+
+    fn cost(_: &Context<'_>, request: &OffsetFetchRequest) -> usize {
+        let wants_all =
+            request.topics.is_none() || request.groups.iter().any(|group| group.topics.is_none());
+        if wants_all { super::limits::UNKNOWN_COST } else { 0 }
+    }
+
+    fn handle(ctx: &Context<'_>, request: OffsetFetchRequest) -> Reply<OffsetFetchResponse> {
+        if request.groups.len() > GROUPS_MAX {
+            let reason = format!("it has more than {GROUPS_MAX} groups");
+            ctx.broker.troubles.request_too_large(ctx, &reason);
+            return Reply::Close(reason);
+        }
+        let version = ctx.version();
+        let mut groups = offset_fetch_groups(&request, version);
+        remove_repeats(&mut groups);
+        let mut promises = Vec::with_capacity(groups.len());
+        let mut unknown = Vec::with_capacity(groups.len());
+        for mut group in groups {
+            let checked = ctx.check(Operation::Describe, Resource::Group(&group.group_id));
+            unknown.push(match checked {
+                Ok(()) => take_refused(ctx, &mut group),
+                Err(_) => Vec::new(),
+            });
+            let group_id = group.group_id.clone();
+            let command = Command::OffsetFetch { group, require_stable: request.require_stable };
+            promises.push(match checked {
+                Ok(()) => group::submit(ctx, &group_id, command),
+                Err(error) => Promise::kept(command.refuse(error)),
+            });
+        }
+        let names = ctx.image.clone();
+        group::gather_with(ctx, promises, move |ctx, responses| {
+            let groups = responses.into_iter().zip(unknown).filter_map(|(response, unknown)| {
+                let Response::OffsetFetch(mut group) = response else { return None };
+                // Whoever asks for all topics is told of those that it may see; others were looked at before.
+                let sees = |topic: &str| ctx.may_see(Operation::Describe, Resource::Topic(topic));
+                group.topics.retain(|topic| sees(&topic.name));
+                if group.error_code == 0 {
+                    group.topics.extend(unknown);
+                }
+                if version >= BY_ID {
+                    for topic in group.topics.iter_mut().filter(|t| t.topic_id.is_zero()) {
+                        topic.topic_id = names.topic(&topic.name).map_or(topic.topic_id, |t| t.id);
+                    }
+                }
+                Some(group)
+            });
+            offset_fetch_response(&request, version, groups.collect())
+        })
+    }
+}
+
+/// Keeps one request for each offset, and one for all offsets of a group. An offset has up to 4 KiB of metadata.
+fn remove_repeats(groups: &mut Vec<OffsetFetchRequestGroup>) {
+    let (mut whole, mut named) = (BTreeSet::new(), BTreeMap::<_, BTreeSet<i32>>::new());
+    groups.retain_mut(|group| {
+        let Some(topics) = &mut group.topics else { return whole.insert(group.group_id.clone()) };
+        for topic in topics.iter_mut().filter(|topic| !topic.partition_indexes.is_empty()) {
+            let key = (group.group_id.clone(), topic.topic_id, topic.name.clone());
+            let seen = named.entry(key).or_default();
+            topic.partition_indexes.retain(|index| seen.insert(*index));
+        }
+        true
+    });
+}
+
+/// Resolves topic ids to names; takes unknown ids out of the request and answers them, and so what the
+/// client may not see.
+fn take_refused(
+    ctx: &Context<'_>,
+    group: &mut OffsetFetchRequestGroup,
+) -> Vec<OffsetFetchResponseTopics> {
+    let mut unknown = Vec::new();
+    let Some(topics) = &mut group.topics else { return unknown };
+    let resolve = |topic: &mut OffsetFetchRequestTopics| {
+        if ctx.version() >= BY_ID {
+            let found = ctx.image.topic_by_id(topic.topic_id).ok_or(ErrorCode::UnknownTopicId)?;
+            topic.name = ByteString::from(&*found.name);
+        }
+        ctx.check(Operation::Describe, Resource::Topic(&topic.name))
+    };
+    topics.retain_mut(|topic| {
+        let resolved = resolve(topic);
+        if let Err(error) = resolved {
+            let partitions = topic.partition_indexes.iter();
+            unknown.push(OffsetFetchResponseTopics {
+                name: topic.name.clone(),
+                topic_id: topic.topic_id,
+                partitions: partitions.map(|&p| refused_partition(p, error)).collect(),
+                ..OffsetFetchResponseTopics::default()
+            });
+        }
+        resolved.is_ok()
+    });
+    unknown
+}
+
+fn refused_partition(partition_index: i32, error: ErrorCode) -> OffsetFetchResponsePartitions {
+    OffsetFetchResponsePartitions {
+        partition_index,
+        committed_offset: -1,
+        committed_leader_epoch: -1,
+        metadata: Some(ByteString::new()),
+        error_code: error.code(),
+        ..OffsetFetchResponsePartitions::default()
+    }
+}

@@ -1,0 +1,31 @@
+//! RenewDelegationToken (KIP-48): lets a token live longer. Its owner and its renewers may.
+
+use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::{RenewDelegationTokenRequest, RenewDelegationTokenResponse};
+
+use super::{Handler, Reply, Rule, delegation_token, forward};
+use crate::request::context::Context;
+
+/// The RenewDelegationToken API.
+pub(super) struct RenewDelegationToken;
+
+impl Handler for RenewDelegationToken {
+    type Request = RenewDelegationTokenRequest;
+    const VERSIONS: std::ops::RangeInclusive<i16> = 1..=2;
+    const RULE: Rule = Rule::Open;
+
+    fn handle(
+        ctx: &Context<'_>,
+        request: RenewDelegationTokenRequest,
+    ) -> Reply<RenewDelegationTokenResponse> {
+        let failed = |error: ErrorCode| RenewDelegationTokenResponse {
+            error_code: error.code(),
+            expiry_timestamp_ms: -1,
+            ..RenewDelegationTokenResponse::default()
+        };
+        if !delegation_token::is_allowed(ctx) {
+            return Reply::Now(failed(ErrorCode::DelegationTokenRequestNotAllowed));
+        }
+        forward::forward(ctx, request, forward::TIMEOUT_MS, failed)
+    }
+}

@@ -1,0 +1,113 @@
+//! ShareAcknowledge (KIP-932): what a member of a share group has done with records.
+
+use ottla_coordinator::Acknowledge;
+use ottla_protocol::ErrorCode;
+use ottla_protocol::ids::Monotonic;
+use ottla_protocol::messages::share_acknowledge_response::{
+    PartitionData, ShareAcknowledgeTopicResponse,
+};
+use ottla_protocol::messages::{ShareAcknowledgeRequest, ShareAcknowledgeResponse};
+
+use super::share::{Acknowledged, member};
+use super::{Handler, Operation, Reply, Rule, Wait};
+use crate::request::context::Context;
+use crate::share::{FINAL, INITIAL, settings};
+
+/// The ShareAcknowledge API.
+pub(super) struct ShareAcknowledge;
+
+impl Handler for ShareAcknowledge {
+    type Request = ShareAcknowledgeRequest;
+    const VERSIONS: std::ops::RangeInclusive<i16> = 1..=2;
+    const RULE: Rule = Rule::Group(Operation::Read);
+
+    fn handle(
+        ctx: &Context<'_>,
+        request: ShareAcknowledgeRequest,
+    ) -> Reply<ShareAcknowledgeResponse> {
+        match begin(ctx, request) {
+            Err(error) => Reply::Now(ShareAcknowledgeResponse {
+                error_code: error.code(),
+                ..Default::default()
+            }),
+            Ok(mut wait) => match wait.poll(ctx, false) {
+                Some(response) => Reply::Now(response),
+                None => Reply::wait(wait),
+            },
+        }
+    }
+}
+
+struct Storing {
+    acknowledged: Acknowledged,
+    lock_ms: i32,
+}
+
+fn begin(ctx: &Context<'_>, request: ShareAcknowledgeRequest) -> Result<Storing, ErrorCode> {
+    let member = member(ctx, request.group_id.as_ref(), request.member_id.as_ref())?;
+    let sessions = &ctx.broker.shares.sessions;
+    let ended = match request.share_session_epoch {
+        INITIAL => return Err(ErrorCode::InvalidShareSessionEpoch),
+        FINAL => Some(sessions.end(&member)?),
+        epoch => {
+            sessions.resume(&member, epoch)?;
+            None
+        }
+    };
+    let mut acknowledged = Acknowledged::default();
+    for topic in request.topics {
+        for partition in topic.partitions {
+            let said: Vec<Acknowledge> = partition
+                .acknowledgement_batches
+                .into_iter()
+                .map(|batch| Acknowledge {
+                    first: batch.first_offset,
+                    last: batch.last_offset,
+                    types: batch.acknowledge_types,
+                })
+                .collect();
+            let place = (topic.topic_id, partition.partition_index);
+            acknowledged.apply(ctx, &member, place, (&said, request.is_renew_ack));
+        }
+    }
+    if let Some(session) = ended {
+        ctx.broker.release_shares(&member, &session.lock(), ctx.now);
+    }
+    let lock_ms = settings(ctx.broker, &member.group).share_record_lock_duration_ms;
+    Ok(Storing { acknowledged, lock_ms })
+}
+
+impl Wait<ShareAcknowledgeResponse> for Storing {
+    fn poll(&mut self, ctx: &Context<'_>, _expired: bool) -> Option<ShareAcknowledgeResponse> {
+        if !self.acknowledged.are_known(ctx) {
+            return None;
+        }
+        let mut responses: Vec<ShareAcknowledgeTopicResponse> = Vec::new();
+        for (topic_id, partition_index) in self.acknowledged.places() {
+            let error = self.acknowledged.error((topic_id, partition_index));
+            let data = PartitionData {
+                partition_index,
+                error_code: error.unwrap_or(ErrorCode::None).code(),
+                ..Default::default()
+            };
+            match responses.last_mut().filter(|last| last.topic_id == topic_id) {
+                Some(last) => last.partitions.push(data),
+                None => responses.push(ShareAcknowledgeTopicResponse {
+                    topic_id,
+                    partitions: vec![data],
+                    ..Default::default()
+                }),
+            }
+        }
+        Some(ShareAcknowledgeResponse {
+            acquisition_lock_timeout_ms: self.lock_ms,
+            responses,
+            ..Default::default()
+        })
+    }
+
+    fn deadline(&self) -> Monotonic {
+        // The share coordinator answers in its own time.
+        Monotonic::NEVER
+    }
+}

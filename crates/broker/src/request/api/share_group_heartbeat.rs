@@ -1,0 +1,51 @@
+//! ShareGroupHeartbeat (KIP-932): how the members of share groups join, go on and leave.
+
+use ottla_coordinator::{Command, Response};
+use ottla_metadata::features::SHARE_VERSION;
+use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::{ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse};
+use ottla_security::Resource;
+
+use super::{Handler, Operation, Reply, Rule, group};
+use crate::coordinator::share::SHARE_STATE_TOPIC;
+use crate::request::context::Context;
+
+/// The ShareGroupHeartbeat API.
+pub(super) struct ShareGroupHeartbeat;
+
+impl Handler for ShareGroupHeartbeat {
+    type Request = ShareGroupHeartbeatRequest;
+    const VERSIONS: std::ops::RangeInclusive<i16> = 1..=1;
+    const RULE: Rule = Rule::Group(Operation::Read);
+
+    fn handle(
+        ctx: &Context<'_>,
+        request: ShareGroupHeartbeatRequest,
+    ) -> Reply<ShareGroupHeartbeatResponse> {
+        if ctx.image.feature(SHARE_VERSION) == 0 {
+            return refuse(ErrorCode::UnsupportedVersion);
+        }
+        if let Err(error) = ctx.check(Operation::Read, Resource::Group(&request.group_id)) {
+            return refuse(error);
+        }
+        for name in request.subscribed_topic_names.iter().flatten() {
+            if let Err(error) = ctx.check(Operation::Describe, Resource::Topic(name)) {
+                return refuse(error);
+            }
+        }
+        if ctx.image.topic(SHARE_STATE_TOPIC).is_none() {
+            ctx.broker.create_automatically(ctx, vec![SHARE_STATE_TOPIC.into()]);
+        }
+        let group_id = request.group_id.clone();
+        let command = Command::ShareGroupHeartbeat(Box::new(request));
+        group::ask(ctx, &group_id, command, |response| match response {
+            Response::ShareGroupHeartbeat(response) => Some(response),
+            _ => None,
+        })
+    }
+}
+
+fn refuse(error: ErrorCode) -> Reply<ShareGroupHeartbeatResponse> {
+    let error_code = error.code();
+    Reply::Now(ShareGroupHeartbeatResponse { error_code, ..Default::default() })
+}

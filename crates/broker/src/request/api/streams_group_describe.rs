@@ -1,0 +1,77 @@
+//! StreamsGroupDescribe (KIP-1071): streams groups with their topology and members.
+
+use ottla_coordinator::{Command, Response};
+use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::streams_group_describe_response::DescribedGroup;
+use ottla_protocol::messages::{StreamsGroupDescribeRequest, StreamsGroupDescribeResponse};
+use ottla_security::Resource;
+
+use super::describe_groups::submit_allowed;
+use super::{Handler, Operation, Reply, Rule, group};
+use crate::request::context::Context;
+
+/// The StreamsGroupDescribe API.
+pub(super) struct StreamsGroupDescribe;
+
+/// There is no description: only a plug-in of Kafka's stores one.
+const NOTHING_STORED: i8 = 1;
+
+impl Handler for StreamsGroupDescribe {
+    type Request = StreamsGroupDescribeRequest;
+    const VERSIONS: std::ops::RangeInclusive<i16> = 0..=1;
+    const RULE: Rule = Rule::Group(Operation::Describe);
+
+    fn cost(_: &Context<'_>, _: &StreamsGroupDescribeRequest) -> usize {
+        super::limits::UNKNOWN_COST
+    }
+
+    fn handle(
+        ctx: &Context<'_>,
+        request: StreamsGroupDescribeRequest,
+    ) -> Reply<StreamsGroupDescribeResponse> {
+        let operations = request.include_authorized_operations;
+        let wants_description = request.include_topology_description;
+        let promises = submit_allowed(
+            ctx,
+            request.group_ids,
+            Operation::Describe,
+            Command::DescribeStreamsGroups,
+        );
+        group::gather_with(ctx, promises, move |ctx, responses| {
+            let groups = responses.into_iter().flat_map(|response| match response {
+                Response::DescribeStreamsGroups(groups) => groups,
+                _ => Vec::new(),
+            });
+            let groups = groups.map(|group| {
+                let mut group = shown(ctx, group);
+                if group.error_code == 0 {
+                    group.topology_description_status =
+                        if wants_description { NOTHING_STORED } else { 0 };
+                    if operations {
+                        let resource = Resource::Group(&group.group_id);
+                        group.authorized_operations = super::operations::of(ctx, resource);
+                    }
+                }
+                group
+            });
+            StreamsGroupDescribeResponse { groups: groups.collect(), ..Default::default() }
+        })
+    }
+}
+
+/// The group, if the client may know of all its source topics.
+fn shown(ctx: &Context<'_>, group: DescribedGroup) -> DescribedGroup {
+    let subtopologies = group.topology.iter().flat_map(|topology| &topology.subtopologies);
+    let mut topics = subtopologies.flatten().flat_map(|sub| &sub.source_topics);
+    if topics.all(|name| ctx.may_see(Operation::Describe, Resource::Topic(name))) {
+        return group;
+    }
+    DescribedGroup {
+        error_code: ErrorCode::TopicAuthorizationFailed.code(),
+        error_message: Some(
+            "The group uses topics that the client is not authorized to describe.".into(),
+        ),
+        group_id: group.group_id,
+        ..DescribedGroup::default()
+    }
+}

@@ -1,0 +1,103 @@
+//! StreamsGroupHeartbeat (KIP-1071): how the members of streams groups join, go on and leave. Internal
+//! topics that are missing are created, if the client may do that.
+
+use ottla_config::keys;
+use ottla_coordinator::{Command, Response};
+use ottla_metadata::features::STREAMS_VERSION;
+use ottla_metadata::names::{is_internal_topic, validate_topic_name};
+use ottla_protocol::messages::create_topics_request::CreatableTopic;
+use ottla_protocol::messages::streams_group_heartbeat_request::Topology;
+use ottla_protocol::messages::{StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse};
+use ottla_protocol::{ByteString, ErrorCode};
+use ottla_security::Resource;
+
+use super::{Handler, Operation, Reply, Rule, group};
+use crate::request::context::Context;
+
+/// The StreamsGroupHeartbeat API.
+pub(super) struct StreamsGroupHeartbeat;
+
+/// The status of a member whose internal topics are missing.
+const MISSING_INTERNAL_TOPICS: i8 = 3;
+
+impl Handler for StreamsGroupHeartbeat {
+    type Request = StreamsGroupHeartbeatRequest;
+    const VERSIONS: std::ops::RangeInclusive<i16> = 0..=1;
+    const RULE: Rule = Rule::Group(Operation::Read);
+
+    fn handle(
+        ctx: &Context<'_>,
+        request: StreamsGroupHeartbeatRequest,
+    ) -> Reply<StreamsGroupHeartbeatResponse> {
+        let config = ctx.broker.config();
+        let protocols = config.get(keys::GROUP_COORDINATOR_REBALANCE_PROTOCOLS);
+        let is_off = !protocols.iter().any(|protocol| protocol == "streams");
+        if is_off || ctx.image.feature(STREAMS_VERSION) == 0 {
+            return refuse(ErrorCode::UnsupportedVersion);
+        }
+        if let Err(error) = ctx.check(Operation::Read, Resource::Group(&request.group_id)) {
+            return refuse(error);
+        }
+        for name in request.topology.iter().flat_map(names) {
+            if validate_topic_name(name).is_err() || is_internal_topic(name) {
+                return refuse(ErrorCode::StreamsInvalidTopology);
+            }
+            if let Err(error) = ctx.check(Operation::Describe, Resource::Topic(name)) {
+                return refuse(error);
+            }
+        }
+        let group_id = request.group_id.clone();
+        let command = Command::StreamsGroupHeartbeat(Box::new(request));
+        let promise = group::submit(ctx, &group_id, command);
+        group::gather_with(ctx, vec![promise], |ctx, responses| {
+            match responses.into_iter().next() {
+                Some(Response::StreamsGroupHeartbeat(mut response, missing)) => {
+                    create(ctx, missing, &mut response);
+                    response
+                }
+                _ => StreamsGroupHeartbeatResponse::default(),
+            }
+        })
+    }
+}
+
+/// All topics of a topology.
+fn names(topology: &Topology) -> impl Iterator<Item = &ByteString> {
+    topology.subtopologies.iter().flat_map(|sub| {
+        let internal = sub.repartition_source_topics.iter().chain(&sub.state_changelog_topics);
+        let named = sub.source_topics.iter().chain(&sub.repartition_sink_topics);
+        named.chain(internal.map(|topic| &topic.name))
+    })
+}
+
+/// Has internal topics created. Nobody waits for them: a later heartbeat finds them.
+fn create(
+    ctx: &Context<'_>,
+    missing: Vec<CreatableTopic>,
+    response: &mut StreamsGroupHeartbeatResponse,
+) {
+    if missing.is_empty() {
+        return;
+    }
+    let may_all = ctx.may_see(Operation::Create, Resource::Cluster);
+    let may = |topic: &CreatableTopic| {
+        may_all || ctx.may_see(Operation::Create, Resource::Topic(&topic.name))
+    };
+    if missing.iter().all(may) {
+        return ctx.broker.create_for_streams(ctx, missing);
+    }
+    let status = response.status.iter_mut().flatten();
+    for status in status.filter(|status| status.status_code == MISSING_INTERNAL_TOPICS) {
+        let detail = &status.status_detail;
+        status.status_detail =
+            format!("{detail}; the client is not authorized to create them.").into();
+    }
+}
+
+fn refuse(error: ErrorCode) -> Reply<StreamsGroupHeartbeatResponse> {
+    Reply::Now(StreamsGroupHeartbeatResponse {
+        error_code: error.code(),
+        status: Some(Vec::new()),
+        ..Default::default()
+    })
+}

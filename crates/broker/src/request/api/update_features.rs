@@ -1,0 +1,90 @@
+//! UpdateFeatures (KIP-584, 778): finalized feature levels.
+
+use ottla_metadata::features::KRAFT_VERSION;
+use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::update_features_response::UpdatableFeatureResult;
+use ottla_protocol::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse};
+use ottla_raft::VoterChange;
+
+use super::{Handler, Operation, Reply, Rule, forward, raft};
+use crate::quorum::Until;
+use crate::request::context::Context;
+
+/// The UpdateFeatures API.
+pub(super) struct UpdateFeatures;
+
+impl Handler for UpdateFeatures {
+    type Request = UpdateFeaturesRequest;
+    const VERSIONS: std::ops::RangeInclusive<i16> = 0..=2;
+    const RULE: Rule = Rule::Cluster(Operation::Alter);
+
+    fn handle(ctx: &Context<'_>, request: UpdateFeaturesRequest) -> Reply<UpdateFeaturesResponse> {
+        if ctx.broker.decides(ctx)
+            && frees_voters(&request)
+            && ctx.broker.quorum.kraft_version() == 0
+        {
+            return free_voters(ctx, &request);
+        }
+        let names: Vec<_> =
+            request.feature_updates.iter().map(|update| update.feature.clone()).collect();
+        let timeout_ms = request.timeout_ms;
+        forward::forward(ctx, request, timeout_ms, move |error| UpdateFeaturesResponse {
+            error_code: error.code(),
+            results: names
+                .into_iter()
+                .map(|feature| UpdatableFeatureResult {
+                    feature,
+                    error_code: error.code(),
+                    ..UpdatableFeatureResult::default()
+                })
+                .collect(),
+            ..UpdateFeaturesResponse::default()
+        })
+    }
+}
+
+/// Whether the request is for the voters to go into the metadata log, and for nothing else.
+fn frees_voters(request: &UpdateFeaturesRequest) -> bool {
+    matches!(&request.feature_updates[..],
+        [update] if *update.feature == *KRAFT_VERSION && update.max_version_level == 1)
+}
+
+fn free_voters(
+    ctx: &Context<'_>,
+    request: &UpdateFeaturesRequest,
+) -> Reply<UpdateFeaturesResponse> {
+    if request.validate_only {
+        return Reply::Now(freed(ErrorCode::None));
+    }
+    let promise = ctx.broker.quorum.change_voters(ctx.broker, VoterChange::Free, Until::Committed);
+    raft::when_decided(ctx, promise, |_, said| match said {
+        Some(Ok(_)) => freed(ErrorCode::None),
+        // Clients look for the controller then.
+        Some(Err(ErrorCode::NotLeaderOrFollower)) => freed(ErrorCode::NotController),
+        Some(Err(error)) => freed(error),
+        None => freed(ErrorCode::RequestTimedOut),
+    })
+}
+
+fn freed(error: ErrorCode) -> UpdateFeaturesResponse {
+    let message = match error {
+        ErrorCode::None => None,
+        ErrorCode::InvalidUpdateVersion => {
+            Some("a controller has not fetched the metadata log yet; start all controllers".into())
+        }
+        error => {
+            Some(format!("failed to upgrade the static quorum to a dynamic quorum: {error}").into())
+        }
+    };
+    UpdateFeaturesResponse {
+        error_code: error.code(),
+        error_message: message.clone(),
+        results: vec![UpdatableFeatureResult {
+            feature: KRAFT_VERSION.into(),
+            error_code: error.code(),
+            error_message: message,
+            ..UpdatableFeatureResult::default()
+        }],
+        ..UpdateFeaturesResponse::default()
+    }
+}

@@ -1,0 +1,86 @@
+//! UpdateRaftVoter (KIP-853): a voter tells the leader where it listens. The leader corrects its own entry
+//! when it begins an epoch.
+
+use ottla_protocol::ErrorCode;
+use ottla_protocol::ids::{BrokerId, LeaderEpoch};
+use ottla_protocol::messages::update_raft_voter_request::Listener;
+use ottla_protocol::messages::update_raft_voter_response::CurrentLeader;
+use ottla_protocol::messages::{UpdateRaftVoterRequest, UpdateRaftVoterResponse};
+use ottla_raft::{Endpoint, ReplicaKey, Voter, VoterChange};
+
+use super::{Handler, Operation, Reply, Rule, raft};
+use crate::quorum::Until;
+use crate::request::context::Context;
+
+/// The UpdateRaftVoter API.
+pub(super) struct UpdateRaftVoter;
+
+impl Handler for UpdateRaftVoter {
+    type Request = UpdateRaftVoterRequest;
+    const VERSIONS: std::ops::RangeInclusive<i16> = 0..=0;
+    const RULE: Rule = Rule::Cluster(Operation::ClusterAction);
+
+    fn handle(
+        ctx: &Context<'_>,
+        request: UpdateRaftVoterRequest,
+    ) -> Reply<UpdateRaftVoterResponse> {
+        if let Err(error) = check(ctx, &request) {
+            return Reply::Now(answer(ctx, error));
+        }
+        let promise =
+            ctx.broker.quorum.change_voters(ctx.broker, change(&request), Until::Committed);
+        raft::when_decided(ctx, promise, |ctx, said| {
+            let error = said
+                .map_or(ErrorCode::RequestTimedOut, |said| said.err().unwrap_or(ErrorCode::None));
+            answer(ctx, error)
+        })
+    }
+}
+
+fn answer(ctx: &Context<'_>, error: ErrorCode) -> UpdateRaftVoterResponse {
+    let leader = raft::leader(ctx);
+    let (host, port) = leader.endpoint.map(|at| (at.host, at.port)).unwrap_or_default();
+    UpdateRaftVoterResponse {
+        error_code: error.code(),
+        current_leader: CurrentLeader {
+            leader_id: leader.id.0,
+            leader_epoch: leader.epoch.0,
+            host: host.into(),
+            port: i32::from(port),
+            ..CurrentLeader::default()
+        },
+        ..UpdateRaftVoterResponse::default()
+    }
+}
+
+fn check(ctx: &Context<'_>, request: &UpdateRaftVoterRequest) -> Result<(), ErrorCode> {
+    if !raft::is_this_cluster(ctx, request.cluster_id.as_ref()) {
+        return Err(ErrorCode::InconsistentClusterId);
+    }
+    let quorum = &ctx.broker.quorum;
+    quorum.check_leader(LeaderEpoch(request.current_leader_epoch))?;
+    let voters = quorum.describe(ctx.now).voters;
+    match voters.iter().any(|voter| voter.key == key(request)) {
+        true if request.voter_id == ctx.broker.node_id().0 => Err(ErrorCode::InvalidRequest),
+        true => Ok(()),
+        false => Err(ErrorCode::VoterNotFound),
+    }
+}
+
+fn key(request: &UpdateRaftVoterRequest) -> ReplicaKey {
+    ReplicaKey { id: BrokerId(request.voter_id), directory_id: request.voter_directory_id }
+}
+
+fn change(request: &UpdateRaftVoterRequest) -> VoterChange {
+    let endpoint = |at: &Listener| Endpoint {
+        listener: at.name.to_string(),
+        host: at.host.to_string(),
+        port: at.port,
+    };
+    let versions = &request.kraft_version_feature;
+    VoterChange::Update(Voter {
+        key: key(request),
+        endpoints: request.listeners.iter().map(endpoint).collect(),
+        kraft_versions: (versions.min_supported_version, versions.max_supported_version),
+    })
+}

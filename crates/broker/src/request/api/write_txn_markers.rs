@@ -1,0 +1,177 @@
+//! WriteTxnMarkers (KIP-98, 1228): a transaction coordinator ends transactions in partitions that this
+//! broker leads.
+
+use ottla_config::keys;
+use ottla_protocol::ErrorCode;
+use ottla_protocol::ids::{Monotonic, ProducerEpoch, ProducerId};
+use ottla_protocol::messages::write_txn_markers_request::{
+    WritableTxnMarker, WritableTxnMarkerTopic,
+};
+use ottla_protocol::messages::write_txn_markers_response::{
+    WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult,
+};
+use ottla_protocol::messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
+use ottla_storage::{TxnEnd, TxnMarker};
+
+use super::{Handler, Operation, Reply, Rule, Wait};
+use crate::coordinator::transaction::{AppendedMarker, is_bumped};
+use crate::request::context::Context;
+
+/// How often a waiting request checks for an ISR below the minimum, which wakes no waiter.
+const ISR_CHECK_MS: i32 = 500;
+
+/// The WriteTxnMarkers API.
+pub(super) struct WriteTxnMarkers;
+
+impl Handler for WriteTxnMarkers {
+    type Request = WriteTxnMarkersRequest;
+    const VERSIONS: std::ops::RangeInclusive<i16> = 1..=2; // v2 has the transaction.version.
+    const RULE: Rule = Rule::ClusterEither(Operation::ClusterAction, Operation::Alter);
+
+    fn refused(
+        _: &Context<'_>,
+        request: &WriteTxnMarkersRequest,
+        error: ErrorCode,
+    ) -> Option<WriteTxnMarkersResponse> {
+        let partition = |index: &i32| WritableTxnMarkerPartitionResult {
+            partition_index: *index,
+            error_code: error.code(),
+            ..WritableTxnMarkerPartitionResult::default()
+        };
+        let topic = |topic: &WritableTxnMarkerTopic| WritableTxnMarkerTopicResult {
+            name: topic.name.clone(),
+            partitions: topic.partition_indexes.iter().map(partition).collect(),
+            ..WritableTxnMarkerTopicResult::default()
+        };
+        let marker = |marker: &WritableTxnMarker| WritableTxnMarkerResult {
+            producer_id: marker.producer_id,
+            topics: marker.topics.iter().map(topic).collect(),
+            ..WritableTxnMarkerResult::default()
+        };
+        Some(WriteTxnMarkersResponse {
+            markers: request.markers.iter().map(marker).collect(),
+            ..WriteTxnMarkersResponse::default()
+        })
+    }
+
+    fn handle(
+        ctx: &Context<'_>,
+        request: WriteTxnMarkersRequest,
+    ) -> Reply<WriteTxnMarkersResponse> {
+        let mut wait = Replicate {
+            response: WriteTxnMarkersResponse::default(),
+            waits: Vec::new(),
+            next_check: Monotonic::NEVER,
+            deadline: ctx.deadline(ctx.broker.config().get(keys::REQUEST_TIMEOUT_MS)),
+        };
+        for marker in request.markers {
+            let result = wait.write(ctx, marker);
+            // As Kafka, the answer names what was tried: no marker or topic without partitions.
+            if !result.topics.is_empty() {
+                wait.response.markers.push(result);
+            }
+        }
+        match wait.poll(ctx, false) {
+            Some(response) => Reply::Now(response),
+            None => Reply::wait(wait),
+        }
+    }
+}
+
+/// A marker that waits for replication.
+struct Pending {
+    appended: AppendedMarker,
+    /// Marker, topic and partition position in the response.
+    at: (usize, usize, usize),
+}
+
+struct Replicate {
+    response: WriteTxnMarkersResponse,
+    waits: Vec<Pending>,
+    next_check: Monotonic,
+    deadline: Monotonic,
+}
+
+impl Replicate {
+    fn write(&mut self, ctx: &Context<'_>, marker: WritableTxnMarker) -> WritableTxnMarkerResult {
+        let content = TxnMarker {
+            producer_id: ProducerId(marker.producer_id),
+            epoch: ProducerEpoch(marker.producer_epoch),
+            end: if marker.transaction_result { TxnEnd::Commit } else { TxnEnd::Abort },
+            coordinator_epoch: marker.coordinator_epoch,
+            timestamp: ctx.now.wall,
+        };
+        let bumped = is_bumped(marker.transaction_version.into());
+        let at = self.response.markers.len();
+        let mut topics = Vec::with_capacity(marker.topics.len());
+        let asked = marker.topics.into_iter().filter(|topic| !topic.partition_indexes.is_empty());
+        for topic in asked {
+            let mut partitions = Vec::with_capacity(topic.partition_indexes.len());
+            for &index in &topic.partition_indexes {
+                let error = match append(ctx, (&topic.name, index), &content, bumped) {
+                    Ok(None) => ErrorCode::None,
+                    Ok(Some(appended)) => {
+                        let at = (at, topics.len(), partitions.len());
+                        self.waits.push(Pending { appended, at });
+                        ErrorCode::None
+                    }
+                    Err(error) => error,
+                };
+                partitions.push(WritableTxnMarkerPartitionResult {
+                    partition_index: index,
+                    error_code: error.code(),
+                    ..WritableTxnMarkerPartitionResult::default()
+                });
+            }
+            topics.push(WritableTxnMarkerTopicResult {
+                name: topic.name,
+                partitions,
+                ..WritableTxnMarkerTopicResult::default()
+            });
+        }
+        WritableTxnMarkerResult {
+            producer_id: marker.producer_id,
+            topics,
+            ..WritableTxnMarkerResult::default()
+        }
+    }
+}
+
+/// Appends a marker. What it waits for, unless it is committed at once.
+fn append(
+    ctx: &Context<'_>,
+    (topic, index): (&str, i32),
+    marker: &TxnMarker,
+    bumped: bool,
+) -> Result<Option<AppendedMarker>, ErrorCode> {
+    // To a coordinator, a partition that is not here is one that it does not know where to find.
+    let partition = ctx.partition(topic, index).map_err(|_| ErrorCode::UnknownTopicOrPartition)?;
+    ctx.broker.append_marker(&partition, marker, bumped).map_err(|error| ErrorCode::from(&error))
+}
+
+impl Wait<WriteTxnMarkersResponse> for Replicate {
+    fn poll(&mut self, ctx: &Context<'_>, _expired: bool) -> Option<WriteTxnMarkersResponse> {
+        let expired = ctx.now.monotonic >= self.deadline;
+        self.next_check = ctx.deadline(ISR_CHECK_MS);
+        let response = &mut self.response;
+        self.waits.retain(|wait| {
+            let error = match wait.appended.poll(ctx.waiter) {
+                Some(error) => error,
+                None if expired => ErrorCode::RequestTimedOut,
+                None => return true,
+            };
+            let (marker, topic, position) = wait.at;
+            let topics = response.markers.get_mut(marker).map(|marker| &mut marker.topics);
+            let topic = topics.and_then(|topics| topics.get_mut(topic));
+            if let Some(slot) = topic.and_then(|topic| topic.partitions.get_mut(position)) {
+                slot.error_code = error.code();
+            }
+            false
+        });
+        self.waits.is_empty().then(|| std::mem::take(response))
+    }
+
+    fn deadline(&self) -> Monotonic {
+        self.deadline.min(self.next_check)
+    }
+}

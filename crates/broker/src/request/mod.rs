@@ -1,0 +1,14 @@
+//! The request layer: frames in, responses out.
+
+pub(crate) mod admission;
+pub mod api;
+pub(crate) mod authentication;
+pub(crate) mod auto_topics;
+pub(crate) mod burst;
+pub(crate) mod connection;
+pub(crate) mod context;
+pub(crate) mod forward;
+pub(crate) mod rejections;
+pub(crate) mod router;
+pub(crate) mod throttle;
+pub(crate) mod users;

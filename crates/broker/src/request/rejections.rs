@@ -1,0 +1,331 @@
+//! The sentences of what clients are refused for.
+
+use std::net::{IpAddr, SocketAddr};
+
+use ottla_metadata::Response;
+use ottla_metadata::names::is_internal_topic;
+use ottla_protocol::ids::Now;
+
+use crate::Broker;
+use crate::clients::listener::ListenerKind;
+use crate::observability::health::{Cause, Troubles, printable, quoted};
+use crate::partition::{Directory, Partition, PartitionError};
+use crate::quorum::CommandResult;
+use crate::request::api::Row;
+use crate::request::connection::ConnectionInfo;
+use crate::request::context::Context;
+
+impl Broker {
+    /// A partition refused an append or a read: says so where it is the node's fault.
+    pub(crate) fn partition_refused(
+        &self,
+        partition: &Partition,
+        error: &PartitionError,
+        now: Now,
+    ) {
+        match error {
+            PartitionError::DiskFull(reason) => {
+                self.disk_is_full(&partition.directory(), reason, now);
+            }
+            PartitionError::TooManyFiles(reason) => self.files_are_short("logs", reason, now),
+            PartitionError::NotEnoughReplicas { in_sync, wanted } => {
+                let topic = &*partition.name.topic;
+                self.troubles.meet((Cause::InSyncReplicas, topic), now, || {
+                    format!(
+                        "produce requests with acks=all are rejected for topic {}: \
+                         min.insync.replicas is {wanted} and the ISR size is {in_sync}. Restore \
+                         the missing brokers, or lower min.insync.replicas",
+                        quoted(topic)
+                    )
+                });
+            }
+            PartitionError::FencedLeaderEpoch { .. }
+            | PartitionError::UnknownLeaderEpoch { .. }
+            | PartitionError::Deleted
+            | PartitionError::NotLeader
+            | PartitionError::Offline(_)
+            | PartitionError::Damaged(_)
+            | PartitionError::Append(_)
+            | PartitionError::Read(_)
+            | PartitionError::OffsetOutOfRange { .. } => {}
+        }
+    }
+
+    /// A partition of a coordinator's topic could not be replayed.
+    pub(crate) fn coordinator_not_loaded(&self, partition: &Partition, reason: &str, now: Now) {
+        let name = partition.name.to_string();
+        self.troubles.stand((Cause::CoordinatorLoad, &name), now, || {
+            format!(
+                "failed to load {name}, so its groups or transactions have no coordinator: \
+                 {reason}. Restart the node; if the error persists, inspect the log with `ottla \
+                 log dump`"
+            )
+        });
+    }
+
+    /// A read failed in the disk. Where its directory is online still, descriptors are short.
+    pub(crate) fn read_refused(&self, partition: &Partition, now: Now) {
+        if partition.directory().offline().is_none() {
+            self.files_are_short("logs", "failed to open a segment", now);
+        }
+    }
+
+    /// The disk of a directory refused a write for want of room.
+    pub(crate) fn disk_is_full(&self, directory: &Directory, reason: &str, now: Now) {
+        let path = directory.path.display().to_string();
+        self.troubles.meet((Cause::DiskFull, &path), now, || {
+            format!(
+                "produce requests are rejected for {path}, but consumers can still fetch: \
+                 {reason}. Lower retention.ms or retention.bytes, delete topics, or add disk space"
+            )
+        });
+    }
+
+    /// No descriptor was left for `what`.
+    fn files_are_short(&self, what: &str, reason: &str, now: Now) {
+        self.troubles.meet((Cause::OpenFiles, what), now, || {
+            format!(
+                "no file descriptors are left for {what}: {reason}; raise the open file limit \
+                 (`ulimit -n`, or LimitNOFILE in the systemd unit)"
+            )
+        });
+    }
+
+    /// A request of a version that is not served; its connection is closed, as in Kafka.
+    pub(crate) fn version_refused(
+        &self,
+        info: &ConnectionInfo,
+        (row, version, client_id): (&Row, i16, &str),
+        now: Now,
+    ) {
+        let (name, ip) = (row.name(), ip(info.peer));
+        let (least, most) = (row.versions.start(), row.versions.end());
+        info.trail.refused(&format!("{name} v{version} is not supported"), now);
+        self.troubles.meet((Cause::Version, &format!("{name} v{version} from {ip}")), now, || {
+            format!(
+                "disconnected {} at {ip}: it sent {name} v{version}, but the supported versions \
+                 are v{least} to v{most}, as in Kafka 4. {}",
+                client(client_id),
+                if version < *least {
+                    "Upgrade its client library"
+                } else {
+                    "It ignores ApiVersions; check it for a setting that pins the broker version"
+                }
+            )
+        });
+    }
+
+    /// A request of an API that the listener does not serve; its connection is closed.
+    pub(crate) fn api_refused(
+        &self,
+        info: &ConnectionInfo,
+        (key, client_id): (i16, &str),
+        now: Now,
+    ) {
+        let ip = ip(info.peer);
+        let row = crate::request::api::row(key);
+        if row.is_some() && info.listener.kind == ListenerKind::Controller {
+            self.client_at_controller(info, client_id, now);
+            return;
+        }
+        let subject = format!("API {key} from {ip}");
+        info.trail.refused(&format!("API {key} is not supported"), now);
+        self.troubles.meet((Cause::Version, &subject), now, || {
+            let name = row.map_or_else(|| format!("API {key}"), |row| row.name().to_owned());
+            format!(
+                "disconnected {} at {ip}: {name} is not supported on listener {}",
+                client(client_id),
+                info.listener.name
+            )
+        });
+    }
+
+    /// A client that wants what only brokers do.
+    pub(crate) fn client_at_controller(&self, info: &ConnectionInfo, client_id: &str, now: Now) {
+        let ip = ip(info.peer);
+        self.troubles.meet((Cause::Listener, &ip.to_string()), now, || {
+            format!(
+                "{} at {ip} connected to the controller listener {} (port {}), which does not \
+                 serve clients; set its bootstrap.servers to a broker listener",
+                client(client_id),
+                info.listener.name,
+                info.listener.port
+            )
+        });
+    }
+
+    /// The size of a frame was refused: something else than Kafka's protocol, or a large request.
+    pub(crate) fn frame_refused(&self, info: &ConnectionInfo, (size, max): (i32, u32), now: Now) {
+        if let Some(found) = looks_like(size.to_be_bytes()) {
+            self.other_protocol(info, found, now);
+            return;
+        }
+        let (ip, listener) = (ip(info.peer), &info.listener.name);
+        self.troubles.meet((Cause::FrameSize, &ip.to_string()), now, || {
+            format!(
+                "disconnected {ip} from listener {listener}: the request size of {size} bytes is \
+                 not between 1 and {max}. Either it is not a Kafka client, or \
+                 socket.request.max.bytes is too small for its batches"
+            )
+        });
+    }
+
+    fn other_protocol(&self, info: &ConnectionInfo, (what, advice): (&str, &str), now: Now) {
+        let ip = ip(info.peer);
+        self.troubles.meet((Cause::Protocol, &format!("{what} from {ip}")), now, || {
+            let (listener, port) = (&info.listener.name, info.listener.port);
+            format!(
+                "{ip} sent {what} to listener {listener} (port {port}), which expects the Kafka \
+                 protocol without TLS: {advice}"
+            )
+        });
+    }
+
+    /// A client that did not prove who it is.
+    pub(crate) fn log_in_refused(&self, ctx: &Context<'_>, reason: &str) {
+        let (ip, listener) = (ip(ctx.connection.peer), &ctx.connection.listener.name);
+        ctx.connection.trail.refused(reason, ctx.now);
+        self.troubles.meet((Cause::LogIn, &ip.to_string()), ctx.now, || {
+            format!("authentication failed for {ip} on listener {listener}: {}", printable(reason))
+        });
+    }
+
+    /// A consumer wants a group protocol that is switched off.
+    pub(crate) fn group_protocol_refused(&self, ctx: &Context<'_>, group: &str, reason: &str) {
+        ctx.connection.trail.refused(reason, ctx.now);
+        self.troubles.meet((Cause::GroupProtocol, group), ctx.now, || {
+            format!(
+                "{} at {} requested the consumer group protocol (KIP-848) for group {}, but it is \
+                 disabled: {reason}",
+                client(&ctx.request.client_id),
+                ip(ctx.connection.peer),
+                quoted(group)
+            )
+        });
+    }
+
+    /// Connections were refused, or wait to be accepted.
+    pub fn connections_refused(&self, subject: &str, reason: &str) {
+        let now = self.env().now();
+        self.troubles.meet((Cause::Connections, subject), now, || reason.to_owned());
+    }
+
+    /// What is wrong with a certificate; nothing, if it is fine.
+    pub fn certificate_trouble(&self, subject: &str, sentence: Option<String>) {
+        let (now, cause) = (self.env().now(), Cause::Certificate);
+        match sentence {
+            Some(sentence) => self.troubles.stand_as((cause, subject), now, sentence),
+            None if self.troubles.has(cause) => {
+                self.troubles.end(now, |one| one.cause == cause && one.subject == subject);
+            }
+            None => {}
+        }
+    }
+
+    /// No connection can be accepted for want of descriptors.
+    pub fn accept_failed(&self, error: &std::io::Error) {
+        self.files_are_short("connections", &error.to_string(), self.env().now());
+    }
+}
+
+impl Troubles {
+    /// A request exceeds a limit of its API; its connection is closed.
+    pub(crate) fn request_too_large(&self, ctx: &Context<'_>, reason: &str) {
+        let (ip, api) = (ip(ctx.connection.peer), ctx.request.row.name());
+        ctx.connection.trail.refused(&format!("the {api} request is too large"), ctx.now);
+        self.meet((Cause::FrameSize, &format!("{api} from {ip}")), ctx.now, || {
+            let client = client(&ctx.request.client_id);
+            format!(
+                "rejected a {api} request from {client} at {ip}: {reason}. Split it into smaller \
+                 requests"
+            )
+        });
+    }
+
+    /// What became of topics that are created because a client asked for them.
+    pub(crate) fn judge_creation(&self, result: &CommandResult, now: Now) {
+        let Ok(Response::CreateTopics(response)) = result else { return };
+        for topic in &response.topics {
+            // Another client was faster, or its quota will let it later.
+            const FINE: [i16; 3] = [0, 36, 89];
+            if FINE.contains(&topic.error_code) {
+                continue;
+            }
+            let name = &*topic.name;
+            let is_coordinators = is_internal_topic(name);
+            let cause =
+                if is_coordinators { Cause::CoordinatorTopic } else { Cause::TopicCreation };
+            self.meet((cause, name), now, || {
+                let reason =
+                    topic.error_message.as_deref().unwrap_or("the controller rejected the request");
+                let reason = reason.trim_end_matches('.');
+                if is_coordinators {
+                    return format!("{name} cannot be created: {reason}");
+                }
+                format!(
+                    "failed to auto-create topic {}: {reason}. Check default.replication.factor \
+                     and num.partitions, or create the topic manually",
+                    quoted(name)
+                )
+            });
+        }
+    }
+}
+
+fn ip(peer: SocketAddr) -> IpAddr {
+    peer.ip().to_canonical()
+}
+
+fn client(id: &str) -> String {
+    if id.is_empty() { "a client".to_owned() } else { format!("client {}", quoted(id)) }
+}
+
+const NOT_KAFKA: &str = "check that the client uses the right port";
+
+/// What the first four bytes of a connection look like, where they are no size of a request, and what
+/// to do.
+fn looks_like(bytes: [u8; 4]) -> Option<(&'static str, &'static str)> {
+    const TLS: &str = "set security.protocol=PLAINTEXT in the client";
+    const HTTP: &str = "health checks and metrics are served on ottla.admin.listener";
+    const PROXY: &str = "disable the PROXY protocol in the load balancer";
+    match &bytes {
+        [0x16, 0x03, ..] => Some(("TLS", TLS)),
+        b"GET " | b"HEAD" | b"POST" | b"PUT " | b"DELE" | b"OPTI" | b"PATC" | b"CONN" | b"TRAC"
+        | b"PRI " => Some(("HTTP", HTTP)),
+        b"PROX" | b"\r\n\r\n" => Some(("the PROXY protocol", PROXY)),
+        b"SSH-" => Some(("SSH", NOT_KAFKA)),
+        b"AMQP" => Some(("AMQP", NOT_KAFKA)),
+        b"PING" | b"AUTH" | b"INFO" => Some(("Redis", NOT_KAFKA)),
+        [b'*', b'0'..=b'9', ..] => Some(("Redis", NOT_KAFKA)),
+        text if text.iter().all(|byte| matches!(byte, b' '..=b'~' | b'\r' | b'\n' | b'\t')) => {
+            Some(("plain text", NOT_KAFKA))
+        }
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn other_protocols_are_known_by_their_first_bytes() {
+        for (bytes, want) in [
+            (*b"\x16\x03\x01\x02", Some("TLS")),
+            (*b"GET ", Some("HTTP")),
+            (*b"PRI ", Some("HTTP")),
+            (*b"\r\n\r\n", Some("the PROXY protocol")),
+            (*b"PROX", Some("the PROXY protocol")),
+            (*b"SSH-", Some("SSH")),
+            (*b"*1\r\n", Some("Redis")),
+            (*b"PING", Some("Redis")),
+            (*b"hell", Some("plain text")),
+            (*b"hi\r\n", Some("plain text")),
+            ([0x07, 0, 0, 0], None),
+            ([0xff, 0xff, 0xff, 0xff], None),
+            ([0, 0, 0, 0], None),
+        ] {
+            assert_eq!(looks_like(bytes).map(|(what, _)| what), want, "{bytes:?}");
+        }
+    }
+}

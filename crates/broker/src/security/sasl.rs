@@ -1,0 +1,470 @@
+//! How clients log in at a listener.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::OnceLock;
+
+use arc_swap::ArcSwap;
+use ottla_config::{BrokerConfig, Value};
+use ottla_security::Secret;
+use ottla_security::jaas::{JaasError, Module, Section, SystemProperties};
+use ottla_security::kerberos::RuleError;
+use ottla_security::sasl::{Bearer, Keys, Mechanism, TokenError, Validator};
+
+use super::kerberos::Kerberos;
+
+/// The settings of a listener with SASL.
+pub struct Sasl {
+    /// In the order of their names.
+    mechanisms: Vec<Mechanism>,
+    /// The passwords of PLAIN.
+    pub(crate) users: BTreeMap<String, Secret>,
+    /// Which bearer tokens are accepted.
+    validator: Option<Validator>,
+    /// Where the keys are that sign them.
+    keys_url: Option<String>,
+    keys: ArcSwap<Keys>,
+    /// Called for a token whose key is not in `keys`.
+    on_unknown_key: OnceLock<Box<dyn Fn() + Send + Sync>>,
+    /// The login module of OAUTHBEARER.
+    bearer_module: Option<Module>,
+    /// Which tickets are accepted.
+    pub(crate) kerberos: Option<Kerberos>,
+    /// `connections.max.reauth.ms` of each mechanism; 0 for no end.
+    sessions_ms: BTreeMap<Mechanism, i64>,
+    /// `sasl.server.max.receive.size`.
+    pub(crate) message_bytes_max: u32,
+    /// `connection.failed.authentication.delay.ms`.
+    pub(crate) refusal_delay_ms: i64,
+}
+
+/// A listener's log-in is not configured, or not in a way that can be honoured.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum SaslError {
+    /// There is no such mechanism here.
+    #[error("{key} contains the unsupported mechanism {mechanism}; supported mechanisms are {}", Mechanism::ALL.map(Mechanism::name).join(", "))]
+    Mechanism {
+        /// The setting.
+        key: String,
+        /// What it names.
+        mechanism: String,
+    },
+    /// There is none at all.
+    #[error("{key} is empty, so no client could authenticate on the listener")]
+    NoMechanism {
+        /// The setting.
+        key: String,
+    },
+    /// The login module is missing.
+    #[error(
+        "{key} has no login module for the enabled mechanism {mechanism}; set one, for example \
+         {example}"
+    )]
+    NoModule {
+        /// The setting.
+        key: String,
+        /// For which mechanism.
+        mechanism: Mechanism,
+        /// What it could be.
+        example: &'static str,
+    },
+    /// The login module cannot be read.
+    #[error("{key}: {error}")]
+    Module {
+        /// The setting.
+        key: String,
+        /// What is wrong.
+        error: JaasError,
+    },
+    /// Settings of Kerberos.
+    #[error("{key}: {error}")]
+    Kerberos {
+        /// The setting.
+        key: &'static str,
+        /// What is wrong.
+        error: String,
+    },
+    /// Settings of bearer tokens.
+    #[error("{key} is not set: {why}")]
+    Bearer {
+        /// The setting.
+        key: String,
+        /// Why it is needed.
+        why: &'static str,
+    },
+}
+
+const PLAIN_MODULE: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required \
+                            user_NAME=\"PASSWORD\";";
+
+const KERBEROS_MODULE: &str = "com.sun.security.auth.module.Krb5LoginModule required useKeyTab=true storeKey=true \
+                               keyTab=\"FILE\" principal=\"kafka/HOST@REALM\";";
+
+/// The class that takes tokens without a signature. So does a listener that names no class and no keys,
+/// as in Kafka.
+const UNSECURED: &str = "OAuthBearerUnsecuredValidatorCallbackHandler";
+
+/// What the machine says of log-ins, beside the node's settings.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Machine<'a> {
+    /// The text of Java's login configuration, if there is one.
+    pub login_file: Option<&'a str>,
+    /// The realm of principals without one.
+    pub realm: Option<&'a str>,
+}
+
+/// Looks settings up for one mechanism of one listener, then for the listener, then for all.
+struct Settings<'a> {
+    config: &'a BrokerConfig,
+    listener: &'a str,
+    prefix: String,
+}
+
+impl<'a> Settings<'a> {
+    fn of_mechanism(&self, mechanism: Mechanism, key: &str) -> Option<&'a str> {
+        self.config.mechanism_text(self.listener, mechanism.name(), key)
+    }
+
+    fn number(&self, mechanism: Option<Mechanism>, key: &str) -> i64 {
+        let own = match mechanism {
+            Some(mechanism) => self.config.mechanism_number(self.listener, mechanism.name(), key),
+            None => self.config.listener_number(self.listener, key),
+        };
+        own.unwrap_or_else(|| match self.config.value(key) {
+            Some(Value::Integer(number)) => *number,
+            _ => 0,
+        })
+    }
+}
+
+impl Sasl {
+    /// The settings of a listener.
+    ///
+    /// # Errors
+    /// What is missing or cannot be honoured.
+    pub fn new(
+        config: &BrokerConfig,
+        listener: &str,
+        machine: Machine<'_>,
+    ) -> Result<Self, SaslError> {
+        Self::with_properties(config, listener, machine, &|_| None)
+    }
+
+    /// Like [`Self::new`], with the system properties that the JAAS file may refer to.
+    ///
+    /// # Errors
+    /// As for [`Self::new`].
+    pub fn with_properties(
+        config: &BrokerConfig,
+        listener: &str,
+        machine: Machine<'_>,
+        properties: SystemProperties<'_>,
+    ) -> Result<Self, SaslError> {
+        let prefix = format!("listener.name.{}", listener.to_ascii_lowercase());
+        let settings = Settings { config, listener, prefix };
+        let mechanisms = mechanisms(&settings)?;
+        let mut sasl = Self {
+            users: BTreeMap::new(),
+            validator: None,
+            keys_url: None,
+            keys: ArcSwap::default(),
+            on_unknown_key: OnceLock::new(),
+            bearer_module: None,
+            kerberos: None,
+            sessions_ms: BTreeMap::new(),
+            message_bytes_max: u32::try_from(settings.number(None, "sasl.server.max.receive.size"))
+                .unwrap_or(0),
+            refusal_delay_ms: settings.number(None, "connection.failed.authentication.delay.ms"),
+            mechanisms,
+        };
+        for &mechanism in &sasl.mechanisms {
+            let missing = || no_module(listener, mechanism);
+            let section =
+                login_modules(config, (listener, mechanism), machine.login_file, properties)?;
+            let section = section.ok_or_else(missing)?;
+            let mut modules = section.modules(mechanism);
+            match mechanism {
+                Mechanism::Plain => {
+                    for (option, password) in modules.flat_map(Module::options) {
+                        if let Some(user) = option.strip_prefix("user_") {
+                            // As in Kafka, the first module that has a user decides.
+                            sasl.users.entry(user.to_owned()).or_insert_with(|| password.into());
+                        }
+                    }
+                }
+                Mechanism::OauthBearer => {
+                    let (validator, keys_url) = validator(&settings)?;
+                    sasl.validator = Some(validator);
+                    sasl.keys_url = keys_url;
+                    sasl.bearer_module = Some(modules.next().ok_or_else(missing)?.clone());
+                }
+                Mechanism::Gssapi => {
+                    let key = "sasl.kerberos.principal.to.local.rules";
+                    let rules = settings.of_mechanism(mechanism, key).unwrap_or("DEFAULT");
+                    let made =
+                        Kerberos::new(modules.next().ok_or_else(missing)?, rules, machine.realm);
+                    let failed =
+                        |error: RuleError| SaslError::Kerberos { key, error: error.to_string() };
+                    sasl.kerberos = Some(made.map_err(failed)?);
+                }
+                Mechanism::Scram(_) => {}
+            }
+            let ends = settings.number(Some(mechanism), "connections.max.reauth.ms");
+            sasl.sessions_ms.insert(mechanism, ends);
+        }
+        Ok(sasl)
+    }
+
+    /// The enabled mechanisms, by name.
+    #[must_use]
+    pub fn mechanisms(&self) -> &[Mechanism] {
+        &self.mechanisms
+    }
+
+    /// How long a session may live, in milliseconds; `None` for ever.
+    pub(crate) fn session_ms(&self, mechanism: Mechanism) -> Option<i64> {
+        self.sessions_ms.get(&mechanism).copied().filter(|ms| *ms > 0)
+    }
+
+    /// Where the keys are that sign bearer tokens: whoever runs the broker fetches them.
+    #[must_use]
+    pub fn keys_url(&self) -> Option<&str> {
+        self.keys_url.as_deref()
+    }
+
+    /// How tickets are accepted: whoever runs the broker reads the keytab.
+    #[must_use]
+    pub fn kerberos(&self) -> Option<&Kerberos> {
+        self.kerberos.as_ref()
+    }
+
+    /// Whether bearer tokens without a signature are accepted.
+    #[must_use]
+    pub fn takes_unsecured_tokens(&self) -> bool {
+        self.validator.as_ref().is_some_and(|validator| validator.unsecured)
+    }
+
+    /// Puts keys in force.
+    pub fn set_keys(&self, keys: Keys) {
+        self.keys.store(keys.into());
+    }
+
+    /// The login module of OAUTHBEARER. Its options say how to connect to the provider.
+    #[must_use]
+    pub fn bearer_module(&self) -> Option<&Module> {
+        self.bearer_module.as_ref()
+    }
+
+    /// Sets what to call when a rejected token names an unknown key. It runs on a network thread and must not
+    /// block. Only the first callback is kept.
+    pub fn on_unknown_key(&self, callback: impl Fn() + Send + Sync + 'static) {
+        let _ = self.on_unknown_key.set(Box::new(callback));
+    }
+
+    /// Validates a bearer token.
+    pub(crate) fn bearer(&self, token: &str, now_ms: i64) -> Result<Bearer, TokenError> {
+        let none = || TokenError("the listener does not accept bearer tokens".to_owned());
+        let keys = self.keys.load();
+        self.validator.as_ref().ok_or_else(none)?.check(&keys, token, now_ms).inspect_err(|_| {
+            if let Some(callback) = self.on_unknown_key.get().filter(|_| keys.lacks_key_for(token))
+            {
+                callback();
+            }
+        })
+    }
+}
+
+/// It has passwords.
+impl fmt::Debug for Sasl {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Sasl").field("mechanisms", &self.mechanisms).finish_non_exhaustive()
+    }
+}
+
+fn mechanisms(settings: &Settings<'_>) -> Result<Vec<Mechanism>, SaslError> {
+    let own = format!("{}.sasl.enabled.mechanisms", settings.prefix);
+    let general = "sasl.enabled.mechanisms";
+    let (key, names) = match (settings.config.text(&own), settings.config.text(general)) {
+        (Some(names), _) => (own, names),
+        (None, names) => (general.to_owned(), names.unwrap_or("GSSAPI")),
+    };
+    let names = names.split(',').map(str::trim).filter(|name| !name.is_empty());
+    let known = names.map(|name| {
+        let unknown = || SaslError::Mechanism { key: key.clone(), mechanism: name.to_owned() };
+        Mechanism::from_name(name).ok_or_else(unknown)
+    });
+    let mut mechanisms = known.collect::<Result<Vec<_>, _>>()?;
+    mechanisms.sort_by_key(|mechanism| mechanism.name());
+    mechanisms.dedup();
+    if mechanisms.is_empty() { Err(SaslError::NoMechanism { key }) } else { Ok(mechanisms) }
+}
+
+/// The login modules for a mechanism of a listener: its `sasl.jaas.config`, else its section of the JAAS file.
+///
+/// # Errors
+/// The modules cannot be read, or Ottla does not implement one of them.
+pub fn login_modules(
+    config: &BrokerConfig,
+    (listener, mechanism): (&str, Mechanism),
+    jaas_file: Option<&str>,
+    properties: SystemProperties<'_>,
+) -> Result<Option<Section>, SaslError> {
+    let key = jaas_key(listener, mechanism);
+    if let Some(text) = config.text(&key) {
+        return Section::parse(text).map(Some).map_err(|error| SaslError::Module { key, error });
+    }
+    let Some(file) = jaas_file else { return Ok(None) };
+    let own = format!("{}.KafkaServer", listener.to_ascii_lowercase());
+    Section::find_in_file(file, &[&own, "KafkaServer"], properties).map_err(|error| {
+        let key = "the JAAS file (java.security.auth.login.config)".to_owned();
+        SaslError::Module { key, error }
+    })
+}
+
+fn jaas_key(listener: &str, mechanism: Mechanism) -> String {
+    format!("listener.name.{listener}.{mechanism}.sasl.jaas.config").to_ascii_lowercase()
+}
+
+fn no_module(listener: &str, mechanism: Mechanism) -> SaslError {
+    let example = match mechanism {
+        Mechanism::Plain => PLAIN_MODULE,
+        Mechanism::Scram(_) => "org.apache.kafka.common.security.scram.ScramLoginModule required;",
+        Mechanism::OauthBearer => {
+            "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule required;"
+        }
+        Mechanism::Gssapi => KERBEROS_MODULE,
+    };
+    SaslError::NoModule { key: jaas_key(listener, mechanism), mechanism, example }
+}
+
+fn validator(settings: &Settings<'_>) -> Result<(Validator, Option<String>), SaslError> {
+    let get = |key: &str| {
+        let value = settings.of_mechanism(Mechanism::OauthBearer, key).map(str::trim);
+        value.filter(|value| !value.is_empty())
+    };
+    let class = get("sasl.server.callback.handler.class");
+    let url = get("sasl.oauthbearer.jwks.endpoint.url");
+    let unsecured = class.map_or(url.is_none(), |class| class.ends_with(UNSECURED));
+    let user_claim = get("sasl.oauthbearer.sub.claim.name").unwrap_or("sub").to_owned();
+    let missing = |key: &str, why| SaslError::Bearer { key: key.to_owned(), why };
+    let asks_for_validation = get("sasl.oauthbearer.expected.audience").is_some()
+        || get("sasl.oauthbearer.expected.issuer").is_some()
+        || get("sasl.oauthbearer.jwt.validator.class")
+            .is_some_and(|c| c.ends_with("BrokerJwtValidator"));
+    if unsecured && class.is_none() && asks_for_validation {
+        let why = "the listener would accept unsigned tokens, although it has an audience, an \
+                   issuer or a validator";
+        return Err(missing("sasl.oauthbearer.jwks.endpoint.url", why));
+    }
+    if unsecured {
+        let validator =
+            Validator { unsecured, audience: None, issuer: None, user_claim, skew_ms: 0 };
+        return Ok((validator, None));
+    }
+    let url = url.ok_or_else(|| {
+        missing(
+            "sasl.oauthbearer.jwks.endpoint.url",
+            "tokens cannot be validated without signing keys",
+        )
+    })?;
+    let may_lack = |key: &str| get(key).is_some_and(|value| value.eq_ignore_ascii_case("true"));
+    let audience = get("sasl.oauthbearer.expected.audience");
+    if audience.is_none() && !may_lack("sasl.oauthbearer.allow.unverified.audience") {
+        let why = "a token for another service would be accepted";
+        return Err(missing("sasl.oauthbearer.expected.audience", why));
+    }
+    let issuer = get("sasl.oauthbearer.expected.issuer");
+    if issuer.is_none() && !may_lack("sasl.oauthbearer.allow.unverified.issuer") {
+        let why = "a token from another issuer would be accepted";
+        return Err(missing("sasl.oauthbearer.expected.issuer", why));
+    }
+    let list = |names: &str| names.split(',').map(|name| name.trim().to_owned()).collect();
+    let skew_s =
+        settings.number(Some(Mechanism::OauthBearer), "sasl.oauthbearer.clock.skew.seconds");
+    let validator = Validator {
+        unsecured,
+        audience: audience.map(list),
+        issuer: issuer.map(str::to_owned),
+        user_claim,
+        skew_ms: skew_s.saturating_mul(1000),
+    };
+    Ok((validator, Some(url.to_owned())))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn sasl(pairs: &[(&str, &str)]) -> Result<Sasl, SaslError> {
+        let (config, _) = BrokerConfig::load(None, pairs).unwrap();
+        Sasl::new(&config, "CLIENT", Machine::default())
+    }
+
+    const PLAIN: (&str, &str) = (
+        "listener.name.client.plain.sasl.jaas.config",
+        "PlainLoginModule required username=x password=y user_alice=\"pw\";",
+    );
+    const BEARER: (&str, &str) =
+        ("listener.name.client.oauthbearer.sasl.jaas.config", "OAuthBearerLoginModule required;");
+
+    #[test]
+    fn a_listener_without_a_way_to_log_in_is_refused() {
+        let enabled = |names| ("sasl.enabled.mechanisms", names);
+        for (pairs, want) in [
+            (vec![], "GSSAPI"),
+            (vec![enabled("plain"), PLAIN], "plain"),
+            (vec![enabled("PLAIN")], "sasl.jaas.config"),
+            (vec![enabled("PLAIN,SCRAM-SHA-256"), PLAIN], "scram-sha-256.sasl.jaas.config"),
+            (vec![enabled("PLAIN"), (PLAIN.0, "PlainLoginModule required")], "plain.sasl.jaas"),
+            (
+                vec![
+                    enabled("OAUTHBEARER"),
+                    BEARER,
+                    ("sasl.oauthbearer.jwks.endpoint.url", "file:/keys"),
+                ],
+                "expected.audience",
+            ),
+        ] {
+            let error = sasl(&pairs).unwrap_err().to_string();
+            assert!(error.contains(want), "{pairs:?}: {error}");
+        }
+    }
+
+    #[test]
+    fn a_jaas_file_has_a_module_for_each_mechanism_and_system_properties() {
+        let file = "KafkaServer { ScramLoginModule required user_eve=x;
+            PlainLoginModule required user_admin=\"${password}\"; PlainLoginModule required user_admin=y; };";
+        let machine = Machine { login_file: Some(file), realm: None };
+        let enabled =
+            |names| BrokerConfig::load(None, &[("sasl.enabled.mechanisms", names)]).unwrap().0;
+        let defined = |_: &str| Some("secret".to_owned());
+        let config = enabled("PLAIN,SCRAM-SHA-512");
+        let found = Sasl::with_properties(&config, "CLIENT", machine, &defined).unwrap();
+        assert!(found.users["admin"].is(b"secret") && found.users.len() == 1);
+        assert!(Sasl::new(&config, "CLIENT", machine).is_err(), "the property is undefined");
+        let unsecured = Sasl::with_properties(&enabled("OAUTHBEARER"), "CLIENT", machine, &defined);
+        assert!(matches!(unsecured, Err(SaslError::NoModule { .. })));
+    }
+
+    #[test]
+    fn users_and_tokens_are_those_of_the_settings() {
+        let own = ("listener.name.client.sasl.enabled.mechanisms", "PLAIN, OAUTHBEARER");
+        let found = sasl(&[PLAIN, BEARER, own, ("connections.max.reauth.ms", "7")]).unwrap();
+        assert_eq!(found.mechanisms(), [Mechanism::OauthBearer, Mechanism::Plain]);
+        assert!(found.users["alice"].is(b"pw") && found.users.len() == 1);
+        assert_eq!(found.session_ms(Mechanism::Plain), Some(7));
+        assert!(found.takes_unsecured_tokens() && found.keys_url().is_none());
+        let signed = [
+            BEARER,
+            ("sasl.enabled.mechanisms", "OAUTHBEARER"),
+            ("listener.name.client.oauthbearer.sasl.oauthbearer.jwks.endpoint.url", "file:/keys"),
+            ("sasl.oauthbearer.expected.audience", "a, b"),
+            ("sasl.oauthbearer.expected.issuer", "me"),
+        ];
+        let found = sasl(&signed).unwrap();
+        assert_eq!(found.keys_url(), Some("file:/keys"));
+        let validator = found.validator.unwrap();
+        assert_eq!(validator.audience, Some(vec!["a".to_owned(), "b".to_owned()]));
+        assert_eq!((validator.unsecured, validator.skew_ms), (false, 30_000));
+    }
+}
