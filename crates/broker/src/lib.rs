@@ -14,31 +14,23 @@ mod compat;
 pub mod coordinator;
 mod lifecycle;
 pub mod log;
-mod log_limit;
-mod memory;
 pub mod observability;
-pub mod partition;
-pub mod partitions;
-pub mod peers;
 pub mod quorum;
-mod replicas;
 pub mod request;
 pub mod security;
 pub mod share;
-mod sync;
-pub mod wait;
 
 pub use broker::env::Env;
-pub use broker::startup::{OpenTask, StartBroker, StartError};
-pub use broker::{Broker, Identity, jobs};
+pub use broker::startup::{StartBroker, StartError};
+pub use broker::{Broker, Call, Components, jobs};
 pub use clients::listener::{Endpoint, Listener, ListenerKind};
+pub use clients::{ConnectionInfo, OneBroker, Software};
 pub use compat::*;
-pub use lifecycle::heartbeat::Stage;
-pub use memory::MemoryPlan;
+pub use lifecycle::Stage;
+pub use log::OpenTask;
+pub use ottla_runtime::{Identity, MemoryPlan, wait};
 pub use ottla_security::principal::ANONYMOUS;
-pub use request::connection::{
-    Connection, ConnectionInfo, IN_FLIGHT_MAX, INSIDE, OneBroker, Part, Response, Software,
-};
+pub use request::connection::{Connection, IN_FLIGHT_MAX, INSIDE, Part, Response};
 pub use request::context::{Context, RequestInfo};
 
 /// The hasher of all maps keyed by what clients send: fixed, so that a simulation repeats; keys that

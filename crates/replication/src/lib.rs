@@ -1,15 +1,29 @@
-//! Replication of partitions as pure state machines: no clock, no log, no socket.
+//! Partition replication, without threads, clocks or sockets.
 //!
-//! - [`Leader`]: what the leader of a partition knows of its followers, which of them are in sync, and up
-//!   to where everything is committed (KIP-497, KIP-841, KIP-966).
-//! - [`Fetcher`]: what a broker asks of another one for all partitions that it follows there, in an
-//!   incremental fetch session, and what the answers mean for each of their logs (KIP-227, KIP-595).
-//! - [`Pace`]: when a leader lets small records gather before it answers a follower.
+//! - [`ReplicaManager`]: changes the ISR of led partitions, fetches followed ones, and throttles both.
+//! - [`partition::Partition`]: one replica's log, role and high watermark behind one lock.
+//! - [`Leader`]: a leader's view of its followers, and the rules for the ISR (KIP-497, KIP-841, KIP-966).
+//! - [`Fetcher`]: a follower's incremental fetch session with one leader (KIP-227, KIP-595).
+//! - [`Pace`]: how long a leader collects small batches before it responds to a follower.
 
 mod fetcher;
+mod follower_fetch;
+mod followers;
+mod isr;
 mod leader;
+mod leaderless;
+mod manager;
 mod pace;
+pub mod partition;
+mod partitions;
+mod throttle;
 
 pub use fetcher::{FetchFound, FetchPlan, FetchWish, Fetcher, FollowerStep, PartitionKey};
+pub use follower_fetch::{Fetched, FitReplica};
+pub use followers::Followers;
+pub use isr::{alter_partition, partition_errors};
 pub use leader::{FollowerFetch, IsrMember, IsrWish, Leader, LeaderState};
+pub use manager::{LocalLogs, ReplicaJob, ReplicaManager, STALLED_FETCH_BYTES};
 pub use pace::Pace;
+pub use partitions::Partitions;
+pub use throttle::Side;

@@ -308,7 +308,7 @@ impl Node {
             if self.broker.stage() == Stage::Serving && self.broker.epoch() >= 0 {
                 join::leave(&self.broker);
             }
-            self.broker.quorum.resign(&self.broker);
+            self.broker.quorum.step_down();
         }
         let ControllerSide { net: controller, runtime: controller_runtime } = self.controller;
         let aborted = runtime.block_on(async {

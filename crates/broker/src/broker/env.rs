@@ -7,13 +7,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use ottla_config::BrokerConfig;
 use ottla_protocol::ids::{Monotonic, Now};
+use ottla_runtime::MemoryPlan;
 
 use crate::Broker;
+use crate::broker::Call;
 use crate::broker::jobs::Job;
 use crate::clients::quotas::IpRates;
-use crate::memory::MemoryPlan;
 use crate::observability::audit::AuditEvent;
-use crate::peers::Call;
 
 /// The broker's environment. All calls but [`Env::run_blocking`] return at once.
 pub trait Env: Send + Sync + 'static {

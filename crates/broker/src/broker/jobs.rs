@@ -1,22 +1,27 @@
 //! Slow work as data: the environment runs [`Job`]s on threads where they may block, and what they
 //! find comes back into the broker as an input.
 
-use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use ottla_config::keys;
 use ottla_coordinator::ShareKey;
+use ottla_protocol::ids::Now;
 use ottla_raft::VoterChange;
-use ottla_storage::{ColdRead, DeleteWork, StorageError, is_out_of_files, is_temporary};
+use ottla_replication::partition::Partition;
+use ottla_replication::{Fetched, FitReplica, ReplicaJob};
+use ottla_rpc::{CommandResult, Probe};
+use ottla_runtime::wait::Promise;
+use ottla_storage::{ColdRead, DeleteWork};
 
 use crate::Broker;
-use crate::partition::Partition;
-use crate::peers::probe::Probe;
-use crate::quorum::{CommandResult, Followed, Step, Until};
-use crate::replicas::{Fetched, FitReplica};
+use crate::coordinator::CoordinatorJob;
+pub use crate::log::FLUSH_CHECK_MS;
+use crate::log::LogJob;
+use crate::observability::health::WATCH_MS;
+use crate::quorum::{Followed, QuorumJob, Step, Until};
 use crate::share::DeadLetterWork;
-use crate::wait::Promise;
 
 /// Which thread a job runs on. Metadata is apart from data: a data disk that stalls must not stall
 /// the controller.
@@ -35,9 +40,6 @@ pub enum Lane {
     /// What people want to know.
     Reports,
 }
-
-/// After how long files are removed that a full disk did not let be renamed.
-const DELETE_AGAIN_MS: i64 = 10_000;
 
 /// Work that blocks.
 pub enum Job {
@@ -193,145 +195,164 @@ pub enum Due {
     Laggards,
 }
 
-/// How often logs are looked at for `flush.ms`, in milliseconds.
-pub const FLUSH_CHECK_MS: i64 = 1000;
+impl From<QuorumJob> for Job {
+    fn from(job: QuorumJob) -> Self {
+        match job {
+            QuorumJob::FlushMetadata => Self::FlushMetadata,
+            QuorumJob::SnapshotMetadata => Self::SnapshotMetadata,
+            QuorumJob::PublishMetadata => Self::PublishMetadata,
+            QuorumJob::StepQuorum(step) => Self::StepQuorum(step),
+            QuorumJob::ChangeVoters(change, until, promise) => {
+                Self::ChangeVoters(change, until, promise)
+            }
+            QuorumJob::FollowMetadata(followed) => Self::FollowMetadata(followed),
+            QuorumJob::Delete(work) => Self::Delete(work),
+        }
+    }
+}
 
-/// How soon what a full disk refused is tried again, in milliseconds.
-const RETRY_MS: i64 = 500;
+impl From<LogJob> for Job {
+    fn from(job: LogJob) -> Self {
+        match job {
+            LogJob::Flush(partition) => Self::Flush(partition),
+            LogJob::Fetch(partition, cold) => Self::Fetch(partition, cold),
+            LogJob::OpenPartitions => Self::OpenPartitions,
+            LogJob::Retention => Self::Retention,
+            LogJob::CheckpointRecoveryPoints => Self::CheckpointRecoveryPoints,
+            LogJob::Clean => Self::Clean,
+            LogJob::Move => Self::Move,
+            LogJob::Delete(work) => Self::Delete(work),
+            LogJob::RemoveDirectory(path) => Self::RemoveDirectory(path),
+        }
+    }
+}
+
+impl From<ReplicaJob> for Job {
+    fn from(job: ReplicaJob) -> Self {
+        match job {
+            ReplicaJob::Replicate(fetched) => Self::Replicate(fetched),
+            ReplicaJob::FitReplica(fit) => Self::FitReplica(fit),
+            ReplicaJob::Flush(partition) => Self::Flush(partition),
+        }
+    }
+}
+
+impl From<CoordinatorJob> for Job {
+    fn from(job: CoordinatorJob) -> Self {
+        match job {
+            CoordinatorJob::Flush(partition) => Self::Flush(partition),
+            CoordinatorJob::LoadShard(partition) => Self::LoadShard(partition),
+            CoordinatorJob::Committed(partition) => Self::Committed(partition),
+            CoordinatorJob::FinishMarkers => Self::FinishMarkers,
+            CoordinatorJob::ShareBegun(key) => Self::ShareBegun(key),
+            CoordinatorJob::ShareForgotten(key) => Self::ShareForgotten(key),
+        }
+    }
+}
+
+impl From<Box<DeadLetterWork>> for Job {
+    fn from(work: Box<DeadLetterWork>) -> Self {
+        Self::DeadLetters(work)
+    }
+}
+
+impl From<Probe> for Job {
+    fn from(probe: Probe) -> Self {
+        Self::ProbeBroker(probe)
+    }
+}
 
 impl Broker {
-    /// Tries again later what a full disk refused.
-    pub(crate) fn run_soon(&self, job: Job) {
-        self.run_at(self.env().now().monotonic.plus_millis(RETRY_MS), job);
-    }
-
-    /// Runs a job to its end. May block; called by the environment on a thread made for it.
+    /// Runs a job to its end. The environment calls this on a thread that may block.
     pub fn run(&self, job: Job) {
         match job {
-            Job::FlushMetadata => self.quorum.run_flush(self),
-            Job::SnapshotMetadata => self.quorum.run_snapshot(self),
-            Job::ProbeBroker(probe) => probe.end_session(self),
+            Job::FlushMetadata => self.quorum.run_flush(),
+            Job::SnapshotMetadata => self.quorum.run_snapshot(),
+            Job::ProbeBroker(probe) => self.quorum.fence_dead_broker(probe),
             Job::PublishMetadata => {
-                self.quorum.run_publish(self);
-                self.env().schedule_control(self.advance(self.env().now()));
+                self.publish_committed();
+                self.env().schedule_control(self.tick_lifecycle());
             }
-            Job::StepQuorum(step) => self.quorum.run_step(self, step),
+            Job::StepQuorum(step) => self.quorum.run_step(step),
             Job::ChangeVoters(change, until, promise) => {
-                self.quorum.run_change_voters(self, change, until, &promise);
+                self.quorum.run_change_voters(change, until, &promise)
             }
             Job::FollowMetadata(followed) => {
-                self.quorum.run_follow(self, followed);
-                self.env().schedule_control(self.advance(self.env().now()));
+                self.quorum.run_follow(followed);
+                self.env().schedule_control(self.tick_lifecycle());
             }
-            Job::OpenPartitions => self.open_postponed(),
-            Job::Flush(partition) => self.flush(&partition),
+            Job::OpenPartitions => self.publisher.open_postponed(),
+            Job::Flush(partition) => self.logs.flush(&partition),
             Job::Fetch(partition, cold) => partition.fetch(&cold),
-            Job::LoadShard(partition) => {
-                if let Some(shards) = self.coordinator_of(&partition.name.topic) {
-                    shards.load(partition.name.index.0, self);
-                }
+            Job::LoadShard(partition) => self.coordinators.load(&partition),
+            Job::Committed(partition) => self.coordinators.on_committed(&partition),
+            Job::Replicate(fetched) => self.replicas.replicate(fetched),
+            Job::FitReplica(fit) => self.replicas.fit_replica(fit),
+            Job::FinishMarkers => self.coordinators.finish_markers(),
+            Job::ShareBegun(key) => self.coordinators.share_begun(key),
+            Job::ShareForgotten(key) => self.coordinators.share_state_fenced(&key),
+            Job::DeadLetters(work) => self.shares.write_dead_letters(work),
+            Job::Retention => self.logs.run_retention(),
+            Job::ExpireProducers => self.logs.expire_producers(),
+            Job::FlushAged => {
+                let next = self.logs.flush_aged();
+                self.runtime.timers.add(next, Due::FlushAged);
+                self.env().schedule(next);
             }
-            Job::Committed(partition) => {
-                if let Some(shards) = self.coordinator_of(&partition.name.topic) {
-                    shards.committed(partition.name.index.0, self);
-                }
+            Job::CheckpointHighWatermarks => self.logs.checkpoint_high_watermarks(),
+            Job::CheckpointRecoveryPoints => self.logs.checkpoint_recovery_points(),
+            Job::Watch => {
+                self.logs.check_disk_usage();
+                let now = self.env().now();
+                self.check_health(now);
+                self.observability.audit_log.tell_left_out(now);
             }
-            Job::Replicate(fetched) => self.replicate(fetched),
-            Job::FitReplica(fit) => self.fit_replica(fit),
-            Job::FinishMarkers => self.finish_markers(),
-            Job::ShareBegun(key) => self.share_begun(key),
-            Job::DeadLetters(work) => self.write_dead_letters(work),
-            Job::ShareForgotten(key) => self.share_state_fenced(&key),
-            Job::Retention => self.run_retention(),
-            Job::ExpireProducers => {
-                for partition in self.partitions.all() {
-                    partition.expire_producers(self.env().now());
-                }
-            }
-            Job::FlushAged => self.flush_aged(),
-            Job::CheckpointHighWatermarks => self.checkpoint_high_watermarks(),
-            Job::CheckpointRecoveryPoints => self.checkpoint_recovery_points(),
-            Job::Watch => self.run_watch(),
-            Job::Clean => self.run_cleaner(),
-            Job::Move => self.run_moves(),
-            Job::Report(question, promise) => {
-                promise.keep(self.env().report(self, &question));
-            }
-            Job::Delete(work) => {
-                if let Err(error) = work.run() {
-                    tracing::warn!("failed to delete segment files: {error}");
-                    if is_temporary(&error) {
-                        let at = self.env().now().monotonic.plus_millis(DELETE_AGAIN_MS);
-                        self.run_at(at, Job::Delete(work));
-                    }
-                }
-            }
-            Job::RemoveDirectory(path) => {
-                if let Err(error) = self.disk().remove_dir_all(&path) {
-                    tracing::warn!("failed to delete {}: {error}", path.display());
-                    if is_out_of_files(&error) {
-                        let at = self.env().now().monotonic.plus_millis(DELETE_AGAIN_MS);
-                        self.run_at(at, Job::RemoveDirectory(path));
-                    }
-                }
-            }
+            Job::Clean => self.logs.run_cleaner(),
+            Job::Move => self.logs.run_moves(),
+            Job::Report(question, promise) => promise.keep(self.env().report(self, &question)),
+            Job::Delete(work) => self.logs.delete_segments(work),
+            Job::RemoveDirectory(path) => self.logs.remove_directory(path),
         }
     }
 
-    pub(crate) fn flush(&self, partition: &Arc<Partition>) {
-        // The files of a replica that was given up have other names by now, and its old ones may be taken.
-        while !partition.is_given_up() {
-            let result = match partition.flush_work() {
-                Ok(work) => work.run().map(|()| work.covers),
-                Err(
-                    StorageError::Full { source, .. }
-                    | StorageError::FileTooLarge { source, .. }
-                    | StorageError::TooManyFiles { source, .. },
-                ) => Err(source),
-                Err(error) => Err(io::Error::other(error)),
-            };
-            if let Some(error) = result.as_ref().err().filter(|error| is_temporary(error)) {
-                let id = (partition.name.topic_id, partition.name.index);
-                partition.directory().flush_refused(id, error);
-                return self.run_soon(Job::Flush(Arc::clone(partition)));
+    /// Handles an expired timer, and sets the next one of a periodic task.
+    pub(super) fn run_due(&self, due: Due, now: Now) {
+        let config = self.config();
+        let (again, interval_ms, job) = match due {
+            Due::Job(job) => return self.env().submit(job),
+            Due::Retention => {
+                let interval = config.get(keys::LOG_RETENTION_CHECK_INTERVAL_MS);
+                (Due::Retention, interval, Job::Retention)
             }
-            if result.is_ok() {
-                partition.directory().flush_done((partition.name.topic_id, partition.name.index));
+            Due::ExpireProducers => {
+                let interval = config.get(keys::PRODUCER_ID_EXPIRATION_CHECK_INTERVAL_MS);
+                (Due::ExpireProducers, i64::from(interval), Job::ExpireProducers)
             }
-            let again = partition.flushed(result, self.env().now());
-            if let Some(shards) = self.coordinator_of(&partition.name.topic) {
-                let index = partition.name.index.0;
-                if partition.directory().offline().is_some() {
-                    // Nothing more is committed here: who waits for it is told so.
-                    shards.give_up(index, self.env().now());
-                } else {
-                    shards.committed(index, self);
-                }
+            Due::HighWatermarks => {
+                let interval = config.get(keys::REPLICA_HIGH_WATERMARK_CHECKPOINT_INTERVAL_MS);
+                (Due::HighWatermarks, interval, Job::CheckpointHighWatermarks)
             }
-            if !again {
+            Due::RecoveryPoints => {
+                let interval = config.get(keys::LOG_FLUSH_OFFSET_CHECKPOINT_INTERVAL_MS);
+                (Due::RecoveryPoints, i64::from(interval), Job::CheckpointRecoveryPoints)
+            }
+            // The job sets the next timer itself.
+            Due::FlushAged if self.logs.has_unsynced() => return self.env().submit(Job::FlushAged),
+            Due::FlushAged => {
+                return self
+                    .runtime
+                    .timers
+                    .add(now.monotonic.plus_millis(FLUSH_CHECK_MS), Due::FlushAged);
+            }
+            Due::Watch => (Due::Watch, WATCH_MS, Job::Watch),
+            Due::Laggards => {
+                self.replicas.look_for_laggards(now);
+                let again = now.monotonic.plus_millis(self.replicas.laggard_interval_ms());
+                self.runtime.timers.add(again, Due::Laggards);
                 return;
             }
-        }
-        partition.directory().flush_done((partition.name.topic_id, partition.name.index));
-    }
-
-    fn run_retention(&self) {
-        for partition in self.partitions.all() {
-            let now = self.env().now();
-            let taken = partition
-                .update_log(|log, offsets| log.enforce_retention(offsets.high_watermark, now));
-            let done = match taken {
-                Ok(None) => continue,
-                Ok(Some(retired)) => {
-                    let named = retired.names.run();
-                    self.run_at(retired.files.due, Job::Delete(retired.files));
-                    named.map_err(|error| partition.storage_failed(&error))
-                }
-                Err(error) => Err(error),
-            };
-            if let Err(error) = done {
-                tracing::warn!(partition = %partition.name, "failed to apply retention: {error}");
-            }
-        }
+        };
+        self.runtime.timers.add(now.monotonic.plus_millis(interval_ms.max(1)), again);
+        self.env().submit(job);
     }
 }

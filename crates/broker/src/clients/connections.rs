@@ -9,8 +9,8 @@ use bytestring::ByteString;
 use ottla_protocol::ids::{Now, Timestamp};
 use parking_lot::Mutex;
 
+use crate::clients::{ConnectionInfo, Software};
 use crate::observability::health::printable;
-use crate::request::connection::Software;
 
 /// Parts of the register, so that connections that come and go seldom wait for each other.
 const PARTS: usize = 16;
@@ -113,7 +113,7 @@ struct Open {
 
 impl Clients {
     /// A connection came.
-    pub(crate) fn opened(&self, info: &crate::ConnectionInfo, since: Timestamp) {
+    pub(crate) fn opened(&self, info: &ConnectionInfo, since: Timestamp) {
         info.trail.name(&info.principal, &ByteString::new());
         let open = Open {
             address: SocketAddr::new(info.peer.ip().to_canonical(), info.peer.port()),

@@ -1,5 +1,8 @@
 //! Per-client state that outlives a request: connections, quotas, fetch sessions and telemetry.
 
+pub(crate) mod admission;
+pub(crate) mod auto_topics;
+mod connection_info;
 pub(crate) mod connections;
 pub mod fetch_sessions;
 pub(crate) mod librdkafka;
@@ -7,4 +10,21 @@ pub(crate) mod listener;
 pub mod quotas;
 pub mod telemetry;
 
+use std::sync::Arc;
+
+pub use connection_info::{ConnectionInfo, OneBroker, Software};
 pub use connections::{Client, Clients, Trail};
+
+use self::admission::Admission;
+use self::auto_topics::AutoTopics;
+use self::librdkafka::{DisconnectedProducers, FencedBrokers};
+use crate::security::Security;
+
+/// The state that the requests of all clients share, apart from quotas, fetch sessions and telemetry.
+pub(crate) struct ClientState {
+    pub(crate) security: Security,
+    pub(crate) admission: Arc<Admission>,
+    pub(crate) auto_topics: Arc<AutoTopics>,
+    pub(crate) fenced: FencedBrokers,
+    pub(crate) disconnected: DisconnectedProducers,
+}

@@ -8,7 +8,7 @@ use ottla_coordinator::{
 use ottla_metadata::Image;
 use ottla_protocol::records::Compression;
 
-use crate::Broker;
+use crate::coordinator::Coordinators;
 use crate::coordinator::runtime::{Coordinator, Shards};
 use crate::coordinator::shard_log::LogSettings;
 use crate::log::topic_config;
@@ -105,10 +105,6 @@ fn share_config(config: &BrokerConfig) -> ShareGroupConfig {
 impl Coordinator for GroupShard {
     const TOPIC: &'static str = OFFSETS_TOPIC;
 
-    fn shards(broker: &Broker) -> &Shards<Self> {
-        &broker.groups
-    }
-
     fn config(config: &BrokerConfig, image: &Image) -> GroupConfig {
         let count = |value: i32| usize::try_from(value).unwrap_or(0);
         let (topic, _) =
@@ -139,7 +135,7 @@ impl Coordinator for GroupShard {
         }
     }
 
-    fn act(broker: &Broker, _index: i32, action: GroupAction) {
-        broker.act_for_group(action);
+    fn act(coordinators: &Coordinators, _index: i32, action: GroupAction) {
+        coordinators.act_for_group(action);
     }
 }

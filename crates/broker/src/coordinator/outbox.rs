@@ -10,12 +10,12 @@ use ottla_coordinator::TopicPartition;
 use ottla_metadata::Image;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::{BrokerId, PartitionIndex};
+use ottla_rpc::{Channel, Line, Route};
 use parking_lot::Mutex;
 
-use crate::Broker;
+use crate::coordinator::Coordinators;
 use crate::coordinator::share_rpc::ShareBatch;
 use crate::coordinator::transaction_rpc::{MarkerBatch, VerificationBatch};
-use crate::peers::{Channel, Line, Route};
 
 /// Requests of one kind in flight to one broker. Connections are opened on demand, lowest channel first.
 pub(crate) const CHANNELS: u8 = 16;
@@ -36,9 +36,9 @@ pub(crate) trait Batch: Default + Sized + 'static {
     fn accepts(&self, item: &Self::Item) -> bool;
     fn push(&mut self, item: Self::Item);
     /// Sends the request, then releases the slot and completes every item.
-    fn send(self, broker: &Broker, slot: Slot);
+    fn send(self, coordinators: &Coordinators, slot: Slot);
     /// Completes an item that was not sent with a retriable error.
-    fn fail(broker: &Broker, item: Self::Item);
+    fn fail(coordinators: &Coordinators, item: Self::Item);
 }
 
 /// The error of an item. Without a result the outcome is unknown, and the error is retriable.
@@ -88,8 +88,8 @@ impl Slot {
 
     /// Frees the channel for the next batch. Without a response the queued items fail too, so that their owners look
     /// up the leader again instead of waiting for one timeout after another.
-    pub(crate) fn release<B: Batch>(self, broker: &Broker, has_response: bool) {
-        let outbox = B::outbox(&broker.outboxes);
+    pub(crate) fn release<B: Batch>(self, coordinators: &Coordinators, has_response: bool) {
+        let outbox = B::outbox(&coordinators.outboxes);
         let mut failed = BTreeMap::new();
         if let Some(destination) = outbox.destinations.lock().get_mut(&self.to) {
             destination.in_flight.remove(&self.channel);
@@ -97,8 +97,8 @@ impl Slot {
                 failed = std::mem::take(&mut destination.queues);
             }
         }
-        failed.into_values().flatten().for_each(|queued| B::fail(broker, queued.item));
-        outbox.flush(broker, self.to);
+        failed.into_values().flatten().for_each(|queued| B::fail(coordinators, queued.item));
+        outbox.flush(coordinators, self.to);
     }
 }
 
@@ -110,7 +110,11 @@ pub(crate) struct Outbox<B: Batch> {
 
 impl<B: Batch> Outbox<B> {
     /// Queues items and sends as many as the channels allow.
-    pub(crate) fn send(&self, broker: &Broker, items: impl IntoIterator<Item = (Target, B::Item)>) {
+    pub(crate) fn send(
+        &self,
+        coordinators: &Coordinators,
+        items: impl IntoIterator<Item = (Target, B::Item)>,
+    ) {
         let mut leaders = Vec::new();
         for (target, item) in items {
             if !leaders.contains(&target.leader) {
@@ -118,15 +122,15 @@ impl<B: Batch> Outbox<B> {
             }
             let queued =
                 self.destinations.lock().entry(target.leader).or_default().push(target, item);
-            queued.unwrap_or_else(|item| B::fail(broker, item));
+            queued.unwrap_or_else(|item| B::fail(coordinators, item));
         }
-        leaders.into_iter().for_each(|to| self.flush(broker, to));
+        leaders.into_iter().for_each(|to| self.flush(coordinators, to));
     }
 
-    fn flush(&self, broker: &Broker, to: BrokerId) {
+    fn flush(&self, coordinators: &Coordinators, to: BrokerId) {
         let next = || self.destinations.lock().get_mut(&to)?.next_batch();
         while let Some((channel, batch)) = next() {
-            batch.send(broker, Slot { to, channel });
+            batch.send(coordinators, Slot { to, channel });
         }
     }
 }

@@ -6,10 +6,9 @@ use std::sync::Arc;
 use ottla_metadata::Response;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::ProducerId;
+use ottla_rpc::CommandResult;
+use ottla_runtime::wait::{Promise, WaitList, Waiter, Wakes};
 use parking_lot::Mutex;
-
-use crate::quorum::CommandResult;
-use crate::wait::{Promise, WaitList, Waiter, Wakes};
 
 /// The block in use.
 #[derive(Default)]

@@ -16,17 +16,14 @@ use ottla_metadata::Image;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::{Monotonic, Now, Offset, ProducerId};
 use ottla_protocol::records::BatchOptions;
+use ottla_replication::partition::{AppendOutcome, Partition, PartitionError};
+use ottla_runtime::wait::{Promise, Waiter, Wake};
+use ottla_runtime::{LogLimit, Runtime, Scheduler};
 use ottla_storage::{TxnEnd, TxnMarker, VerificationGuard};
 use parking_lot::{Mutex, RwLock};
 
-use crate::broker::jobs::Job;
-use crate::coordinator::shard_log;
 use crate::coordinator::shard_log::{LoadError, LogSettings};
-use crate::log_limit::LogLimit;
-use crate::partition::{AppendOutcome, Partition, PartitionError};
-use crate::request::context::Context;
-use crate::wait::{Promise, Waiter, Wake};
-use crate::{Broker, Env};
+use crate::coordinator::{CoordinatorJob, Coordinators, shard_log};
 
 /// Most timers of one shard that run in one tick; the next tick follows at once.
 const TIMERS_PER_TICK_MAX: usize = 1000;
@@ -39,9 +36,6 @@ pub trait Coordinator: Machine + 'static {
     /// The topic that its state is stored in.
     const TOPIC: &'static str;
 
-    /// Its shards on a broker.
-    fn shards(broker: &Broker) -> &Shards<Self>;
-
     /// Its settings.
     fn config(config: &BrokerConfig, image: &Image) -> Self::Config;
 
@@ -49,10 +43,10 @@ pub trait Coordinator: Machine + 'static {
     fn log_settings(config: &BrokerConfig) -> LogSettings;
 
     /// Carries out what the shard with this index wants done. Called without any lock.
-    fn act(broker: &Broker, index: i32, action: Self::Action);
+    fn act(coordinators: &Coordinators, index: i32, action: Self::Action);
 
     /// Logs what the last [`Machine::tick`] did. Called under the shard's lock.
-    fn log_tick(&self, _broker: &Broker) {}
+    fn log_tick(&self, _coordinators: &Coordinators) {}
 }
 
 /// All shards of one coordinator on this broker, by partition index.
@@ -127,7 +121,7 @@ impl<M: Machine> Default for Effects<M> {
 }
 
 /// What a command comes with.
-pub struct Submission<M: Machine> {
+pub(crate) struct Submission<M: Machine> {
     /// The command.
     pub command: M::Command,
     /// Who asks, and when.
@@ -138,7 +132,7 @@ pub struct Submission<M: Machine> {
 
 /// The shards of a coordinator, whichever it is.
 pub(crate) trait AnyShards {
-    /// Takes over a partition: its records are replayed by [`Job::LoadShard`], which the caller
+    /// Takes over a partition: its records are replayed by [`CoordinatorJob::LoadShard`], which the caller
     /// submits. Until then commands are answered COORDINATOR_LOAD_IN_PROGRESS.
     fn take_over(&self, partition: &Arc<Partition>);
     /// Gives up one shard, failing what waits: its partition was deleted, or cannot be written.
@@ -146,31 +140,16 @@ pub(crate) trait AnyShards {
     /// Gives up every shard, at shutdown.
     fn unload_all(&self, now: Now);
     /// Replays a partition and makes its shard active.
-    fn load(&self, index: i32, broker: &Broker);
+    fn load(&self, index: i32, coordinators: &Coordinators);
     /// The high watermark of a partition advanced: gives the answers that waited for it, and does
     /// the actions.
-    fn committed(&self, index: i32, broker: &Broker);
+    fn committed(&self, index: i32, coordinators: &Coordinators);
     /// Runs the shards whose deadline passed. Returns the earliest deadline that is left.
-    fn tick(&self, broker: &Broker, now: Now) -> Monotonic;
+    fn tick(&self, coordinators: &Coordinators, now: Now) -> Monotonic;
     /// Tells the machines the configuration that holds from now on.
     fn reconfigure(&self, config: &BrokerConfig, image: &Image);
     /// Tells the machines the metadata that handlers see from now on, and whether topics are gone.
-    fn publish(&self, image: &Arc<Image>, topics_deleted: bool, broker: &Broker);
-}
-
-impl Broker {
-    /// All coordinators.
-    pub(crate) fn coordinators(&self) -> [(&'static str, &dyn AnyShards); 3] {
-        fn of<M: Coordinator>(shards: &Shards<M>) -> (&'static str, &dyn AnyShards) {
-            (M::TOPIC, shards)
-        }
-        [of(&self.groups), of(&self.transactions), of(&self.share_states)]
-    }
-
-    /// The coordinator that stores its state in a topic.
-    pub(crate) fn coordinator_of(&self, topic: &str) -> Option<&dyn AnyShards> {
-        self.coordinators().into_iter().find(|(name, _)| *name == topic).map(|(_, shards)| shards)
-    }
+    fn publish(&self, image: &Arc<Image>, topics_deleted: bool, coordinators: &Coordinators);
 }
 
 impl<M: Coordinator> AnyShards for Shards<M> {
@@ -198,8 +177,8 @@ impl<M: Coordinator> AnyShards for Shards<M> {
         }
     }
 
-    fn load(&self, index: i32, broker: &Broker) {
-        let records = self.load_one(index, broker);
+    fn load(&self, index: i32, coordinators: &Coordinators) {
+        let records = self.load_one(index, coordinators);
         let mut loads = self.loads.lock();
         loads.left = loads.left.saturating_sub(1);
         loads.partitions += usize::from(records > 0);
@@ -214,13 +193,13 @@ impl<M: Coordinator> AnyShards for Shards<M> {
         }
     }
 
-    fn committed(&self, index: i32, broker: &Broker) {
+    fn committed(&self, index: i32, coordinators: &Coordinators) {
         if let Some(shard) = self.shard(index) {
-            shard.committed(broker);
+            shard.committed(coordinators);
         }
     }
 
-    fn tick(&self, broker: &Broker, now: Now) -> Monotonic {
+    fn tick(&self, coordinators: &Coordinators, now: Now) -> Monotonic {
         let shards = self.indexes().into_iter().filter_map(|index| self.online_shard(index, now));
         let deadlines = shards.map(|shard| {
             let mut state = shard.state.lock();
@@ -234,11 +213,11 @@ impl<M: Coordinator> AnyShards for Shards<M> {
                 active.update_position(&shard.partition);
                 let output = active.machine.tick(now);
                 effects.add(active.carry_out(&shard.partition, output, None, now));
-                active.machine.log_tick(broker);
+                active.machine.log_tick(coordinators);
             }
             let deadline = active.deadline();
             drop(state);
-            shard.after(broker, effects, deadline);
+            shard.after(coordinators, effects, deadline);
             deadline
         });
         deadlines.min().unwrap_or(Monotonic::NEVER)
@@ -254,9 +233,9 @@ impl<M: Coordinator> AnyShards for Shards<M> {
         }
     }
 
-    fn publish(&self, image: &Arc<Image>, topics_deleted: bool, broker: &Broker) {
+    fn publish(&self, image: &Arc<Image>, topics_deleted: bool, coordinators: &Coordinators) {
         *self.image.write() = Arc::clone(image);
-        let now = broker.env().now();
+        let now = coordinators.runtime.now();
         let shards: Vec<_> = self.shards.read().values().cloned().collect();
         let mut has_work = false;
         for shard in shards {
@@ -270,7 +249,7 @@ impl<M: Coordinator> AnyShards for Shards<M> {
             }
         }
         if has_work {
-            broker.env().schedule(now.monotonic);
+            coordinators.runtime.schedule(now.monotonic);
         }
     }
 }
@@ -288,12 +267,12 @@ impl<M: Coordinator> Shards<M> {
     }
 
     /// Replays a partition and makes its shard active. Returns the number of records.
-    fn load_one(&self, index: i32, broker: &Broker) -> u64 {
+    fn load_one(&self, index: i32, coordinators: &Coordinators) -> u64 {
         let Some(shard) = self.shard(index) else { return 0 };
         let partition = &shard.partition;
-        let config = broker.config();
+        let config = coordinators.cache.config();
         let settings = M::log_settings(&config);
-        let mut machine = M::new(M::config(&config, &broker.image()));
+        let mut machine = M::new(M::config(&config, &coordinators.cache.image()));
         machine.set_image(&self.image.read());
         let replayed = shard_log::replay(partition, settings.load_bytes, &mut machine);
         let mut state = shard.state.lock();
@@ -301,18 +280,18 @@ impl<M: Coordinator> Shards<M> {
             return 0; // Given up, or loaded by another job.
         }
         // Sessions and timeouts start now: clients could not reach the shard during the load.
-        let now = broker.env().now();
+        let now = coordinators.runtime.now();
         let (records, position) = match (replayed, shard_log::position(partition)) {
             (Ok(records), Some(position)) => (records, position),
             (Err(LoadError::Partition(PartitionError::TooManyFiles(_))), _) => {
-                broker.run_soon(Job::LoadShard(Arc::clone(partition)));
+                coordinators.runtime.retry(CoordinatorJob::LoadShard(Arc::clone(partition)));
                 return 0;
             }
             (replayed, _) => {
                 *state = State::Unloaded(ErrorCode::NotCoordinator);
                 drop(state);
                 if let Err(error) = replayed {
-                    broker.coordinator_not_loaded(partition, &error.to_string(), now);
+                    coordinators.health.coordinator_not_loaded(partition, &error.to_string(), now);
                 }
                 return 0;
             }
@@ -320,7 +299,7 @@ impl<M: Coordinator> Shards<M> {
         // Metadata and settings may have changed during the load; later changes find the shard active.
         let image = self.image();
         machine.set_image(&image);
-        machine.set_config(M::config(&broker.config(), &image));
+        machine.set_config(M::config(&coordinators.cache.config(), &image));
         machine.set_position(position);
         let output = machine.loaded(position.leader_epoch, now);
         let mut active = Box::new(Active {
@@ -335,12 +314,12 @@ impl<M: Coordinator> Shards<M> {
         let deadline = active.deadline();
         *state = State::Active(active);
         drop(state);
-        shard.after(broker, effects, deadline);
+        shard.after(coordinators, effects, deadline);
         tracing::debug!(partition = %partition.name, records, "coordinator loaded");
         records
     }
 
-    /// The metadata that the machines know. While an image is being published it is newer than [`Broker::image`].
+    /// The metadata that the machines know. While an image is being published it is newer than [`Coordinators::image`].
     pub(crate) fn image(&self) -> Arc<Image> {
         Arc::clone(&self.image.read())
     }
@@ -361,32 +340,10 @@ impl<M: Coordinator> Shards<M> {
         looks.collect()
     }
 
-    /// Hands a client's command to the shard with this index.
-    pub fn submit(
-        &self,
-        ctx: &Context<'_>,
-        index: i32,
-        command: M::Command,
-    ) -> Arc<Promise<M::Response>> {
-        self.submit_guarded(ctx, index, command, None)
-    }
-
-    /// As [`Shards::submit`], for a command that makes records in a client's transaction.
-    pub(crate) fn submit_guarded(
-        &self,
-        ctx: &Context<'_>,
-        index: i32,
-        command: M::Command,
-        guard: Option<VerificationGuard>,
-    ) -> Arc<Promise<M::Response>> {
-        let submission = Submission { command, context: command_context(ctx), guard };
-        self.submit_as(ctx.broker, index, submission)
-    }
-
     /// Hands a command to the shard with this index.
-    pub fn submit_as(
+    pub(crate) fn submit_as(
         &self,
-        broker: &Broker,
+        coordinators: &Coordinators,
         index: i32,
         submission: Submission<M>,
     ) -> Arc<Promise<M::Response>> {
@@ -422,21 +379,26 @@ impl<M: Coordinator> Shards<M> {
         drop(state);
         // The timer knows about deadlines up to the one before.
         let news = if deadline < before { deadline } else { Monotonic::NEVER };
-        shard.after(broker, effects, news);
+        shard.after(coordinators, effects, news);
         promise
     }
 
     /// Runs a step that has no response, if the shard is active.
-    pub(crate) fn step(&self, broker: &Broker, index: i32, step: impl FnOnce(&M) -> Output<M>) {
+    pub(crate) fn step(
+        &self,
+        coordinators: &Coordinators,
+        index: i32,
+        step: impl FnOnce(&M) -> Output<M>,
+    ) {
         let Some(shard) = self.shard(index) else { return };
         let mut state = shard.state.lock();
         let State::Active(active) = &mut *state else { return };
         active.update_position(&shard.partition);
         let output = step(&active.machine);
-        let effects = active.carry_out(&shard.partition, output, None, broker.env().now());
+        let effects = active.carry_out(&shard.partition, output, None, coordinators.runtime.now());
         let deadline = active.deadline();
         drop(state);
-        shard.after(broker, effects, deadline);
+        shard.after(coordinators, effects, deadline);
     }
 
     /// Appends the marker that ends a transaction to a partition of the coordinator's topic, and
@@ -478,36 +440,40 @@ impl<M: Coordinator> Shards<M> {
 
 impl<M: Coordinator> Shard<M> {
     /// What follows a step once the lock is released.
-    fn after(&self, broker: &Broker, effects: Effects<M>, deadline: Monotonic) {
+    fn after(&self, coordinators: &Coordinators, effects: Effects<M>, deadline: Monotonic) {
         if effects.flush {
-            broker.env().submit(Job::Flush(Arc::clone(&self.partition)));
+            coordinators.runtime.submit(CoordinatorJob::Flush(Arc::clone(&self.partition)));
         }
         if let Some(error) = &effects.refused {
-            broker.partition_refused(&self.partition, error, broker.env().now());
+            coordinators.health.partition_refused(
+                &self.partition,
+                error,
+                coordinators.runtime.now(),
+            );
         }
         if deadline != Monotonic::NEVER {
-            broker.env().schedule(deadline);
+            coordinators.runtime.schedule(deadline);
         }
         for (promise, response) in effects.answers {
             promise.keep(response);
         }
         for action in effects.actions {
-            M::act(broker, self.partition.name.index.0, action);
+            M::act(coordinators, self.partition.name.index.0, action);
         }
-        self.await_followers(broker);
+        self.await_followers(coordinators);
     }
 
-    fn committed(&self, broker: &Broker) {
+    fn committed(&self, coordinators: &Coordinators) {
         let effects = match &mut *self.state.lock() {
             State::Active(active) => active.release(self.partition.high_watermark()),
             State::Loading | State::Unloaded(_) => return,
         };
-        self.after(broker, effects, Monotonic::NEVER);
+        self.after(coordinators, effects, Monotonic::NEVER);
     }
 
-    /// Has [`Job::Committed`] run once more is committed. Without followers, the flush that commits
+    /// Has [`CoordinatorJob::Committed`] run once more is committed. Without followers, the flush that commits
     /// does so itself.
-    fn await_followers(&self, broker: &Broker) {
+    fn await_followers(&self, coordinators: &Coordinators) {
         if !self.partition.has_followers() {
             return;
         }
@@ -517,13 +483,16 @@ impl<M: Coordinator> Shard<M> {
         if !waits || advance.as_ref().is_some_and(|waiter| !waiter.has_fired()) {
             return;
         }
-        let wake = Advance { env: Arc::clone(&broker.env), partition: Arc::clone(&self.partition) };
+        let wake = Advance {
+            env: Arc::clone(&coordinators.runtime),
+            partition: Arc::clone(&self.partition),
+        };
         let waiter = Waiter::new(Arc::new(wake));
         self.partition.on_commit(&waiter);
         *advance = Some(waiter);
         drop(advance);
         // What was committed just before.
-        self.committed(broker);
+        self.committed(coordinators);
     }
 
     fn unload(&self, error: ErrorCode, now: Now) {
@@ -542,13 +511,13 @@ impl<M: Coordinator> Shard<M> {
 
 /// Has the coordinator of a partition look at what is committed.
 struct Advance {
-    env: Arc<dyn Env>,
+    env: Arc<dyn Scheduler<CoordinatorJob>>,
     partition: Arc<Partition>,
 }
 
 impl Wake for Advance {
     fn wake(&self) {
-        self.env.submit(Job::Committed(Arc::clone(&self.partition)));
+        self.env.submit(CoordinatorJob::Committed(Arc::clone(&self.partition)));
     }
 }
 
@@ -667,29 +636,14 @@ impl<M: Machine> Effects<M> {
     }
 }
 
-fn command_context(ctx: &Context<'_>) -> CommandContext {
-    CommandContext {
-        now: ctx.now,
-        client_id: ByteString::from(&*ctx.request.client_id),
-        client_host: format!("/{}", ctx.connection.peer.ip().to_canonical()).into(),
-        principal: ctx.connection.principal.clone(),
-        api_version: ctx.version(),
-        random: random(ctx.broker.env()),
-    }
-}
-
 /// The context of a command that this broker gives itself.
-pub(crate) fn own_context(env: &dyn Env) -> CommandContext {
+pub(crate) fn own_context(env: &dyn Runtime) -> CommandContext {
     CommandContext {
         now: env.now(),
         client_id: ByteString::new(),
         client_host: ByteString::new(),
         principal: ByteString::new(),
         api_version: 0,
-        random: random(env),
+        random: env.random_u128(),
     }
-}
-
-fn random(env: &dyn Env) -> u128 {
-    (u128::from(env.random()) << 64) | u128::from(env.random())
 }

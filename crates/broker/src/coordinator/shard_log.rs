@@ -7,9 +7,8 @@ use ottla_protocol::records::{
     BatchBuilder, BatchOptions, BatchView, BuildError, Compression, EndTxnMarker, WalkLimits,
     batches, records,
 };
+use ottla_replication::partition::{AppendOutcome, Isolation, Partition, PartitionError, Read};
 use ottla_storage::VerificationGuard;
-
-use crate::partition::{AppendOutcome, Isolation, Partition, PartitionError, Read};
 
 /// Most bytes that a batch of a coordinator's records may inflate to.
 const LIMITS: WalkLimits = WalkLimits { inflated_bytes_max: 256 << 20 };

@@ -13,11 +13,10 @@ use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::Offset;
 use ottla_protocol::records::Compression;
 
-use crate::Broker;
-use crate::broker::jobs::Job;
 use crate::coordinator::group::OFFSETS_TOPIC;
 use crate::coordinator::runtime::{Coordinator, Shards, Submission, own_context};
 use crate::coordinator::shard_log::LogSettings;
+use crate::coordinator::{CoordinatorJob, Coordinators};
 
 /// The topic that the state of share groups is stored in.
 pub(crate) const SHARE_STATE_TOPIC: &str = "__share_group_state";
@@ -27,10 +26,6 @@ pub(crate) type ShareStates = Shards<ShareStateShard>;
 
 impl Coordinator for ShareStateShard {
     const TOPIC: &'static str = SHARE_STATE_TOPIC;
-
-    fn shards(broker: &Broker) -> &Shards<Self> {
-        &broker.share_states
-    }
 
     fn config(config: &BrokerConfig, _image: &Image) -> ShareStateConfig {
         let updates = config.get(keys::SHARE_COORDINATOR_SNAPSHOT_UPDATE_RECORDS_PER_SNAPSHOT);
@@ -47,23 +42,27 @@ impl Coordinator for ShareStateShard {
         }
     }
 
-    fn act(broker: &Broker, index: i32, ShareStateAction::Trim(offset): ShareStateAction) {
-        broker.trim_share_states(index, offset);
+    fn act(
+        coordinators: &Coordinators,
+        index: i32,
+        ShareStateAction::Trim(offset): ShareStateAction,
+    ) {
+        coordinators.trim_share_states(index, offset);
     }
 }
 
-impl Broker {
+impl Coordinators {
     /// Does for share groups what their coordinator wants.
     pub(crate) fn act_for_group(&self, action: GroupAction) {
-        let persister = &self.shares.persister;
+        let persister = &self.persister;
         match action {
             GroupAction::BeginShare { key, state_epoch, start_offset } => {
                 let ask = ShareStateAsk::Initialize { state_epoch, start_offset };
                 let command = ShareStateCommand { key: key.clone(), ask };
-                let env = std::sync::Arc::clone(&self.env);
+                let env = std::sync::Arc::clone(&self.runtime);
                 persister.try_once(self, command, move |state| match state.error {
-                    ErrorCode::None => env.submit(Job::ShareBegun(key)),
-                    ErrorCode::FencedStateEpoch => env.submit(Job::ShareForgotten(key)),
+                    ErrorCode::None => env.submit(CoordinatorJob::ShareBegun(key)),
+                    ErrorCode::FencedStateEpoch => env.submit(CoordinatorJob::ShareForgotten(key)),
                     error => tracing::debug!("failed to initialize {key}; retrying: {error}"),
                 });
             }
@@ -75,21 +74,21 @@ impl Broker {
 
     /// Tells the coordinator of a group that the state of a partition exists.
     pub(crate) fn share_begun(&self, key: ShareKey) {
-        let Some(index) = group_shard_of(&self.image(), &key) else { return };
-        let (command, context) = (Command::ShareBegun(key), own_context(self.env()));
+        let Some(index) = group_shard_of(&self.cache.image(), &key) else { return };
+        let (command, context) = (Command::ShareBegun(key), own_context(&*self.runtime));
         let submission = Submission { command, context, guard: None };
         drop(self.groups.submit_as(self, index, submission));
     }
 
     /// Reports to the group's coordinator that the state of a partition has a later epoch than the group.
     pub(crate) fn share_state_fenced(&self, key: &ShareKey) {
-        let Some(index) = group_shard_of(&self.image(), key) else { return };
+        let Some(index) = group_shard_of(&self.cache.image(), key) else { return };
         self.groups.step(self, index, |shard| shard.share_state_fenced(key));
     }
 
     /// The log of the share coordinator is not needed before `offset`.
     fn trim_share_states(&self, index: i32, offset: Offset) {
-        let image = self.image();
+        let image = self.cache.image();
         let Some(topic) = image.topic(SHARE_STATE_TOPIC) else { return };
         let Ok(partition) = self.partitions.find(topic, index) else { return };
         let trimmed = partition.update_log(|log, _| Ok(log.increase_log_start_offset(offset)));
@@ -100,7 +99,7 @@ impl Broker {
 
     /// The timeout of one request to another broker: short enough for a retry to reach the successor of a silent one.
     pub(crate) fn share_timeout(&self) -> Duration {
-        let millis = self.config().get(keys::SHARE_COORDINATOR_WRITE_TIMEOUT_MS);
+        let millis = self.cache.config().get(keys::SHARE_COORDINATOR_WRITE_TIMEOUT_MS);
         Duration::from_millis(u64::try_from(millis).unwrap_or(0)) + Duration::from_secs(1)
     }
 }

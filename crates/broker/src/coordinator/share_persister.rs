@@ -11,15 +11,14 @@ use bytestring::ByteString;
 use ottla_coordinator::{ShareKey, ShareState, ShareStateAsk, ShareStateCommand, TopicPartition};
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::Monotonic;
+use ottla_runtime::{LogLimit, Runtime};
 use parking_lot::Mutex;
 
 use crate::coordinator::outbox::Target;
 use crate::coordinator::runtime::{Submission, own_context};
 use crate::coordinator::share::{SHARE_STATE_TOPIC, shard_of};
-use crate::coordinator::share_rpc;
-use crate::log_limit::LogLimit;
+use crate::coordinator::{Coordinators, share_rpc};
 use crate::observability::health::quoted;
-use crate::{Broker, Env};
 
 /// Longer than a failover by session timeout (9 s), shorter than a client's request timeout (30 s).
 const RETRY_FOR_MS: i64 = 20_000;
@@ -59,11 +58,11 @@ impl Persister {
     /// Sends a command, with retries. `on_response` runs once, perhaps at once, and must not block.
     pub(crate) fn submit(
         self: &Arc<Self>,
-        broker: &Broker,
+        coordinators: &Coordinators,
         command: ShareStateCommand,
         on_response: impl FnOnce(ShareState) + Send + 'static,
     ) {
-        if broker.image().topic(SHARE_STATE_TOPIC).is_none() {
+        if coordinators.cache.image().topic(SHARE_STATE_TOPIC).is_none() {
             // No state exists yet. Only an initialization waits for the topic.
             match command.ask {
                 ShareStateAsk::Initialize { .. } => {}
@@ -77,27 +76,28 @@ impl Persister {
         }
         // No epoch fences a deletion, so a late retry could remove the state of a recreated group.
         let is_retried = !matches!(command.ask, ShareStateAsk::Delete);
-        let deadline = is_retried.then(|| broker.env().monotonic().plus_millis(RETRY_FOR_MS));
-        self.enqueue(broker, command, deadline, Box::new(on_response));
+        let deadline =
+            is_retried.then(|| coordinators.runtime.monotonic().plus_millis(RETRY_FOR_MS));
+        self.enqueue(coordinators, command, deadline, Box::new(on_response));
     }
 
     /// Sends a command that the caller repeats periodically. It fails while another one is in progress.
     pub(crate) fn try_once(
         self: &Arc<Self>,
-        broker: &Broker,
+        coordinators: &Coordinators,
         command: ShareStateCommand,
         on_response: impl FnOnce(ShareState) + Send + 'static,
     ) {
         if self.queues.lock().contains_key(&command.key) {
             return on_response(unavailable());
         }
-        self.enqueue(broker, command, None, Box::new(on_response));
+        self.enqueue(coordinators, command, None, Box::new(on_response));
     }
 
     /// Sends the retries that are due. Returns the time of the next one.
-    pub(crate) fn tick(self: &Arc<Self>, broker: &Broker) -> Monotonic {
+    pub(crate) fn tick(self: &Arc<Self>, coordinators: &Coordinators) -> Monotonic {
         let keys: Vec<_> = self.queues.lock().keys().cloned().collect();
-        keys.iter().for_each(|key| self.send_waiting(broker, key));
+        keys.iter().for_each(|key| self.send_waiting(coordinators, key));
         let queues = self.queues.lock();
         let paused = queues.values().filter(|queue| !queue.is_sending);
         paused.map(|queue| queue.retry_at).min().unwrap_or(Monotonic::NEVER)
@@ -105,7 +105,7 @@ impl Persister {
 
     fn enqueue(
         self: &Arc<Self>,
-        broker: &Broker,
+        coordinators: &Coordinators,
         command: ShareStateCommand,
         deadline: Option<Monotonic>,
         on_response: OnResponse,
@@ -124,38 +124,44 @@ impl Persister {
             Operation { sequence, command, deadline, backoff_ms: BACKOFF_MS, callbacks },
         );
         drop(queues);
-        self.send_waiting(broker, &key);
+        self.send_waiting(coordinators, &key);
     }
 
-    fn send_waiting(self: &Arc<Self>, broker: &Broker, key: &ShareKey) {
-        while let Some(operation) = self.begin_sending(key, broker.env()) {
+    fn send_waiting(self: &Arc<Self>, coordinators: &Coordinators, key: &ShareKey) {
+        while let Some(operation) = self.begin_sending(key, &*coordinators.runtime) {
             let (this, command) = (Arc::clone(self), operation.command.clone());
-            let is_expired = operation.deadline.is_some_and(|at| at <= broker.env().monotonic());
-            match coordinator(broker, key).filter(|_| !is_expired) {
-                None => self.finish(broker.env(), operation, &unavailable()),
+            let is_expired =
+                operation.deadline.is_some_and(|at| at <= coordinators.runtime.monotonic());
+            match coordinator(coordinators, key).filter(|_| !is_expired) {
+                None => self.finish(&*coordinators.runtime, operation, &unavailable()),
                 // The local shard keeps the order itself, so the next command need not wait.
-                Some(target) if target.leader == broker.node_id() => {
-                    let submission =
-                        Submission { command, context: own_context(broker.env()), guard: None };
-                    let (index, env) = (target.partition.partition, Arc::clone(&broker.env));
-                    let promise = broker.share_states.submit_as(broker, index, submission);
+                Some(target) if target.leader == coordinators.cache.node_id() => {
+                    let submission = Submission {
+                        command,
+                        context: own_context(&*coordinators.runtime),
+                        guard: None,
+                    };
+                    let (index, env) =
+                        (target.partition.partition, Arc::clone(&coordinators.runtime));
+                    let promise =
+                        coordinators.share_states.submit_as(coordinators, index, submission);
                     promise.on_kept(move |state| this.finish(&*env, operation, state));
                 }
                 Some(target) => {
                     let key = key.clone();
-                    let on_response = move |broker: &Broker, state| {
-                        this.finish(broker.env(), operation, &state);
+                    let on_response = move |coordinators: &Coordinators, state| {
+                        this.finish(&*coordinators.runtime, operation, &state);
                         this.end_sending(&key);
-                        this.send_waiting(broker, &key);
+                        this.send_waiting(coordinators, &key);
                     };
-                    return share_rpc::send(broker, target, command, Box::new(on_response));
+                    return share_rpc::send(coordinators, target, command, Box::new(on_response));
                 }
             }
             self.end_sending(key);
         }
     }
 
-    fn begin_sending(&self, key: &ShareKey, env: &dyn Env) -> Option<Operation> {
+    fn begin_sending(&self, key: &ShareKey, env: &dyn Runtime) -> Option<Operation> {
         let mut queues = self.queues.lock();
         let queue = queues.get_mut(key).filter(|queue| !queue.is_sending)?;
         if queue.retry_at > env.monotonic() {
@@ -183,7 +189,7 @@ impl Persister {
     }
 
     /// Completes an operation, or queues its retry.
-    fn finish(&self, env: &dyn Env, mut operation: Operation, state: &ShareState) {
+    fn finish(&self, env: &dyn Runtime, mut operation: Operation, state: &ShareState) {
         let ShareStateCommand { key, ask } = &operation.command;
         if let Some(deadline) = operation.deadline.filter(|_| is_retriable(ask, state.error)) {
             let now = env.monotonic();
@@ -207,8 +213,8 @@ impl Persister {
     }
 }
 
-fn coordinator(broker: &Broker, key: &ShareKey) -> Option<Target> {
-    let image = broker.image();
+fn coordinator(coordinators: &Coordinators, key: &ShareKey) -> Option<Target> {
+    let image = coordinators.cache.image();
     let topic = ByteString::from_static(SHARE_STATE_TOPIC);
     Target::find(&image, TopicPartition { topic, partition: shard_of(&image, key).ok()? })
 }

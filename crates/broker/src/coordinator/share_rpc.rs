@@ -6,23 +6,27 @@ use std::mem::discriminant;
 use bytestring::ByteString;
 use ottla_coordinator::{DeliveryState, ShareState, ShareStateAsk, ShareStateCommand, StateBatch};
 use ottla_protocol::{ErrorCode, Uuid, messages as m};
+use ottla_rpc::Sender;
 
-use crate::Broker;
+use crate::coordinator::Coordinators;
 use crate::coordinator::outbox::{Batch, CHANNELS, Outbox, Outboxes, Slot, Target, error_of};
 
-type OnResponse = Box<dyn FnOnce(&Broker, ShareState) + Send>;
+type OnResponse = Box<dyn FnOnce(&Coordinators, ShareState) + Send>;
 
 /// Values by topic id and partition.
 type ByPartition<T> = BTreeMap<(Uuid, i32), T>;
 
 /// Sends a command to the leader of `target`. `on_response` runs once.
 pub(crate) fn send(
-    broker: &Broker,
+    coordinators: &Coordinators,
     target: Target,
     command: ShareStateCommand,
     on_response: OnResponse,
 ) {
-    broker.outboxes.share_states.send(broker, [(target, ShareItem { command, on_response })]);
+    coordinators
+        .outboxes
+        .share_states
+        .send(coordinators, [(target, ShareItem { command, on_response })]);
 }
 
 pub(crate) struct ShareItem {
@@ -55,20 +59,20 @@ impl Batch for ShareBatch {
         self.0.insert((item.command.key.topic_id, item.command.key.partition), item);
     }
 
-    fn send(self, broker: &Broker, slot: Slot) {
-        let Some(first) = self.first() else { return slot.release::<Self>(broker, true) };
+    fn send(self, coordinators: &Coordinators, slot: Slot) {
+        let Some(first) = self.first() else { return slot.release::<Self>(coordinators, true) };
         let group = first.key.group.clone();
         match first.ask {
-            ShareStateAsk::Initialize { .. } => self.initialize(broker, slot, group),
-            ShareStateAsk::Read { .. } => self.read(broker, slot, group),
-            ShareStateAsk::Write { .. } => self.write(broker, slot, group),
-            ShareStateAsk::Summarize => self.summarize(broker, slot, group),
-            ShareStateAsk::Delete => self.delete(broker, slot, group),
+            ShareStateAsk::Initialize { .. } => self.initialize(coordinators, slot, group),
+            ShareStateAsk::Read { .. } => self.read(coordinators, slot, group),
+            ShareStateAsk::Write { .. } => self.write(coordinators, slot, group),
+            ShareStateAsk::Summarize => self.summarize(coordinators, slot, group),
+            ShareStateAsk::Delete => self.delete(coordinators, slot, group),
         }
     }
 
-    fn fail(broker: &Broker, item: ShareItem) {
-        (item.on_response)(broker, ShareState::none(ErrorCode::NetworkException));
+    fn fail(coordinators: &Coordinators, item: ShareItem) {
+        (item.on_response)(coordinators, ShareState::none(ErrorCode::NetworkException));
     }
 }
 
@@ -103,17 +107,22 @@ impl ShareBatch {
         topics.into_iter()
     }
 
-    fn complete(self, broker: &Broker, slot: Slot, mut states: Option<ByPartition<ShareState>>) {
-        slot.release::<Self>(broker, states.is_some());
+    fn complete(
+        self,
+        coordinators: &Coordinators,
+        slot: Slot,
+        mut states: Option<ByPartition<ShareState>>,
+    ) {
+        slot.release::<Self>(coordinators, states.is_some());
         for (partition, item) in self.0 {
             match states.as_mut().and_then(|states| states.remove(&partition)) {
-                Some(state) => (item.on_response)(broker, state),
-                None => Self::fail(broker, item),
+                Some(state) => (item.on_response)(coordinators, state),
+                None => Self::fail(coordinators, item),
             }
         }
     }
 
-    fn initialize(self, broker: &Broker, slot: Slot, group_id: ByteString) {
+    fn initialize(self, coordinators: &Coordinators, slot: Slot, group_id: ByteString) {
         use m::initialize_share_group_state_request as r;
         let topics = self.by_topic(|partition, ask| {
             let ShareStateAsk::Initialize { state_epoch, start_offset } = *ask else { return None };
@@ -129,13 +138,15 @@ impl ShareBatch {
             topics: topics.collect(),
             ..Default::default()
         };
-        broker.ask_broker(
-            (slot.route(), slot.to, 0),
+        coordinators.send_to_broker(
+            slot.route(),
+            slot.to,
+            0,
             &request,
-            broker.share_timeout(),
-            move |broker, response| {
+            coordinators.share_timeout(),
+            move |coordinators, response| {
                 self.complete(
-                    broker,
+                    coordinators,
                     slot,
                     states!(response, |found| ShareState::none(error_of(Some(found.error_code)))),
                 );
@@ -143,7 +154,7 @@ impl ShareBatch {
         );
     }
 
-    fn read(self, broker: &Broker, slot: Slot, group_id: ByteString) {
+    fn read(self, coordinators: &Coordinators, slot: Slot, group_id: ByteString) {
         use m::read_share_group_state_request as r;
         let topics = self.by_topic(|partition, ask| {
             let ShareStateAsk::Read { leader_epoch } = *ask else { return None };
@@ -159,17 +170,19 @@ impl ShareBatch {
             topics: topics.collect(),
             ..Default::default()
         };
-        broker.ask_broker(
-            (slot.route(), slot.to, 0),
+        coordinators.send_to_broker(
+            slot.route(),
+            slot.to,
+            0,
             &request,
-            broker.share_timeout(),
-            move |broker, response| {
-                self.complete(broker, slot, states!(response, |found| state(&found)));
+            coordinators.share_timeout(),
+            move |coordinators, response| {
+                self.complete(coordinators, slot, states!(response, |found| state(&found)));
             },
         );
     }
 
-    fn write(self, broker: &Broker, slot: Slot, group_id: ByteString) {
+    fn write(self, coordinators: &Coordinators, slot: Slot, group_id: ByteString) {
         use m::write_share_group_state_request as r;
         let topics = self.by_topic(|partition, ask| {
             let ShareStateAsk::Write {
@@ -209,13 +222,15 @@ impl ShareBatch {
             topics: topics.collect(),
             ..Default::default()
         };
-        broker.ask_broker(
-            (slot.route(), slot.to, 1),
+        coordinators.send_to_broker(
+            slot.route(),
+            slot.to,
+            1,
             &request,
-            broker.share_timeout(),
-            move |broker, response| {
+            coordinators.share_timeout(),
+            move |coordinators, response| {
                 self.complete(
-                    broker,
+                    coordinators,
                     slot,
                     states!(response, |found| ShareState::none(error_of(Some(found.error_code)))),
                 );
@@ -223,7 +238,7 @@ impl ShareBatch {
         );
     }
 
-    fn summarize(self, broker: &Broker, slot: Slot, group_id: ByteString) {
+    fn summarize(self, coordinators: &Coordinators, slot: Slot, group_id: ByteString) {
         use m::read_share_group_state_summary_request as r;
         let topics = self.by_topic(|partition, _| {
             Some(r::PartitionData { partition, leader_epoch: -1, ..Default::default() })
@@ -238,17 +253,19 @@ impl ShareBatch {
             topics: topics.collect(),
             ..Default::default()
         };
-        broker.ask_broker(
-            (slot.route(), slot.to, 1),
+        coordinators.send_to_broker(
+            slot.route(),
+            slot.to,
+            1,
             &request,
-            broker.share_timeout(),
-            move |broker, response| {
-                self.complete(broker, slot, states!(response, |found| summary(&found)));
+            coordinators.share_timeout(),
+            move |coordinators, response| {
+                self.complete(coordinators, slot, states!(response, |found| summary(&found)));
             },
         );
     }
 
-    fn delete(self, broker: &Broker, slot: Slot, group_id: ByteString) {
+    fn delete(self, coordinators: &Coordinators, slot: Slot, group_id: ByteString) {
         use m::delete_share_group_state_request as r;
         let topics = self
             .by_topic(|partition, _| Some(r::PartitionData { partition, ..Default::default() }));
@@ -262,13 +279,15 @@ impl ShareBatch {
             topics: topics.collect(),
             ..Default::default()
         };
-        broker.ask_broker(
-            (slot.route(), slot.to, 0),
+        coordinators.send_to_broker(
+            slot.route(),
+            slot.to,
+            0,
             &request,
-            broker.share_timeout(),
-            move |broker, response| {
+            coordinators.share_timeout(),
+            move |coordinators, response| {
                 self.complete(
-                    broker,
+                    coordinators,
                     slot,
                     states!(response, |found| ShareState::none(error_of(Some(found.error_code)))),
                 );

@@ -21,27 +21,33 @@ use ottla_protocol::messages::{
     AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, WriteTxnMarkersRequest,
     WriteTxnMarkersResponse,
 };
+use ottla_rpc::Sender;
+use ottla_runtime::wait::Promise;
 
-use crate::Broker;
+use crate::coordinator::Coordinators;
 use crate::coordinator::outbox::{Batch, CHANNELS, Outbox, Outboxes, Slot, Target, error_of};
-use crate::wait::Promise;
 
 /// The version of AddPartitionsToTxn that brokers speak with each other (KIP-890).
 const PARTITIONS_VERSION: i16 = 5;
 
 /// Sends the markers of a transaction to the leaders of `targets`, and reports the results to its shard.
-pub(crate) fn send_markers(broker: &Broker, shard: i32, markers: Markers, targets: Vec<Target>) {
+pub(crate) fn send_markers(
+    coordinators: &Coordinators,
+    shard: i32,
+    markers: Markers,
+    targets: Vec<Target>,
+) {
     let markers = Arc::new(markers);
     let items = targets.into_iter().map(|target| {
         let partitions = vec![target.partition.clone()];
         (target, MarkerItem { shard, markers: Arc::clone(&markers), partitions })
     });
-    broker.outboxes.markers.send(broker, items);
+    coordinators.outboxes.markers.send(coordinators, items);
 }
 
 /// Verifies or adds partitions at a transaction coordinator on another broker.
 pub(crate) fn verify(
-    broker: &Broker,
+    coordinators: &Coordinators,
     target: Target,
     command: TxnCommand,
 ) -> Arc<Promise<TxnResponse>> {
@@ -54,7 +60,7 @@ pub(crate) fn verify(
     let add = AddPartitions { transactional_id: ByteString::from(&*add.transactional_id), ..add };
     let promise = Promise::new();
     let item = VerificationItem { add, verify_only, promise: Arc::clone(&promise) };
-    broker.outboxes.verifications.send(broker, [(target, item)]);
+    coordinators.outboxes.verifications.send(coordinators, [(target, item)]);
     promise
 }
 
@@ -81,7 +87,7 @@ impl MarkerItem {
         }
     }
 
-    fn complete(self, broker: &Broker, response: Option<&WriteTxnMarkersResponse>) {
+    fn complete(self, coordinators: &Coordinators, response: Option<&WriteTxnMarkersResponse>) {
         let all = response.into_iter().flat_map(|response| &response.markers);
         let own = all.filter(|marker| marker.producer_id == self.markers.producer_id.0);
         let results = self.partitions.into_iter().map(|of| {
@@ -95,7 +101,7 @@ impl MarkerItem {
         });
         let (id, transactional_id) = (self.markers.id, self.markers.transactional_id.clone());
         let results = MarkerResults { id, transactional_id, results: results.collect() };
-        broker.report_markers(self.shard, results);
+        coordinators.report_markers(self.shard, results);
     }
 }
 
@@ -121,20 +127,32 @@ impl Batch for MarkerBatch {
         self.0.entry(item.markers.producer_id.0).or_insert(item).partitions.extend(partitions);
     }
 
-    fn send(self, broker: &Broker, slot: Slot) {
+    fn send(self, coordinators: &Coordinators, slot: Slot) {
         let markers = self.0.values().map(MarkerItem::encode).collect();
         let request = WriteTxnMarkersRequest { markers, ..Default::default() };
         // Version 2 carries the transaction version, with which the leader rejects late markers (KIP-1228).
-        let version = broker.image().metadata_version().request_version::<WriteTxnMarkersRequest>();
-        let to = (slot.route(), slot.to, version);
-        broker.ask_broker(to, &request, request_timeout(broker), move |broker, response| {
-            slot.release::<Self>(broker, response.is_some());
-            self.0.into_values().for_each(|item| item.complete(broker, response.as_ref()));
-        });
+        let version = coordinators
+            .cache
+            .image()
+            .metadata_version()
+            .request_version::<WriteTxnMarkersRequest>();
+        coordinators.send_to_broker(
+            slot.route(),
+            slot.to,
+            version,
+            &request,
+            request_timeout(coordinators),
+            move |coordinators, response| {
+                slot.release::<Self>(coordinators, response.is_some());
+                self.0
+                    .into_values()
+                    .for_each(|item| item.complete(coordinators, response.as_ref()));
+            },
+        );
     }
 
-    fn fail(broker: &Broker, item: MarkerItem) {
-        item.complete(broker, None);
+    fn fail(coordinators: &Coordinators, item: MarkerItem) {
+        item.complete(coordinators, None);
     }
 }
 
@@ -196,23 +214,29 @@ impl Batch for VerificationBatch {
         self.0.insert(item.add.transactional_id.clone(), item);
     }
 
-    fn send(self, broker: &Broker, slot: Slot) {
+    fn send(self, coordinators: &Coordinators, slot: Slot) {
         let transactions = self.0.values().map(VerificationItem::encode).collect();
         let request = AddPartitionsToTxnRequest { transactions, ..Default::default() };
-        let to = (slot.route(), slot.to, PARTITIONS_VERSION);
-        broker.ask_broker(to, &request, request_timeout(broker), move |broker, response| {
-            slot.release::<Self>(broker, response.is_some());
-            self.0.into_values().for_each(|item| item.complete(response.as_ref()));
-        });
+        coordinators.send_to_broker(
+            slot.route(),
+            slot.to,
+            PARTITIONS_VERSION,
+            &request,
+            request_timeout(coordinators),
+            move |coordinators, response| {
+                slot.release::<Self>(coordinators, response.is_some());
+                self.0.into_values().for_each(|item| item.complete(response.as_ref()));
+            },
+        );
     }
 
-    fn fail(_: &Broker, item: VerificationItem) {
+    fn fail(_: &Coordinators, item: VerificationItem) {
         item.complete(None);
     }
 }
 
-fn request_timeout(broker: &Broker) -> Duration {
-    let millis = broker.config().get(keys::REQUEST_TIMEOUT_MS);
+fn request_timeout(coordinators: &Coordinators) -> Duration {
+    let millis = coordinators.cache.config().get(keys::REQUEST_TIMEOUT_MS);
     Duration::from_millis(u64::try_from(millis).unwrap_or(0))
 }
 

@@ -6,12 +6,12 @@ use std::time::Duration;
 use ottla_metadata::Command;
 use ottla_protocol::ids::{Monotonic, Now};
 use ottla_protocol::messages::ControllerRegistrationRequest;
+use ottla_rpc::{CommandResult, ControllerClient};
+use ottla_runtime::wait::Promise;
 use parking_lot::Mutex;
 
-use crate::Broker;
-use crate::lifecycle::heartbeat::wake_tick;
-use crate::quorum::CommandResult;
-use crate::wait::Promise;
+use super::wake_tick;
+use crate::lifecycle::NodeLifecycle;
 
 /// How soon a registration is sent again that did not come into the metadata.
 const AGAIN_AFTER: Duration = Duration::from_secs(2);
@@ -34,9 +34,9 @@ impl Enrolment {
     }
 
     /// Registers if the metadata does not know this process. Returns when to be called again.
-    pub(crate) fn tick(&self, broker: &Broker, now: Now) -> Monotonic {
-        let image = broker.image();
-        let known = image.controller(broker.node_id());
+    pub(crate) fn tick(&self, node: &NodeLifecycle, now: Now) -> Monotonic {
+        let image = node.cache.image();
+        let known = image.controller(node.cache.node_id());
         if image.features().next().is_none()
             || known.is_some_and(|known| known.incarnation == self.request.incarnation_id)
         {
@@ -45,7 +45,7 @@ impl Enrolment {
         }
         let mut state = self.state.lock();
         if let Some(asked) = &state.asked {
-            if asked.take(&wake_tick(broker)).is_none() {
+            if asked.take(&wake_tick(node)).is_none() {
                 return Monotonic::NEVER;
             }
             state.asked = None;
@@ -54,14 +54,20 @@ impl Enrolment {
         if now.monotonic < state.next_at {
             return state.next_at;
         }
-        state.asked = self.ask(broker, now);
+        state.asked = self.ask(node, now);
         state.next_at = now.monotonic.plus(AGAIN_AFTER);
         state.next_at
     }
 
     /// Registers, if the metadata may hold registrations of controllers.
-    pub(crate) fn ask(&self, broker: &Broker, now: Now) -> Option<Arc<Promise<CommandResult>>> {
-        let can = broker.image().metadata_version().has_controller_registration();
-        can.then(|| broker.own_command(now, Command::ControllerRegistration(self.request.clone())))
+    pub(crate) fn ask(
+        &self,
+        node: &NodeLifecycle,
+        now: Now,
+    ) -> Option<Arc<Promise<CommandResult>>> {
+        let can = node.cache.image().metadata_version().has_controller_registration();
+        can.then(|| {
+            node.quorum.send_command(now, Command::ControllerRegistration(self.request.clone()))
+        })
     }
 }

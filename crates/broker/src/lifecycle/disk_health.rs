@@ -11,11 +11,12 @@ use ottla_config::keys;
 use ottla_metadata::Image;
 use ottla_protocol::Uuid;
 use ottla_protocol::ids::{Monotonic, Now};
+use ottla_replication::LocalLogs;
+use ottla_replication::partition::Directory;
 
-use crate::Broker;
+use crate::lifecycle::NodeLifecycle;
 use crate::lifecycle::handover::Handover;
 use crate::observability::health::Cause;
-use crate::partition::Directory;
 
 /// How long writes to the metadata log may fail before the broker's metadata counts as stale.
 const METADATA_STALE_AFTER: Duration = Duration::from_secs(2);
@@ -34,22 +35,21 @@ impl DiskHealth {
     }
 
     /// Runs at least once per heartbeat. Returns whether the controller needs a heartbeat at once.
-    pub(crate) fn check(&mut self, broker: &Broker, now: Now) -> bool {
-        let timeout_ms = broker.config().get(keys::LOG_DIR_FAILURE_TIMEOUT_MS);
+    pub(crate) fn check(&mut self, node: &NodeLifecycle, now: Now) -> bool {
+        let timeout_ms = node.cache.config().get(keys::LOG_DIR_FAILURE_TIMEOUT_MS);
         let timeout = Duration::from_millis(timeout_ms.unsigned_abs());
         let before = (self.failed.len(), self.wants_fence);
         let mut longest_stall = Duration::ZERO;
-        for directory in broker.directories() {
-            let stall = broker.env().disk_stall(&directory.path);
-            if directory.has_metadata_log() || broker.env().disk_stall_blocks(&directory.path) {
+        for directory in node.logs.directories() {
+            let stall = node.runtime.disk_stall(&directory.path);
+            if directory.has_metadata_log() || node.runtime.disk_stall_blocks(&directory.path) {
                 longest_stall = longest_stall.max(stall);
             }
-            report_hung(broker, directory, stall >= timeout / 2, now);
-            self.check_reported(broker, directory, timeout, now.monotonic);
+            report_hung(node, directory, stall >= timeout / 2, now);
+            self.check_reported(node, directory, timeout, now.monotonic);
         }
-        self.handover.tick(broker, now);
-        let failing_for =
-            broker.quorum.write_failing_since().map(|since| now.monotonic.since(since));
+        self.handover.tick(node, now);
+        let failing_for = node.quorum.write_failing_since().map(|since| now.monotonic.since(since));
         let reason = if longest_stall >= timeout {
             Some("a disk operation has not completed within log.dir.failure.timeout.ms")
         } else if failing_for.is_some_and(|duration| duration >= METADATA_STALE_AFTER) {
@@ -62,7 +62,7 @@ impl DiskHealth {
             None
         };
         match reason {
-            Some(reason) if !self.wants_fence && is_replaceable(broker, &broker.image()) => {
+            Some(reason) if !self.wants_fence && is_replaceable(node, &node.cache.image()) => {
                 tracing::error!(
                     "this broker requests to be fenced and rejects clients: {reason}; free disk \
                      space or repair the disk"
@@ -82,7 +82,7 @@ impl DiskHealth {
     /// its leaderships then (KIP-858).
     fn check_reported(
         &mut self,
-        broker: &Broker,
+        node: &NodeLifecycle,
         directory: &Directory,
         timeout: Duration,
         now: Monotonic,
@@ -91,11 +91,11 @@ impl DiskHealth {
             return;
         }
         let since = *self.failed.entry(directory.id).or_insert(now);
-        let image = broker.image();
-        let registered = image.broker(broker.node_id()).filter(|registered| !registered.fenced);
+        let image = node.cache.image();
+        let registered = image.broker(node.cache.node_id()).filter(|registered| !registered.fenced);
         let is_unreported = registered.is_some_and(|me| me.log_dirs.contains(&directory.id));
         if is_unreported && now.since(since) > timeout && image.broker_count() > 1 {
-            broker.env().give_up(&format!(
+            node.runtime.exit(&format!(
                 "failed to report the offline log directory {} to the controller within \
                  log.dir.failure.timeout.ms={}; exiting so that other brokers take over its partitions",
                 directory.path.display(),
@@ -105,27 +105,27 @@ impl DiskHealth {
     }
 }
 
-fn report_hung(broker: &Broker, directory: &Directory, is_hung: bool, now: Now) {
+fn report_hung(node: &NodeLifecycle, directory: &Directory, is_hung: bool, now: Now) {
     if !directory.set_hung(is_hung) {
         return;
     }
     let path = directory.path.display();
     let subject = format!("{path} (hung)");
     if is_hung {
-        broker.troubles.stand((Cause::DirectoryOffline, &subject), now, || {
+        node.health.stand((Cause::DirectoryOffline, &subject), now, || {
             format!(
                 "a disk operation in {path} has been blocked for half of \
                  log.dir.failure.timeout.ms; check the disk"
             )
         });
     } else {
-        broker.troubles.end(now, |trouble| trouble.subject == subject);
+        node.health.end(now, |trouble| trouble.subject == subject);
     }
 }
 
 /// Whether clients gain from leaving this broker: another one can lead one of its partitions, or it has none.
-fn is_replaceable(broker: &Broker, image: &Image) -> bool {
-    let me = broker.node_id();
+fn is_replaceable(node: &NodeLifecycle, image: &Image) -> bool {
+    let me = node.cache.node_id();
     let all = image
         .topics()
         .flat_map(|topic| topic.partitions().map(|(index, state)| (topic.id, index, state)));
@@ -136,7 +136,7 @@ fn is_replaceable(broker: &Broker, image: &Image) -> bool {
     // The disk may have frozen this image, so a fenced ELR member may be back, and the controller may have accepted
     // an ISR expansion.
     local.any(|(topic, index, state)| {
-        let replica = broker.partitions.get(topic, index.0);
+        let replica = node.partitions.get(topic, index.0);
         state.isr.iter().chain(&state.elr).any(|id| *id != me)
             || replica.is_some_and(|replica| replica.has_undecided_isr_proposal())
     })

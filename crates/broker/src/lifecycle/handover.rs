@@ -10,14 +10,14 @@ use ottla_metadata::{BrokerRegistration, Image, PartitionImage};
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::{BrokerId, Monotonic, Now, PartitionIndex};
 use ottla_protocol::messages::alter_partition_request::{BrokerState, PartitionData};
+use ottla_replication::partition::Partition;
+use ottla_replication::{LocalLogs, alter_partition, partition_errors};
+use ottla_rpc::{CommandResult, ControllerClient};
+use ottla_runtime::LogLimit;
+use ottla_runtime::wait::Promise;
 
-use crate::Broker;
-use crate::lifecycle::heartbeat::wake_tick;
-use crate::log_limit::LogLimit;
-use crate::partition::Partition;
-use crate::quorum::CommandResult;
-use crate::replicas::{alter_partition, partition_errors};
-use crate::wait::Promise;
+use super::wake_tick;
+use crate::lifecycle::NodeLifecycle;
 
 /// The shortest time between two searches for partitions to hand over.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -39,34 +39,33 @@ impl Handover {
         self.is_unsupported
     }
 
-    pub(crate) fn tick(&mut self, broker: &Broker, now: Now) {
-        if let Some(result) = self.in_flight.as_ref().and_then(|sent| sent.take(&wake_tick(broker)))
-        {
+    pub(crate) fn tick(&mut self, node: &NodeLifecycle, now: Now) {
+        if let Some(result) = self.in_flight.as_ref().and_then(|sent| sent.take(&wake_tick(node))) {
             self.in_flight = None;
             self.is_unsupported =
                 partition_errors(&result).values().any(|error| *error == ErrorCode::InvalidRequest);
         }
-        let directories = broker.directories();
+        let directories = node.logs.directories();
         let is_stalled = directories.iter().any(|dir| dir.is_stalled() && dir.offline().is_none());
         self.is_unsupported &= is_stalled;
         let is_degraded = is_stalled
             || directories.iter().any(|directory| directory.offline().is_some())
-            || !broker.publisher.postponed.is_empty();
+            || node.logs.has_postponed();
         if is_degraded && self.in_flight.is_none() && now.monotonic >= self.next_at {
             self.next_at = now.monotonic.plus(INTERVAL);
-            self.send(broker, now);
+            self.send(node, now);
         }
     }
 
-    fn send(&mut self, broker: &Broker, now: Now) {
-        let image = broker.image();
+    fn send(&mut self, node: &NodeLifecycle, now: Now) {
+        let image = node.cache.image();
         let all = image
             .topics()
             .flat_map(|topic| topic.partitions().map(|(index, state)| (topic.id, index, state)));
         let proposals: Vec<_> = all
-            .filter(|(_, _, state)| state.leader == broker.node_id())
+            .filter(|(_, _, state)| state.leader == node.cache.node_id())
             .filter_map(|(topic, index, state)| {
-                let needed = successors_needed(broker.partitions.get(topic, index.0).as_deref())?;
+                let needed = successors_needed(node.partitions.get(topic, index.0).as_deref())?;
                 let proposal = without_leader(&image, index, state);
                 let is_enough =
                     proposal.new_isr_with_epochs.len() >= needed.min(state.replicas.len());
@@ -83,7 +82,8 @@ impl Handover {
                 proposals.len()
             );
         }
-        self.in_flight = Some(broker.own_command(now, alter_partition(broker, proposals)));
+        self.in_flight =
+            Some(node.quorum.send_command(now, alter_partition(&node.cache, proposals)));
     }
 }
 

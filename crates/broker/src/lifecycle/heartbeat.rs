@@ -10,13 +10,15 @@ use ottla_metadata::{Command, Response};
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::{LeaderEpoch, Monotonic, Now};
 use ottla_protocol::messages::{BrokerHeartbeatRequest, BrokerRegistrationRequest};
+use ottla_replication::LocalLogs;
+use ottla_replication::partition::is_directory_id;
+use ottla_rpc::{CommandResult, ControllerClient};
+use ottla_runtime::Runtime;
+use ottla_runtime::wait::{Promise, WaitList, Waiter, Wake, Wakes};
 use parking_lot::Mutex;
 
 use super::disk_health::DiskHealth;
-use crate::Broker;
-use crate::broker::env::Env;
-use crate::quorum::CommandResult;
-use crate::wait::{Promise, WaitList, Waiter, Wake, Wakes};
+use crate::lifecycle::NodeLifecycle;
 
 /// How soon a heartbeat follows that has to change something.
 const SOON: Duration = Duration::from_millis(50);
@@ -69,8 +71,8 @@ struct State {
     disks: DiskHealth,
 }
 
-/// Lets [`Broker::tick_control`] run when an answer is there.
-struct Tick(Arc<dyn Env>);
+/// Lets the control plane tick run when an answer is there.
+struct Tick(Arc<dyn Runtime>);
 
 impl Wake for Tick {
     fn wake(&self) {
@@ -78,9 +80,9 @@ impl Wake for Tick {
     }
 }
 
-/// A waiter that has [`Broker::tick_control`] run soon.
-pub(super) fn wake_tick(broker: &Broker) -> Arc<Waiter> {
-    Waiter::new(Arc::new(Tick(Arc::clone(&broker.env))))
+/// A waiter that has the control plane tick run soon.
+pub(super) fn wake_tick(node: &NodeLifecycle) -> Arc<Waiter> {
+    Waiter::new(Arc::new(Tick(Arc::clone(&node.runtime))))
 }
 
 impl Life {
@@ -101,23 +103,23 @@ impl Life {
     }
 
     /// The only controller of its cluster is the node itself, which registered before it began.
-    pub(crate) fn is_registered(&self) {
+    pub(super) fn is_registered(&self) {
         self.state.lock().stage = Stage::Registered;
     }
 
     /// Goes on as far as possible. Returns when to be called again if nothing happens.
-    pub(crate) fn tick(&self, broker: &Broker, now: Now) -> Monotonic {
+    pub(crate) fn tick(&self, node: &NodeLifecycle, now: Now) -> Monotonic {
         let mut wakes = Wakes::default();
         let next = {
             let mut state = self.state.lock();
             if matches!(state.stage, Stage::Joining | Stage::Serving) {
                 // A new controller probes the brokers that it has not heard from.
-                let epoch = broker.quorum.leader_address().map(|(_, epoch)| epoch);
+                let epoch = node.quorum.leader_address().map(|(_, epoch)| epoch);
                 state.is_urgent |= std::mem::replace(&mut state.controller_epoch, epoch) != epoch;
-                state.is_urgent |= state.disks.check(broker, now);
+                state.is_urgent |= state.disks.check(node, now);
                 self.is_withdrawn.store(state.disks.wants_fence(), Ordering::Relaxed);
             }
-            while let Some(next) = state.step(broker, now) {
+            while let Some(next) = state.step(node, now) {
                 state.stage = next;
                 state.asked = None;
                 state.next_at = now.monotonic;
@@ -131,9 +133,9 @@ impl Life {
     }
 
     /// Sends the next heartbeat at the next tick.
-    pub(crate) fn heartbeat_soon(&self, broker: &Broker) {
+    pub(crate) fn heartbeat_soon(&self, node: &NodeLifecycle) {
         self.state.lock().is_urgent = true;
-        broker.env().schedule_control(broker.env().monotonic());
+        node.runtime.schedule_control(node.runtime.monotonic());
     }
 
     /// Whether the broker has withdrawn from the cluster. Its metadata may be stale then, so it serves no clients.
@@ -141,7 +143,7 @@ impl Life {
         self.is_withdrawn.load(Ordering::Relaxed)
     }
 
-    fn go_to(&self, broker: &Broker, stage: Stage, until: Monotonic) {
+    fn go_to(&self, node: &NodeLifecycle, stage: Stage, until: Monotonic) {
         {
             let mut state = self.state.lock();
             state.stage = stage;
@@ -149,22 +151,27 @@ impl Life {
             state.next_at = Monotonic(0);
             state.until = until;
         }
-        broker.env().schedule_control(broker.env().monotonic());
+        node.runtime.schedule_control(node.runtime.monotonic());
+    }
+
+    /// Returns the request with which this process registers.
+    pub(super) fn registration(&self) -> BrokerRegistrationRequest {
+        self.state.lock().registration.clone()
     }
 }
 
 impl State {
     /// The next stage, if this one is over.
-    fn step(&mut self, broker: &Broker, now: Now) -> Option<Stage> {
+    fn step(&mut self, node: &NodeLifecycle, now: Now) -> Option<Stage> {
         match self.stage {
             Stage::CatchingUp => {
                 self.next_at = Monotonic::NEVER;
-                let timeout = broker.config().get(keys::INITIAL_BROKER_REGISTRATION_TIMEOUT_MS);
+                let timeout = node.cache.config().get(keys::INITIAL_BROKER_REGISTRATION_TIMEOUT_MS);
                 self.until = now.monotonic.plus_millis(i64::from(timeout));
-                broker.quorum.has_caught_up().then_some(Stage::Registering)
+                node.quorum.has_caught_up().then_some(Stage::Registering)
             }
-            Stage::Registering => self.register(broker, now),
-            Stage::Joining | Stage::Serving | Stage::Leaving => self.beat(broker, now),
+            Stage::Registering => self.register(node, now),
+            Stage::Joining | Stage::Serving | Stage::Leaving => self.beat(node, now),
             Stage::Registered | Stage::Gone | Stage::Refused(_) => {
                 self.next_at = Monotonic::NEVER;
                 None
@@ -175,7 +182,7 @@ impl State {
     /// The answer to what the controller was asked, or nothing; `ask` asks if it is time to.
     fn answer(
         &mut self,
-        broker: &Broker,
+        node: &NodeLifecycle,
         now: Now,
         ask: impl FnOnce(&Self) -> Command,
     ) -> Option<CommandResult> {
@@ -183,25 +190,25 @@ impl State {
             if now.monotonic < self.next_at {
                 return None;
             }
-            self.asked = Some(broker.own_command(now, ask(self)));
+            self.asked = Some(node.quorum.send_command(now, ask(self)));
         }
-        let answer = self.asked.as_ref()?.take(&wake_tick(broker))?;
+        let answer = self.asked.as_ref()?.take(&wake_tick(node))?;
         self.asked = None;
         Some(answer)
     }
 
-    fn register(&mut self, broker: &Broker, now: Now) -> Option<Stage> {
-        if broker.epoch() >= 0 {
+    fn register(&mut self, node: &NodeLifecycle, now: Now) -> Option<Stage> {
+        if node.cache.epoch() >= 0 {
             // What was committed before it is known here once it is.
             self.next_at = Monotonic::NEVER;
-            let known = broker.image().provenance().offset.0;
-            return (known >= broker.epoch()).then_some(Stage::Registered);
+            let known = node.cache.image().provenance().offset.0;
+            return (known >= node.cache.epoch()).then_some(Stage::Registered);
         }
         let request = |state: &Self| Command::BrokerRegistration(state.registration.clone());
-        let error = match self.answer(broker, now, request)? {
+        let error = match self.answer(node, now, request)? {
             Ok(Response::BrokerRegistration(answer)) if answer.error_code == 0 => {
-                broker.set_epoch(answer.broker_epoch);
-                return self.register(broker, now);
+                node.cache.set_epoch(answer.broker_epoch);
+                return self.register(node, now);
             }
             Ok(Response::BrokerRegistration(answer)) => {
                 ErrorCode::from_code(answer.error_code).unwrap_or(ErrorCode::UnknownServerError)
@@ -234,7 +241,7 @@ impl State {
         self.next_at = now.monotonic.plus(REFUSED_AGAIN);
     }
 
-    fn beat(&mut self, broker: &Broker, now: Now) -> Option<Stage> {
+    fn beat(&mut self, node: &NodeLifecycle, now: Now) -> Option<Stage> {
         let leaving = self.stage == Stage::Leaving;
         if leaving && now.monotonic >= self.until {
             tracing::warn!(
@@ -247,10 +254,10 @@ impl State {
             self.next_at = now.monotonic;
         }
         let request = |state: &Self| {
-            let request = broker.heartbeat_request(state.disks.wants_fence());
+            let request = node.heartbeat_request(state.disks.wants_fence());
             Command::BrokerHeartbeat(BrokerHeartbeatRequest { want_shut_down: leaving, ..request })
         };
-        let answer = match self.answer(broker, now, request)? {
+        let answer = match self.answer(node, now, request)? {
             Ok(Response::BrokerHeartbeat(answer)) => answer,
             Ok(_) => return None,
             Err(error) => {
@@ -265,9 +272,9 @@ impl State {
             ErrorCode::None => self.told = None,
             ErrorCode::StaleBrokerEpoch if leaving => return Some(Stage::Gone),
             ErrorCode::StaleBrokerEpoch => {
-                broker.env().give_up(&format!(
+                node.runtime.exit(&format!(
                     "another process registered as node {}; give each node a unique node.id",
-                    broker.node_id()
+                    node.cache.node_id()
                 ));
                 return Some(Stage::Refused(error));
             }
@@ -276,7 +283,7 @@ impl State {
                 return None;
             }
         }
-        let interval = i64::from(broker.config().get(keys::BROKER_HEARTBEAT_INTERVAL_MS));
+        let interval = i64::from(node.cache.config().get(keys::BROKER_HEARTBEAT_INTERVAL_MS));
         self.next_at = match self.stage {
             _ if self.is_urgent => now.monotonic.plus_millis(1),
             Stage::Serving if answer.is_fenced == self.disks.wants_fence() => {
@@ -292,16 +299,33 @@ impl State {
     }
 }
 
-impl Broker {
+impl NodeLifecycle {
+    /// Builds a heartbeat with the failed and cordoned log directories.
+    pub(super) fn heartbeat_request(&self, want_fence: bool) -> BrokerHeartbeatRequest {
+        let failed =
+            self.logs.directories().iter().filter(|directory| directory.offline().is_some());
+        let mut request = BrokerHeartbeatRequest {
+            offline_log_dirs: failed.map(|dir| dir.id).filter(|id| is_directory_id(*id)).collect(),
+            broker_id: self.cache.node_id().0,
+            broker_epoch: self.cache.epoch(),
+            current_metadata_offset: self.cache.image().provenance().offset.0,
+            want_fence,
+            cordoned_log_dirs: self.logs.cordoned_to_tell(&self.cache.image()),
+            ..BrokerHeartbeatRequest::default()
+        };
+        self.replicas.attach_log_positions(&mut request);
+        request
+    }
+
     /// Where this node is on its way into the cluster or out of it; always `Serving` for one that is no
     /// broker.
     #[must_use]
-    pub fn stage(&self) -> Stage {
+    pub(crate) fn stage(&self) -> Stage {
         self.life.as_ref().map_or(Stage::Serving, |life| life.state.lock().stage)
     }
 
-    /// Registers for the next [`Broker::stage`].
-    pub fn on_stage(&self, waiter: &Arc<Waiter>) {
+    /// Registers for the next [`NodeLifecycle::stage`].
+    pub(crate) fn on_stage(&self, waiter: &Arc<Waiter>) {
         if let Some(life) = &self.life {
             life.state.lock().changed.register(waiter);
         }
@@ -316,16 +340,16 @@ impl Broker {
 
     /// Begins to leave the cluster, clients still being served. [`Stage::Gone`] says that it is done, or
     /// that it took longer than `within`.
-    pub fn begin_leaving(&self, within: Duration) {
+    pub(crate) fn begin_leaving(&self, within: Duration) {
         let Some(life) = &self.life else { return };
         let stage = match self.stage() {
             Stage::Joining | Stage::Serving
-                if self.config().get(keys::CONTROLLED_SHUTDOWN_ENABLE) =>
+                if self.cache.config().get(keys::CONTROLLED_SHUTDOWN_ENABLE) =>
             {
                 Stage::Leaving
             }
             _ => Stage::Gone,
         };
-        life.go_to(self, stage, self.env().monotonic().plus(within));
+        life.go_to(self, stage, self.runtime.monotonic().plus(within));
     }
 }

@@ -1,6 +1,100 @@
-//! The broker lifecycle.
+//! A node's registration, heartbeats and controlled shutdown (KIP-631, KIP-919).
+//!
+//! This is the control plane: it never waits for a partition's lock, so a hung data disk cannot stop heartbeats.
+//! Lock order: the state of a registration, then the quorum's locks.
 
-pub(crate) mod controller_registration;
-pub(crate) mod disk_health;
-pub(crate) mod handover;
-pub(crate) mod heartbeat;
+mod controller_registration;
+mod disk_health;
+mod handover;
+mod heartbeat;
+mod registration;
+mod standalone;
+
+use std::sync::Arc;
+
+pub use heartbeat::Stage;
+use ottla_protocol::ids::{Monotonic, Now};
+use ottla_replication::{Partitions, ReplicaManager};
+use ottla_runtime::{MetadataCache, Runtime};
+
+use self::controller_registration::Enrolment;
+use self::heartbeat::{Life, wake_tick};
+use crate::log::LogManager;
+use crate::observability::health::Troubles;
+use crate::quorum::MetadataQuorum;
+
+/// Keeps this node's roles registered with the active controller.
+pub(crate) struct NodeLifecycle {
+    runtime: Arc<dyn Runtime>,
+    cache: Arc<MetadataCache>,
+    quorum: Arc<MetadataQuorum>,
+    logs: Arc<LogManager>,
+    replicas: Arc<ReplicaManager>,
+    partitions: Arc<Partitions>,
+    health: Arc<Troubles>,
+    /// `None` on a dedicated controller.
+    life: Option<Life>,
+    /// `None` on a dedicated broker.
+    enrolment: Option<Enrolment>,
+}
+
+impl NodeLifecycle {
+    /// Creates a lifecycle without roles: see [`NodeLifecycle::with_roles`].
+    pub(crate) fn new(
+        runtime: Arc<dyn Runtime>,
+        cache: Arc<MetadataCache>,
+        quorum: Arc<MetadataQuorum>,
+        logs: Arc<LogManager>,
+        replicas: Arc<ReplicaManager>,
+        partitions: Arc<Partitions>,
+        health: Arc<Troubles>,
+    ) -> Self {
+        Self {
+            runtime,
+            cache,
+            quorum,
+            logs,
+            replicas,
+            partitions,
+            health,
+            life: None,
+            enrolment: None,
+        }
+    }
+
+    /// Adds the roles of `process.roles` with their advertised listeners. `previous_epoch` is the broker epoch of the
+    /// last clean shutdown, or -1 (KIP-966).
+    pub(crate) fn with_roles(
+        mut self,
+        advertised: &[ottla_config::Listener],
+        advertised_controller: &[ottla_config::Listener],
+        previous_epoch: i64,
+    ) -> Self {
+        let config = self.cache.config();
+        let registration = self.registration(advertised, previous_epoch);
+        self.life = config.is_broker().then(|| Life::new(registration));
+        self.enrolment =
+            config.is_controller().then(|| Enrolment::new(self.enrolment(advertised_controller)));
+        self
+    }
+
+    /// Sends the registrations and heartbeats that are due. Returns the time of the next.
+    pub(crate) fn tick(&self, now: Now) -> Monotonic {
+        let broker = self.life.as_ref().map_or(Monotonic::NEVER, |life| life.tick(self, now));
+        broker.min(
+            self.enrolment.as_ref().map_or(Monotonic::NEVER, |enrolment| enrolment.tick(self, now)),
+        )
+    }
+
+    /// Sends the next heartbeat without waiting for its interval.
+    pub(crate) fn heartbeat_soon(&self) {
+        if let Some(life) = &self.life {
+            life.heartbeat_soon(self);
+        }
+    }
+
+    /// Whether the broker has requested fencing because of its disks. Its metadata may then be stale.
+    pub(crate) fn is_withdrawn(&self) -> bool {
+        self.life.as_ref().is_some_and(Life::is_withdrawn)
+    }
+}

@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use ottla_protocol::ids::Now;
 use ottla_protocol::records::RecordError;
+use ottla_replication::partition::{AppendOutcome, Partition, PartitionError};
+use ottla_runtime::Runtime;
 use ottla_storage::{ProduceError, ProduceRules, ValidatedBatch, VerificationGuard, validate};
 
-use crate::Broker;
-use crate::broker::env::Env;
-use crate::broker::jobs::Job;
-use crate::partition::{AppendOutcome, Partition, PartitionError};
+use super::LogManager;
+use crate::log::LogJob;
 
 /// A batch was refused.
 #[derive(Debug, thiserror::Error)]
@@ -35,9 +35,9 @@ pub(crate) struct BatchValidator {
 }
 
 impl BatchValidator {
-    pub(crate) fn validate<'a>(
+    fn validate<'a>(
         &mut self,
-        env: &dyn Env,
+        env: &dyn Runtime,
         bytes: &'a [u8],
         rules: &ProduceRules,
         now: Now,
@@ -60,7 +60,7 @@ impl BatchValidator {
 }
 
 /// Lowers the default decompression limit to what the node can hold: the cleaner and ListOffsets read whole records.
-fn within_memory(rules: &ProduceRules, env: &dyn Env) -> ProduceRules {
+fn within_memory(rules: &ProduceRules, env: &dyn Runtime) -> ProduceRules {
     /// Kafka's default of `max.decompressed.message.bytes`.
     const DEFAULT: u64 = i32::MAX as u64 - 8;
     if rules.inflated_bytes_max != DEFAULT {
@@ -70,38 +70,52 @@ fn within_memory(rules: &ProduceRules, env: &dyn Env) -> ProduceRules {
     ProduceRules { inflated_bytes_max: fits.min(DEFAULT), ..*rules }
 }
 
-/// Appends a batch as a Produce request of this version brings it.
-pub(crate) fn append_batch(
-    broker: &Broker,
-    validator: &mut BatchValidator,
-    partition: &Arc<Partition>,
-    (bytes, version, guard): (&[u8], i16, Option<VerificationGuard>),
-    now: Now,
-) -> Result<AppendOutcome, Failure> {
-    let rules = partition.produce_rules(version);
-    let batch = validator.validate(broker.env(), bytes, &rules, now).map_err(Failure::Invalid)?;
-    let outcome = partition.append(&batch, guard, now).map_err(Failure::Refused)?;
-    after_append(broker, partition, bytes.len(), &outcome);
-    Ok(outcome)
-}
-
-/// Counts a batch of `bytes`, and submits the flush that it needs.
-pub(crate) fn after_append(
-    broker: &Broker,
-    partition: &Arc<Partition>,
-    bytes: usize,
-    outcome: &AppendOutcome,
-) {
-    let metrics = &broker.metrics;
-    if !outcome.appended.duplicate {
-        let (first, last) = (outcome.appended.base_offset.0, outcome.appended.last_offset.0);
-        let messages = u64::try_from(last - first + 1).unwrap_or(0);
-        metrics.bytes_in.add(bytes as u64);
-        metrics.messages_in.add(messages);
-        partition.traffic.bytes_in.add(bytes as u64);
-        partition.traffic.messages_in.add(messages);
+impl LogManager {
+    /// Validates a batch against the rules of its topic.
+    pub(crate) fn validate<'a>(
+        &self,
+        validator: &mut BatchValidator,
+        bytes: &'a [u8],
+        rules: &ProduceRules,
+        now: Now,
+    ) -> Result<ValidatedBatch<'a>, ProduceError> {
+        validator.validate(&*self.runtime, bytes, rules, now)
     }
-    if outcome.flush {
-        broker.env().submit(Job::Flush(Arc::clone(partition)));
+
+    /// Appends a batch as a Produce request of this version brings it.
+    pub(crate) fn append_batch(
+        &self,
+        validator: &mut BatchValidator,
+        partition: &Arc<Partition>,
+        (bytes, version, guard): (&[u8], i16, Option<VerificationGuard>),
+        now: Now,
+    ) -> Result<AppendOutcome, Failure> {
+        let rules = partition.produce_rules(version);
+        let batch =
+            validator.validate(&*self.runtime, bytes, &rules, now).map_err(Failure::Invalid)?;
+        let outcome = partition.append(&batch, guard, now).map_err(Failure::Refused)?;
+        self.after_append(partition, bytes.len(), &outcome);
+        Ok(outcome)
+    }
+
+    /// Counts a batch of `bytes`, and submits the flush that it needs.
+    pub(crate) fn after_append(
+        &self,
+        partition: &Arc<Partition>,
+        bytes: usize,
+        outcome: &AppendOutcome,
+    ) {
+        let metrics = &self.metrics;
+        if !outcome.appended.duplicate {
+            let (first, last) = (outcome.appended.base_offset.0, outcome.appended.last_offset.0);
+            let messages = u64::try_from(last - first + 1).unwrap_or(0);
+            metrics.bytes_in.add(bytes as u64);
+            metrics.messages_in.add(messages);
+            partition.traffic.bytes_in.add(bytes as u64);
+            partition.traffic.messages_in.add(messages);
+        }
+        if outcome.flush {
+            self.runtime.submit(LogJob::Flush(Arc::clone(partition)));
+        }
     }
 }

@@ -12,10 +12,10 @@ use ottla_protocol::messages::AssignReplicasToDirsRequest;
 use ottla_protocol::messages::assign_replicas_to_dirs_request::{
     DirectoryData, PartitionData, TopicData,
 };
+use ottla_replication::partition::{Directory, is_directory_id};
 use parking_lot::Mutex;
 
-use crate::Broker;
-use crate::partition::{Directory, is_directory_id};
+use super::LogManager;
 
 /// The backoff after a failed AssignReplicasToDirs request, in milliseconds.
 const RETRY_BACKOFF_MS: i64 = 500;
@@ -34,11 +34,11 @@ struct Retry {
 }
 
 impl Assignments {
-    fn send(&self, broker: &Broker, request: AssignReplicasToDirsRequest) {
+    fn send(&self, logs: &LogManager, request: AssignReplicasToDirsRequest) {
         let topics = request.directories.iter().flat_map(|directory| &directory.topics);
         let topics: Vec<_> = topics.map(|topic| topic.topic_id).collect();
-        let (retry, env) = (Arc::clone(&self.retry), Arc::clone(&broker.env));
-        broker.own_command(env.now(), Command::AssignReplicasToDirs(request)).on_kept(move |result| {
+        let (retry, env) = (Arc::clone(&self.retry), Arc::clone(&logs.runtime));
+        logs.controller.send_command(env.now(), Command::AssignReplicasToDirs(request)).on_kept(move |result| {
             // An error for one partition is final: it was deleted or reassigned.
             if !matches!(result, Ok(Response::AssignReplicasToDirs(done)) if done.error_code == 0) {
                 let at = env.monotonic().plus_millis(RETRY_BACKOFF_MS);
@@ -49,18 +49,17 @@ impl Assignments {
     }
 
     /// Retries with the replicas' current directories. Returns when to be called again.
-    pub(crate) fn tick(&self, broker: &Broker, now: Monotonic) -> Monotonic {
+    pub(crate) fn tick(&self, logs: &LogManager, now: Monotonic) -> Monotonic {
         let due = self.retry.lock().take_if(|retry| retry.at <= now);
         if let Some(Retry { topics, .. }) = due {
-            let image = broker.image();
-            broker
-                .assign_directories(&image, topics.iter().filter_map(|id| image.topic_by_id(*id)));
+            let image = logs.cache.image();
+            logs.assign_directories(&image, topics.iter().filter_map(|id| image.topic_by_id(*id)));
         }
         self.retry.lock().as_ref().map_or(Monotonic::NEVER, |retry| retry.at)
     }
 }
 
-impl Broker {
+impl LogManager {
     /// Tells the directories of the replicas of these topics, where the metadata names others.
     pub(crate) fn assign_directories<'a>(
         &self,
@@ -83,19 +82,19 @@ impl Broker {
         let directories = by_directory.into_iter();
         let directory = |(id, topics)| DirectoryData { id, topics, ..DirectoryData::default() };
         let request = AssignReplicasToDirsRequest {
-            broker_id: self.node_id().0,
-            broker_epoch: self.epoch(),
+            broker_id: self.cache.node_id().0,
+            broker_epoch: self.cache.epoch(),
             directories: directories.map(directory).collect(),
             ..AssignReplicasToDirsRequest::default()
         };
-        self.publisher.assignments.send(self, request);
+        self.assignments.send(self, request);
     }
 
     /// The replicas of a topic here of which the metadata names another directory, by directory.
     fn misplaced(&self, topic: &TopicImage) -> BTreeMap<Uuid, Vec<PartitionData>> {
         let mut found: BTreeMap<Uuid, Vec<PartitionData>> = BTreeMap::new();
         for (index, partition) in topic.partitions() {
-            let Some(named) = partition.directory_of(self.node_id()) else { continue };
+            let Some(named) = partition.directory_of(self.cache.node_id()) else { continue };
             let is_at = || Some(self.partitions.get(topic.id, index.0)?.directory().id);
             let wanted = self.moves.assigned((topic.id, index)).or_else(is_at);
             if let Some(wanted) = wanted.filter(|wanted| *wanted != named) {
@@ -108,14 +107,15 @@ impl Broker {
 
     /// Whether the directory gets no new replicas.
     pub(crate) fn is_cordoned(&self, directory: &Directory) -> bool {
-        let config = self.config();
+        let config = self.cache.config();
         let cordoned = config.get(keys::CORDONED_LOG_DIRS);
         cordoned.iter().any(|path| path == "*" || *directory.path == *path.as_str())
     }
 
     /// The directories that get no new replicas, if the controller knows of others.
     pub(crate) fn cordoned_to_tell(&self, image: &Image) -> Option<Vec<Uuid>> {
-        let known = image.broker(self.node_id())?.cordoned_dirs.as_deref().unwrap_or_default();
+        let known =
+            image.broker(self.cache.node_id())?.cordoned_dirs.as_deref().unwrap_or_default();
         let cordoned = self
             .directories
             .iter()

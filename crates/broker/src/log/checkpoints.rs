@@ -4,17 +4,17 @@ use std::sync::Arc;
 
 use bytestring::ByteString;
 use ottla_protocol::ids::{Now, Offset, PartitionIndex};
+use ottla_replication::partition::{Directory, Partition};
 use ottla_storage::dirs::{CleanShutdown, log_dir_name};
 use ottla_storage::{StorageError, checkpoint};
 
-use crate::Broker;
-use crate::partition::{Directory, Partition};
+use super::LogManager;
 
 /// How long a stop syncs one log after the other, in milliseconds: a supervisor may end the process some
 /// seconds after it asked for the stop.
 const CLOSE_MS: i64 = 4000;
 
-impl Broker {
+impl LogManager {
     /// Writes `replication-offset-checkpoint` in every directory where one moved.
     pub(crate) fn checkpoint_high_watermarks(&self) {
         let moved = |directory: &Directory| directory.changed.take_high_watermarks();
@@ -88,7 +88,7 @@ impl Broker {
         let here = all.filter(|partition| partition.directory().id == directory.id);
         let said: Vec<_> = here.filter_map(|p| offset(&p).map(|offset| (p, offset))).collect();
         let entries = said.iter().map(|(p, offset)| (&*p.name.topic, p.name.index, *offset));
-        let postponed = self.publisher.postponed.names(&self.image());
+        let postponed = self.postponed.names(&self.cache.image());
         let mut all = self.directories.iter().zip(&self.leftovers);
         let leftovers = all.find(|(other, _)| other.id == directory.id).map(|(_, left)| left);
         // A log that could not be opened yet keeps its entry, or its deleted records would return.
@@ -108,7 +108,7 @@ impl Broker {
     /// Closes every log and writes the checkpoints.
     pub(crate) fn close_partitions(&self, now: Now) {
         let all = self.partitions.all();
-        let postponed = self.publisher.postponed.names(&self.image());
+        let postponed = self.postponed.names(&self.cache.image());
         for directory in &self.directories {
             let is_here = |(topic, index): &(Arc<str>, PartitionIndex)| {
                 self.disk()
@@ -163,9 +163,9 @@ impl Broker {
             }
             return Ok(());
         }
-        let end = self.env().monotonic().plus_millis(CLOSE_MS);
+        let end = self.runtime.monotonic().plus_millis(CLOSE_MS);
         for (at, (partition, _)) in open.iter().enumerate() {
-            if self.env().monotonic() >= end {
+            if self.runtime.monotonic() >= end {
                 directory.leave_unclean();
                 tracing::warn!(
                     "timed out syncing {}: {} of {} logs were synced; the next start recovers the \
@@ -189,7 +189,7 @@ impl Broker {
                 dirs.set_offline(&directory.path, reason.to_owned());
             }
         }
-        let clean = CleanShutdown { broker_epoch: Some(self.epoch()) };
+        let clean = CleanShutdown { broker_epoch: Some(self.cache.epoch()) };
         for (path, error) in dirs.close(clean) {
             tracing::warn!(
                 "failed to write the clean shutdown marker in {}: {error}",

@@ -7,15 +7,15 @@ use std::sync::Arc;
 use ottla_config::{BrokerConfig, TopicConfig, keys};
 use ottla_protocol::Uuid;
 use ottla_protocol::ids::{Now, Offset, PartitionIndex};
+use ottla_replication::partition::{Partition, PartitionError};
 use ottla_storage::{
     CleanError, CleanProgress, CleanRules, CleanWork, Cleanable, Cleaning, DeleteWork, Installing,
     StorageError, checkpoint,
 };
 use parking_lot::{Mutex, MutexGuard};
 
-use crate::Broker;
-use crate::broker::jobs::Job;
-use crate::partition::{Partition, PartitionError};
+use super::LogManager;
+use crate::log::LogJob;
 
 /// Most bytes read in one step.
 const STEP_BYTES_MAX: f64 = 4_194_304.0;
@@ -77,7 +77,7 @@ impl State {
     }
 }
 
-impl Broker {
+impl LogManager {
     /// One step of compaction, and when the next one is due.
     pub(crate) fn run_cleaner(&self) {
         let wait_ms = {
@@ -88,22 +88,22 @@ impl Broker {
             self.clean_some(&mut state)
         };
         if wait_ms <= 0 {
-            self.env().submit(Job::Clean);
+            self.runtime.submit(LogJob::Clean);
         } else {
-            let at = self.env().now().monotonic.plus_millis(wait_ms);
-            self.run_at(at, Job::Clean);
+            let at = self.runtime.now().monotonic.plus_millis(wait_ms);
+            self.runtime.submit_at(at, LogJob::Clean);
         }
     }
 
     /// Returns after how many milliseconds to go on.
     fn clean_some(&self, state: &mut MutexGuard<'_, State>) -> i64 {
-        let config = self.config();
+        let config = self.cache.config();
         let backoff_ms = config.get(keys::LOG_CLEANER_BACKOFF_MS).max(1);
         if !config.get(keys::LOG_CLEANER_ENABLE) {
             state.abandon();
             return backoff_ms;
         }
-        let now = self.env().now();
+        let now = self.runtime.now();
         if state.current.is_none() {
             if !self.load_progress(state) {
                 return backoff_ms;
@@ -139,7 +139,7 @@ impl Broker {
     }
 
     fn elapsed_ms(&self, since: Now) -> i64 {
-        let elapsed = self.env().now().monotonic.since(since.monotonic);
+        let elapsed = self.runtime.now().monotonic.since(since.monotonic);
         i64::try_from(elapsed.as_millis()).unwrap_or(i64::MAX)
     }
 
@@ -166,7 +166,9 @@ impl Broker {
         };
         if done == Cleaning::Ready {
             match install(partition, work, now) {
-                Ok(Some(replaced)) => self.run_at(replaced.due, Job::Delete(replaced)),
+                Ok(Some(replaced)) => {
+                    self.runtime.submit_at(replaced.due, LogJob::Delete(replaced))
+                }
                 Ok(None) | Err(PartitionError::NotLeader | PartitionError::Deleted) => {
                     return Err(Stop::Quietly);
                 }
@@ -207,7 +209,7 @@ impl Broker {
             if !topic.compact || left_alone(id(&partition)) {
                 continue;
             }
-            let rules = rules(&topic, config, self.env().memory());
+            let rules = rules(&topic, config, self.runtime.memory());
             let progress = state.progress.get(&id(&partition)).copied();
             let found = partition.with_replica(|log, offsets| {
                 log.cleanable(&rules, progress, offsets.high_watermark, now)
@@ -311,7 +313,11 @@ fn filthier(a: &Cleanable, b: &Cleanable) -> bool {
     (a.overdue, a.dirty_ratio) > (b.overdue, b.dirty_ratio)
 }
 
-fn rules(topic: &TopicConfig, config: &BrokerConfig, memory: crate::MemoryPlan) -> CleanRules {
+fn rules(
+    topic: &TopicConfig,
+    config: &BrokerConfig,
+    memory: ottla_runtime::MemoryPlan,
+) -> CleanRules {
     let buffer = match config.is_set("log.cleaner.dedupe.buffer.size") {
         true => config.get(keys::LOG_CLEANER_DEDUPE_BUFFER_SIZE),
         false => i64::try_from(memory.cleaner_bytes()).unwrap_or(i64::MAX),

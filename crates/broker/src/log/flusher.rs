@@ -1,19 +1,23 @@
 //! Syncing what nobody waits for: what has been written for some time, so that a start after a crash
 //! reads little, and what a start has recovered, before it is served.
 
+use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use ottla_config::keys;
 use ottla_protocol::ids::{Monotonic, Now};
-use ottla_storage::{SharedFlush, is_temporary};
+use ottla_replication::partition::{Directory, Partition, Unsynced};
+use ottla_storage::{SharedFlush, StorageError, is_temporary};
 
-use crate::Broker;
-use crate::broker::jobs::{Due, FLUSH_CHECK_MS, Job};
-use crate::partition::{Directory, Partition, Unsynced};
+use super::LogManager;
+use crate::log::LogJob;
 
 /// Recovery points that moved by other flushes are written at most so often, in milliseconds.
 const CHECKPOINT_MS: i64 = 5000;
+
+/// How often logs are looked at for `flush.ms`, in milliseconds.
+pub const FLUSH_CHECK_MS: i64 = 1000;
 
 /// When it did what.
 #[derive(Default)]
@@ -22,22 +26,48 @@ pub(crate) struct Flusher {
     checkpointed: AtomicU64,
 }
 
-impl Broker {
-    /// Submits the job that flushes what is old enough, which sets the next look, or looks again
-    /// later.
-    pub(crate) fn look_for_unsynced(&self, now: Now) {
-        let work = |d: &Arc<Directory>| d.has_unsynced() || d.changed.has_recovery_points();
-        if self.directories.iter().any(work) {
-            self.env().submit(Job::FlushAged);
-        } else {
-            self.timers.add(now.monotonic.plus_millis(FLUSH_CHECK_MS), Due::FlushAged);
+impl LogManager {
+    /// Runs a requested flush, and further ones while acknowledgements wait for them (group commit).
+    pub(crate) fn flush(&self, partition: &Arc<Partition>) {
+        // The files of a replica that was given up have other names by now, and its old ones may be taken.
+        while !partition.is_given_up() {
+            let result = match partition.flush_work() {
+                Ok(work) => work.run().map(|()| work.covers),
+                Err(
+                    StorageError::Full { source, .. }
+                    | StorageError::FileTooLarge { source, .. }
+                    | StorageError::TooManyFiles { source, .. },
+                ) => Err(source),
+                Err(error) => Err(io::Error::other(error)),
+            };
+            if let Some(error) = result.as_ref().err().filter(|error| is_temporary(error)) {
+                let id = (partition.name.topic_id, partition.name.index);
+                partition.directory().flush_refused(id, error);
+                return self.runtime.retry(LogJob::Flush(Arc::clone(partition)));
+            }
+            if result.is_ok() {
+                partition.directory().flush_done((partition.name.topic_id, partition.name.index));
+            }
+            let again = partition.flushed(result, self.runtime.now());
+            self.flush_listener.on_flushed(partition);
+            if !again {
+                return;
+            }
         }
+        partition.directory().flush_done((partition.name.topic_id, partition.name.index));
+    }
+
+    /// Whether [`LogManager::flush_aged`] has records to sync or recovery points to write.
+    pub(crate) fn has_unsynced(&self) -> bool {
+        self.directories.iter().any(|dir| dir.has_unsynced() || dir.changed.has_recovery_points())
     }
 
     /// Looks at the logs that have unsynced records: those whose `flush.ms` passed are flushed, and
     /// if any has waited for `ottla.log.background.flush.ms`, all of them are, together.
-    pub(crate) fn flush_aged(&self) {
-        let now = self.env().now();
+    ///
+    /// Returns the time of the next check.
+    pub(crate) fn flush_aged(&self) -> Monotonic {
+        let now = self.runtime.now();
         let mut flushed = false;
         for directory in self.directories.iter().filter(|d| d.offline().is_none()) {
             let listed = directory.take_unsynced();
@@ -60,21 +90,20 @@ impl Broker {
             self.checkpoint_recovery_points();
         }
         // A busy disk is left alone for three times as long as this took.
-        let end = self.env().now().monotonic;
+        let end = self.runtime.now().monotonic;
         let took = i64::try_from(end.since(now.monotonic).as_millis()).unwrap_or(i64::MAX);
         let pause = took.saturating_mul(3).max(FLUSH_CHECK_MS);
-        self.timers.add(end.plus_millis(pause), Due::FlushAged);
-        self.env().schedule(end.plus_millis(pause));
+        end.plus_millis(pause)
     }
 
     /// Asks for the flushes that are due. Returns whether one in the background is.
     fn look_at(&self, all: &[Arc<Partition>], now: Now) -> bool {
-        let age_ms = self.config().get(keys::OTTLA_LOG_BACKGROUND_FLUSH_MS);
+        let age_ms = self.cache.config().get(keys::OTTLA_LOG_BACKGROUND_FLUSH_MS);
         let mut due = false;
         for partition in all {
             match partition.unsynced(now) {
                 Unsynced::Asked if partition.request_flush() => {
-                    self.env().submit(Job::Flush(Arc::clone(partition)));
+                    self.runtime.submit(LogJob::Flush(Arc::clone(partition)));
                 }
                 Unsynced::Since(waited_ms) => due |= age_ms >= 0 && waited_ms >= age_ms,
                 Unsynced::Asked | Unsynced::Nothing => {}
@@ -111,8 +140,8 @@ impl Broker {
         match done {
             Ok(true) => {
                 for (partition, covers) in begun {
-                    if partition.flushed(Ok(covers), self.env().now()) {
-                        self.env().submit(Job::Flush(Arc::clone(partition)));
+                    if partition.flushed(Ok(covers), self.runtime.now()) {
+                        self.runtime.submit(LogJob::Flush(Arc::clone(partition)));
                     }
                 }
             }

@@ -1,10 +1,226 @@
-//! The log manager.
+//! The log manager: opens, flushes, cleans, moves and deletes the logs in this node's log directories.
+//!
+//! Lock order: the cleaner, then a directory's checkpoints, then the replica moves, then a partition. The other
+//! locks are leaves.
 
 pub(crate) mod append;
-pub(crate) mod assignments;
-pub(crate) mod checkpoints;
-pub(crate) mod cleaner;
-pub(crate) mod flusher;
-pub(crate) mod moves;
-pub(crate) mod open;
+mod assignments;
+mod checkpoints;
+mod cleaner;
+mod deletion;
+mod disk_usage;
+mod flusher;
+mod known_topics;
+mod moves;
+mod open;
+mod recovery;
+mod retention;
+mod startup;
 pub mod topic_config;
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+pub use disk_usage::SpaceSeen;
+pub use flusher::FLUSH_CHECK_MS;
+pub(crate) use known_topics::KnownTopics;
+use ottla_metadata::{Image, TopicImage};
+use ottla_protocol::ids::{Monotonic, Now};
+use ottla_replication::partition::{Directory, Partition};
+use ottla_replication::{LocalLogs, Partitions};
+use ottla_rpc::ControllerClient;
+use ottla_runtime::{MetadataCache, Scheduler};
+use ottla_storage::dirs::{DirsError, LogDirs};
+use ottla_storage::{ColdRead, DeleteWork, Disk, LogDisk, OpenFiles};
+use parking_lot::Mutex;
+pub(crate) use recovery::directories;
+pub use startup::OpenTask;
+
+use self::assignments::Assignments;
+use self::cleaner::Cleaner;
+use self::disk_usage::Spaces;
+use self::flusher::Flusher;
+use self::moves::{Moves, Shown};
+use self::open::Postponed;
+use self::recovery::Leftovers;
+use crate::observability::health::Troubles;
+use crate::observability::metrics::Metrics;
+
+/// The log manager's blocking work.
+pub(crate) enum LogJob {
+    Flush(Arc<Partition>),
+    Fetch(Arc<Partition>, ColdRead),
+    OpenPartitions,
+    Retention,
+    CheckpointRecoveryPoints,
+    Clean,
+    Move,
+    Delete(DeleteWork),
+    RemoveDirectory(PathBuf),
+}
+
+/// Observes flushes, which advance the high watermark of a partition without followers.
+pub(crate) trait FlushListener: Send + Sync {
+    /// Runs after each flush, successful or not, without any lock.
+    fn on_flushed(&self, partition: &Partition);
+}
+
+/// The components that the log manager depends on.
+pub(crate) struct LogManagerDeps {
+    pub(crate) runtime: Arc<dyn Scheduler<LogJob>>,
+    pub(crate) cache: Arc<MetadataCache>,
+    pub(crate) controller: Arc<dyn ControllerClient>,
+    pub(crate) partitions: Arc<Partitions>,
+    pub(crate) flush_listener: Arc<dyn FlushListener>,
+    pub(crate) health: Arc<Troubles>,
+    pub(crate) metrics: Arc<Metrics>,
+}
+
+/// Owns the log directories and the background work on the logs in them.
+pub(crate) struct LogManager {
+    runtime: Arc<dyn Scheduler<LogJob>>,
+    cache: Arc<MetadataCache>,
+    controller: Arc<dyn ControllerClient>,
+    partitions: Arc<Partitions>,
+    flush_listener: Arc<dyn FlushListener>,
+    health: Arc<Troubles>,
+    metrics: Arc<Metrics>,
+    disk: Arc<dyn Disk>,
+    /// `disk` with the limit on open files that all logs share.
+    log_disk: LogDisk,
+    directories: Vec<Arc<Directory>>,
+    /// The checkpoints of the previous process, in the order of `directories`.
+    leftovers: Vec<Leftovers>,
+    /// The directory locks; `None` after shutdown.
+    dirs: Mutex<Option<LogDirs>>,
+    known_topics: KnownTopics,
+    /// The failure of [`LogManager::prepare`], until startup reports it.
+    start_error: Mutex<Option<DirsError>>,
+    /// Logs that startup recovered and must sync before it serves them.
+    recovered: Mutex<Vec<Arc<Partition>>>,
+    /// Set once the logs of startup are open. Later logs are not covered by the last clean shutdown.
+    is_serving: AtomicBool,
+    postponed: Postponed,
+    assignments: Assignments,
+    cleaner: Cleaner,
+    flusher: Flusher,
+    moves: Moves,
+    spaces: Spaces,
+}
+
+impl LogManager {
+    /// Reads the checkpoints of `directories`. No log is open yet.
+    pub(crate) fn open(
+        deps: LogManagerDeps,
+        disk: Arc<dyn Disk>,
+        open_files: Arc<OpenFiles>,
+        dirs: LogDirs,
+        directories: Vec<Arc<Directory>>,
+        known_topics: KnownTopics,
+    ) -> Result<Self, DirsError> {
+        let LogManagerDeps {
+            runtime,
+            cache,
+            controller,
+            partitions,
+            flush_listener,
+            health,
+            metrics,
+        } = deps;
+        Ok(Self {
+            runtime,
+            cache,
+            controller,
+            partitions,
+            flush_listener,
+            health,
+            metrics,
+            leftovers: recovery::all_leftovers(&*disk, &dirs, &directories)?,
+            log_disk: LogDisk::new(Arc::clone(&disk), open_files),
+            disk,
+            directories,
+            dirs: Mutex::new(Some(dirs)),
+            known_topics,
+            start_error: Mutex::default(),
+            recovered: Mutex::default(),
+            is_serving: AtomicBool::new(false),
+            postponed: Postponed::default(),
+            assignments: Assignments::default(),
+            cleaner: Cleaner::default(),
+            flusher: Flusher::default(),
+            moves: Moves::default(),
+            spaces: Spaces::default(),
+        })
+    }
+
+    pub(crate) fn disk(&self) -> &dyn Disk {
+        &*self.disk
+    }
+
+    /// Returns the most files that all logs together keep open.
+    pub(crate) fn open_files_max(&self) -> usize {
+        self.log_disk.open_files.max()
+    }
+
+    /// Returns the future replicas of the directory moves in progress.
+    pub(crate) fn future_replicas(&self) -> Vec<Shown> {
+        self.moves.shown()
+    }
+
+    /// Whether the logs that existed at startup are open.
+    pub(crate) fn is_serving(&self) -> bool {
+        self.is_serving.load(Ordering::Acquire)
+    }
+
+    /// Ends startup: from now on, the metadata publisher opens the logs of new replicas.
+    pub(crate) fn set_serving(&self) {
+        self.is_serving.store(true, Ordering::Release);
+    }
+
+    /// Loads a range into the page cache in the background, unless a load for the partition is running.
+    pub(crate) fn load_cold(&self, partition: &Arc<Partition>, cold: ColdRead) {
+        if partition.begin_fetch() {
+            self.runtime.submit(LogJob::Fetch(Arc::clone(partition), cold));
+        }
+    }
+
+    /// Applies a topic's configuration to its local logs.
+    pub(crate) fn configure_topic(&self, image: &Image, topic: &TopicImage) {
+        let config = self.cache.config();
+        let topic_config = Arc::new(topic_config::config(image, &config, &topic.name));
+        for (index, _) in topic.partitions() {
+            if let Some(partition) = self.partitions.get(topic.id, index.0) {
+                let jitter = self.runtime.random();
+                let log_config = topic_config::log_config(&topic_config, &config, jitter);
+                partition.configure(log_config, Arc::clone(&topic_config));
+            }
+        }
+    }
+
+    /// Retries failed directory assignments. Returns the time of the next retry.
+    pub(crate) fn tick(&self, now: Monotonic) -> Monotonic {
+        self.assignments.tick(self, now)
+    }
+
+    /// Stops the background work, closes every log and writes the checkpoints.
+    pub(crate) fn close_logs(&self, now: Now) {
+        self.cleaner.stop();
+        self.moves.stop(self.runtime.now());
+        self.close_partitions(now);
+    }
+}
+
+impl LocalLogs for LogManager {
+    fn directories(&self) -> &[Arc<Directory>] {
+        &self.directories
+    }
+
+    fn flush(&self, partition: &Arc<Partition>) {
+        Self::flush(self, partition);
+    }
+
+    fn checkpoint_recovery_points(&self) {
+        Self::checkpoint_recovery_points(self);
+    }
+}

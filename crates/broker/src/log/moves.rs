@@ -12,20 +12,20 @@
 //! 4. The name is synced, then the old directory is renamed to `-delete`.
 //!
 //! So there is a directory with the replica's name at every moment. A crash may leave two of them:
-//! then the one that the metadata names counts ([`Broker::directory_for`]).
+//! then the one that the metadata names counts ([`LogManager::directory_for`]).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ottla_protocol::Uuid;
-use ottla_protocol::ids::{Monotonic, Offset, PartitionIndex};
+use ottla_protocol::ids::{Monotonic, Now, Offset, PartitionIndex};
+use ottla_replication::partition::{Directory, Partition, PartitionError};
 use ottla_storage::dirs::{self, LogKind, PartitionMetadata};
 use ottla_storage::{AppendError, Log, OpenLog, StorageError, checkpoint};
 use parking_lot::Mutex;
 
-use crate::Broker;
-use crate::broker::jobs::Job;
-use crate::partition::{Directory, Partition, PartitionError};
+use super::LogManager;
+use crate::log::LogJob;
 
 /// Most bytes copied in one step.
 const STEP_BYTES_MAX: f64 = 1_048_576.0;
@@ -149,8 +149,7 @@ impl Moves {
     }
 
     /// Begins no further step, and closes the copies: a later start goes on with them.
-    pub(crate) fn stop(&self, broker: &Broker) {
-        let now = broker.env().now();
+    pub(super) fn stop(&self, now: Now) {
         let mut state = self.state.lock();
         state.stopped = true;
         for entry in state.moves.values_mut() {
@@ -210,7 +209,7 @@ fn id(partition: &Partition) -> Id {
     (partition.name.topic_id, partition.name.index)
 }
 
-impl Broker {
+impl LogManager {
     /// Wants a replica in another directory, or back in the one it is in.
     pub(crate) fn move_replica(&self, partition: &Arc<Partition>, wanted: &Arc<Directory>) {
         self.begin_move(partition, wanted, None);
@@ -234,13 +233,13 @@ impl Broker {
             }
         }
         if !std::mem::replace(&mut state.running, true) {
-            self.env().submit(Job::Move);
+            self.runtime.submit(LogJob::Move);
         }
     }
 
     /// Goes on with the copies that the last run left. Their partitions are open and take nothing yet.
     pub(crate) fn resume_moves(&self) {
-        let image = self.image();
+        let image = self.cache.image();
         for directory in self.directories.iter().filter(|d| d.offline().is_none()) {
             let listing = match dirs::list_logs(self.disk(), &directory.path) {
                 Ok(listing) => listing,
@@ -304,9 +303,9 @@ impl Broker {
             }
         };
         if wait_ms <= 0 {
-            self.env().submit(Job::Move);
+            self.runtime.submit(LogJob::Move);
         } else {
-            self.run_at(self.env().now().monotonic.plus_millis(wait_ms), Job::Move);
+            self.runtime.submit_at(self.runtime.now().monotonic.plus_millis(wait_ms), LogJob::Move);
         }
     }
 
@@ -355,7 +354,7 @@ impl Broker {
         let name = &partition.name;
         Copy {
             target: Arc::clone(target),
-            dir_name: dirs::future_dir_name(&name.topic, name.index, self.random_uuid()),
+            dir_name: dirs::future_dir_name(&name.topic, name.index, self.runtime.random_uuid()),
             log: None,
             end_max: None,
             unsynced: 0,
@@ -378,7 +377,7 @@ impl Broker {
             recovery_point: Offset::ZERO,
             log_start_offset: if is_new { start } else { Offset::ZERO },
             clean: !is_new && was_closed,
-            now: self.env().now(),
+            now: self.runtime.now(),
         };
         let config = partition.log_config();
         let disk = self.log_disk.clone();
@@ -396,11 +395,11 @@ impl Broker {
 
     /// Copies some more. `None` if that was all there was; else how long the rate lets it wait.
     fn copy_some(&self, partition: &Partition, copy: &mut Copy) -> Result<Option<i64>, Stop> {
-        let rate = self.config().text(RATE).and_then(|text| text.trim().parse::<f64>().ok());
+        let rate = self.cache.config().text(RATE).and_then(|text| text.trim().parse::<f64>().ok());
         let rate = rate.unwrap_or(f64::INFINITY).max(1.0);
         let budget = (rate / STEPS_PER_SECOND).clamp(STEP_BYTES_MIN, STEP_BYTES_MAX);
         let Some(log) = copy.log.as_mut() else { return Ok(None) };
-        let begun = self.env().now();
+        let begun = self.runtime.now();
         let end = log.log_end_offset();
         let (start, source_end, slice) = partition.read_to_copy(end, budget as u32)?;
         if start > log.log_start_offset() {
@@ -429,7 +428,7 @@ impl Broker {
         if is_all {
             return Ok(None);
         }
-        let elapsed = self.env().now().monotonic.since(begun.monotonic).as_secs_f64();
+        let elapsed = self.runtime.now().monotonic.since(begun.monotonic).as_secs_f64();
         let wait_ms = (bytes.len() as f64 / rate - elapsed) * 1000.0;
         Ok(Some(wait_ms as i64))
     }
@@ -438,24 +437,24 @@ impl Broker {
         let Some(log) = copy.log.as_mut() else { return Ok(()) };
         let work = log.flush_work()?;
         work.run()?;
-        log.flushed(work.covers, self.env().now());
+        log.flushed(work.covers, self.runtime.now());
         copy.unsynced = 0;
         Ok(())
     }
 
     /// Whether the metadata names the directory; metadata of old versions names none.
     fn is_assigned(&self, partition: &Partition, wanted: &Directory) -> bool {
-        let image = self.image();
+        let image = self.cache.image();
         if !image.metadata_version().has_directories() {
             return true;
         }
         let name = &partition.name;
         let found = image.partition(name.topic_id, name.index);
-        found.and_then(|found| found.directory_of(self.node_id())) == Some(wanted.id)
+        found.and_then(|found| found.directory_of(self.cache.node_id())) == Some(wanted.id)
     }
 
     fn tell_wanted(&self, partition: &Partition, copy: &mut Copy) {
-        let now = self.env().now().monotonic;
+        let now = self.runtime.now().monotonic;
         if copy.told_at.is_none_or(|at| now >= at.plus_millis(RETRY_MS)) {
             copy.told_at = Some(now);
             self.tell_directory(partition, Some(copy.target.id));
@@ -465,7 +464,7 @@ impl Broker {
     /// Tells the controller where the replica is, or is about to be.
     fn tell_directory(&self, partition: &Partition, wanted: Option<Uuid>) {
         self.moves.assign(id(partition), wanted);
-        let image = self.image();
+        let image = self.cache.image();
         self.assign_directories(&image, image.topic_by_id(partition.name.topic_id));
     }
 
@@ -480,11 +479,11 @@ impl Broker {
         let switched = self.switch_held(partition, copy);
         if !matches!(switched, Ok(true)) {
             if partition.release_flushes() {
-                self.env().submit(Job::Flush(Arc::clone(partition)));
+                self.runtime.submit(LogJob::Flush(Arc::clone(partition)));
             }
             return switched;
         }
-        self.env().submit(Job::Flush(Arc::clone(partition)));
+        self.runtime.submit(LogJob::Flush(Arc::clone(partition)));
         // The log is the old one now.
         if let Some(mut log) = copy.log.take() {
             log.leave_directory();
@@ -496,7 +495,7 @@ impl Broker {
         old.changed.everything();
         // The leader's fetch session may still describe the old directory as full.
         target.changed.condition();
-        self.env().schedule(self.env().monotonic());
+        self.runtime.schedule(self.runtime.monotonic());
         if let Err(error) = dirs::sync_names(self.disk(), &target.path) {
             // The old log stays: the name of the new one is not durable.
             target.cleanup_failed(&format!("failed to delete the old log of {name}"), &error);
@@ -537,7 +536,7 @@ impl Broker {
                 "has a stale log in the destination log directory",
             )?;
         }
-        let now = self.env().now();
+        let now = self.runtime.now();
         let Some(log) = copy.log.as_mut() else { return Ok(false) };
         partition.switch_log(log, &copy.target, |log, current| -> Result<bool, Stop> {
             if current.log_start_offset() != start || !copy_rest(log, current, now)? {

@@ -10,15 +10,16 @@ use ottla_config::TopicConfig;
 use ottla_metadata::{Image, PartitionImage, TopicImage};
 use ottla_protocol::Uuid;
 use ottla_protocol::ids::{Offset, PartitionIndex};
+use ottla_replication::partition::{
+    Directory, Partition, PartitionId, PartitionName, is_directory_id,
+};
 use ottla_storage::dirs::{self, PartitionMetadata};
 use ottla_storage::{Log, OpenLog, RecoveryReport, StorageError};
 use parking_lot::Mutex;
 
-use crate::Broker;
-use crate::broker::jobs::Job;
-use crate::broker::startup::Leftovers;
-use crate::log::topic_config;
-use crate::partition::{Directory, Partition, PartitionId, PartitionName, is_directory_id};
+use super::LogManager;
+use crate::log::recovery::Leftovers;
+use crate::log::{LogJob, topic_config};
 
 /// Replicas without an open log, mostly because of a full disk. No more than there are partitions.
 #[derive(Default)]
@@ -26,25 +27,21 @@ pub(crate) struct Postponed {
     /// A job that tries again is on its way.
     scheduled: AtomicBool,
     partitions: Mutex<BTreeSet<PartitionId>>,
-    /// Why the start cannot prepare the log directories; `serve` reports it.
-    pub(crate) start_error: Mutex<Option<dirs::DirsError>>,
 }
 
 impl Postponed {
-    pub(crate) fn is_empty(&self) -> bool {
-        self.partitions.lock().is_empty()
-    }
-
     /// The topic names and indexes of those replicas.
     pub(crate) fn names(&self, image: &Image) -> Vec<(Arc<str>, PartitionIndex)> {
         let name =
             |&(id, index): &PartitionId| Some((Arc::clone(&image.topic_by_id(id)?.name), index));
         self.partitions.lock().iter().filter_map(name).collect()
     }
+}
 
+impl LogManager {
     /// Leaves a new replica of a tiered topic without a log.
     pub(crate) fn skip_tiered(&self, topic: &TopicImage, index: PartitionIndex) {
-        if self.partitions.lock().insert((topic.id, index)) {
+        if self.postponed.partitions.lock().insert((topic.id, index)) {
             tracing::error!(
                 "failed to create the replica {}-{index}: the topic has remote.storage.enable=true and this \
                  broker does not support tiered storage; reassign the replica to a Kafka broker",
@@ -52,63 +49,45 @@ impl Postponed {
             );
         }
     }
-}
 
-impl Broker {
-    /// Opens what a full disk refused to open.
-    pub(crate) fn open_postponed(&self) {
-        let applied = self.publisher.applied.lock();
-        self.publisher.postponed.scheduled.store(false, Ordering::Release);
-        if self.opened.load(Ordering::Acquire) {
-            self.announce_replicas(&applied, &self.retry_postponed(&applied));
-        }
+    /// Whether a replica has no open log.
+    pub(crate) fn has_postponed(&self) -> bool {
+        !self.postponed.partitions.lock().is_empty()
     }
 
-    /// Returns the topics that it tried.
-    pub(crate) fn retry_postponed(&self, image: &Image) -> BTreeSet<Uuid> {
-        let postponed = &self.publisher.postponed.partitions;
+    /// Lets the next failure schedule another [`LogJob::OpenPartitions`]; call it when that job starts.
+    pub(crate) fn begin_retry(&self) {
+        self.postponed.scheduled.store(false, Ordering::Release);
+    }
+
+    /// Calls `reopen` for each topic with a postponed replica, and returns the ids of those topics.
+    pub(crate) fn retry_postponed(
+        &self,
+        image: &Image,
+        reopen: impl FnMut(&TopicImage),
+    ) -> BTreeSet<Uuid> {
+        let postponed = &self.postponed.partitions;
         let ids: BTreeSet<Uuid> = postponed.lock().iter().map(|(id, _)| *id).collect();
-        for topic in ids.iter().filter_map(|id| image.topic_by_id(*id)) {
-            self.apply_topic(image, topic);
-        }
+        ids.iter().filter_map(|id| image.topic_by_id(*id)).for_each(reopen);
         postponed.lock().retain(|&(id, index)| {
-            image.partition(id, index).is_some_and(|state| state.replicas.contains(&self.node_id()))
+            image
+                .partition(id, index)
+                .is_some_and(|state| state.replicas.contains(&self.cache.node_id()))
                 && self.partitions.get(id, index.0).is_none()
         });
         ids
     }
 
-    /// Rejects log directories that hold a replica of a tiered topic. Opening it would advance the log start offset
-    /// and truncate the leader epoch checkpoint to the local segments, and Kafka would then delete the remote ones.
-    pub(crate) fn check_not_tiered(&self, image: &Image) -> Result<(), dirs::DirsError> {
-        for topic in image.topics().filter(|topic| topic_config::is_tiered(image, &topic.name)) {
-            let local = topic.partitions().filter(|(_, p)| p.replicas.contains(&self.node_id()));
-            let mut paths = local.flat_map(|(index, _)| {
-                let name = dirs::log_dir_name(&topic.name, index);
-                self.directories.iter().map(move |directory| directory.path.join(&name))
-            });
-            if let Some(path) = paths.find(|path| self.disk().exists(path).unwrap_or(false)) {
-                let what = format!(
-                    "topic {} has remote.storage.enable=true and this broker does not support tiered storage. No \
-                     partition was changed: run this node with Kafka, or reassign the topic to other brokers",
-                    topic.name
-                );
-                return Err(dirs::DirsError::Malformed { path, what });
-            }
-        }
-        Ok(())
-    }
-
     /// Has the opening of a partition tried again: with all others that wait, by one job.
     fn postpone(&self, topic: &TopicImage, index: PartitionIndex, error: &OpenError) {
-        let postponed = &self.publisher.postponed;
+        let postponed = &self.postponed;
         if postponed.partitions.lock().insert((topic.id, index))
             && !matches!(error, OpenError::Starting)
         {
             tracing::warn!("failed to open {}-{index}: {error}; retrying later", topic.name);
         }
         if !postponed.scheduled.swap(true, Ordering::AcqRel) {
-            self.run_soon(Job::OpenPartitions);
+            self.runtime.retry(LogJob::OpenPartitions);
         }
     }
 
@@ -121,7 +100,7 @@ impl Broker {
         index: PartitionIndex,
         partition: &PartitionImage,
     ) {
-        let assigned = partition.directory_of(self.node_id());
+        let assigned = partition.directory_of(self.cache.node_id());
         let Some((directory, leftovers)) = self.directory_for(topic, index, assigned) else {
             tracing::error!(topic = &*topic.name, %index, "no log directory is online for this partition");
             return;
@@ -144,7 +123,7 @@ impl Broker {
                 if partition.replicas.len() > 1 {
                     opened.resume_high_watermark(high_watermark);
                 }
-                self.apply_leadership(&opened, partition);
+                opened.apply_metadata(partition, &self.cache, self.runtime.now());
                 let opened = Arc::new(opened);
                 directory.changed.everything();
                 if must_sync {
@@ -175,16 +154,16 @@ impl Broker {
         // Records without a topic id may be a deleted topic's, unless the metadata log rules that out, and
         // a replica that cannot be elected fetches them again. Otherwise they stay: they may be the last copy, because
         // the leader in the metadata may have crashed too.
-        let me = self.node_id();
+        let me = self.cache.node_id();
         let is_unknown = found.is_none()
-            && !self.quorum.known_topics.identifies(topic.id, directory.id, state.directory_of(me));
+            && !self.known_topics.identifies(topic.id, directory.id, state.directory_of(me));
         let is_redundant =
             state.leader().is_some() && !state.isr.contains(&me) && !state.elr.contains(&me);
         let is_doubtful = !is_new && is_unknown && is_redundant && self.log_bytes(path) > 0;
         let starts_empty = is_foreign || is_doubtful || (is_new && state.replicas.len() > 1);
         let name = (ByteString::from(&*topic.name), index);
         if starts_empty && leftovers.has(&topic.name, index) {
-            if !self.opened.load(Ordering::Acquire) {
+            if !self.is_serving() {
                 return Err(OpenError::Starting);
             }
             directory.changed.everything();
@@ -217,16 +196,16 @@ impl Broker {
         let (recovery_point, log_start_offset) = leftovers.offsets(&topic.name, index);
         let high_watermark = leftovers.high_watermark(&topic.name, index);
         // The last shutdown does not cover a log created since: a full disk may have interrupted its creation.
-        let clean = leftovers.is_clean() && !self.opened.load(Ordering::Acquire);
-        let now = self.env().now();
+        let clean = leftovers.is_clean() && !self.is_serving();
+        let now = self.runtime.now();
         let options = OpenLog { recovery_point, log_start_offset, clean, now };
-        let config = self.config();
-        let log_config = topic_config::log_config(topic_config, &config, self.env().random());
+        let config = self.cache.config();
+        let log_config = topic_config::log_config(topic_config, &config, self.runtime.random());
         let disk = self.log_disk.clone();
         let (mut log, mut report) = Log::open(disk, path.clone(), log_config, options)?;
         leftovers.forget(&topic.name, index);
         report_recovery(&topic.name, index, &report);
-        if report.must_sync && self.opened.load(Ordering::Acquire) {
+        if report.must_sync && self.is_serving() {
             log.sync(now)?;
             report.must_sync = false;
         }
@@ -314,7 +293,12 @@ impl Broker {
     }
 
     /// Renames the directory of a log that does not count to `-stray`: kept, and not loaded.
-    fn set_aside(&self, directory: &Directory, (topic, index): (&str, PartitionIndex), why: &str) {
+    pub(super) fn set_aside(
+        &self,
+        directory: &Directory,
+        (topic, index): (&str, PartitionIndex),
+        why: &str,
+    ) {
         if let Err(error) = self.try_set_aside(directory, (topic, index), why) {
             directory.cleanup_failed(
                 &format!("failed to rename the stray log of {topic}-{index}"),
@@ -330,7 +314,7 @@ impl Broker {
         why: &str,
     ) -> Result<(), dirs::DirsError> {
         let from = dirs::log_dir_name(topic, index);
-        let to = dirs::stray_dir_name(topic, index, self.random_uuid());
+        let to = dirs::stray_dir_name(topic, index, self.runtime.random_uuid());
         dirs::rename_log(self.disk(), &directory.path, &from, &to)?;
         tracing::warn!(
             "{topic}-{index} {why}; its log is kept as {}: delete it if you do not need its \
@@ -338,86 +322,6 @@ impl Broker {
             directory.path.join(to).display()
         );
         Ok(())
-    }
-
-    /// Removes what earlier runs renamed to `-delete`, sets logs aside that are not this broker's any
-    /// more, and reports directories that are no logs.
-    ///
-    /// Fails if no file descriptor is left: a log that was not promoted would be created anew, empty.
-    pub(crate) fn remove_leftover_directories(&self) -> Result<(), dirs::DirsError> {
-        for (directory, leftovers) in self.directories.iter().zip(&self.leftovers) {
-            if directory.offline().is_some() {
-                continue;
-            }
-            let listing = match dirs::list_logs(self.disk(), &directory.path) {
-                Ok(listing) => listing,
-                Err(error) if error.is_out_of_files() => return Err(error),
-                Err(error) => {
-                    directory.take_offline(&error.to_string());
-                    continue;
-                }
-            };
-            for name in listing.odd {
-                tracing::warn!(directory = %directory.path.display(), name, "ignoring an entry that is not a partition directory");
-            }
-            for log in &listing.logs {
-                match log.kind {
-                    dirs::LogKind::Delete => {
-                        self.env().submit(Job::RemoveDirectory(directory.path.join(&log.dir_name)));
-                    }
-                    dirs::LogKind::Normal if !self.is_replica(&log.topic, log.partition) => {
-                        let why = "is not assigned to this broker, probably after a deletion or reassignment";
-                        self.set_aside(directory, (&log.topic, log.partition), why);
-                    }
-                    dirs::LogKind::Future if self.is_abandoned(directory, log) => {
-                        leftovers.require_recovery();
-                        self.promote(directory, log)?;
-                    }
-                    dirs::LogKind::Normal | dirs::LogKind::Future | dirs::LogKind::Stray => {}
-                }
-            }
-        }
-        Ok(())
-    }
-
-    /// Whether a future log is all that is left of a replica: the controller recorded the move, and the source
-    /// directory failed before the switch.
-    fn is_abandoned(&self, directory: &Directory, future: &dirs::FoundLog) -> bool {
-        let image = self.image();
-        let Some(topic) = image.topic(&future.topic) else { return false };
-        let assigned =
-            topic.partition(future.partition).and_then(|p| p.directory_of(self.node_id()));
-        let stored = PartitionMetadata::read(self.disk(), &directory.path.join(&future.dir_name));
-        let name = dirs::log_dir_name(&future.topic, future.partition);
-        let mut online = self.directories.iter().filter(|other| other.offline().is_none());
-        assigned == Some(directory.id)
-            && stored.is_ok_and(|stored| stored.is_some_and(|stored| stored.topic_id == topic.id))
-            && !online.any(|other| self.disk().exists(&other.path.join(&name)).unwrap_or(true))
-    }
-
-    /// Makes a future log the replica's log.
-    fn promote(
-        &self,
-        directory: &Directory,
-        future: &dirs::FoundLog,
-    ) -> Result<(), dirs::DirsError> {
-        let name = dirs::log_dir_name(&future.topic, future.partition);
-        match dirs::rename_log(self.disk(), &directory.path, &future.dir_name, &name) {
-            Ok(()) => tracing::warn!(
-                "the source directory of the move of {name} is gone; using the future log in {}",
-                directory.path.display()
-            ),
-            Err(error) if error.is_out_of_files() => return Err(error),
-            Err(error) => directory.take_offline(&error.to_string()),
-        }
-        Ok(())
-    }
-
-    /// Whether the metadata gives this broker a replica.
-    fn is_replica(&self, topic: &str, index: PartitionIndex) -> bool {
-        let image = self.image();
-        let partition = image.topic(topic).and_then(|topic| topic.partition(index));
-        partition.is_some_and(|partition| partition.replicas.contains(&self.node_id()))
     }
 }
 

@@ -23,8 +23,12 @@ const LOGGERS: [(&str, &str); 10] = [
     ("org.apache.kafka.raft", "ottla_raft"),
     ("org.apache.kafka.storage.internals.log", "ottla_storage"),
     (ROOT, ""),
-    ("state.change.logger", "ottla_broker::broker::publish"),
+    ("state.change.logger", "ottla_broker::log::deletion"),
 ];
+
+/// The crates that `kafka.server` covers.
+const BROKER_CRATES: [&str; 4] =
+    ["ottla_broker", "ottla_replication", "ottla_rpc", "ottla_runtime"];
 
 /// The levels that were set by clients.
 #[derive(Default)]
@@ -81,6 +85,9 @@ fn directives(base: &str, levels: &BTreeMap<&'static str, &'static str>) -> Stri
         let level = if *level == "FATAL" { "ERROR" } else { level };
         let _infallible = match target {
             "" => write!(all, ",{level}"),
+            "ottla_broker" => {
+                BROKER_CRATES.iter().try_for_each(|name| write!(all, ",{name}={level}"))
+            }
             target => write!(all, ",{target}={level}"),
         };
     }

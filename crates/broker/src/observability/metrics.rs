@@ -5,9 +5,10 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use ottla_protocol::ApiKey;
+pub use ottla_replication::partition::Traffic;
+pub use ottla_runtime::Counter;
 
 use crate::observability::histogram::{Histogram, Times};
-use crate::request::api::TABLE;
 
 /// Room for one counter per API key; Kafka's keys end below.
 const KEYS: usize = 128;
@@ -76,17 +77,6 @@ impl Latencies {
     }
 }
 
-/// What went in and out of one partition since its log was opened.
-#[derive(Debug, Default)]
-pub struct Traffic {
-    /// Records appended for producers.
-    pub messages_in: Counter,
-    /// Bytes of batches appended for producers.
-    pub bytes_in: Counter,
-    /// Bytes of batches in fetch responses to clients.
-    pub bytes_out: Counter,
-}
-
 impl Latency {
     fn record(&self, total_us: u64, local_us: u64) {
         self.total.record(total_us);
@@ -96,23 +86,6 @@ impl Latency {
 
     fn read(&self) -> Latencies {
         Latencies { total: self.total.read(), local: self.local.read(), remote: self.remote.read() }
-    }
-}
-
-/// One counter; it only grows.
-#[derive(Debug, Default)]
-pub struct Counter(AtomicU64);
-
-impl Counter {
-    /// Adds to it.
-    pub(crate) fn add(&self, count: u64) {
-        self.0.fetch_add(count, Ordering::Relaxed);
-    }
-
-    /// Its value.
-    #[must_use]
-    pub fn get(&self) -> u64 {
-        self.0.load(Ordering::Relaxed)
     }
 }
 
@@ -168,12 +141,14 @@ impl Metrics {
 
     /// How long requests took, by the name that Kafka's metrics have for the request; those that came.
     #[must_use]
-    pub fn latencies(&self) -> Vec<(&'static str, Latencies)> {
-        let row = |row: &crate::request::api::Row| {
-            let slot = self.latencies.get(usize::try_from(row.key.key()).ok()?)?;
-            Some((row.name(), slot.get()?.read()))
+    pub(crate) fn latencies_of(
+        &self,
+        apis: impl Iterator<Item = (ApiKey, &'static str)>,
+    ) -> Vec<(&'static str, Latencies)> {
+        let read = |(key, name): (ApiKey, _)| {
+            Some((name, self.latencies.get(usize::try_from(key.key()).ok()?)?.get()?.read()))
         };
-        let mut all: Vec<_> = TABLE.iter().filter_map(row).collect();
+        let mut all: Vec<_> = apis.filter_map(read).collect();
         let fetches = ["FetchConsumer", "FetchFollower"].into_iter().zip(&self.fetches);
         let fetches = fetches.filter_map(|(name, slot)| Some((name, slot.get()?.read())));
         let fetches: Vec<_> = fetches.collect();
@@ -183,10 +158,9 @@ impl Metrics {
         all
     }
 
-    /// Requests started, for every API of the table.
-    pub fn requests(&self) -> impl Iterator<Item = (ApiKey, u64)> {
-        let count = |key| self.counter(key).map_or(0, |counter| counter.load(Ordering::Relaxed));
-        TABLE.iter().map(move |row| (row.key, count(row.key)))
+    /// Returns how many requests of an API have started.
+    pub(crate) fn request_count(&self, key: ApiKey) -> u64 {
+        self.counter(key).map_or(0, |counter| counter.load(Ordering::Relaxed))
     }
 
     fn counter(&self, key: ApiKey) -> Option<&AtomicU64> {
@@ -213,14 +187,5 @@ mod tests {
         let want = [("Produce", 1), ("Fetch", 2), ("FetchConsumer", 1), ("FetchFollower", 1)];
         assert_eq!(counts, want);
         assert_eq!(metrics.latencies()[0].1.remote.sum_ms(), 3.0);
-    }
-
-    #[test]
-    fn every_api_of_the_table_has_a_counter_of_its_own() {
-        let metrics = Metrics::default();
-        for row in TABLE {
-            metrics.count_request(row.key);
-        }
-        assert!(metrics.requests().all(|(_, count)| count == 1));
     }
 }

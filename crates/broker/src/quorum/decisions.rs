@@ -5,8 +5,7 @@ use ottla_metadata::{
 };
 use ottla_protocol::MetadataRecord;
 use ottla_protocol::ids::{BrokerId, Monotonic, PartitionIndex};
-
-use crate::log_limit::LogLimit;
+use ottla_runtime::LogLimit;
 
 /// The changes that one command makes to brokers and partitions.
 pub(super) struct Decision {

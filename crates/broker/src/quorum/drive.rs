@@ -5,21 +5,20 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use ottla_metadata::{Command, Provenance};
+use ottla_metadata::{Command, Image, Provenance};
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::{LeaderEpoch, Monotonic, Now, Offset};
 use ottla_raft::{
     Action, ControlBatch, ControlPlace, Input, Order, Refusal, ResignReason, SnapshotKey,
     VoteAnswer, encode_control,
 };
+use ottla_runtime::wait::{Promise, Wakes};
 use ottla_storage::{StorageError, is_temporary};
 
 use super::retention::Retention;
 use super::status::StateGuard;
 use super::{CommandResult, MetadataQuorum, QuorumError, SessionClock, State, files, open};
-use crate::Broker;
-use crate::broker::jobs::Job;
-use crate::wait::{Promise, Wakes};
+use crate::quorum::QuorumJob;
 
 /// An input for the quorum, and who waits for its answer.
 pub struct Step {
@@ -84,11 +83,11 @@ impl Todo {
 
 impl MetadataQuorum {
     /// Gives the quorum an input, and answers who waits for what comes of it.
-    pub(crate) fn run_step(&self, broker: &Broker, step: Step) {
+    pub(crate) fn run_step(&self, step: Step) {
         let Step { input, asker } = step;
         let mut todo = Todo::default();
-        if let Err(error) = self.step(input, broker.env().now(), &mut todo) {
-            self.append_failed(broker, &error);
+        if let Err(error) = self.step(input, self.runtime.now(), &mut todo) {
+            self.append_failed(&error);
             // Whoever asked tries again, or asks others.
             (todo.vote, todo.checked) = (None, None);
         }
@@ -102,7 +101,7 @@ impl MetadataQuorum {
             })),
             Asker::Leader(promise) => promise.keep(todo.checked.unwrap_or(Err(refused))),
         }
-        self.finish(broker, todo);
+        self.finish(todo);
     }
 
     pub(super) fn step(&self, input: Input, now: Now, todo: &mut Todo) -> Result<(), QuorumError> {
@@ -165,56 +164,56 @@ impl MetadataQuorum {
     }
 
     /// Does what a step left, and fetches from the leader if it is time to.
-    pub(super) fn finish(&self, broker: &Broker, mut todo: Todo) {
+    pub(super) fn finish(&self, mut todo: Todo) {
         todo.respond();
         todo.wakes.deliver();
         for (is_due, job) in [
-            (todo.flush, Job::FlushMetadata),
-            (todo.publish, Job::PublishMetadata),
-            (todo.snapshot, Job::SnapshotMetadata),
+            (todo.flush, QuorumJob::FlushMetadata),
+            (todo.publish, QuorumJob::PublishMetadata),
+            (todo.snapshot, QuorumJob::SnapshotMetadata),
         ] {
             if is_due {
-                broker.env().submit(job);
+                self.runtime.submit(job);
             }
         }
         for order in todo.asks {
-            super::requests::send(broker, order);
+            super::requests::send(self, order);
         }
         if todo.activate {
-            drop(broker.controller_command(broker.env().now(), Command::Activate));
-            broker.probe_all();
+            drop(self.submit_locally(self.runtime.now(), Command::Activate));
+            self.liveness.probe_all();
         }
-        self.follow(broker, broker.env().now());
-        broker.controller.tick(broker, broker.env().now());
-        broker.env().schedule_control(self.state.lock().next_step());
+        self.follow(self.runtime.now());
+        self.channel.tick(self.runtime.now());
+        self.runtime.schedule_control(self.state.lock().next_step());
     }
 
-    /// Runs [`Job::FlushMetadata`]. Records that arrive during the sync get a new job, so that votes on the same
+    /// Runs [`QuorumJob::FlushMetadata`]. Records that arrive during the sync get a new job, so that votes on the same
     /// lane do not wait until the writes pause.
-    pub(crate) fn run_flush(&self, broker: &Broker) {
-        if self.flush_once(broker) {
-            broker.env().submit(Job::FlushMetadata);
+    pub(crate) fn run_flush(&self) {
+        if self.flush_once() {
+            self.runtime.submit(QuorumJob::FlushMetadata);
         }
     }
 
     /// Syncs what was appended, which may commit it. Returns whether more was appended meanwhile.
-    pub(crate) fn flush_once(&self, broker: &Broker) -> bool {
+    pub(crate) fn flush_once(&self) -> bool {
         let mut todo = Todo::default();
-        let has_more = self.flush(broker, &mut todo);
-        self.finish(broker, todo);
+        let has_more = self.flush(&mut todo);
+        self.finish(todo);
         has_more
     }
 
     /// Makes the local log durable through a committed offset. Observers do not sync what they fetch.
-    pub(crate) fn sync_through(&self, broker: &Broker, offset: Offset) {
+    pub(crate) fn sync_through(&self, offset: Offset) {
         let is_synced = self.state.lock().log.flushed_offset() > offset;
         if !is_synced {
-            self.flush_once(broker);
+            self.flush_once();
         }
     }
 
     /// Returns whether more was appended meanwhile.
-    fn flush(&self, broker: &Broker, todo: &mut Todo) -> bool {
+    fn flush(&self, todo: &mut Todo) -> bool {
         let _order = self.order.lock();
         let work = self.state.lock().log.flush_work();
         let result = match work {
@@ -226,13 +225,13 @@ impl MetadataQuorum {
         };
         if let Some(error) = result.as_ref().err().filter(|error| is_temporary(error)) {
             tracing::warn!("failed to flush the metadata log: {error}; retrying");
-            self.state.lock().writes.failed(broker.env().monotonic());
-            self.cannot_write(broker, error);
-            broker.run_soon(Job::FlushMetadata);
+            self.state.lock().writes.failed(self.runtime.monotonic());
+            self.cannot_write(error);
+            self.runtime.retry(QuorumJob::FlushMetadata);
             return false;
         }
         let mut state = self.state.lock();
-        let now = broker.env().now();
+        let now = self.runtime.now();
         let input = match result {
             Ok(covers) => {
                 state.log.flushed(covers, now);
@@ -263,7 +262,7 @@ impl MetadataQuorum {
     }
 
     /// Puts in force what is committed, then answers who waits for that.
-    pub(crate) fn run_publish(&self, broker: &Broker) {
+    pub(crate) fn run_publish(&self, publish: impl FnOnce(Image)) {
         // Images are published in the order of the log.
         let _order = self.publishing.lock();
         let committed = {
@@ -272,7 +271,7 @@ impl MetadataQuorum {
             std::mem::take(&mut state.committed)
         };
         if let Some(image) = committed.image {
-            broker.publish(image);
+            publish(image);
         }
         for (promise, answer) in committed.answers {
             promise.keep(answer);
@@ -281,8 +280,8 @@ impl MetadataQuorum {
 
     /// Lets time pass: elections, snapshots by age, and what the controller does by itself. Returns when
     /// to be called again.
-    pub(crate) fn tick(&self, broker: &Broker, now: Now) -> Monotonic {
-        self.follow(broker, now);
+    pub(crate) fn tick(&self, now: Now) -> Monotonic {
+        self.follow(now);
         let mut state = self.state.lock();
         state.writes.expire(now.monotonic);
         let is_due = state.raft.next_deadline() <= now.monotonic;
@@ -295,26 +294,23 @@ impl MetadataQuorum {
         let watch = if is_watched { now.monotonic.plus(super::REST) } else { Monotonic::NEVER };
         drop(state);
         if sync_hangs {
-            self.cannot_write(
-                broker,
-                &format!("an fsync of the metadata log has taken over {timeout:?}"),
-            );
+            self.cannot_write(&format!("an fsync of the metadata log has taken over {timeout:?}"));
         }
         if is_due {
-            broker.env().submit(Job::StepQuorum(Input::Tick.into()));
+            self.runtime.submit(QuorumJob::StepQuorum(Input::Tick.into()));
         }
         for command in commands {
-            drop(broker.controller_command(now, command));
+            drop(self.submit_locally(now, command));
         }
         self.state.lock().next_step().min(watch)
     }
 
     /// Writes a snapshot of the committed image and removes what it makes superfluous.
-    pub(crate) fn run_snapshot(&self, broker: &Broker) {
+    pub(crate) fn run_snapshot(&self) {
         let (image, kraft_version, voters) = {
             let mut state = self.state.lock();
             if !state.controller.can_snapshot() {
-                let now = broker.env().now();
+                let now = self.runtime.now();
                 let _later = state.raft.step(Input::SnapshotFailed, now);
                 return;
             }
@@ -325,7 +321,7 @@ impl MetadataQuorum {
         let at = image.provenance();
         let id = SnapshotKey { end: at.offset.plus(1), epoch: at.epoch };
         let written = files::write(&*self.disk, &self.dir, id, &image, (kraft_version, &voters));
-        let now = broker.env().now();
+        let now = self.runtime.now();
         let mut state = self.state.lock();
         let input = match &written {
             Ok(()) => Input::SnapshotTaken { end: id.end, epoch: id.epoch },
@@ -341,15 +337,15 @@ impl MetadataQuorum {
         }
         drop(state);
         if written.is_ok()
-            && let Err(error) = self.enforce_retention(broker, now)
+            && let Err(error) = self.enforce_retention(now)
         {
             tracing::warn!("failed to delete old metadata segments: {error}");
         }
     }
 
-    fn enforce_retention(&self, broker: &Broker, now: Now) -> Result<(), QuorumError> {
+    fn enforce_retention(&self, now: Now) -> Result<(), QuorumError> {
         let mut state = self.state.lock();
-        let retention = Retention::new(&broker.config(), state.log.size_bytes(), now.wall);
+        let retention = Retention::new(&self.cache.config(), state.log.size_bytes(), now.wall);
         let mut snapshots = state.snapshots.clone();
         snapshots.retain(|snapshot| snapshot.end >= state.log.log_start_offset());
         let oldest = state.unlocked(|| retention.oldest_kept(&*self.disk, &self.dir, &snapshots));
@@ -360,18 +356,18 @@ impl MetadataQuorum {
         drop(state);
         if let Some(retired) = retired {
             retired.names.run()?;
-            broker.run_at(retired.files.due, Job::Delete(retired.files));
+            self.runtime.submit_at(retired.files.due, QuorumJob::Delete(retired.files));
         }
         files::remove_older(&*self.disk, &self.dir, oldest)
     }
 
     /// Leads and votes no longer, and has the other voters choose a leader at once.
-    pub fn resign(&self, broker: &Broker) {
+    pub fn step_down(&self) {
         let mut todo = Todo::default();
-        if let Err(error) = self.step(Input::Shutdown, broker.env().now(), &mut todo) {
+        if let Err(error) = self.step(Input::Shutdown, self.runtime.now(), &mut todo) {
             tracing::warn!("failed to resign from the metadata quorum: {error}");
         }
-        self.finish(broker, todo);
+        self.finish(todo);
     }
 
     /// Stops leading and closes the log.

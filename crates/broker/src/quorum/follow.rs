@@ -17,12 +17,11 @@ use ottla_protocol::messages::{
 };
 use ottla_protocol::{ErrorCode, Uuid};
 use ottla_raft::{Address, FetchFailure, FetchOrder, FetchPlace, Fetched, Follow, SnapshotKey};
+use ottla_rpc::{CallError, Line, Sender};
 
 use super::drive::Todo;
 use super::{MetadataQuorum, QuorumError, State, files, open};
-use crate::Broker;
-use crate::broker::jobs::Job;
-use crate::peers::{self, CallError, Line};
+use crate::quorum::QuorumJob;
 
 /// The first version that tells the address of the leader and takes a directory id (KIP-853). In the next one
 /// a voter says what it knows to be committed (KIP-1166), and hears of more at once.
@@ -42,7 +41,7 @@ const SNAPSHOT_BYTES_MAX: i64 = 1 << 30;
 /// The metadata log's topic id.
 const TOPIC_ID: Uuid = Uuid::ONE;
 
-/// What another node answered about the metadata log, for [`Job::FollowMetadata`].
+/// What another node answered about the metadata log, for [`QuorumJob::FollowMetadata`].
 pub struct Followed {
     /// Which request this answers.
     number: u64,
@@ -67,40 +66,34 @@ struct Loading {
 
 impl MetadataQuorum {
     /// Sends the next fetch, if it is time for one.
-    pub(crate) fn follow(&self, broker: &Broker, now: Now) {
+    pub(crate) fn follow(&self, now: Now) {
         let (order, votes) = {
             let mut state = self.state.lock();
             (state.raft.fetch_due(now), state.raft.may_vote())
         };
         let Some(order) = order else { return };
         let (number, to) = (order.number, order.to.clone());
-        let request = fetch_request(broker, self.directory.id, &order);
+        let request = fetch_request(self, self.directory.id, &order);
         let timeout = Duration::from_millis(u64::from(WAIT_MS.unsigned_abs())) + GRACE;
-        let timeout = timeout.max(super::requests::timeout(broker));
-        let latest = broker.image().metadata_version().request_version::<FetchRequest>();
+        let timeout = timeout.max(super::requests::timeout(self));
+        let latest = self.cache.image().metadata_version().request_version::<FetchRequest>();
         let version = if votes { latest } else { OBSERVER_VERSION };
-        peers::ask(
-            broker,
-            (Line::Metadata, to, version),
-            &request,
-            timeout,
-            move |broker, answer| {
-                let answer = match answer {
-                    Ok(answer) => Answer::Fetch(Box::new(answer)),
-                    Err(CallError::Refused(_) | CallError::Disconnected(_)) => {
-                        Answer::Failed(FetchFailure::Disconnected)
-                    }
-                    Err(CallError::NoAnswer(_)) => Answer::Failed(FetchFailure::Other),
-                };
-                broker.env().submit(Job::FollowMetadata(Followed { number, answer }));
-            },
-        );
+        self.send_request(Line::Metadata, to, version, &request, timeout, move |quorum, answer| {
+            let answer = match answer {
+                Ok(answer) => Answer::Fetch(Box::new(answer)),
+                Err(CallError::Refused(_) | CallError::Disconnected(_)) => {
+                    Answer::Failed(FetchFailure::Disconnected)
+                }
+                Err(CallError::NoAnswer(_)) => Answer::Failed(FetchFailure::Other),
+            };
+            quorum.runtime.submit(QuorumJob::FollowMetadata(Followed { number, answer }));
+        });
     }
 
     /// Takes in an answer.
-    pub(crate) fn run_follow(&self, broker: &Broker, followed: Followed) {
+    pub(crate) fn run_follow(&self, followed: Followed) {
         let Followed { number, answer } = followed;
-        let now = broker.env().now();
+        let now = self.runtime.now();
         let mut todo = Todo::default();
         let done = {
             let _order = self.order.lock();
@@ -111,16 +104,14 @@ impl MetadataQuorum {
                 }
                 Answer::SnapshotPart(loading) => {
                     if self.state.lock().raft.snapshot_progressed(number, now) {
-                        load(broker, *loading);
+                        load(self, *loading);
                     }
                     Ok(())
                 }
                 Answer::Snapshot(id, bytes) => {
                     self.begin_with((number, id), &bytes, now, &mut todo)
                 }
-                Answer::Fetch(response) => {
-                    self.take_in(broker, (number, &response), now, &mut todo)
-                }
+                Answer::Fetch(response) => self.take_in((number, &response), now, &mut todo),
             }
         };
         if let Err(error) = done {
@@ -128,19 +119,18 @@ impl MetadataQuorum {
                 *self.follow_error_at.lock() = now.monotonic.plus(ERROR_LOG_INTERVAL);
                 tracing::error!("failed to replicate the metadata log: {error}");
             }
-            self.cannot_write(broker, &error);
+            self.cannot_write(&error);
             self.state.lock().raft.fetch_failed(number, FetchFailure::Other, now);
             self.state.lock().writes.failed(now.monotonic);
             if !error.is_temporary() {
                 self.directory.take_offline(&error.to_string());
             }
         }
-        self.finish(broker, todo);
+        self.finish(todo);
     }
 
     fn take_in(
         &self,
-        broker: &Broker,
         (number, response): (u64, &FetchResponse),
         now: Now,
         todo: &mut Todo,
@@ -177,7 +167,7 @@ impl MetadataQuorum {
                     from.host,
                     from.port
                 );
-                load(broker, Loading { number, from, epoch, id, bytes: Vec::new() });
+                load(self, Loading { number, from, epoch, id, bytes: Vec::new() });
                 Ok(())
             }
         }
@@ -290,7 +280,7 @@ impl State {
     }
 }
 
-fn fetch_request(broker: &Broker, directory_id: Uuid, order: &FetchOrder) -> FetchRequest {
+fn fetch_request(quorum: &MetadataQuorum, directory_id: Uuid, order: &FetchOrder) -> FetchRequest {
     let partition = FetchPartition {
         partition: 0,
         current_leader_epoch: order.epoch.0,
@@ -301,15 +291,15 @@ fn fetch_request(broker: &Broker, directory_id: Uuid, order: &FetchOrder) -> Fet
         ..FetchPartition::default()
     };
     FetchRequest {
-        cluster_id: Some(broker.cluster_id().into()),
+        cluster_id: Some(quorum.cache.cluster_id().into()),
         replica_state: ReplicaState {
-            replica_id: broker.node_id().0,
+            replica_id: quorum.cache.node_id().0,
             replica_epoch: -1,
             ..ReplicaState::default()
         },
         max_wait_ms: WAIT_MS,
         min_bytes: 0,
-        max_bytes: broker.config().get(keys::CONTROLLER_QUORUM_FETCH_MAX_BYTES),
+        max_bytes: quorum.cache.config().get(keys::CONTROLLER_QUORUM_FETCH_MAX_BYTES),
         session_epoch: -1,
         topics: vec![FetchTopic {
             topic_id: TOPIC_ID,
@@ -358,7 +348,7 @@ fn read(response: &FetchResponse) -> (Fetched, Bytes) {
 }
 
 /// Fetches a snapshot piece by piece.
-fn load(broker: &Broker, mut loading: Loading) {
+fn load(quorum: &MetadataQuorum, mut loading: Loading) {
     let partition = snapshot_request::PartitionSnapshot {
         partition: 0,
         current_leader_epoch: loading.epoch.0,
@@ -367,14 +357,14 @@ fn load(broker: &Broker, mut loading: Loading) {
             epoch: loading.id.epoch.0,
             ..Default::default()
         },
-        replica_directory_id: broker.quorum.directory.id,
+        replica_directory_id: quorum.directory.id,
         position: i64::try_from(loading.bytes.len()).unwrap_or(i64::MAX),
         ..Default::default()
     };
     let request = FetchSnapshotRequest {
-        cluster_id: Some(broker.cluster_id().into()),
-        replica_id: broker.node_id().0,
-        max_bytes: broker.config().get(keys::CONTROLLER_QUORUM_FETCH_SNAPSHOT_MAX_BYTES),
+        cluster_id: Some(quorum.cache.cluster_id().into()),
+        replica_id: quorum.cache.node_id().0,
+        max_bytes: quorum.cache.config().get(keys::CONTROLLER_QUORUM_FETCH_SNAPSHOT_MAX_BYTES),
         topics: vec![snapshot_request::TopicSnapshot {
             name: "__cluster_metadata".into(),
             partitions: vec![partition],
@@ -383,18 +373,18 @@ fn load(broker: &Broker, mut loading: Loading) {
         ..FetchSnapshotRequest::default()
     };
     let version = *FetchSnapshotRequest::VERSIONS.end();
-    let to = (Line::Metadata, loading.from.clone(), version);
-    peers::ask(
-        broker,
-        to,
+    quorum.send_request(
+        Line::Metadata,
+        loading.from.clone(),
+        version,
         &request,
-        super::requests::timeout(broker).max(GRACE),
-        move |broker, answer| {
+        super::requests::timeout(quorum).max(GRACE),
+        move |quorum, answer| {
             let (number, id) = (loading.number, loading.id);
             let failed = |reason: &str| {
                 tracing::warn!("failed to load the metadata snapshot: {reason}");
                 let answer = Answer::Failed(FetchFailure::Other);
-                broker.env().submit(Job::FollowMetadata(Followed { number, answer }));
+                quorum.runtime.submit(QuorumJob::FollowMetadata(Followed { number, answer }));
             };
             let Ok(answer) = answer else { return failed("no response from the leader") };
             let piece = answer.topics.first().and_then(|topic| topic.partitions.first());
@@ -418,7 +408,7 @@ fn load(broker: &Broker, mut loading: Loading) {
                 true => Answer::SnapshotPart(Box::new(loading)),
                 false => Answer::Snapshot(id, loading.bytes.into()),
             };
-            broker.env().submit(Job::FollowMetadata(Followed { number, answer }));
+            quorum.runtime.submit(QuorumJob::FollowMetadata(Followed { number, answer }));
         },
     );
 }

@@ -7,13 +7,12 @@ use ottla_metadata::Response;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::{BrokerId, LeaderEpoch, Now, Offset};
 use ottla_raft::{Endpoint, FetchPlace, LogFacts, ReplicaKey, SnapshotKey, VoterChange};
+use ottla_runtime::wait::{Promise, Waiter};
 use ottla_storage::{LogSlice, OpenMode, ReadError};
 
 use super::drive::Todo;
 use super::{CommandResult, MetadataQuorum, Pending, QuorumError, State, files};
-use crate::Broker;
-use crate::broker::jobs::Job;
-use crate::wait::{Promise, Waiter};
+use crate::quorum::QuorumJob;
 
 /// How far a change of the voters has to be before whoever asked for it is answered.
 #[derive(Debug, Clone, Copy)]
@@ -99,13 +98,7 @@ impl MetadataQuorum {
     /// Reads the log. Only voters are given what is not committed yet: their having it is what commits it.
     ///
     /// With a `waiter`, it is registered for whatever changes the answer.
-    pub fn fetch(
-        &self,
-        broker: &Broker,
-        fetch: &LogFetch,
-        now: Now,
-        waiter: Option<&Arc<Waiter>>,
-    ) -> LogRead {
+    pub fn read_log(&self, fetch: &LogFetch, now: Now, waiter: Option<&Arc<Waiter>>) -> LogRead {
         let mut todo = Todo::default();
         let read = {
             let mut state = self.state.lock();
@@ -127,7 +120,7 @@ impl MetadataQuorum {
             }
         };
         if todo.has_work() {
-            self.finish(broker, todo);
+            self.finish(todo);
         }
         read
     }
@@ -198,28 +191,26 @@ impl MetadataQuorum {
     /// [`ottla_raft::VoterChangeError`].
     pub(crate) fn change_voters(
         &self,
-        broker: &Broker,
         change: VoterChange,
         until: Until,
     ) -> Arc<Promise<CommandResult>> {
         let promise = Promise::new();
-        broker.env().submit(Job::ChangeVoters(change, until, Arc::clone(&promise)));
+        self.runtime.submit(QuorumJob::ChangeVoters(change, until, Arc::clone(&promise)));
         promise
     }
 
     pub(crate) fn run_change_voters(
         &self,
-        broker: &Broker,
         change: VoterChange,
         until: Until,
         promise: &Arc<Promise<CommandResult>>,
     ) {
         let mut todo = Todo::default();
-        let changed = self.write_voters(broker.env().now(), change, (until, promise), &mut todo);
+        let changed = self.write_voters(self.runtime.now(), change, (until, promise), &mut todo);
         if let Err(error) = changed {
-            promise.keep(Err(error.unwrap_or_else(|error| self.append_failed(broker, &error))));
+            promise.keep(Err(error.unwrap_or_else(|error| self.append_failed(&error))));
         }
-        self.finish(broker, todo);
+        self.finish(todo);
     }
 
     fn write_voters(

@@ -6,13 +6,14 @@
 //! on a lane of its own, and only then a client gets its response. Other nodes get theirs at the commit.
 //! The lock is not held while the disk syncs.
 
+mod commands;
 mod decisions;
 mod divergence;
 mod drive;
 mod files;
 mod follow;
 mod followers;
-mod known_topics;
+
 mod open;
 mod requests;
 mod retention;
@@ -31,6 +32,7 @@ use drive::Todo;
 pub use follow::Followed;
 pub use followers::{LogFetch, LogFound, LogRead, QuorumLeader, SnapshotPiece, Until};
 pub use open::OpenQuorum;
+pub(crate) use open::QuorumDeps;
 use ottla_config::BrokerConfig;
 use ottla_metadata::batch::{BATCH_BYTES_MAX, BatchPlace, EncodedBatch, encode_batches};
 use ottla_metadata::{
@@ -40,18 +42,21 @@ use ottla_protocol::ids::{BrokerId, LeaderEpoch, Monotonic, Now, Offset};
 use ottla_protocol::messages::{BeginTransactionRecord, EndTransactionRecord};
 use ottla_protocol::{ErrorCode, Uuid};
 use ottla_raft::{
-    Append, Endpoint, Input, Quorum, RaftError, ReplicaKey, SnapshotKey, Voter, VoterSet,
+    Append, Endpoint, Input, Quorum, RaftError, ReplicaKey, SnapshotKey, Voter, VoterChange,
+    VoterSet,
 };
-use ottla_storage::{AppendError, Disk, Log, StorageError, is_temporary};
+use ottla_replication::partition::Directory;
+pub use ottla_rpc::CommandResult;
+use ottla_rpc::{BrokerLiveness, ControllerChannel, PeerClient, Sender};
+use ottla_runtime::wait::{Promise, WaitList};
+use ottla_runtime::{MetadataCache, Scheduler};
+use ottla_storage::{AppendError, DeleteWork, Disk, Log, StorageError, is_temporary};
 use parking_lot::Mutex;
 use session_clock::SessionClock;
 use status::StateLock;
 use write_health::WriteHealth;
 
-use crate::Broker;
-use crate::broker::jobs::Job;
-use crate::partition::Directory;
-use crate::wait::{Promise, WaitList};
+use crate::observability::health::Troubles;
 
 /// How long the controller waits after a failed write before it does something by itself.
 const REST: Duration = Duration::from_millis(500);
@@ -135,12 +140,14 @@ impl QuorumError {
     }
 }
 
-/// What a command is answered with: the controller's response, or an error that concerns every part
-/// of it (NOT_CONTROLLER, KAFKA_STORAGE_ERROR, REQUEST_TIMED_OUT).
-pub type CommandResult = Result<Response, ErrorCode>;
-
 /// The metadata partition of this node.
 pub struct MetadataQuorum {
+    runtime: Arc<dyn Scheduler<QuorumJob>>,
+    cache: Arc<MetadataCache>,
+    peers: PeerClient<Self>,
+    liveness: Arc<BrokerLiveness>,
+    health: Arc<Troubles>,
+    channel: ControllerChannel,
     disk: Arc<dyn Disk>,
     dir: PathBuf,
     directory: Arc<Directory>,
@@ -153,7 +160,6 @@ pub struct MetadataQuorum {
     /// When a failure to follow the log is logged again; it repeats with every fetch.
     follow_error_at: Mutex<Monotonic>,
     in_flight: Mutex<requests::InFlight>,
-    pub(crate) known_topics: known_topics::KnownTopics,
 }
 
 struct State {
@@ -233,9 +239,8 @@ fn is_inter_node(response: &Response) -> bool {
 impl MetadataQuorum {
     /// Hands a command to the controller. The promise is kept once the records are committed and, for
     /// a client's command, the image is published.
-    pub fn submit(
+    pub fn handle_command(
         &self,
-        broker: &Broker,
         command: Command,
         context: &mut CommandContext<'_>,
     ) -> Arc<Promise<CommandResult>> {
@@ -281,7 +286,7 @@ impl MetadataQuorum {
                 drop(state);
                 todo.wakes.deliver();
                 if todo.flush {
-                    broker.env().submit(Job::FlushMetadata);
+                    self.runtime.submit(QuorumJob::FlushMetadata);
                 }
                 if let Some(decision) = decision {
                     self.decisions.log(&decision, context.now.monotonic);
@@ -290,7 +295,7 @@ impl MetadataQuorum {
             Err(error) => {
                 state.rests_until = context.now.monotonic.plus(REST);
                 drop(state);
-                promise.keep(Err(self.append_failed(broker, &error)));
+                promise.keep(Err(self.append_failed(&error)));
             }
         }
         promise
@@ -318,9 +323,9 @@ impl MetadataQuorum {
     }
 
     /// The process of a broker is gone, which had registered with that epoch: its leaderships move now.
-    pub(crate) fn end_session(&self, broker: &Broker, id: BrokerId, epoch: i64) {
+    pub(crate) fn end_session(&self, id: BrokerId, epoch: i64) {
         self.state.lock().controller.end_session(id, epoch);
-        broker.env().schedule_control(broker.env().monotonic());
+        self.runtime.schedule_control(self.runtime.monotonic());
     }
 
     /// Whether this node is the only controller that votes: it leads always, and nobody else has to be
@@ -338,8 +343,8 @@ impl MetadataQuorum {
     }
 
     /// Resigns if this node leads and another voter can take over. Returns whether it did.
-    fn cannot_write(&self, broker: &Broker, reason: &dyn std::fmt::Display) -> bool {
-        let (mut todo, now) = (Todo::default(), broker.env().now());
+    fn cannot_write(&self, reason: &dyn std::fmt::Display) -> bool {
+        let (mut todo, now) = (Todo::default(), self.runtime.now());
         let mut state = self.state.lock();
         let actions = state.raft.cannot_write(now);
         if actions.is_empty() {
@@ -353,16 +358,16 @@ impl MetadataQuorum {
             "resigning as the active controller: {reason}; check the disk of {}",
             self.dir.display()
         );
-        self.finish(broker, todo);
+        self.finish(todo);
         true
     }
 
-    fn append_failed(&self, broker: &Broker, error: &QuorumError) -> ErrorCode {
+    fn append_failed(&self, error: &QuorumError) -> ErrorCode {
         if error.is_temporary() {
             // An epoch is not begun either: the candidate asks again.
-            broker.disk_is_full(&self.directory, &error.to_string(), broker.env().now());
+            self.health.disk_is_full(&self.directory, &error.to_string(), self.runtime.now());
             // Nothing was written, so the sender can safely retry with the successor.
-            let has_resigned = self.cannot_write(broker, error);
+            let has_resigned = self.cannot_write(error);
             return if has_resigned {
                 ErrorCode::NotController
             } else {
@@ -374,13 +379,13 @@ impl MetadataQuorum {
             return ErrorCode::RequestTimedOut;
         }
         self.directory.take_offline(&error.to_string());
-        let (mut todo, now) = (Todo::default(), broker.env().now());
+        let (mut todo, now) = (Todo::default(), self.runtime.now());
         let mut state = self.state.lock();
         for action in state.raft.step(Input::LogFailed, now).unwrap_or_default() {
             state.take(action, now, &mut todo);
         }
         drop(state);
-        self.finish(broker, todo);
+        self.finish(todo);
         ErrorCode::KafkaStorageError
     }
 }
@@ -489,4 +494,21 @@ pub fn static_voters(config: &BrokerConfig) -> Option<VoterSet> {
         kraft_versions: (0, 0),
     };
     (!voters.is_empty()).then(|| VoterSet::new(voters.into_iter().map(voter)))
+}
+
+/// The quorum's blocking work.
+pub(crate) enum QuorumJob {
+    FlushMetadata,
+    SnapshotMetadata,
+    PublishMetadata,
+    StepQuorum(Step),
+    ChangeVoters(VoterChange, Until, Arc<Promise<CommandResult>>),
+    FollowMetadata(Followed),
+    Delete(DeleteWork),
+}
+
+impl Sender for MetadataQuorum {
+    fn peers(&self) -> &PeerClient<Self> {
+        &self.peers
+    }
 }

@@ -14,17 +14,21 @@ use ottla_raft::{
     Address, Endpoint, Input, Quorum, QuorumConfig, QuorumState, ReplicaKey, SnapshotKey, Start,
     Timing, VoterSet, VoterSource, decode_control,
 };
+use ottla_replication::partition::Directory;
+use ottla_rpc::{BrokerLiveness, ControllerChannel, PeerClient, Transport};
+use ottla_runtime::wait::WaitList;
+use ottla_runtime::{MetadataCache, Scheduler};
 use ottla_storage::{Disk, Log, LogConfig, LogDisk, OpenFiles, OpenLog};
 use parking_lot::Mutex;
 
 use super::drive::Todo;
-use super::known_topics::KnownTopics;
 use super::{
     Committed, DecisionLog, MetadataQuorum, QuorumError, SessionClock, State, StateLock,
     WriteHealth, divergence, files,
 };
-use crate::partition::Directory;
-use crate::wait::WaitList;
+use crate::log::KnownTopics;
+use crate::observability::health::Troubles;
+use crate::quorum::QuorumJob;
 
 /// Most metadata that may be written and not yet synced.
 const UNFLUSHED_BYTES_MAX: u64 = 64 << 20;
@@ -50,6 +54,16 @@ pub struct OpenQuorum {
     pub seed: u64,
 }
 
+/// The components that the quorum depends on.
+pub(crate) struct QuorumDeps {
+    pub(crate) runtime: Arc<dyn Scheduler<QuorumJob>>,
+    pub(crate) cache: Arc<MetadataCache>,
+    pub(crate) peers: PeerClient<MetadataQuorum>,
+    pub(crate) controller_transport: Arc<dyn Transport<ControllerChannel>>,
+    pub(crate) liveness: Arc<BrokerLiveness>,
+    pub(crate) health: Arc<Troubles>,
+}
+
 impl MetadataQuorum {
     /// Recovers the metadata partition. If this node is the only voter, it leads on return: everything in
     /// the log is committed and the controller may write. Others know what of their log is committed when
@@ -57,11 +71,12 @@ impl MetadataQuorum {
     ///
     /// # Errors
     /// See [`QuorumError`].
-    pub fn open(
+    pub(crate) fn recover(
         open: OpenQuorum,
+        deps: QuorumDeps,
         config: &Arc<BrokerConfig>,
         now: Now,
-    ) -> Result<Self, QuorumError> {
+    ) -> Result<(Self, KnownTopics), QuorumError> {
         let dir = open.directory.path.join("__cluster_metadata-0");
         let disk = open.disk;
         disk.create_dir_all(&dir).map_err(|error| QuorumError::io("create", &dir, error))?;
@@ -102,20 +117,33 @@ impl MetadataQuorum {
         let settings = quorum_config(config, replica, open.endpoints, open.seed);
         let state =
             State::new(Quorum::new(settings, start)?, controller, log, files::list(&*disk, &dir)?);
+        let state = StateLock::new(state);
+        let QuorumDeps { runtime, cache, peers, controller_transport, liveness, health } = deps;
+        let channel = ControllerChannel::new(
+            runtime.clone(),
+            controller_transport,
+            Arc::clone(&cache),
+            state.leader_reader(),
+        );
         let quorum = Self {
+            runtime,
+            cache,
+            peers,
+            liveness,
+            health,
+            channel,
             disk,
             dir,
             directory: open.directory,
-            state: StateLock::new(state),
+            state,
             order: Mutex::default(),
             publishing: Mutex::default(),
             decisions: DecisionLog::default(),
             follow_error_at: Mutex::default(),
             in_flight: Mutex::default(),
-            known_topics,
         };
         quorum.begin(now)?;
-        Ok(quorum)
+        Ok((quorum, known_topics))
     }
 
     /// The committed image.

@@ -16,13 +16,12 @@ use ottla_raft::{
     Address, Answer, Ask, Claim, EndOfEpoch, Endpoint, Input, Order, Refusal, ReplicaKey, Said,
     VoteAnswer, Voter,
 };
+use ottla_rpc::{CallError, Line, Sender};
+use ottla_runtime::wait::Promise;
 
 use super::MetadataQuorum;
 use super::drive::{Asker, Step};
-use crate::Broker;
-use crate::broker::jobs::Job;
-use crate::peers::{self, CallError, Line};
-use crate::wait::Promise;
+use crate::quorum::QuorumJob;
 
 const TOPIC: &str = "__cluster_metadata";
 
@@ -61,81 +60,76 @@ impl InFlight {
 
 impl MetadataQuorum {
     /// Answers a candidate. Its epoch and the vote are durable first, which takes a job.
-    pub(crate) fn vote(
-        &self,
-        broker: &Broker,
-        request: ottla_raft::VoteRequest,
-    ) -> Arc<Promise<VoteAnswer>> {
+    pub(crate) fn vote(&self, request: ottla_raft::VoteRequest) -> Arc<Promise<VoteAnswer>> {
         let promise = Promise::new();
         let asker = Asker::Candidate(Arc::clone(&promise));
-        broker.env().submit(Job::StepQuorum(Step { input: Input::Vote(request), asker }));
+        self.runtime.submit(QuorumJob::StepQuorum(Step { input: Input::Vote(request), asker }));
         promise
     }
 
     /// Follows who says that it leads, if that can be.
-    pub(crate) fn claim(&self, broker: &Broker, claim: Claim) -> Arc<Promise<Result<(), Refusal>>> {
-        self.told(broker, Input::Claim(claim))
+    pub(crate) fn claim(&self, claim: Claim) -> Arc<Promise<Result<(), Refusal>>> {
+        self.told(Input::Claim(claim))
     }
 
     /// Takes note that a leader stops.
-    pub(crate) fn end_of_epoch(
-        &self,
-        broker: &Broker,
-        end: EndOfEpoch,
-    ) -> Arc<Promise<Result<(), Refusal>>> {
-        self.told(broker, Input::EndOfEpoch(end))
+    pub(crate) fn end_of_epoch(&self, end: EndOfEpoch) -> Arc<Promise<Result<(), Refusal>>> {
+        self.told(Input::EndOfEpoch(end))
     }
 
-    fn told(&self, broker: &Broker, input: Input) -> Arc<Promise<Result<(), Refusal>>> {
+    fn told(&self, input: Input) -> Arc<Promise<Result<(), Refusal>>> {
         let promise = Promise::new();
         let asker = Asker::Leader(Arc::clone(&promise));
-        broker.env().submit(Job::StepQuorum(Step { input, asker }));
+        self.runtime.submit(QuorumJob::StepQuorum(Step { input, asker }));
         promise
     }
 }
 
 /// Sends what the quorum wants to know from another voter.
-pub(super) fn send(broker: &Broker, order: Order) {
+pub(super) fn send(quorum: &MetadataQuorum, order: Order) {
     let Order { number, to, address, ask } = order;
     let begins = if let Ask::Begin(epoch, _) = &ask { Some(*epoch) } else { None };
-    let Some(whom) =
-        broker.quorum.in_flight.lock().admit(Sent { number, to: to.id, address, begins })
+    let Some(whom) = quorum.in_flight.lock().admit(Sent { number, to: to.id, address, begins })
     else {
         let failed = Answer { number, from: to.id, said: None };
-        return broker.env().submit(Job::StepQuorum(Input::Answered(failed).into()));
+        return quorum.runtime.submit(QuorumJob::StepQuorum(Input::Answered(failed).into()));
     };
     match ask {
         Ask::Vote(asked) => {
-            let request = vote_request(broker, to, &asked);
+            let request = vote_request(quorum, to, &asked);
             match asked.pre_vote {
-                true => ask_before(broker, whom, &request, asked.epoch),
-                false => ask_voter(broker, whom, &request, |answer| voted(&answer)),
+                true => ask_before(quorum, whom, &request, asked.epoch),
+                false => ask_voter(quorum, whom, &request, |answer| voted(&answer)),
             }
         }
         Ask::Begin(epoch, endpoints) => {
-            ask_voter(broker, whom, &begin_request(broker, to, epoch, &endpoints), |answer| {
+            ask_voter(quorum, whom, &begin_request(quorum, to, epoch, &endpoints), |answer| {
                 let partition = answer.topics.first()?.partitions.first()?;
                 Some(said((partition.leader_id, partition.leader_epoch), None, false))
             });
         }
         Ask::End(epoch, successors) => {
-            ask_voter(broker, whom, &end_request(broker, epoch, &successors), |answer| {
+            ask_voter(quorum, whom, &end_request(quorum, epoch, &successors), |answer| {
                 let partition = answer.topics.first()?.partitions.first()?;
                 Some(said((partition.leader_id, partition.leader_epoch), None, false))
             });
         }
         Ask::Update(epoch, voter) => {
-            ask_voter(broker, whom, &update_request(broker, epoch, &voter), |_| None);
+            ask_voter(quorum, whom, &update_request(quorum, epoch, &voter), |_| None);
         }
-        Ask::Add(voter) => ask_voter(broker, whom, &add_request(broker, &voter), |_| None),
-        Ask::Remove(voter) => ask_voter(broker, whom, &remove_request(broker, voter), |_| None),
+        Ask::Add(voter) => ask_voter(quorum, whom, &add_request(quorum, &voter), |_| None),
+        Ask::Remove(voter) => ask_voter(quorum, whom, &remove_request(quorum, voter), |_| None),
     }
 }
 
-fn vote_request(broker: &Broker, to: ReplicaKey, asked: &ottla_raft::VoteRequest) -> VoteRequest {
+fn vote_request(
+    quorum: &MetadataQuorum,
+    to: ReplicaKey,
+    asked: &ottla_raft::VoteRequest,
+) -> VoteRequest {
     let partition = vote::PartitionData {
         replica_epoch: asked.epoch.0,
-        replica_id: broker.node_id().0,
+        replica_id: quorum.cache.node_id().0,
         replica_directory_id: asked.candidate.directory_id,
         voter_directory_id: to.directory_id,
         last_offset_epoch: asked.last_epoch.0,
@@ -149,7 +143,7 @@ fn vote_request(broker: &Broker, to: ReplicaKey, asked: &ottla_raft::VoteRequest
         ..Default::default()
     };
     VoteRequest {
-        cluster_id: Some(broker.cluster_id().into()),
+        cluster_id: Some(quorum.cache.cluster_id().into()),
         voter_id: to.id.0,
         topics: vec![topic],
         ..Default::default()
@@ -157,14 +151,14 @@ fn vote_request(broker: &Broker, to: ReplicaKey, asked: &ottla_raft::VoteRequest
 }
 
 fn begin_request(
-    broker: &Broker,
+    quorum: &MetadataQuorum,
     to: ReplicaKey,
     epoch: LeaderEpoch,
     endpoints: &[Endpoint],
 ) -> BeginQuorumEpochRequest {
     let partition = begin::PartitionData {
         voter_directory_id: to.directory_id,
-        leader_id: broker.node_id().0,
+        leader_id: quorum.cache.node_id().0,
         leader_epoch: epoch.0,
         ..Default::default()
     };
@@ -180,7 +174,7 @@ fn begin_request(
         ..Default::default()
     };
     BeginQuorumEpochRequest {
-        cluster_id: Some(broker.cluster_id().into()),
+        cluster_id: Some(quorum.cache.cluster_id().into()),
         voter_id: to.id.0,
         topics: vec![topic],
         leader_endpoints: endpoints.iter().map(endpoint).collect(),
@@ -189,7 +183,7 @@ fn begin_request(
 }
 
 fn end_request(
-    broker: &Broker,
+    quorum: &MetadataQuorum,
     epoch: LeaderEpoch,
     successors: &[ReplicaKey],
 ) -> EndQuorumEpochRequest {
@@ -199,7 +193,7 @@ fn end_request(
         ..Default::default()
     };
     let partition = end::PartitionData {
-        leader_id: broker.node_id().0,
+        leader_id: quorum.cache.node_id().0,
         leader_epoch: epoch.0,
         preferred_candidates: successors.iter().map(candidate).collect(),
         ..Default::default()
@@ -210,13 +204,17 @@ fn end_request(
         ..Default::default()
     };
     EndQuorumEpochRequest {
-        cluster_id: Some(broker.cluster_id().into()),
+        cluster_id: Some(quorum.cache.cluster_id().into()),
         topics: vec![topic],
         ..Default::default()
     }
 }
 
-fn update_request(broker: &Broker, epoch: LeaderEpoch, voter: &Voter) -> UpdateRaftVoterRequest {
+fn update_request(
+    quorum: &MetadataQuorum,
+    epoch: LeaderEpoch,
+    voter: &Voter,
+) -> UpdateRaftVoterRequest {
     let listener = |endpoint: &Endpoint| update::Listener {
         name: endpoint.listener.as_str().into(),
         host: endpoint.host.as_str().into(),
@@ -225,7 +223,7 @@ fn update_request(broker: &Broker, epoch: LeaderEpoch, voter: &Voter) -> UpdateR
     };
     let (min, max) = voter.kraft_versions;
     UpdateRaftVoterRequest {
-        cluster_id: Some(broker.cluster_id().into()),
+        cluster_id: Some(quorum.cache.cluster_id().into()),
         current_leader_epoch: epoch.0,
         voter_id: voter.key.id.0,
         voter_directory_id: voter.key.directory_id,
@@ -239,7 +237,7 @@ fn update_request(broker: &Broker, epoch: LeaderEpoch, voter: &Voter) -> UpdateR
     }
 }
 
-fn add_request(broker: &Broker, voter: &Voter) -> AddRaftVoterRequest {
+fn add_request(quorum: &MetadataQuorum, voter: &Voter) -> AddRaftVoterRequest {
     let listener = |endpoint: &Endpoint| add::Listener {
         name: endpoint.listener.as_str().into(),
         host: endpoint.host.as_str().into(),
@@ -247,8 +245,8 @@ fn add_request(broker: &Broker, voter: &Voter) -> AddRaftVoterRequest {
         ..Default::default()
     };
     AddRaftVoterRequest {
-        cluster_id: Some(broker.cluster_id().into()),
-        timeout_ms: broker.config().get(keys::CONTROLLER_QUORUM_REQUEST_TIMEOUT_MS),
+        cluster_id: Some(quorum.cache.cluster_id().into()),
+        timeout_ms: quorum.cache.config().get(keys::CONTROLLER_QUORUM_REQUEST_TIMEOUT_MS),
         voter_id: voter.key.id.0,
         voter_directory_id: voter.key.directory_id,
         listeners: voter.endpoints.iter().map(listener).collect(),
@@ -258,9 +256,9 @@ fn add_request(broker: &Broker, voter: &Voter) -> AddRaftVoterRequest {
     }
 }
 
-fn remove_request(broker: &Broker, voter: ReplicaKey) -> RemoveRaftVoterRequest {
+fn remove_request(quorum: &MetadataQuorum, voter: ReplicaKey) -> RemoveRaftVoterRequest {
     RemoveRaftVoterRequest {
-        cluster_id: Some(broker.cluster_id().into()),
+        cluster_id: Some(quorum.cache.cluster_id().into()),
         voter_id: voter.id.0,
         voter_directory_id: voter.directory_id,
         ..Default::default()
@@ -286,39 +284,52 @@ fn voted(answer: &VoteResponse) -> Option<Said> {
 
 /// Asks a voter whether it would elect this node. Kafka 3.9 does not know the question and hangs up, which
 /// counts as yes only when there has been no leader for some time: an election ends a leader that works.
-fn ask_before(broker: &Broker, sent: Arc<Sent>, request: &VoteRequest, epoch: LeaderEpoch) {
-    let is_known = broker.image().metadata_version().has_pre_votes();
-    let to = (Line::Quorum, sent.address.clone(), *VoteRequest::VERSIONS.end());
-    peers::ask(broker, to, request, timeout(broker), move |broker, answer| {
-        let said = match answer {
-            Ok(answer) => voted(&answer),
-            Err(CallError::Disconnected(_)) if !is_known && broker.quorum.lacks_leader() => {
-                Some(said((-1, epoch.0), None, true))
-            }
-            Err(_) => None,
-        };
-        let answer = Answer { number: sent.number, from: sent.to, said };
-        broker.env().submit(Job::StepQuorum(Input::Answered(answer).into()));
-    });
+fn ask_before(quorum: &MetadataQuorum, sent: Arc<Sent>, request: &VoteRequest, epoch: LeaderEpoch) {
+    let is_known = quorum.cache.image().metadata_version().has_pre_votes();
+    let (to, version) = (sent.address.clone(), *VoteRequest::VERSIONS.end());
+    quorum.send_request(
+        Line::Quorum,
+        to,
+        version,
+        request,
+        timeout(quorum),
+        move |quorum, answer| {
+            let said = match answer {
+                Ok(answer) => voted(&answer),
+                Err(CallError::Disconnected(_)) if !is_known && quorum.lacks_leader() => {
+                    Some(said((-1, epoch.0), None, true))
+                }
+                Err(_) => None,
+            };
+            let answer = Answer { number: sent.number, from: sent.to, said };
+            quorum.runtime.submit(QuorumJob::StepQuorum(Input::Answered(answer).into()));
+        },
+    );
 }
 
-pub(super) fn timeout(broker: &Broker) -> Duration {
-    let timeout = broker.config().get(keys::CONTROLLER_QUORUM_REQUEST_TIMEOUT_MS);
+pub(super) fn timeout(quorum: &MetadataQuorum) -> Duration {
+    let timeout = quorum.cache.config().get(keys::CONTROLLER_QUORUM_REQUEST_TIMEOUT_MS);
     Duration::from_millis(u64::try_from(timeout).unwrap_or(0))
 }
 
 /// Sends a request, and gives the quorum what comes of it.
 fn ask_voter<R: Request>(
-    broker: &Broker,
+    quorum: &MetadataQuorum,
     sent: Arc<Sent>,
     request: &R,
     read: impl FnOnce(R::Response) -> Option<Said> + Send + 'static,
 ) {
-    let version = broker.image().metadata_version().request_version::<R>();
-    let to = (Line::Quorum, sent.address.clone(), version);
-    peers::ask(broker, to, request, timeout(broker), move |broker, answer| {
-        let answer =
-            Answer { number: sent.number, from: sent.to, said: answer.ok().and_then(read) };
-        broker.env().submit(Job::StepQuorum(Input::Answered(answer).into()));
-    });
+    let version = quorum.cache.image().metadata_version().request_version::<R>();
+    quorum.send_request(
+        Line::Quorum,
+        sent.address.clone(),
+        version,
+        request,
+        timeout(quorum),
+        move |quorum, answer| {
+            let answer =
+                Answer { number: sent.number, from: sent.to, said: answer.ok().and_then(read) };
+            quorum.runtime.submit(QuorumJob::StepQuorum(Input::Answered(answer).into()));
+        },
+    );
 }

@@ -1,6 +1,7 @@
 //! Quorum status that request threads read without the quorum's lock, which is held during writes.
 
 use std::ops::{Deref, DerefMut};
+use std::sync::Arc;
 
 use ottla_protocol::ids::{LeaderEpoch, Monotonic};
 use ottla_raft::Address;
@@ -22,7 +23,7 @@ pub(super) struct Status {
 /// The lock around [`State`].
 pub(super) struct StateLock {
     state: Mutex<State>,
-    status: Mutex<Status>,
+    status: Arc<Mutex<Status>>,
 }
 
 /// Updates the [`Status`] when it releases the lock.
@@ -48,7 +49,7 @@ impl Status {
 
 impl StateLock {
     pub(super) fn new(state: State) -> Self {
-        Self { status: Mutex::new(Status::of(&state)), state: Mutex::new(state) }
+        Self { status: Arc::new(Mutex::new(Status::of(&state))), state: Mutex::new(state) }
     }
 
     pub(super) fn lock(&self) -> StateGuard<'_> {
@@ -57,6 +58,12 @@ impl StateLock {
 
     pub(super) fn status(&self) -> MutexGuard<'_, Status> {
         self.status.lock()
+    }
+
+    /// Returns a function that reads the active controller's address without the quorum's lock.
+    pub(super) fn leader_reader(&self) -> impl Fn() -> Option<Address> + Send + Sync + 'static {
+        let status = Arc::clone(&self.status);
+        move || status.lock().leader_address.as_ref().map(|(address, _)| address.clone())
     }
 }
 

@@ -1,43 +1,18 @@
-//! Admission control for expensive requests.
-//!
-//! They run a few at a time, in the order of their arrival, and off the network threads. None starts while large
-//! responses that clients have not read fill their memory budget. Cheap requests never come here.
+//! Parks an expensive request until the [`Admission`] queue lets it run.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use ottla_protocol::ids::Monotonic;
-use parking_lot::Mutex;
 
-use crate::memory::MemoryPlan;
+use super::connection::Response;
+use crate::clients::admission::Admission;
 use crate::request::api::{ErasedReply, ErasedWait};
-use crate::request::connection::{Part, Response};
+use crate::request::connection::Part;
 use crate::request::context::Context;
-use crate::wait::Waiter;
-
 /// A smaller response is not charged to the budget.
 const CHARGED_BYTES_MIN: usize = 256 << 10;
 
-/// The queue of expensive requests. It holds at most one per connection.
-pub(crate) struct Admission {
-    plan: MemoryPlan,
-    state: Mutex<State>,
-}
-
-#[derive(Default)]
-struct State {
-    next_ticket: u64,
-    queue: BTreeMap<u64, Arc<Waiter>>,
-    running: usize,
-    response_bytes: usize,
-}
-
 impl Admission {
-    pub(crate) fn new(plan: MemoryPlan) -> Arc<Self> {
-        Arc::new(Self { plan, state: Mutex::default() })
-    }
-
     /// Parks a request until it is admitted, and then calls `handle`.
     pub(crate) fn defer(
         self: &Arc<Self>,
@@ -45,41 +20,6 @@ impl Admission {
     ) -> ErasedReply {
         let (admission, stage) = (Arc::clone(self), Stage::Deferred(Box::new(handle)));
         ErasedReply::Wait(Box::new(Expensive { admission, ticket: None, stage }))
-    }
-
-    fn has_room(&self, state: &State) -> bool {
-        state.running < self.plan.expensive_requests()
-            && state.response_bytes < self.plan.response_bytes()
-    }
-
-    /// Changes the state, and wakes the first request in the queue if it can start.
-    fn update<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
-        let mut state = self.state.lock();
-        let result = change(&mut state);
-        let first = state.queue.values().next().filter(|_| self.has_room(&state)).cloned();
-        drop(state);
-        if let Some(first) = first {
-            first.fire();
-        }
-        result
-    }
-
-    /// Admits a request, or queues it under `ticket`.
-    fn enter(&self, ticket: &mut Option<u64>, waiter: &Arc<Waiter>) -> Option<Running<'_>> {
-        let is_admitted = self.update(|state| {
-            let number = ticket.take().unwrap_or(state.next_ticket);
-            state.next_ticket += 1;
-            let is_first = state.queue.keys().next().is_none_or(|first| *first >= number);
-            if is_first && self.has_room(state) {
-                state.queue.remove(&number);
-                state.running += 1;
-            } else {
-                state.queue.insert(number, Arc::clone(waiter));
-                *ticket = Some(number);
-            }
-            ticket.is_none()
-        });
-        is_admitted.then(|| Running(self))
     }
 
     /// Charges a large response to the budget until its last byte is sent or dropped.
@@ -90,38 +30,8 @@ impl Admission {
             Part::Slice(_) => None,
         });
         if let Some(last) = last.filter(|_| len >= CHARGED_BYTES_MIN) {
-            self.update(|state| state.response_bytes += len);
-            let (bytes, admission) = (std::mem::take(last), Arc::clone(self));
-            *last = Bytes::from_owner(Charged { bytes, len, admission });
+            *last = self.charge_bytes(std::mem::take(last), len);
         }
-    }
-}
-
-/// An admitted request, while its handler runs.
-struct Running<'a>(&'a Admission);
-
-impl Drop for Running<'_> {
-    fn drop(&mut self) {
-        self.0.update(|state| state.running -= 1);
-    }
-}
-
-/// The last part of a response of `len` bytes.
-struct Charged {
-    bytes: Bytes,
-    len: usize,
-    admission: Arc<Admission>,
-}
-
-impl AsRef<[u8]> for Charged {
-    fn as_ref(&self) -> &[u8] {
-        &self.bytes
-    }
-}
-
-impl Drop for Charged {
-    fn drop(&mut self) {
-        self.admission.update(|state| state.response_bytes -= self.len);
     }
 }
 
@@ -167,7 +77,7 @@ impl ErasedWait for Expensive {
             return Ok(None);
         };
         let mut polled = Ok(None);
-        ctx.broker.env().run_blocking(&mut || polled = self.stage.advance(ctx, expired));
+        ctx.env.run_blocking(&mut || polled = self.stage.advance(ctx, expired));
         if let Ok(Some(response)) = &mut polled {
             self.admission.charge(response);
         }
@@ -189,15 +99,17 @@ impl ErasedWait for Expensive {
 impl Drop for Expensive {
     fn drop(&mut self) {
         if let Some(ticket) = self.ticket {
-            self.admission.update(|state| state.queue.remove(&ticket));
+            self.admission.cancel(ticket);
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use ottla_runtime::MemoryPlan;
+    use ottla_runtime::wait::{Waiter, Wake};
+
     use super::*;
-    use crate::wait::Wake;
 
     struct NoWake;
 
@@ -207,20 +119,6 @@ mod tests {
 
     fn waiter() -> Arc<Waiter> {
         Waiter::new(Arc::new(NoWake))
-    }
-
-    #[test]
-    fn requests_are_admitted_one_at_a_time_in_order() {
-        let admission = Admission::new(MemoryPlan::new(512 << 20));
-        let (mut second, mut third) = ((None, waiter()), (None, waiter()));
-        let running = admission.enter(&mut None, &waiter()).unwrap();
-        assert!(admission.enter(&mut second.0, &second.1).is_none());
-        assert!(admission.enter(&mut third.0, &third.1).is_none());
-        drop(running);
-        assert_eq!((second.1.has_fired(), third.1.has_fired()), (true, false));
-        assert!(admission.enter(&mut third.0, &third.1).is_none(), "it must not overtake");
-        drop(admission.enter(&mut second.0, &second.1).unwrap());
-        assert!(third.1.has_fired());
     }
 
     #[test]

@@ -269,7 +269,7 @@ impl LogIn {
         let failure = result.as_ref().err().map(|refusal| &*refusal.reason);
         if let Some(reason) = failure.or(self.pending_rejection()).filter(|_| !is_reported) {
             audit(ctx, mechanism, Err(reason));
-            ctx.broker.log_in_refused(ctx, reason);
+            ctx.health.log_in_refused(ctx, reason);
         }
         result
     }
@@ -341,10 +341,10 @@ fn audit(ctx: &Context<'_>, mechanism: &str, result: Result<&Login, &str>) {
         Err(reason) => (AuditOutcome::Failure, reason),
     };
     let principal = result.ok().map(|login| &*login.principal);
-    ctx.broker.env().audit(&AuditEvent {
+    ctx.env.audit(&AuditEvent {
         kind: AuditKind::Authentication,
         outcome,
-        actor: AuditActor { principal, ..AuditActor::of(ctx) },
+        actor: AuditActor { principal, ..ctx.actor() },
         action: mechanism,
         resource: None,
         detail,

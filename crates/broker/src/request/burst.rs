@@ -7,11 +7,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ottla_protocol::ids::Now;
+use ottla_replication::partition::{AppendOutcome, Partition};
 use ottla_storage::ValidatedBatch;
 
-use crate::Broker;
-use crate::log::append::{BatchValidator, Failure, after_append};
-use crate::partition::{AppendOutcome, Partition};
+use crate::log::LogManager;
+use crate::log::append::{BatchValidator, Failure};
 
 /// A run is written when it has so many bytes: batches that are converted hold memory until then.
 const RUN_BYTES_MAX: usize = 256 << 10;
@@ -72,29 +72,29 @@ impl Burst {
     }
 
     /// Appends the batches that wait, those of a partition in the order of their arrival.
-    pub(crate) fn append(&mut self, broker: &Broker, now: Now) {
+    pub(crate) fn append(&mut self, logs: &LogManager, now: Now) {
         let mut waiting = std::mem::take(&mut self.waiting);
         waiting.sort_by_key(|one| (one.partition.name.topic_id, one.partition.name.index));
         let mut run = Run::default();
         let mut validator = BatchValidator::default();
         for one in &waiting {
             let rules = one.partition.produce_rules(one.version);
-            match validator.validate(broker.env(), &one.records, &rules, now) {
+            match logs.validate(&mut validator, &one.records, &rules, now) {
                 Ok(batch) => {
                     if !run.takes(&one.partition, &batch) {
-                        self.append_run(broker, &std::mem::take(&mut run), now);
+                        self.append_run(logs, &std::mem::take(&mut run), now);
                     }
                     run.bytes += batch.size();
                     run.batches.push(batch);
                     run.sources.push(one);
                 }
-                Err(error) => self.end(broker, one, Err(Arc::new(Failure::Invalid(error)))),
+                Err(error) => self.end(logs, one, Err(Arc::new(Failure::Invalid(error)))),
             }
         }
-        self.append_run(broker, &run, now);
+        self.append_run(logs, &run, now);
     }
 
-    fn append_run(&mut self, broker: &Broker, run: &Run<'_>, now: Now) {
+    fn append_run(&mut self, logs: &LogManager, run: &Run<'_>, now: Now) {
         let Some(Waiting { partition, .. }) = run.sources.first() else { return };
         let refused = |error| Arc::new(Failure::Refused(error));
         let mut together =
@@ -105,13 +105,13 @@ impl Burst {
                 Ok(None) => partition.append(batch, None, now).map_err(refused),
                 Err(failure) => Err(Arc::clone(failure)),
             };
-            self.end(broker, source, outcome);
+            self.end(logs, source, outcome);
         }
     }
 
-    fn end(&mut self, broker: &Broker, source: &Waiting, outcome: Outcome) {
+    fn end(&mut self, logs: &LogManager, source: &Waiting, outcome: Outcome) {
         if let Ok(outcome) = &outcome {
-            after_append(broker, &source.partition, source.records.len(), outcome);
+            logs.after_append(&source.partition, source.records.len(), outcome);
         }
         if let Some(slot) = self.outcomes.get_mut(source.ticket.0) {
             *slot = Some(outcome);

@@ -10,21 +10,20 @@
 //! was told of is over (KIP-219). What is parked goes on.
 
 use std::collections::VecDeque;
-use std::net::SocketAddr;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use bytestring::ByteString;
 use ottla_protocol::ApiKey;
-use ottla_protocol::ids::{BrokerId, Monotonic, Now, Timestamp};
+use ottla_protocol::ids::{Monotonic, Now, Timestamp};
+use ottla_runtime::wait::{Waiter, Wake};
 use ottla_security::sasl::Login;
 use parking_lot::Mutex;
 
 use crate::Broker;
-use crate::clients::connections::Trail;
-use crate::clients::librdkafka::TransactionWatch;
-use crate::clients::listener::{Endpoint, Listener, ListenerKind};
-use crate::lifecycle::heartbeat::Life;
+use crate::clients::ConnectionInfo;
+use crate::clients::listener::ListenerKind;
+use crate::observability::metrics::Metrics;
 use crate::request::api::{ErasedReply, ErasedWait};
 use crate::request::authentication::{LogIn, Verdict};
 use crate::request::burst::Burst;
@@ -32,8 +31,8 @@ use crate::request::context::{Context, RequestInfo};
 use crate::request::forward::forward;
 use crate::request::router::{RouteError, Routed};
 use crate::request::throttle::Usage;
+use crate::request::transaction_watch::TransactionWatch;
 use crate::request::{api, router};
-use crate::wait::{Waiter, Wake};
 
 /// Most requests of one connection that may be appended and unanswered.
 pub const IN_FLIGHT_MAX: usize = 128;
@@ -43,64 +42,6 @@ const FETCHES_MIN: u32 = 8;
 
 /// The number of connections that this process makes to itself. Those of clients begin with 1.
 pub const INSIDE: u64 = 0;
-
-/// Where a connection comes from and where it arrived.
-#[derive(Debug, Clone)]
-pub struct ConnectionInfo {
-    /// Unique within this process.
-    pub id: u64,
-    /// The client's address.
-    pub peer: SocketAddr,
-    /// The address the client reached us at.
-    pub local: SocketAddr,
-    /// The listener it came in through.
-    pub listener: Arc<Listener>,
-    /// Who sends the requests, such as `User:ANONYMOUS`.
-    pub principal: ByteString,
-    /// It was a delegation token that proved who that is.
-    pub is_by_token: bool,
-    /// What the client calls itself, once it said so.
-    pub software: Software,
-    /// The broker whose heartbeats come through it.
-    pub broker: OneBroker,
-    /// What it does, for [`Broker::clients`].
-    pub trail: Arc<Trail>,
-}
-
-impl ConnectionInfo {
-    /// The address of this node that the client is told.
-    pub(crate) fn endpoint(&self) -> Endpoint {
-        self.listener.endpoint_for(self.peer.ip(), self.local.ip())
-    }
-}
-
-/// The name and version of a client's software (KIP-511): those it gave first.
-#[derive(Debug, Clone, Default)]
-pub struct Software(Arc<OnceLock<(String, String)>>);
-
-impl Software {
-    /// Remembers what ApiVersions says.
-    pub(crate) fn set(&self, name: &str, version: &str) {
-        self.0.get_or_init(|| (name.to_owned(), version.to_owned()));
-    }
-
-    /// Name and version, empty if they were not given.
-    #[must_use]
-    pub fn get(&self) -> (&str, &str) {
-        self.0.get().map_or(("", ""), |(name, version)| (name, version))
-    }
-}
-
-/// The broker whose heartbeats come through a connection to a controller, once there was one.
-#[derive(Debug, Clone, Default)]
-pub struct OneBroker(Arc<OnceLock<BrokerId>>);
-
-impl OneBroker {
-    /// Remembers whose heartbeats come. Returns whether that is news.
-    pub(crate) fn set(&self, id: BrokerId) -> bool {
-        self.0.set(id).is_ok()
-    }
-}
 
 /// A response ready to be written: parts in order, the 4-byte frame size included.
 #[derive(Debug, Default)]
@@ -348,22 +289,22 @@ impl Connection {
 
     /// The size of a frame is none that is accepted: the connection is closed.
     pub fn frame_refused(&self, size: i32, max: u32, now: Now) {
-        self.broker.frame_refused(&self.info, (size, max), now);
+        self.broker.components().health.frame_refused(&self.info, (size, max), now);
     }
 
     /// The connection is gone.
     pub fn closed(&self, now: Now) {
         self.broker.clients.closed(self.info.id);
         if self.info.listener.kind == ListenerKind::Broker {
-            self.broker.end_share_sessions(self.info.peer, now);
+            self.broker.components().shares.end_share_sessions(self.info.peer, now);
         }
-        if let Some(id) = self.info.broker.0.get() {
-            self.broker.hung_up(*id);
+        if let Some(id) = self.info.broker.get() {
+            self.broker.components().liveness.disconnected(id);
         }
         if let Some(client_id) = &self.only_versions
             && self.info.listener.kind == ListenerKind::Controller
         {
-            self.broker.client_at_controller(&self.info, client_id, now);
+            self.broker.components().health.client_at_controller(&self.info, client_id, now);
         }
     }
 
@@ -371,10 +312,14 @@ impl Connection {
         match error {
             RouteError::Header(_) => {}
             RouteError::UnknownApi { key, client_id, .. } => {
-                self.broker.api_refused(&self.info, (*key, client_id), now);
+                self.broker.components().health.api_refused(&self.info, (*key, client_id), now);
             }
             RouteError::UnsupportedVersion { row, version, client_id, .. } => {
-                self.broker.version_refused(&self.info, (row, *version, client_id), now);
+                self.broker.components().health.version_refused(
+                    &self.info,
+                    (row, *version, client_id),
+                    now,
+                );
             }
         }
     }
@@ -394,7 +339,7 @@ impl Connection {
         }
         self.end_log_in(now.monotonic);
         if self.stuck_at().is_some_and(|at| at <= now.monotonic) {
-            self.transaction.on_disconnect(&self.broker);
+            self.transaction.on_disconnect(&self.broker.components());
             self.close(
                 "librdkafka may be stuck after AddOffsetsToTxn; forcing it to reconnect".to_owned(),
             );
@@ -489,7 +434,7 @@ impl Connection {
     /// Whether the client has to use another broker: this one may name leaders that have long changed. The console
     /// and DescribeLogDirs stay available for the diagnosis.
     fn is_withdrawn(&self, key: ApiKey) -> bool {
-        self.broker.life.as_ref().is_some_and(Life::is_withdrawn)
+        self.broker.components().lifecycle.is_withdrawn()
             && self.info.listener.kind == ListenerKind::Broker
             && self.info.id != INSIDE
             && !matches!(key, ApiKey::ApiVersions | ApiKey::Envelope | ApiKey::DescribeLogDirs)
@@ -523,7 +468,12 @@ impl Connection {
         // A parked request must not keep its frame, and with it a part of the request budget.
         request.client_id = self.client_id.clone();
         let sent = (&request, body.as_ref());
-        self.transaction.on_request(&self.broker, &self.info.software, sent, now.monotonic);
+        self.transaction.on_request(
+            &self.broker.components(),
+            &self.info.software,
+            sent,
+            now.monotonic,
+        );
         let waiter = Interest::new(&self.wake);
         let batches_before = self.batches_in_burst();
         let mut context = Context::new(&self.broker, &self.info, &request, now, &waiter.0);
@@ -545,11 +495,11 @@ impl Connection {
             Ok(ErasedReply::Ready(response)) => {
                 let (state, arrived) = (State::Ready(response), now.monotonic);
                 let answered = InFlight { request, state, waiter, usage, arrived };
-                answered.record_latency(&self.broker);
+                answered.record_latency(&self.broker.metrics);
                 self.in_flight.push_back(answered);
             }
             Ok(ErasedReply::Silent) => {
-                record_latency(&self.broker, &request, &usage, now.monotonic);
+                record_latency(&self.broker.metrics, &request, &usage, now.monotonic);
             }
             Ok(ErasedReply::Wait(wait)) => {
                 let deadline = wait.deadline();
@@ -601,8 +551,8 @@ impl InFlight {
     }
 
     /// Counts how long the request took, now that its answer is ready.
-    fn record_latency(&self, broker: &Broker) {
-        record_latency(broker, &self.request, &self.usage, self.arrived);
+    fn record_latency(&self, metrics: &Metrics) {
+        record_latency(metrics, &self.request, &self.usage, self.arrived);
     }
 
     /// Whether a request of a pipelined API may start behind this one.
@@ -652,7 +602,7 @@ impl InFlight {
             }
             Ok(Some(response)) => {
                 self.state = State::Ready(response);
-                self.record_latency(broker);
+                self.record_latency(&broker.metrics);
                 Ok(())
             }
             Err(error) => Err(error),
@@ -661,8 +611,8 @@ impl InFlight {
 }
 
 /// Counts how long a request took whose answer is ready, or that gets none.
-fn record_latency(broker: &Broker, request: &RequestInfo, usage: &Usage, arrived: Monotonic) {
+fn record_latency(metrics: &Metrics, request: &RequestInfo, usage: &Usage, arrived: Monotonic) {
     let total_us = usage.ended.0.saturating_sub(arrived.0);
     let times = (total_us, usage.handler_us.min(total_us));
-    broker.metrics.record_latency(request.row.key, usage.of_replica, times);
+    metrics.record_latency(request.row.key, usage.of_replica, times);
 }

@@ -9,18 +9,19 @@ use ottla_metadata::Image;
 use ottla_protocol::ids::{BrokerId, Monotonic, Now, PartitionIndex};
 use ottla_protocol::messages::RequestHeader;
 use ottla_protocol::{ErrorCode, Records, Uuid};
+use ottla_replication::partition::Partition;
+use ottla_runtime::wait::Waiter;
 use ottla_storage::LogSlice;
 use parking_lot::Mutex;
 
 use crate::Broker;
+use crate::broker::Components;
+use crate::clients::ConnectionInfo;
 use crate::clients::listener::Endpoint;
 use crate::clients::telemetry::ClientFacts;
-use crate::partition::Partition;
 use crate::request::api::Row;
 use crate::request::burst::Burst;
-use crate::request::connection::ConnectionInfo;
 use crate::request::throttle::Usage;
-use crate::wait::Waiter;
 
 /// One response copies no more records from tail caches; it sends the others from their files.
 const CACHED_BYTES_MAX: usize = 256 << 10;
@@ -69,8 +70,9 @@ pub struct BrokerEndpoint {
 
 /// Lent to a handler, and to a parked request each time it is polled.
 pub struct Context<'a> {
-    /// The broker.
+    /// The broker, for handlers outside this crate. Those inside use its components.
     pub broker: &'a Broker,
+    components: Components<'a>,
     /// The connection.
     pub connection: &'a ConnectionInfo,
     /// The request's header.
@@ -107,6 +109,7 @@ impl<'a> Context<'a> {
         let (burst, cached_bytes) = (None, Cell::new(0));
         Self {
             broker,
+            components: broker.components(),
             connection,
             request,
             now,
@@ -120,9 +123,14 @@ impl<'a> Context<'a> {
         }
     }
 
+    /// Returns a context for a request that this one carries in an Envelope.
+    pub(crate) fn nested(&self, connection: &'a ConnectionInfo, request: &'a RequestInfo) -> Self {
+        Self::new(self.broker, connection, request, self.now, self.waiter)
+    }
+
     /// Time since this call began, in microseconds.
     pub(crate) fn elapsed_us(&self) -> u64 {
-        let elapsed = self.broker.env().monotonic().since(self.began);
+        let elapsed = self.env.monotonic().since(self.began);
         u64::try_from(elapsed.as_micros()).unwrap_or(u64::MAX)
     }
 
@@ -144,7 +152,7 @@ impl<'a> Context<'a> {
     /// UNKNOWN_TOPIC_OR_PARTITION, NOT_LEADER_OR_FOLLOWER.
     pub fn partition(&self, topic: &str, index: i32) -> Result<Arc<Partition>, ErrorCode> {
         let topic = self.image.topic(topic).ok_or(ErrorCode::UnknownTopicOrPartition)?;
-        self.broker.partitions.find(topic, index)
+        self.partitions.find(topic, index)
     }
 
     /// The brokers that are not fenced, with the address of each that a client of this listener is
@@ -165,7 +173,7 @@ impl<'a> Context<'a> {
     /// All registered brokers that have this listener.
     pub fn all_endpoints(&self) -> impl Iterator<Item = BrokerEndpoint> {
         let listener = &self.connection.listener;
-        let me = self.broker.node_id();
+        let me = self.cache.node_id();
         self.image.brokers().filter_map(move |broker| {
             // All brokers of a cluster must name the same address for a node, or clients keep reconnecting.
             let registered = broker.listener(&listener.name);
@@ -225,5 +233,13 @@ impl<'a> Context<'a> {
     /// The slices attached so far, by token.
     pub(crate) fn take_slices(&self) -> Vec<LogSlice> {
         self.slices.take()
+    }
+}
+
+impl<'a> std::ops::Deref for Context<'a> {
+    type Target = Components<'a>;
+
+    fn deref(&self) -> &Components<'a> {
+        &self.components
     }
 }

@@ -4,68 +4,34 @@
 use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use ottla_protocol::codec::{EncodeError, Message};
 use ottla_protocol::frame::decode_response;
 use ottla_protocol::ids::Monotonic;
-use ottla_protocol::messages::{CreateTopicsRequest, EnvelopeRequest};
+use ottla_protocol::messages::CreateTopicsRequest;
 use ottla_protocol::{ApiKey, ErrorCode, Uuid};
+use ottla_rpc::{FORWARD_TIMEOUT, Person};
+use ottla_runtime::wait::Promise;
 
-use crate::peers::behalf::Person;
-use crate::peers::controller::{Ask, TRIED_FOR, Traffic};
-use crate::peers::encode;
 use crate::request::api::{ErasedReply, ErasedWait};
 use crate::request::connection::{Part, Response};
 use crate::request::context::Context;
-use crate::wait::Promise;
 
 /// What is forwarded: the response with its header, without its size.
 type Answer = Result<Bytes, ErrorCode>;
 
-/// Hands the request `frame`, as the client sent it, to the controller.
+/// Forwards the request `frame`, as the client sent it, to the active controller.
 pub(crate) fn forward(ctx: &Context<'_>, frame: Bytes) -> ErasedReply {
-    let envelope = match envelope(ctx, frame.clone()) {
-        Ok(envelope) => envelope,
-        Err(error) => return ErasedReply::Close(format!("failed to forward the request: {error}")),
-    };
-    let promise: Arc<Promise<Answer>> = Promise::new();
-    let kept = Arc::clone(&promise);
-    let accept = move |answer: Answer| {
-        let inner = answer.and_then(open);
-        let is_there = inner != Err(ErrorCode::NotController);
-        if is_there {
-            kept.keep(inner);
-        }
-        is_there
-    };
-    let until = ctx.now.monotonic.plus(TRIED_FOR);
-    let traffic = match ctx.request.row.key {
-        ApiKey::AddRaftVoter | ApiKey::RemoveRaftVoter => Traffic::VoterChange,
-        _ => Traffic::Forwarded,
-    };
-    let ask = Ask { traffic, frame: envelope, until, accept: Box::new(accept) };
-    ctx.broker.controller.ask(ctx.broker, ask);
-    ErasedReply::Wait(Box::new(Forwarded { promise, until, created: None, _frame: frame }))
-}
-
-fn envelope(ctx: &Context<'_>, frame: Bytes) -> Result<Bytes, EncodeError> {
     let person = Person {
         principal: ctx.connection.principal.clone(),
         is_by_token: ctx.connection.is_by_token,
         address: ctx.connection.peer.ip(),
     };
-    encode(ctx.broker, *EnvelopeRequest::VERSIONS.end(), &person.envelope(frame)?)
-}
-
-fn open(answer: Bytes) -> Answer {
-    let decoded = decode_response::<EnvelopeRequest>(answer, *EnvelopeRequest::VERSIONS.end());
-    let (_, envelope) = decoded.map_err(|error| {
-        tracing::warn!("failed to decode the controller's response: {error}");
-        ErrorCode::UnknownServerError
-    })?;
-    match ErrorCode::from_code(envelope.error_code) {
-        Some(ErrorCode::None) => envelope.response_data.ok_or(ErrorCode::UnknownServerError),
-        error => Err(error.unwrap_or(ErrorCode::UnknownServerError)),
-    }
+    let envelope = match person.envelope(ctx.cache.node_id(), frame.clone()) {
+        Ok(envelope) => envelope,
+        Err(error) => return ErasedReply::Close(format!("failed to forward the request: {error}")),
+    };
+    let until = ctx.now.monotonic.plus(FORWARD_TIMEOUT);
+    let promise = ctx.quorum.channel().forward(ctx.request.row.key, envelope, until);
+    ErasedReply::Wait(Box::new(Forwarded { promise, until, created: None, _frame: frame }))
 }
 
 struct Forwarded {
@@ -105,8 +71,8 @@ impl ErasedWait for Forwarded {
     fn poll(&mut self, ctx: &Context<'_>, expired: bool) -> Result<Option<Response>, String> {
         let name = ctx.request.row.name();
         if let Some((answer, topics, until)) = &self.created {
-            ctx.broker.on_image(ctx.waiter);
-            let image = ctx.broker.image();
+            ctx.cache.on_image(ctx.waiter);
+            let image = ctx.cache.image();
             let seen = topics.iter().all(|topic| image.topic_by_id(*topic).is_some());
             let over = seen || ctx.now.monotonic >= *until;
             return Ok(over.then(|| response(answer.clone())));

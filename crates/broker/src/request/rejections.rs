@@ -2,95 +2,15 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use ottla_metadata::Response;
-use ottla_metadata::names::is_internal_topic;
 use ottla_protocol::ids::Now;
 
-use crate::Broker;
+use crate::clients::ConnectionInfo;
 use crate::clients::listener::ListenerKind;
 use crate::observability::health::{Cause, Troubles, printable, quoted};
-use crate::partition::{Directory, Partition, PartitionError};
-use crate::quorum::CommandResult;
 use crate::request::api::Row;
-use crate::request::connection::ConnectionInfo;
 use crate::request::context::Context;
 
-impl Broker {
-    /// A partition refused an append or a read: says so where it is the node's fault.
-    pub(crate) fn partition_refused(
-        &self,
-        partition: &Partition,
-        error: &PartitionError,
-        now: Now,
-    ) {
-        match error {
-            PartitionError::DiskFull(reason) => {
-                self.disk_is_full(&partition.directory(), reason, now);
-            }
-            PartitionError::TooManyFiles(reason) => self.files_are_short("logs", reason, now),
-            PartitionError::NotEnoughReplicas { in_sync, wanted } => {
-                let topic = &*partition.name.topic;
-                self.troubles.meet((Cause::InSyncReplicas, topic), now, || {
-                    format!(
-                        "produce requests with acks=all are rejected for topic {}: \
-                         min.insync.replicas is {wanted} and the ISR size is {in_sync}. Restore \
-                         the missing brokers, or lower min.insync.replicas",
-                        quoted(topic)
-                    )
-                });
-            }
-            PartitionError::FencedLeaderEpoch { .. }
-            | PartitionError::UnknownLeaderEpoch { .. }
-            | PartitionError::Deleted
-            | PartitionError::NotLeader
-            | PartitionError::Offline(_)
-            | PartitionError::Damaged(_)
-            | PartitionError::Append(_)
-            | PartitionError::Read(_)
-            | PartitionError::OffsetOutOfRange { .. } => {}
-        }
-    }
-
-    /// A partition of a coordinator's topic could not be replayed.
-    pub(crate) fn coordinator_not_loaded(&self, partition: &Partition, reason: &str, now: Now) {
-        let name = partition.name.to_string();
-        self.troubles.stand((Cause::CoordinatorLoad, &name), now, || {
-            format!(
-                "failed to load {name}, so its groups or transactions have no coordinator: \
-                 {reason}. Restart the node; if the error persists, inspect the log with `ottla \
-                 log dump`"
-            )
-        });
-    }
-
-    /// A read failed in the disk. Where its directory is online still, descriptors are short.
-    pub(crate) fn read_refused(&self, partition: &Partition, now: Now) {
-        if partition.directory().offline().is_none() {
-            self.files_are_short("logs", "failed to open a segment", now);
-        }
-    }
-
-    /// The disk of a directory refused a write for want of room.
-    pub(crate) fn disk_is_full(&self, directory: &Directory, reason: &str, now: Now) {
-        let path = directory.path.display().to_string();
-        self.troubles.meet((Cause::DiskFull, &path), now, || {
-            format!(
-                "produce requests are rejected for {path}, but consumers can still fetch: \
-                 {reason}. Lower retention.ms or retention.bytes, delete topics, or add disk space"
-            )
-        });
-    }
-
-    /// No descriptor was left for `what`.
-    fn files_are_short(&self, what: &str, reason: &str, now: Now) {
-        self.troubles.meet((Cause::OpenFiles, what), now, || {
-            format!(
-                "no file descriptors are left for {what}: {reason}; raise the open file limit \
-                 (`ulimit -n`, or LimitNOFILE in the systemd unit)"
-            )
-        });
-    }
-
+impl Troubles {
     /// A request of a version that is not served; its connection is closed, as in Kafka.
     pub(crate) fn version_refused(
         &self,
@@ -101,7 +21,7 @@ impl Broker {
         let (name, ip) = (row.name(), ip(info.peer));
         let (least, most) = (row.versions.start(), row.versions.end());
         info.trail.refused(&format!("{name} v{version} is not supported"), now);
-        self.troubles.meet((Cause::Version, &format!("{name} v{version} from {ip}")), now, || {
+        self.meet((Cause::Version, &format!("{name} v{version} from {ip}")), now, || {
             format!(
                 "disconnected {} at {ip}: it sent {name} v{version}, but the supported versions \
                  are v{least} to v{most}, as in Kafka 4. {}",
@@ -130,7 +50,7 @@ impl Broker {
         }
         let subject = format!("API {key} from {ip}");
         info.trail.refused(&format!("API {key} is not supported"), now);
-        self.troubles.meet((Cause::Version, &subject), now, || {
+        self.meet((Cause::Version, &subject), now, || {
             let name = row.map_or_else(|| format!("API {key}"), |row| row.name().to_owned());
             format!(
                 "disconnected {} at {ip}: {name} is not supported on listener {}",
@@ -143,7 +63,7 @@ impl Broker {
     /// A client that wants what only brokers do.
     pub(crate) fn client_at_controller(&self, info: &ConnectionInfo, client_id: &str, now: Now) {
         let ip = ip(info.peer);
-        self.troubles.meet((Cause::Listener, &ip.to_string()), now, || {
+        self.meet((Cause::Listener, &ip.to_string()), now, || {
             format!(
                 "{} at {ip} connected to the controller listener {} (port {}), which does not \
                  serve clients; set its bootstrap.servers to a broker listener",
@@ -161,7 +81,7 @@ impl Broker {
             return;
         }
         let (ip, listener) = (ip(info.peer), &info.listener.name);
-        self.troubles.meet((Cause::FrameSize, &ip.to_string()), now, || {
+        self.meet((Cause::FrameSize, &ip.to_string()), now, || {
             format!(
                 "disconnected {ip} from listener {listener}: the request size of {size} bytes is \
                  not between 1 and {max}. Either it is not a Kafka client, or \
@@ -172,7 +92,7 @@ impl Broker {
 
     fn other_protocol(&self, info: &ConnectionInfo, (what, advice): (&str, &str), now: Now) {
         let ip = ip(info.peer);
-        self.troubles.meet((Cause::Protocol, &format!("{what} from {ip}")), now, || {
+        self.meet((Cause::Protocol, &format!("{what} from {ip}")), now, || {
             let (listener, port) = (&info.listener.name, info.listener.port);
             format!(
                 "{ip} sent {what} to listener {listener} (port {port}), which expects the Kafka \
@@ -185,7 +105,7 @@ impl Broker {
     pub(crate) fn log_in_refused(&self, ctx: &Context<'_>, reason: &str) {
         let (ip, listener) = (ip(ctx.connection.peer), &ctx.connection.listener.name);
         ctx.connection.trail.refused(reason, ctx.now);
-        self.troubles.meet((Cause::LogIn, &ip.to_string()), ctx.now, || {
+        self.meet((Cause::LogIn, &ip.to_string()), ctx.now, || {
             format!("authentication failed for {ip} on listener {listener}: {}", printable(reason))
         });
     }
@@ -193,7 +113,7 @@ impl Broker {
     /// A consumer wants a group protocol that is switched off.
     pub(crate) fn group_protocol_refused(&self, ctx: &Context<'_>, group: &str, reason: &str) {
         ctx.connection.trail.refused(reason, ctx.now);
-        self.troubles.meet((Cause::GroupProtocol, group), ctx.now, || {
+        self.meet((Cause::GroupProtocol, group), ctx.now, || {
             format!(
                 "{} at {} requested the consumer group protocol (KIP-848) for group {}, but it is \
                  disabled: {reason}",
@@ -202,29 +122,6 @@ impl Broker {
                 quoted(group)
             )
         });
-    }
-
-    /// Connections were refused, or wait to be accepted.
-    pub fn connections_refused(&self, subject: &str, reason: &str) {
-        let now = self.env().now();
-        self.troubles.meet((Cause::Connections, subject), now, || reason.to_owned());
-    }
-
-    /// What is wrong with a certificate; nothing, if it is fine.
-    pub fn certificate_trouble(&self, subject: &str, sentence: Option<String>) {
-        let (now, cause) = (self.env().now(), Cause::Certificate);
-        match sentence {
-            Some(sentence) => self.troubles.stand_as((cause, subject), now, sentence),
-            None if self.troubles.has(cause) => {
-                self.troubles.end(now, |one| one.cause == cause && one.subject == subject);
-            }
-            None => {}
-        }
-    }
-
-    /// No connection can be accepted for want of descriptors.
-    pub fn accept_failed(&self, error: &std::io::Error) {
-        self.files_are_short("connections", &error.to_string(), self.env().now());
     }
 }
 
@@ -240,35 +137,6 @@ impl Troubles {
                  requests"
             )
         });
-    }
-
-    /// What became of topics that are created because a client asked for them.
-    pub(crate) fn judge_creation(&self, result: &CommandResult, now: Now) {
-        let Ok(Response::CreateTopics(response)) = result else { return };
-        for topic in &response.topics {
-            // Another client was faster, or its quota will let it later.
-            const FINE: [i16; 3] = [0, 36, 89];
-            if FINE.contains(&topic.error_code) {
-                continue;
-            }
-            let name = &*topic.name;
-            let is_coordinators = is_internal_topic(name);
-            let cause =
-                if is_coordinators { Cause::CoordinatorTopic } else { Cause::TopicCreation };
-            self.meet((cause, name), now, || {
-                let reason =
-                    topic.error_message.as_deref().unwrap_or("the controller rejected the request");
-                let reason = reason.trim_end_matches('.');
-                if is_coordinators {
-                    return format!("{name} cannot be created: {reason}");
-                }
-                format!(
-                    "failed to auto-create topic {}: {reason}. Check default.replication.factor \
-                     and num.partitions, or create the topic manually",
-                    quoted(name)
-                )
-            });
-        }
     }
 }
 

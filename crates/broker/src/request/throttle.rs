@@ -35,7 +35,7 @@ impl Context<'_> {
 
     /// Counts what is known of a request before it is handled: the bytes of a Produce.
     pub(crate) fn count_request(&self) {
-        let quotas = &self.broker.quotas;
+        let quotas = self.quotas;
         if self.request.row.throttle == Throttle::Produce && quotas.is_set(Quota::Produce) {
             let bytes = self.request.size as u64;
             self.pause(quotas.use_bytes(self.who(), bytes, self.now.monotonic));
@@ -56,7 +56,7 @@ impl Context<'_> {
 
     /// Counts the time in the handler so far, once.
     fn count_time(&self) {
-        let quotas = &self.broker.quotas;
+        let quotas = self.quotas;
         let mut usage = self.usage.get();
         let counts = self.request.row.throttle != Throttle::Exempt && !usage.is_counted;
         if counts && quotas.is_set(Quota::Request) {
@@ -69,7 +69,7 @@ impl Context<'_> {
 
     /// Most bytes that a Fetch of this client may answer with at once.
     pub(crate) fn fetch_bytes_max(&self) -> u32 {
-        let quotas = &self.broker.quotas;
+        let quotas = self.quotas;
         if !quotas.is_set(Quota::Fetch) {
             return u32::MAX;
         }
@@ -80,7 +80,7 @@ impl Context<'_> {
     /// Counts the bytes of a consumer's Fetch response. True if it is to be answered without them,
     /// because the connection pauses.
     pub(crate) fn throttles_fetch(&self, bytes: u64) -> bool {
-        let (quotas, now) = (&self.broker.quotas, self.now.monotonic);
+        let (quotas, now) = (self.quotas, self.now.monotonic);
         if !quotas.is_set(Quota::Fetch) && !quotas.is_set(Quota::Request) {
             return false;
         }
@@ -93,7 +93,7 @@ impl Context<'_> {
 
     /// What the request has used up to now.
     pub(crate) fn used(&self) -> Usage {
-        let (usage, ended) = (self.usage.get(), self.broker.env().monotonic());
+        let (usage, ended) = (self.usage.get(), self.env.monotonic());
         let micros = ended.0.saturating_sub(self.began.0);
         Usage { handler_us: usage.handler_us.saturating_add(micros), ended, ..usage }
     }
@@ -106,7 +106,7 @@ impl Context<'_> {
 
     /// The client's quota on partitions created and deleted, if it is under one here.
     pub(crate) fn mutation_quota(&self) -> Option<impl MutationQuota> {
-        let quotas = &self.broker.quotas;
+        let quotas = self.quotas;
         let Throttle::Mutation { strict_from } = self.request.row.throttle else { return None };
         if !quotas.is_set(Quota::Mutation) {
             return None;

@@ -1,17 +1,11 @@
 //! Who is known: the users of the settings and of the metadata.
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
-use ottla_metadata::token_hmac;
 use ottla_security::Secret;
 use ottla_security::kerberos::{Accepted, KerberosError};
 use ottla_security::sasl::{Bearer, Directory, Hash, ScramKeys, TokenError, TokenLogin};
 
 use crate::request::context::Context;
-use crate::security::{Sasl, TOKENS_MAX};
-
-/// Rounds of the key derivation for delegation tokens, as Kafka's.
-const TOKEN_ITERATIONS: u32 = 4096;
+use crate::security::Sasl;
 
 /// The users of one listener, as of one request.
 pub(crate) struct Users<'a> {
@@ -35,26 +29,13 @@ impl Directory for Users<'_> {
     }
 
     fn token(&self, hash: Hash, id: &str) -> Option<TokenLogin> {
-        let security = &self.ctx.broker.security;
-        let secret = security.token_secret.as_ref()?;
+        let security = self.ctx.security;
+        let secret = security.token_secret()?;
         let token = self.ctx.image.delegation_token(id)?;
         if token.expires <= self.ctx.now.wall.0 {
             return None;
         }
-        let key = (hash, id.to_owned());
-        let known = security.token_keys.lock().get(&key).cloned();
-        let keys = known.unwrap_or_else(|| {
-            let password = STANDARD.encode(token_hmac(secret, id));
-            let mut salt = hash.mac(security.decoy.reveal(), &[b"token", id.as_bytes()]);
-            salt.truncate(16);
-            let keys = ScramKeys::of_password(hash, password.as_bytes(), (salt, TOKEN_ITERATIONS));
-            let mut known = security.token_keys.lock();
-            if known.len() >= TOKENS_MAX {
-                known.clear();
-            }
-            known.insert(key, keys.clone());
-            keys
-        });
+        let keys = security.token_keys(secret, hash, id);
         Some(TokenLogin { keys, owner: token.owner.clone(), expires_ms: token.expires })
     }
 
@@ -70,11 +51,11 @@ impl Directory for Users<'_> {
     }
 
     fn nonce(&self) -> String {
-        let env = self.ctx.broker.env();
+        let env = self.ctx.env;
         format!("{:016x}{:016x}", env.random(), env.random())
     }
 
     fn decoy(&self) -> &Secret {
-        &self.ctx.broker.security.decoy
+        self.ctx.security.decoy()
     }
 }

@@ -20,15 +20,14 @@ use ottla_protocol::records::{
     BatchBuilder, BatchOptions, Record, RecordHeader, WalkLimits, batches, records,
 };
 use ottla_protocol::{ErrorCode, Records};
+use ottla_replication::partition::{Isolation, Partition, Read};
+use ottla_rpc::{Line, Sender};
 
 use super::{SharedPartition, settings};
-use crate::Broker;
-use crate::broker::jobs::Job;
-use crate::log::append::{BatchValidator, append_batch};
+use crate::log::append::BatchValidator;
 use crate::log::topic_config;
 use crate::observability::health::Cause;
-use crate::partition::{Isolation, Partition, Read};
-use crate::peers::Line;
+use crate::share::SharePartitionManager;
 
 /// The version of Produce that all brokers speak that this one may be in a cluster with; it names topics.
 const PRODUCE_VERSION: i16 = 11;
@@ -113,14 +112,14 @@ impl DeadLetterWork {
     }
 }
 
-impl Broker {
+impl SharePartitionManager {
     /// Goes on with a group's dead letters.
     pub(crate) fn write_dead_letters(&self, mut work: Box<DeadLetterWork>) {
         // Who leads the partition now, or reads its state again, finds them there.
         if work.shared.is_stale() || work.shared.has_failed() {
             return;
         }
-        let now = self.env().now();
+        let now = self.deps.runtime.now();
         if let Some(appended) = work.appended.take() {
             return self.look_at_appended(work, appended, now);
         }
@@ -139,9 +138,9 @@ impl Broker {
             Ok(batch) => batch,
             Err(reason) => return self.dead_letters_failed(work, &reason),
         };
-        let [total, _] = &self.metrics.dead_letter_batches;
+        let [total, _] = &self.deps.metrics.dead_letter_batches;
         total.add(1);
-        if target.leader == self.node_id() {
+        if target.leader == self.deps.cache.node_id() {
             self.append_dead_letters(work, &target, (&batch, last), now);
         } else {
             self.send_dead_letters(work, target, batch, last);
@@ -155,7 +154,7 @@ impl Broker {
             }
             Ok(_) if now.monotonic < appended.until => {
                 work.appended = Some(appended);
-                self.run_at(now.monotonic.plus_millis(LOOK_MS), Job::DeadLetters(work));
+                self.deps.runtime.submit_at(now.monotonic.plus_millis(LOOK_MS), work);
             }
             Ok(_) => {
                 self.dead_letters_failed(work, "timed out waiting for the records to be replicated")
@@ -171,9 +170,9 @@ impl Broker {
         (batch, last): (&[u8], i64),
         now: Now,
     ) {
-        let image = self.image();
+        let image = self.deps.cache.image();
         let topic = image.topic(&target.topic).ok_or(ErrorCode::UnknownTopicOrPartition);
-        let partition = match topic.and_then(|t| self.partitions.find(t, target.index.0)) {
+        let partition = match topic.and_then(|t| self.deps.partitions.find(t, target.index.0)) {
             Ok(partition) => partition,
             Err(error) => return self.dead_letters_failed(work, &error.to_string()),
         };
@@ -181,13 +180,18 @@ impl Broker {
             return self.dead_letters_failed(work, &error.to_string());
         }
         let validator = &mut BatchValidator::default();
-        match append_batch(self, validator, &partition, (batch, PRODUCE_VERSION, None), now) {
+        match self.deps.logs.append_batch(
+            validator,
+            &partition,
+            (batch, PRODUCE_VERSION, None),
+            now,
+        ) {
             Ok(outcome) => {
                 let wait = i64::try_from(self.dead_letter_timeout().as_millis());
                 let until = now.monotonic.plus_millis(wait.unwrap_or(i64::MAX));
                 let (epoch, end) = (outcome.epoch, outcome.appended.last_offset.plus(1));
                 work.appended = Some(Appended { partition, epoch, end, last, until });
-                self.env().submit(Job::DeadLetters(work));
+                self.deps.runtime.submit(work);
             }
             Err(error) => self.dead_letters_failed(work, &error.to_string()),
         }
@@ -217,11 +221,17 @@ impl Broker {
             topic_data: vec![topic],
             ..Default::default()
         };
-        let to = (Line::DeadLetters, target.leader, PRODUCE_VERSION);
-        self.ask_broker(to, &request, timeout, move |broker, answer| match refusal(answer) {
-            None => broker.dead_letters_written(work, last),
-            Some(reason) => broker.dead_letters_failed(work, &reason),
-        });
+        self.send_to_broker(
+            Line::DeadLetters,
+            target.leader,
+            PRODUCE_VERSION,
+            &request,
+            timeout,
+            move |shares, answer| match refusal(answer) {
+                None => shares.dead_letters_written(work, last),
+                Some(reason) => shares.dead_letters_failed(work, &reason),
+            },
+        );
     }
 
     /// Records up to `last` are in the topic.
@@ -233,15 +243,15 @@ impl Broker {
         }
         work.left.retain(|letters| letters.first <= letters.last);
         if work.left.is_empty() {
-            self.shares.forget_left(&work.key().group);
+            self.forget_left(&work.key().group);
         } else {
-            self.env().submit(Job::DeadLetters(work));
+            self.deps.runtime.submit(work);
         }
     }
 
     fn dead_letters_failed(&self, mut work: Box<DeadLetterWork>, reason: &str) {
-        let now = self.env().now();
-        let [_, failed] = &self.metrics.dead_letter_batches;
+        let now = self.deps.runtime.now();
+        let [_, failed] = &self.deps.metrics.dead_letter_batches;
         failed.add(1);
         work.failures += 1;
         if work.failures >= TRIES_MAX {
@@ -253,7 +263,7 @@ impl Broker {
             work.key()
         );
         let pause = PAUSE_MS.saturating_mul(1 << (work.failures - 1)).min(PAUSE_MAX_MS);
-        self.run_at(now.monotonic.plus_millis(pause), Job::DeadLetters(work));
+        self.deps.runtime.submit_at(now.monotonic.plus_millis(pause), work);
     }
 
     /// Gives up records without a copy.
@@ -261,7 +271,7 @@ impl Broker {
         for letters in &work.left {
             self.archive_dead_letters(&work.shared, letters.first, letters.last);
         }
-        self.shares.forget_left(&work.key().group);
+        self.forget_left(&work.key().group);
     }
 
     fn archive_dead_letters(&self, shared: &Arc<SharedPartition>, first: i64, last: i64) {
@@ -272,7 +282,7 @@ impl Broker {
 
     fn tell_of_dead_letters(&self, work: &DeadLetterWork, reason: &str, now: Now) {
         let group = &work.key().group;
-        self.troubles.meet((Cause::DeadLetters, group), now, || {
+        self.deps.health.meet((Cause::DeadLetters, group), now, || {
             format!(
                 "share group {group} archives records without writing them to its dead-letter \
                  topic: {reason}"
@@ -282,12 +292,12 @@ impl Broker {
 
     /// Where the next records of a partition go.
     fn dead_letter_target(&self, shared: &SharedPartition) -> Result<Target, Obstacle> {
-        let group = settings(self, &shared.key.group);
+        let group = settings(&self.deps.cache, &shared.key.group);
         let name = group.share_dead_letter_topic;
         if name.is_empty() {
             return Err(Obstacle::Unwanted);
         }
-        let config = self.config();
+        let config = self.deps.cache.config();
         let prefix = config.get(keys::ERRORS_DEADLETTERQUEUE_TOPIC_NAME_PREFIX);
         if !name.starts_with(prefix) {
             return Err(Obstacle::Lasting(format!(
@@ -295,7 +305,7 @@ impl Broker {
                  errors.deadletterqueue.topic.name.prefix requires"
             )));
         }
-        let image = self.image();
+        let image = self.deps.cache.image();
         let Some(topic) = image.topic(&name) else {
             if !config.get(keys::ERRORS_DEADLETTERQUEUE_AUTO_CREATE_TOPICS_ENABLE) {
                 return Err(Obstacle::Lasting(format!(
@@ -340,7 +350,11 @@ impl Broker {
             ..Default::default()
         };
         let request = CreateTopicsRequest { topics: vec![topic], ..Default::default() };
-        drop(self.own_command(self.env().now(), Command::CreateTopics(request)));
+        drop(
+            self.deps
+                .controller
+                .send_command(self.deps.runtime.now(), Command::CreateTopics(request)),
+        );
     }
 
     /// A batch for the first of these records, and the last one in it.
@@ -384,7 +398,7 @@ impl Broker {
     }
 
     fn dead_letter_timeout(&self) -> Duration {
-        let millis = self.config().get(keys::REQUEST_TIMEOUT_MS);
+        let millis = self.deps.cache.config().get(keys::REQUEST_TIMEOUT_MS);
         Duration::from_millis(u64::try_from(millis).unwrap_or(0))
     }
 }

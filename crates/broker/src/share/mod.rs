@@ -23,14 +23,19 @@ use ottla_metadata::features::SHARE_VERSION;
 use ottla_protocol::ids::{LeaderEpoch, Monotonic, Now, Offset, Timestamp};
 use ottla_protocol::records::{BATCH_HEADER_LEN, BatchHeader};
 use ottla_protocol::{ErrorCode, Uuid};
+use ottla_replication::Partitions;
+use ottla_replication::partition::{Isolation, Partition, Read, ReadOutcome};
+use ottla_rpc::{ControllerClient, PeerClient, Sender};
+use ottla_runtime::wait::{Promise, WaitList, Waiter, Wakes};
+use ottla_runtime::{MetadataCache, Scheduler};
 use ottla_storage::{AbortedTxn, LogSlice, StorageError};
 use parking_lot::Mutex;
 pub(crate) use sessions::{FINAL, INITIAL, Member, ShareSession, ShareSessions};
 
-use crate::Broker;
-use crate::broker::jobs::Job;
-use crate::partition::{Isolation, Partition, Read, ReadOutcome};
-use crate::wait::{Promise, WaitList, Waiter, Wakes};
+use crate::coordinator::Coordinators;
+use crate::log::LogManager;
+use crate::observability::health::Troubles;
+use crate::observability::metrics::Metrics;
 
 /// What nobody has used for so long is forgotten: the share coordinator has it.
 const IDLE_MS: i64 = 600_000;
@@ -41,12 +46,32 @@ const BATCHES_MAX: usize = 1_000;
 /// From this `share.version` on groups have dead-letter topics.
 const DEAD_LETTERS_FROM: i16 = 2;
 
-/// All partitions of this broker that share groups read, and the sessions of their members.
-#[derive(Default)]
-pub(crate) struct Shares {
-    partitions: Mutex<BTreeMap<ShareKey, Arc<SharedPartition>>>,
-    pub(crate) sessions: ShareSessions,
-    pub(crate) persister: Arc<crate::coordinator::share_persister::Persister>,
+/// The components that the share partition manager depends on.
+pub(crate) struct ShareDeps {
+    pub(crate) runtime: Arc<dyn Scheduler<Box<DeadLetterWork>>>,
+    pub(crate) cache: Arc<MetadataCache>,
+    pub(crate) peers: PeerClient<SharePartitionManager>,
+    pub(crate) controller: Arc<dyn ControllerClient>,
+    pub(crate) partitions: Arc<Partitions>,
+    pub(crate) logs: Arc<LogManager>,
+    pub(crate) coordinators: Arc<Coordinators>,
+    pub(crate) health: Arc<Troubles>,
+    pub(crate) metrics: Arc<Metrics>,
+}
+
+/// Tracks the partitions that share groups consume on this broker, and the share sessions of their members.
+///
+/// Lock order: `shared`, then the sessions or one share partition's state, then its partition.
+pub(crate) struct SharePartitionManager {
+    deps: ShareDeps,
+    shared: Mutex<BTreeMap<ShareKey, Arc<SharedPartition>>>,
+    sessions: ShareSessions,
+}
+
+impl Sender for SharePartitionManager {
+    fn peers(&self) -> &PeerClient<Self> {
+        &self.deps.peers
+    }
 }
 
 /// A partition as one share group reads it.
@@ -92,10 +117,10 @@ pub(crate) struct Wanted<'a> {
 }
 
 /// The settings of a group, as this broker applies them.
-pub(crate) fn settings(broker: &Broker, group: &str) -> GroupConfig {
-    let image = broker.image();
+pub(crate) fn settings(cache: &MetadataCache, group: &str) -> GroupConfig {
+    let image = cache.image();
     let own = image.config(&ConfigResource::group(group)).cloned().unwrap_or_default();
-    let mut settings = GroupConfig::new(&own, &broker.config());
+    let mut settings = GroupConfig::new(&own, &cache.config());
     if image.feature(SHARE_VERSION) < DEAD_LETTERS_FROM {
         settings.share_dead_letter_topic.clear();
     }
@@ -111,15 +136,23 @@ fn limits(config: &GroupConfig) -> ShareLimits {
     }
 }
 
-impl Shares {
+impl SharePartitionManager {
+    pub(crate) fn new(deps: ShareDeps) -> Self {
+        Self { deps, shared: Mutex::default(), sessions: ShareSessions::default() }
+    }
+
+    pub(crate) fn sessions(&self) -> &ShareSessions {
+        &self.sessions
+    }
+
     /// The partition for a group, if somebody reads it.
     pub(crate) fn get(&self, key: &ShareKey) -> Option<Arc<SharedPartition>> {
-        self.partitions.lock().get(key).cloned()
+        self.shared.lock().get(key).cloned()
     }
 
     /// Forgets a partition that nobody uses or waits for.
     fn remove_idle(&self, shared: Arc<SharedPartition>, now: Monotonic) {
-        let mut partitions = self.partitions.lock();
+        let mut partitions = self.shared.lock();
         // The map's and the caller's: who has another one goes on with it.
         if shared.is_idle(now) && Arc::strong_count(&shared) == 2 {
             partitions.remove(&shared.key);
@@ -129,7 +162,7 @@ impl Shares {
     /// Forgets what a group without sessions here has read, unless dead letters are on their way: who comes next
     /// begins with what is stored, which an administrator may have changed.
     fn forget_left(&self, group: &ByteString) {
-        let mut partitions = self.partitions.lock();
+        let mut partitions = self.shared.lock();
         if self.sessions.has_group(group) {
             return;
         }
@@ -143,14 +176,14 @@ impl Shares {
     }
 
     fn remove(&self, shared: &Arc<SharedPartition>) {
-        let mut partitions = self.partitions.lock();
+        let mut partitions = self.shared.lock();
         if partitions.get(&shared.key).is_some_and(|known| Arc::ptr_eq(known, shared)) {
             partitions.remove(&shared.key);
         }
     }
 }
 
-impl Broker {
+impl SharePartitionManager {
     /// The partition for a group. Its state is asked for if nobody has read it yet.
     pub(crate) fn shared(
         &self,
@@ -159,7 +192,7 @@ impl Broker {
     ) -> Arc<SharedPartition> {
         let epoch = partition.leader_epoch();
         let shared = {
-            let mut partitions = self.shares.partitions.lock();
+            let mut partitions = self.shared.lock();
             let known = partitions.get(key);
             if let Some(known) = known.filter(|known| known.epoch == epoch && !known.has_failed()) {
                 return Arc::clone(known);
@@ -168,7 +201,7 @@ impl Broker {
                 progress: Progress::Loading,
                 state_epoch: 0,
                 waiting: WaitList::default(),
-                used: self.env().monotonic(),
+                used: self.deps.runtime.monotonic(),
             };
             let shared = Arc::new(SharedPartition {
                 key: key.clone(),
@@ -180,15 +213,20 @@ impl Broker {
             shared
         };
         let ask = ShareStateAsk::Read { leader_epoch: epoch.0 };
-        let (asked, limits) = (Arc::clone(&shared), limits(&settings(self, &key.group)));
+        let (asked, limits) =
+            (Arc::clone(&shared), limits(&settings(&self.deps.cache, &key.group)));
         let command = ShareStateCommand { key: key.clone(), ask };
-        let env = Arc::clone(&self.env);
-        self.shares.persister.submit(self, command, move |answer| {
-            asked.loaded(&answer, limits);
-            if let Some(letters) = DeadLetterWork::left_over(&asked) {
-                env.submit(Job::DeadLetters(letters));
-            }
-        });
+        let env = Arc::clone(&self.deps.runtime);
+        self.deps.coordinators.persister().submit(
+            &self.deps.coordinators,
+            command,
+            move |answer| {
+                asked.loaded(&answer, limits);
+                if let Some(letters) = DeadLetterWork::left_over(&asked) {
+                    env.submit(letters);
+                }
+            },
+        );
         shared
     }
 
@@ -207,29 +245,34 @@ impl Broker {
             batches: change.batches,
         };
         let letters = change.dead_letters;
-        let (kept, shared, env) = (Arc::clone(&promise), Arc::clone(shared), Arc::clone(&self.env));
+        let (kept, shared, env) =
+            (Arc::clone(&promise), Arc::clone(shared), Arc::clone(&self.deps.runtime));
         let command = ShareStateCommand { key: shared.key.clone(), ask };
-        self.shares.persister.submit(self, command, move |answer| {
-            let error = said_to_members(answer.error);
-            if error != ErrorCode::None {
-                shared.fail(error);
-            } else if !letters.is_empty() {
-                env.submit(Job::DeadLetters(DeadLetterWork::new(&shared, letters)));
-            }
-            kept.keep(error);
-        });
+        self.deps.coordinators.persister().submit(
+            &self.deps.coordinators,
+            command,
+            move |answer| {
+                let error = said_to_members(answer.error);
+                if error != ErrorCode::None {
+                    shared.fail(error);
+                } else if !letters.is_empty() {
+                    env.submit(DeadLetterWork::new(&shared, letters));
+                }
+                kept.keep(error);
+            },
+        );
         promise
     }
 
     /// Frees what members have had for too long, and forgets what is led elsewhere. Returns when to be
     /// called again.
     pub(crate) fn tick_shares(&self, now: Now) -> Monotonic {
-        let all: Vec<_> = self.shares.partitions.lock().values().cloned().collect();
+        let all: Vec<_> = self.shared.lock().values().cloned().collect();
         let mut next = Monotonic::NEVER;
         for shared in all {
             if shared.is_stale() {
                 shared.fail(ErrorCode::NotLeaderOrFollower);
-                self.shares.remove(&shared);
+                self.remove(&shared);
                 continue;
             }
             let (change, deadline) = shared.expire(now);
@@ -237,26 +280,26 @@ impl Broker {
                 drop(self.store_share(&shared, change));
             }
             next = next.min(deadline);
-            self.shares.remove_idle(shared, now.monotonic);
+            self.remove_idle(shared, now.monotonic);
         }
-        next.min(self.shares.persister.tick(self))
+        next.min(self.deps.coordinators.persister().tick(&self.deps.coordinators))
     }
 
     /// A session is over: what its member has of these partitions is free.
     pub(crate) fn release_shares(&self, member: &Member, session: &ShareSession, now: Now) {
         for (topic_id, partition) in session.partitions.iter().copied() {
             let key = ShareKey { group: member.group.clone(), topic_id, partition };
-            let Some(shared) = self.shares.get(&key) else { continue };
+            let Some(shared) = self.get(&key) else { continue };
             if let Some(change) = shared.with(|state| state.release(&member.id, now.monotonic)) {
                 drop(self.store_share(&shared, change));
             }
         }
-        self.shares.forget_left(&member.group);
+        self.forget_left(&member.group);
     }
 
     /// A connection is gone, and the sessions with it that it began.
     pub(crate) fn end_share_sessions(&self, of: std::net::SocketAddr, now: Now) {
-        for (member, session) in self.shares.sessions.remove_of(of) {
+        for (member, session) in self.sessions.remove_of(of) {
             self.release_shares(&member, &session.lock(), now);
         }
     }
@@ -386,7 +429,7 @@ impl SharedPartition {
     /// The partition refuses, or the state could not be read.
     pub(crate) fn take(
         self: &Arc<Self>,
-        broker: &Broker,
+        shares: &SharePartitionManager,
         wanted: &Wanted<'_>,
         now: Now,
         waiter: &Arc<Waiter>,
@@ -397,7 +440,7 @@ impl SharedPartition {
             let state = &mut *state;
             state.used = now.monotonic;
             if matches!(state.progress, Progress::New) {
-                let start = self.first_offset(broker, config.share_offset_reset, now)?;
+                let start = self.first_offset(shares, config.share_offset_reset, now)?;
                 if let Some(start) = start {
                     let records = SharePartition::new(limits(config), start.0, &[]);
                     state.progress = Progress::Ready(records);
@@ -415,20 +458,20 @@ impl SharedPartition {
                 true => Isolation::Committed,
                 false => Isolation::Uncommitted,
             };
-            self.take_from(broker, records, wanted, (isolation, now))?
+            self.take_from(shares, records, wanted, (isolation, now))?
         };
         if let Some(change) = given_up {
-            drop(broker.store_share(self, change));
+            drop(shares.store_share(self, change));
         }
         if taken.is_some() {
-            broker.env().schedule(now.monotonic.plus_millis(limits(config).lock_ms));
+            shares.deps.runtime.schedule(now.monotonic.plus_millis(limits(config).lock_ms));
         }
         Ok(taken)
     }
 
     fn take_from(
         &self,
-        broker: &Broker,
+        shares: &SharePartitionManager,
         records: &mut SharePartition,
         wanted: &Wanted<'_>,
         (isolation, now): (Isolation, Now),
@@ -436,7 +479,7 @@ impl SharedPartition {
         let offsets = self.partition.offsets(None).map_err(|error| ErrorCode::from(&error))?;
         records.log_starts_at(offsets.log_start.0);
         let Some(from) = records.next_offset() else { return Ok((None, None)) };
-        let outcome = match self.read(broker, Offset(from), wanted.bytes_max, isolation) {
+        let outcome = match self.read(shares, Offset(from), wanted.bytes_max, isolation) {
             // The group was set to an offset that the log has yet to reach.
             Err(ErrorCode::OffsetOutOfRange) => return Ok((None, None)),
             outcome => outcome?,
@@ -464,7 +507,7 @@ impl SharedPartition {
 
     fn read(
         &self,
-        broker: &Broker,
+        shares: &SharePartitionManager,
         offset: Offset,
         bytes_max: u32,
         isolation: Isolation,
@@ -479,10 +522,8 @@ impl SharedPartition {
             leader_only: true,
         };
         let outcome = self.partition.read(&read).map_err(|error| ErrorCode::from(&error))?;
-        if let Some(cold) = outcome.cold.clone()
-            && self.partition.begin_fetch()
-        {
-            broker.env().submit(Job::Fetch(Arc::clone(&self.partition), cold));
+        if let Some(cold) = outcome.cold.clone() {
+            shares.deps.logs.load_cold(&self.partition, cold);
         }
         Ok(outcome)
     }
@@ -490,7 +531,7 @@ impl SharedPartition {
     /// Where a group begins that has not read the partition before; `None`: the disk has to be asked.
     fn first_offset(
         &self,
-        broker: &Broker,
+        shares: &SharePartitionManager,
         reset: OffsetReset,
         now: Now,
     ) -> Result<Option<Offset>, ErrorCode> {
@@ -509,9 +550,7 @@ impl SharedPartition {
         match found {
             Ok(Ok(offset)) => Ok(Some(offset)),
             Ok(Err(StorageError::Cold(cold))) => {
-                if self.partition.begin_fetch() {
-                    broker.env().submit(Job::Fetch(Arc::clone(&self.partition), cold));
-                }
+                shares.deps.logs.load_cold(&self.partition, cold);
                 Ok(None)
             }
             Ok(Err(error)) => Err(ErrorCode::from(&self.partition.storage_failed(&error))),

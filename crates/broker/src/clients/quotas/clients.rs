@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use hashbrown::{Equivalent, HashMap};
 use ottla_protocol::ids::Monotonic;
+use ottla_runtime::Bucket;
 
 use super::limits::{Sharing, Who};
-use super::windows::{Bucket, Span, Windows};
+use super::windows::{Span, Windows};
 
 /// Most entities of one quota that are remembered. Beyond it those that used nothing lately are
 /// forgotten, then the quarter that was idle for longest.

@@ -7,6 +7,7 @@
 //! While no quota is set, a request costs one load of a flag.
 
 mod clients;
+mod health;
 mod limits;
 mod windows;
 
@@ -23,9 +24,9 @@ pub(crate) use limits::Who;
 use ottla_config::{BrokerConfig, keys};
 use ottla_metadata::{Image, MutationQuota, QuotaExceeded};
 use ottla_protocol::ids::Monotonic;
+use ottla_runtime::Supply;
 use parking_lot::Mutex;
 use windows::Span;
-pub(crate) use windows::{Bucket, Supply};
 
 /// The quotas in force and what clients have used of them.
 pub struct Quotas {

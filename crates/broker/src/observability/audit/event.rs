@@ -2,8 +2,6 @@
 
 use std::net::IpAddr;
 
-use crate::request::context::Context;
-
 /// The category of an event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
@@ -41,17 +39,6 @@ pub struct AuditActor<'a> {
     pub listener: &'a str,
     /// `client.id`; empty if there is none.
     pub client_id: &'a str,
-}
-
-impl<'a> AuditActor<'a> {
-    pub(crate) fn of(ctx: &Context<'a>) -> Self {
-        Self {
-            principal: Some(&ctx.connection.principal),
-            address: ctx.connection.peer.ip().to_canonical(),
-            listener: &ctx.connection.listener.name,
-            client_id: &ctx.request.client_id,
-        }
-    }
 }
 
 /// One entry of the audit log. It contains no secret.

@@ -15,14 +15,12 @@ use bytestring::ByteString;
 pub use event::{AuditActor, AuditEvent, AuditKind, AuditOutcome};
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::{Monotonic, Now};
+use ottla_runtime::Runtime;
 use parking_lot::Mutex;
 pub(crate) use requested::Asked;
 pub(crate) use results::report;
 
-use crate::broker::env::Env;
-use crate::clients::listener::{Listener, ListenerKind};
 use crate::observability::health::quoted;
-use crate::request::context::Context;
 
 /// Resource types in the audit log.
 pub(crate) const TOPIC: &str = "topic";
@@ -38,6 +36,12 @@ const SPAN_MS: i64 = 10_000;
 const COMMITS_MS: i64 = 10 * 60_000;
 /// Most such consumers that are remembered.
 const COMMITTERS_MAX: usize = 1000;
+
+/// The destination of audit events.
+pub(crate) trait AuditSink: Runtime {
+    /// Writes an event, if the node has an audit log.
+    fn audit(&self, event: &AuditEvent<'_>);
+}
 
 /// Writes the lines, within their bound.
 #[derive(Debug, Default)]
@@ -117,13 +121,14 @@ fn tell_number(left_out: u64) {
 /// Tells what one client changes, also after its request was handed on.
 #[derive(Clone)]
 pub(crate) struct Teller {
+    sink: Arc<dyn AuditSink>,
     changes: Arc<Changes>,
-    env: Arc<dyn Env>,
+
     /// Principal, address and client id.
     by: String,
     principal: ByteString,
     address: IpAddr,
-    listener: Arc<Listener>,
+    listener: String,
     client_id: String,
     api: &'static str,
     /// The client is this node's broker, connected to its own controller.
@@ -131,25 +136,24 @@ pub(crate) struct Teller {
 }
 
 impl Teller {
-    pub(crate) fn new(ctx: &Context<'_>) -> Self {
-        let (connection, client) = (ctx.connection, quoted(&ctx.request.client_id));
-        let by = format!(
-            "by {} at {}, client {client}",
-            connection.principal,
-            connection.peer.ip().to_canonical()
-        );
-        let broker = ctx.broker;
-        let is_own_broker = connection.listener.kind == ListenerKind::Controller
-            && ctx.request.client_id.parse() == Ok(broker.node_id().0);
+    pub(crate) fn new(
+        changes: Arc<Changes>,
+        sink: Arc<dyn AuditSink>,
+        actor: &AuditActor<'_>,
+        api: &'static str,
+        is_own_broker: bool,
+    ) -> Self {
+        let (principal, address) = (actor.principal.unwrap_or_default(), actor.address);
+        let by = format!("by {principal} at {address}, client {}", quoted(actor.client_id));
         Self {
-            changes: Arc::clone(&broker.changes),
-            env: Arc::clone(&broker.env),
+            changes,
+            sink,
             by,
-            principal: connection.principal.clone(),
-            address: connection.peer.ip().to_canonical(),
-            listener: Arc::clone(&connection.listener),
-            client_id: ctx.request.client_id.to_string(),
-            api: ctx.request.row.name(),
+            principal: principal.into(),
+            address,
+            listener: actor.listener.to_owned(),
+            client_id: actor.client_id.to_owned(),
+            api,
             is_own_broker,
         }
     }
@@ -157,7 +161,7 @@ impl Teller {
     /// Reports a completed change of a resource, given by type and name. `what` reads like `topic "t" deleted`.
     pub(crate) fn tell(&self, resource: (&str, &str), what: impl std::fmt::Display) {
         let what = what.to_string();
-        self.changes.tell(self.env.now(), format_args!("{what} {}", self.by));
+        self.changes.tell(self.sink.now(), format_args!("{what} {}", self.by));
         self.audit(AuditOutcome::Success, resource, what.trim_end_matches(','));
     }
 
@@ -175,17 +179,17 @@ impl Teller {
         let actor = AuditActor {
             principal: Some(&self.principal),
             address: self.address,
-            listener: &self.listener.name,
+            listener: &self.listener,
             client_id: &self.client_id,
         };
         let (kind, action, resource) = (AuditKind::Change, self.api, Some(resource));
-        self.env.audit(&AuditEvent { kind, outcome, actor, action, resource, detail });
+        self.sink.audit(&AuditEvent { kind, outcome, actor, action, resource, detail });
     }
 
     /// Offsets of a group were set by a client that is no member of it: an administrator, or a consumer
     /// that assigns partitions to itself. The latter is reported once in [`COMMITS_MS`].
     pub(crate) fn tell_offsets(&self, group: &str) {
-        let now = self.env.now().monotonic;
+        let now = self.sink.now().monotonic;
         let is_admin =
             ["client \"adminclient", "client \"ottla"].iter().any(|of| self.by.contains(of));
         if is_admin {

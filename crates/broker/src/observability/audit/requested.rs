@@ -13,12 +13,12 @@ use ottla_protocol::messages::{
     AlterPartitionReassignmentsRequest, AlterUserScramCredentialsRequest, DeleteTopicsRequest,
     incremental_alter_configs_request as incremental,
 };
+use ottla_rpc::CommandResult;
 use ottla_security::Acl;
 use ottla_security::acl::CLUSTER_NAME;
 
 use super::{BROKER, CONTROLLER, TOPIC, Teller, results};
 use crate::observability::health::{printable, quoted};
-use crate::quorum::CommandResult;
 
 /// The changes that a command requests.
 pub(crate) struct Asked(Vec<Part>);

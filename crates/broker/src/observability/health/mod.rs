@@ -5,6 +5,7 @@
 //! log names it when it begins and when it is over, however often it is met in between.
 
 mod cause;
+mod reports;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -217,6 +218,9 @@ pub(crate) fn printable(text: &str) -> String {
     }
     shown
 }
+
+/// How often, in milliseconds.
+pub(crate) const WATCH_MS: i64 = 10_000;
 
 #[cfg(test)]
 mod tests {

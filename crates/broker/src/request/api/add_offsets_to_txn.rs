@@ -33,7 +33,7 @@ impl Handler for AddOffsetsToTxn {
             Ok(partition) => partition,
             Err(error) => {
                 // A producer looks for the group coordinator only after this request succeeds.
-                ctx.broker.create_automatically(ctx, vec![OFFSETS_TOPIC.into()]);
+                ctx.create_automatically(vec![OFFSETS_TOPIC.into()]);
                 return Reply::Now(answer(error));
             }
         };

@@ -14,11 +14,11 @@ use ottla_protocol::messages::add_partitions_to_txn_response::{
     AddPartitionsToTxnPartitionResult, AddPartitionsToTxnResult, AddPartitionsToTxnTopicResult,
 };
 use ottla_protocol::messages::{AddPartitionsToTxnRequest, AddPartitionsToTxnResponse};
+use ottla_runtime::wait::Promise;
 use ottla_security::Resource;
 
 use super::{Handler, Operation, Reply, Rule, gather, transaction};
 use crate::request::context::Context;
-use crate::wait::Promise;
 
 /// The AddPartitionsToTxn API.
 pub(super) struct AddPartitionsToTxn;

@@ -7,12 +7,13 @@ use ottla_protocol::ids::{BrokerId, Monotonic};
 use ottla_protocol::messages::add_raft_voter_request::Listener;
 use ottla_protocol::messages::{AddRaftVoterRequest, AddRaftVoterResponse};
 use ottla_raft::{Endpoint, KRAFT_VERSIONS, ReplicaKey, Voter, VoterChange};
+use ottla_rpc::CommandResult;
+use ottla_runtime::wait::Promise;
 
 use super::{Handler, Operation, Reply, Rule, Wait, raft};
-use crate::observability::audit::{CONTROLLER, Teller};
-use crate::quorum::{CommandResult, Until};
+use crate::observability::audit::CONTROLLER;
+use crate::quorum::Until;
 use crate::request::context::Context;
-use crate::wait::Promise;
 
 /// The AddRaftVoter API.
 pub(super) struct AddRaftVoter;
@@ -53,7 +54,7 @@ fn refused(
     request: &AddRaftVoterRequest,
     key: ReplicaKey,
 ) -> Option<(ErrorCode, String)> {
-    let quorum = &ctx.broker.quorum;
+    let quorum = ctx.quorum;
     if !raft::is_this_cluster(ctx, request.cluster_id.as_ref()) {
         let message = "the request's cluster id does not match this cluster".to_owned();
         return Some((ErrorCode::InconsistentClusterId, message));
@@ -61,7 +62,7 @@ fn refused(
     if quorum.describe(ctx.now).voters.iter().any(|voter| voter.key.id == key.id) {
         return Some((ErrorCode::DuplicateVoter, format!("node {} is already a voter", key.id)));
     }
-    let names = ctx.broker.static_config.controller_listener_names();
+    let names = ctx.cache.static_config().controller_listener_names();
     let listener = names.first().map_or("", String::as_str);
     if !request.listeners.iter().any(|given| *given.name == *listener) {
         let message = format!("the request has no endpoint for listener {listener}");
@@ -80,19 +81,18 @@ struct Joining {
 
 impl Wait<AddRaftVoterResponse> for Joining {
     fn poll(&mut self, ctx: &Context<'_>, expired: bool) -> Option<AddRaftVoterResponse> {
-        let (quorum, id) = (&ctx.broker.quorum, self.voter.key.id);
+        let (quorum, id) = (ctx.quorum, self.voter.key.id);
         if self.asked.is_none() {
             quorum.on_observer(ctx.waiter);
             if quorum.is_caught_up(self.voter.key, ctx.now) {
                 let change = VoterChange::Add(self.voter.clone());
-                self.asked = Some(quorum.change_voters(ctx.broker, change, self.until));
+                self.asked = Some(quorum.change_voters(change, self.until));
             }
         }
         let said = self.asked.as_ref().and_then(|asked| asked.take(ctx.waiter));
         match said {
             Some(Ok(_)) => {
-                Teller::new(ctx)
-                    .tell((CONTROLLER, &id.to_string()), format_args!("voter {id} added"));
+                ctx.teller().tell((CONTROLLER, &id.to_string()), format_args!("voter {id} added"));
                 Some(AddRaftVoterResponse::default())
             }
             Some(Err(error)) => {

@@ -10,10 +10,11 @@ use ottla_protocol::messages::alter_replica_log_dirs_response::{
 };
 use ottla_protocol::messages::{AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse};
 use ottla_protocol::{ErrorCode, Uuid};
+use ottla_replication::LocalLogs;
 use ottla_storage::dirs;
 
 use super::{Handler, Operation, Reply, Rule};
-use crate::observability::audit::{TOPIC, Teller};
+use crate::observability::audit::TOPIC;
 use crate::request::context::Context;
 
 /// The AlterReplicaLogDirs API.
@@ -65,7 +66,7 @@ fn answer(
 
 /// Begins to move a replica. One that is in the directory already stays; a move away from it ends.
 fn place(ctx: &Context<'_>, path: &str, (topic, index): (&ByteString, i32)) -> ErrorCode {
-    let mut directories = ctx.broker.directories().iter().filter(|dir| dir.accepts_replicas());
+    let mut directories = ctx.logs.directories().iter().filter(|dir| dir.accepts_replicas());
     let Some(directory) = directories.find(|directory| directory.path == Path::new(path)) else {
         return ErrorCode::LogDirNotFound;
     };
@@ -75,15 +76,15 @@ fn place(ctx: &Context<'_>, path: &str, (topic, index): (&ByteString, i32)) -> E
     if directory.offline().is_some() {
         return ErrorCode::KafkaStorageError;
     }
-    if ctx.broker.is_cordoned(directory) {
+    if ctx.logs.is_cordoned(directory) {
         return ErrorCode::InvalidReplicaAssignment;
     }
     match ctx.partition(topic, index) {
         Ok(partition) if partition.directory().offline().is_some() => ErrorCode::KafkaStorageError,
         Ok(partition) => {
-            ctx.broker.move_replica(&partition, directory);
+            ctx.logs.move_replica(&partition, directory);
             let line = format!("move of replica {} to {path} requested", partition.name);
-            Teller::new(ctx).tell((TOPIC, topic), line);
+            ctx.teller().tell((TOPIC, topic), line);
             ErrorCode::None
         }
         Err(error) => error,

@@ -59,7 +59,7 @@ fn check(ctx: &Context<'_>, request: &ApiVersionsRequest) -> Result<(), ErrorCod
         None if request.node_id == -1 => Ok(()),
         Some(cluster) if request.node_id != -1 => {
             let here =
-                **cluster == *ctx.broker.cluster_id() && request.node_id == ctx.broker.node_id().0;
+                **cluster == *ctx.cache.cluster_id() && request.node_id == ctx.cache.node_id().0;
             if here { Ok(()) } else { Err(ErrorCode::RebootstrapRequired) }
         }
         _ => Err(ErrorCode::InvalidRequest),
@@ -89,7 +89,7 @@ fn answer(ctx: &Context<'_>) -> ApiVersionsResponse {
         max_version: feature.max,
         ..SupportedFeatureKey::default()
     });
-    let finalized = ctx.broker.finalized_features(&ctx.image);
+    let finalized = ctx.quorum.finalized_features(&ctx.image);
     let finalized_features = finalized.into_iter().map(|(name, level)| FinalizedFeatureKey {
         name: name.into(),
         max_version_level: level,
@@ -97,12 +97,12 @@ fn answer(ctx: &Context<'_>) -> ApiVersionsResponse {
         ..FinalizedFeatureKey::default()
     });
     let kind = ctx.connection.listener.kind;
-    let telemetry = ctx.broker.telemetry.is_wanted();
+    let telemetry = ctx.telemetry.is_wanted();
     let here =
         TABLE.iter().filter(|row| row.is_told_on(kind) && (telemetry || !is_telemetry(row.key)));
     // What goes to the controllers is told in versions that all of them know.
     let level = ctx.image.metadata_version();
-    let is_passed_on = |row: &Row| row.forwarded && !ctx.broker.quorum.is_alone();
+    let is_passed_on = |row: &Row| row.forwarded && !ctx.quorum.is_alone();
     let known = |row: &Row| match is_passed_on(row) {
         true => {
             let told = api(row);

@@ -37,7 +37,7 @@ impl Handler for BeginQuorumEpoch {
         };
         let voter = BrokerId(request.voter_id);
         let directory_id = partition.voter_directory_id;
-        let names = ctx.broker.static_config.controller_listener_names();
+        let names = ctx.cache.static_config().controller_listener_names();
         let endpoints = request.leader_endpoints.iter();
         let mut endpoints =
             endpoints.filter(|given| names.iter().any(|name| **name == *given.name));
@@ -49,7 +49,7 @@ impl Handler for BeginQuorumEpoch {
                 .map(|at| Address { host: at.host.to_string(), port: at.port }),
             meant: (voter.0 >= 0).then_some(ReplicaKey { id: voter, directory_id }),
         };
-        let promise = ctx.broker.quorum.claim(ctx.broker, claim);
+        let promise = ctx.quorum.claim(claim);
         raft::when_decided(ctx, promise, |ctx, checked| {
             let error = raft::checked(checked);
             answer(raft::leader(ctx), error, ctx.version())

@@ -4,6 +4,7 @@ use ottla_protocol::ids::BrokerId;
 use ottla_protocol::messages::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
 
 use super::{Handler, Operation, Reply, Rule, forward};
+use crate::clients::listener::ListenerKind;
 use crate::request::context::Context;
 
 /// The BrokerHeartbeat API.
@@ -18,7 +19,11 @@ impl Handler for BrokerHeartbeat {
         ctx: &Context<'_>,
         request: BrokerHeartbeatRequest,
     ) -> Reply<BrokerHeartbeatResponse> {
-        ctx.broker.heard(ctx.connection, BrokerId(request.broker_id));
+        let id = BrokerId(request.broker_id);
+        if ctx.connection.listener.kind == ListenerKind::Controller && ctx.connection.broker.set(id)
+        {
+            ctx.liveness.connected(id);
+        }
         forward::forward(ctx, request, forward::TIMEOUT_MS, |error| BrokerHeartbeatResponse {
             error_code: error.code(),
             is_fenced: true,

@@ -17,7 +17,7 @@ impl Handler for BrokerRegistration {
         ctx: &Context<'_>,
         request: BrokerRegistrationRequest,
     ) -> Reply<BrokerRegistrationResponse> {
-        ctx.broker.make_way(&request);
+        ctx.quorum.end_replaced_session(&request);
         forward::forward(ctx, request, forward::TIMEOUT_MS, |error| BrokerRegistrationResponse {
             error_code: error.code(),
             broker_epoch: -1,

@@ -23,7 +23,7 @@ pub(super) type Refused = (ErrorCode, Option<String>);
 /// # Errors
 /// INVALID_REQUEST.
 pub(super) fn is_this_broker(ctx: &Context<'_>, name: &str) -> Result<(), Refused> {
-    let me = ctx.broker.node_id();
+    let me = ctx.cache.node_id();
     let message = match name.parse::<i32>() {
         Ok(id) if id == me.0 => return Ok(()),
         Ok(id) => format!(
@@ -43,7 +43,7 @@ pub(super) fn check_static_sasl<'a>(
     ctx: &Context<'_>,
     mut names: impl Iterator<Item = &'a str>,
 ) -> Result<(), Refused> {
-    let config = ctx.broker.config();
+    let config = ctx.cache.config();
     let problem = names.find_map(|name| config.static_sasl_problem(name));
     problem.map_or(Ok(()), |problem| Err((ErrorCode::InvalidRequest, Some(problem))))
 }

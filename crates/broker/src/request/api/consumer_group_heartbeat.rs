@@ -23,7 +23,7 @@ impl Handler for ConsumerGroupHeartbeat {
         request: ConsumerGroupHeartbeatRequest,
     ) -> Reply<ConsumerGroupHeartbeatResponse> {
         if let Some(reason) = switched_off(ctx) {
-            ctx.broker.group_protocol_refused(ctx, &request.group_id, &reason);
+            ctx.health.group_protocol_refused(ctx, &request.group_id, &reason);
             return refuse(ErrorCode::UnsupportedVersion, Some(&reason));
         }
         if let Err(error) = ctx.check(Operation::Read, Resource::Group(&request.group_id)) {
@@ -48,7 +48,7 @@ const ADVICE: &str = "set group.protocol=classic in the consumer";
 
 /// Why there are no groups of this protocol here, if there are none.
 fn switched_off(ctx: &Context<'_>) -> Option<String> {
-    let config = ctx.broker.config();
+    let config = ctx.cache.config();
     let protocols = config.get(keys::GROUP_COORDINATOR_REBALANCE_PROTOCOLS);
     if ctx.image.feature(GROUP_VERSION) == 0 {
         Some(format!(

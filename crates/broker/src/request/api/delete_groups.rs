@@ -15,7 +15,7 @@ use super::gather::gather_then;
 use super::share_group_offsets::{delete_state, deletion_error};
 use super::{Handler, Operation, Reply, Rule, describe_groups, group};
 use crate::coordinator::share::SHARE_STATE_TOPIC;
-use crate::observability::audit::{GROUP, Teller};
+use crate::observability::audit::GROUP;
 use crate::observability::health::quoted;
 use crate::request::context::Context;
 
@@ -84,7 +84,7 @@ fn delete(
     groups.retain(|id| !failures.contains_key(id));
     let promises =
         describe_groups::submit_allowed(ctx, groups, Operation::Delete, Command::DeleteGroups);
-    let teller = Teller::new(ctx);
+    let teller = ctx.teller();
     group::gather(ctx, promises, move |responses| {
         let results = responses.into_iter().flat_map(|response| match response {
             Response::DeleteGroups(results) => results,

@@ -10,13 +10,12 @@ use ottla_protocol::messages::delete_records_response::{
     DeleteRecordsPartitionResult, DeleteRecordsTopicResult,
 };
 use ottla_protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse};
+use ottla_replication::partition::Partition;
 use ottla_security::Resource;
 
 use super::{Handler, Operation, Reply, Rule, Wait};
-use crate::broker::jobs::Job;
-use crate::observability::audit::{TOPIC, Teller};
+use crate::observability::audit::TOPIC;
 use crate::observability::health::quoted;
-use crate::partition::Partition;
 use crate::request::context::Context;
 
 /// The DeleteRecords API.
@@ -41,7 +40,7 @@ impl Handler for DeleteRecords {
         let topics: Vec<_> = topics.collect();
         if topics.iter().flat_map(|topic| &topic.partitions).any(|(_, deletion)| deletion.is_ok()) {
             // Segments below the new log start offsets go now rather than with the next round of retention.
-            ctx.broker.env().submit(Job::Retention);
+            ctx.logs.request_retention();
         }
         Reply::wait(Replicating { topics, deadline: ctx.deadline(request.timeout_ms) })
     }
@@ -68,7 +67,7 @@ impl Deletion {
     /// The low watermark, with REQUEST_TIMED_OUT while it is below the requested offset.
     fn progress(&self, ctx: &Context<'_>) -> (Offset, ErrorCode) {
         self.partition.on_commit(ctx.waiter);
-        let (image, name) = (ctx.broker.image(), &self.partition.name);
+        let (image, name) = (ctx.cache.image(), &self.partition.name);
         let state = image.partition(name.topic_id, name.index);
         let is_live =
             |id| image.is_alive(id) && state.is_some_and(|state| !image.has_lost(state, id));
@@ -82,7 +81,7 @@ impl Deletion {
 
 impl Wait<DeleteRecordsResponse> for Replicating {
     fn poll(&mut self, ctx: &Context<'_>, expired: bool) -> Option<DeleteRecordsResponse> {
-        ctx.broker.on_image(ctx.waiter);
+        ctx.cache.on_image(ctx.waiter);
         let result = |(index, deletion): &(i32, Result<Deletion, ErrorCode>)| {
             let (low_watermark, error) = match deletion {
                 Ok(deletion) => deletion.progress(ctx),
@@ -133,7 +132,7 @@ fn delete(ctx: &Context<'_>, topic: &str, index: i32, offset: i64) -> Result<Del
             Ok(log.log_start_offset())
         })
         .map_err(|error| ErrorCode::from(&error))?;
-    Teller::new(ctx).tell(
+    ctx.teller().tell(
         (TOPIC, topic),
         format_args!(
             "records of topic {} partition {index} below offset {start} deleted",

@@ -29,7 +29,7 @@ impl Handler for DeleteTopics {
             responses: wanted.into_iter().map(|topic| failed(topic, error)).collect(),
             ..DeleteTopicsResponse::default()
         };
-        if !ctx.broker.config().get(keys::DELETE_TOPIC_ENABLE) {
+        if !ctx.cache.config().get(keys::DELETE_TOPIC_ENABLE) {
             let error = if ctx.version() < 3 {
                 ErrorCode::InvalidRequest
             } else {

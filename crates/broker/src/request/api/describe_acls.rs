@@ -25,7 +25,7 @@ impl Handler for DescribeAcls {
     }
 
     fn handle(ctx: &Context<'_>, request: DescribeAclsRequest) -> Reply<DescribeAclsResponse> {
-        if !ctx.broker.security.is_on() {
+        if !ctx.security.is_on() {
             return Reply::Now(failed(ErrorCode::SecurityDisabled, acls::NO_AUTHORIZER));
         }
         let filter = Filter {

@@ -52,16 +52,16 @@ impl Handler for DescribeCluster {
         // Any broker does for what clients ask brokers; of controllers they need the active one.
         let (controller, nodes) = match ctx.connection.listener.kind {
             ListenerKind::Broker => {
-                (ctx.broker.node_id(), brokers(ctx, request.include_fenced_brokers))
+                (ctx.cache.node_id(), brokers(ctx, request.include_fenced_brokers))
             }
             ListenerKind::Controller => {
-                let leader = ctx.broker.quorum.leader(&ctx.connection.listener.name);
+                let leader = ctx.quorum.leader(&ctx.connection.listener.name);
                 (leader.id, controllers(ctx))
             }
         };
         let mut response = DescribeClusterResponse {
             endpoint_type: here,
-            cluster_id: ctx.broker.cluster_id().into(),
+            cluster_id: ctx.cache.cluster_id().into(),
             controller_id: controller.0,
             brokers: nodes,
             ..DescribeClusterResponse::default()

@@ -235,7 +235,7 @@ fn subject<'a>(
 }
 
 fn describe(ctx: &Context<'_>, subject: &Subject<'_>) -> Vec<Entry> {
-    let (config, none) = (ctx.broker.config(), Settings::new());
+    let (config, none) = (ctx.cache.config(), Settings::new());
     let overrides = subject.overrides.unwrap_or(&none);
     match subject.kind {
         ConfigResource::TOPIC => ottla_config::describe_topic(overrides, &config),
@@ -251,8 +251,8 @@ fn describe(ctx: &Context<'_>, subject: &Subject<'_>) -> Vec<Entry> {
 
 /// The loggers of this process.
 fn loggers(ctx: &Context<'_>) -> Vec<Entry> {
-    let config = ctx.broker.config();
-    let levels = ctx.broker.loggers.describe(config.get(keys::OTTLA_LOG_LEVEL));
+    let config = ctx.cache.config();
+    let levels = ctx.loggers.describe(config.get(keys::OTTLA_LOG_LEVEL));
     let entry = |(name, level): (&str, &str)| Entry {
         name: name.to_owned(),
         value: Some(level.to_owned()),

@@ -34,7 +34,7 @@ impl Handler for DescribeDelegationToken {
         if !delegation_token::is_allowed(ctx) {
             return failed(ErrorCode::DelegationTokenRequestNotAllowed);
         }
-        let Some(secret) = ctx.broker.security.token_secret() else {
+        let Some(secret) = ctx.security.token_secret() else {
             return failed(ErrorCode::DelegationTokenAuthDisabled);
         };
         let owners = request.owners.map(|owners| {

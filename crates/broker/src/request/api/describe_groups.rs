@@ -7,11 +7,11 @@ use bytestring::ByteString;
 use ottla_coordinator::{Command, Response};
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::{DescribeGroupsRequest, DescribeGroupsResponse};
+use ottla_runtime::wait::Promise;
 use ottla_security::Resource;
 
 use super::{Handler, Operation, Reply, Rule, group};
 use crate::request::context::Context;
-use crate::wait::Promise;
 
 /// The DescribeGroups API.
 pub(super) struct DescribeGroups;
@@ -75,7 +75,7 @@ fn submit_each(
         by_shard.entry(group::shard_of(ctx, &group)).or_default().push(group);
     }
     let submit = |(shard, groups)| match shard {
-        Ok(index) => ctx.broker.groups.submit(ctx, index, command(groups)),
+        Ok(index) => ctx.coordinators.groups().submit(ctx, index, command(groups)),
         Err(error) => Promise::kept(command(groups).refuse(error)),
     };
     by_shard.into_iter().map(submit).collect()

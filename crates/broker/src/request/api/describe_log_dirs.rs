@@ -8,9 +8,10 @@ use ottla_protocol::messages::describe_log_dirs_response::{
 };
 use ottla_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
 use ottla_protocol::{ErrorCode, Uuid};
+use ottla_replication::LocalLogs;
+use ottla_replication::partition::{Directory, Partition};
 
 use super::{Handler, Operation, Reply, Rule};
-use crate::partition::{Directory, Partition};
 use crate::request::context::Context;
 
 /// The DescribeLogDirs API.
@@ -42,14 +43,14 @@ impl Handler for DescribeLogDirs {
             named.as_ref().is_none_or(|named| named.contains(&(&*name.topic, name.index.0)))
         };
         let mut by_directory: BTreeMap<Uuid, Topics> = BTreeMap::new();
-        for partition in ctx.broker.partitions.all() {
+        for partition in ctx.partitions.all() {
             if is_wanted(&partition) {
                 let topics = by_directory.entry(partition.directory().id).or_default();
                 let topic = topics.entry(partition.name.topic.clone()).or_default();
                 topic.push(describe(&partition));
             }
         }
-        for copy in ctx.broker.moves.shown() {
+        for copy in ctx.logs.future_replicas() {
             if is_wanted(&copy.partition) {
                 let topics = by_directory.entry(copy.directory).or_default();
                 let topic = topics.entry(copy.partition.name.topic.clone()).or_default();
@@ -62,7 +63,7 @@ impl Handler for DescribeLogDirs {
                 });
             }
         }
-        let log_dirs = ctx.broker.directories().iter().filter(|dir| dir.holds_replicas());
+        let log_dirs = ctx.logs.directories().iter().filter(|dir| dir.holds_replicas());
         let results = log_dirs.map(|directory| {
             let topics = by_directory.remove(&directory.id).unwrap_or_default();
             result(ctx, directory, topics)
@@ -83,7 +84,7 @@ fn describe(partition: &Partition) -> DescribeLogDirsPartition {
 fn result(ctx: &Context<'_>, directory: &Directory, topics: Topics) -> DescribeLogDirsResult {
     let mut result = DescribeLogDirsResult {
         log_dir: directory.path.to_string_lossy().into_owned().into(),
-        is_cordoned: ctx.broker.is_cordoned(directory),
+        is_cordoned: ctx.logs.is_cordoned(directory),
         ..DescribeLogDirsResult::default()
     };
     if directory.offline().is_some() {
@@ -98,7 +99,7 @@ fn result(ctx: &Context<'_>, directory: &Directory, topics: Topics) -> DescribeL
             ..DescribeLogDirsTopic::default()
         })
         .collect();
-    if let Ok(space) = ctx.broker.disk().space(&directory.path) {
+    if let Ok(space) = ctx.logs.disk().space(&directory.path) {
         result.total_bytes = i64::try_from(space.total).unwrap_or(i64::MAX);
         result.usable_bytes = i64::try_from(space.available).unwrap_or(i64::MAX);
     }

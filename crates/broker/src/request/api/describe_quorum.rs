@@ -25,7 +25,7 @@ impl Handler for DescribeQuorum {
 
     fn handle(ctx: &Context<'_>, request: DescribeQuorumRequest) -> Reply<DescribeQuorumResponse> {
         Reply::Now(if asks_for_metadata(&request) {
-            answer(&ctx.broker.quorum.describe(ctx.now), ctx.version())
+            answer(&ctx.quorum.describe(ctx.now), ctx.version())
         } else {
             unknown(request)
         })

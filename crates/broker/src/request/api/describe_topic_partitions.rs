@@ -42,7 +42,7 @@ impl Handler for DescribeTopicPartitions {
             let named = request.topics.into_iter().map(|topic| topic.name);
             named.filter(|name| &**name >= from).collect()
         };
-        let limit = ctx.broker.config().get(keys::MAX_REQUEST_PARTITION_SIZE_LIMIT);
+        let limit = ctx.cache.config().get(keys::MAX_REQUEST_PARTITION_SIZE_LIMIT);
         let mut left =
             usize::try_from(request.response_partition_limit.min(limit)).unwrap_or(0).max(1);
         let mut response = DescribeTopicPartitionsResponse::default();

@@ -4,11 +4,11 @@ use bytestring::ByteString;
 use ottla_coordinator::{TxnCommand, TxnResponse};
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::{DescribeTransactionsRequest, DescribeTransactionsResponse};
+use ottla_runtime::wait::Promise;
 use ottla_security::Resource;
 
 use super::{Handler, Operation, Reply, Rule, gather, transaction};
 use crate::request::context::Context;
-use crate::wait::Promise;
 
 /// The DescribeTransactions API.
 pub(super) struct DescribeTransactions;

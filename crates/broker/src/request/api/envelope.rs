@@ -12,15 +12,16 @@ use ottla_protocol::ErrorCode;
 use ottla_protocol::codec::{Decoder, Message};
 use ottla_protocol::ids::Monotonic;
 use ottla_protocol::messages::{DefaultPrincipalData, EnvelopeRequest, EnvelopeResponse};
+use ottla_runtime::wait::Promise;
 
 use super::{ErasedReply, ErasedWait, Handler, Operation, Reply, Rule, Throttle, Wait};
 use crate::broker::jobs::Job;
+use crate::clients::ConnectionInfo;
 use crate::clients::listener::ListenerKind;
-use crate::request::connection::{ConnectionInfo, Part, Response};
+use crate::request::connection::{Part, Response};
 use crate::request::context::{Context, RequestInfo};
 use crate::request::router;
 use crate::request::router::Routed;
-use crate::wait::Promise;
 
 /// What a question of the console begins with: no API has this key.
 pub const QUESTION: [u8; 2] = (-1_i16).to_be_bytes();
@@ -41,12 +42,12 @@ impl Handler for Envelope {
         if let Some(question) = question.filter(|_| is_of_console(ctx)) {
             let (promise, until) = (Promise::new(), ctx.deadline(QUESTION_MS));
             let question = Bytes::copy_from_slice(question);
-            ctx.broker.env().submit(Job::Report(question, Arc::clone(&promise)));
+            ctx.env.submit(Job::Report(question, Arc::clone(&promise)));
             return Reply::wait(Reporting { promise, until });
         }
         match open(ctx, request) {
             // The broker that forwards looks for the active controller again only when the envelope says so.
-            Ok(_) if !is_of_console(ctx) && !ctx.broker.quorum.is_leading() => {
+            Ok(_) if !is_of_console(ctx) && !ctx.quorum.is_leading() => {
                 Reply::Now(refused(ErrorCode::NotController))
             }
             Ok((inner, body)) => inner.run(ctx, body),
@@ -155,7 +156,7 @@ impl Inner {
     }
 
     fn context<'a>(&'a self, ctx: &Context<'a>) -> Context<'a> {
-        Context::new(ctx.broker, &self.connection, &self.request, ctx.now, ctx.waiter)
+        ctx.nested(&self.connection, &self.request)
     }
 }
 

@@ -15,7 +15,10 @@ use ottla_protocol::messages::fetch_response::{
 };
 use ottla_protocol::messages::{FetchRequest, FetchResponse};
 use ottla_protocol::{ErrorCode, Records};
-use ottla_replication::FollowerFetch;
+use ottla_replication::partition::{
+    GATHERED, Isolation, Partition, PartitionError, Read, ReadOutcome,
+};
+use ottla_replication::{FollowerFetch, STALLED_FETCH_BYTES, Side};
 use ottla_security::Resource;
 use parking_lot::Mutex;
 
@@ -25,8 +28,6 @@ use crate::clients::fetch_sessions::{
     FINAL_EPOCH, FetchKey, FetchWant, INITIAL_EPOCH, Session, SessionPartition, Told,
 };
 use crate::clients::listener::ListenerKind;
-use crate::partition::{GATHERED, Isolation, Partition, PartitionError, Read, ReadOutcome};
-use crate::replicas::{STALLED_FETCH_BYTES, Side};
 use crate::request::context::Context;
 
 /// The Fetch API.
@@ -61,17 +62,14 @@ impl Handler for Fetch {
         if follower.is_some() {
             ctx.exempt();
         }
-        let bytes_max =
-            request.max_bytes.max(0).min(ctx.broker.config().get(keys::FETCH_MAX_BYTES));
+        let bytes_max = request.max_bytes.max(0).min(ctx.cache.config().get(keys::FETCH_MAX_BYTES));
         let mut bytes_max = u32::try_from(bytes_max).unwrap_or(0);
         if follower.is_none() {
             // More would be throttled however long the client waits.
             bytes_max = bytes_max.min(ctx.fetch_bytes_max());
         }
         let wait_ms = match follower {
-            Some(_) => {
-                ctx.broker.followers.took_over.wait_ms(ctx.now.monotonic, request.max_wait_ms)
-            }
+            Some(_) => ctx.replicas.followers().wait_ms(ctx.now.monotonic, request.max_wait_ms),
             None => request.max_wait_ms,
         };
         let may_follow = follower.map(|_| ctx.may(Operation::ClusterAction, Resource::Cluster));
@@ -108,7 +106,7 @@ fn rack(ctx: &Context<'_>, request: &FetchRequest) -> Option<ByteString> {
     if request.rack_id.is_empty() {
         return None;
     }
-    let config = ctx.broker.config();
+    let config = ctx.cache.config();
     let selector = config.get(keys::REPLICA_SELECTOR_CLASS).unwrap_or_default();
     let is_elsewhere = config.get(keys::BROKER_RACK) != Some(&*request.rack_id);
     (is_elsewhere && selector.ends_with("RackAwareReplicaSelector"))
@@ -146,7 +144,7 @@ fn open_session(
     request: &FetchRequest,
     by_id: bool,
 ) -> Result<SessionUse, ErrorCode> {
-    let sessions = &ctx.broker.sessions;
+    let sessions = ctx.sessions;
     let (id, epoch) = (request.session_id, request.session_epoch);
     let may_be_cached = request.topics.iter().all(|topic| topic.topic.len() <= TOPIC_NAME_MAX);
     if epoch == FINAL_EPOCH || epoch == INITIAL_EPOCH {
@@ -158,8 +156,8 @@ fn open_session(
             return Ok(SessionUse::None(wanted));
         }
         let now = ctx.now.monotonic;
-        let created = sessions
-            .create(wanted.iter().cloned().collect(), by_id, now, || ctx.broker.env().random());
+        let created =
+            sessions.create(wanted.iter().cloned().collect(), by_id, now, || ctx.env.random());
         // Without room for a session the client is told id 0 and goes on with full requests.
         return Ok(match created {
             Some((id, session)) => SessionUse::New(id, session),
@@ -295,7 +293,7 @@ fn find(
     if by_id && !may_read(&topic.name) {
         return Err(refused);
     }
-    ctx.broker.partitions.find(topic, key.partition)
+    ctx.partitions.find(topic, key.partition)
 }
 
 struct Target {
@@ -395,10 +393,10 @@ impl Wait<FetchResponse> for FetchWait {
             }
         }
         if self.follower.is_some() {
-            ctx.broker.on_image(ctx.waiter);
+            ctx.cache.on_image(ctx.waiter);
         }
         let is_called =
-            self.follower.is_some() && ctx.broker.followers.took_over.is_after(self.begun);
+            self.follower.is_some() && ctx.replicas.followers().became_leader_after(self.begun);
         let read = self.read(ctx);
         self.is_cold = read.is_cold();
         let is_over = (expired || is_called) && !self.is_cold;
@@ -419,7 +417,7 @@ impl FetchWait {
     /// Until when records gather for a follower, unless there are enough already.
     fn hold(&self, ctx: &Context<'_>, read: &Pass) -> Option<Monotonic> {
         let (id, _) = self.follower.filter(|_| !read.urgent && !read.results.is_empty())?;
-        let pause = ctx.broker.followers.pause(id);
+        let pause = ctx.replicas.followers().pause(id);
         let is_behind = |(target, result): (&Target, &Result<Found, ErrorCode>)| match result {
             Ok(Found::Data(found)) => found.offsets.log_end.0 - target.want.offset >= GATHERED,
             _ => true,
@@ -432,12 +430,12 @@ impl FetchWait {
     /// whole, so that a client makes progress whatever its limits are.
     fn read(&mut self, ctx: &Context<'_>) -> Pass {
         self.throttles =
-            self.follower.is_some() && ctx.broker.throttles_followers(ctx.now.monotonic);
+            self.follower.is_some() && ctx.replicas.throttles_followers(ctx.now.monotonic);
         let results = Vec::with_capacity(self.targets.len());
         let mut pass = Pass { results, bytes: 0, urgent: false, cold: 0 };
         let mut left = self.bytes_max;
         // An answer holds the files open that it is sent from.
-        let mut files = (ctx.broker.log_disk.open_files.max() / FILES_OF_AN_ANSWER).max(1);
+        let mut files = (ctx.logs.open_files_max() / FILES_OF_AN_ANSWER).max(1);
         for target in &self.targets {
             let bytes_max = match target.want.bytes_max {
                 STALLED_FETCH_BYTES if self.follower.is_some() => left.min(STALLED_IN_SYNC_BYTES),
@@ -451,7 +449,7 @@ impl FetchWait {
                         if partition.begin_fetch() {
                             self.fetches += 1;
                             let job = Job::Fetch(Arc::clone(partition), cold.clone());
-                            ctx.broker.env().submit(job);
+                            ctx.env.submit(job);
                         }
                     }
                     // DeleteRecords waits until the followers know the new log start offset.
@@ -506,7 +504,7 @@ impl FetchWait {
             };
             target.joins.set(Some(joins));
             let is_throttled =
-                joins && self.throttles && ctx.broker.is_throttled(Side::Leader, partition);
+                joins && self.throttles && ctx.replicas.is_throttled(Side::Leader, partition);
             if is_throttled || (joins && want.bytes_max == STALLED_FETCH_BYTES) {
                 let offsets = partition.offsets(leader_epoch).map_err(failed)?;
                 return Ok(Found::Data(ReadOutcome::nothing(offsets)));
@@ -549,7 +547,7 @@ impl FetchWait {
         }
         if let Some((id, _)) = self.follower {
             let bytes = u64::try_from(pass.bytes).unwrap_or(0);
-            ctx.broker.followers.answered(id, bytes, ctx.now.monotonic);
+            ctx.replicas.followers().answered(id, bytes, ctx.now.monotonic);
             let results = self.targets.iter().zip(&pass.results);
             let sent = results.filter_map(|(target, result)| match (&target.found, result) {
                 (Ok(partition), Ok(Found::Data(outcome))) => {
@@ -557,7 +555,7 @@ impl FetchWait {
                 }
                 _ => None,
             });
-            ctx.broker.count_replicated(Side::Leader, sent, ctx.now.monotonic);
+            ctx.replicas.count_replicated(Side::Leader, sent, ctx.now.monotonic);
         }
         if self.follower.is_none() && self.rests(ctx, &pass) {
             ctx.rest(ctx.now.monotonic.plus(REST));
@@ -616,7 +614,7 @@ impl FetchWait {
         let session_id = match &self.session {
             SessionUse::Incremental(id, _) => *id,
             SessionUse::New(id, _) => {
-                ctx.broker.sessions.remove(*id);
+                ctx.sessions.remove(*id);
                 0
             }
             SessionUse::None(_) => 0,
@@ -665,7 +663,7 @@ fn count(
     let joins = partition.count_follower((follower, fetch), leader_epoch, is_stalled, ctx.now)?;
     // A healthy follower outside the ISR may join it; a stalled one inside may have to leave.
     if joins != is_stalled {
-        ctx.broker.look_at_isr(id, ctx.now);
+        ctx.replicas.look_at_isr(id, ctx.now);
     }
     Ok(joins)
 }
@@ -695,9 +693,9 @@ fn partition_data(
             outcome
         }
         Err(error) => {
-            ctx.broker.metrics.failed_fetch.add(1);
+            ctx.metrics.failed_fetch.add(1);
             if let (ErrorCode::KafkaStorageError, Ok(partition)) = (error, &target.found) {
-                ctx.broker.read_refused(partition, ctx.now);
+                ctx.health.read_refused(partition, ctx.now);
             }
             data.error_code = error.code();
             if target.found.is_err() {
@@ -731,9 +729,9 @@ fn partition_data(
     if let Some(slice) = outcome.slice {
         let bytes = slice.len.into();
         if isolation == Isolation::Replica {
-            ctx.broker.metrics.replication_bytes_out.add(bytes);
+            ctx.metrics.replication_bytes_out.add(bytes);
         } else {
-            ctx.broker.metrics.bytes_out.add(bytes);
+            ctx.metrics.bytes_out.add(bytes);
             target.found.iter().for_each(|partition| partition.traffic.bytes_out.add(bytes));
         }
         data.records = Some(ctx.attach(slice));

@@ -41,12 +41,12 @@ pub(super) fn handle(ctx: &Context<'_>, request: &FetchRequest) -> Reply<FetchRe
         || partition.last_fetched_epoch < 0
         || partition.current_leader_epoch < 0
         || request.max_wait_ms < 0
-        || replica_id == ctx.broker.node_id().0;
+        || replica_id == ctx.cache.node_id().0;
     if impossible {
         return Reply::Now(answer(ctx, LogRead::refused(ErrorCode::InvalidRequest)));
     }
     let bytes_max =
-        request.max_bytes.min(ctx.broker.config().get(keys::CONTROLLER_QUORUM_FETCH_MAX_BYTES));
+        request.max_bytes.min(ctx.cache.config().get(keys::CONTROLLER_QUORUM_FETCH_MAX_BYTES));
     let wait = MetadataWait {
         fetch: LogFetch {
             replica: ReplicaKey {
@@ -61,7 +61,7 @@ pub(super) fn handle(ctx: &Context<'_>, request: &FetchRequest) -> Reply<FetchRe
         known_high_watermark: partition.high_watermark,
         deadline: ctx.deadline(request.max_wait_ms),
     };
-    let read = ctx.broker.quorum.fetch(ctx.broker, &wait.fetch, ctx.now, None);
+    let read = ctx.quorum.read_log(&wait.fetch, ctx.now, None);
     match wait.ready(&read) || request.max_wait_ms == 0 {
         true => Reply::Now(answer(ctx, read)),
         false => Reply::wait(wait),
@@ -95,7 +95,7 @@ impl MetadataWait {
 
 impl Wait<FetchResponse> for MetadataWait {
     fn poll(&mut self, ctx: &Context<'_>, expired: bool) -> Option<FetchResponse> {
-        let read = ctx.broker.quorum.fetch(ctx.broker, &self.fetch, ctx.now, Some(ctx.waiter));
+        let read = ctx.quorum.read_log(&self.fetch, ctx.now, Some(ctx.waiter));
         (expired || self.ready(&read)).then(|| answer(ctx, read))
     }
 

@@ -41,7 +41,7 @@ impl Handler for FetchSnapshot {
         };
         if piece.is_ok() {
             let (id, directory_id) = (BrokerId(request.replica_id), partition.replica_directory_id);
-            ctx.broker.quorum.observe_snapshot_fetch(ReplicaKey { id, directory_id }, ctx.now);
+            ctx.quorum.observe_snapshot_fetch(ReplicaKey { id, directory_id }, ctx.now);
         }
         Reply::Now(answer(ctx, (topic, partition), piece))
     }
@@ -57,9 +57,9 @@ fn read(
         epoch: LeaderEpoch(partition.snapshot_id.epoch),
     };
     let epoch = LeaderEpoch(partition.current_leader_epoch);
-    let limit = ctx.broker.config().get(keys::CONTROLLER_QUORUM_FETCH_SNAPSHOT_MAX_BYTES);
+    let limit = ctx.cache.config().get(keys::CONTROLLER_QUORUM_FETCH_SNAPSHOT_MAX_BYTES);
     let bytes_max = u32::try_from(bytes_max.min(limit)).unwrap_or(0);
-    ctx.broker.quorum.read_snapshot(epoch, id, (partition.position, bytes_max))
+    ctx.quorum.read_snapshot(epoch, id, (partition.position, bytes_max))
 }
 
 /// Errors are told where they belong. (Kafka 4.4.0 cannot encode those of a partition.)

@@ -118,9 +118,9 @@ fn coordinator(ctx: &Context<'_>, key: ByteString, topic: &'static str) -> Coord
             None => refused(key, ErrorCode::CoordinatorNotAvailable, ""),
         };
     }
-    ctx.broker.create_automatically(ctx, vec![topic.into()]);
+    ctx.create_automatically(vec![topic.into()]);
     let refused = refused(key, ErrorCode::CoordinatorNotAvailable, "");
-    match ctx.broker.troubles.sentence(Cause::CoordinatorTopic, topic) {
+    match ctx.health.sentence(Cause::CoordinatorTopic, topic) {
         Some(reason) => Coordinator { error_message: Some(reason.into()), ..refused },
         None => refused,
     }

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use ottla_metadata::{Command, Response};
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::Monotonic;
+use ottla_rpc::CommandResult;
+use ottla_runtime::wait::Promise;
 
 use super::{Reply, Wait};
-use crate::quorum::CommandResult;
 use crate::request::context::Context;
-use crate::wait::Promise;
 
 /// How long the commit may take where the request carries no time of its own, in milliseconds.
 pub(super) const TIMEOUT_MS: i32 = 30_000;
@@ -41,7 +41,7 @@ where
     Q: TryFrom<Response> + Send + 'static,
     R: Send + 'static,
 {
-    let promise = ctx.broker.command(ctx, command.into());
+    let promise = ctx.command(command.into());
     let deadline = ctx.deadline(timeout_ms);
     let mut wait = Forward { promise, deadline, finish: Some(Box::new(finish)) };
     match wait.poll(ctx, false) {

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use ottla_protocol::ids::Monotonic;
+use ottla_runtime::wait::Promise;
 
 use super::{Reply, Wait};
 use crate::request::context::Context;
-use crate::wait::Promise;
 
 /// Waits for several answers and then makes the response of them, in their order.
 pub(super) fn gather<A: Send + 'static, R: Send + 'static>(

@@ -26,10 +26,10 @@ impl Handler for GetTelemetrySubscriptions {
     ) -> Reply<GetTelemetrySubscriptionsResponse> {
         let mut id = request.client_instance_id;
         if id.is_zero() || id == Uuid::ONE {
-            let (high, low) = (ctx.broker.env().random(), ctx.broker.env().random());
+            let (high, low) = (ctx.env.random(), ctx.env.random());
             id = Uuid::from_random(((u128::from(high) << 64) | u128::from(low)).to_be_bytes());
         }
-        let telemetry = &ctx.broker.telemetry;
+        let telemetry = ctx.telemetry;
         let subscription = telemetry.subscribe(id, &ctx.client_facts(), ctx.now.monotonic);
         Reply::Now(match subscription {
             Ok(subscription) => GetTelemetrySubscriptionsResponse {
@@ -37,7 +37,7 @@ impl Handler for GetTelemetrySubscriptions {
                 subscription_id: subscription.id,
                 accepted_compression_types: CODECS.to_vec(),
                 push_interval_ms: subscription.interval_ms,
-                telemetry_max_bytes: ctx.broker.config().get(keys::TELEMETRY_MAX_BYTES),
+                telemetry_max_bytes: ctx.cache.config().get(keys::TELEMETRY_MAX_BYTES),
                 delta_temporality: true,
                 requested_metrics: subscription.metrics.iter().map(|m| m.as_str().into()).collect(),
                 ..GetTelemetrySubscriptionsResponse::default()

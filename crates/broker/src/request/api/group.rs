@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use ottla_coordinator::{Command, Response, partition_for};
 use ottla_protocol::ErrorCode;
+use ottla_runtime::wait::Promise;
 use ottla_security::Resource;
 use ottla_storage::VerificationGuard;
 
 use super::{Operation, Reply};
 use crate::coordinator::group::OFFSETS_TOPIC;
 use crate::request::context::Context;
-use crate::wait::Promise;
 
 /// The partition of `__consumer_offsets` that a group belongs to.
 ///
@@ -29,7 +29,7 @@ pub(super) fn submit(
     command: Command,
 ) -> Arc<Promise<Response>> {
     match shard_of(ctx, group_id) {
-        Ok(index) => ctx.broker.groups.submit(ctx, index, command),
+        Ok(index) => ctx.coordinators.groups().submit(ctx, index, command),
         Err(error) => Promise::kept(command.refuse(error)),
     }
 }
@@ -42,7 +42,7 @@ pub(super) fn submit_guarded(
     guard: Option<VerificationGuard>,
 ) -> Arc<Promise<Response>> {
     match shard_of(ctx, group_id) {
-        Ok(index) => ctx.broker.groups.submit_guarded(ctx, index, command, guard),
+        Ok(index) => ctx.coordinators.groups().submit_guarded(ctx, index, command, guard),
         Err(error) => Promise::kept(command.refuse(error)),
     }
 }

@@ -13,7 +13,7 @@ use ottla_protocol::messages::{IncrementalAlterConfigsRequest, IncrementalAlterC
 
 use super::config_resource::{self, BROKER_LOGGER, Key, Refused};
 use super::{Handler, Operation, Reply, Rule, forward};
-use crate::observability::audit::{BROKER, Teller};
+use crate::observability::audit::BROKER;
 use crate::observability::loggers;
 use crate::request::context::Context;
 
@@ -94,7 +94,7 @@ fn check_keys(ctx: &Context<'_>, resource: &AlterConfigsResource) -> Result<(), 
     if listeners.is_empty() {
         return Ok(());
     }
-    let config = ctx.broker.config();
+    let config = ctx.cache.config();
     let layer = |source| config.layer(source).cloned().unwrap_or_default();
     let mut own = layer(Source::DynamicBroker);
     for change in &resource.configs {
@@ -109,7 +109,7 @@ fn check_keys(ctx: &Context<'_>, resource: &AlterConfigsResource) -> Result<(), 
         }
     }
     let (changed, _) = config.with_dynamic(layer(Source::DynamicDefaultBroker), own);
-    let check = |listener: &String| ctx.broker.env().check_keys(&changed, listener);
+    let check = |listener: &String| ctx.env.check_keys(&changed, listener);
     let checked = listeners.iter().try_for_each(check);
     checked.map_err(|why| (ErrorCode::InvalidRequest, Some(why)))
 }
@@ -163,10 +163,10 @@ fn alter_loggers(
         changes.push((logger, level));
     }
     if !validate_only {
-        let config = ctx.broker.config();
+        let config = ctx.cache.config();
         let base = config.get(keys::OTTLA_LOG_LEVEL);
-        ctx.broker.env().set_log_levels(&ctx.broker.loggers.change(&changes, base));
-        Teller::new(ctx).tell(
+        ctx.env.set_log_levels(&ctx.loggers.change(&changes, base));
+        ctx.teller().tell(
             (BROKER, &resource.resource_name),
             format_args!("log levels altered ({changes:?})"),
         );

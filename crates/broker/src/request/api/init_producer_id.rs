@@ -61,7 +61,7 @@ struct NextId {
 
 impl Wait<InitProducerIdResponse> for NextId {
     fn poll(&mut self, ctx: &Context<'_>, expired: bool) -> Option<InitProducerIdResponse> {
-        match ctx.broker.next_producer_id(ctx) {
+        match ctx.next_producer_id() {
             Ok(Some(id)) => Some(InitProducerIdResponse {
                 producer_id: id.0,
                 producer_epoch: 0,

@@ -21,10 +21,10 @@ impl Handler for ListGroups {
     }
 
     fn handle(ctx: &Context<'_>, request: ListGroupsRequest) -> Reply<ListGroupsResponse> {
-        let shards = ctx.broker.groups.indexes();
+        let shards = ctx.coordinators.groups().indexes();
         let promises = shards.into_iter().map(|index| {
             let (states, types) = (request.states_filter.clone(), request.types_filter.clone());
-            ctx.broker.groups.submit(ctx, index, Command::ListGroups { states, types })
+            ctx.coordinators.groups().submit(ctx, index, Command::ListGroups { states, types })
         });
         let sees_all = ctx.may_see(Operation::Describe, Resource::Cluster);
         group::gather_with(ctx, promises.collect(), move |ctx, responses| {

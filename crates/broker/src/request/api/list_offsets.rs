@@ -11,12 +11,12 @@ use ottla_protocol::messages::list_offsets_response::{
     ListOffsetsPartitionResponse, ListOffsetsTopicResponse,
 };
 use ottla_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
+use ottla_replication::partition::Partition;
 use ottla_security::Resource;
 use ottla_storage::{FoundTimestamp, StorageError};
 
 use super::{Handler, Operation, Reply, Rule, Wait};
 use crate::broker::jobs::Job;
-use crate::partition::Partition;
 use crate::request::context::Context;
 
 /// The ListOffsets API.
@@ -225,7 +225,7 @@ fn list(
         Ok(Ok(found)) => found.map(Outcome::Found),
         Ok(Err(StorageError::Cold(cold))) => {
             if partition.begin_fetch() {
-                ctx.broker.env().submit(Job::Fetch(Arc::clone(partition), cold));
+                ctx.env.submit(Job::Fetch(Arc::clone(partition), cold));
             }
             Ok(Outcome::Cold)
         }

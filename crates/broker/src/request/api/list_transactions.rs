@@ -29,9 +29,9 @@ impl Handler for ListTransactions {
             Ok(filter) => filter,
             Err(error) => return Reply::Now(failed(error)),
         };
-        let promises = ctx.broker.transactions.indexes().into_iter().map(|index| {
+        let promises = ctx.coordinators.transactions().indexes().into_iter().map(|index| {
             let command = TxnCommand::ListTransactions(filter.clone());
-            ctx.broker.transactions.submit(ctx, index, command)
+            ctx.coordinators.transactions().submit(ctx, index, command)
         });
         gather::gather_with(ctx, promises.collect(), |ctx, responses| {
             let sees = |id: &str| ctx.may_see(Operation::Describe, Resource::TransactionalId(id));

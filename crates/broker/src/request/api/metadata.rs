@@ -14,11 +14,11 @@ use ottla_protocol::messages::metadata_response::{
 };
 use ottla_protocol::messages::{MetadataRequest, MetadataResponse};
 use ottla_protocol::{ErrorCode, Uuid};
+use ottla_replication::partition::is_directory_id;
 use ottla_security::Resource;
 
 use super::{Handler, Operation, Reply, Rule, Wait, operations};
 use crate::clients::librdkafka::is_librdkafka;
-use crate::partition::is_directory_id;
 use crate::request::context::Context;
 
 /// The Metadata API.
@@ -51,7 +51,7 @@ impl Handler for Metadata {
         let now = ctx.now.monotonic;
         let asks_again = ctx.connection.trail.requests() > FIRST_REQUESTS
             && is_librdkafka(&ctx.connection.software);
-        if let Some(until) = ctx.broker.presence.news_until(&ctx.image, now) {
+        if let Some(until) = ctx.liveness.news_until(&ctx.image, now) {
             Reply::wait(News { request, until, is_certain: true })
         } else if asks_again && ctx.image.broker_count() > 1 {
             Reply::wait(News { request, until: now.plus(MOMENT), is_certain: false })
@@ -77,8 +77,8 @@ struct News {
 
 impl Wait<MetadataResponse> for News {
     fn poll(&mut self, ctx: &Context<'_>, expired: bool) -> Option<MetadataResponse> {
-        ctx.broker.on_image(ctx.waiter);
-        let news = ctx.broker.presence.news_until(&ctx.image, ctx.now.monotonic);
+        ctx.cache.on_image(ctx.waiter);
+        let news = ctx.liveness.news_until(&ctx.image, ctx.now.monotonic);
         if let Some(until) = news.filter(|_| !self.is_certain) {
             (self.until, self.is_certain) = (until, true);
             return None;
@@ -112,14 +112,13 @@ fn answer(ctx: &Context<'_>, request: MetadataRequest) -> MetadataResponse {
             (topic.topic_id, topic.name.clone().filter(|_| topic.topic_id.is_zero()))
         });
         let create = request.allow_auto_topic_creation
-            && ctx.broker.config().get(keys::AUTO_CREATE_TOPICS_ENABLE);
+            && ctx.cache.config().get(keys::AUTO_CREATE_TOPICS_ENABLE);
         named(ctx, &wanted, create, operations)
     };
     topics.dedup_by(|a, b| a.name == b.name && a.topic_id == b.topic_id);
     let lists_fenced = is_librdkafka(&ctx.connection.software);
     let listed = ctx.all_endpoints().filter(|broker| {
-        !broker.is_fenced
-            || (lists_fenced && ctx.broker.presence.fenced.is_listed(broker.id, ctx.now.monotonic))
+        !broker.is_fenced || (lists_fenced && ctx.fenced.is_listed(broker.id, ctx.now.monotonic))
     });
     let brokers = listed.map(|broker| MetadataResponseBroker {
         node_id: broker.id.0,
@@ -130,8 +129,8 @@ fn answer(ctx: &Context<'_>, request: MetadataRequest) -> MetadataResponse {
     });
     let mut response = MetadataResponse {
         brokers: brokers.collect(),
-        cluster_id: Some(ctx.broker.cluster_id().into()),
-        controller_id: ctx.broker.node_id().0,
+        cluster_id: Some(ctx.cache.cluster_id().into()),
+        controller_id: ctx.cache.node_id().0,
         topics,
         ..MetadataResponse::default()
     };
@@ -206,7 +205,7 @@ fn named(
             topics.push(answer);
         }
     }
-    ctx.broker.create_automatically(ctx, missing);
+    ctx.create_automatically(missing);
     topics
 }
 

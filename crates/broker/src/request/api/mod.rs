@@ -15,6 +15,7 @@ use ottla_security::Resource;
 
 use self::limits::Rejection;
 use crate::clients::listener::ListenerKind;
+use crate::observability::metrics::{Latencies, Metrics};
 use crate::request::connection::{Part, Response};
 use crate::request::context::Context;
 use crate::security::NOT_AUTHORIZED;
@@ -534,7 +535,7 @@ fn run<R: Request + 'static>(
         Ok(decoded) => decoded,
         Err(Rejection::Malformed(error)) => return Err(error),
         Err(Rejection::TooLarge(reason)) => {
-            ctx.broker.troubles.request_too_large(ctx, &reason);
+            ctx.health.request_too_large(ctx, &reason);
             return Ok(ErasedReply::Close(reason));
         }
     };
@@ -543,7 +544,7 @@ fn run<R: Request + 'static>(
     }
     // Only the frame waits in the queue: it is charged to the request budget, and many times smaller.
     let mut body = body;
-    Ok(ctx.broker.admission.defer(move |ctx| match R::decode(&mut body, ctx.version()) {
+    Ok(ctx.admission.defer(move |ctx| match R::decode(&mut body, ctx.version()) {
         Ok(request) => handle(ctx, request),
         Err(error) => ErasedReply::Close(error.to_string()),
     }))
@@ -617,6 +618,19 @@ pub(crate) fn encode<R: Message>(ctx: &Context<'_>, response: &R) -> Result<Resp
     Ok(Response { parts })
 }
 
+impl Metrics {
+    /// Returns the latencies of the APIs that have received requests, under Kafka's request names.
+    #[must_use]
+    pub fn latencies(&self) -> Vec<(&'static str, Latencies)> {
+        self.latencies_of(TABLE.iter().map(|row| (row.key, row.name())))
+    }
+
+    /// Returns the number of started requests for every API of the table.
+    pub fn requests(&self) -> impl Iterator<Item = (ApiKey, u64)> {
+        TABLE.iter().map(move |row| (row.key, self.request_count(row.key)))
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -631,5 +645,14 @@ mod tests {
                 "{row:?}"
             );
         }
+    }
+
+    #[test]
+    fn every_api_of_the_table_has_a_counter_of_its_own() {
+        let metrics = Metrics::default();
+        for row in TABLE {
+            metrics.count_request(row.key);
+        }
+        assert!(metrics.requests().all(|(_, count)| count == 1));
     }
 }

@@ -13,12 +13,11 @@ use ottla_protocol::messages::offset_commit_response::{
 };
 use ottla_protocol::messages::{OffsetCommitRequest, OffsetCommitResponse};
 use ottla_protocol::{ErrorCode, Uuid};
+use ottla_runtime::wait::Promise;
 use ottla_security::Resource;
 
 use super::{Handler, Operation, Reply, Rule, group};
-use crate::observability::audit::Teller;
 use crate::request::context::Context;
-use crate::wait::Promise;
 
 /// The OffsetCommit API.
 pub(super) struct OffsetCommit;
@@ -54,7 +53,7 @@ impl Handler for OffsetCommit {
         }
         let group_id = request.group_id.clone();
         let is_member = request.generation_id_or_member_epoch >= 0 || !request.member_id.is_empty();
-        let teller = (!is_member).then(|| Teller::new(ctx));
+        let teller = (!is_member).then(|| ctx.teller());
         let promise = group::submit(ctx, &group_id, Command::OffsetCommit(request));
         group::gather(ctx, vec![promise], move |responses| {
             let mut response = match responses.into_iter().next() {

@@ -11,7 +11,7 @@ use ottla_security::Resource;
 
 use super::offset_commit::readable;
 use super::{Handler, Operation, Reply, Rule, group};
-use crate::observability::audit::{GROUP, Teller};
+use crate::observability::audit::GROUP;
 use crate::observability::health::quoted;
 use crate::request::context::Context;
 
@@ -52,7 +52,7 @@ impl Handler for OffsetDelete {
         }
         request.topics.retain(|topic| !topic.partitions.is_empty());
         let group_id = request.group_id.clone();
-        let teller = Teller::new(ctx);
+        let teller = ctx.teller();
         let promise = group::submit(ctx, &group_id, Command::OffsetDelete(request));
         group::gather(ctx, vec![promise], move |responses| {
             let mut response = match responses.into_iter().next() {

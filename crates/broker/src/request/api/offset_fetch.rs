@@ -12,11 +12,11 @@ use ottla_protocol::messages::offset_fetch_response::{
     OffsetFetchResponsePartitions, OffsetFetchResponseTopics,
 };
 use ottla_protocol::messages::{OffsetFetchRequest, OffsetFetchResponse};
+use ottla_runtime::wait::Promise;
 use ottla_security::Resource;
 
 use super::{Handler, Operation, Reply, Rule, group};
 use crate::request::context::Context;
-use crate::wait::Promise;
 
 /// The OffsetFetch API.
 pub(super) struct OffsetFetch;
@@ -41,7 +41,7 @@ impl Handler for OffsetFetch {
     fn handle(ctx: &Context<'_>, request: OffsetFetchRequest) -> Reply<OffsetFetchResponse> {
         if request.groups.len() > GROUPS_MAX {
             let reason = format!("it has more than {GROUPS_MAX} groups");
-            ctx.broker.troubles.request_too_large(ctx, &reason);
+            ctx.health.request_too_large(ctx, &reason);
             return Reply::Close(reason);
         }
         let version = ctx.version();

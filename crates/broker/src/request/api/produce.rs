@@ -13,6 +13,7 @@ use ottla_protocol::messages::produce_response::{
 };
 use ottla_protocol::messages::{ProduceRequest, ProduceResponse};
 use ottla_protocol::{ErrorCode, Records};
+use ottla_replication::partition::{AppendOutcome, Partition, PartitionError};
 use ottla_security::Resource;
 use ottla_storage::VerificationGuard;
 use parking_lot::Mutex;
@@ -21,8 +22,7 @@ use super::produce_txn::{self, Guards};
 use super::verify::Verification;
 use super::{Handler, Operation, Reply, Rule, Wait};
 use crate::clients::quotas::Quota;
-use crate::log::append::{BatchValidator, Failure, append_batch};
-use crate::partition::{AppendOutcome, Partition, PartitionError};
+use crate::log::append::{BatchValidator, Failure};
 use crate::request::burst::{Burst, Outcome, Ticket};
 use crate::request::context::Context;
 
@@ -60,9 +60,9 @@ impl Handler for Produce {
         // verification holds them, a refusal with acks=0 closes the connection, a quota on time pauses it.
         let mut burst = ctx.burst;
         let goes_alone =
-            || transactional.is_some() || acks == 0 || ctx.broker.quotas.is_set(Quota::Request);
+            || transactional.is_some() || acks == 0 || ctx.quotas.is_set(Quota::Request);
         if let Some(burst) = burst.take_if(|_| goes_alone()) {
-            burst.lock().append(ctx.broker, ctx.now);
+            burst.lock().append(ctx.logs, ctx.now);
         }
         let step = match (transactional, burst) {
             (None, None) => Step::append(ctx, request, Guards::default()),
@@ -127,7 +127,7 @@ impl InBurst {
     /// Appends the burst, unless a request before this one has.
     fn append(&mut self, ctx: &Context<'_>) -> Step {
         let mut burst = self.burst.lock();
-        burst.append(ctx.broker, ctx.now);
+        burst.append(ctx.logs, ctx.now);
         let mut parts = self.parts.drain(..);
         Step::acknowledging(ctx, &self.request, |_| match parts.next()? {
             Part::InBurst(partition, ticket) => Some(Part::Done(partition, burst.take(ticket)?)),
@@ -326,7 +326,7 @@ impl Place<'_> {
             return Part::InBurst(partition, ticket);
         }
         let batch = (records.map_or(&[][..], |bytes| bytes), ctx.version(), guard);
-        let outcome = append_batch(ctx.broker, validator, &partition, batch, ctx.now);
+        let outcome = ctx.logs.append_batch(validator, &partition, batch, ctx.now);
         Part::Done(partition, outcome.map_err(Arc::new))
     }
 }
@@ -363,7 +363,7 @@ impl Parts {
         };
         if answer.error_code != 0 {
             self.failed = true;
-            ctx.broker.metrics.failed_produce.add(1);
+            ctx.metrics.failed_produce.add(1);
             ctx.tell_partition(&topic.name, topic.topic_id, (data.index, answer.error_code));
         }
         answer
@@ -387,7 +387,7 @@ pub(super) fn find(
     if is_internal_topic(&found.name) && *ctx.request.client_id != *ADMIN_CLIENT {
         return Err(ErrorCode::InvalidTopicException);
     }
-    ctx.broker.partitions.find(found, index)
+    ctx.partitions.find(found, index)
 }
 
 /// The client id with which Kafka lets a client write to internal topics.
@@ -427,7 +427,7 @@ impl Failure {
                 }
             }
             Self::Refused(error) => {
-                ctx.broker.partition_refused(partition, error, ctx.now);
+                ctx.health.partition_refused(partition, error, ctx.now);
                 let code = ErrorCode::from(error);
                 let mut answer = refused(index, code);
                 match error {

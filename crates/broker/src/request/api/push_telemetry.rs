@@ -23,9 +23,9 @@ impl Handler for PushTelemetry {
             compression: request.compression_type,
             metrics: request.metrics,
         };
-        let bytes_max = ctx.broker.config().get(keys::TELEMETRY_MAX_BYTES);
+        let bytes_max = ctx.cache.config().get(keys::TELEMETRY_MAX_BYTES);
         let bounds = (usize::try_from(bytes_max).unwrap_or(0), ctx.now.monotonic);
-        let pushed = ctx.broker.telemetry.push(&push, &ctx.client_facts(), bounds);
+        let pushed = ctx.telemetry.push(&push, &ctx.client_facts(), bounds);
         let error_code = pushed.err().map_or(0, |error| error.code());
         Reply::Now(PushTelemetryResponse { error_code, ..PushTelemetryResponse::default() })
     }

@@ -6,23 +6,23 @@ use bytestring::ByteString;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::Monotonic;
 use ottla_raft::Refusal;
+use ottla_runtime::wait::Promise;
 
 use super::{Reply, Wait, forward};
 use crate::quorum::QuorumLeader;
 use crate::request::context::Context;
-use crate::wait::Promise;
 
 /// The one topic that has a quorum.
 pub(super) const METADATA_TOPIC: &str = "__cluster_metadata";
 
 /// Whether a request means this cluster; one that names none is taken.
 pub(super) fn is_this_cluster(ctx: &Context<'_>, cluster_id: Option<&ByteString>) -> bool {
-    cluster_id.is_none_or(|id| **id == *ctx.broker.cluster_id())
+    cluster_id.is_none_or(|id| **id == *ctx.cache.cluster_id())
 }
 
 /// The leader, as nodes on the listener of the request reach it.
 pub(super) fn leader(ctx: &Context<'_>) -> QuorumLeader {
-    ctx.broker.quorum.leader(&ctx.connection.listener.name)
+    ctx.quorum.leader(&ctx.connection.listener.name)
 }
 
 /// The code of what the quorum thinks of a leader's message.

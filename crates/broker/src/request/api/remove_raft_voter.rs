@@ -6,7 +6,7 @@ use ottla_protocol::messages::{RemoveRaftVoterRequest, RemoveRaftVoterResponse};
 use ottla_raft::{ReplicaKey, VoterChange};
 
 use super::{Handler, Operation, Reply, Rule, raft};
-use crate::observability::audit::{CONTROLLER, Teller};
+use crate::observability::audit::CONTROLLER;
 use crate::quorum::Until;
 use crate::request::context::Context;
 
@@ -28,10 +28,10 @@ impl Handler for RemoveRaftVoter {
             return Reply::Now(answer(ErrorCode::InconsistentClusterId, message));
         }
         let change = VoterChange::Remove(ReplicaKey { id, directory_id });
-        let promise = ctx.broker.quorum.change_voters(ctx.broker, change, Until::Committed);
+        let promise = ctx.quorum.change_voters(change, Until::Committed);
         raft::when_decided(ctx, promise, move |ctx, said| match said {
             Some(Ok(_)) => {
-                Teller::new(ctx)
+                ctx.teller()
                     .tell((CONTROLLER, &id.to_string()), format_args!("voter {id} removed"));
                 RemoveRaftVoterResponse::default()
             }

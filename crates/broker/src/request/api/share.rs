@@ -6,12 +6,12 @@ use std::sync::Arc;
 use bytestring::ByteString;
 use ottla_coordinator::{Acknowledge, ShareKey};
 use ottla_protocol::{ErrorCode, Uuid};
+use ottla_runtime::wait::Promise;
 use ottla_security::Resource;
 
 use super::Operation;
 use crate::request::context::Context;
 use crate::share::{Member, settings};
-use crate::wait::Promise;
 
 /// The type of an acknowledgement that asks for more time.
 const RENEW: i8 = 4;
@@ -66,9 +66,7 @@ impl Acknowledged {
                 } else {
                     1
                 };
-                one.types
-                    .iter()
-                    .for_each(|kind| ctx.broker.metrics.count_acknowledged(*kind, each));
+                one.types.iter().for_each(|kind| ctx.metrics.count_acknowledged(*kind, each));
             }
         }
         let outcome = match done {
@@ -126,13 +124,13 @@ fn acknowledge(
         if !may_renew {
             return Err(ErrorCode::InvalidRequest);
         }
-        if !settings(ctx.broker, &member.group).share_renew_acknowledge {
+        if !settings(ctx.cache, &member.group).share_renew_acknowledge {
             return Err(ErrorCode::InvalidRecordState);
         }
     }
-    ctx.broker.partitions.find(topic, partition)?;
+    ctx.partitions.find(topic, partition)?;
     let key = ShareKey { group: member.group.clone(), topic_id, partition };
-    let shared = ctx.broker.shares.get(&key).ok_or(unknown)?;
+    let shared = ctx.shares.get(&key).ok_or(unknown)?;
     let change = shared.acknowledge(&member.id, said, ctx.now)?;
-    Ok(change.map(|change| ctx.broker.store_share(&shared, change)))
+    Ok(change.map(|change| ctx.shares.store_share(&shared, change)))
 }

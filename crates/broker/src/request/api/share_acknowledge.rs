@@ -45,7 +45,7 @@ struct Storing {
 
 fn begin(ctx: &Context<'_>, request: ShareAcknowledgeRequest) -> Result<Storing, ErrorCode> {
     let member = member(ctx, request.group_id.as_ref(), request.member_id.as_ref())?;
-    let sessions = &ctx.broker.shares.sessions;
+    let sessions = ctx.shares.sessions();
     let ended = match request.share_session_epoch {
         INITIAL => return Err(ErrorCode::InvalidShareSessionEpoch),
         FINAL => Some(sessions.end(&member)?),
@@ -71,9 +71,9 @@ fn begin(ctx: &Context<'_>, request: ShareAcknowledgeRequest) -> Result<Storing,
         }
     }
     if let Some(session) = ended {
-        ctx.broker.release_shares(&member, &session.lock(), ctx.now);
+        ctx.shares.release_shares(&member, &session.lock(), ctx.now);
     }
-    let lock_ms = settings(ctx.broker, &member.group).share_record_lock_duration_ms;
+    let lock_ms = settings(ctx.cache, &member.group).share_record_lock_duration_ms;
     Ok(Storing { acknowledged, lock_ms })
 }
 

@@ -84,8 +84,8 @@ fn begin(ctx: &Context<'_>, request: ShareFetchRequest) -> Result<Fetching, Erro
     if (epoch == INITIAL && acknowledges) || (request.is_renew_ack && wants != [0; 4]) {
         return Err(ErrorCode::InvalidRequest);
     }
-    let sessions = &ctx.broker.shares.sessions;
-    let sessions_max = ctx.broker.config().get(keys::GROUP_SHARE_MAX_SHARE_SESSIONS);
+    let sessions = ctx.shares.sessions();
+    let sessions_max = ctx.cache.config().get(keys::GROUP_SHARE_MAX_SHARE_SESSIONS);
     let sessions_max = usize::try_from(sessions_max).unwrap_or(0);
     let session = match epoch {
         INITIAL => sessions.begin(member.clone(), ctx.connection.peer, sessions_max)?,
@@ -118,14 +118,14 @@ fn begin(ctx: &Context<'_>, request: ShareFetchRequest) -> Result<Fetching, Erro
         .flat_map(|topic| topic.partitions.iter().map(|partition| (topic.topic_id, *partition)));
     let forgotten: std::collections::BTreeSet<_> = forgotten.collect();
     session.partitions.retain(|place| !forgotten.contains(place));
-    let settings = settings(ctx.broker, &member.group);
+    let settings = settings(ctx.cache, &member.group);
     let takes = epoch != FINAL && !request.is_renew_ack && request.max_records > 0;
     if epoch == FINAL {
-        ctx.broker.release_shares(&member, &session, ctx.now);
+        ctx.shares.release_shares(&member, &session, ctx.now);
     }
     let targets = if takes { targets(ctx, &member, &session, epoch) } else { Vec::new() };
     evict_unknown_partitions(ctx, &mut session);
-    let bytes_max = request.max_bytes.min(ctx.broker.config().get(keys::FETCH_MAX_BYTES));
+    let bytes_max = request.max_bytes.min(ctx.cache.config().get(keys::FETCH_MAX_BYTES));
     let is_single = request.share_acquire_mode == RECORD_LIMIT;
     Ok(Fetching {
         member,
@@ -168,9 +168,9 @@ fn find(
 ) -> Result<Arc<SharedPartition>, ErrorCode> {
     let topic = ctx.image.topic_by_id(topic_id).ok_or(ErrorCode::UnknownTopicId)?;
     ctx.check(Operation::Read, Resource::Topic(&topic.name))?;
-    let found = ctx.broker.partitions.find(topic, partition)?;
+    let found = ctx.partitions.find(topic, partition)?;
     let key = ShareKey { group: member.group.clone(), topic_id, partition };
-    Ok(ctx.broker.shared(&key, &found))
+    Ok(ctx.shares.shared(&key, &found))
 }
 
 impl Wait<ShareFetchResponse> for Fetching {
@@ -199,7 +199,7 @@ impl Wait<ShareFetchResponse> for Fetching {
                 bytes_max: bytes_left,
                 settings: &self.settings,
             };
-            match shared.take(ctx.broker, &wanted, ctx.now, ctx.waiter) {
+            match shared.take(ctx.shares, &wanted, ctx.now, ctx.waiter) {
                 Ok(None) => {}
                 Ok(Some(found)) => {
                     let records: i64 = found.acquired.iter().map(|a| a.last - a.first + 1).sum();
@@ -247,7 +247,7 @@ impl Fetching {
                 ..Default::default()
             };
             if let Some(got) = got {
-                ctx.broker.metrics.bytes_out.add(got.slice.len.into());
+                ctx.metrics.bytes_out.add(got.slice.len.into());
                 data.records = Some(ctx.attach(got.slice));
                 let acquired = got.acquired.iter().map(|acquired| AcquiredRecords {
                     first_offset: acquired.first,

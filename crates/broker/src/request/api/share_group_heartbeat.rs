@@ -34,7 +34,7 @@ impl Handler for ShareGroupHeartbeat {
             }
         }
         if ctx.image.topic(SHARE_STATE_TOPIC).is_none() {
-            ctx.broker.create_automatically(ctx, vec![SHARE_STATE_TOPIC.into()]);
+            ctx.create_automatically(vec![SHARE_STATE_TOPIC.into()]);
         }
         let group_id = request.group_id.clone();
         let command = Command::ShareGroupHeartbeat(Box::new(request));

@@ -18,15 +18,15 @@ use ottla_protocol::messages::{
     DescribeShareGroupOffsetsResponse, alter_share_group_offsets_response,
     delete_share_group_offsets_response, describe_share_group_offsets_response,
 };
+use ottla_runtime::wait::Promise;
 use ottla_security::Resource;
 
 use super::gather::{gather, gather_then};
 use super::{Handler, Operation, Reply, Rule, group};
 use crate::coordinator::share::SHARE_STATE_TOPIC;
-use crate::observability::audit::{GROUP, Teller};
+use crate::observability::audit::GROUP;
 use crate::observability::health::quoted;
 use crate::request::context::Context;
-use crate::wait::Promise;
 
 /// What is known of a group, or why nothing is.
 fn look(ctx: &Context<'_>, group_id: &ByteString) -> Arc<Promise<Response>> {
@@ -44,7 +44,7 @@ fn ask(ctx: &Context<'_>, key: ShareKey, ask: ShareStateAsk) -> Arc<Promise<Shar
     let promise = Promise::new();
     let kept = Arc::clone(&promise);
     let command = ShareStateCommand { key, ask };
-    ctx.broker.shares.persister.submit(ctx.broker, command, move |state| kept.keep(state));
+    ctx.coordinators.persister().submit(ctx.coordinators, command, move |state| kept.keep(state));
     promise
 }
 
@@ -69,7 +69,7 @@ fn report(ctx: &Context<'_>, group: &str, partitions: usize, what: &str) {
     if partitions > 0 {
         let line =
             format!("offsets of share group {} for {partitions} partitions {what}", quoted(group));
-        Teller::new(ctx).tell((GROUP, group), line);
+        ctx.teller().tell((GROUP, group), line);
     }
 }
 
@@ -218,7 +218,7 @@ fn describe(
 /// What the group has yet to do, as far as this broker has a replica to tell; -1: not known.
 fn lag(ctx: &Context<'_>, row: &Row, state: &ShareState) -> i64 {
     let topic = ctx.image.topic(&row.topic);
-    let replica = topic.and_then(|topic| ctx.broker.partitions.get(topic.id, row.partition));
+    let replica = topic.and_then(|topic| ctx.partitions.get(topic.id, row.partition));
     match replica {
         Some(replica) if state.start_offset >= 0 => {
             let left = replica.high_watermark().0 - state.start_offset;
@@ -244,7 +244,7 @@ impl Handler for AlterShareGroupOffsets {
             return Reply::Now(not_altered(error));
         }
         if ctx.image.topic(SHARE_STATE_TOPIC).is_none() {
-            ctx.broker.create_automatically(ctx, vec![SHARE_STATE_TOPIC.into()]);
+            ctx.create_automatically(vec![SHARE_STATE_TOPIC.into()]);
         }
         let looked = vec![look(ctx, &request.group_id)];
         gather_then(ctx, looked, move |ctx, answers| match found(answers.into_iter().next()) {

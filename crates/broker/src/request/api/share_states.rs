@@ -10,12 +10,12 @@ use ottla_coordinator::{
 use ottla_protocol::ids::PartitionIndex;
 use ottla_protocol::messages::*;
 use ottla_protocol::{ErrorCode, Uuid};
+use ottla_runtime::wait::Promise;
 use ottla_security::Resource;
 
 use super::{Handler, Operation, Reply, Rule};
 use crate::coordinator::share::shard_of;
 use crate::request::context::Context;
-use crate::wait::Promise;
 
 /// The partitions that a request names, topic by topic, with what is asked about each.
 type Asked = Vec<(Uuid, Vec<(i32, ShareStateAsk)>)>;
@@ -40,7 +40,7 @@ fn answer<R: Send + 'static>(
                 .and_then(|()| shard_of(&ctx.image, &key));
             let command = ShareStateCommand { key, ask };
             promises.push(match shard {
-                Ok(index) => ctx.broker.share_states.submit(ctx, index, command),
+                Ok(index) => ctx.coordinators.share_states().submit(ctx, index, command),
                 Err(error) => Promise::kept(ShareState::none(error)),
             });
             indexes.push(partition);

@@ -29,7 +29,7 @@ impl Handler for StreamsGroupHeartbeat {
         ctx: &Context<'_>,
         request: StreamsGroupHeartbeatRequest,
     ) -> Reply<StreamsGroupHeartbeatResponse> {
-        let config = ctx.broker.config();
+        let config = ctx.cache.config();
         let protocols = config.get(keys::GROUP_COORDINATOR_REBALANCE_PROTOCOLS);
         let is_off = !protocols.iter().any(|protocol| protocol == "streams");
         if is_off || ctx.image.feature(STREAMS_VERSION) == 0 {
@@ -84,7 +84,7 @@ fn create(
         may_all || ctx.may_see(Operation::Create, Resource::Topic(&topic.name))
     };
     if missing.iter().all(may) {
-        return ctx.broker.create_for_streams(ctx, missing);
+        return ctx.create_for_streams(missing);
     }
     let status = response.status.iter_mut().flatten();
     for status in status.filter(|status| status.status_code == MISSING_INTERNAL_TOPICS) {

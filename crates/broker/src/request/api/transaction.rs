@@ -7,13 +7,13 @@ use bytestring::ByteString;
 use ottla_coordinator::{TxnCommand, TxnResponse, partition_for};
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::{Monotonic, ProducerId};
+use ottla_runtime::wait::Promise;
 use ottla_security::Resource;
 
 use super::gather::gather;
 use super::{Operation, Reply, Wait};
 use crate::coordinator::transaction::TRANSACTIONS_TOPIC;
 use crate::request::context::Context;
-use crate::wait::Promise;
 
 /// How long the controller may take to give a block of producer ids, in milliseconds; the client
 /// tries again.
@@ -37,7 +37,7 @@ pub(super) fn submit(
     command: TxnCommand,
 ) -> Arc<Promise<TxnResponse>> {
     match shard_of(ctx, transactional_id) {
-        Ok(index) => ctx.broker.transactions.submit(ctx, index, command),
+        Ok(index) => ctx.coordinators.transactions().submit(ctx, index, command),
         Err(_) => Promise::kept(command.refuse(ErrorCode::NotCoordinator)),
     }
 }
@@ -79,7 +79,7 @@ pub(super) fn submit_each(
         by_shard.entry(shard_of(ctx, &id).ok()).or_default().push(id);
     }
     let submit = |(shard, ids)| match shard {
-        Some(index) => ctx.broker.transactions.submit(ctx, index, command(ids)),
+        Some(index) => ctx.coordinators.transactions().submit(ctx, index, command(ids)),
         None => Promise::kept(command(ids).refuse(ErrorCode::NotCoordinator)),
     };
     by_shard.into_iter().map(submit).collect()
@@ -127,7 +127,7 @@ impl<R: Send> Wait<R> for AskWithProducerId<R> {
                     response => return Some((self.answer)(response)),
                 },
                 Step::Fetching(deadline) => {
-                    let refused = match ctx.broker.next_producer_id(ctx) {
+                    let refused = match ctx.next_producer_id() {
                         Ok(Some(id)) => {
                             let command = (self.command)(Some(id));
                             self.step = Step::Asked(submit(ctx, &self.transactional_id, command));

@@ -11,6 +11,7 @@ use ottla_protocol::messages::txn_offset_commit_response::{
     TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
 };
 use ottla_protocol::messages::{TxnOffsetCommitRequest, TxnOffsetCommitResponse};
+use ottla_runtime::wait::Promise;
 use ottla_security::Resource;
 use ottla_storage::VerificationGuard;
 
@@ -18,7 +19,6 @@ use super::offset_commit::readable;
 use super::verify::{Support, Verification, Writer};
 use super::{Handler, Operation, Reply, Rule, Wait, group};
 use crate::request::context::Context;
-use crate::wait::Promise;
 
 /// The TxnOffsetCommit API.
 pub(super) struct TxnOffsetCommit;

@@ -19,9 +19,9 @@ impl Handler for UpdateFeatures {
     const RULE: Rule = Rule::Cluster(Operation::Alter);
 
     fn handle(ctx: &Context<'_>, request: UpdateFeaturesRequest) -> Reply<UpdateFeaturesResponse> {
-        if ctx.broker.decides(ctx)
+        if ctx.is_for_local_controller()
             && frees_voters(&request)
-            && ctx.broker.quorum.kraft_version() == 0
+            && ctx.quorum.kraft_version() == 0
         {
             return free_voters(ctx, &request);
         }
@@ -56,7 +56,7 @@ fn free_voters(
     if request.validate_only {
         return Reply::Now(freed(ErrorCode::None));
     }
-    let promise = ctx.broker.quorum.change_voters(ctx.broker, VoterChange::Free, Until::Committed);
+    let promise = ctx.quorum.change_voters(VoterChange::Free, Until::Committed);
     raft::when_decided(ctx, promise, |_, said| match said {
         Some(Ok(_)) => freed(ErrorCode::None),
         // Clients look for the controller then.

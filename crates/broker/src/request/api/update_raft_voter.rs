@@ -27,8 +27,7 @@ impl Handler for UpdateRaftVoter {
         if let Err(error) = check(ctx, &request) {
             return Reply::Now(answer(ctx, error));
         }
-        let promise =
-            ctx.broker.quorum.change_voters(ctx.broker, change(&request), Until::Committed);
+        let promise = ctx.quorum.change_voters(change(&request), Until::Committed);
         raft::when_decided(ctx, promise, |ctx, said| {
             let error = said
                 .map_or(ErrorCode::RequestTimedOut, |said| said.err().unwrap_or(ErrorCode::None));
@@ -57,11 +56,11 @@ fn check(ctx: &Context<'_>, request: &UpdateRaftVoterRequest) -> Result<(), Erro
     if !raft::is_this_cluster(ctx, request.cluster_id.as_ref()) {
         return Err(ErrorCode::InconsistentClusterId);
     }
-    let quorum = &ctx.broker.quorum;
+    let quorum = ctx.quorum;
     quorum.check_leader(LeaderEpoch(request.current_leader_epoch))?;
     let voters = quorum.describe(ctx.now).voters;
     match voters.iter().any(|voter| voter.key == key(request)) {
-        true if request.voter_id == ctx.broker.node_id().0 => Err(ErrorCode::InvalidRequest),
+        true if request.voter_id == ctx.cache.node_id().0 => Err(ErrorCode::InvalidRequest),
         true => Ok(()),
         false => Err(ErrorCode::VoterNotFound),
     }

@@ -9,15 +9,15 @@ use ottla_config::keys;
 use ottla_coordinator::{AddPartitions, TopicPartition, TxnCommand, TxnResponse};
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::{Monotonic, ProducerEpoch, ProducerId};
+use ottla_replication::partition::Partition;
+use ottla_runtime::wait::Promise;
 use ottla_storage::{Unverified, VerificationGuard};
 
 use super::transaction;
 use crate::coordinator::outbox::Target;
 use crate::coordinator::transaction::TRANSACTIONS_TOPIC;
 use crate::coordinator::transaction_rpc;
-use crate::partition::Partition;
 use crate::request::context::Context;
-use crate::wait::Promise;
 
 /// What a version of Produce or TxnOffsetCommit can do about transactions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -101,7 +101,7 @@ impl Verification {
         wanted: Vec<Guarded>,
         retries: bool,
     ) -> Self {
-        let config = ctx.broker.config();
+        let config = ctx.cache.config();
         let request_ms = config.get(keys::REQUEST_TIMEOUT_MS);
         let retry_ms = config.get(keys::ADD_PARTITIONS_TO_TXN_RETRY_BACKOFF_MAX_MS).min(request_ms);
         let step = Step::Asked(ask(ctx, &writer, &wanted));
@@ -128,7 +128,7 @@ impl Verification {
                     let errors = errors(response, &self.wanted);
                     let again = errors.contains(&ErrorCode::ConcurrentTransactions);
                     if again && now < self.retry_until {
-                        let config = ctx.broker.config();
+                        let config = ctx.cache.config();
                         let pause = config.get(keys::ADD_PARTITIONS_TO_TXN_RETRY_BACKOFF_MS);
                         self.step = Step::Pause(ctx.deadline(pause));
                         continue;
@@ -138,7 +138,7 @@ impl Verification {
                         continue;
                     }
                     let failed = errors.iter().filter(|error| **error != ErrorCode::None).count();
-                    ctx.broker.metrics.failed_verification.add(failed as u64);
+                    ctx.metrics.failed_verification.add(failed as u64);
                     let verdicts = errors.into_iter().map(|error| self.judge(error));
                     return Some(self.wanted.iter().cloned().zip(verdicts).collect());
                 }
@@ -203,9 +203,9 @@ fn ask(ctx: &Context<'_>, writer: &Writer, wanted: &[Guarded]) -> Arc<Promise<Tx
     };
     let shard =
         TopicPartition { topic: ByteString::from_static(TRANSACTIONS_TOPIC), partition: index };
-    match Target::find(&ctx.image, shard).filter(|target| target.leader != ctx.broker.node_id()) {
-        Some(target) => transaction_rpc::verify(ctx.broker, target, command),
-        None => ctx.broker.transactions.submit(ctx, index, command),
+    match Target::find(&ctx.image, shard).filter(|target| target.leader != ctx.cache.node_id()) {
+        Some(target) => transaction_rpc::verify(ctx.coordinators, target, command),
+        None => ctx.coordinators.transactions().submit(ctx, index, command),
     }
 }
 

@@ -28,7 +28,7 @@ impl Handler for Vote {
             return refuse(ErrorCode::InvalidRequest);
         };
         let asked = asked(request.voter_id, partition);
-        let promise = ctx.broker.quorum.vote(ctx.broker, asked);
+        let promise = ctx.quorum.vote(asked);
         raft::when_decided(ctx, promise, |ctx, answer| match answer {
             Some(answer) => response(ctx, &answer),
             None => VoteResponse {

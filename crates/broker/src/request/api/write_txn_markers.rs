@@ -14,7 +14,7 @@ use ottla_protocol::messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
 use ottla_storage::{TxnEnd, TxnMarker};
 
 use super::{Handler, Operation, Reply, Rule, Wait};
-use crate::coordinator::transaction::{AppendedMarker, is_bumped};
+use crate::coordinator::transaction_markers::{AppendedMarker, is_bumped};
 use crate::request::context::Context;
 
 /// How often a waiting request checks for an ISR below the minimum, which wakes no waiter.
@@ -62,7 +62,7 @@ impl Handler for WriteTxnMarkers {
             response: WriteTxnMarkersResponse::default(),
             waits: Vec::new(),
             next_check: Monotonic::NEVER,
-            deadline: ctx.deadline(ctx.broker.config().get(keys::REQUEST_TIMEOUT_MS)),
+            deadline: ctx.deadline(ctx.cache.config().get(keys::REQUEST_TIMEOUT_MS)),
         };
         for marker in request.markers {
             let result = wait.write(ctx, marker);
@@ -146,7 +146,9 @@ fn append(
 ) -> Result<Option<AppendedMarker>, ErrorCode> {
     // To a coordinator, a partition that is not here is one that it does not know where to find.
     let partition = ctx.partition(topic, index).map_err(|_| ErrorCode::UnknownTopicOrPartition)?;
-    ctx.broker.append_marker(&partition, marker, bumped).map_err(|error| ErrorCode::from(&error))
+    ctx.coordinators
+        .append_marker(&partition, marker, bumped)
+        .map_err(|error| ErrorCode::from(&error))
 }
 
 impl Wait<WriteTxnMarkersResponse> for Replicate {

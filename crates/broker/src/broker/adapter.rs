@@ -1,0 +1,182 @@
+//! Connects the components' narrow interfaces to the one [`Env`] that the server or the simulation provides.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use ottla_protocol::ids::{Monotonic, Now};
+use ottla_raft::Address;
+use ottla_replication::ReplicaManager;
+use ottla_rpc::{
+    BrokerLiveness, CallError, Channel, ControllerChannel, Line, OnResponse, PeerClient, Route,
+    Transport,
+};
+use ottla_runtime::{MemoryPlan, MetadataCache, Runtime, Scheduler};
+
+use crate::Broker;
+use crate::broker::env::Env;
+use crate::broker::jobs::{Due, Job};
+use crate::broker::timers::Timers;
+use crate::coordinator::Coordinators;
+use crate::observability::audit::{AuditEvent, AuditSink};
+use crate::observability::health::Troubles;
+use crate::quorum::{MetadataQuorum, QuorumDeps};
+use crate::share::SharePartitionManager;
+
+/// A request on its way to another node.
+pub struct Call {
+    /// To whom.
+    pub to: Address,
+    /// The kind of traffic.
+    pub line: Line,
+    /// The connection within the line.
+    pub channel: Channel,
+    /// The request, its size in front.
+    pub frame: Bytes,
+    /// How long the answer may take, connecting included.
+    pub timeout: Duration,
+    then: OnResponse<Broker>,
+}
+
+impl Call {
+    /// Delivers the response without its size prefix, or the reason why there is none. This may append to logs, so
+    /// call it on a thread that may block.
+    pub fn answer(self, broker: &Broker, response: Result<Bytes, CallError>) {
+        (self.then)(broker, response);
+    }
+}
+
+/// Implements [`Runtime`], [`Scheduler`] and [`Transport`] for every component.
+pub(crate) struct EnvAdapter {
+    pub(super) env: Arc<dyn Env>,
+    pub(super) timers: Timers<Due>,
+}
+
+impl EnvAdapter {
+    pub(crate) fn new(env: Arc<dyn Env>) -> Self {
+        Self { env, timers: Timers::default() }
+    }
+
+    pub(super) fn peers<C: Component>(
+        self: &Arc<Self>,
+        cache: &Arc<MetadataCache>,
+        liveness: &Arc<BrokerLiveness>,
+    ) -> PeerClient<C> {
+        PeerClient::new(self.clone(), cache.clone(), liveness.clone())
+    }
+
+    pub(crate) fn quorum_deps(
+        self: &Arc<Self>,
+        cache: &Arc<MetadataCache>,
+        liveness: &Arc<BrokerLiveness>,
+        health: &Arc<Troubles>,
+    ) -> QuorumDeps {
+        QuorumDeps {
+            runtime: self.clone(),
+            cache: cache.clone(),
+            peers: self.peers(cache, liveness),
+            controller_transport: self.clone(),
+            liveness: liveness.clone(),
+            health: health.clone(),
+        }
+    }
+}
+
+impl Runtime for EnvAdapter {
+    fn now(&self) -> Now {
+        self.env.now()
+    }
+
+    fn monotonic(&self) -> Monotonic {
+        self.env.monotonic()
+    }
+
+    fn random(&self) -> u64 {
+        self.env.random()
+    }
+
+    fn schedule(&self, at: Monotonic) {
+        self.env.schedule(at);
+    }
+
+    fn schedule_control(&self, at: Monotonic) {
+        self.env.schedule_control(at);
+    }
+
+    fn memory(&self) -> MemoryPlan {
+        self.env.memory()
+    }
+
+    fn run_blocking(&self, work: &mut dyn FnMut()) {
+        self.env.run_blocking(work);
+    }
+
+    fn disk_stall(&self, log_dir: &Path) -> Duration {
+        self.env.disk_stall(log_dir)
+    }
+
+    fn disk_stall_blocks(&self, log_dir: &Path) -> bool {
+        self.env.disk_stall_blocks(log_dir)
+    }
+
+    fn exit(&self, reason: &str) {
+        self.env.give_up(reason);
+    }
+}
+
+impl<J: Into<Job>> Scheduler<J> for EnvAdapter {
+    fn submit(&self, job: J) {
+        self.env.submit(job.into());
+    }
+
+    fn submit_at(&self, at: Monotonic, job: J) {
+        self.timers.add(at, Due::Job(job.into()));
+        self.env.schedule(at);
+    }
+}
+
+impl AuditSink for EnvAdapter {
+    fn audit(&self, event: &AuditEvent<'_>) {
+        self.env.audit(event);
+    }
+}
+
+impl<C: Component> Transport<C> for EnvAdapter {
+    fn send(
+        &self,
+        route: Route,
+        to: Address,
+        frame: Bytes,
+        timeout: Duration,
+        then: OnResponse<C>,
+    ) {
+        let then = Box::new(move |broker: &Broker, response| then(C::of(broker), response));
+        self.env.send(Call { to, line: route.line, channel: route.channel, frame, timeout, then });
+    }
+}
+
+/// A receiver of responses. It is looked up when the response arrives, so a pending [`Call`] keeps no component alive.
+pub(super) trait Component: 'static {
+    fn of(broker: &Broker) -> &Self;
+}
+
+macro_rules! components {
+    ($($component:ty = |$broker:ident| $lookup:expr;)*) => {
+        $(impl Component for $component {
+            fn of($broker: &Broker) -> &Self {
+                $lookup
+            }
+        })*
+    };
+}
+
+components! {
+    MetadataQuorum = |broker| &broker.quorum;
+    ControllerChannel = |broker| broker.quorum.channel();
+    BrokerLiveness = |broker| &broker.liveness;
+    ReplicaManager = |broker| &broker.replicas;
+    Coordinators = |broker| &broker.coordinators;
+    SharePartitionManager = |broker| &broker.shares;
+    () = |_broker| &();
+}

@@ -1,0 +1,185 @@
+//! The broker's interface for the server and the console. Every method delegates to a component.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use ottla_config::BrokerConfig;
+use ottla_metadata::Image;
+use ottla_protocol::ids::BrokerId;
+use ottla_replication::LocalLogs;
+use ottla_replication::partition::Directory;
+use ottla_rpc::{CallError, Line, Person, Transport, broker_address};
+use ottla_runtime::wait::Waiter;
+use ottla_security::{Ask, Operation, Resource};
+use ottla_storage::Disk;
+
+use crate::Broker;
+use crate::broker::env::Env;
+use crate::lifecycle::Stage;
+use crate::log::SpaceSeen;
+use crate::observability::health::{Cause, Trouble};
+
+impl Broker {
+    /// Returns the environment that hosts this node.
+    #[must_use]
+    pub fn env(&self) -> &dyn Env {
+        &*self.runtime.env
+    }
+
+    /// Returns the disk that holds the log directories.
+    #[must_use]
+    pub fn disk(&self) -> &dyn Disk {
+        self.logs.disk()
+    }
+
+    /// Returns the configuration in force, including dynamic settings.
+    #[must_use]
+    pub fn config(&self) -> arc_swap::Guard<Arc<BrokerConfig>> {
+        self.cache.config()
+    }
+
+    /// Returns the last published metadata image.
+    #[must_use]
+    pub fn image(&self) -> Arc<Image> {
+        self.cache.image()
+    }
+
+    /// Returns `node.id`.
+    #[must_use]
+    pub fn node_id(&self) -> BrokerId {
+        self.cache.node_id()
+    }
+
+    /// Returns the cluster id.
+    #[must_use]
+    pub fn cluster_id(&self) -> &str {
+        self.cache.cluster_id()
+    }
+
+    /// Returns the epoch of this broker's registration, or -1 before it has registered.
+    #[must_use]
+    pub fn epoch(&self) -> i64 {
+        self.cache.epoch()
+    }
+
+    /// Returns the log directories, in the order of the configuration.
+    #[must_use]
+    pub fn directories(&self) -> &[Arc<Directory>] {
+        self.logs.directories()
+    }
+
+    /// Returns the disk usage of the online log directories, measured within the last ten seconds.
+    #[must_use]
+    pub fn spaces(&self) -> Vec<SpaceSeen> {
+        self.logs.spaces()
+    }
+
+    /// Returns the broker's lifecycle stage; always `Serving` on a dedicated controller.
+    #[must_use]
+    pub fn stage(&self) -> Stage {
+        self.lifecycle.stage()
+    }
+
+    /// Registers a waiter for the next change of [`Broker::stage`].
+    pub fn on_stage(&self, waiter: &Arc<Waiter>) {
+        self.lifecycle.on_stage(waiter);
+    }
+
+    /// Starts a controlled shutdown while clients are still served. [`Stage::Gone`] follows when it completes, or
+    /// after `within`.
+    pub fn begin_leaving(&self, within: Duration) {
+        self.lifecycle.begin_leaving(within);
+    }
+
+    /// Returns the largest lag of a local follower behind its leader's high watermark, in records.
+    #[must_use]
+    pub fn replica_lag(&self) -> i64 {
+        self.replicas.replica_lag()
+    }
+
+    /// Counts the transactional ids that this broker coordinates, by state.
+    #[must_use]
+    pub fn transactional_ids(&self) -> BTreeMap<&'static str, usize> {
+        self.coordinators.transactional_ids()
+    }
+
+    /// Returns the current health issues, the most severe first.
+    #[must_use]
+    pub fn current_troubles(&self) -> Vec<Trouble> {
+        self.check_health(self.env().now());
+        self.observability.health.all()
+    }
+
+    /// Records that a listener rejected or delayed connections.
+    pub fn connections_refused(&self, subject: &str, reason: &str) {
+        self.observability
+            .health
+            .meet((Cause::Connections, subject), self.env().now(), || reason.to_owned());
+    }
+
+    /// Raises a health issue for a certificate, or resolves it if `message` is `None`.
+    pub fn certificate_trouble(&self, subject: &str, message: Option<String>) {
+        self.observability.health.update_certificate(subject, message, self.env().now());
+    }
+
+    /// Records that a listener has no file descriptor left to accept a connection.
+    pub fn accept_failed(&self, error: &std::io::Error) {
+        self.observability.health.files_are_short(
+            "connections",
+            &error.to_string(),
+            self.env().now(),
+        );
+    }
+
+    /// Whether ACLs are enforced.
+    #[must_use]
+    pub fn has_authorizer(&self) -> bool {
+        self.client_state.security.is_on()
+    }
+
+    /// Whether the ACLs allow a console user's operation.
+    #[must_use]
+    pub fn may(&self, person: &Person, operation: Operation, resource: Resource<'_>) -> bool {
+        let host = person.address.to_canonical();
+        let ask = Ask { principal: &person.principal, host, operation, resource };
+        self.client_state.security.decide(&self.quorum, &self.image(), &ask).is_ok()
+    }
+
+    /// Sends a console user's request frame to another broker, in an Envelope whose response `then` receives. Apache
+    /// Kafka's brokers close the connection.
+    pub fn ask_for(
+        &self,
+        (to, person): (BrokerId, &Person),
+        frame: Bytes,
+        timeout: Duration,
+        then: impl FnOnce(Result<Bytes, CallError>) + Send + 'static,
+    ) {
+        match person.envelope(self.node_id(), frame) {
+            Ok(frame) => self.ask_node(to, frame, timeout, then),
+            Err(error) => then(Err(CallError::NoAnswer(error.to_string()))),
+        }
+    }
+
+    /// Sends a frame with its size prefix to an unfenced broker, as this node.
+    pub fn ask_node(
+        &self,
+        to: BrokerId,
+        frame: Bytes,
+        timeout: Duration,
+        then: impl FnOnce(Result<Bytes, CallError>) + Send + 'static,
+    ) {
+        let is_unfenced = self.image().broker(to).is_some_and(|broker| !broker.fenced);
+        let Some(address) = broker_address(&self.cache, to).filter(|_| is_unfenced) else {
+            return then(Err(CallError::Refused(format!("broker {to} is unavailable"))));
+        };
+        self.runtime.send(
+            Line::Console.into(),
+            address,
+            frame,
+            timeout,
+            Box::new(|(): &(), response| then(response)),
+        );
+    }
+}

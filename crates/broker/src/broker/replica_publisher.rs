@@ -1,0 +1,123 @@
+//! Applies metadata to the local replicas: opens and deletes their logs, and changes their roles.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use ottla_metadata::{Difference, Image, TopicImage};
+use ottla_protocol::Uuid;
+use ottla_replication::partition::{GivenUp, Partition};
+use ottla_replication::{Partitions, ReplicaManager};
+use ottla_runtime::{MetadataCache, Runtime};
+use parking_lot::Mutex;
+
+use crate::coordinator::Coordinators;
+use crate::lifecycle::NodeLifecycle;
+use crate::log::{LogManager, topic_config};
+use crate::observability::metrics::Metrics;
+
+/// Keeps the logs, the replica manager and the coordinators in step with the metadata.
+pub(super) struct ReplicaPublisher {
+    /// The image that the local replicas reflect. Held while they change, before any lock of another component. It
+    /// stands still while startup opens the logs; [`ReplicaPublisher::activate`] then applies what arrived meanwhile.
+    pub(super) applied: Mutex<Arc<Image>>,
+    pub(super) runtime: Arc<dyn Runtime>,
+    pub(super) cache: Arc<MetadataCache>,
+    pub(super) partitions: Arc<Partitions>,
+    pub(super) logs: Arc<LogManager>,
+    pub(super) replicas: Arc<ReplicaManager>,
+    pub(super) coordinators: Arc<Coordinators>,
+    pub(super) lifecycle: Arc<NodeLifecycle>,
+    pub(super) metrics: Arc<Metrics>,
+}
+
+impl ReplicaPublisher {
+    /// Ends the startup of the replicas: applies the metadata that arrived while their logs were opened.
+    pub(super) fn activate(&self) {
+        let mut applied = self.applied.lock();
+        self.logs.set_serving();
+        let image = self.cache.image();
+        self.coordinators.take_over_shards();
+        self.apply_delta(&applied, &image, &image.difference(&applied));
+        self.logs.retry_postponed(&image, |topic| self.apply_topic(&image, topic));
+        self.logs.resume_moves();
+        self.announce(&image, &image.topics().map(|topic| topic.id).collect());
+        *applied = image;
+    }
+
+    /// Retries the logs that could not be opened, usually because of a full disk.
+    pub(super) fn open_postponed(&self) {
+        let applied = self.applied.lock();
+        self.logs.begin_retry();
+        if self.logs.is_serving() {
+            let topics =
+                self.logs.retry_postponed(&applied, |topic| self.apply_topic(&applied, topic));
+            self.announce(&applied, &topics);
+        }
+    }
+
+    /// Applies a metadata delta, which may hold any number of changes.
+    pub(super) fn apply_delta(&self, before: &Image, image: &Image, touched: &Difference) {
+        // Configuration before ISRs: a smaller ISR must not commit under an outdated `min.insync.replicas`.
+        for topic in image.topics() {
+            if touched.broker_configs || touched.topic_configs.contains(&*topic.name) {
+                self.logs.configure_topic(image, topic);
+            }
+        }
+        // Deletions come first: a topic that was recreated uses the same directory names.
+        let mut ids: Vec<_> = touched.topics.iter().copied().collect();
+        ids.sort_by_key(|id| image.topic_by_id(*id).is_some());
+        for id in ids {
+            let Some(topic) = image.topic_by_id(id) else {
+                for partition in self.partitions.remove_topic(id) {
+                    self.delete(&partition, GivenUp::TopicDeleted);
+                }
+                continue;
+            };
+            if let Some(before) = before.topic_by_id(id) {
+                self.metrics.count_changes(self.cache.node_id(), before, topic);
+            }
+            self.apply_topic(image, topic);
+        }
+    }
+
+    /// Reports the directories of these topics' replicas to the controller, and fetches those that others lead.
+    pub(super) fn announce(&self, image: &Image, topics: &BTreeSet<Uuid>) {
+        self.logs.assign_directories(image, topics.iter().filter_map(|id| image.topic_by_id(*id)));
+        if self.replicas.on_topics_changed(image, topics) {
+            self.lifecycle.heartbeat_soon();
+        }
+    }
+
+    fn apply_topic(&self, image: &Image, topic: &TopicImage) {
+        let config = std::cell::LazyCell::new(|| {
+            Arc::new(topic_config::config(image, &self.cache.config(), &topic.name))
+        });
+        for (index, partition) in topic.partitions() {
+            let local = || self.partitions.get(topic.id, index.0);
+            let was_led = local().is_some_and(|known| known.is_led());
+            if !partition.replicas.contains(&self.cache.node_id()) {
+                if let Some(moved_away) = self.partitions.remove(topic.id, index) {
+                    self.delete(&moved_away, GivenUp::MovedAway);
+                }
+            } else if let Some(known) = local() {
+                let led_in = was_led.then(|| known.leader_epoch());
+                known.apply_metadata(partition, &self.cache, self.runtime.now());
+                self.coordinators.on_leader_change(&known, led_in);
+            } else if topic_config::is_tiered(image, &topic.name) {
+                self.logs.skip_tiered(topic, index);
+            } else {
+                self.logs.open_partition(topic, &config, index, partition);
+                if let Some(opened) = local() {
+                    self.coordinators.on_opened(&opened);
+                }
+            }
+            if !was_led && local().is_some_and(|known| known.is_led()) {
+                self.replicas.followers().became_leader(self.runtime.monotonic());
+            }
+        }
+    }
+
+    fn delete(&self, partition: &Partition, why: GivenUp) {
+        self.logs.delete_replica(partition, why, || self.coordinators.unload(partition));
+    }
+}

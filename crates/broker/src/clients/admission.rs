@@ -1,0 +1,141 @@
+//! Admission control for expensive requests.
+//!
+//! They run a few at a time, in the order of their arrival, and off the network threads. None starts while large
+//! responses that clients have not read fill their memory budget. Cheap requests never come here.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use ottla_runtime::MemoryPlan;
+use ottla_runtime::wait::Waiter;
+use parking_lot::Mutex;
+
+/// The queue of expensive requests. It holds at most one per connection.
+pub(crate) struct Admission {
+    plan: MemoryPlan,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    next_ticket: u64,
+    queue: BTreeMap<u64, Arc<Waiter>>,
+    running: usize,
+    response_bytes: usize,
+}
+
+impl Admission {
+    pub(crate) fn new(plan: MemoryPlan) -> Arc<Self> {
+        Arc::new(Self { plan, state: Mutex::default() })
+    }
+
+    fn has_room(&self, state: &State) -> bool {
+        state.running < self.plan.expensive_requests()
+            && state.response_bytes < self.plan.response_bytes()
+    }
+
+    /// Changes the state, and wakes the first request in the queue if it can start.
+    fn update<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
+        let mut state = self.state.lock();
+        let result = change(&mut state);
+        let first = state.queue.values().next().filter(|_| self.has_room(&state)).cloned();
+        drop(state);
+        if let Some(first) = first {
+            first.fire();
+        }
+        result
+    }
+
+    /// Admits a request, or queues it under `ticket`.
+    pub(crate) fn enter(
+        &self,
+        ticket: &mut Option<u64>,
+        waiter: &Arc<Waiter>,
+    ) -> Option<Running<'_>> {
+        let is_admitted = self.update(|state| {
+            let number = ticket.take().unwrap_or(state.next_ticket);
+            state.next_ticket += 1;
+            let is_first = state.queue.keys().next().is_none_or(|first| *first >= number);
+            if is_first && self.has_room(state) {
+                state.queue.remove(&number);
+                state.running += 1;
+            } else {
+                state.queue.insert(number, Arc::clone(waiter));
+                *ticket = Some(number);
+            }
+            ticket.is_none()
+        });
+        is_admitted.then(|| Running(self))
+    }
+
+    /// Removes a request from the queue.
+    pub(crate) fn cancel(&self, ticket: u64) {
+        self.update(|state| state.queue.remove(&ticket));
+    }
+
+    /// Charges `len` bytes to the response budget until the returned bytes are dropped.
+    pub(crate) fn charge_bytes(self: &Arc<Self>, bytes: Bytes, len: usize) -> Bytes {
+        self.update(|state| state.response_bytes += len);
+        Bytes::from_owner(Charged { bytes, len, admission: Arc::clone(self) })
+    }
+}
+
+/// An admitted request, while its handler runs.
+pub(crate) struct Running<'a>(&'a Admission);
+
+impl Drop for Running<'_> {
+    fn drop(&mut self) {
+        self.0.update(|state| state.running -= 1);
+    }
+}
+
+/// The last part of a response of `len` bytes.
+struct Charged {
+    bytes: Bytes,
+    len: usize,
+    admission: Arc<Admission>,
+}
+
+impl AsRef<[u8]> for Charged {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
+impl Drop for Charged {
+    fn drop(&mut self) {
+        self.admission.update(|state| state.response_bytes -= self.len);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_runtime::wait::Wake;
+
+    use super::*;
+
+    struct NoWake;
+
+    impl Wake for NoWake {
+        fn wake(&self) {}
+    }
+
+    fn waiter() -> Arc<Waiter> {
+        Waiter::new(Arc::new(NoWake))
+    }
+
+    #[test]
+    fn requests_are_admitted_one_at_a_time_in_order() {
+        let admission = Admission::new(MemoryPlan::new(512 << 20));
+        let (mut second, mut third) = ((None, waiter()), (None, waiter()));
+        let running = admission.enter(&mut None, &waiter()).unwrap();
+        assert!(admission.enter(&mut second.0, &second.1).is_none());
+        assert!(admission.enter(&mut third.0, &third.1).is_none());
+        drop(running);
+        assert_eq!((second.1.has_fired(), third.1.has_fired()), (true, false));
+        assert!(admission.enter(&mut third.0, &third.1).is_none(), "it must not overtake");
+        drop(admission.enter(&mut second.0, &second.1).unwrap());
+        assert!(third.1.has_fired());
+    }
+}

@@ -1,0 +1,78 @@
+//! Builds the requests with which a node registers with the active controller.
+
+use ottla_config::keys;
+use ottla_protocol::messages::broker_registration_request::{Feature, Listener};
+use ottla_protocol::messages::{BrokerRegistrationRequest, ControllerRegistrationRequest};
+use ottla_replication::LocalLogs;
+
+use super::NodeLifecycle;
+
+impl NodeLifecycle {
+    /// Builds the request with which this process registers as a broker.
+    pub(super) fn registration(
+        &self,
+        advertised: &[ottla_config::Listener],
+        previous_epoch: i64,
+    ) -> BrokerRegistrationRequest {
+        let config = self.cache.config();
+        let listeners = advertised.iter().map(|listener| Listener {
+            name: listener.name.as_str().into(),
+            host: listener.server.host.as_str().into(),
+            port: listener.server.port,
+            security_protocol: listener.protocol.id(),
+            ..Listener::default()
+        });
+        let features = ottla_metadata::features::FEATURES.iter().map(|feature| Feature {
+            name: feature.name.into(),
+            min_supported_version: feature.min,
+            max_supported_version: feature.max,
+            ..Feature::default()
+        });
+        let online = self
+            .logs
+            .directories()
+            .iter()
+            .filter(|dir| dir.holds_replicas() && dir.offline().is_none());
+        let mut log_dirs: Vec<_> = online.map(|directory| directory.id).collect();
+        log_dirs.sort_unstable();
+        BrokerRegistrationRequest {
+            broker_id: self.cache.node_id().0,
+            cluster_id: self.cache.cluster_id().into(),
+            incarnation_id: self.runtime.random_uuid(),
+            listeners: listeners.collect(),
+            features: features.collect(),
+            rack: config.get(keys::BROKER_RACK).map(Into::into),
+            log_dirs,
+            previous_broker_epoch: if self.logs.lacks_log() { -1 } else { previous_epoch },
+            ..BrokerRegistrationRequest::default()
+        }
+    }
+
+    /// What the cluster is told of this controller.
+    pub(super) fn enrolment(
+        &self,
+        advertised: &[ottla_config::Listener],
+    ) -> ControllerRegistrationRequest {
+        use ottla_protocol::messages::controller_registration_request as request;
+        let listeners = advertised.iter().map(|listener| request::Listener {
+            name: listener.name.as_str().into(),
+            host: listener.server.host.as_str().into(),
+            port: listener.server.port,
+            security_protocol: listener.protocol.id(),
+            ..request::Listener::default()
+        });
+        let features = ottla_metadata::features::FEATURES.iter().map(|feature| request::Feature {
+            name: feature.name.into(),
+            min_supported_version: feature.min,
+            max_supported_version: feature.max,
+            ..request::Feature::default()
+        });
+        ControllerRegistrationRequest {
+            controller_id: self.cache.node_id().0,
+            incarnation_id: self.runtime.random_uuid(),
+            listeners: listeners.collect(),
+            features: features.collect(),
+            ..ControllerRegistrationRequest::default()
+        }
+    }
+}

@@ -1,0 +1,31 @@
+//! Identifies a log whose `partition.metadata` a power failure lost, by the local metadata log.
+
+use std::collections::BTreeSet;
+
+use ottla_metadata::Image;
+use ottla_protocol::Uuid;
+use ottla_protocol::ids::BrokerId;
+
+/// What the previous process of this node knew.
+pub(crate) struct KnownTopics {
+    ids: BTreeSet<Uuid>,
+    /// The log directories that were online at the end of that process. Topic deletions skipped the others.
+    directories: Vec<Uuid>,
+}
+
+impl KnownTopics {
+    /// `image` is the end of the local metadata log, committed or not.
+    pub(crate) fn new(image: &Image, node: BrokerId) -> Self {
+        Self {
+            ids: image.topics().map(|topic| topic.id).collect(),
+            directories: image.broker(node).map(|node| node.log_dirs.clone()).unwrap_or_default(),
+        }
+    }
+
+    /// Whether a log with the topic's name in `directory` belongs to the topic, and not to a deleted one.
+    /// `assigned` is the replica's directory in the metadata.
+    pub(crate) fn identifies(&self, topic: Uuid, directory: Uuid, assigned: Option<Uuid>) -> bool {
+        let was_online = self.directories.is_empty() || self.directories.contains(&directory);
+        self.ids.contains(&topic) && (was_online || assigned == Some(directory))
+    }
+}

@@ -1,0 +1,213 @@
+//! Opens the logs that exist when the node starts.
+
+use std::sync::Arc;
+
+use ottla_config::TopicConfig;
+use ottla_metadata::Image;
+use ottla_protocol::Uuid;
+use ottla_protocol::ids::PartitionIndex;
+use ottla_replication::partition::Directory;
+use ottla_storage::dirs;
+use ottla_storage::dirs::{CleanShutdown, DirsError, PartitionMetadata};
+
+use super::LogManager;
+use crate::log::{LogJob, topic_config};
+/// A log that is to be opened at start.
+#[derive(Clone)]
+pub struct OpenTask {
+    topic_id: Uuid,
+    index: PartitionIndex,
+    /// The topic's, shared by all its logs.
+    config: Arc<TopicConfig>,
+}
+
+impl std::fmt::Debug for OpenTask {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "partition {} of topic {}", self.index, self.topic_id)
+    }
+}
+
+impl LogManager {
+    /// Cleans up the log directories and returns the logs to open. [`LogManager::finish_opening`] reports a failure.
+    pub(crate) fn prepare(&self, image: &Image) -> Vec<OpenTask> {
+        if self.check_not_tiered(image).is_err() {
+            return Vec::new();
+        }
+        let prepared =
+            self.remove_clean_shutdown_markers().and_then(|()| self.remove_leftover_directories());
+        if let Err(error) = prepared {
+            *self.start_error.lock() = Some(error);
+            return Vec::new();
+        }
+        self.tasks()
+    }
+
+    /// Opens one log. An error takes its directory offline.
+    pub(crate) fn open_log(&self, image: &Image, task: &OpenTask) {
+        let Some(topic) = image.topic_by_id(task.topic_id) else { return };
+        let Some(partition) = topic.partition(task.index) else { return };
+        if topic_config::is_tiered(image, &topic.name) {
+            return self.skip_tiered(topic, task.index);
+        }
+        self.open_partition(topic, &task.config, task.index, partition);
+    }
+
+    /// Syncs the recovered logs once every [`OpenTask`] has run.
+    pub(crate) fn finish_opening(&self, image: &Image) -> Result<(), DirsError> {
+        self.check_not_tiered(image)?;
+        self.start_error.lock().take().map_or(Ok(()), Err)?;
+        self.sync_recovered();
+        Ok(())
+    }
+
+    /// Checkpoints the recovered directories, so that a start after the next crash need not scan them again.
+    pub(crate) fn checkpoint_recovered(&self) {
+        for (directory, left) in self.directories.iter().zip(&self.leftovers) {
+            if !left.is_clean() {
+                directory.changed.everything();
+                self.runtime.submit(LogJob::CheckpointRecoveryPoints);
+            }
+        }
+    }
+
+    /// Whether a log with records disappeared while the broker was down.
+    pub(crate) fn lacks_log(&self) -> bool {
+        self.leftovers.iter().any(|left| left.lacks_log)
+    }
+
+    /// Runs as late as possible, before the first log changes. A start that is interrupted earlier still counts as
+    /// following a clean shutdown, so the broker stays an eligible leader replica (KIP-966).
+    ///
+    /// Fails if no file descriptor is left: no log may change while its directory could still count as clean.
+    pub(crate) fn remove_clean_shutdown_markers(&self) -> Result<(), DirsError> {
+        for directory in self.directories.iter().filter(|directory| directory.offline().is_none()) {
+            match CleanShutdown::delete(self.disk(), &directory.path) {
+                Ok(()) => {}
+                Err(error) if error.is_out_of_files() => return Err(error),
+                Err(error) => directory.take_offline(&error.to_string()),
+            }
+        }
+        Ok(())
+    }
+
+    fn tasks(&self) -> Vec<OpenTask> {
+        let image = self.cache.image();
+        let mine = image.topics().flat_map(|topic| {
+            let here =
+                topic.partitions().filter(|(_, p)| p.replicas.contains(&self.cache.node_id()));
+            let config = Arc::new(crate::log::topic_config::config(
+                &image,
+                &self.cache.config(),
+                &topic.name,
+            ));
+            here.map(move |(index, _)| {
+                let config = Arc::clone(&config);
+                OpenTask { topic_id: topic.id, index, config }
+            })
+        });
+        mine.collect()
+    }
+
+    /// Rejects log directories that hold a replica of a tiered topic. Opening it would advance the log start offset
+    /// and truncate the leader epoch checkpoint to the local segments, and Kafka would then delete the remote ones.
+    fn check_not_tiered(&self, image: &Image) -> Result<(), dirs::DirsError> {
+        for topic in image.topics().filter(|topic| topic_config::is_tiered(image, &topic.name)) {
+            let local =
+                topic.partitions().filter(|(_, p)| p.replicas.contains(&self.cache.node_id()));
+            let mut paths = local.flat_map(|(index, _)| {
+                let name = dirs::log_dir_name(&topic.name, index);
+                self.directories.iter().map(move |directory| directory.path.join(&name))
+            });
+            if let Some(path) = paths.find(|path| self.disk().exists(path).unwrap_or(false)) {
+                let what = format!(
+                    "topic {} has remote.storage.enable=true and this broker does not support tiered storage. No \
+                     partition was changed: run this node with Kafka, or reassign the topic to other brokers",
+                    topic.name
+                );
+                return Err(dirs::DirsError::Malformed { path, what });
+            }
+        }
+        Ok(())
+    }
+
+    /// Removes what earlier runs renamed to `-delete`, sets logs aside that are not this broker's any
+    /// more, and reports directories that are no logs.
+    ///
+    /// Fails if no file descriptor is left: a log that was not promoted would be created anew, empty.
+    fn remove_leftover_directories(&self) -> Result<(), dirs::DirsError> {
+        for (directory, leftovers) in self.directories.iter().zip(&self.leftovers) {
+            if directory.offline().is_some() {
+                continue;
+            }
+            let listing = match dirs::list_logs(self.disk(), &directory.path) {
+                Ok(listing) => listing,
+                Err(error) if error.is_out_of_files() => return Err(error),
+                Err(error) => {
+                    directory.take_offline(&error.to_string());
+                    continue;
+                }
+            };
+            for name in listing.odd {
+                tracing::warn!(directory = %directory.path.display(), name, "ignoring an entry that is not a partition directory");
+            }
+            for log in &listing.logs {
+                match log.kind {
+                    dirs::LogKind::Delete => {
+                        self.runtime
+                            .submit(LogJob::RemoveDirectory(directory.path.join(&log.dir_name)));
+                    }
+                    dirs::LogKind::Normal if !self.is_replica(&log.topic, log.partition) => {
+                        let why = "is not assigned to this broker, probably after a deletion or reassignment";
+                        self.set_aside(directory, (&log.topic, log.partition), why);
+                    }
+                    dirs::LogKind::Future if self.is_abandoned(directory, log) => {
+                        leftovers.require_recovery();
+                        self.promote(directory, log)?;
+                    }
+                    dirs::LogKind::Normal | dirs::LogKind::Future | dirs::LogKind::Stray => {}
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether a future log is all that is left of a replica: the controller recorded the move, and the source
+    /// directory failed before the switch.
+    fn is_abandoned(&self, directory: &Directory, future: &dirs::FoundLog) -> bool {
+        let image = self.cache.image();
+        let Some(topic) = image.topic(&future.topic) else { return false };
+        let assigned =
+            topic.partition(future.partition).and_then(|p| p.directory_of(self.cache.node_id()));
+        let stored = PartitionMetadata::read(self.disk(), &directory.path.join(&future.dir_name));
+        let name = dirs::log_dir_name(&future.topic, future.partition);
+        let mut online = self.directories.iter().filter(|other| other.offline().is_none());
+        assigned == Some(directory.id)
+            && stored.is_ok_and(|stored| stored.is_some_and(|stored| stored.topic_id == topic.id))
+            && !online.any(|other| self.disk().exists(&other.path.join(&name)).unwrap_or(true))
+    }
+
+    /// Makes a future log the replica's log.
+    fn promote(
+        &self,
+        directory: &Directory,
+        future: &dirs::FoundLog,
+    ) -> Result<(), dirs::DirsError> {
+        let name = dirs::log_dir_name(&future.topic, future.partition);
+        match dirs::rename_log(self.disk(), &directory.path, &future.dir_name, &name) {
+            Ok(()) => tracing::warn!(
+                "the source directory of the move of {name} is gone; using the future log in {}",
+                directory.path.display()
+            ),
+            Err(error) if error.is_out_of_files() => return Err(error),
+            Err(error) => directory.take_offline(&error.to_string()),
+        }
+        Ok(())
+    }
+
+    /// Whether the metadata gives this broker a replica.
+    fn is_replica(&self, topic: &str, index: PartitionIndex) -> bool {
+        let image = self.cache.image();
+        let partition = image.topic(topic).and_then(|topic| topic.partition(index));
+        partition.is_some_and(|partition| partition.replicas.contains(&self.cache.node_id()))
+    }
+}

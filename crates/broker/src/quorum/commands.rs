@@ -1,0 +1,105 @@
+//! Routes commands to the active controller, and ends the sessions of dead brokers early.
+
+use std::sync::Arc;
+
+use ottla_metadata::{Command, CommandContext, Image, MutationQuota, Random};
+use ottla_protocol::ids::{BrokerId, Now, Offset};
+use ottla_protocol::messages::BrokerRegistrationRequest;
+use ottla_rpc::{CommandResult, ControllerChannel, ControllerClient, Probe};
+use ottla_runtime::Runtime;
+use ottla_runtime::wait::Promise;
+use ottla_security::principal::ANONYMOUS;
+
+use super::MetadataQuorum;
+
+impl ControllerClient for MetadataQuorum {
+    fn send_command(&self, now: Now, command: Command) -> Arc<Promise<CommandResult>> {
+        match self.is_alone() {
+            true => self.submit_locally(now, command),
+            false => self.channel.command(&command, now),
+        }
+    }
+}
+
+impl MetadataQuorum {
+    /// Returns the channel to an active controller on another node.
+    pub(crate) fn channel(&self) -> &ControllerChannel {
+        &self.channel
+    }
+
+    /// Submits one of this node's own commands to its own controller.
+    pub(super) fn submit_locally(&self, now: Now, command: Command) -> Arc<Promise<CommandResult>> {
+        self.submit_as(now, ANONYMOUS, "", None, command)
+    }
+
+    /// Submits a client's command to this node's controller, under the client's mutation quota (KIP-599).
+    pub(crate) fn submit_as(
+        &self,
+        now: Now,
+        principal: &str,
+        client_host: &str,
+        mutations: Option<&mut dyn MutationQuota>,
+        command: Command,
+    ) -> Arc<Promise<CommandResult>> {
+        let mut context = CommandContext {
+            now,
+            next_offset: Offset::NONE,
+            random: &mut RuntimeRandom(&*self.runtime),
+            principal,
+            client_host,
+            mutations: mutations.map(|quota| quota as _),
+        };
+        self.handle_command(command, &mut context)
+    }
+
+    /// The finalized features of an image, kraft.version included.
+    pub(crate) fn finalized_features(&self, image: &Image) -> Vec<(String, i16)> {
+        let mut features: Vec<_> =
+            image.features().map(|(name, level)| (name.to_owned(), level)).collect();
+        let kraft = self.kraft_version();
+        if kraft > 0 {
+            features.push((ottla_metadata::features::KRAFT_VERSION.to_owned(), kraft));
+        }
+        features
+    }
+
+    /// Fences a broker that a probe found dead, unless it has a heartbeat connection.
+    pub(crate) fn fence_dead_broker(&self, probe: Probe) {
+        if self.is_leading() && !self.liveness.is_connected(probe.id) {
+            tracing::warn!(
+                "broker {} is gone: it has no heartbeat connection and its listener refuses \
+                 connections",
+                probe.id
+            );
+            self.end_session(probe.id, probe.epoch);
+        }
+    }
+
+    /// A process that starts with a directory and at the address of an earlier one replaces it at once:
+    /// no two can listen there.
+    pub(crate) fn end_replaced_session(&self, request: &BrokerRegistrationRequest) {
+        let id = BrokerId(request.broker_id);
+        let image = self.cache.image();
+        let known = image.broker(id).filter(|known| known.incarnation != request.incarnation_id);
+        let Some(known) = known.filter(|_| !self.liveness.is_connected(id)) else { return };
+        let is_there = known.listeners.iter().any(|old| {
+            let is_it = |new: &ottla_protocol::messages::broker_registration_request::Listener| {
+                (&*new.name, &*new.host, new.port) == (&*old.name, &*old.host, old.port)
+            };
+            request.listeners.iter().any(is_it)
+        });
+        let has_disks = request.log_dirs.iter().any(|dir| known.log_dirs.contains(dir));
+        if is_there && has_disks {
+            self.end_session(id, known.epoch);
+        }
+    }
+}
+
+/// The runtime's randomness, for the controller.
+struct RuntimeRandom<'a>(&'a dyn Runtime);
+
+impl Random for RuntimeRandom<'_> {
+    fn next_u64(&mut self) -> u64 {
+        self.0.random()
+    }
+}

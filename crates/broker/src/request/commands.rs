@@ -1,0 +1,117 @@
+//! Hands a client's commands to the controller and to the coordinators.
+
+use std::sync::Arc;
+
+use bytestring::ByteString;
+use ottla_metadata::{Command, MutationQuota};
+use ottla_protocol::ErrorCode;
+use ottla_protocol::ids::ProducerId;
+use ottla_protocol::messages::AllocateProducerIdsRequest;
+use ottla_rpc::CommandResult;
+use ottla_runtime::Runtime;
+use ottla_runtime::wait::Promise;
+use ottla_storage::VerificationGuard;
+
+use crate::clients::listener::ListenerKind;
+use crate::coordinator::runtime::{Coordinator, Shards, Submission};
+use crate::observability::audit::{Asked, AuditActor, Teller};
+use crate::request::context::Context;
+
+impl Context<'_> {
+    /// Submits a command to the active controller, and audits what it changed.
+    pub(crate) fn command(&self, command: Command) -> Arc<Promise<CommandResult>> {
+        let asked = Asked::of(&command);
+        let promise = self.submit_unaudited(command);
+        if let Some(asked) = asked {
+            let teller = self.teller();
+            promise.on_kept(move |result| asked.tell(result, &teller));
+        }
+        promise
+    }
+
+    /// Whether this node's own controller must handle the request, even if it is not the active one.
+    pub(crate) fn is_for_local_controller(&self) -> bool {
+        self.connection.listener.kind != ListenerKind::Broker || self.quorum.is_alone()
+    }
+
+    /// Submits a command without an audit event.
+    pub(super) fn submit_unaudited(&self, command: Command) -> Arc<Promise<CommandResult>> {
+        if !self.is_for_local_controller() {
+            return self.quorum.channel().command(&command, self.now);
+        }
+        let host = self.connection.peer.ip().to_canonical().to_string();
+        let mut mutations = self.mutation_quota();
+        let mutations = mutations.as_mut().map(|quota| quota as &mut dyn MutationQuota);
+        self.quorum.submit_as(self.now, &self.connection.principal, &host, mutations, command)
+    }
+
+    /// Returns the next producer id, or `None` while this broker waits for a block of them.
+    pub(crate) fn next_producer_id(&self) -> Result<Option<ProducerId>, ErrorCode> {
+        self.coordinators.producer_ids().next(self.waiter, || {
+            let request = AllocateProducerIdsRequest {
+                broker_id: self.cache.node_id().0,
+                broker_epoch: self.cache.epoch(),
+                ..AllocateProducerIdsRequest::default()
+            };
+            self.command(Command::AllocateProducerIds(request))
+        })
+    }
+
+    /// Returns the client as the audit log names it.
+    pub(crate) fn actor(&self) -> AuditActor<'_> {
+        AuditActor {
+            principal: Some(&self.connection.principal),
+            address: self.connection.peer.ip().to_canonical(),
+            listener: &self.connection.listener.name,
+            client_id: &self.request.client_id,
+        }
+    }
+
+    /// Returns a handle that audits this request's changes, even after the request has ended.
+    pub(crate) fn teller(&self) -> Teller {
+        let is_own_broker = self.connection.listener.kind == ListenerKind::Controller
+            && self.request.client_id.parse() == Ok(self.cache.node_id().0);
+        Teller::new(
+            self.audit_log.clone(),
+            self.runtime.clone(),
+            &self.actor(),
+            self.request.row.name(),
+            is_own_broker,
+        )
+    }
+}
+
+impl<M: Coordinator> Shards<M> {
+    /// Hands a client's command to the shard with this index.
+    pub fn submit(
+        &self,
+        ctx: &Context<'_>,
+        index: i32,
+        command: M::Command,
+    ) -> Arc<Promise<M::Response>> {
+        self.submit_guarded(ctx, index, command, None)
+    }
+
+    /// As [`Shards::submit`], for a command that makes records in a client's transaction.
+    pub(crate) fn submit_guarded(
+        &self,
+        ctx: &Context<'_>,
+        index: i32,
+        command: M::Command,
+        guard: Option<VerificationGuard>,
+    ) -> Arc<Promise<M::Response>> {
+        let submission = Submission { command, context: command_context(ctx), guard };
+        self.submit_as(ctx.coordinators, index, submission)
+    }
+}
+
+fn command_context(ctx: &Context<'_>) -> ottla_coordinator::CommandContext {
+    ottla_coordinator::CommandContext {
+        now: ctx.now,
+        client_id: ByteString::from(&*ctx.request.client_id),
+        client_host: format!("/{}", ctx.connection.peer.ip().to_canonical()).into(),
+        principal: ctx.connection.principal.clone(),
+        api_version: ctx.version(),
+        random: ctx.runtime.random_u128(),
+    }
+}

@@ -1,0 +1,119 @@
+//! The replica manager: the leader's and the follower's side of replication for all local replicas.
+//!
+//! Lock order: the ISR proposals or the fetchers, then a partition. The other locks are leaves.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use ottla_metadata::Image;
+use ottla_protocol::Uuid;
+use ottla_protocol::ids::{Monotonic, Now};
+use ottla_protocol::messages::BrokerHeartbeatRequest;
+use ottla_rpc::{ControllerClient, PeerClient, Sender};
+use ottla_runtime::{MetadataCache, Scheduler};
+
+use crate::Partitions;
+use crate::follower_fetch::{Fetched, Fetchers, FitReplica};
+use crate::followers::Followers;
+use crate::isr::Proposals;
+use crate::leaderless::Leaderless;
+use crate::partition::{Directory, Partition};
+use crate::throttle::Throttles;
+
+/// The `partition_max_bytes` with which a follower reports that it cannot store records. It still learns the high
+/// watermark and the log start offset, so that DeleteRecords frees its disk.
+pub const STALLED_FETCH_BYTES: i32 = 0;
+
+/// What replication needs from the log manager.
+pub trait LocalLogs: Send + Sync {
+    /// Returns the log directories, in the order of the configuration.
+    fn directories(&self) -> &[Arc<Directory>];
+    /// Runs a flush that the partition has requested. Blocks.
+    fn flush(&self, partition: &Arc<Partition>);
+    /// Writes the recovery point and log start offset checkpoints that are out of date. Blocks.
+    fn checkpoint_recovery_points(&self);
+}
+
+/// The replica manager's blocking work.
+pub enum ReplicaJob {
+    /// Runs [`ReplicaManager::replicate`].
+    Replicate(Fetched),
+    /// Runs [`ReplicaManager::fit_replica`].
+    FitReplica(FitReplica),
+    /// Runs [`LocalLogs::flush`].
+    Flush(Arc<Partition>),
+}
+
+/// Maintains the ISR of the partitions that this broker leads, and fetches those that it follows.
+pub struct ReplicaManager {
+    pub(crate) runtime: Arc<dyn Scheduler<ReplicaJob>>,
+    pub(crate) cache: Arc<MetadataCache>,
+    peers: PeerClient<Self>,
+    pub(crate) controller: Arc<dyn ControllerClient>,
+    pub(crate) logs: Arc<dyn LocalLogs>,
+    pub(crate) partitions: Arc<Partitions>,
+    pub(crate) proposals: Proposals,
+    followers: Followers,
+    pub(crate) fetchers: Fetchers,
+    pub(crate) throttles: Throttles,
+    leaderless: Leaderless,
+}
+
+impl ReplicaManager {
+    /// Creates a manager that follows no leader until [`ReplicaManager::on_topics_changed`].
+    pub fn new(
+        runtime: Arc<dyn Scheduler<ReplicaJob>>,
+        cache: Arc<MetadataCache>,
+        peers: PeerClient<Self>,
+        controller: Arc<dyn ControllerClient>,
+        logs: Arc<dyn LocalLogs>,
+        partitions: Arc<Partitions>,
+    ) -> Self {
+        let (proposals, followers, fetchers, throttles, leaderless) = <_>::default();
+        Self {
+            runtime,
+            cache,
+            peers,
+            controller,
+            logs,
+            partitions,
+            proposals,
+            followers,
+            fetchers,
+            throttles,
+            leaderless,
+        }
+    }
+
+    /// Sends the ISR changes and follower fetches that are due. Returns the time of the next.
+    pub fn tick(&self, now: Now) -> Monotonic {
+        self.proposals.tick(self, now).min(self.fetch_from_leaders(now))
+    }
+
+    /// Follows the current leaders of `topics`. Returns whether the next heartbeat has log positions to report.
+    pub fn on_topics_changed(&self, image: &Image, topics: &BTreeSet<Uuid>) -> bool {
+        self.follow_leaders(image, topics.iter().copied());
+        self.leaderless.update(image, topics, &self.partitions)
+    }
+
+    /// Resumes throttled fetches, because the rates or the throttled replicas may have changed.
+    pub fn on_config_changed(&self) {
+        self.fetchers.resume();
+    }
+
+    /// Adds the log positions of leaderless replicas to a heartbeat, for unclean recovery (KIP-966).
+    pub fn attach_log_positions(&self, request: &mut BrokerHeartbeatRequest) {
+        self.leaderless.attach(request);
+    }
+
+    /// Returns the state that paces the responses to follower fetches.
+    pub fn followers(&self) -> &Followers {
+        &self.followers
+    }
+}
+
+impl Sender for ReplicaManager {
+    fn peers(&self) -> &PeerClient<Self> {
+        &self.peers
+    }
+}

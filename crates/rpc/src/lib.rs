@@ -1,0 +1,20 @@
+//! Inter-node RPC without sockets. A timeout means an unknown outcome, so senders keep their state and retry.
+//!
+//! - [`Sender`]: typed requests to any node.
+//! - [`ControllerChannel`]: requests that follow the active controller.
+//! - [`BrokerLiveness`]: evidence that a broker's process is gone.
+
+mod client;
+mod controller;
+mod envelope;
+mod liveness;
+mod probe;
+
+pub use client::{
+    CallError, Channel, Line, OnResponse, PeerClient, Route, Sender, Transport, broker_address,
+    encode,
+};
+pub use controller::{CommandResult, ControllerChannel, ControllerClient, FORWARD_TIMEOUT};
+pub use envelope::Person;
+pub use liveness::BrokerLiveness;
+pub use probe::Probe;

@@ -1,0 +1,176 @@
+//! Proof that a broker's process is gone, which lets the controller fence it before its session expires.
+//!
+//! Every controller, active or not, connects to a broker's listeners once it is unfenced. Only a listener that
+//! accepted in this broker epoch can prove anything later: the others may never have been reachable from here.
+//! Without proof, `broker.session.timeout.ms` decides.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use ottla_config::BrokerConfig;
+use ottla_metadata::BrokerRegistration;
+use ottla_protocol::ids::{BrokerId, Monotonic};
+use ottla_protocol::messages::ApiVersionsRequest;
+use ottla_raft::Address;
+use parking_lot::Mutex;
+
+use crate::{BrokerLiveness, CallError, Line, encode};
+
+/// How long a listener may take to accept.
+const TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The pause after the first probe; it doubles with each further one. A dying process closes its sockets one by one.
+const BACKOFF: Duration = Duration::from_millis(10);
+
+/// The number of probes of a suspected broker, over about a second.
+const SUSPECT_PROBES: u32 = 8;
+
+/// The longest pause between probes of a broker that has never been reached.
+const BACKOFF_MAX: Duration = Duration::from_mins(1);
+
+/// How long a refusal stays valid: a controller election may lie between it and its use.
+const PROOF_VALID: Duration = Duration::from_secs(2);
+
+/// The probes of all other unfenced brokers.
+#[derive(Default)]
+pub(crate) struct Probes(Mutex<BTreeMap<BrokerId, Target>>);
+
+struct Target {
+    epoch: i64,
+    is_suspected: bool,
+    listeners: BTreeMap<Address, Endpoint>,
+}
+
+#[derive(Default)]
+struct Endpoint {
+    was_reached: bool,
+    refused_at: Option<Monotonic>,
+    in_flight: bool,
+    /// Probes since the broker was unfenced or last suspected.
+    probes: u32,
+    next_at: Monotonic,
+}
+
+/// The broker process that a probe examines.
+#[derive(Debug, Clone, Copy)]
+pub struct Probe {
+    /// The broker's id.
+    pub id: BrokerId,
+    /// The epoch of its registration.
+    pub epoch: i64,
+}
+
+impl Probes {
+    /// Starts to probe a broker whose connection broke, or that a new controller has not heard from.
+    pub(crate) fn suspect(&self, liveness: &BrokerLiveness, id: BrokerId) {
+        let now = liveness.runtime.monotonic();
+        let mut targets = self.0.lock();
+        let Some(target) = targets.get_mut(&id) else { return };
+        target.is_suspected = true;
+        for endpoint in target.listeners.values_mut().filter(|endpoint| endpoint.was_reached) {
+            (endpoint.probes, endpoint.next_at) = (0, now);
+        }
+        liveness.runtime.schedule_control(now);
+    }
+
+    /// Sends the probes that are due and acts on proof. Returns when to be called again.
+    pub(crate) fn tick(&self, liveness: &BrokerLiveness, now: Monotonic) -> Monotonic {
+        let (image, config) = (liveness.cache.image(), liveness.cache.config());
+        if !config.is_controller() {
+            return Monotonic::NEVER;
+        }
+        let (mut due, mut next) = (Vec::new(), Monotonic::NEVER);
+        let mut targets = self.0.lock();
+        targets.retain(|id, target| {
+            image.broker(*id).is_some_and(|known| known.epoch == target.epoch && !known.fenced)
+        });
+        for known in
+            image.brokers().filter(|known| !known.fenced && known.id != liveness.cache.node_id())
+        {
+            let target = targets.entry(known.id).or_insert_with(|| Target::new(known, &config));
+            let probe = Probe { id: known.id, epoch: known.epoch };
+            if target.is_suspected && target.is_dead(now) {
+                target.is_suspected = false;
+                liveness.runtime.submit(probe);
+            }
+            for (address, endpoint) in target.pending_listeners() {
+                if endpoint.next_at <= now {
+                    endpoint.in_flight = true;
+                    due.push((probe, address.clone()));
+                } else {
+                    next = next.min(endpoint.next_at);
+                }
+            }
+        }
+        drop(targets);
+        due.into_iter().for_each(|(probe, address)| probe.send(liveness, address));
+        next
+    }
+
+    fn complete(&self, probe: Probe, address: &Address, error: Option<&CallError>, now: Monotonic) {
+        let mut targets = self.0.lock();
+        let target = targets.get_mut(&probe.id).filter(|target| target.epoch == probe.epoch);
+        let Some(endpoint) = target.and_then(|target| target.listeners.get_mut(address)) else {
+            return;
+        };
+        endpoint.in_flight = false;
+        endpoint.was_reached |= error.is_none();
+        endpoint.refused_at = matches!(error, Some(CallError::Refused(_))).then_some(now);
+        endpoint.next_at = now.plus((BACKOFF * (1 << endpoint.probes.min(16))).min(BACKOFF_MAX));
+        endpoint.probes = endpoint.probes.saturating_add(1);
+    }
+}
+
+impl Target {
+    /// A dedicated controller need not know the inter-broker listener, so it tries them all.
+    fn new(known: &BrokerRegistration, config: &BrokerConfig) -> Self {
+        let is_named = config.is_broker() || config.is_set("inter.broker.listener.name");
+        let named = known.listener(config.inter_broker_listener()).filter(|_| is_named);
+        let listeners =
+            named.map_or(&*known.listeners, std::slice::from_ref).iter().map(|listener| {
+                (Address { host: listener.host.clone(), port: listener.port }, Endpoint::default())
+            });
+        Self { epoch: known.epoch, is_suspected: false, listeners: listeners.collect() }
+    }
+
+    fn was_reached(&self) -> bool {
+        self.listeners.values().any(|endpoint| endpoint.was_reached)
+    }
+
+    /// Whether every listener that once accepted now refuses.
+    fn is_dead(&self, now: Monotonic) -> bool {
+        let mut reached = self.listeners.values().filter(|endpoint| endpoint.was_reached);
+        self.was_reached()
+            && reached
+                .all(|endpoint| endpoint.refused_at.is_some_and(|at| now.since(at) <= PROOF_VALID))
+    }
+
+    /// The listeners that need another probe, now or later.
+    fn pending_listeners(&mut self) -> impl Iterator<Item = (&Address, &mut Endpoint)> {
+        let (was_reached, is_suspected) = (self.was_reached(), self.is_suspected);
+        self.listeners.iter_mut().filter(move |(_, endpoint)| {
+            let may_prove =
+                is_suspected && endpoint.was_reached && endpoint.probes < SUSPECT_PROBES;
+            !endpoint.in_flight && (!was_reached || may_prove)
+        })
+    }
+}
+
+impl Probe {
+    /// The environment only has to connect; any response counts.
+    fn send(self, liveness: &BrokerLiveness, address: Address) {
+        let frame =
+            encode(liveness.cache.node_id(), 0, &ApiVersionsRequest::default()).unwrap_or_default();
+        liveness.transport.send(
+            Line::Probe.into(),
+            address.clone(),
+            frame,
+            TIMEOUT,
+            Box::new(move |liveness, result| {
+                let now = liveness.runtime.monotonic();
+                liveness.probes.complete(self, &address, result.as_ref().err(), now);
+                liveness.runtime.schedule_control(now);
+            }),
+        );
+    }
+}

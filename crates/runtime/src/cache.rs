@@ -1,0 +1,98 @@
+//! The node's read-only view of the cluster.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
+
+use arc_swap::{ArcSwap, Guard};
+use ottla_config::BrokerConfig;
+use ottla_metadata::Image;
+use ottla_protocol::ids::BrokerId;
+use parking_lot::Mutex;
+
+use crate::wait::{WaitList, Waiter, Wakes};
+
+/// Who this node is.
+#[derive(Debug, Clone)]
+pub struct Identity {
+    /// `node.id`.
+    pub node_id: BrokerId,
+    /// From `meta.properties`.
+    pub cluster_id: String,
+}
+
+/// The published metadata image, the configuration in force and this broker's epoch. Reading takes no lock.
+pub struct MetadataCache {
+    identity: Identity,
+    static_config: Arc<BrokerConfig>,
+    config: ArcSwap<BrokerConfig>,
+    image: ArcSwap<Image>,
+    image_waiters: Mutex<WaitList>,
+    epoch: AtomicI64,
+}
+
+impl MetadataCache {
+    /// Creates a cache with an empty image and no dynamic settings.
+    pub fn new(identity: Identity, config: Arc<BrokerConfig>) -> Self {
+        Self {
+            identity,
+            config: ArcSwap::new(Arc::clone(&config)),
+            static_config: config,
+            image: ArcSwap::default(),
+            image_waiters: Mutex::default(),
+            epoch: AtomicI64::new(-1),
+        }
+    }
+
+    /// Returns `node.id`.
+    pub fn node_id(&self) -> BrokerId {
+        self.identity.node_id
+    }
+
+    /// Returns the cluster id from `meta.properties`.
+    pub fn cluster_id(&self) -> &str {
+        &self.identity.cluster_id
+    }
+
+    /// Returns the configuration without dynamic settings.
+    pub fn static_config(&self) -> &BrokerConfig {
+        &self.static_config
+    }
+
+    /// Returns the configuration in force, including dynamic settings.
+    pub fn config(&self) -> Guard<Arc<BrokerConfig>> {
+        self.config.load()
+    }
+
+    /// Replaces the configuration in force.
+    pub fn set_config(&self, config: BrokerConfig) {
+        self.config.store(Arc::new(config));
+    }
+
+    /// Returns the last published image. It holds only committed metadata.
+    pub fn image(&self) -> Arc<Image> {
+        self.image.load_full()
+    }
+
+    /// Publishes an image and wakes the requests that wait for one.
+    pub fn set_image(&self, image: Arc<Image>) {
+        self.image.store(image);
+        let mut wakes = Wakes::default();
+        self.image_waiters.lock().take_into(&mut wakes);
+        wakes.deliver();
+    }
+
+    /// Registers a waiter for the next image.
+    pub fn on_image(&self, waiter: &Arc<Waiter>) {
+        self.image_waiters.lock().register(waiter);
+    }
+
+    /// Returns the epoch of this broker's registration, or -1 before it has registered (KIP-380).
+    pub fn epoch(&self) -> i64 {
+        self.epoch.load(Ordering::Acquire)
+    }
+
+    /// Stores the epoch that the controller assigned at registration.
+    pub fn set_epoch(&self, epoch: i64) {
+        self.epoch.store(epoch, Ordering::Release);
+    }
+}

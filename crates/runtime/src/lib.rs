@@ -1,0 +1,21 @@
+//! The base that the broker's components share. It has no threads, clocks or sockets of its own.
+//!
+//! - [`Runtime`] and [`Scheduler`]: time, randomness and job submission, from the server or the simulation.
+//! - [`MetadataCache`]: the committed metadata and the configuration in force.
+//! - [`wait`]: parked requests and promises.
+
+mod cache;
+mod counter;
+mod log_limit;
+mod memory;
+mod scheduler;
+mod sync;
+mod token_bucket;
+pub mod wait;
+
+pub use cache::{Identity, MetadataCache};
+pub use counter::Counter;
+pub use log_limit::LogLimit;
+pub use memory::MemoryPlan;
+pub use scheduler::{Runtime, Scheduler};
+pub use token_bucket::{Bucket, Supply};
