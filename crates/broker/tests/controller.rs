@@ -14,7 +14,7 @@ mod support;
 use std::sync::{Arc, Barrier, Once};
 
 use bytes::Bytes;
-use ottla_broker::jobs::{Job, Lane};
+use ottla_broker::jobs::{Job, JobQueue};
 use ottla_protocol::codec::encode_to_bytes;
 use ottla_protocol::frame::{decode_response, encode_request};
 use ottla_protocol::ids::Timestamp;
@@ -709,7 +709,7 @@ fn a_heartbeat_response_does_not_wait_for_publishing() {
         controller.connection.frame(frame.slice(4..), node.broker.env().now());
         controller.connection.poll(node.broker.env().now());
         while let Some(job) = node.world.next_job() {
-            if job.lane() == Lane::Quorum {
+            if job.queue() == JobQueue::Quorum {
                 node.broker.run(job);
             }
         }
@@ -782,7 +782,7 @@ fn a_node_starts_when_the_quorum_thread_commits_its_first_heartbeat() {
     // The quorum thread runs the flush and is then suspended until the start has ended.
     node.world.after_submit.get_or_init(|| {
         Box::new(move |lane| match (std::thread::current().id() == main, lane) {
-            (true, Lane::Quorum) => flush.call_once(|| {
+            (true, JobQueue::Quorum) => flush.call_once(|| {
                 barriers.0.wait();
                 committed.wait();
             }),
@@ -797,7 +797,7 @@ fn a_node_starts_when_the_quorum_thread_commits_its_first_heartbeat() {
         scope.spawn(|| {
             submitted.wait();
             let mut jobs = std::iter::from_fn(|| node.world.next_job());
-            node.broker.run(jobs.find(|job| job.lane() == Lane::Quorum).unwrap());
+            node.broker.run(jobs.find(|job| job.queue() == JobQueue::Quorum).unwrap());
         });
         let result = node.broker.serve();
         started.wait();

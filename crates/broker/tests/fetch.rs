@@ -165,7 +165,7 @@ fn a_consumer_that_keeps_up_is_listened_to_when_there_is_more() {
         producer.call(&node, 9, &produce());
         consumer.settle(&node);
         assert_eq!(found(&consumer.answer::<FetchRequest>(11).unwrap()), [0]);
-        assert_eq!(consumer.connection.rests(), offset >= 7, "after {offset}");
+        assert_eq!(consumer.connection.defers_read(), offset >= 7, "after {offset}");
     }
     let now = node.world.now().monotonic;
     let soon = now.plus_millis(2);
@@ -173,23 +173,23 @@ fn a_consumer_that_keeps_up_is_listened_to_when_there_is_more() {
     producer.call(&node, 9, &produce());
     assert!(consumer.flag.take(), "records wake it");
     consumer.connection.poll(node.world.now());
-    assert!(!consumer.connection.rests());
+    assert!(!consumer.connection.defers_read());
 
     // There is more already: it is not left alone.
     producer.call(&node, 9, &produce());
     let mut small = next(20);
     small.topics[0].partitions[0].partition_max_bytes = 1;
     assert_eq!(found(&consumer.call(&node, 11, &small)), [0]);
-    assert!(!consumer.connection.rests(), "the next records are there");
+    assert!(!consumer.connection.defers_read(), "the next records are there");
     assert_eq!(found(&consumer.call(&node, 11, &next(21))), [0]);
-    assert!(consumer.connection.rests());
+    assert!(consumer.connection.defers_read());
     // Who asks for something else is listened to.
     consumer.call(&node, 7, &create());
     consumer.ask(&node, 11, &next(22));
     producer.call(&node, 9, &produce());
     consumer.settle(&node);
     assert_eq!(found(&consumer.answer::<FetchRequest>(11).unwrap()), [0]);
-    assert!(!consumer.connection.rests());
+    assert!(!consumer.connection.defers_read());
 }
 
 #[test]

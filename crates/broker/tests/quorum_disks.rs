@@ -6,8 +6,8 @@ mod support;
 
 use std::sync::{Arc, OnceLock};
 
-use ottla_broker::jobs::Lane;
-use ottla_broker::peers::{Call, Line};
+use ottla_broker::jobs::JobQueue;
+use ottla_broker::peers::{Call, TrafficClass};
 use ottla_protocol::frame::encode_request;
 use ottla_protocol::{ErrorCode, messages as m};
 use ottla_testkit::{Errno, Fault, MemDisk, OpKind};
@@ -58,7 +58,7 @@ impl Controllers {
                 let sender = &self.nodes[exchange.from].broker;
                 exchange.client.connection.poll(sender.env().now());
                 match exchange.client.response() {
-                    Some(response) => exchange.call.answer(sender, Ok(response.slice(4..))),
+                    Some(response) => exchange.call.complete(sender, Ok(response.slice(4..))),
                     None => self.in_flight.push(exchange),
                 }
             }
@@ -130,7 +130,7 @@ fn a_leader_whose_sync_hangs_resigns_and_requests_to_it_do_not_pile_up() {
     controllers.run(7);
     assert_ne!(controllers.leader_known_to((hung + 1) % 3), hung);
     controllers.run(15);
-    let waiting = controllers.in_flight.iter().filter(|sent| sent.call.line == Line::Quorum);
+    let waiting = controllers.in_flight.iter().filter(|sent| sent.call.line == TrafficClass::Quorum);
     assert!(waiting.count() <= 5);
 }
 
@@ -147,7 +147,7 @@ fn a_new_leader_runs_no_command_before_its_activation() {
         // A leader submits the publishing of its first commit just before it activates.
         let hook = move |lane| {
             let leader = broker.quorum.leader_address().map(|(address, _)| address.port - 9000);
-            if lane == Lane::Metadata && leader.map(usize::from) == Some(id) {
+            if lane == JobQueue::Metadata && leader.map(usize::from) == Some(id) {
                 error.get_or_init(|| {
                     let request = m::BrokerHeartbeatRequest::default();
                     let frame = encode_request(1, 5, None, &request).unwrap().bytes;

@@ -280,7 +280,7 @@ fn a_rejected_token_is_reported_although_the_client_does_not_acknowledge_it() {
     assert_eq!(handshake(&node, &mut client, "OAUTHBEARER"), Some(0));
     let response = authenticate(&node, &mut client, b"n,,\x01auth=Bearer a.b.\x01\x01".to_vec());
     assert_eq!(&response.unwrap().auth_bytes[..], br#"{"status":"invalid_token"}"#);
-    let issues = node.broker.current_troubles();
+    let issues = node.broker.health_issues();
     assert!(issues.iter().any(|issue| issue.cause.name() == "log-in"), "{issues:?}");
 }
 

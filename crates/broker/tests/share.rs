@@ -207,7 +207,7 @@ fn what_cannot_go_to_a_dead_letter_topic_is_given_up_with_a_word() {
         ),
     ] {
         let node = reject(name, &brokers);
-        let troubles = node.broker.current_troubles();
+        let troubles = node.broker.health_issues();
         let told: Vec<_> = troubles.iter().filter(|t| t.cause == Cause::DeadLetters).collect();
         assert_eq!(told.len(), 1, "{name}: {troubles:?}");
         assert!(told[0].sentence.contains(sentence), "{}", told[0].sentence);
@@ -230,7 +230,7 @@ fn a_dead_letter_topic_is_created_and_large_records_go_there_without_content() {
         ("message.max.bytes", "1500"),
     ];
     let node = reject("dlq.t", &brokers);
-    assert_eq!(node.broker.current_troubles(), []);
+    assert_eq!(node.broker.health_issues(), []);
     assert_eq!(group_lag(&node), 0);
     let topic = m::fetch_request::FetchTopic {
         topic: "dlq.t".into(),

@@ -43,7 +43,7 @@ fn produce(node: &Node, client: &mut Client) -> (i16, String) {
 
 /// Cause, subject and number of cases of all troubles.
 fn troubles(node: &Node) -> Vec<(Cause, String, u64)> {
-    let all = node.broker.current_troubles().into_iter();
+    let all = node.broker.health_issues().into_iter();
     all.map(|trouble| (trouble.cause, trouble.subject, trouble.count)).collect()
 }
 
@@ -91,7 +91,7 @@ fn groups_that_no_broker_can_coordinate_are_told_why() {
     let mut client = node.connect();
     let topic = || "__consumer_offsets".to_owned();
     assert_eq!(troubles(&node), [(Cause::CoordinatorTopic, topic(), 0)], "before anybody asks");
-    assert!(!node.broker.current_troubles()[0].is_grave());
+    assert!(!node.broker.health_issues()[0].is_critical());
     let request =
         FindCoordinatorRequest { coordinator_keys: vec!["g".into()], ..Default::default() };
     let answer = client.call(&node, 4, &request).coordinators.remove(0);
@@ -99,7 +99,7 @@ fn groups_that_no_broker_can_coordinate_are_told_why() {
     let reason = answer.error_message.unwrap();
     assert!(reason.contains("offsets.topic.replication.factor is 3"), "{reason}");
     assert_eq!(troubles(&node), [(Cause::CoordinatorTopic, topic(), 1)]);
-    assert!(node.broker.current_troubles()[0].is_grave());
+    assert!(node.broker.health_issues()[0].is_critical());
 }
 
 #[test]

@@ -17,7 +17,7 @@ use ottla_protocol::messages::fetch_response::PartitionData;
 use ottla_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use ottla_protocol::messages::{FetchRequest, FetchResponse, ListOffsetsRequest};
 use ottla_protocol::{ErrorCode, Records, Uuid};
-use ottla_rpc::{Line, Sender};
+use ottla_rpc::{TrafficClass, Sender};
 use ottla_runtime::LogLimit;
 use parking_lot::Mutex;
 
@@ -305,7 +305,7 @@ impl ReplicaManager {
     ) {
         let timeout = self.cache.config().get(keys::REPLICA_SOCKET_TIMEOUT_MS);
         let timeout = Duration::from_millis(u64::try_from(timeout).unwrap_or(0));
-        self.send_to_broker(Line::Replicas, leader, version, request, timeout, then);
+        self.send_to_broker(TrafficClass::Replicas, leader, version, request, timeout, then);
     }
 
     /// Takes in what a leader answered, and fetches on.
@@ -471,7 +471,7 @@ impl ReplicaManager {
             (partition.error_code == 0).then_some(Offset(partition.offset))
         };
         // Left out until both are known.
-        let later = self.runtime.now().monotonic.plus_millis(self.laggard_interval_ms());
+        let later = self.runtime.now().monotonic.plus_millis(self.isr_check_interval_ms());
         if let Some(fetcher) = self.fetchers.state.lock().by_leader.get_mut(&from) {
             fetcher.delay(key, later);
         }

@@ -111,7 +111,7 @@ impl Proposals {
         for id @ (topic, index) in std::mem::take(&mut state.candidates) {
             let Some(partition) = manager.partitions.get(topic, index.0) else { continue };
             let may_join = |follower| image.may_join(id, follower);
-            if let Some((epoch, wish)) = partition.isr_wish(now.monotonic, may_join) {
+            if let Some((epoch, wish)) = partition.propose_isr(now.monotonic, may_join) {
                 self.log(manager, &partition, &wish, now);
                 state.undecided.insert(id, partition_data(manager, index, epoch, &wish));
             }
@@ -121,7 +121,7 @@ impl Proposals {
             let response =
                 manager.controller.send_command(now, alter_partition(&manager.cache, proposals));
             let env = Arc::clone(&manager.runtime);
-            response.on_kept(move |_| env.schedule(env.monotonic()));
+            response.on_complete(move |_| env.schedule(env.monotonic()));
             state.in_flight = Some(response);
         }
         Monotonic::NEVER
@@ -150,7 +150,7 @@ impl Proposals {
 
 impl ReplicaManager {
     /// Looks whether the ISR of a partition has to change, and has it changed.
-    pub fn look_at_isr(&self, id: PartitionId, now: Now) {
+    pub fn maybe_update_isr(&self, id: PartitionId, now: Now) {
         let proposals = &self.proposals;
         proposals.state.lock().candidates.insert(id);
         let next = proposals.tick(self, now);
@@ -160,15 +160,15 @@ impl ReplicaManager {
     }
 
     /// Looks for followers that lag behind, in all partitions that this broker leads.
-    pub fn look_for_laggards(&self, now: Now) {
+    pub fn maybe_shrink_isr(&self, now: Now) {
         let all = self.partitions.all();
         let led = all.iter().filter(|partition| partition.expire_followers(now.monotonic));
         let ids: Vec<_> = led.map(|led| (led.name.topic_id, led.name.index)).collect();
         self.proposals.state.lock().candidates.extend(ids);
     }
 
-    /// How often [`ReplicaManager::look_for_laggards`] is called, in milliseconds.
-    pub fn laggard_interval_ms(&self) -> i64 {
+    /// How often [`ReplicaManager::maybe_shrink_isr`] is called, in milliseconds.
+    pub fn isr_check_interval_ms(&self) -> i64 {
         (self.cache.config().get(keys::REPLICA_LAG_TIME_MAX_MS) / 2).max(1)
     }
 }

@@ -6,6 +6,7 @@
 //! - [`Fetcher`]: a follower's incremental fetch session with one leader (KIP-227, KIP-595).
 //! - [`Pace`]: how long a leader collects small batches before it responds to a follower.
 
+mod compat;
 mod fetcher;
 mod follower_fetch;
 mod followers;

@@ -15,7 +15,7 @@ use crate::BrokerLiveness;
 /// The kind of traffic that a request belongs to. Requests with the same line, [`Channel`] and address
 /// share a connection and wait for each other's responses; all others are independent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Line {
+pub enum TrafficClass {
     /// Fetches of the metadata log, which wait for news.
     Metadata,
     /// Votes, and what else the metadata quorum has to say.
@@ -34,7 +34,7 @@ pub enum Line {
     DeadLetters,
 }
 
-/// One of the connections of a [`Line`]. A slow request delays only its own channel.
+/// One of the connections of a [`TrafficClass`]. A slow request delays only its own channel.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Channel(pub u8);
 
@@ -42,13 +42,13 @@ pub struct Channel(pub u8);
 #[derive(Debug, Clone, Copy)]
 pub struct Route {
     /// The traffic class.
-    pub line: Line,
+    pub line: TrafficClass,
     /// The connection within that class.
     pub channel: Channel,
 }
 
-impl From<Line> for Route {
-    fn from(line: Line) -> Self {
+impl From<TrafficClass> for Route {
+    fn from(line: TrafficClass) -> Self {
         Self { line, channel: Channel::default() }
     }
 }

@@ -15,7 +15,7 @@ use ottla_runtime::wait::Promise;
 use ottla_runtime::{MetadataCache, Runtime};
 use parking_lot::Mutex;
 
-use crate::{CallError, Channel, Line, Route, Transport};
+use crate::{CallError, Channel, TrafficClass, Route, Transport};
 
 /// How long a request is tried: as long as a client waits at the most for what its broker forwards.
 pub const FORWARD_TIMEOUT: Duration = Duration::from_secs(30);
@@ -140,7 +140,7 @@ impl ControllerChannel {
             let inner = answer.and_then(crate::envelope::open);
             let is_there = inner != Err(ErrorCode::NotController);
             if is_there {
-                kept.keep(inner);
+                kept.complete(inner);
             }
             is_there
         };
@@ -186,7 +186,7 @@ impl ControllerChannel {
         tried.attempt += 1;
         let socket_timeout = millis(self.cache.config().get(keys::CONTROLLER_SOCKET_TIMEOUT_MS));
         let (attempt, timeout) = (tried.attempt, tried.ask.until.since(now).min(socket_timeout));
-        let route = Route { line: Line::Controller, channel: Channel(tried.ask.traffic as u8) };
+        let route = Route { line: TrafficClass::Controller, channel: Channel(tried.ask.traffic as u8) };
         let frame = tried.ask.frame.clone();
         drop(asks);
         let then = move |this: &Self, answer| this.answered(number, attempt, answer);
@@ -248,9 +248,9 @@ impl ControllerChannel {
             Some(Ok(request)) => request,
             Some(Err(error)) => {
                 tracing::error!("failed to encode a request to the controller: {error}");
-                return Promise::kept(Err(ErrorCode::UnknownServerError));
+                return Promise::completed(Err(ErrorCode::UnknownServerError));
             }
-            None => return Promise::kept(Err(ErrorCode::NotController)),
+            None => return Promise::completed(Err(ErrorCode::NotController)),
         };
         let promise = Promise::new();
         let kept = Arc::clone(&promise);
@@ -263,7 +263,7 @@ impl ControllerChannel {
             });
             let is_there = !response.as_ref().is_ok_and(is_misdirected);
             if is_there {
-                kept.keep(response);
+                kept.complete(response);
             }
             is_there
         };

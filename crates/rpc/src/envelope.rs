@@ -14,7 +14,7 @@ use crate::encode;
 
 /// Somebody for whom a node asks another one.
 #[derive(Debug, Clone)]
-pub struct Person {
+pub struct ForwardedClient {
     /// Such as `User:alice`.
     pub principal: ByteString,
     /// It was a delegation token that proved who that is.
@@ -23,7 +23,7 @@ pub struct Person {
     pub address: IpAddr,
 }
 
-impl Person {
+impl ForwardedClient {
     /// A request frame of this person, as one node gives it to another (KIP-590).
     ///
     /// # Errors

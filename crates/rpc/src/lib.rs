@@ -11,10 +11,10 @@ mod liveness;
 mod probe;
 
 pub use client::{
-    CallError, Channel, Line, OnResponse, PeerClient, Route, Sender, Transport, broker_address,
+    CallError, Channel, TrafficClass, OnResponse, PeerClient, Route, Sender, Transport, broker_address,
     encode,
 };
 pub use controller::{CommandResult, ControllerChannel, ControllerClient, FORWARD_TIMEOUT};
-pub use envelope::Person;
+pub use envelope::ForwardedClient;
 pub use liveness::BrokerLiveness;
 pub use probe::Probe;

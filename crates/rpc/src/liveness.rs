@@ -71,7 +71,7 @@ impl BrokerLiveness {
     }
 
     /// Until when there may be news of brokers that the metadata calls active, and that seem to be gone.
-    pub fn news_until(&self, image: &Image, now: Monotonic) -> Option<Monotonic> {
+    pub fn awaits_leader_change_until(&self, image: &Image, now: Monotonic) -> Option<Monotonic> {
         let broken = self.broken.lock();
         let is_active =
             |id: &BrokerId| image.broker(*id).is_some_and(BrokerRegistration::is_active);

@@ -14,7 +14,7 @@ use ottla_protocol::messages::ApiVersionsRequest;
 use ottla_raft::Address;
 use parking_lot::Mutex;
 
-use crate::{BrokerLiveness, CallError, Line, encode};
+use crate::{BrokerLiveness, CallError, TrafficClass, encode};
 
 /// How long a listener may take to accept.
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -162,7 +162,7 @@ impl Probe {
         let frame =
             encode(liveness.cache.node_id(), 0, &ApiVersionsRequest::default()).unwrap_or_default();
         liveness.transport.send(
-            Line::Probe.into(),
+            TrafficClass::Probe.into(),
             address.clone(),
             frame,
             TIMEOUT,

@@ -5,6 +5,7 @@
 //! - [`wait`]: parked requests and promises.
 
 mod cache;
+mod compat;
 mod counter;
 mod log_limit;
 mod memory;

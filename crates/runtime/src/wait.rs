@@ -147,13 +147,13 @@ impl<T> Promise<T> {
 
     /// A promise that is kept already.
     #[must_use]
-    pub fn kept(value: T) -> Arc<Self> {
+    pub fn completed(value: T) -> Arc<Self> {
         let state = PromiseState { value: Some(value), look: None, waiting: WaitList::default() };
         Arc::new(Self { state: Mutex::new(state) })
     }
 
     /// Gives the answer and wakes who waits. Call it without holding a lock of the broker.
-    pub fn keep(&self, value: T) {
+    pub fn complete(&self, value: T) {
         let mut wakes = Wakes::default();
         {
             let mut state = self.state.lock();
@@ -168,7 +168,7 @@ impl<T> Promise<T> {
 
     /// Has `look` see the answer before anybody takes it: now, or when it is given. It must not wait,
     /// nor use the promise.
-    pub fn on_kept(&self, look: impl FnOnce(&T) + Send + 'static) {
+    pub fn on_complete(&self, look: impl FnOnce(&T) + Send + 'static) {
         let mut state = self.state.lock();
         match &state.value {
             Some(value) => look(value),

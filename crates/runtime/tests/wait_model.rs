@@ -157,7 +157,7 @@ fn a_promise_is_taken_once_by_the_one_who_waits() {
     loom::model(|| {
         let (task, promise) = (Task::new(), Promise::new());
         let keeper = promise.clone();
-        let keeper = thread::spawn(move || keeper.keep(7));
+        let keeper = thread::spawn(move || keeper.complete(7));
         let waiter = Waiter::new(task.clone());
         let mut taken = promise.take(&waiter);
         keeper.join().unwrap();

@@ -9,7 +9,7 @@ use ottla_protocol::ids::{Monotonic, Now};
 use ottla_raft::Address;
 use ottla_replication::ReplicaManager;
 use ottla_rpc::{
-    BrokerLiveness, CallError, Channel, ControllerChannel, Line, OnResponse, PeerClient, Route,
+    BrokerLiveness, CallError, Channel, ControllerChannel, TrafficClass, OnResponse, PeerClient, Route,
     Transport,
 };
 use ottla_runtime::{MemoryPlan, MetadataCache, Runtime, Scheduler};
@@ -20,7 +20,7 @@ use crate::broker::jobs::{Due, Job};
 use crate::broker::timers::Timers;
 use crate::coordinator::Coordinators;
 use crate::observability::audit::{AuditEvent, AuditSink};
-use crate::observability::health::Troubles;
+use crate::observability::health::HealthIssues;
 use crate::quorum::{MetadataQuorum, QuorumDeps};
 use crate::share::SharePartitionManager;
 
@@ -29,7 +29,7 @@ pub struct Call {
     /// To whom.
     pub to: Address,
     /// The kind of traffic.
-    pub line: Line,
+    pub line: TrafficClass,
     /// The connection within the line.
     pub channel: Channel,
     /// The request, its size in front.
@@ -42,7 +42,7 @@ pub struct Call {
 impl Call {
     /// Delivers the response without its size prefix, or the reason why there is none. This may append to logs, so
     /// call it on a thread that may block.
-    pub fn answer(self, broker: &Broker, response: Result<Bytes, CallError>) {
+    pub fn complete(self, broker: &Broker, response: Result<Bytes, CallError>) {
         (self.then)(broker, response);
     }
 }
@@ -70,7 +70,7 @@ impl EnvAdapter {
         self: &Arc<Self>,
         cache: &Arc<MetadataCache>,
         liveness: &Arc<BrokerLiveness>,
-        health: &Arc<Troubles>,
+        health: &Arc<HealthIssues>,
     ) -> QuorumDeps {
         QuorumDeps {
             runtime: self.clone(),

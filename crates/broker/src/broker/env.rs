@@ -29,7 +29,7 @@ pub trait Env: Send + Sync + 'static {
     fn random(&self) -> u64;
 
     /// Runs `Broker::run(job)` later, on a thread where it may block. Jobs of one
-    /// [`crate::broker::jobs::Lane`] run in order of submission, in the lane `Data` only those of one
+    /// [`crate::broker::jobs::JobQueue`] run in order of submission, in the lane `Data` only those of one
     /// partition, and a coordinator load beside them; otherwise jobs are independent of each other.
     fn submit(&self, job: Job);
 
@@ -65,7 +65,7 @@ pub trait Env: Send + Sync + 'static {
         true
     }
 
-    /// Sends a request to another node and later calls [`Call::answer`] with what became of it. Where
+    /// Sends a request to another node and later calls [`Call::complete`] with what became of it. Where
     /// there is no network, nothing is sent.
     fn send(&self, _call: Call) {}
 

@@ -10,7 +10,7 @@ use ottla_metadata::Image;
 use ottla_protocol::ids::BrokerId;
 use ottla_replication::LocalLogs;
 use ottla_replication::partition::Directory;
-use ottla_rpc::{CallError, Line, Person, Transport, broker_address};
+use ottla_rpc::{CallError, TrafficClass, ForwardedClient, Transport, broker_address};
 use ottla_runtime::wait::Waiter;
 use ottla_security::{Ask, Operation, Resource};
 use ottla_storage::Disk;
@@ -18,8 +18,8 @@ use ottla_storage::Disk;
 use crate::Broker;
 use crate::broker::env::Env;
 use crate::lifecycle::Stage;
-use crate::log::SpaceSeen;
-use crate::observability::health::{Cause, Trouble};
+use crate::log::DiskUsage;
+use crate::observability::health::{Cause, HealthIssue};
 
 impl Broker {
     /// Returns the environment that hosts this node.
@@ -72,8 +72,8 @@ impl Broker {
 
     /// Returns the disk usage of the online log directories, measured within the last ten seconds.
     #[must_use]
-    pub fn spaces(&self) -> Vec<SpaceSeen> {
-        self.logs.spaces()
+    pub fn disk_usage(&self) -> Vec<DiskUsage> {
+        self.logs.disk_usage()
     }
 
     /// Returns the broker's lifecycle stage; always `Serving` on a dedicated controller.
@@ -89,8 +89,8 @@ impl Broker {
 
     /// Starts a controlled shutdown while clients are still served. [`Stage::Gone`] follows when it completes, or
     /// after `within`.
-    pub fn begin_leaving(&self, within: Duration) {
-        self.lifecycle.begin_leaving(within);
+    pub fn begin_controlled_shutdown(&self, within: Duration) {
+        self.lifecycle.begin_controlled_shutdown(within);
     }
 
     /// Returns the largest lag of a local follower behind its leader's high watermark, in records.
@@ -107,26 +107,26 @@ impl Broker {
 
     /// Returns the current health issues, the most severe first.
     #[must_use]
-    pub fn current_troubles(&self) -> Vec<Trouble> {
+    pub fn health_issues(&self) -> Vec<HealthIssue> {
         self.check_health(self.env().now());
         self.observability.health.all()
     }
 
     /// Records that a listener rejected or delayed connections.
-    pub fn connections_refused(&self, subject: &str, reason: &str) {
+    pub fn report_rejected_connections(&self, subject: &str, reason: &str) {
         self.observability
             .health
-            .meet((Cause::Connections, subject), self.env().now(), || reason.to_owned());
+            .record(Cause::Connections, subject, self.env().now(), || reason.to_owned());
     }
 
     /// Raises a health issue for a certificate, or resolves it if `message` is `None`.
-    pub fn certificate_trouble(&self, subject: &str, message: Option<String>) {
+    pub fn report_certificate(&self, subject: &str, message: Option<String>) {
         self.observability.health.update_certificate(subject, message, self.env().now());
     }
 
     /// Records that a listener has no file descriptor left to accept a connection.
     pub fn accept_failed(&self, error: &std::io::Error) {
-        self.observability.health.files_are_short(
+        self.observability.health.out_of_files(
             "connections",
             &error.to_string(),
             self.env().now(),
@@ -136,12 +136,12 @@ impl Broker {
     /// Whether ACLs are enforced.
     #[must_use]
     pub fn has_authorizer(&self) -> bool {
-        self.client_state.security.is_on()
+        self.client_state.security.has_authorizer()
     }
 
     /// Whether the ACLs allow a console user's operation.
     #[must_use]
-    pub fn may(&self, person: &Person, operation: Operation, resource: Resource<'_>) -> bool {
+    pub fn may(&self, person: &ForwardedClient, operation: Operation, resource: Resource<'_>) -> bool {
         let host = person.address.to_canonical();
         let ask = Ask { principal: &person.principal, host, operation, resource };
         self.client_state.security.decide(&self.quorum, &self.image(), &ask).is_ok()
@@ -149,21 +149,21 @@ impl Broker {
 
     /// Sends a console user's request frame to another broker, in an Envelope whose response `then` receives. Apache
     /// Kafka's brokers close the connection.
-    pub fn ask_for(
+    pub fn forward_to_broker(
         &self,
-        (to, person): (BrokerId, &Person),
+        to: BrokerId, person: &ForwardedClient,
         frame: Bytes,
         timeout: Duration,
         then: impl FnOnce(Result<Bytes, CallError>) + Send + 'static,
     ) {
         match person.envelope(self.node_id(), frame) {
-            Ok(frame) => self.ask_node(to, frame, timeout, then),
+            Ok(frame) => self.send_to_node(to, frame, timeout, then),
             Err(error) => then(Err(CallError::NoAnswer(error.to_string()))),
         }
     }
 
     /// Sends a frame with its size prefix to an unfenced broker, as this node.
-    pub fn ask_node(
+    pub fn send_to_node(
         &self,
         to: BrokerId,
         frame: Bytes,
@@ -175,7 +175,7 @@ impl Broker {
             return then(Err(CallError::Refused(format!("broker {to} is unavailable"))));
         };
         self.runtime.send(
-            Line::Console.into(),
+            TrafficClass::Console.into(),
             address,
             frame,
             timeout,

@@ -17,16 +17,18 @@ use ottla_storage::{ColdRead, DeleteWork};
 
 use crate::Broker;
 use crate::coordinator::CoordinatorJob;
+#[doc(hidden)]
+pub use crate::compat::renamed::Lane;
 pub use crate::log::FLUSH_CHECK_MS;
 use crate::log::LogJob;
-use crate::observability::health::WATCH_MS;
+use crate::observability::health::HEALTH_CHECK_INTERVAL_MS;
 use crate::quorum::{Followed, QuorumJob, Step, Until};
 use crate::share::DeadLetterWork;
 
 /// Which thread a job runs on. Metadata is apart from data: a data disk that stalls must not stall
 /// the controller.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Lane {
+pub enum JobQueue {
     /// The metadata quorum: its log, and its votes. Nothing else may hold them up.
     Quorum,
     /// What the committed metadata asks of this node, and snapshots of it.
@@ -106,15 +108,15 @@ pub enum Job {
 impl Job {
     /// Where it runs.
     #[must_use]
-    pub fn lane(&self) -> Lane {
+    pub fn queue(&self) -> JobQueue {
         match self {
             Self::FlushMetadata
             | Self::StepQuorum(_)
             | Self::ChangeVoters(..)
             | Self::ProbeBroker(_)
-            | Self::FollowMetadata(_) => Lane::Quorum,
+            | Self::FollowMetadata(_) => JobQueue::Quorum,
             // On the lane that publishes images: nobody else opens partitions.
-            Self::PublishMetadata | Self::SnapshotMetadata | Self::OpenPartitions => Lane::Metadata,
+            Self::PublishMetadata | Self::SnapshotMetadata | Self::OpenPartitions => JobQueue::Metadata,
             Self::Flush(_)
             | Self::LoadShard(_)
             | Self::Committed(_)
@@ -122,9 +124,9 @@ impl Job {
             | Self::FitReplica(_)
             | Self::ShareBegun(_)
             | Self::ShareForgotten(_)
-            | Self::FinishMarkers => Lane::Data,
-            Self::Fetch(..) | Self::DeadLetters(_) => Lane::Reads,
-            Self::Report(..) => Lane::Reports,
+            | Self::FinishMarkers => JobQueue::Data,
+            Self::Fetch(..) | Self::DeadLetters(_) => JobQueue::Reads,
+            Self::Report(..) => JobQueue::Reports,
             Self::FlushAged
             | Self::Retention
             | Self::ExpireProducers
@@ -134,7 +136,7 @@ impl Job {
             | Self::Clean
             | Self::Move
             | Self::Delete(_)
-            | Self::RemoveDirectory(_) => Lane::Background,
+            | Self::RemoveDirectory(_) => JobQueue::Background,
         }
     }
 }
@@ -305,11 +307,11 @@ impl Broker {
                 self.logs.check_disk_usage();
                 let now = self.env().now();
                 self.check_health(now);
-                self.observability.audit_log.tell_left_out(now);
+                self.observability.audit_log.log_suppressed(now);
             }
             Job::Clean => self.logs.run_cleaner(),
             Job::Move => self.logs.run_moves(),
-            Job::Report(question, promise) => promise.keep(self.env().report(self, &question)),
+            Job::Report(question, promise) => promise.complete(self.env().report(self, &question)),
             Job::Delete(work) => self.logs.delete_segments(work),
             Job::RemoveDirectory(path) => self.logs.remove_directory(path),
         }
@@ -344,10 +346,10 @@ impl Broker {
                     .timers
                     .add(now.monotonic.plus_millis(FLUSH_CHECK_MS), Due::FlushAged);
             }
-            Due::Watch => (Due::Watch, WATCH_MS, Job::Watch),
+            Due::Watch => (Due::Watch, HEALTH_CHECK_INTERVAL_MS, Job::Watch),
             Due::Laggards => {
-                self.replicas.look_for_laggards(now);
-                let again = now.monotonic.plus_millis(self.replicas.laggard_interval_ms());
+                self.replicas.maybe_shrink_isr(now);
+                let again = now.monotonic.plus_millis(self.replicas.isr_check_interval_ms());
                 self.runtime.timers.add(again, Due::Laggards);
                 return;
             }

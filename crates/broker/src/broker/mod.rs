@@ -24,8 +24,8 @@ use crate::coordinator::{Coordinators, internal_topics};
 use crate::lifecycle::NodeLifecycle;
 use crate::log::LogManager;
 use crate::observability::Observability;
-use crate::observability::audit::Changes;
-use crate::observability::health::Troubles;
+use crate::observability::audit::AuditLog;
+use crate::observability::health::HealthIssues;
 use crate::observability::loggers::Loggers;
 use crate::observability::metrics::Metrics;
 use crate::quorum::MetadataQuorum;
@@ -82,8 +82,8 @@ pub struct Components<'a> {
     pub(crate) env: &'a dyn Env,
     pub(crate) runtime: &'a Arc<EnvAdapter>,
     pub(crate) cache: &'a MetadataCache,
-    pub(crate) health: &'a Arc<Troubles>,
-    pub(crate) audit_log: &'a Arc<Changes>,
+    pub(crate) health: &'a Arc<HealthIssues>,
+    pub(crate) audit_log: &'a Arc<AuditLog>,
     pub(crate) loggers: &'a Loggers,
     pub(crate) metrics: &'a Metrics,
     pub(crate) liveness: &'a BrokerLiveness,
@@ -172,7 +172,7 @@ impl Broker {
             self.run_due(due, now);
         }
         (self.coordinators.tick(now))
-            .min(self.shares.tick_shares(now))
+            .min(self.shares.tick(now))
             .min(self.replicas.tick(now))
             .min(self.logs.tick(now.monotonic))
             .min(self.runtime.timers.next())

@@ -44,7 +44,7 @@ impl Broker {
         }
         self.client_state.fenced.update(&before, &image, self.env().monotonic());
         self.cache.set_image(Arc::clone(&image));
-        if touched.broker_configs && self.logs.cordoned_to_tell(&image).is_some() {
+        if touched.broker_configs && self.logs.unreported_cordoned_dirs(&image).is_some() {
             self.lifecycle.heartbeat_soon();
         }
         if touched.broker_configs || !touched.topic_configs.is_empty() {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use ottla_metadata::{Difference, Image, TopicImage};
 use ottla_protocol::Uuid;
-use ottla_replication::partition::{GivenUp, Partition};
+use ottla_replication::partition::{RemovalReason, Partition};
 use ottla_replication::{Partitions, ReplicaManager};
 use ottla_runtime::{MetadataCache, Runtime};
 use parking_lot::Mutex;
@@ -69,7 +69,7 @@ impl ReplicaPublisher {
         for id in ids {
             let Some(topic) = image.topic_by_id(id) else {
                 for partition in self.partitions.remove_topic(id) {
-                    self.delete(&partition, GivenUp::TopicDeleted);
+                    self.delete(&partition, RemovalReason::TopicDeleted);
                 }
                 continue;
             };
@@ -94,10 +94,10 @@ impl ReplicaPublisher {
         });
         for (index, partition) in topic.partitions() {
             let local = || self.partitions.get(topic.id, index.0);
-            let was_led = local().is_some_and(|known| known.is_led());
+            let was_led = local().is_some_and(|known| known.is_leader());
             if !partition.replicas.contains(&self.cache.node_id()) {
                 if let Some(moved_away) = self.partitions.remove(topic.id, index) {
-                    self.delete(&moved_away, GivenUp::MovedAway);
+                    self.delete(&moved_away, RemovalReason::MovedAway);
                 }
             } else if let Some(known) = local() {
                 let led_in = was_led.then(|| known.leader_epoch());
@@ -111,13 +111,13 @@ impl ReplicaPublisher {
                     self.coordinators.on_opened(&opened);
                 }
             }
-            if !was_led && local().is_some_and(|known| known.is_led()) {
+            if !was_led && local().is_some_and(|known| known.is_leader()) {
                 self.replicas.followers().became_leader(self.runtime.monotonic());
             }
         }
     }
 
-    fn delete(&self, partition: &Partition, why: GivenUp) {
+    fn delete(&self, partition: &Partition, why: RemovalReason) {
         self.logs.delete_replica(partition, why, || self.coordinators.unload(partition));
     }
 }

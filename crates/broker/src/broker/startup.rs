@@ -35,7 +35,7 @@ use crate::coordinator::Coordinators;
 use crate::lifecycle::NodeLifecycle;
 use crate::log::{FLUSH_CHECK_MS, LogManager, LogManagerDeps, OpenTask};
 use crate::observability::Observability;
-use crate::observability::health::Troubles;
+use crate::observability::health::HealthIssues;
 use crate::observability::loggers::Loggers;
 use crate::observability::metrics::Metrics;
 use crate::quorum::{MetadataQuorum, OpenQuorum, QuorumError};
@@ -111,7 +111,7 @@ impl Broker {
             cluster_id: dirs.cluster_id().to_owned(),
         };
         let cache = Arc::new(MetadataCache::new(identity, config.clone()));
-        let (health, metrics, partitions): (Arc<Troubles>, Arc<Metrics>, Arc<Partitions>) =
+        let (health, metrics, partitions): (Arc<HealthIssues>, Arc<Metrics>, Arc<Partitions>) =
             <_>::default();
         let liveness =
             Arc::new(BrokerLiveness::new(runtime.clone(), runtime.clone(), cache.clone()));
@@ -277,7 +277,7 @@ impl Broker {
             (Due::FlushAged, FLUSH_CHECK_MS),
             (Due::Watch, 0),
             (Due::Job(Job::Clean), config.get(keys::LOG_CLEANER_BACKOFF_MS)),
-            (Due::Laggards, self.replicas.laggard_interval_ms()),
+            (Due::Laggards, self.replicas.isr_check_interval_ms()),
         ] {
             self.runtime.timers.add(now.monotonic.plus_millis(after_ms), due);
         }

@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 use bytestring::ByteString;
 use ottla_protocol::ids::BrokerId;
 
-use crate::clients::Trail;
+use crate::clients::ConnectionStats;
 use crate::clients::listener::{Endpoint, Listener};
 
 /// Where a connection comes from and where it arrived.
@@ -27,9 +27,9 @@ pub struct ConnectionInfo {
     /// What the client calls itself, once it said so.
     pub software: Software,
     /// The broker whose heartbeats come through it.
-    pub broker: OneBroker,
+    pub broker: HeartbeatSource,
     /// What it does, for [`super::Clients`].
-    pub trail: Arc<Trail>,
+    pub trail: Arc<ConnectionStats>,
 }
 
 impl ConnectionInfo {
@@ -58,9 +58,9 @@ impl Software {
 
 /// The broker whose heartbeats come through a connection to a controller, once there was one.
 #[derive(Debug, Clone, Default)]
-pub struct OneBroker(Arc<OnceLock<BrokerId>>);
+pub struct HeartbeatSource(Arc<OnceLock<BrokerId>>);
 
-impl OneBroker {
+impl HeartbeatSource {
     /// Remembers whose heartbeats come. Returns whether that is news.
     pub(crate) fn set(&self, id: BrokerId) -> bool {
         self.0.set(id).is_ok()

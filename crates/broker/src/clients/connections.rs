@@ -17,7 +17,7 @@ const PARTS: usize = 16;
 
 /// What a connection's task writes down of itself, and others read.
 #[derive(Debug, Default)]
-pub struct Trail {
+pub struct ConnectionStats {
     names: Mutex<Names>,
     received: AtomicU64,
     sent: AtomicU64,
@@ -64,7 +64,7 @@ pub struct Client {
     pub error: Option<(Timestamp, String)>,
 }
 
-impl Trail {
+impl ConnectionStats {
     /// How many requests came so far.
     pub(crate) fn requests(&self) -> u64 {
         self.requests.load(Ordering::Relaxed)
@@ -108,7 +108,7 @@ struct Open {
     listener: Arc<str>,
     software: Software,
     since: Timestamp,
-    trail: Arc<Trail>,
+    trail: Arc<ConnectionStats>,
 }
 
 impl Clients {

@@ -12,8 +12,8 @@ pub mod telemetry;
 
 use std::sync::Arc;
 
-pub use connection_info::{ConnectionInfo, OneBroker, Software};
-pub use connections::{Client, Clients, Trail};
+pub use connection_info::{ConnectionInfo, HeartbeatSource, Software};
+pub use connections::{Client, Clients, ConnectionStats};
 
 use self::admission::Admission;
 use self::auto_topics::AutoTopics;
@@ -28,3 +28,7 @@ pub(crate) struct ClientState {
     pub(crate) fenced: FencedBrokers,
     pub(crate) disconnected: DisconnectedProducers,
 }
+
+#[doc(hidden)]
+#[allow(deprecated, reason = "a released name")]
+pub use crate::compat::renamed::Trail;

@@ -9,7 +9,7 @@ use ottla_runtime::MetadataCache;
 use super::share::SHARE_STATE_TOPIC;
 use crate::coordinator::group::OFFSETS_TOPIC;
 use crate::coordinator::transaction::TRANSACTIONS_TOPIC;
-use crate::observability::health::{Cause, Troubles, WATCH_MS};
+use crate::observability::health::{Cause, HealthIssues, HEALTH_CHECK_INTERVAL_MS};
 
 /// The smallest `segment.bytes` of a topic. The keys of the internal topics allow less, with which these
 /// could not be made.
@@ -81,23 +81,23 @@ pub(crate) fn automatic_topic(cache: &MetadataCache, name: &ByteString) -> Creat
 /// Updates the health issues of topics that cannot be created. `is_only_voter`: no other node is a controller.
 pub(crate) fn check_health(
     cache: &MetadataCache,
-    health: &Troubles,
+    health: &HealthIssues,
     is_only_voter: bool,
     now: Now,
 ) {
     // Where there are controllers on other nodes, more brokers may be about to come.
     let is_alone = is_only_voter && cache.config().is_broker();
     for topic in [OFFSETS_TOPIC, TRANSACTIONS_TOPIC].into_iter().filter(|_| is_alone) {
-        if let Some(sentence) = coordinator_topic_trouble(cache, topic) {
-            health.stand((Cause::CoordinatorTopic, topic), now, || sentence);
+        if let Some(sentence) = creation_obstacle(cache, topic) {
+            health.raise(Cause::CoordinatorTopic, topic, now, || sentence);
         }
     }
     let image = cache.image();
-    health.end(now, |trouble| match trouble.cause {
+    health.resolve(now, |trouble| match trouble.cause {
         Cause::CoordinatorTopic => {
             image.topic(&trouble.subject).is_some()
-                || (coordinator_topic_trouble(cache, &trouble.subject).is_none()
-                    && trouble.is_quiet(WATCH_MS, now))
+                || (creation_obstacle(cache, &trouble.subject).is_none()
+                    && trouble.is_quiet(HEALTH_CHECK_INTERVAL_MS, now))
         }
         Cause::TopicCreation => image.topic(&trouble.subject).is_some(),
         _ => false,
@@ -105,7 +105,7 @@ pub(crate) fn check_health(
 }
 
 /// Why a coordinator's topic that does not exist yet cannot be created.
-pub(crate) fn coordinator_topic_trouble(cache: &MetadataCache, topic: &str) -> Option<String> {
+pub(crate) fn creation_obstacle(cache: &MetadataCache, topic: &str) -> Option<String> {
     let config = cache.config();
     let (key, replicas, what) = match topic {
         OFFSETS_TOPIC => (

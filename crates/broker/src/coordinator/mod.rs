@@ -35,7 +35,7 @@ use self::share_persister::Persister;
 use self::transaction::Transactions;
 use self::transaction_markers::UncommittedMarkers;
 use crate::log::FlushListener;
-use crate::observability::health::Troubles;
+use crate::observability::health::HealthIssues;
 
 /// The coordinators' blocking work.
 pub(crate) enum CoordinatorJob {
@@ -53,7 +53,7 @@ pub struct Coordinators {
     cache: Arc<MetadataCache>,
     peers: PeerClient<Self>,
     partitions: Arc<Partitions>,
-    health: Arc<Troubles>,
+    health: Arc<HealthIssues>,
     groups: Arc<Groups>,
     transactions: Arc<Transactions>,
     share_states: ShareStates,
@@ -70,7 +70,7 @@ impl Coordinators {
         cache: Arc<MetadataCache>,
         peers: PeerClient<Self>,
         partitions: Arc<Partitions>,
-        health: Arc<Troubles>,
+        health: Arc<HealthIssues>,
     ) -> Self {
         let image = cache.image();
         let (markers, outboxes, persister, producer_ids) = <_>::default();
@@ -133,7 +133,7 @@ impl Coordinators {
     /// here, and unloads it when it goes. `led_in` is the epoch in which this broker led before.
     pub(crate) fn on_leader_change(&self, partition: &Arc<Partition>, led_in: Option<LeaderEpoch>) {
         let Some(shards) = self.coordinator_of(&partition.name.topic) else { return };
-        let leads = partition.is_led();
+        let leads = partition.is_leader();
         // If the delta skips an epoch, another broker may have coordinated in between.
         if leads && led_in.is_some_and(|before| partition.leader_epoch().0 - before.0 <= 1) {
             return;
@@ -154,7 +154,7 @@ impl Coordinators {
             let Some(topic) = image.topic(name) else { continue };
             let here = |(index, _): (PartitionIndex, _)| {
                 let partition = self.partitions.get(topic.id, index.0);
-                partition.filter(|partition| partition.is_led())
+                partition.filter(|partition| partition.is_leader())
             };
             let partitions: Vec<_> = topic.partitions().filter_map(here).collect();
             // All before the first is loaded: the log tells of them together.
@@ -168,7 +168,7 @@ impl Coordinators {
     /// Loads the shard of a partition that was just opened, on this thread, if this broker leads it.
     pub(crate) fn on_opened(&self, partition: &Arc<Partition>) {
         if let Some(shards) = self.coordinator_of(&partition.name.topic)
-            && partition.is_led()
+            && partition.is_leader()
         {
             shards.take_over(partition);
             shards.load(partition.name.index.0, self);

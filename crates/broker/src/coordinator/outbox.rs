@@ -10,7 +10,7 @@ use ottla_coordinator::TopicPartition;
 use ottla_metadata::Image;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::{BrokerId, PartitionIndex};
-use ottla_rpc::{Channel, Line, Route};
+use ottla_rpc::{Channel, TrafficClass, Route};
 use parking_lot::Mutex;
 
 use crate::coordinator::Coordinators;
@@ -28,7 +28,7 @@ const QUEUED_MAX: usize = 10_000;
 /// The items of one request.
 pub(crate) trait Batch: Default + Sized + 'static {
     type Item: Send;
-    /// The first of this kind's [`CHANNELS`] on [`Line::Transactions`].
+    /// The first of this kind's [`CHANNELS`] on [`TrafficClass::Transactions`].
     const FIRST_CHANNEL: u8;
 
     fn outbox(outboxes: &Outboxes) -> &Outbox<Self>;
@@ -83,7 +83,7 @@ pub(crate) struct Slot {
 
 impl Slot {
     pub(crate) const fn route(self) -> Route {
-        Route { line: Line::Transactions, channel: self.channel }
+        Route { line: TrafficClass::Transactions, channel: self.channel }
     }
 
     /// Frees the channel for the next batch. Without a response the queued items fail too, so that their owners look

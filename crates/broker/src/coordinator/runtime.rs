@@ -291,7 +291,7 @@ impl<M: Coordinator> Shards<M> {
                 *state = State::Unloaded(ErrorCode::NotCoordinator);
                 drop(state);
                 if let Err(error) = replayed {
-                    coordinators.health.coordinator_not_loaded(partition, &error.to_string(), now);
+                    coordinators.health.on_coordinator_load_failure(partition, &error.to_string(), now);
                 }
                 return 0;
             }
@@ -348,7 +348,7 @@ impl<M: Coordinator> Shards<M> {
         submission: Submission<M>,
     ) -> Arc<Promise<M::Response>> {
         let Submission { command, context, guard } = submission;
-        let refuse = |error| Promise::kept(M::refuse(&command, error));
+        let refuse = |error| Promise::completed(M::refuse(&command, error));
         let Some(shard) = self.online_shard(index, context.now) else {
             return refuse(ErrorCode::NotCoordinator);
         };
@@ -445,7 +445,7 @@ impl<M: Coordinator> Shard<M> {
             coordinators.runtime.submit(CoordinatorJob::Flush(Arc::clone(&self.partition)));
         }
         if let Some(error) = &effects.refused {
-            coordinators.health.partition_refused(
+            coordinators.health.on_partition_error(
                 &self.partition,
                 error,
                 coordinators.runtime.now(),
@@ -455,7 +455,7 @@ impl<M: Coordinator> Shard<M> {
             coordinators.runtime.schedule(deadline);
         }
         for (promise, response) in effects.answers {
-            promise.keep(response);
+            promise.complete(response);
         }
         for action in effects.actions {
             M::act(coordinators, self.partition.name.index.0, action);
@@ -503,7 +503,7 @@ impl<M: Coordinator> Shard<M> {
         for (ticket, mut response) in waiting.into_iter().chain(completions) {
             M::fail_uncommitted(&mut response, error);
             if let Some(promise) = active.promises.remove(&ticket) {
-                promise.keep(response);
+                promise.complete(response);
             }
         }
     }

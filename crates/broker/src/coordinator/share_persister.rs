@@ -145,7 +145,7 @@ impl Persister {
                         (target.partition.partition, Arc::clone(&coordinators.runtime));
                     let promise =
                         coordinators.share_states.submit_as(coordinators, index, submission);
-                    promise.on_kept(move |state| this.finish(&*env, operation, state));
+                    promise.on_complete(move |state| this.finish(&*env, operation, state));
                 }
                 Some(target) => {
                     let key = key.clone();

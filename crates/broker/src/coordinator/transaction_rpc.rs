@@ -54,7 +54,7 @@ pub(crate) fn verify(
     let (add, verify_only) = match command {
         TxnCommand::VerifyPartitions(add) => (add, true),
         TxnCommand::AddPartitions { add, .. } => (add, false),
-        other => return Promise::kept(other.refuse(ErrorCode::NotCoordinator)),
+        other => return Promise::completed(other.refuse(ErrorCode::NotCoordinator)),
     };
     // A queued item must not keep the frame of its Produce request alive.
     let add = AddPartitions { transactional_id: ByteString::from(&*add.transactional_id), ..add };
@@ -190,7 +190,7 @@ impl VerificationItem {
             let error = error_of(top_level.or(found.map(|result| result.partition_error_code)));
             (of, error)
         });
-        self.promise.keep(TxnResponse::VerifyPartitions(results.collect()));
+        self.promise.complete(TxnResponse::VerifyPartitions(results.collect()));
     }
 }
 

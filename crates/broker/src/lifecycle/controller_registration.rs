@@ -17,7 +17,7 @@ use crate::lifecycle::NodeLifecycle;
 const AGAIN_AFTER: Duration = Duration::from_secs(2);
 
 /// Keeps the registration of this controller in the metadata.
-pub(crate) struct Enrolment {
+pub(crate) struct ControllerRegistration {
     request: ControllerRegistrationRequest,
     state: Mutex<State>,
 }
@@ -28,7 +28,7 @@ struct State {
     next_at: Monotonic,
 }
 
-impl Enrolment {
+impl ControllerRegistration {
     pub(crate) fn new(request: ControllerRegistrationRequest) -> Self {
         Self { request, state: Mutex::default() }
     }

@@ -112,14 +112,14 @@ fn report_hung(node: &NodeLifecycle, directory: &Directory, is_hung: bool, now: 
     let path = directory.path.display();
     let subject = format!("{path} (hung)");
     if is_hung {
-        node.health.stand((Cause::DirectoryOffline, &subject), now, || {
+        node.health.raise(Cause::DirectoryOffline, &subject, now, || {
             format!(
                 "a disk operation in {path} has been blocked for half of \
                  log.dir.failure.timeout.ms; check the disk"
             )
         });
     } else {
-        node.health.end(now, |trouble| trouble.subject == subject);
+        node.health.resolve(now, |trouble| trouble.subject == subject);
     }
 }
 

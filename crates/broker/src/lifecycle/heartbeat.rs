@@ -48,7 +48,7 @@ pub enum Stage {
 }
 
 /// The way of this node.
-pub(crate) struct Life {
+pub(crate) struct BrokerLifecycle {
     state: Mutex<State>,
     /// The broker asks to be fenced because of its disks.
     is_withdrawn: AtomicBool,
@@ -85,7 +85,7 @@ pub(super) fn wake_tick(node: &NodeLifecycle) -> Arc<Waiter> {
     Waiter::new(Arc::new(Tick(Arc::clone(&node.runtime))))
 }
 
-impl Life {
+impl BrokerLifecycle {
     pub(crate) fn new(registration: BrokerRegistrationRequest) -> Self {
         let state = State {
             stage: Stage::CatchingUp,
@@ -310,7 +310,7 @@ impl NodeLifecycle {
             broker_epoch: self.cache.epoch(),
             current_metadata_offset: self.cache.image().provenance().offset.0,
             want_fence,
-            cordoned_log_dirs: self.logs.cordoned_to_tell(&self.cache.image()),
+            cordoned_log_dirs: self.logs.unreported_cordoned_dirs(&self.cache.image()),
             ..BrokerHeartbeatRequest::default()
         };
         self.replicas.attach_log_positions(&mut request);
@@ -321,27 +321,27 @@ impl NodeLifecycle {
     /// broker.
     #[must_use]
     pub(crate) fn stage(&self) -> Stage {
-        self.life.as_ref().map_or(Stage::Serving, |life| life.state.lock().stage)
+        self.broker.as_ref().map_or(Stage::Serving, |broker| broker.state.lock().stage)
     }
 
     /// Registers for the next [`NodeLifecycle::stage`].
     pub(crate) fn on_stage(&self, waiter: &Arc<Waiter>) {
-        if let Some(life) = &self.life {
-            life.state.lock().changed.register(waiter);
+        if let Some(broker) = &self.broker {
+            broker.state.lock().changed.register(waiter);
         }
     }
 
     /// The logs are open: from now on the node asks to be let in.
     pub(crate) fn join(&self) {
-        if let Some(life) = &self.life {
-            life.go_to(self, Stage::Joining, Monotonic::NEVER);
+        if let Some(broker) = &self.broker {
+            broker.go_to(self, Stage::Joining, Monotonic::NEVER);
         }
     }
 
     /// Begins to leave the cluster, clients still being served. [`Stage::Gone`] says that it is done, or
     /// that it took longer than `within`.
-    pub(crate) fn begin_leaving(&self, within: Duration) {
-        let Some(life) = &self.life else { return };
+    pub(crate) fn begin_controlled_shutdown(&self, within: Duration) {
+        let Some(broker) = &self.broker else { return };
         let stage = match self.stage() {
             Stage::Joining | Stage::Serving
                 if self.cache.config().get(keys::CONTROLLED_SHUTDOWN_ENABLE) =>
@@ -350,6 +350,6 @@ impl NodeLifecycle {
             }
             _ => Stage::Gone,
         };
-        life.go_to(self, stage, self.runtime.monotonic().plus(within));
+        broker.go_to(self, stage, self.runtime.monotonic().plus(within));
     }
 }

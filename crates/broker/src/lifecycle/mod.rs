@@ -17,10 +17,10 @@ use ottla_protocol::ids::{Monotonic, Now};
 use ottla_replication::{Partitions, ReplicaManager};
 use ottla_runtime::{MetadataCache, Runtime};
 
-use self::controller_registration::Enrolment;
-use self::heartbeat::{Life, wake_tick};
+use self::controller_registration::ControllerRegistration;
+use self::heartbeat::{BrokerLifecycle, wake_tick};
 use crate::log::LogManager;
-use crate::observability::health::Troubles;
+use crate::observability::health::HealthIssues;
 use crate::quorum::MetadataQuorum;
 
 /// Keeps this node's roles registered with the active controller.
@@ -31,11 +31,11 @@ pub(crate) struct NodeLifecycle {
     logs: Arc<LogManager>,
     replicas: Arc<ReplicaManager>,
     partitions: Arc<Partitions>,
-    health: Arc<Troubles>,
+    health: Arc<HealthIssues>,
     /// `None` on a dedicated controller.
-    life: Option<Life>,
+    broker: Option<BrokerLifecycle>,
     /// `None` on a dedicated broker.
-    enrolment: Option<Enrolment>,
+    controller_registration: Option<ControllerRegistration>,
 }
 
 impl NodeLifecycle {
@@ -47,7 +47,7 @@ impl NodeLifecycle {
         logs: Arc<LogManager>,
         replicas: Arc<ReplicaManager>,
         partitions: Arc<Partitions>,
-        health: Arc<Troubles>,
+        health: Arc<HealthIssues>,
     ) -> Self {
         Self {
             runtime,
@@ -57,8 +57,8 @@ impl NodeLifecycle {
             replicas,
             partitions,
             health,
-            life: None,
-            enrolment: None,
+            broker: None,
+            controller_registration: None,
         }
     }
 
@@ -72,29 +72,29 @@ impl NodeLifecycle {
     ) -> Self {
         let config = self.cache.config();
         let registration = self.registration(advertised, previous_epoch);
-        self.life = config.is_broker().then(|| Life::new(registration));
-        self.enrolment =
-            config.is_controller().then(|| Enrolment::new(self.enrolment(advertised_controller)));
+        self.broker = config.is_broker().then(|| BrokerLifecycle::new(registration));
+        self.controller_registration =
+            config.is_controller().then(|| ControllerRegistration::new(self.controller_registration(advertised_controller)));
         self
     }
 
     /// Sends the registrations and heartbeats that are due. Returns the time of the next.
     pub(crate) fn tick(&self, now: Now) -> Monotonic {
-        let broker = self.life.as_ref().map_or(Monotonic::NEVER, |life| life.tick(self, now));
+        let broker = self.broker.as_ref().map_or(Monotonic::NEVER, |broker| broker.tick(self, now));
         broker.min(
-            self.enrolment.as_ref().map_or(Monotonic::NEVER, |enrolment| enrolment.tick(self, now)),
+            self.controller_registration.as_ref().map_or(Monotonic::NEVER, |controller_registration| controller_registration.tick(self, now)),
         )
     }
 
     /// Sends the next heartbeat without waiting for its interval.
     pub(crate) fn heartbeat_soon(&self) {
-        if let Some(life) = &self.life {
-            life.heartbeat_soon(self);
+        if let Some(broker) = &self.broker {
+            broker.heartbeat_soon(self);
         }
     }
 
     /// Whether the broker has requested fencing because of its disks. Its metadata may then be stale.
     pub(crate) fn is_withdrawn(&self) -> bool {
-        self.life.as_ref().is_some_and(Life::is_withdrawn)
+        self.broker.as_ref().is_some_and(BrokerLifecycle::is_withdrawn)
     }
 }

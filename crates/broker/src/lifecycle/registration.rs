@@ -49,7 +49,7 @@ impl NodeLifecycle {
     }
 
     /// What the cluster is told of this controller.
-    pub(super) fn enrolment(
+    pub(super) fn controller_registration(
         &self,
         advertised: &[ottla_config::Listener],
     ) -> ControllerRegistrationRequest {

@@ -16,16 +16,16 @@ impl NodeLifecycle {
         self.command_now(Command::Activate, settle)?;
         // Its records are synced with those of the broker's registration, which follows.
         let now = self.runtime.now();
-        let enrolled = self.enrolment.as_ref().and_then(|enrolment| enrolment.ask(self, now));
-        if let Some(life) = &self.life {
+        let enrolled = self.controller_registration.as_ref().and_then(|controller_registration| controller_registration.ask(self, now));
+        if let Some(broker) = &self.broker {
             let Response::BrokerRegistration(response) =
-                self.command_now(Command::BrokerRegistration(life.registration()), settle)?
+                self.command_now(Command::BrokerRegistration(broker.registration()), settle)?
             else {
                 return Err(ErrorCode::UnknownServerError);
             };
             check(response.error_code)?;
             self.cache.set_epoch(response.broker_epoch);
-            life.is_registered();
+            broker.is_registered();
         } else {
             settle();
         }

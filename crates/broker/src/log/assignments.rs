@@ -38,7 +38,7 @@ impl Assignments {
         let topics = request.directories.iter().flat_map(|directory| &directory.topics);
         let topics: Vec<_> = topics.map(|topic| topic.topic_id).collect();
         let (retry, env) = (Arc::clone(&self.retry), Arc::clone(&logs.runtime));
-        logs.controller.send_command(env.now(), Command::AssignReplicasToDirs(request)).on_kept(move |result| {
+        logs.controller.send_command(env.now(), Command::AssignReplicasToDirs(request)).on_complete(move |result| {
             // An error for one partition is final: it was deleted or reassigned.
             if !matches!(result, Ok(Response::AssignReplicasToDirs(done)) if done.error_code == 0) {
                 let at = env.monotonic().plus_millis(RETRY_BACKOFF_MS);
@@ -113,7 +113,7 @@ impl LogManager {
     }
 
     /// The directories that get no new replicas, if the controller knows of others.
-    pub(crate) fn cordoned_to_tell(&self, image: &Image) -> Option<Vec<Uuid>> {
+    pub(crate) fn unreported_cordoned_dirs(&self, image: &Image) -> Option<Vec<Uuid>> {
         let known =
             image.broker(self.cache.node_id())?.cordoned_dirs.as_deref().unwrap_or_default();
         let cordoned = self

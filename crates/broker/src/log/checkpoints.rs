@@ -89,11 +89,11 @@ impl LogManager {
         let said: Vec<_> = here.filter_map(|p| offset(&p).map(|offset| (p, offset))).collect();
         let entries = said.iter().map(|(p, offset)| (&*p.name.topic, p.name.index, *offset));
         let postponed = self.postponed.names(&self.cache.image());
-        let mut all = self.directories.iter().zip(&self.leftovers);
-        let leftovers = all.find(|(other, _)| other.id == directory.id).map(|(_, left)| left);
+        let mut all = self.directories.iter().zip(&self.recovery);
+        let recovery = all.find(|(other, _)| other.id == directory.id).map(|(_, left)| left);
         // A log that could not be opened yet keeps its entry, or its deleted records would return.
         let kept = postponed.iter().filter_map(|(topic, index)| {
-            Some((&**topic, *index, leftovers?.entry(name, topic, *index)?))
+            Some((&**topic, *index, recovery?.entry(name, topic, *index)?))
         });
         let entries: Vec<_> = entries.chain(kept).collect();
         match checkpoint::write(self.disk(), &directory.path, name, entries) {

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use ottla_protocol::ids::PartitionIndex;
-use ottla_replication::partition::{Directory, GivenUp, Partition};
+use ottla_replication::partition::{Directory, RemovalReason, Partition};
 use ottla_storage::{DeleteWork, dirs, is_out_of_files, is_temporary};
 
 use super::LogManager;
@@ -16,10 +16,10 @@ impl LogManager {
     pub(crate) fn delete_replica(
         &self,
         partition: &Partition,
-        why: GivenUp,
+        why: RemovalReason,
         unload: impl FnOnce(),
     ) {
-        partition.give_up(why);
+        partition.mark_removed(why);
         let name = &partition.name;
         let directory = partition.directory();
         directory.changed.everything();

@@ -7,7 +7,7 @@ use ottla_replication::partition::Directory;
 use parking_lot::Mutex;
 
 use super::LogManager;
-use crate::observability::health::{Cause, Trouble, WATCH_MS};
+use crate::observability::health::{Cause, HealthIssue, HEALTH_CHECK_INTERVAL_MS};
 /// A disk is low on room below this part of a hundred and these bytes, and no more above a hundredth
 /// more.
 const LOW_PERCENT: u64 = 5;
@@ -22,7 +22,7 @@ const RESUME_BYTES: u64 = 16 << 20;
 
 /// The space of a log directory's file system, in bytes, when it was looked at last.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct SpaceSeen {
+pub struct DiskUsage {
     /// The directory.
     pub path: PathBuf,
     /// What can still be written.
@@ -33,12 +33,12 @@ pub struct SpaceSeen {
 
 /// The latest look at the disks.
 #[derive(Debug, Default)]
-pub(crate) struct Spaces(Mutex<Vec<SpaceSeen>>);
+pub(crate) struct LastUsage(Mutex<Vec<DiskUsage>>);
 
 impl LogManager {
     /// The space of the log directories that are online, at most some seconds old.
     #[must_use]
-    pub(crate) fn spaces(&self) -> Vec<SpaceSeen> {
+    pub(crate) fn disk_usage(&self) -> Vec<DiskUsage> {
         self.spaces.0.lock().clone()
     }
 
@@ -50,11 +50,11 @@ impl LogManager {
         for space in &spaces {
             self.look_at_space(space, now);
         }
-        self.health.end(now, |trouble| match trouble.cause {
+        self.health.resolve(now, |trouble| match trouble.cause {
             Cause::DiskFull => {
                 let space = spaces.iter().find(|space| is_of(trouble, &space.path));
                 let is_full = space.is_some_and(|space| space.available < FULL_BYTES);
-                !is_full && trouble.is_quiet(WATCH_MS, now)
+                !is_full && trouble.is_quiet(HEALTH_CHECK_INTERVAL_MS, now)
             }
             _ => false,
         });
@@ -66,7 +66,7 @@ impl LogManager {
         for directory in &self.directories {
             let Some(reason) = directory.offline() else { continue };
             let path = directory.path.display().to_string();
-            self.health.stand((Cause::DirectoryOffline, &path), now, || {
+            self.health.raise(Cause::DirectoryOffline, &path, now, || {
                 format!(
                     "{path} is offline: {reason}. Its partitions reject requests; repair the disk, \
                      then restart the node to recover them"
@@ -75,21 +75,21 @@ impl LogManager {
         }
     }
 
-    fn space_of(&self, directory: &Directory) -> Option<SpaceSeen> {
+    fn space_of(&self, directory: &Directory) -> Option<DiskUsage> {
         let space = self.disk().space(&directory.path).ok()?;
         if space.available >= (space.total / 100).min(RESUME_BYTES) {
             directory.set_full(false);
         }
         let path = directory.path.clone();
-        Some(SpaceSeen { path, available: space.available, total: space.total })
+        Some(DiskUsage { path, available: space.available, total: space.total })
     }
 
-    fn look_at_space(&self, space: &SpaceSeen, now: Now) {
-        let SpaceSeen { path, available, total } = space;
+    fn look_at_space(&self, space: &DiskUsage, now: Now) {
+        let DiskUsage { path, available, total } = space;
         let is_below = |percent| *available < LOW_BYTES && *available < total / 100 * percent;
         let path = path.display().to_string();
         if is_below(LOW_PERCENT) {
-            self.health.stand((Cause::DiskLow, &path), now, || {
+            self.health.raise(Cause::DiskLow, &path, now, || {
                 format!(
                     "low disk space: {path} has {} MiB free of {} MiB, and produce requests are \
                      rejected when it is full. Lower retention.ms or retention.bytes, delete \
@@ -99,12 +99,12 @@ impl LogManager {
                 )
             });
         } else if !is_below(LOW_PERCENT + 1) {
-            let is_it = |trouble: &Trouble| trouble.cause == Cause::DiskLow;
-            self.health.end(now, |trouble| is_it(trouble) && trouble.subject == path);
+            let is_it = |trouble: &HealthIssue| trouble.cause == Cause::DiskLow;
+            self.health.resolve(now, |trouble| is_it(trouble) && trouble.subject == path);
         }
     }
 }
 
-fn is_of(trouble: &Trouble, path: &std::path::Path) -> bool {
+fn is_of(trouble: &HealthIssue, path: &std::path::Path) -> bool {
     trouble.subject == path.display().to_string()
 }

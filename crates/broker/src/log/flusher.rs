@@ -30,7 +30,7 @@ impl LogManager {
     /// Runs a requested flush, and further ones while acknowledgements wait for them (group commit).
     pub(crate) fn flush(&self, partition: &Arc<Partition>) {
         // The files of a replica that was given up have other names by now, and its old ones may be taken.
-        while !partition.is_given_up() {
+        while !partition.is_removed() {
             let result = match partition.flush_work() {
                 Ok(work) => work.run().map(|()| work.covers),
                 Err(

@@ -22,7 +22,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-pub use disk_usage::SpaceSeen;
+pub use disk_usage::DiskUsage;
 pub use flusher::FLUSH_CHECK_MS;
 pub(crate) use known_topics::KnownTopics;
 use ottla_metadata::{Image, TopicImage};
@@ -39,12 +39,12 @@ pub use startup::OpenTask;
 
 use self::assignments::Assignments;
 use self::cleaner::Cleaner;
-use self::disk_usage::Spaces;
+use self::disk_usage::LastUsage;
 use self::flusher::Flusher;
-use self::moves::{Moves, Shown};
+use self::moves::{Moves, FutureReplica};
 use self::open::Postponed;
-use self::recovery::Leftovers;
-use crate::observability::health::Troubles;
+use self::recovery::RecoveryState;
+use crate::observability::health::HealthIssues;
 use crate::observability::metrics::Metrics;
 
 /// The log manager's blocking work.
@@ -73,7 +73,7 @@ pub(crate) struct LogManagerDeps {
     pub(crate) controller: Arc<dyn ControllerClient>,
     pub(crate) partitions: Arc<Partitions>,
     pub(crate) flush_listener: Arc<dyn FlushListener>,
-    pub(crate) health: Arc<Troubles>,
+    pub(crate) health: Arc<HealthIssues>,
     pub(crate) metrics: Arc<Metrics>,
 }
 
@@ -84,14 +84,14 @@ pub(crate) struct LogManager {
     controller: Arc<dyn ControllerClient>,
     partitions: Arc<Partitions>,
     flush_listener: Arc<dyn FlushListener>,
-    health: Arc<Troubles>,
+    health: Arc<HealthIssues>,
     metrics: Arc<Metrics>,
     disk: Arc<dyn Disk>,
     /// `disk` with the limit on open files that all logs share.
     log_disk: LogDisk,
     directories: Vec<Arc<Directory>>,
     /// The checkpoints of the previous process, in the order of `directories`.
-    leftovers: Vec<Leftovers>,
+    recovery: Vec<RecoveryState>,
     /// The directory locks; `None` after shutdown.
     dirs: Mutex<Option<LogDirs>>,
     known_topics: KnownTopics,
@@ -106,7 +106,7 @@ pub(crate) struct LogManager {
     cleaner: Cleaner,
     flusher: Flusher,
     moves: Moves,
-    spaces: Spaces,
+    spaces: LastUsage,
 }
 
 impl LogManager {
@@ -136,7 +136,7 @@ impl LogManager {
             flush_listener,
             health,
             metrics,
-            leftovers: recovery::all_leftovers(&*disk, &dirs, &directories)?,
+            recovery: recovery::read_all(&*disk, &dirs, &directories)?,
             log_disk: LogDisk::new(Arc::clone(&disk), open_files),
             disk,
             directories,
@@ -150,7 +150,7 @@ impl LogManager {
             cleaner: Cleaner::default(),
             flusher: Flusher::default(),
             moves: Moves::default(),
-            spaces: Spaces::default(),
+            spaces: LastUsage::default(),
         })
     }
 
@@ -164,7 +164,7 @@ impl LogManager {
     }
 
     /// Returns the future replicas of the directory moves in progress.
-    pub(crate) fn future_replicas(&self) -> Vec<Shown> {
+    pub(crate) fn future_replicas(&self) -> Vec<FutureReplica> {
         self.moves.shown()
     }
 

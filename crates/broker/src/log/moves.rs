@@ -95,7 +95,7 @@ struct Copy {
 }
 
 /// A copy as DescribeLogDirs shows it.
-pub(crate) struct Shown {
+pub(crate) struct FutureReplica {
     pub(crate) partition: Arc<Partition>,
     pub(crate) directory: Uuid,
     pub(crate) bytes: u64,
@@ -137,13 +137,13 @@ impl Moves {
     }
 
     /// All copies that are under way.
-    pub(crate) fn shown(&self) -> Vec<Shown> {
+    pub(crate) fn shown(&self) -> Vec<FutureReplica> {
         let state = self.state.lock();
         let show = |entry: &Move| {
             let (directory, bytes, end) = entry.shown?;
             let lag = entry.partition.log_end_offset().0.saturating_sub(end.0).max(0);
             let partition = Arc::clone(&entry.partition);
-            Some(Shown { partition, directory, bytes, lag })
+            Some(FutureReplica { partition, directory, bytes, lag })
         };
         state.moves.values().filter_map(show).collect()
     }
@@ -316,12 +316,12 @@ impl LogManager {
         copy: &mut Option<Copy>,
     ) -> Result<Step, Stop> {
         let here = partition.directory();
-        let useless = |copy: &Copy| partition.is_given_up() || copy.target.id != wanted.id;
+        let useless = |copy: &Copy| partition.is_removed() || copy.target.id != wanted.id;
         if let Some(old) = copy.take_if(|copy| useless(copy) || here.id == wanted.id) {
             self.discard(partition, old)?;
             self.tell_directory(partition, None);
         }
-        if partition.is_given_up() || here.id == wanted.id {
+        if partition.is_removed() || here.id == wanted.id {
             return Ok(Step::Over);
         }
         if wanted.offline().is_some() {
@@ -370,7 +370,7 @@ impl LogManager {
         let path = copy.target.path.join(&copy.dir_name);
         let found = self.directories.iter().position(|directory| directory.id == copy.target.id);
         let was_closed =
-            found.and_then(|at| self.leftovers.get(at)).is_some_and(|left| left.is_clean());
+            found.and_then(|at| self.recovery.get(at)).is_some_and(|left| left.is_clean());
         let is_new = copy.end_max.is_none();
         let (start, _, _) = partition.read_to_copy(Offset::ZERO, 0)?;
         let options = OpenLog {

@@ -18,7 +18,7 @@ use ottla_storage::{Log, OpenLog, RecoveryReport, StorageError};
 use parking_lot::Mutex;
 
 use super::LogManager;
-use crate::log::recovery::Leftovers;
+use crate::log::recovery::RecoveryState;
 use crate::log::{LogJob, topic_config};
 
 /// Replicas without an open log, mostly because of a full disk. No more than there are partitions.
@@ -101,7 +101,7 @@ impl LogManager {
         partition: &PartitionImage,
     ) {
         let assigned = partition.directory_of(self.cache.node_id());
-        let Some((directory, leftovers)) = self.directory_for(topic, index, assigned) else {
+        let Some((directory, recovery)) = self.directory_for(topic, index, assigned) else {
             tracing::error!(topic = &*topic.name, %index, "no log directory is online for this partition");
             return;
         };
@@ -111,7 +111,7 @@ impl LogManager {
         let path = directory.path.join(dirs::log_dir_name(&topic.name, index));
         let is_new = !self.disk().exists(&path).unwrap_or(false);
         let replica =
-            Replica { topic, index, state: partition, directory, leftovers, path, is_new };
+            Replica { topic, index, state: partition, directory, recovery, path, is_new };
         match self.open_in(&replica, config) {
             Ok(OpenedLog { log, must_sync, high_watermark }) => {
                 let name = PartitionName {
@@ -144,7 +144,7 @@ impl LogManager {
     /// Removes the log and the checkpoint entries that an earlier topic of the same name may have left. Returns
     /// whether a log with this topic's id exists.
     fn remove_predecessor(&self, replica: &Replica<'_>) -> Result<bool, OpenError> {
-        let &Replica { topic, index, state, directory, leftovers, ref path, is_new } = replica;
+        let &Replica { topic, index, state, directory, recovery, ref path, is_new } = replica;
         let found = match PartitionMetadata::read(self.disk(), path) {
             // It is not synced when a log is created, so a crash may have cut it.
             Err(dirs::DirsError::Malformed { .. }) => None,
@@ -162,13 +162,13 @@ impl LogManager {
         let is_doubtful = !is_new && is_unknown && is_redundant && self.log_bytes(path) > 0;
         let starts_empty = is_foreign || is_doubtful || (is_new && state.replicas.len() > 1);
         let name = (ByteString::from(&*topic.name), index);
-        if starts_empty && leftovers.has(&topic.name, index) {
+        if starts_empty && recovery.has(&topic.name, index) {
             if !self.is_serving() {
                 return Err(OpenError::Starting);
             }
             directory.changed.everything();
             directory.checkpoints.lock().insert(name.clone());
-            leftovers.forget(&topic.name, index);
+            recovery.forget(&topic.name, index);
         }
         if !self.forget_checkpoints(directory, &name) {
             return Err(OpenError::Checkpoint);
@@ -191,19 +191,19 @@ impl LogManager {
         replica: &Replica<'_>,
         topic_config: &TopicConfig,
     ) -> Result<OpenedLog, OpenError> {
-        let &Replica { topic, index, leftovers, ref path, .. } = replica;
+        let &Replica { topic, index, recovery, ref path, .. } = replica;
         let has_topic_id = self.remove_predecessor(replica)?;
-        let (recovery_point, log_start_offset) = leftovers.offsets(&topic.name, index);
-        let high_watermark = leftovers.high_watermark(&topic.name, index);
+        let (recovery_point, log_start_offset) = recovery.offsets(&topic.name, index);
+        let high_watermark = recovery.high_watermark(&topic.name, index);
         // The last shutdown does not cover a log created since: a full disk may have interrupted its creation.
-        let clean = leftovers.is_clean() && !self.is_serving();
+        let clean = recovery.is_clean() && !self.is_serving();
         let now = self.runtime.now();
         let options = OpenLog { recovery_point, log_start_offset, clean, now };
         let config = self.cache.config();
         let log_config = topic_config::log_config(topic_config, &config, self.runtime.random());
         let disk = self.log_disk.clone();
         let (mut log, mut report) = Log::open(disk, path.clone(), log_config, options)?;
-        leftovers.forget(&topic.name, index);
+        recovery.forget(&topic.name, index);
         report_recovery(&topic.name, index, &report);
         if report.must_sync && self.is_serving() {
             log.sync(now)?;
@@ -225,13 +225,13 @@ impl LogManager {
         topic: &TopicImage,
         index: PartitionIndex,
         assigned: Option<Uuid>,
-    ) -> Option<(&Arc<Directory>, &Leftovers)> {
-        let all = self.directories.iter().zip(&self.leftovers);
+    ) -> Option<(&Arc<Directory>, &RecoveryState)> {
+        let all = self.directories.iter().zip(&self.recovery);
         let mut all = all.filter(|(directory, _)| directory.holds_replicas());
         if self.directories.len() == 1 {
             return all.next();
         }
-        let is_named = |(directory, _): &(&Arc<Directory>, &Leftovers)| {
+        let is_named = |(directory, _): &(&Arc<Directory>, &RecoveryState)| {
             assigned.is_some_and(|id| id == directory.id)
         };
         let named = all.clone().find(is_named);
@@ -249,7 +249,7 @@ impl LogManager {
         }
         let name = dirs::log_dir_name(&topic.name, index);
         let online = all.filter(|(directory, _)| directory.offline().is_none());
-        let has_files = |(directory, _): &(&Arc<Directory>, &Leftovers)| {
+        let has_files = |(directory, _): &(&Arc<Directory>, &RecoveryState)| {
             self.disk().exists(&directory.path.join(&name)).unwrap_or(false)
         };
         let holders: Vec<_> = online.clone().filter(has_files).collect();
@@ -346,7 +346,7 @@ struct Replica<'a> {
     index: PartitionIndex,
     state: &'a PartitionImage,
     directory: &'a Arc<Directory>,
-    leftovers: &'a Leftovers,
+    recovery: &'a RecoveryState,
     path: PathBuf,
     /// Nothing exists at `path`.
     is_new: bool,

@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 
 /// What the last run left in a directory.
 #[derive(Default)]
-pub(super) struct Leftovers {
+pub(super) struct RecoveryState {
     /// `.kafka_cleanshutdown` was there, and covers every log.
     clean: AtomicBool,
     /// A log with records was removed while the broker was down. The broker then registers as after an unclean
@@ -27,7 +27,7 @@ pub(super) struct Leftovers {
     high_watermarks: Mutex<checkpoint::Offsets>,
 }
 
-impl Leftovers {
+impl RecoveryState {
     pub(super) fn is_clean(&self) -> bool {
         self.clean.load(Ordering::Relaxed)
     }
@@ -112,19 +112,19 @@ fn directory(
 }
 
 /// What the last run left, by directory.
-pub(super) fn all_leftovers(
+pub(super) fn read_all(
     disk: &dyn Disk,
     dirs: &LogDirs,
     directories: &[Arc<Directory>],
-) -> Result<Vec<Leftovers>, DirsError> {
+) -> Result<Vec<RecoveryState>, DirsError> {
     let read = |(dir, directory): (&ottla_storage::dirs::LogDir, &Arc<Directory>)| {
         if !dir.is_online() {
-            return Ok(Leftovers::default());
+            return Ok(RecoveryState::default());
         }
-        match read_leftovers(disk, directory) {
+        match read_one(disk, directory) {
             Err(error) if !error.is_temporary() && directory.is_dispensable() => {
                 directory.take_offline(&error.to_string());
-                Ok(Leftovers::default())
+                Ok(RecoveryState::default())
             }
             read => read,
         }
@@ -132,7 +132,7 @@ pub(super) fn all_leftovers(
     dirs.dirs().iter().zip(directories).map(read).collect()
 }
 
-fn read_leftovers(disk: &dyn Disk, directory: &Directory) -> Result<Leftovers, DirsError> {
+fn read_one(disk: &dyn Disk, directory: &Directory) -> Result<RecoveryState, DirsError> {
     let read = |name| -> Result<checkpoint::Offsets, DirsError> {
         let found = checkpoint::read(disk, &directory.path, name)?;
         if let Some(damage) = found.damage {
@@ -145,7 +145,7 @@ fn read_leftovers(disk: &dyn Disk, directory: &Directory) -> Result<Leftovers, D
         let path = directory.path.join(log_dir_name(topic, *index));
         *offset > Offset::ZERO && !disk.exists(&path).unwrap_or(false)
     });
-    Ok(Leftovers {
+    Ok(RecoveryState {
         lacks_log,
         recovery_points: Mutex::new(recovery_points),
         log_starts: Mutex::new(read(checkpoint::LOG_START)?),

@@ -62,7 +62,7 @@ impl LogManager {
 
     /// Checkpoints the recovered directories, so that a start after the next crash need not scan them again.
     pub(crate) fn checkpoint_recovered(&self) {
-        for (directory, left) in self.directories.iter().zip(&self.leftovers) {
+        for (directory, left) in self.directories.iter().zip(&self.recovery) {
             if !left.is_clean() {
                 directory.changed.everything();
                 self.runtime.submit(LogJob::CheckpointRecoveryPoints);
@@ -72,7 +72,7 @@ impl LogManager {
 
     /// Whether a log with records disappeared while the broker was down.
     pub(crate) fn lacks_log(&self) -> bool {
-        self.leftovers.iter().any(|left| left.lacks_log)
+        self.recovery.iter().any(|left| left.lacks_log)
     }
 
     /// Runs as late as possible, before the first log changes. A start that is interrupted earlier still counts as
@@ -135,7 +135,7 @@ impl LogManager {
     ///
     /// Fails if no file descriptor is left: a log that was not promoted would be created anew, empty.
     fn remove_leftover_directories(&self) -> Result<(), dirs::DirsError> {
-        for (directory, leftovers) in self.directories.iter().zip(&self.leftovers) {
+        for (directory, recovery) in self.directories.iter().zip(&self.recovery) {
             if directory.offline().is_some() {
                 continue;
             }
@@ -161,7 +161,7 @@ impl LogManager {
                         self.set_aside(directory, (&log.topic, log.partition), why);
                     }
                     dirs::LogKind::Future if self.is_abandoned(directory, log) => {
-                        leftovers.require_recovery();
+                        recovery.require_recovery();
                         self.promote(directory, log)?;
                     }
                     dirs::LogKind::Normal | dirs::LogKind::Future | dirs::LogKind::Stray => {}

@@ -9,13 +9,13 @@ mod replica_changes;
 
 use std::sync::Arc;
 
-use self::audit::Changes;
-use self::health::Troubles;
+use self::audit::AuditLog;
+use self::health::HealthIssues;
 use self::loggers::Loggers;
 
 /// A node's reporting facilities, apart from its metrics.
 pub(crate) struct Observability {
-    pub(crate) health: Arc<Troubles>,
-    pub(crate) audit_log: Arc<Changes>,
+    pub(crate) health: Arc<HealthIssues>,
+    pub(crate) audit_log: Arc<AuditLog>,
     pub(crate) loggers: Loggers,
 }

@@ -65,7 +65,7 @@ pub(super) struct Todo {
 impl Todo {
     fn respond(&mut self) {
         for (promise, response) in self.responses.drain(..) {
-            promise.keep(response);
+            promise.complete(response);
         }
     }
 
@@ -94,12 +94,12 @@ impl MetadataQuorum {
         let refused = Refusal::NotLeader;
         match asker {
             Asker::Nobody => {}
-            Asker::Candidate(promise) => promise.keep(todo.vote.unwrap_or_else(|| {
+            Asker::Candidate(promise) => promise.complete(todo.vote.unwrap_or_else(|| {
                 // Naming a leader, which may be dead, would make the candidate give up.
                 let (_, epoch) = self.state.lock().raft.leader();
                 VoteAnswer { refused: Some(refused), leader: None, epoch, granted: false }
             })),
-            Asker::Leader(promise) => promise.keep(todo.checked.unwrap_or(Err(refused))),
+            Asker::Leader(promise) => promise.complete(todo.checked.unwrap_or(Err(refused))),
         }
         self.finish(todo);
     }
@@ -274,7 +274,7 @@ impl MetadataQuorum {
             publish(image);
         }
         for (promise, answer) in committed.answers {
-            promise.keep(answer);
+            promise.complete(answer);
         }
     }
 
@@ -385,7 +385,7 @@ impl MetadataQuorum {
             (answers, state.log.close(now))
         };
         for (promise, answer) in answers {
-            promise.keep(answer);
+            promise.complete(answer);
         }
         result
     }

@@ -17,7 +17,7 @@ use ottla_protocol::messages::{
 };
 use ottla_protocol::{ErrorCode, Uuid};
 use ottla_raft::{Address, FetchFailure, FetchOrder, FetchPlace, Fetched, Follow, SnapshotKey};
-use ottla_rpc::{CallError, Line, Sender};
+use ottla_rpc::{CallError, TrafficClass, Sender};
 
 use super::drive::Todo;
 use super::{MetadataQuorum, QuorumError, State, files, open};
@@ -78,7 +78,7 @@ impl MetadataQuorum {
         let timeout = timeout.max(super::requests::timeout(self));
         let latest = self.cache.image().metadata_version().request_version::<FetchRequest>();
         let version = if votes { latest } else { OBSERVER_VERSION };
-        self.send_request(Line::Metadata, to, version, &request, timeout, move |quorum, answer| {
+        self.send_request(TrafficClass::Metadata, to, version, &request, timeout, move |quorum, answer| {
             let answer = match answer {
                 Ok(answer) => Answer::Fetch(Box::new(answer)),
                 Err(CallError::Refused(_) | CallError::Disconnected(_)) => {
@@ -374,7 +374,7 @@ fn load(quorum: &MetadataQuorum, mut loading: Loading) {
     };
     let version = *FetchSnapshotRequest::VERSIONS.end();
     quorum.send_request(
-        Line::Metadata,
+        TrafficClass::Metadata,
         loading.from.clone(),
         version,
         &request,

@@ -208,7 +208,7 @@ impl MetadataQuorum {
         let mut todo = Todo::default();
         let changed = self.write_voters(self.runtime.now(), change, (until, promise), &mut todo);
         if let Err(error) = changed {
-            promise.keep(Err(error.unwrap_or_else(|error| self.append_failed(&error))));
+            promise.complete(Err(error.unwrap_or_else(|error| self.append_failed(&error))));
         }
         self.finish(todo);
     }

@@ -56,7 +56,7 @@ use session_clock::SessionClock;
 use status::StateLock;
 use write_health::WriteHealth;
 
-use crate::observability::health::Troubles;
+use crate::observability::health::HealthIssues;
 
 /// How long the controller waits after a failed write before it does something by itself.
 const REST: Duration = Duration::from_millis(500);
@@ -146,7 +146,7 @@ pub struct MetadataQuorum {
     cache: Arc<MetadataCache>,
     peers: PeerClient<Self>,
     liveness: Arc<BrokerLiveness>,
-    health: Arc<Troubles>,
+    health: Arc<HealthIssues>,
     channel: ControllerChannel,
     disk: Arc<dyn Disk>,
     dir: PathBuf,
@@ -246,19 +246,19 @@ impl MetadataQuorum {
     ) -> Arc<Promise<CommandResult>> {
         // A follower responds without the lock, which its disk may hold up.
         if !self.is_leading() {
-            return Promise::kept(Err(ErrorCode::NotController));
+            return Promise::completed(Err(ErrorCode::NotController));
         }
         let mut state = self.state.lock();
         let is_early = state.needs_activation && command != Command::Activate;
         if state.raft.active_epoch().is_none() || is_early {
-            return Promise::kept(Err(ErrorCode::NotController));
+            return Promise::completed(Err(ErrorCode::NotController));
         }
         context.next_offset = state.raft.log_end();
         let kraft_version = state.raft.voters().kraft_version();
         state.controller.set_kraft_version(kraft_version);
         let decision = Decision::of(&command, &state.controller, context);
         let Ok(outcome) = state.controller.handle(command, context) else {
-            return Promise::kept(Err(ErrorCode::NotController));
+            return Promise::completed(Err(ErrorCode::NotController));
         };
         let promise = Promise::new();
         let decision = decision.map(|decision| decision.with(&outcome.records));
@@ -272,7 +272,7 @@ impl MetadataQuorum {
                 state.committed.answers.push((Arc::clone(&promise), Ok(outcome.response)));
             } else {
                 drop(state);
-                promise.keep(Ok(outcome.response));
+                promise.complete(Ok(outcome.response));
             }
             return promise;
         }
@@ -295,7 +295,7 @@ impl MetadataQuorum {
             Err(error) => {
                 state.rests_until = context.now.monotonic.plus(REST);
                 drop(state);
-                promise.keep(Err(self.append_failed(&error)));
+                promise.complete(Err(self.append_failed(&error)));
             }
         }
         promise
@@ -365,7 +365,7 @@ impl MetadataQuorum {
     fn append_failed(&self, error: &QuorumError) -> ErrorCode {
         if error.is_temporary() {
             // An epoch is not begun either: the candidate asks again.
-            self.health.disk_is_full(&self.directory, &error.to_string(), self.runtime.now());
+            self.health.on_disk_full(&self.directory, &error.to_string(), self.runtime.now());
             // Nothing was written, so the sender can safely retry with the successor.
             let has_resigned = self.cannot_write(error);
             return if has_resigned {

@@ -27,7 +27,7 @@ use super::{
     WriteHealth, divergence, files,
 };
 use crate::log::KnownTopics;
-use crate::observability::health::Troubles;
+use crate::observability::health::HealthIssues;
 use crate::quorum::QuorumJob;
 
 /// Most metadata that may be written and not yet synced.
@@ -61,7 +61,7 @@ pub(crate) struct QuorumDeps {
     pub(crate) peers: PeerClient<MetadataQuorum>,
     pub(crate) controller_transport: Arc<dyn Transport<ControllerChannel>>,
     pub(crate) liveness: Arc<BrokerLiveness>,
-    pub(crate) health: Arc<Troubles>,
+    pub(crate) health: Arc<HealthIssues>,
 }
 
 impl MetadataQuorum {

@@ -16,7 +16,7 @@ use ottla_raft::{
     Address, Answer, Ask, Claim, EndOfEpoch, Endpoint, Input, Order, Refusal, ReplicaKey, Said,
     VoteAnswer, Voter,
 };
-use ottla_rpc::{CallError, Line, Sender};
+use ottla_rpc::{CallError, TrafficClass, Sender};
 use ottla_runtime::wait::Promise;
 
 use super::MetadataQuorum;
@@ -288,7 +288,7 @@ fn ask_before(quorum: &MetadataQuorum, sent: Arc<Sent>, request: &VoteRequest, e
     let is_known = quorum.cache.image().metadata_version().has_pre_votes();
     let (to, version) = (sent.address.clone(), *VoteRequest::VERSIONS.end());
     quorum.send_request(
-        Line::Quorum,
+        TrafficClass::Quorum,
         to,
         version,
         request,
@@ -321,7 +321,7 @@ fn ask_voter<R: Request>(
 ) {
     let version = quorum.cache.image().metadata_version().request_version::<R>();
     quorum.send_request(
-        Line::Quorum,
+        TrafficClass::Quorum,
         sent.address.clone(),
         version,
         request,

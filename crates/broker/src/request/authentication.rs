@@ -269,7 +269,7 @@ impl LogIn {
         let failure = result.as_ref().err().map(|refusal| &*refusal.reason);
         if let Some(reason) = failure.or(self.pending_rejection()).filter(|_| !is_reported) {
             audit(ctx, mechanism, Err(reason));
-            ctx.health.log_in_refused(ctx, reason);
+            ctx.health.on_authentication_failure(ctx, reason);
         }
         result
     }

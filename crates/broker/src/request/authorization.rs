@@ -56,13 +56,13 @@ impl Context<'_> {
         };
         let (principal, host) = (self.connection.principal.clone(), self.connection.peer.ip());
         let (authorizer, image) = (Arc::clone(authorizer), Arc::clone(&self.image));
-        let has_rules = self.security.has_rules(self.quorum);
+        let has_acls = self.security.has_acls(self.quorum);
         TopicFilter::new(move |topic| {
             let (principal, host) = (&*principal, host.to_canonical());
             let (operation, resource) = (Operation::Describe, Resource::Topic(topic));
             let ask = Ask { principal, host, operation, resource };
             authorizer.is_super(principal)
-                || (has_rules && authorizer.decide(image.rules(), &ask).allowed)
+                || (has_acls && authorizer.decide(image.rules(), &ask).allowed)
         })
     }
 
@@ -96,7 +96,7 @@ impl Context<'_> {
     pub(crate) fn may_some(&self, operation: Operation, kind: ResourceType) -> bool {
         let Some(authorizer) = self.security.authorizer() else { return true };
         let ask = self.ask(operation, Resource::new(kind, ""));
-        match self.security.has_rules(self.quorum) {
+        match self.security.has_acls(self.quorum) {
             true => authorizer.may_some(self.image.rules(), &ask),
             false => authorizer.is_super(ask.principal),
         }
@@ -109,7 +109,7 @@ impl Context<'_> {
         self.connection
             .trail
             .refused(&format!("not authorized to {operation} the {kind} {name}"), self.now);
-        self.health.meet((Cause::Denied, &subject), self.now, || {
+        self.health.record(Cause::Denied, &subject, self.now, || {
             let why = match reason {
                 Reason::Rule(acl) => format!("the ACL {} denies it", quoted(&acl.to_string())),
                 _ => format!(

@@ -8,7 +8,7 @@ use ottla_protocol::messages::CreateTopicsRequest;
 use ottla_protocol::messages::create_topics_request::CreatableTopic;
 use ottla_runtime::Runtime;
 
-use crate::coordinator::internal_topics::{automatic_topic, coordinator_topic_trouble};
+use crate::coordinator::internal_topics::{automatic_topic, creation_obstacle};
 use crate::observability::audit;
 use crate::observability::health::Cause;
 use crate::request::context::Context;
@@ -16,9 +16,9 @@ use crate::request::context::Context;
 impl Context<'_> {
     /// Requests the creation of missing topics without waiting for it: the client retries.
     pub(crate) fn create_automatically(&self, mut names: Vec<ByteString>) {
-        names.retain(|name| match coordinator_topic_trouble(self.cache, name) {
+        names.retain(|name| match creation_obstacle(self.cache, name) {
             Some(sentence) => {
-                self.health.meet((Cause::CoordinatorTopic, name), self.now, || sentence);
+                self.health.record(Cause::CoordinatorTopic, name, self.now, || sentence);
                 false
             }
             None => true,
@@ -41,13 +41,13 @@ impl Context<'_> {
         let names: Vec<_> = topics.iter().map(|topic| topic.name.to_string()).collect();
         let request = CreateTopicsRequest { topics, ..Default::default() };
         let response = self.submit_unaudited(Command::CreateTopics(request));
-        let (teller, health) = (self.teller(), Arc::clone(self.health));
+        let (audit_context, health) = (self.audit_context(), Arc::clone(self.health));
         let (runtime, in_flight) = (Arc::clone(self.runtime), Arc::clone(self.auto_topics));
-        response.on_kept(move |result| {
+        response.on_complete(move |result| {
             names.iter().for_each(|name| in_flight.end(name));
-            health.judge_creation(result, runtime.now());
+            health.on_auto_created(result, runtime.now());
             if let Ok(response) = result {
-                audit::report(response, &teller, reason);
+                audit::report(response, &audit_context, reason);
             }
         });
     }

@@ -14,17 +14,17 @@ use ottla_storage::VerificationGuard;
 
 use crate::clients::listener::ListenerKind;
 use crate::coordinator::runtime::{Coordinator, Shards, Submission};
-use crate::observability::audit::{Asked, AuditActor, Teller};
+use crate::observability::audit::{RequestedChanges, AuditActor, AuditContext};
 use crate::request::context::Context;
 
 impl Context<'_> {
     /// Submits a command to the active controller, and audits what it changed.
     pub(crate) fn command(&self, command: Command) -> Arc<Promise<CommandResult>> {
-        let asked = Asked::of(&command);
+        let asked = RequestedChanges::of(&command);
         let promise = self.submit_unaudited(command);
         if let Some(asked) = asked {
-            let teller = self.teller();
-            promise.on_kept(move |result| asked.tell(result, &teller));
+            let audit_context = self.audit_context();
+            promise.on_complete(move |result| asked.tell(result, &audit_context));
         }
         promise
     }
@@ -68,10 +68,10 @@ impl Context<'_> {
     }
 
     /// Returns a handle that audits this request's changes, even after the request has ended.
-    pub(crate) fn teller(&self) -> Teller {
+    pub(crate) fn audit_context(&self) -> AuditContext {
         let is_own_broker = self.connection.listener.kind == ListenerKind::Controller
             && self.request.client_id.parse() == Ok(self.cache.node_id().0);
-        Teller::new(
+        AuditContext::new(
             self.audit_log.clone(),
             self.runtime.clone(),
             &self.actor(),

@@ -296,7 +296,7 @@ impl Connection {
     pub fn closed(&self, now: Now) {
         self.broker.clients.closed(self.info.id);
         if self.info.listener.kind == ListenerKind::Broker {
-            self.broker.components().shares.end_share_sessions(self.info.peer, now);
+            self.broker.components().shares.on_connection_closed(self.info.peer, now);
         }
         if let Some(id) = self.info.broker.get() {
             self.broker.components().liveness.disconnected(id);
@@ -304,7 +304,7 @@ impl Connection {
         if let Some(client_id) = &self.only_versions
             && self.info.listener.kind == ListenerKind::Controller
         {
-            self.broker.components().health.client_at_controller(&self.info, client_id, now);
+            self.broker.components().health.on_client_at_controller(&self.info, client_id, now);
         }
     }
 
@@ -312,10 +312,10 @@ impl Connection {
         match error {
             RouteError::Header(_) => {}
             RouteError::UnknownApi { key, client_id, .. } => {
-                self.broker.components().health.api_refused(&self.info, (*key, client_id), now);
+                self.broker.components().health.on_unsupported_api(&self.info, (*key, client_id), now);
             }
             RouteError::UnsupportedVersion { row, version, client_id, .. } => {
-                self.broker.components().health.version_refused(
+                self.broker.components().health.on_unsupported_version(
                     &self.info,
                     (row, *version, client_id),
                     now,
@@ -327,7 +327,7 @@ impl Connection {
     /// Whether the next frame may be left where it is until the connection is woken or its deadline passes: the
     /// client asks for records again and again, and there are none yet.
     #[must_use]
-    pub fn rests(&self) -> bool {
+    pub fn defers_read(&self) -> bool {
         self.rest.is_some()
     }
 

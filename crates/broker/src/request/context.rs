@@ -194,7 +194,7 @@ impl<'a> Context<'a> {
     }
 
     /// Writes down for people that the client was refused a partition.
-    pub(crate) fn tell_partition(&self, name: &str, id: Uuid, (index, code): (i32, i16)) {
+    pub(crate) fn record_partition_error(&self, name: &str, id: Uuid, (index, code): (i32, i16)) {
         let found = self.image.topic_by_id(id).map(|topic| &*topic.name);
         let (topic, api) = (found.unwrap_or(name), self.request.row.name());
         let error = ErrorCode::from_code(code).unwrap_or(ErrorCode::UnknownServerError);

@@ -8,7 +8,7 @@ use ottla_protocol::frame::decode_response;
 use ottla_protocol::ids::Monotonic;
 use ottla_protocol::messages::CreateTopicsRequest;
 use ottla_protocol::{ApiKey, ErrorCode, Uuid};
-use ottla_rpc::{FORWARD_TIMEOUT, Person};
+use ottla_rpc::{FORWARD_TIMEOUT, ForwardedClient};
 use ottla_runtime::wait::Promise;
 
 use crate::request::api::{ErasedReply, ErasedWait};
@@ -20,7 +20,7 @@ type Answer = Result<Bytes, ErrorCode>;
 
 /// Forwards the request `frame`, as the client sent it, to the active controller.
 pub(crate) fn forward(ctx: &Context<'_>, frame: Bytes) -> ErasedReply {
-    let person = Person {
+    let person = ForwardedClient {
         principal: ctx.connection.principal.clone(),
         is_by_token: ctx.connection.is_by_token,
         address: ctx.connection.peer.ip(),

@@ -6,13 +6,13 @@ use ottla_protocol::ids::Now;
 
 use crate::clients::ConnectionInfo;
 use crate::clients::listener::ListenerKind;
-use crate::observability::health::{Cause, Troubles, printable, quoted};
+use crate::observability::health::{Cause, HealthIssues, printable, quoted};
 use crate::request::api::Row;
 use crate::request::context::Context;
 
-impl Troubles {
+impl HealthIssues {
     /// A request of a version that is not served; its connection is closed, as in Kafka.
-    pub(crate) fn version_refused(
+    pub(crate) fn on_unsupported_version(
         &self,
         info: &ConnectionInfo,
         (row, version, client_id): (&Row, i16, &str),
@@ -21,7 +21,7 @@ impl Troubles {
         let (name, ip) = (row.name(), ip(info.peer));
         let (least, most) = (row.versions.start(), row.versions.end());
         info.trail.refused(&format!("{name} v{version} is not supported"), now);
-        self.meet((Cause::Version, &format!("{name} v{version} from {ip}")), now, || {
+        self.record(Cause::Version, &format!("{name} v{version} from {ip}"), now, || {
             format!(
                 "disconnected {} at {ip}: it sent {name} v{version}, but the supported versions \
                  are v{least} to v{most}, as in Kafka 4. {}",
@@ -36,7 +36,7 @@ impl Troubles {
     }
 
     /// A request of an API that the listener does not serve; its connection is closed.
-    pub(crate) fn api_refused(
+    pub(crate) fn on_unsupported_api(
         &self,
         info: &ConnectionInfo,
         (key, client_id): (i16, &str),
@@ -45,12 +45,12 @@ impl Troubles {
         let ip = ip(info.peer);
         let row = crate::request::api::row(key);
         if row.is_some() && info.listener.kind == ListenerKind::Controller {
-            self.client_at_controller(info, client_id, now);
+            self.on_client_at_controller(info, client_id, now);
             return;
         }
         let subject = format!("API {key} from {ip}");
         info.trail.refused(&format!("API {key} is not supported"), now);
-        self.meet((Cause::Version, &subject), now, || {
+        self.record(Cause::Version, &subject, now, || {
             let name = row.map_or_else(|| format!("API {key}"), |row| row.name().to_owned());
             format!(
                 "disconnected {} at {ip}: {name} is not supported on listener {}",
@@ -61,9 +61,9 @@ impl Troubles {
     }
 
     /// A client that wants what only brokers do.
-    pub(crate) fn client_at_controller(&self, info: &ConnectionInfo, client_id: &str, now: Now) {
+    pub(crate) fn on_client_at_controller(&self, info: &ConnectionInfo, client_id: &str, now: Now) {
         let ip = ip(info.peer);
-        self.meet((Cause::Listener, &ip.to_string()), now, || {
+        self.record(Cause::Listener, &ip.to_string(), now, || {
             format!(
                 "{} at {ip} connected to the controller listener {} (port {}), which does not \
                  serve clients; set its bootstrap.servers to a broker listener",
@@ -81,7 +81,7 @@ impl Troubles {
             return;
         }
         let (ip, listener) = (ip(info.peer), &info.listener.name);
-        self.meet((Cause::FrameSize, &ip.to_string()), now, || {
+        self.record(Cause::FrameSize, &ip.to_string(), now, || {
             format!(
                 "disconnected {ip} from listener {listener}: the request size of {size} bytes is \
                  not between 1 and {max}. Either it is not a Kafka client, or \
@@ -92,7 +92,7 @@ impl Troubles {
 
     fn other_protocol(&self, info: &ConnectionInfo, (what, advice): (&str, &str), now: Now) {
         let ip = ip(info.peer);
-        self.meet((Cause::Protocol, &format!("{what} from {ip}")), now, || {
+        self.record(Cause::Protocol, &format!("{what} from {ip}"), now, || {
             let (listener, port) = (&info.listener.name, info.listener.port);
             format!(
                 "{ip} sent {what} to listener {listener} (port {port}), which expects the Kafka \
@@ -102,18 +102,18 @@ impl Troubles {
     }
 
     /// A client that did not prove who it is.
-    pub(crate) fn log_in_refused(&self, ctx: &Context<'_>, reason: &str) {
+    pub(crate) fn on_authentication_failure(&self, ctx: &Context<'_>, reason: &str) {
         let (ip, listener) = (ip(ctx.connection.peer), &ctx.connection.listener.name);
         ctx.connection.trail.refused(reason, ctx.now);
-        self.meet((Cause::LogIn, &ip.to_string()), ctx.now, || {
+        self.record(Cause::LogIn, &ip.to_string(), ctx.now, || {
             format!("authentication failed for {ip} on listener {listener}: {}", printable(reason))
         });
     }
 
     /// A consumer wants a group protocol that is switched off.
-    pub(crate) fn group_protocol_refused(&self, ctx: &Context<'_>, group: &str, reason: &str) {
+    pub(crate) fn on_disabled_group_protocol(&self, ctx: &Context<'_>, group: &str, reason: &str) {
         ctx.connection.trail.refused(reason, ctx.now);
-        self.meet((Cause::GroupProtocol, group), ctx.now, || {
+        self.record(Cause::GroupProtocol, group, ctx.now, || {
             format!(
                 "{} at {} requested the consumer group protocol (KIP-848) for group {}, but it is \
                  disabled: {reason}",
@@ -125,12 +125,12 @@ impl Troubles {
     }
 }
 
-impl Troubles {
+impl HealthIssues {
     /// A request exceeds a limit of its API; its connection is closed.
     pub(crate) fn request_too_large(&self, ctx: &Context<'_>, reason: &str) {
         let (ip, api) = (ip(ctx.connection.peer), ctx.request.row.name());
         ctx.connection.trail.refused(&format!("the {api} request is too large"), ctx.now);
-        self.meet((Cause::FrameSize, &format!("{api} from {ip}")), ctx.now, || {
+        self.record(Cause::FrameSize, &format!("{api} from {ip}"), ctx.now, || {
             let client = client(&ctx.request.client_id);
             format!(
                 "rejected a {api} request from {client} at {ip}: {reason}. Split it into smaller \

@@ -43,7 +43,7 @@ impl Context<'_> {
     }
 
     /// Counts what an answer has used, and tells the client how long its connection pauses.
-    pub(crate) fn count_answer<R: Message>(&self, response: &mut R) {
+    pub(crate) fn count_response<R: Message>(&self, response: &mut R) {
         if let Some(throttle) = response.throttle_time_ms() {
             // Counted by the handler or by the controller that the request went to.
             self.pause(u32::try_from(*throttle).unwrap_or(0));

@@ -35,7 +35,7 @@ pub struct Security {
     /// `None`: everybody may do everything.
     authorizer: Option<Arc<Authorizer>>,
     /// Whether the metadata was caught up with: before, rules may be missing.
-    has_rules: AtomicBool,
+    has_acls: AtomicBool,
     /// From which answers to unknown users are made.
     decoy: Secret,
     /// `delegation.token.secret.key`.
@@ -46,15 +46,15 @@ pub struct Security {
 
 impl Security {
     pub(crate) fn new(config: &BrokerConfig, env: &dyn Runtime) -> Result<Self, SuperUsersError> {
-        let is_on = !config.get(keys::AUTHORIZER_CLASS_NAME).trim().is_empty();
+        let has_authorizer = !config.get(keys::AUTHORIZER_CLASS_NAME).trim().is_empty();
         let super_users = config.text("super.users").unwrap_or_default();
         let is_open = config.text("allow.everyone.if.no.acl.found").map(str::trim) == Some("true");
-        let authorizer = is_on.then(|| Authorizer::new(super_users, is_open)).transpose()?;
+        let authorizer = has_authorizer.then(|| Authorizer::new(super_users, is_open)).transpose()?;
         let authorizer = authorizer.map(Arc::new);
         let decoy: Vec<u8> = (0..4).flat_map(|_| env.random().to_be_bytes()).collect();
         Ok(Self {
             authorizer,
-            has_rules: AtomicBool::new(false),
+            has_acls: AtomicBool::new(false),
             decoy: decoy.into(),
             token_secret: config.text("delegation.token.secret.key").map(Secret::from),
             token_keys: Mutex::default(),
@@ -67,7 +67,7 @@ impl Security {
     }
 
     /// Whether somebody decides who may do what.
-    pub(crate) fn is_on(&self) -> bool {
+    pub(crate) fn has_authorizer(&self) -> bool {
         self.authorizer.is_some()
     }
 
@@ -106,7 +106,7 @@ impl Security {
         ask: &Ask<'_>,
     ) -> Result<(), Option<Reason<'a>>> {
         let Some(authorizer) = &self.authorizer else { return Ok(()) };
-        if !self.has_rules(quorum) {
+        if !self.has_acls(quorum) {
             return if authorizer.is_super(ask.principal) { Ok(()) } else { Err(None) };
         }
         let decision = authorizer.decide(image.rules(), ask);
@@ -115,8 +115,8 @@ impl Security {
 
     /// Whether the access rules are known here. A node that has not caught up with the metadata lets in
     /// nobody but super users.
-    pub(crate) fn has_rules(&self, quorum: &MetadataQuorum) -> bool {
-        let known = &self.has_rules;
+    pub(crate) fn has_acls(&self, quorum: &MetadataQuorum) -> bool {
+        let known = &self.has_acls;
         known.load(Ordering::Relaxed) || {
             let has = quorum.has_caught_up();
             known.store(has, Ordering::Relaxed);

@@ -21,7 +21,7 @@ use ottla_protocol::records::{
 };
 use ottla_protocol::{ErrorCode, Records};
 use ottla_replication::partition::{Isolation, Partition, Read};
-use ottla_rpc::{Line, Sender};
+use ottla_rpc::{TrafficClass, Sender};
 
 use super::{SharedPartition, settings};
 use crate::log::append::BatchValidator;
@@ -222,7 +222,7 @@ impl SharePartitionManager {
             ..Default::default()
         };
         self.send_to_broker(
-            Line::DeadLetters,
+            TrafficClass::DeadLetters,
             target.leader,
             PRODUCE_VERSION,
             &request,
@@ -276,13 +276,13 @@ impl SharePartitionManager {
 
     fn archive_dead_letters(&self, shared: &Arc<SharedPartition>, first: i64, last: i64) {
         if let Some(change) = shared.with(|records| records.archive(first, last)) {
-            drop(self.store_share(shared, change));
+            drop(self.persist(shared, change));
         }
     }
 
     fn tell_of_dead_letters(&self, work: &DeadLetterWork, reason: &str, now: Now) {
         let group = &work.key().group;
-        self.deps.health.meet((Cause::DeadLetters, group), now, || {
+        self.deps.health.record(Cause::DeadLetters, group, now, || {
             format!(
                 "share group {group} archives records without writing them to its dead-letter \
                  topic: {reason}"

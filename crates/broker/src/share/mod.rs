@@ -34,7 +34,7 @@ pub(crate) use sessions::{FINAL, INITIAL, Member, ShareSession, ShareSessions};
 
 use crate::coordinator::Coordinators;
 use crate::log::LogManager;
-use crate::observability::health::Troubles;
+use crate::observability::health::HealthIssues;
 use crate::observability::metrics::Metrics;
 
 /// What nobody has used for so long is forgotten: the share coordinator has it.
@@ -55,7 +55,7 @@ pub(crate) struct ShareDeps {
     pub(crate) partitions: Arc<Partitions>,
     pub(crate) logs: Arc<LogManager>,
     pub(crate) coordinators: Arc<Coordinators>,
-    pub(crate) health: Arc<Troubles>,
+    pub(crate) health: Arc<HealthIssues>,
     pub(crate) metrics: Arc<Metrics>,
 }
 
@@ -231,7 +231,7 @@ impl SharePartitionManager {
     }
 
     /// Gives the share coordinator what changed. The promise is kept when that is stored, or cannot be.
-    pub(crate) fn store_share(
+    pub(crate) fn persist(
         &self,
         shared: &Arc<SharedPartition>,
         change: ShareChange,
@@ -258,7 +258,7 @@ impl SharePartitionManager {
                 } else if !letters.is_empty() {
                     env.submit(DeadLetterWork::new(&shared, letters));
                 }
-                kept.keep(error);
+                kept.complete(error);
             },
         );
         promise
@@ -266,7 +266,7 @@ impl SharePartitionManager {
 
     /// Frees what members have had for too long, and forgets what is led elsewhere. Returns when to be
     /// called again.
-    pub(crate) fn tick_shares(&self, now: Now) -> Monotonic {
+    pub(crate) fn tick(&self, now: Now) -> Monotonic {
         let all: Vec<_> = self.shared.lock().values().cloned().collect();
         let mut next = Monotonic::NEVER;
         for shared in all {
@@ -277,7 +277,7 @@ impl SharePartitionManager {
             }
             let (change, deadline) = shared.expire(now);
             if let Some(change) = change {
-                drop(self.store_share(&shared, change));
+                drop(self.persist(&shared, change));
             }
             next = next.min(deadline);
             self.remove_idle(shared, now.monotonic);
@@ -286,21 +286,21 @@ impl SharePartitionManager {
     }
 
     /// A session is over: what its member has of these partitions is free.
-    pub(crate) fn release_shares(&self, member: &Member, session: &ShareSession, now: Now) {
+    pub(crate) fn release_session(&self, member: &Member, session: &ShareSession, now: Now) {
         for (topic_id, partition) in session.partitions.iter().copied() {
             let key = ShareKey { group: member.group.clone(), topic_id, partition };
             let Some(shared) = self.get(&key) else { continue };
             if let Some(change) = shared.with(|state| state.release(&member.id, now.monotonic)) {
-                drop(self.store_share(&shared, change));
+                drop(self.persist(&shared, change));
             }
         }
         self.forget_left(&member.group);
     }
 
     /// A connection is gone, and the sessions with it that it began.
-    pub(crate) fn end_share_sessions(&self, of: std::net::SocketAddr, now: Now) {
+    pub(crate) fn on_connection_closed(&self, of: std::net::SocketAddr, now: Now) {
         for (member, session) in self.sessions.remove_of(of) {
-            self.release_shares(&member, &session.lock(), now);
+            self.release_session(&member, &session.lock(), now);
         }
     }
 }
@@ -325,7 +325,7 @@ impl SharedPartition {
 
     /// Whether the partition is led elsewhere, or anew.
     fn is_stale(&self) -> bool {
-        !self.partition.is_led() || self.partition.leader_epoch() != self.epoch
+        !self.partition.is_leader() || self.partition.leader_epoch() != self.epoch
     }
 
     /// Whether nobody has records of it, nor has asked for some lately.
@@ -461,7 +461,7 @@ impl SharedPartition {
             self.take_from(shares, records, wanted, (isolation, now))?
         };
         if let Some(change) = given_up {
-            drop(shares.store_share(self, change));
+            drop(shares.persist(self, change));
         }
         if taken.is_some() {
             shares.deps.runtime.schedule(now.monotonic.plus_millis(limits(config).lock_ms));

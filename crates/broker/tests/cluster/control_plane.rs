@@ -7,13 +7,13 @@ use super::*;
 #[test]
 fn a_listener_that_was_never_reached_does_not_fence_its_broker() {
     let mut cluster = Cluster::stopped(4, 3);
-    cluster.holds = |_, call| call.line == Line::Probe && call.to.port == 9040;
+    cluster.holds = |_, call| call.line == TrafficClass::Probe && call.to.port == 9040;
     cluster.start_nodes(1..=4);
     let leader = cluster.controller(1);
     // The new controller's probe comes before the broker's heartbeat.
     cluster.holds = |from, call| {
-        (call.line == Line::Probe && call.to.port == 9040)
-            || (from, call.line) == (4, Line::Controller)
+        (call.line == TrafficClass::Probe && call.to.port == 9040)
+            || (from, call.line) == (4, TrafficClass::Controller)
     };
     cluster.fail_held(CallError::Refused);
     cluster.kill(leader);
@@ -28,7 +28,7 @@ fn a_listener_that_was_never_reached_does_not_fence_its_broker() {
 #[test]
 fn heartbeats_have_their_own_connection_and_time_out_within_the_session() {
     let mut cluster = Cluster::start(2);
-    cluster.holds = |_, call| call.line == Line::Controller;
+    cluster.holds = |_, call| call.line == TrafficClass::Controller;
     cluster.node(2).connect().ask(cluster.node(2), 5, &CreateTopicsRequest::default());
     cluster.run_for(600);
     let sent = |key| &cluster.held.iter().find(|(_, call)| is_api(call, key)).unwrap().1;
@@ -76,7 +76,7 @@ fn controlled_shutdown_can_be_disabled() {
     let mut cluster = Cluster::start(2);
     for (enabled, want) in [("true", Stage::Leaving), ("false", Stage::Gone)] {
         cluster.restart_with(2, "controlled.shutdown.enable", enabled);
-        cluster.node(2).broker.begin_leaving(Duration::from_secs(5));
+        cluster.node(2).broker.begin_controlled_shutdown(Duration::from_secs(5));
         assert_eq!(cluster.node(2).broker.stage(), want);
     }
 }

@@ -140,7 +140,7 @@ fn the_only_broker_stays_in_service_with_a_hung_disk() {
     cluster.node(1).world.set_disk_hung(true);
     cluster.run_for(40_000);
     assert!(!cluster.is_fenced(1) && serves_clients(&cluster, 1));
-    assert!(cluster.node(1).broker.current_troubles().iter().any(|trouble| trouble.is_grave()));
+    assert!(cluster.node(1).broker.health_issues().iter().any(|trouble| trouble.is_critical()));
 }
 
 #[test]
@@ -228,7 +228,7 @@ fn a_move_between_directories_drops_what_the_follower_truncated() {
     assert_eq!(cluster.produce(2, "t", "committed"), Some((0, 0)));
     // The copy takes an uncommitted record, and then waits for its assignment.
     cluster.holds = |from, call| {
-        is_api(call, ApiKey::AssignReplicasToDirs) || (from, call.line) == (1, Line::Replicas)
+        is_api(call, ApiKey::AssignReplicasToDirs) || (from, call.line) == (1, TrafficClass::Replicas)
     };
     cluster.run_for(1000);
     assert_eq!(cluster.produce(2, "t", "truncated"), None);

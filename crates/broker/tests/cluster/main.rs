@@ -21,7 +21,7 @@ mod replication;
 
 use std::path::Path;
 
-use ottla_broker::peers::{Call, CallError, Line};
+use ottla_broker::peers::{Call, CallError, TrafficClass};
 use ottla_broker::{ListenerKind, Stage};
 use ottla_protocol::codec::Request;
 use ottla_protocol::ids::{BrokerId, Offset, PartitionIndex};
@@ -198,7 +198,7 @@ impl Cluster {
     /// Fails the requests that were held.
     fn fail_held(&mut self, error: fn(String) -> CallError) {
         for (from, call) in std::mem::take(&mut self.held) {
-            call.answer(&self.node(from).broker, Err(error("injected".to_owned())));
+            call.complete(&self.node(from).broker, Err(error("injected".to_owned())));
         }
     }
 
@@ -280,7 +280,7 @@ impl Cluster {
         for mut carried in lost {
             let broker = &self.nodes[carried.from].as_ref().unwrap().broker;
             let call = carried.call.take().unwrap();
-            call.answer(broker, Err(CallError::Disconnected("the connection broke".to_owned())));
+            call.complete(broker, Err(CallError::Disconnected("the connection broke".to_owned())));
         }
     }
 
@@ -324,7 +324,7 @@ impl Cluster {
                 }
                 let to = (i32::from(call.to.port) - PORTS) / 10 - 1;
                 let Some(target) = &self.nodes[to as usize] else {
-                    call.answer(
+                    call.complete(
                         &node.broker,
                         Err(CallError::Refused("connection refused".to_owned())),
                     );

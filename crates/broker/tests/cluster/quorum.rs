@@ -17,8 +17,8 @@ fn a_quorum_outlives_its_leaders_one_after_the_other() {
         let leader = cluster.controller(1);
         let other = leader % 3 + 1;
         cluster.kill(leader);
-        let is_led = |cluster: &Cluster| ![leader, -1].contains(&cluster.controller(other));
-        cluster.until(is_led, "led by another controller");
+        let is_leader = |cluster: &Cluster| ![leader, -1].contains(&cluster.controller(other));
+        cluster.until(is_leader, "led by another controller");
         let topic = CreatableTopic {
             name: format!("t{round}").into(),
             num_partitions: 1,
@@ -102,8 +102,8 @@ fn fixed_voters_can_change_once_they_are_in_the_log() {
     let leader = cluster.controller(1);
     cluster.kill(leader);
     let other = leader % 3 + 1;
-    let is_led = |cluster: &Cluster| ![leader, -1].contains(&cluster.controller(other));
-    cluster.until(is_led, "led by another controller");
+    let is_leader = |cluster: &Cluster| ![leader, -1].contains(&cluster.controller(other));
+    cluster.until(is_leader, "led by another controller");
     cluster.start_node(leader);
     assert!(are_free(&cluster), "after a start");
 }
@@ -193,8 +193,8 @@ fn a_controller_that_cannot_write_down_its_successors_epoch_leads_no_longer() {
     let leader = cluster.controller(1);
     let other = leader % 3 + 1;
     cluster.silent.push(leader as usize - 1);
-    let is_led = |cluster: &Cluster| ![leader, -1].contains(&cluster.controller(other));
-    cluster.until(is_led, "led by another controller");
+    let is_leader = |cluster: &Cluster| ![leader, -1].contains(&cluster.controller(other));
+    cluster.until(is_leader, "led by another controller");
     cluster.disks[leader as usize - 1].fail(full_for_votes());
     cluster.silent.clear();
     cluster.until(|cluster| cluster.controller(leader) != leader, "led by one controller");

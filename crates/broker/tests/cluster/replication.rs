@@ -389,7 +389,7 @@ fn expanding() -> Cluster {
     cluster.start_node(3);
     cluster.run_without_responses(35_000);
     cluster.holds = |from, call| {
-        is_api(call, ApiKey::AlterPartition) || (from, call.line) == (3, Line::Replicas)
+        is_api(call, ApiKey::AlterPartition) || (from, call.line) == (3, TrafficClass::Replicas)
     };
     cluster
 }
@@ -432,7 +432,7 @@ fn errors_in_an_alter_partition_response_apply_per_partition() {
     let frame =
         ottla_protocol::frame::encode_response(ApiKey::AlterPartition, 3, 0, &response).unwrap();
     let (_, call) = cluster.held.extract_if(.., |(from, _)| *from == 2).next().unwrap();
-    call.answer(&cluster.node(2).broker, Ok(frame.bytes.slice(4..)));
+    call.complete(&cluster.node(2).broker, Ok(frame.bytes.slice(4..)));
     assert_eq!(cluster.produce(2, "a", "x"), Some((0, 0)), "definitely rejected");
     assert_eq!(cluster.produce(2, "b", "x"), None, "undecided");
     cluster.heal();

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use ottla_broker::peers::{Call, CallError, Channel, Line};
+use ottla_broker::peers::{Call, CallError, Channel, TrafficClass};
 use ottla_broker::{ListenerKind, Stage};
 use ottla_protocol::codec::Request;
 use ottla_protocol::ids::Timestamp;
@@ -18,7 +18,7 @@ const CONTROLLER_PORT: u16 = 9011;
 pub(crate) struct Link {
     pub(crate) from: i32,
     pub(crate) to: i32,
-    pub(crate) line: Line,
+    pub(crate) line: TrafficClass,
     channel: Channel,
 }
 
@@ -36,7 +36,7 @@ pub(crate) struct Cluster {
     pub(crate) stalled: fn(Link) -> bool,
     /// Links whose requests fail.
     pub(crate) broken: fn(Link) -> bool,
-    /// Requests sent on [`Line::Transactions`].
+    /// Requests sent on [`TrafficClass::Transactions`].
     pub(crate) coordinator_requests: usize,
 }
 
@@ -120,7 +120,7 @@ impl Cluster {
         for (&from, node) in &self.nodes {
             node.run_jobs();
             for call in node.world.take_calls() {
-                self.coordinator_requests += usize::from(call.line == Line::Transactions);
+                self.coordinator_requests += usize::from(call.line == TrafficClass::Transactions);
                 let to = i32::from(call.to.port % 100 / 10);
                 let link = Link { from, to, line: call.line, channel: call.channel };
                 self.connections.entry(link).or_default().calls.push_back(call);

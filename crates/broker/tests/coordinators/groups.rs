@@ -1,7 +1,7 @@
 //! Offsets whose coordinator is node 2.
 
 use ottla_broker::groups::OFFSETS_TOPIC;
-use ottla_broker::peers::Line;
+use ottla_broker::peers::TrafficClass;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages as m;
 
@@ -38,7 +38,7 @@ fn offset(response: &m::OffsetFetchResponse) -> i64 {
 #[test]
 fn reads_neither_see_nor_wait_for_unreplicated_commits() {
     let mut cluster = start();
-    cluster.stalled = |link| link.line == Line::Replicas;
+    cluster.stalled = |link| link.line == TrafficClass::Replicas;
     let _commits = [8, 9].map(|offset| cluster.send(2, 8, &commit(offset)));
     assert_eq!(offset(&cluster.call(2, 7, &fetch(false))), 5);
     assert_eq!(cluster.call(2, 4, &m::ListGroupsRequest::default()).groups.len(), 1);

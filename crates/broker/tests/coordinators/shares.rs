@@ -2,7 +2,7 @@
 
 use ottla_broker::groups::OFFSETS_TOPIC;
 use ottla_broker::jobs::Job;
-use ottla_broker::peers::Line;
+use ottla_broker::peers::TrafficClass;
 use ottla_coordinator::ShareKey;
 use ottla_protocol::messages as m;
 use ottla_protocol::records::BatchOptions;
@@ -108,7 +108,7 @@ fn an_acknowledgement_is_stored_by_the_next_coordinator() {
 #[test]
 fn retries_end_and_the_client_is_not_told_to_retry_forever() {
     let mut cluster = start();
-    cluster.broken = |link| link.line == Line::Transactions;
+    cluster.broken = |link| link.line == TrafficClass::Transactions;
     let sent = accept(&cluster, 0);
     cluster.pass(21_000);
     assert_eq!(error(&cluster.receive(sent)), ErrorCode::CoordinatorNotAvailable);
@@ -178,7 +178,7 @@ fn a_write_to_a_silent_coordinator_times_out_early_enough_for_two_retries() {
     let cluster = start();
     let _sent = accept(&cluster, 0);
     let calls = cluster.node(1).world.take_calls();
-    let write = calls.iter().find(|call| call.line == Line::Transactions).unwrap();
+    let write = calls.iter().find(|call| call.line == TrafficClass::Transactions).unwrap();
     // Retries end after 20 s.
     assert!((write.timeout * 3).as_secs() < 20, "{:?}", write.timeout);
 }
@@ -200,7 +200,7 @@ fn stored_start_offset(cluster: &mut Cluster) -> i64 {
 #[test]
 fn a_group_is_deleted_only_after_its_state() {
     let mut cluster = start();
-    cluster.broken = |link| link.line == Line::Transactions;
+    cluster.broken = |link| link.line == TrafficClass::Transactions;
     assert_eq!(delete_group(&mut cluster), ErrorCode::CoordinatorNotAvailable);
     assert_eq!(stored_start_offset(&mut cluster), 0);
     cluster.broken = |_| false;
@@ -212,7 +212,7 @@ fn a_group_is_deleted_only_after_its_state() {
 #[test]
 fn a_failed_deletion_is_not_retried_behind_the_state_of_a_new_group() {
     let mut cluster = start();
-    cluster.broken = |link| link.line == Line::Transactions;
+    cluster.broken = |link| link.line == TrafficClass::Transactions;
     delete_group(&mut cluster);
     initialize(&mut cluster, 1500, 7);
     cluster.broken = |_| false;

@@ -1,7 +1,7 @@
 //! Transactions whose coordinator is node 2 and whose partitions are led by node 3.
 
 use ottla_broker::groups::OFFSETS_TOPIC;
-use ottla_broker::peers::Line;
+use ottla_broker::peers::TrafficClass;
 use ottla_broker::transactions::TRANSACTIONS_TOPIC;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::{ProducerEpoch, ProducerId};
@@ -121,7 +121,7 @@ fn markers_that_wait_for_replication_do_not_block_other_partitions() {
     let mut cluster = start();
     let mut producers: Vec<_> = (0..20).map(|n| Producer::begin(&mut cluster, n, "weak")).collect();
     producers.push(Producer::begin(&mut cluster, 20, "healthy"));
-    cluster.stalled = |link| link.from == 4 && link.line == Line::Replicas;
+    cluster.stalled = |link| link.from == 4 && link.line == TrafficClass::Replicas;
     let _commits: Vec<_> = producers.iter().map(|p| p.commit(&cluster, 2)).collect();
     cluster.pass(200);
     assert_eq!(completed(&cluster), 1);

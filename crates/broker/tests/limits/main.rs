@@ -181,7 +181,7 @@ fn a_request_beyond_a_limit_is_rejected_before_it_takes_memory() {
         assert!(reason.contains(want), "{reason}");
     }
     assert!(
-        node.broker.current_troubles().iter().any(|issue| issue.subject.contains("DescribeGroups"))
+        node.broker.health_issues().iter().any(|issue| issue.subject.contains("DescribeGroups"))
     );
 }
 

@@ -15,7 +15,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use ottla_broker::jobs::{Job, Lane};
+use ottla_broker::jobs::{Job, JobQueue};
 use ottla_broker::peers::Call;
 use ottla_broker::quotas::IpRates;
 use ottla_broker::wait::Wake;
@@ -44,7 +44,7 @@ const START_MS: i64 = 1_700_000_000_000;
 pub(crate) struct World {
     state: Mutex<WorldState>,
     /// Runs after a job is queued, where another thread could overtake the submitter.
-    pub(crate) after_submit: OnceLock<Box<dyn Fn(Lane) + Send + Sync>>,
+    pub(crate) after_submit: OnceLock<Box<dyn Fn(JobQueue) + Send + Sync>>,
     /// Milliseconds that are added to the clock, for time that passes inside a job.
     pub(crate) extra_millis: OnceLock<Box<dyn Fn() -> i64 + Send + Sync>>,
 }
@@ -140,7 +140,7 @@ impl Env for World {
     }
 
     fn submit(&self, job: Job) {
-        let lane = job.lane();
+        let lane = job.queue();
         self.state.lock().jobs.push_back(job);
         if let Some(hook) = self.after_submit.get() {
             hook(lane);

@@ -71,18 +71,18 @@ pub enum PartitionError {
 
 /// Why this broker has a replica no longer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum GivenUp {
+pub enum RemovalReason {
     /// The topic was deleted.
     TopicDeleted,
     /// The partition was reassigned to other brokers.
     MovedAway,
 }
 
-impl From<GivenUp> for PartitionError {
-    fn from(why: GivenUp) -> Self {
+impl From<RemovalReason> for PartitionError {
+    fn from(why: RemovalReason) -> Self {
         match why {
-            GivenUp::TopicDeleted => Self::Deleted,
-            GivenUp::MovedAway => Self::NotLeader,
+            RemovalReason::TopicDeleted => Self::Deleted,
+            RemovalReason::MovedAway => Self::NotLeader,
         }
     }
 }

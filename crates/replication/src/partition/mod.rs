@@ -17,7 +17,7 @@ pub use append::AppendOutcome;
 use arc_swap::ArcSwap;
 use bytestring::ByteString;
 pub use directory::{Changed, Directory, NodeDirs, PartitionId, Purpose, is_directory_id};
-pub use error::{GivenUp, PartitionError};
+pub use error::{RemovalReason, PartitionError};
 use flush::Flush;
 pub use flush::Unsynced;
 use ottla_config::{CompressionType, TimestampType as TopicTimestampType, TopicConfig};
@@ -161,7 +161,7 @@ struct State {
     /// `min.insync.replicas`.
     min_isr: usize,
     /// This broker has no replica any more: the files are about to be renamed.
-    given_up: Option<GivenUp>,
+    given_up: Option<RemovalReason>,
     /// Acknowledgements and the high watermark wait for fsync (`flush.messages=1`).
     synced_acks: bool,
     high_watermark: Offset,
@@ -520,13 +520,13 @@ impl Partition {
 
     /// Whether this broker leads it.
     #[must_use]
-    pub fn is_led(&self) -> bool {
+    pub fn is_leader(&self) -> bool {
         self.state.lock().leads
     }
 
     /// Whether this broker has no replica any more.
     #[must_use]
-    pub fn is_given_up(&self) -> bool {
+    pub fn is_removed(&self) -> bool {
         self.state.lock().given_up.is_some()
     }
 
@@ -561,7 +561,7 @@ impl Partition {
 
     /// Ends leadership and replica for good: every request from now on, and every one that waits, is
     /// refused.
-    pub fn give_up(&self, why: GivenUp) {
+    pub fn mark_removed(&self, why: RemovalReason) {
         let mut wakes = Wakes::default();
         {
             let mut state = self.state.lock();

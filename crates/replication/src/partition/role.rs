@@ -168,7 +168,7 @@ impl Partition {
     }
 
     /// The ISR that this leader wants, if another one.
-    pub(crate) fn isr_wish(
+    pub(crate) fn propose_isr(
         &self,
         now: Monotonic,
         may_join: impl Fn(BrokerId) -> bool,

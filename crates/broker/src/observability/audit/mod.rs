@@ -1,6 +1,6 @@
 //! Reports administrative changes to the process log and the audit log, one line for each resource.
 //!
-//! What is asked of the controller is described before it is handed over ([`Asked`]) and told once the
+//! What is asked of the controller is described before it is handed over ([`RequestedChanges`]) and told once the
 //! controller has done it. A client that changes thousands of things gets some lines and their number.
 
 mod event;
@@ -17,7 +17,7 @@ use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::{Monotonic, Now};
 use ottla_runtime::Runtime;
 use parking_lot::Mutex;
-pub(crate) use requested::Asked;
+pub(crate) use requested::RequestedChanges;
 pub(crate) use results::report;
 
 use crate::observability::health::quoted;
@@ -45,7 +45,7 @@ pub(crate) trait AuditSink: Runtime {
 
 /// Writes the lines, within their bound.
 #[derive(Debug, Default)]
-pub(crate) struct Changes {
+pub(crate) struct AuditLog {
     span: Mutex<Span>,
     /// When each such client was last reported, and its commits since then.
     committers: Mutex<BTreeMap<String, (Monotonic, u64)>>,
@@ -78,7 +78,7 @@ impl Span {
     }
 }
 
-impl Changes {
+impl AuditLog {
     fn tell(&self, now: Now, line: std::fmt::Arguments<'_>) {
         let (is_allowed, left_out) = self.span.lock().allow(now.monotonic);
         tell_number(left_out);
@@ -88,7 +88,7 @@ impl Changes {
     }
 
     /// Says how many changes had no line of their own.
-    pub(crate) fn tell_left_out(&self, now: Now) {
+    pub(crate) fn log_suppressed(&self, now: Now) {
         let left_out = self.span.lock().roll(now.monotonic);
         tell_number(left_out);
     }
@@ -120,9 +120,9 @@ fn tell_number(left_out: u64) {
 
 /// Tells what one client changes, also after its request was handed on.
 #[derive(Clone)]
-pub(crate) struct Teller {
+pub(crate) struct AuditContext {
     sink: Arc<dyn AuditSink>,
-    changes: Arc<Changes>,
+    changes: Arc<AuditLog>,
 
     /// Principal, address and client id.
     by: String,
@@ -135,9 +135,9 @@ pub(crate) struct Teller {
     is_own_broker: bool,
 }
 
-impl Teller {
+impl AuditContext {
     pub(crate) fn new(
-        changes: Arc<Changes>,
+        changes: Arc<AuditLog>,
         sink: Arc<dyn AuditSink>,
         actor: &AuditActor<'_>,
         api: &'static str,
@@ -188,7 +188,7 @@ impl Teller {
 
     /// Offsets of a group were set by a client that is no member of it: an administrator, or a consumer
     /// that assigns partitions to itself. The latter is reported once in [`COMMITS_MS`].
-    pub(crate) fn tell_offsets(&self, group: &str) {
+    pub(crate) fn report_offsets(&self, group: &str) {
         let now = self.sink.now().monotonic;
         let is_admin =
             ["client \"adminclient", "client \"ottla"].iter().any(|of| self.by.contains(of));
@@ -225,7 +225,7 @@ mod tests {
 
     #[test]
     fn repeated_commits_are_counted_and_reported_every_ten_minutes() {
-        let (changes, at) = (Changes::default(), |minutes: u64| Monotonic(minutes * 60_000_000));
+        let (changes, at) = (AuditLog::default(), |minutes: u64| Monotonic(minutes * 60_000_000));
         let commits = [("a", 1), ("b", 1), ("a", 5), ("a", 9), ("a", 11), ("a", 12), ("b", 18)];
         let reports =
             commits.map(|(who, minutes)| changes.count_commit(who.to_owned(), at(minutes)));

@@ -17,11 +17,11 @@ use ottla_rpc::CommandResult;
 use ottla_security::Acl;
 use ottla_security::acl::CLUSTER_NAME;
 
-use super::{BROKER, CONTROLLER, TOPIC, Teller, results};
+use super::{BROKER, CONTROLLER, TOPIC, AuditContext, results};
 use crate::observability::health::{printable, quoted};
 
 /// The changes that a command requests.
-pub(crate) struct Asked(Vec<Part>);
+pub(crate) struct RequestedChanges(Vec<Part>);
 
 /// The change of one resource.
 struct Part {
@@ -45,7 +45,7 @@ impl Part {
     }
 }
 
-impl Asked {
+impl RequestedChanges {
     /// `None` for commands that change nothing an operator decides about.
     pub(crate) fn of(command: &Command) -> Option<Self> {
         let token = |done: &str| vec![Part::whole("delegation-token", "", done.to_owned())];
@@ -93,7 +93,7 @@ impl Asked {
     }
 
     /// Reports the outcome of every part.
-    pub(crate) fn tell(self, result: &CommandResult, teller: &Teller) {
+    pub(crate) fn tell(self, result: &CommandResult, audit_context: &AuditContext) {
         let mut codes = result.as_ref().map(results::error_codes);
         for part in &self.0 {
             let code = match &mut codes {
@@ -102,14 +102,14 @@ impl Asked {
             };
             match code {
                 Some(0) if !part.done.is_empty() => {
-                    teller.tell((part.kind, &part.name), &part.done)
+                    audit_context.tell((part.kind, &part.name), &part.done)
                 }
                 Some(0) | None => {}
-                Some(code) => teller.tell_failure((part.kind, &part.name), code),
+                Some(code) => audit_context.tell_failure((part.kind, &part.name), code),
             }
         }
         if let Ok(response) = result {
-            results::report(response, teller, "");
+            results::report(response, audit_context, "");
         }
     }
 }
@@ -272,7 +272,7 @@ mod tests {
             resource(4, "", vec![config("ssl.keystore.password", "hunter2")]),
         ];
         let request = IncrementalAlterConfigsRequest { resources, ..Default::default() };
-        let Some(Asked(parts)) = Asked::of(&request.into()) else { panic!("no parts") };
+        let Some(RequestedChanges(parts)) = RequestedChanges::of(&request.into()) else { panic!("no parts") };
         let sentences: Vec<_> = parts.iter().map(|part| part.done.as_str()).collect();
         let want = [
             r#"configuration of topic "a\nb" altered (retention.ms=5, unknown=[hidden])"#,

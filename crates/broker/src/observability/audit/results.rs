@@ -11,7 +11,7 @@ use ottla_protocol::messages::{
 use ottla_security::{Acl, ResourceType};
 
 use super::requested::{entity_key, resource_key};
-use super::{TOPIC, Teller};
+use super::{TOPIC, AuditContext};
 use crate::observability::health::quoted;
 
 /// The error codes of a response, by the key of each part. The empty key holds the code of the whole response.
@@ -111,43 +111,43 @@ fn first_error(mut codes: impl Iterator<Item = i16>) -> i16 {
 }
 
 /// Reports the changes that only the response describes. `why` is said of topics that were created.
-pub(crate) fn report(response: &Response, teller: &Teller, why: &str) {
+pub(crate) fn report(response: &Response, audit_context: &AuditContext, why: &str) {
     match response {
-        Response::CreateTopics(response) => created_topics(response, teller, why),
-        Response::DeleteTopics(response) => deleted_topics(response, teller),
-        Response::DeleteAcls(response) => deleted_acls(response, teller),
-        Response::ElectLeaders(response) => elections(response, teller),
+        Response::CreateTopics(response) => created_topics(response, audit_context, why),
+        Response::DeleteTopics(response) => deleted_topics(response, audit_context),
+        Response::DeleteAcls(response) => deleted_acls(response, audit_context),
+        Response::ElectLeaders(response) => elections(response, audit_context),
         Response::CreateDelegationToken(token) if token.error_code == 0 => {
             let owner = quoted(&format!("{}:{}", token.principal_type, token.principal_name));
             let line = format!("delegation token {} created for {owner}", quoted(&token.token_id));
-            teller.tell(("delegation-token", &token.token_id), line);
+            audit_context.tell(("delegation-token", &token.token_id), line);
         }
         _ => {}
     }
 }
 
-fn created_topics(response: &CreateTopicsResponse, teller: &Teller, why: &str) {
+fn created_topics(response: &CreateTopicsResponse, audit_context: &AuditContext, why: &str) {
     for topic in response.topics.iter().filter(|topic| topic.error_code == 0) {
-        if teller.is_own_broker && is_internal_topic(&topic.name) {
+        if audit_context.is_own_broker && is_internal_topic(&topic.name) {
             continue; // The broker logs it, with the client that caused it.
         }
         let (name, partitions) = (quoted(&topic.name), topic.num_partitions);
         let replicas = topic.replication_factor;
-        teller.tell((TOPIC, &topic.name), format_args!(
+        audit_context.tell((TOPIC, &topic.name), format_args!(
             "topic {name} created{why} with {partitions} partitions, replication factor {replicas},"
         ));
     }
 }
 
-fn deleted_topics(response: &DeleteTopicsResponse, teller: &Teller) {
+fn deleted_topics(response: &DeleteTopicsResponse, audit_context: &AuditContext) {
     for topic in response.responses.iter().filter(|topic| topic.error_code == 0) {
         let id = topic.topic_id.to_string();
         let name = topic.name.as_deref().unwrap_or(&id);
-        teller.tell((TOPIC, name), format_args!("topic {} deleted", quoted(name)));
+        audit_context.tell((TOPIC, name), format_args!("topic {} deleted", quoted(name)));
     }
 }
 
-fn deleted_acls(response: &DeleteAclsResponse, teller: &Teller) {
+fn deleted_acls(response: &DeleteAclsResponse, audit_context: &AuditContext) {
     let matching = response.filter_results.iter().flat_map(|filter| &filter.matching_acls);
     for found in matching.filter(|found| found.error_code == 0) {
         let acl = Acl {
@@ -160,11 +160,11 @@ fn deleted_acls(response: &DeleteAclsResponse, teller: &Teller) {
             operation: found.operation,
             permission: found.permission_type,
         };
-        teller.tell((acl_kind(&acl), &acl.resource_name), acl_line(&acl, "deleted"));
+        audit_context.tell((acl_kind(&acl), &acl.resource_name), acl_line(&acl, "deleted"));
     }
 }
 
-fn elections(response: &ElectLeadersResponse, teller: &Teller) {
+fn elections(response: &ElectLeadersResponse, audit_context: &AuditContext) {
     for topic in &response.replica_election_results {
         let elected = topic.partition_result.iter().filter(|result| result.error_code == 0).count();
         if elected > 0 {
@@ -172,7 +172,7 @@ fn elections(response: &ElectLeadersResponse, teller: &Teller) {
                 "leaders of {elected} partitions of topic {} elected",
                 quoted(&topic.topic)
             );
-            teller.tell((TOPIC, &topic.topic), line);
+            audit_context.tell((TOPIC, &topic.topic), line);
         }
     }
 }

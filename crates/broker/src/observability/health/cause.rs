@@ -76,7 +76,7 @@ impl Cause {
 
     /// Whether all clients are kept from working, or all that want one thing. The others are a matter of
     /// one client, or of later.
-    pub(super) const fn is_grave(self) -> bool {
+    pub(super) const fn is_critical(self) -> bool {
         matches!(
             self,
             Self::DirectoryOffline

@@ -1,7 +1,7 @@
 //! What keeps this node from doing what clients wait for: a bounded list that the log, `/readyz`,
 //! `/metrics` and `ottla doctor` read.
 //!
-//! A [`Trouble`] has a [`Cause`] and a subject, such as a topic, a directory or a client's address. The
+//! A [`HealthIssue`] has a [`Cause`] and a subject, such as a topic, a directory or a client's address. The
 //! log names it when it begins and when it is over, however often it is met in between.
 
 mod cause;
@@ -25,7 +25,7 @@ const TEXT_CHARS_MAX: usize = 80;
 
 /// Something that does not work now.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Trouble {
+pub struct HealthIssue {
     /// What kind of trouble.
     pub cause: Cause,
     /// What or whom it concerns.
@@ -41,17 +41,15 @@ pub struct Trouble {
 
 /// The troubles of a node.
 #[derive(Debug, Default)]
-pub struct Troubles {
+pub struct HealthIssues {
     /// A bit for each cause that has any.
     causes: AtomicU32,
     current: Mutex<Register>,
 }
 
-impl Troubles {
+impl HealthIssues {
     /// Notes that something did not work. `sentence` is asked for if it is new, and logged then.
-    pub(crate) fn meet(
-        &self,
-        (cause, subject): (Cause, &str),
+    pub(crate) fn record(&self, cause: Cause, subject: &str,
         now: Now,
         sentence: impl FnOnce() -> String,
     ) {
@@ -59,16 +57,16 @@ impl Troubles {
     }
 
     /// Notes that something does not work though no client met it just now.
-    pub(crate) fn stand(&self, what: (Cause, &str), now: Now, sentence: impl FnOnce() -> String) {
-        self.note(what, (0, now), sentence);
+    pub(crate) fn raise(&self, cause: Cause, subject: &str, now: Now, sentence: impl FnOnce() -> String) {
+        self.note((cause, subject), (0, now), sentence);
     }
 
     /// The same for what may have another sentence by now: that is told again.
-    pub(crate) fn stand_as(&self, what: (Cause, &str), now: Now, sentence: String) {
-        if self.sentence(what.0, what.1).is_some_and(|known| known != sentence) {
-            self.current.lock().0.remove(&(what.0, what.1.to_owned()));
+    pub(crate) fn raise_or_replace(&self, cause: Cause, subject: &str, now: Now, sentence: String) {
+        if self.message(cause, subject).is_some_and(|known| known != sentence) {
+            self.current.lock().0.remove(&(cause, subject.to_owned()));
         }
-        self.stand(what, now, || sentence);
+        self.raise(cause, subject, now, || sentence);
     }
 
     fn note(
@@ -96,7 +94,7 @@ impl Troubles {
     }
 
     /// The sentence of a trouble, if there is one.
-    pub(crate) fn sentence(&self, cause: Cause, subject: &str) -> Option<String> {
+    pub(crate) fn message(&self, cause: Cause, subject: &str) -> Option<String> {
         if !self.has(cause) {
             return None;
         }
@@ -106,7 +104,7 @@ impl Troubles {
 
     /// Ends the troubles that `is_over` says are over, and those that were not met for as long as
     /// their cause says.
-    pub(crate) fn end(&self, now: Now, is_over: impl Fn(&Trouble) -> bool) {
+    pub(crate) fn resolve(&self, now: Now, is_over: impl Fn(&HealthIssue) -> bool) {
         if self.causes.load(Ordering::Relaxed) == 0 {
             return;
         }
@@ -129,7 +127,7 @@ impl Troubles {
 
     /// All of them, the gravest first.
     #[must_use]
-    pub fn all(&self) -> Vec<Trouble> {
+    pub fn all(&self) -> Vec<HealthIssue> {
         self.current.lock().0.values().cloned().collect()
     }
 
@@ -141,7 +139,7 @@ impl Troubles {
 
 /// The decisions, without lock and log.
 #[derive(Debug, Default)]
-struct Register(BTreeMap<(Cause, String), Trouble>);
+struct Register(BTreeMap<(Cause, String), HealthIssue>);
 
 impl Register {
     /// Returns the sentence if the trouble is new.
@@ -170,7 +168,7 @@ impl Register {
             ),
             false => sentence(),
         };
-        let trouble = Trouble {
+        let trouble = HealthIssue {
             cause,
             subject: key.1.clone(),
             sentence: sentence.clone(),
@@ -182,8 +180,8 @@ impl Register {
         Some(sentence)
     }
 
-    fn end(&mut self, now: Now, is_over: impl Fn(&Trouble) -> bool) -> Vec<Trouble> {
-        let ends = |trouble: &Trouble| {
+    fn end(&mut self, now: Now, is_over: impl Fn(&HealthIssue) -> bool) -> Vec<HealthIssue> {
+        let ends = |trouble: &HealthIssue| {
             let quiet = trouble.cause.quiet_ms().is_some_and(|ms| trouble.is_quiet(ms, now));
             quiet || is_over(trouble)
         };
@@ -191,12 +189,12 @@ impl Register {
     }
 }
 
-impl Trouble {
+impl HealthIssue {
     /// Whether clients are kept from working: `ottla doctor` fails then. A coordinator's topic that nobody
     /// asked for yet is only a warning.
     #[must_use]
-    pub fn is_grave(&self) -> bool {
-        self.cause.is_grave() && (self.cause != Cause::CoordinatorTopic || self.count > 0)
+    pub fn is_critical(&self) -> bool {
+        self.cause.is_critical() && (self.cause != Cause::CoordinatorTopic || self.count > 0)
     }
 
     /// Whether it was not met for so many milliseconds.
@@ -220,7 +218,7 @@ pub(crate) fn printable(text: &str) -> String {
 }
 
 /// How often, in milliseconds.
-pub(crate) const WATCH_MS: i64 = 10_000;
+pub(crate) const HEALTH_CHECK_INTERVAL_MS: i64 = 10_000;
 
 #[cfg(test)]
 mod tests {

@@ -6,11 +6,11 @@ use ottla_protocol::ids::Now;
 use ottla_replication::partition::{Directory, Partition, PartitionError};
 use ottla_rpc::CommandResult;
 
-use super::{Cause, Troubles, quoted};
+use super::{Cause, HealthIssues, quoted};
 
-impl Troubles {
+impl HealthIssues {
     /// A partition refused an append or a read: says so where it is the node's fault.
-    pub(crate) fn partition_refused(
+    pub(crate) fn on_partition_error(
         &self,
         partition: &Partition,
         error: &PartitionError,
@@ -18,12 +18,12 @@ impl Troubles {
     ) {
         match error {
             PartitionError::DiskFull(reason) => {
-                self.disk_is_full(&partition.directory(), reason, now);
+                self.on_disk_full(&partition.directory(), reason, now);
             }
-            PartitionError::TooManyFiles(reason) => self.files_are_short("logs", reason, now),
+            PartitionError::TooManyFiles(reason) => self.out_of_files("logs", reason, now),
             PartitionError::NotEnoughReplicas { in_sync, wanted } => {
                 let topic = &*partition.name.topic;
-                self.meet((Cause::InSyncReplicas, topic), now, || {
+                self.record(Cause::InSyncReplicas, topic, now, || {
                     format!(
                         "produce requests with acks=all are rejected for topic {}: \
                          min.insync.replicas is {wanted} and the ISR size is {in_sync}. Restore \
@@ -45,9 +45,9 @@ impl Troubles {
     }
 
     /// A partition of a coordinator's topic could not be replayed.
-    pub(crate) fn coordinator_not_loaded(&self, partition: &Partition, reason: &str, now: Now) {
+    pub(crate) fn on_coordinator_load_failure(&self, partition: &Partition, reason: &str, now: Now) {
         let name = partition.name.to_string();
-        self.stand((Cause::CoordinatorLoad, &name), now, || {
+        self.raise(Cause::CoordinatorLoad, &name, now, || {
             format!(
                 "failed to load {name}, so its groups or transactions have no coordinator: \
                  {reason}. Restart the node; if the error persists, inspect the log with `ottla \
@@ -57,16 +57,16 @@ impl Troubles {
     }
 
     /// A read failed in the disk. Where its directory is online still, descriptors are short.
-    pub(crate) fn read_refused(&self, partition: &Partition, now: Now) {
+    pub(crate) fn on_read_error(&self, partition: &Partition, now: Now) {
         if partition.directory().offline().is_none() {
-            self.files_are_short("logs", "failed to open a segment", now);
+            self.out_of_files("logs", "failed to open a segment", now);
         }
     }
 
     /// The disk of a directory refused a write for want of room.
-    pub(crate) fn disk_is_full(&self, directory: &Directory, reason: &str, now: Now) {
+    pub(crate) fn on_disk_full(&self, directory: &Directory, reason: &str, now: Now) {
         let path = directory.path.display().to_string();
-        self.meet((Cause::DiskFull, &path), now, || {
+        self.record(Cause::DiskFull, &path, now, || {
             format!(
                 "produce requests are rejected for {path}, but consumers can still fetch: \
                  {reason}. Lower retention.ms or retention.bytes, delete topics, or add disk space"
@@ -75,8 +75,8 @@ impl Troubles {
     }
 
     /// No descriptor was left for `what`.
-    pub(crate) fn files_are_short(&self, what: &str, reason: &str, now: Now) {
-        self.meet((Cause::OpenFiles, what), now, || {
+    pub(crate) fn out_of_files(&self, what: &str, reason: &str, now: Now) {
+        self.record(Cause::OpenFiles, what, now, || {
             format!(
                 "no file descriptors are left for {what}: {reason}; raise the open file limit \
                  (`ulimit -n`, or LimitNOFILE in the systemd unit)"
@@ -85,7 +85,7 @@ impl Troubles {
     }
 
     /// What became of topics that are created because a client asked for them.
-    pub(crate) fn judge_creation(&self, result: &CommandResult, now: Now) {
+    pub(crate) fn on_auto_created(&self, result: &CommandResult, now: Now) {
         let Ok(Response::CreateTopics(response)) = result else { return };
         for topic in &response.topics {
             // Another client was faster, or its quota will let it later.
@@ -97,7 +97,7 @@ impl Troubles {
             let is_coordinators = is_internal_topic(name);
             let cause =
                 if is_coordinators { Cause::CoordinatorTopic } else { Cause::TopicCreation };
-            self.meet((cause, name), now, || {
+            self.record(cause, name, now, || {
                 let reason =
                     topic.error_message.as_deref().unwrap_or("the controller rejected the request");
                 let reason = reason.trim_end_matches('.');
@@ -117,9 +117,9 @@ impl Troubles {
     pub(crate) fn update_certificate(&self, subject: &str, sentence: Option<String>, now: Now) {
         let cause = Cause::Certificate;
         match sentence {
-            Some(sentence) => self.stand_as((cause, subject), now, sentence),
+            Some(sentence) => self.raise_or_replace(cause, subject, now, sentence),
             None if self.has(cause) => {
-                self.end(now, |one| one.cause == cause && one.subject == subject);
+                self.resolve(now, |one| one.cause == cause && one.subject == subject);
             }
             None => {}
         }

@@ -80,11 +80,11 @@ fn submit(
     if ctx.version() < BATCHED
         && let Err(error) = ctx.check(Operation::Write, Resource::TransactionalId(&id))
     {
-        return Promise::kept(TxnResponse::AddPartitions(error));
+        return Promise::completed(TxnResponse::AddPartitions(error));
     }
     let partitions = partitions(&transaction.topics);
     if let Some(refused) = refuse_unknown(ctx, &partitions) {
-        return Promise::kept(TxnResponse::VerifyPartitions(refused));
+        return Promise::completed(TxnResponse::VerifyPartitions(refused));
     }
     let add = AddPartitions {
         transactional_id: id.clone(),

@@ -23,7 +23,7 @@ impl Handler for ConsumerGroupHeartbeat {
         request: ConsumerGroupHeartbeatRequest,
     ) -> Reply<ConsumerGroupHeartbeatResponse> {
         if let Some(reason) = switched_off(ctx) {
-            ctx.health.group_protocol_refused(ctx, &request.group_id, &reason);
+            ctx.health.on_disabled_group_protocol(ctx, &request.group_id, &reason);
             return refuse(ErrorCode::UnsupportedVersion, Some(&reason));
         }
         if let Err(error) = ctx.check(Operation::Read, Resource::Group(&request.group_id)) {

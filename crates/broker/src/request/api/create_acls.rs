@@ -17,7 +17,7 @@ impl Handler for CreateAcls {
     const RULE: Rule = Rule::Cluster(Operation::Alter);
 
     fn handle(ctx: &Context<'_>, request: CreateAclsRequest) -> Reply<CreateAclsResponse> {
-        if !ctx.security.is_on() {
+        if !ctx.security.has_authorizer() {
             return Reply::Now(answer(&request, ErrorCode::SecurityDisabled, acls::NO_AUTHORIZER));
         }
         let count = request.creations.len();

@@ -17,7 +17,7 @@ impl Handler for DeleteAcls {
     const RULE: Rule = Rule::Cluster(Operation::Alter);
 
     fn handle(ctx: &Context<'_>, request: DeleteAclsRequest) -> Reply<DeleteAclsResponse> {
-        if !ctx.security.is_on() {
+        if !ctx.security.has_authorizer() {
             return Reply::Now(answer(&request, ErrorCode::SecurityDisabled, acls::NO_AUTHORIZER));
         }
         let is_unknown = request.filters.iter().any(|filter| {

@@ -84,7 +84,7 @@ fn delete(
     groups.retain(|id| !failures.contains_key(id));
     let promises =
         describe_groups::submit_allowed(ctx, groups, Operation::Delete, Command::DeleteGroups);
-    let teller = ctx.teller();
+    let audit_context = ctx.audit_context();
     group::gather(ctx, promises, move |responses| {
         let results = responses.into_iter().flat_map(|response| match response {
             Response::DeleteGroups(results) => results,
@@ -97,7 +97,7 @@ fn delete(
         });
         let results: Vec<_> = results.chain(failed).collect();
         for group in results.iter().filter(|group| group.error_code == 0) {
-            teller.tell(
+            audit_context.tell(
                 (GROUP, &group.group_id),
                 format_args!("group {} deleted", quoted(&group.group_id)),
             );

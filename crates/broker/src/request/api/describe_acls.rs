@@ -25,7 +25,7 @@ impl Handler for DescribeAcls {
     }
 
     fn handle(ctx: &Context<'_>, request: DescribeAclsRequest) -> Reply<DescribeAclsResponse> {
-        if !ctx.security.is_on() {
+        if !ctx.security.has_authorizer() {
             return Reply::Now(failed(ErrorCode::SecurityDisabled, acls::NO_AUTHORIZER));
         }
         let filter = Filter {

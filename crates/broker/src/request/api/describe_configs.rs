@@ -120,7 +120,7 @@ impl<'a> Builder<'a> {
     fn encode_head(&self) -> Result<Bytes, EncodeError> {
         let request = self.ctx.request;
         let mut throttled = DescribeConfigsResponse::default();
-        self.ctx.count_answer(&mut throttled);
+        self.ctx.count_response(&mut throttled);
         let header =
             ResponseHeader { correlation_id: request.correlation_id, ..Default::default() };
         let count = i32::try_from(self.request.resources.len()).unwrap_or(i32::MAX);

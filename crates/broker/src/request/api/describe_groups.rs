@@ -59,7 +59,7 @@ pub(super) fn submit_allowed(
     let mut promises = submit_each(ctx, allowed, command);
     if !refused.is_empty() {
         let error = ErrorCode::GroupAuthorizationFailed;
-        promises.push(Promise::kept(command(refused).refuse(error)));
+        promises.push(Promise::completed(command(refused).refuse(error)));
     }
     promises
 }
@@ -76,7 +76,7 @@ fn submit_each(
     }
     let submit = |(shard, groups)| match shard {
         Ok(index) => ctx.coordinators.groups().submit(ctx, index, command(groups)),
-        Err(error) => Promise::kept(command(groups).refuse(error)),
+        Err(error) => Promise::completed(command(groups).refuse(error)),
     };
     by_shard.into_iter().map(submit).collect()
 }

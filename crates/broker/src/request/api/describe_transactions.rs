@@ -33,7 +33,7 @@ impl Handler for DescribeTransactions {
         if !refused.is_empty() {
             let command = TxnCommand::DescribeTransactions(refused);
             let error = ErrorCode::TransactionalIdAuthorizationFailed;
-            promises.push(Promise::kept(command.refuse(error)));
+            promises.push(Promise::completed(command.refuse(error)));
         }
         gather::gather_with(ctx, promises, |ctx, responses| {
             let states = responses.into_iter().flat_map(|response| match response {

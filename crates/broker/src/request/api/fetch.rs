@@ -663,7 +663,7 @@ fn count(
     let joins = partition.count_follower((follower, fetch), leader_epoch, is_stalled, ctx.now)?;
     // A healthy follower outside the ISR may join it; a stalled one inside may have to leave.
     if joins != is_stalled {
-        ctx.replicas.look_at_isr(id, ctx.now);
+        ctx.replicas.maybe_update_isr(id, ctx.now);
     }
     Ok(joins)
 }
@@ -695,7 +695,7 @@ fn partition_data(
         Err(error) => {
             ctx.metrics.failed_fetch.add(1);
             if let (ErrorCode::KafkaStorageError, Ok(partition)) = (error, &target.found) {
-                ctx.health.read_refused(partition, ctx.now);
+                ctx.health.on_read_error(partition, ctx.now);
             }
             data.error_code = error.code();
             if target.found.is_err() {

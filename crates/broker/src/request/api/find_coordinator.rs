@@ -120,7 +120,7 @@ fn coordinator(ctx: &Context<'_>, key: ByteString, topic: &'static str) -> Coord
     }
     ctx.create_automatically(vec![topic.into()]);
     let refused = refused(key, ErrorCode::CoordinatorNotAvailable, "");
-    match ctx.health.sentence(Cause::CoordinatorTopic, topic) {
+    match ctx.health.message(Cause::CoordinatorTopic, topic) {
         Some(reason) => Coordinator { error_message: Some(reason.into()), ..refused },
         None => refused,
     }

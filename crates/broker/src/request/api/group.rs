@@ -30,7 +30,7 @@ pub(super) fn submit(
 ) -> Arc<Promise<Response>> {
     match shard_of(ctx, group_id) {
         Ok(index) => ctx.coordinators.groups().submit(ctx, index, command),
-        Err(error) => Promise::kept(command.refuse(error)),
+        Err(error) => Promise::completed(command.refuse(error)),
     }
 }
 
@@ -43,7 +43,7 @@ pub(super) fn submit_guarded(
 ) -> Arc<Promise<Response>> {
     match shard_of(ctx, group_id) {
         Ok(index) => ctx.coordinators.groups().submit_guarded(ctx, index, command, guard),
-        Err(error) => Promise::kept(command.refuse(error)),
+        Err(error) => Promise::completed(command.refuse(error)),
     }
 }
 
@@ -57,7 +57,7 @@ pub(super) fn ask<R: Default + Send + 'static>(
 ) -> Reply<R> {
     let promise = match ctx.check(Operation::Read, Resource::Group(group_id)) {
         Ok(()) => submit(ctx, group_id, command),
-        Err(error) => Promise::kept(command.refuse(error)),
+        Err(error) => Promise::completed(command.refuse(error)),
     };
     gather(ctx, vec![promise], move |responses| {
         responses.into_iter().next().and_then(answer).unwrap_or_default()

@@ -51,7 +51,7 @@ impl Handler for Metadata {
         let now = ctx.now.monotonic;
         let asks_again = ctx.connection.trail.requests() > FIRST_REQUESTS
             && is_librdkafka(&ctx.connection.software);
-        if let Some(until) = ctx.liveness.news_until(&ctx.image, now) {
+        if let Some(until) = ctx.liveness.awaits_leader_change_until(&ctx.image, now) {
             Reply::wait(News { request, until, is_certain: true })
         } else if asks_again && ctx.image.broker_count() > 1 {
             Reply::wait(News { request, until: now.plus(MOMENT), is_certain: false })
@@ -78,7 +78,7 @@ struct News {
 impl Wait<MetadataResponse> for News {
     fn poll(&mut self, ctx: &Context<'_>, expired: bool) -> Option<MetadataResponse> {
         ctx.cache.on_image(ctx.waiter);
-        let news = ctx.liveness.news_until(&ctx.image, ctx.now.monotonic);
+        let news = ctx.liveness.awaits_leader_change_until(&ctx.image, ctx.now.monotonic);
         if let Some(until) = news.filter(|_| !self.is_certain) {
             (self.until, self.is_certain) = (until, true);
             return None;

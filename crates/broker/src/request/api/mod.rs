@@ -505,7 +505,7 @@ impl<R: Message> ErasedWait for Erased<R> {
             let Some(response) = self.0.poll(ctx, expired) else { return Ok(None) };
             match self.0.reply(response) {
                 Reply::Now(mut response) => {
-                    ctx.count_answer(&mut response);
+                    ctx.count_response(&mut response);
                     return encode(ctx, &response).map(Some);
                 }
                 Reply::Silent => return Ok(Some(Response::default())),
@@ -564,7 +564,7 @@ fn handle<H: Handler>(ctx: &Context<'_>, request: H::Request) -> ErasedReply {
     };
     match reply {
         Reply::Now(mut response) => {
-            ctx.count_answer(&mut response);
+            ctx.count_response(&mut response);
             encode(ctx, &response).map_or_else(ErasedReply::Close, ErasedReply::Ready)
         }
         Reply::Silent => ErasedReply::Silent,

@@ -33,7 +33,7 @@ impl Handler for OffsetCommit {
     fn handle(ctx: &Context<'_>, mut request: OffsetCommitRequest) -> Reply<OffsetCommitResponse> {
         if let Err(error) = ctx.check(Operation::Read, Resource::Group(&request.group_id)) {
             let refused = Command::OffsetCommit(request).refuse(error);
-            return group::gather(ctx, vec![Promise::kept(refused)], |responses| {
+            return group::gather(ctx, vec![Promise::completed(refused)], |responses| {
                 match responses.into_iter().next() {
                     Some(Response::OffsetCommit(response)) => response,
                     _ => OffsetCommitResponse::default(),
@@ -53,7 +53,7 @@ impl Handler for OffsetCommit {
         }
         let group_id = request.group_id.clone();
         let is_member = request.generation_id_or_member_epoch >= 0 || !request.member_id.is_empty();
-        let teller = (!is_member).then(|| ctx.teller());
+        let audit_context = (!is_member).then(|| ctx.audit_context());
         let promise = group::submit(ctx, &group_id, Command::OffsetCommit(request));
         group::gather(ctx, vec![promise], move |responses| {
             let mut response = match responses.into_iter().next() {
@@ -61,10 +61,10 @@ impl Handler for OffsetCommit {
                 _ => OffsetCommitResponse::default(),
             };
             let mut partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
-            if let Some(teller) = teller
+            if let Some(audit_context) = audit_context
                 && partitions.any(|partition| partition.error_code == 0)
             {
-                teller.tell_offsets(&group_id);
+                audit_context.report_offsets(&group_id);
             }
             if !answers.topics.is_empty() {
                 response.topics.drain(..).for_each(|topic| answers.add(topic));

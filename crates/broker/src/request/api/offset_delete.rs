@@ -52,7 +52,7 @@ impl Handler for OffsetDelete {
         }
         request.topics.retain(|topic| !topic.partitions.is_empty());
         let group_id = request.group_id.clone();
-        let teller = ctx.teller();
+        let audit_context = ctx.audit_context();
         let promise = group::submit(ctx, &group_id, Command::OffsetDelete(request));
         group::gather(ctx, vec![promise], move |responses| {
             let mut response = match responses.into_iter().next() {
@@ -65,7 +65,7 @@ impl Handler for OffsetDelete {
                         topic.partitions.iter().filter(|part| part.error_code == 0).count();
                     if deleted > 0 {
                         let (group, topic) = (quoted(&group_id), quoted(&topic.name));
-                        teller.tell((GROUP, &group_id), format_args!(
+                        audit_context.tell((GROUP, &group_id), format_args!(
                             "offsets of group {group} for {deleted} partitions of topic {topic} deleted"
                         ));
                     }

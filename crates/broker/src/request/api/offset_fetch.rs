@@ -59,7 +59,7 @@ impl Handler for OffsetFetch {
             let command = Command::OffsetFetch { group, require_stable: request.require_stable };
             promises.push(match checked {
                 Ok(()) => group::submit(ctx, &group_id, command),
-                Err(error) => Promise::kept(command.refuse(error)),
+                Err(error) => Promise::completed(command.refuse(error)),
             });
         }
         let names = ctx.image.clone();

@@ -364,7 +364,7 @@ impl Parts {
         if answer.error_code != 0 {
             self.failed = true;
             ctx.metrics.failed_produce.add(1);
-            ctx.tell_partition(&topic.name, topic.topic_id, (data.index, answer.error_code));
+            ctx.record_partition_error(&topic.name, topic.topic_id, (data.index, answer.error_code));
         }
         answer
     }
@@ -427,7 +427,7 @@ impl Failure {
                 }
             }
             Self::Refused(error) => {
-                ctx.health.partition_refused(partition, error, ctx.now);
+                ctx.health.on_partition_error(partition, error, ctx.now);
                 let code = ErrorCode::from(error);
                 let mut answer = refused(index, code);
                 match error {

@@ -31,7 +31,7 @@ impl Handler for RemoveRaftVoter {
         let promise = ctx.quorum.change_voters(change, Until::Committed);
         raft::when_decided(ctx, promise, move |ctx, said| match said {
             Some(Ok(_)) => {
-                ctx.teller()
+                ctx.audit_context()
                     .tell((CONTROLLER, &id.to_string()), format_args!("voter {id} removed"));
                 RemoveRaftVoterResponse::default()
             }

@@ -132,5 +132,5 @@ fn acknowledge(
     let key = ShareKey { group: member.group.clone(), topic_id, partition };
     let shared = ctx.shares.get(&key).ok_or(unknown)?;
     let change = shared.acknowledge(&member.id, said, ctx.now)?;
-    Ok(change.map(|change| ctx.shares.store_share(&shared, change)))
+    Ok(change.map(|change| ctx.shares.persist(&shared, change)))
 }

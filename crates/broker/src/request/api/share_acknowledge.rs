@@ -71,7 +71,7 @@ fn begin(ctx: &Context<'_>, request: ShareAcknowledgeRequest) -> Result<Storing,
         }
     }
     if let Some(session) = ended {
-        ctx.shares.release_shares(&member, &session.lock(), ctx.now);
+        ctx.shares.release_session(&member, &session.lock(), ctx.now);
     }
     let lock_ms = settings(ctx.cache, &member.group).share_record_lock_duration_ms;
     Ok(Storing { acknowledged, lock_ms })

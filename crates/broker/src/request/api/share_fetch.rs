@@ -121,7 +121,7 @@ fn begin(ctx: &Context<'_>, request: ShareFetchRequest) -> Result<Fetching, Erro
     let settings = settings(ctx.cache, &member.group);
     let takes = epoch != FINAL && !request.is_renew_ack && request.max_records > 0;
     if epoch == FINAL {
-        ctx.shares.release_shares(&member, &session, ctx.now);
+        ctx.shares.release_session(&member, &session, ctx.now);
     }
     let targets = if takes { targets(ctx, &member, &session, epoch) } else { Vec::new() };
     evict_unknown_partitions(ctx, &mut session);

@@ -44,7 +44,7 @@ fn ask(ctx: &Context<'_>, key: ShareKey, ask: ShareStateAsk) -> Arc<Promise<Shar
     let promise = Promise::new();
     let kept = Arc::clone(&promise);
     let command = ShareStateCommand { key, ask };
-    ctx.coordinators.persister().submit(ctx.coordinators, command, move |state| kept.keep(state));
+    ctx.coordinators.persister().submit(ctx.coordinators, command, move |state| kept.complete(state));
     promise
 }
 
@@ -69,7 +69,7 @@ fn report(ctx: &Context<'_>, group: &str, partitions: usize, what: &str) {
     if partitions > 0 {
         let line =
             format!("offsets of share group {} for {partitions} partitions {what}", quoted(group));
-        ctx.teller().tell((GROUP, group), line);
+        ctx.audit_context().tell((GROUP, group), line);
     }
 }
 
@@ -105,7 +105,7 @@ impl Handler for DescribeShareGroupOffsets {
         let looks = request.groups.iter().map(|group| {
             match ctx.check(Operation::Describe, Resource::Group(&group.group_id)) {
                 Ok(()) => look(ctx, &group.group_id),
-                Err(error) => Promise::kept(Response::ShareGroup(Err(error))),
+                Err(error) => Promise::completed(Response::ShareGroup(Err(error))),
             }
         });
         gather_then(ctx, looks.collect(), move |ctx, answers| {
@@ -176,7 +176,7 @@ fn describe(
                 let key = ShareKey { group, topic_id: topic.id, partition: row.partition };
                 ask(ctx, key, ShareStateAsk::Summarize)
             }
-            _ => Promise::kept(ShareState::none(ErrorCode::None)),
+            _ => Promise::completed(ShareState::none(ErrorCode::None)),
         }
     });
     super::gather::gather_with(ctx, states.collect(), move |ctx, states| {
@@ -289,8 +289,8 @@ fn alter(
             let index = ottla_protocol::ids::PartitionIndex(partition.partition_index);
             let exists = known.filter(|topic| topic.partition(index).is_some());
             promises.push(match (refused, exists) {
-                (Some(error), _) => Promise::kept(ShareState::none(error)),
-                (None, None) => Promise::kept(ShareState::none(ErrorCode::UnknownTopicOrPartition)),
+                (Some(error), _) => Promise::completed(ShareState::none(error)),
+                (None, None) => Promise::completed(ShareState::none(ErrorCode::UnknownTopicOrPartition)),
                 (None, Some(topic)) => {
                     let (group, topic_id) = (group.clone(), topic.id);
                     let key = ShareKey { group, topic_id, partition: index.0 };

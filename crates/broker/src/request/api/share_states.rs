@@ -41,7 +41,7 @@ fn answer<R: Send + 'static>(
             let command = ShareStateCommand { key, ask };
             promises.push(match shard {
                 Ok(index) => ctx.coordinators.share_states().submit(ctx, index, command),
-                Err(error) => Promise::kept(ShareState::none(error)),
+                Err(error) => Promise::completed(ShareState::none(error)),
             });
             indexes.push(partition);
         }

@@ -38,7 +38,7 @@ pub(super) fn submit(
 ) -> Arc<Promise<TxnResponse>> {
     match shard_of(ctx, transactional_id) {
         Ok(index) => ctx.coordinators.transactions().submit(ctx, index, command),
-        Err(_) => Promise::kept(command.refuse(ErrorCode::NotCoordinator)),
+        Err(_) => Promise::completed(command.refuse(ErrorCode::NotCoordinator)),
     }
 }
 
@@ -50,7 +50,7 @@ fn submit_own(
 ) -> Arc<Promise<TxnResponse>> {
     match ctx.check(Operation::Write, Resource::TransactionalId(transactional_id)) {
         Ok(()) => submit(ctx, transactional_id, command),
-        Err(error) => Promise::kept(command.refuse(error)),
+        Err(error) => Promise::completed(command.refuse(error)),
     }
 }
 
@@ -80,7 +80,7 @@ pub(super) fn submit_each(
     }
     let submit = |(shard, ids)| match shard {
         Some(index) => ctx.coordinators.transactions().submit(ctx, index, command(ids)),
-        None => Promise::kept(command(ids).refuse(ErrorCode::NotCoordinator)),
+        None => Promise::completed(command(ids).refuse(ErrorCode::NotCoordinator)),
     };
     by_shard.into_iter().map(submit).collect()
 }

@@ -85,7 +85,7 @@ enum Step {
 /// Begins with the verification of the transaction, if it is not open in the group's partition.
 fn begin(ctx: &Context<'_>, request: &TxnOffsetCommitRequest) -> Step {
     let refuse = |error| {
-        Step::Committing(Promise::kept(Command::TxnOffsetCommit(request.clone()).refuse(error)))
+        Step::Committing(Promise::completed(Command::TxnOffsetCommit(request.clone()).refuse(error)))
     };
     if request.group_id.is_empty() {
         return refuse(ErrorCode::InvalidGroupId);
@@ -131,7 +131,7 @@ impl Wait<TxnOffsetCommitResponse> for Commit {
                 None => commit(ctx, &self.request, guard),
                 Some(error) => {
                     let command = Command::TxnOffsetCommit(self.request.clone());
-                    Step::Committing(Promise::kept(command.refuse(unverified(error))))
+                    Step::Committing(Promise::completed(command.refuse(unverified(error))))
                 }
             };
         }

@@ -199,7 +199,7 @@ fn ask(ctx: &Context<'_>, writer: &Writer, wanted: &[Guarded]) -> Arc<Promise<Tx
     };
     let index = match transaction::shard_of(ctx, id) {
         Ok(index) => index,
-        Err(error) => return Promise::kept(command.refuse(error)),
+        Err(error) => return Promise::completed(command.refuse(error)),
     };
     let shard =
         TopicPartition { topic: ByteString::from_static(TRANSACTIONS_TOPIC), partition: index };
