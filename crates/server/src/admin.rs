@@ -2,7 +2,7 @@
 //! it answers while data threads are busy.
 
 mod http;
-pub(crate) mod peer;
+pub(crate) mod socket_owner;
 
 use std::io::ErrorKind;
 use std::net::SocketAddr;
@@ -22,10 +22,10 @@ use ottla_config::{BrokerConfig, keys};
 use ottla_console::Console;
 use serde_json::json;
 
-use crate::descriptors::Descriptors;
 use crate::error::StartError;
 use crate::format::host_name;
 use crate::metrics;
+use crate::process::descriptors::Descriptors;
 use crate::server::Observed;
 
 /// Most looks at the cluster at the same time.

@@ -1,5 +1,11 @@
 //! The broker's environment: real clocks, the system's randomness, threads and a timer.
 
+pub(crate) mod clock;
+pub(crate) mod disk;
+mod disk_monitor;
+pub(crate) mod job_queues;
+mod timer;
+
 use std::cell::RefCell;
 use std::io::{self, Write};
 use std::path::Path;
@@ -18,13 +24,13 @@ use ottla_console::Host;
 use ottla_net::NetServer;
 use ottla_protocol::ids::{Monotonic, Now};
 
-use crate::audit::AuditLog;
-use crate::clock::Clock;
-use crate::disk::RealDisk;
-use crate::lanes::{Lanes, die};
+use self::clock::Clock;
+use self::disk::RealDisk;
+use self::job_queues::{Lanes, die};
+use self::timer::Timer;
+use crate::logging::audit::AuditLog;
 use crate::peers::Peers;
-use crate::timer::Timer;
-use crate::tls::Keys;
+use crate::security::tls::Keys;
 
 /// A write or a tick that takes this long is blocked, not just busy.
 const BLOCKED_AFTER: Duration = Duration::from_secs(2);
@@ -75,7 +81,7 @@ impl RealEnv {
             connections_max,
             keys,
             host: OnceLock::new(),
-            memory: crate::memory::plan(),
+            memory: crate::process::memory::plan(),
             audit: Arc::default(),
         }
     }
@@ -178,7 +184,7 @@ impl Env for RealEnv {
     }
 
     fn limit_connections(&self, config: &BrokerConfig, rates: &IpRates) {
-        use crate::listen::limits;
+        use crate::network::listeners::limits;
         let within = |mut limits: ottla_net::ConnectionLimits| {
             limits.max = limits.max.min(self.connections_max);
             limits

@@ -1,8 +1,8 @@
 //! Formatting a node's directories, as `kafka-storage format` does.
 
+pub(crate) mod auto_format;
 mod existing_quorum;
 mod first_voters;
-pub(crate) mod founding;
 mod own_address;
 
 use std::path::{Path, PathBuf};
@@ -23,7 +23,7 @@ use ottla_raft::{
 use ottla_storage::Disk;
 use ottla_storage::dirs::{FormatParams, Formatted, MetaProperties, MetadataDir, format_dirs};
 
-use crate::clock::Clock;
+use crate::env::clock::Clock;
 use crate::env::random_bytes;
 use crate::error::StartError;
 

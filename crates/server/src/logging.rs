@@ -1,5 +1,8 @@
 //! The process log: one line per event, on standard output.
 
+pub(crate) mod audit;
+mod fields;
+
 use std::io::IsTerminal;
 use std::sync::OnceLock;
 
@@ -9,7 +12,7 @@ use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{Layer, Registry, reload};
 
-use crate::log_fields::EscapedFields;
+use self::fields::EscapedFields;
 
 /// The filter of the log that this process writes; `None` until [`init`] started it.
 static FILTER: OnceLock<reload::Handle<Targets, Registry>> = OnceLock::new();

@@ -1,5 +1,9 @@
 //! `/metrics`: Prometheus text under the names that dashboards for Kafka's JMX exporter use.
 
+mod gauges;
+pub(crate) mod latency;
+mod replicas;
+
 use std::collections::BTreeMap;
 use std::fmt::{Display, Write};
 
@@ -10,8 +14,8 @@ use ottla_broker::telemetry::SampleKind;
 use ottla_protocol::ApiKey;
 use ottla_protocol::ids::Timestamp;
 
+use crate::process::usage;
 use crate::server::Observed;
-use crate::{gauges, latency, process, replicas};
 
 /// Text in Prometheus' exposition format.
 #[derive(Default)]
@@ -344,7 +348,7 @@ fn word(text: &str) -> String {
 
 /// What Prometheus' client libraries say about a process.
 fn process(page: &mut Page) {
-    let process = process::read();
+    let process = usage::read();
     let cpu = process.cpu_seconds;
     page.one(("process_cpu_seconds_total", "counter", "CPU time used, in seconds."), cpu);
     let (resident, size) = (process.resident_bytes, process.virtual_bytes);

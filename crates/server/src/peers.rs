@@ -1,5 +1,10 @@
 //! Connections to other nodes: one task for each line, channel and address, on the thread of its [`Plane`].
 
+mod dns;
+mod oauth;
+mod probe;
+pub(crate) mod security;
+
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::io::ErrorKind;
@@ -16,10 +21,10 @@ use parking_lot::Mutex;
 use tokio::runtime::Runtime;
 use tokio::sync::mpsc;
 
-use crate::names::Names;
-use crate::probe::{Prober, is_gone};
-use crate::tls::Keys;
-use crate::way::{CredentialCache, LoginFailure, Way};
+use self::dns::Names;
+use self::probe::{Prober, is_gone};
+use self::security::{CredentialCache, LoginFailure, Way};
+use crate::security::tls::Keys;
 
 /// How long a connection without requests is kept.
 const IDLE: Duration = Duration::from_mins(1);
@@ -117,7 +122,9 @@ impl Peers {
                 Ok(started) => _ = vacant.insert(started),
                 // A runtime needs file descriptors: this connection runs on another plane's thread.
                 Err(error) if has_other && ottla_storage::is_out_of_files(&error) => {}
-                Err(error) => crate::lanes::die(&format!("failed to start a thread: {error}")),
+                Err(error) => {
+                    crate::env::job_queues::die(&format!("failed to start a thread: {error}"))
+                }
             }
         }
         let Some(runtime) = runtimes.get(&plane).or_else(|| runtimes.values().next()) else {
@@ -170,7 +177,7 @@ fn start(plane: Plane) -> std::io::Result<Runtime> {
         })
         .on_thread_start(move || {
             if plane == Plane::Replicas {
-                crate::lanes::replicate_here();
+                crate::env::job_queues::replicate_here();
             }
         })
         .thread_stack_size(1 << 20)

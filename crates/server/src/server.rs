@@ -1,5 +1,8 @@
 //! A node: started in order, served, stopped in order.
 
+mod lifecycle;
+mod log_loader;
+
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,26 +18,26 @@ use ottla_storage::{Disk, OpenFiles};
 use parking_lot::Mutex;
 use tokio::runtime::Runtime;
 
-use crate::adapter::BrokerAcceptor;
 use crate::admin::{self, Admin};
-use crate::audit::AuditLog;
-use crate::clock::Clock;
-use crate::descriptors::Descriptors;
-use crate::disk::RealDisk;
 use crate::env::RealEnv;
+use crate::env::clock::Clock;
+use crate::env::disk::RealDisk;
 use crate::error::StartError;
-use crate::format::{self, FirstVoters, all_dirs, founding, random_uuid};
-use crate::join;
-use crate::lanes::die;
-use crate::latency::Recent;
-use crate::listen::{self, Bound};
-use crate::load::{Loaded, Options};
+use crate::format::{self, FirstVoters, all_dirs, auto_format, random_uuid};
+use crate::logging::audit::AuditLog;
+use crate::network::acceptor::BrokerAcceptor;
+use crate::process::descriptors::Descriptors;
+
+use self::log_loader::{Progress, open_logs};
+use crate::config::{Loaded, Options};
+use crate::env::job_queues::die;
 use crate::logging;
-use crate::notify::Manager;
-use crate::opening::{Progress, open_logs};
-use crate::process;
-use crate::signals::Signals;
-use crate::tls::{self, Keys};
+use crate::metrics::latency::Recent;
+use crate::network::listeners::{self, Bound};
+use crate::process::signals::Signals;
+use crate::process::systemd::Manager;
+use crate::process::usage;
+use crate::security::tls::{self, Keys};
 
 /// How long connections may take to write their last answers when the node stops.
 const GRACE: Duration = Duration::from_secs(5);
@@ -80,7 +83,7 @@ impl ottla_console::Host for Observed {
     }
 
     fn process(&self) -> ottla_console::Process {
-        ottla_console::Process { started: self.started, ..process::read() }
+        ottla_console::Process { started: self.started, ..usage::read() }
     }
 
     fn certificates(&self) -> Vec<(String, i64)> {
@@ -88,7 +91,7 @@ impl ottla_console::Host for Observed {
     }
 
     fn is_own_user(&self, peer: SocketAddr, port: u16) -> bool {
-        admin::peer::is_own_user(peer, port)
+        admin::socket_owner::is_own_user(peer, port)
     }
 }
 
@@ -202,12 +205,12 @@ impl Node {
         let config = Arc::new(loaded.config.clone());
         let clock = Clock::start();
         let keys = Arc::new(Keys::open(&config)?);
-        let plan = loaded.formats.then(|| founding::plan(loaded, FirstVoters::Configured));
-        let bound = listen::bind(loaded, &keys)?;
+        let plan = loaded.formats.then(|| auto_format::plan(loaded, FirstVoters::Configured));
+        let bound = listeners::bind(loaded, &keys)?;
         let descriptors = Descriptors::claim(&config);
         let advertised_controller = bound.advertised_controller(&config);
         if let Some(plan) = plan {
-            founding::execute(&config, plan?, &advertised_controller)?;
+            auto_format::execute(&config, plan?, &advertised_controller)?;
         }
         let disk = Arc::new(RealDisk::new(&all_dirs(&config)));
         let dirs = open_dirs(&(Arc::clone(&disk) as _), loaded)?;
@@ -235,7 +238,7 @@ impl Node {
         let admin = admin::start(&config, Arc::clone(&observed), listeners, descriptors)?;
         let all = bound.broker.iter().chain(&bound.controller);
         let addresses = all.map(|b| (b.listener.name.clone(), b.socket.local_addr())).collect();
-        let controllers = (bound.controller, listen::controller_budget(&config));
+        let controllers = (bound.controller, listeners::controller_budget(&config));
         let serve_controllers =
             |bound| serve(&broker, &controller.net, bound, (&controller.runtime, clock));
         let threads = config.log_dirs().len() * recovery_threads(&config);
@@ -251,13 +254,13 @@ impl Node {
             env.schedule_control(env.monotonic());
             if config.is_broker() {
                 tracing::info!("waiting for the controllers to register this node");
-                join::wait_for(&broker, Stage::Registered)?;
+                lifecycle::wait_for(&broker, Stage::Registered)?;
                 tasks = broker.take_over_metadata();
             }
             open_logs(&broker, (&tasks, threads), &observed.opening);
         }
         broker.serve()?;
-        join::wait_for(&broker, Stage::Serving)?;
+        lifecycle::wait_for(&broker, Stage::Serving)?;
         // Only now are the dynamic settings known.
         refuse_unsafe(&broker.config()).map_err(|error| StartError::config(None, error))?;
         if config.is_broker() && broker.quorum.is_alone() {
@@ -265,7 +268,7 @@ impl Node {
         }
         // Before the first client is let in: from then on a signal has to stop the node in order.
         is_ready.store(true, Ordering::Release);
-        let clients = (bound.broker, listen::budget(&config));
+        let clients = (bound.broker, listeners::budget(&config));
         let mut served = serve(&broker, &net, clients, (runtime, clock))?;
         if let Some(bound) = controllers {
             served.append(&mut serve_controllers(bound)?);
@@ -306,7 +309,7 @@ impl Node {
         let begun = Instant::now();
         if !self.broker.quorum.is_alone() {
             if self.broker.stage() == Stage::Serving && self.broker.epoch() >= 0 {
-                join::leave(&self.broker);
+                lifecycle::leave(&self.broker);
             }
             self.broker.quorum.resign(&self.broker);
         }

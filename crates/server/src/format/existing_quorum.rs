@@ -22,8 +22,8 @@ use tokio::time::{Instant, sleep, timeout};
 use super::FirstVoters;
 use super::own_address::other_controllers;
 use crate::error::StartError;
-use crate::tls::Keys;
-use crate::way::Way;
+use crate::peers::security::Way;
+use crate::security::tls::Keys;
 
 /// How long one controller has to respond, including the lookup and the login.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);

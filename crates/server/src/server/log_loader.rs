@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use ottla_broker::{Broker, OpenTask};
 
-use crate::lanes::die;
+use crate::env::job_queues::die;
 
 /// At most this often a line says how far it is.
 const SAID_EVERY: Duration = Duration::from_secs(1);

@@ -12,7 +12,7 @@ use ottla_security::kerberos::Keytab;
 use ottla_security::sasl::{Keys, Mechanism};
 
 use crate::error::StartError;
-use crate::jwks::Jwks;
+use crate::security::jwks::Jwks;
 
 /// How often a file with keys is looked at.
 const FILE_LOOK: Duration = Duration::from_secs(5);

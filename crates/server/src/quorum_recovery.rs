@@ -13,8 +13,8 @@ use ottla_raft::{
 use ottla_storage::dirs::{DirsError, LOCK, METADATA_LOG, MetaProperties, QUORUM_STATE, files};
 use ottla_storage::{Disk, OpenMode};
 
-use crate::clock::Clock;
-use crate::disk::RealDisk;
+use crate::env::clock::Clock;
+use crate::env::disk::RealDisk;
 use crate::error::StartError;
 
 /// How far the new epoch lies above the last one here. Lost voters may have begun some since: a record of theirs

@@ -14,11 +14,12 @@ use ottla_net::{
 };
 use ottla_security::tls::MappingRules;
 
+use crate::config::Loaded;
 use crate::error::StartError;
 use crate::format::host_name;
-use crate::load::Loaded;
-use crate::tls::{self, Keys};
-use crate::{memory, sasl};
+use crate::process::memory;
+use crate::security::sasl;
+use crate::security::tls::{self, Keys};
 
 /// Most bytes of requests that the controller's listeners hold, where `queued.max.request.bytes` does
 /// not say: what brokers and tools send is small.

@@ -9,8 +9,8 @@ use ottla_broker::Broker;
 use ottla_protocol::ids::Monotonic;
 use parking_lot::{Condvar, Mutex};
 
-use crate::clock::Clock;
-use crate::lanes::die;
+use crate::env::clock::Clock;
+use crate::env::job_queues::die;
 
 /// When to call next, shared with those who ask for an earlier call.
 pub(crate) struct Timer {

@@ -16,8 +16,8 @@ use ottla_net::{Acceptor, CloseReason, FileSlice, FileSource, Refusal, Waker};
 use ottla_security::tls::{MappingRules, Names};
 use ottla_storage::LogSlice;
 
-use crate::clock::Clock;
-use crate::lanes::with_commits_here;
+use crate::env::clock::Clock;
+use crate::env::job_queues::with_commits_here;
 
 /// Makes the broker's side of every connection of one listener.
 pub struct BrokerAcceptor {

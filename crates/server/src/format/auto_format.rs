@@ -8,9 +8,9 @@ use ottla_storage::dirs::{META_PROPERTIES, MetaProperties};
 
 use super::own_address::{is_local, other_controllers};
 use super::{FirstVoters, Format, all_dirs, existing_quorum, format, known_cluster_id};
-use crate::disk::RealDisk;
+use crate::config::Loaded;
+use crate::env::disk::RealDisk;
 use crate::error::StartError;
-use crate::load::Loaded;
 
 const BOOTSTRAP_SERVERS: &str = "controller.quorum.bootstrap.servers";
 

@@ -16,9 +16,9 @@ use ottla_security::sasl::client::Credentials;
 use rustls::ClientConfig;
 
 use crate::env::random_bytes;
-use crate::sasl;
-use crate::tls::Keys;
-use crate::tokens::Tokens;
+use crate::peers::oauth::Tokens;
+use crate::security::sasl;
+use crate::security::tls::Keys;
 
 /// The Kerberos tickets and OAuth tokens that all connections to other nodes share.
 #[derive(Default)]

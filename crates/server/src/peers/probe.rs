@@ -10,7 +10,7 @@ use ottla_raft::Address;
 use parking_lot::Mutex;
 use tokio::net::TcpStream;
 
-use crate::names::Names;
+use crate::peers::dns::Names;
 
 /// Remembers the socket address at which each listener last accepted a probe.
 #[derive(Default)]

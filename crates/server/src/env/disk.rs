@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use rustix::fs::FlockOperation;
 use rustix::io::{Errno, ReadWriteFlags};
 
-use crate::disk_watch::DiskWatch;
+use crate::env::disk_monitor::DiskWatch;
 
 /// Most parts that one `pwritev` takes (`IOV_MAX` on Linux).
 const PARTS_MAX: usize = 1024;

@@ -1,0 +1,4 @@
+//! The Kafka listeners: binds them, and connects their sockets to the broker.
+
+pub(crate) mod acceptor;
+pub(crate) mod listeners;
