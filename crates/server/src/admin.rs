@@ -25,14 +25,14 @@ use serde_json::json;
 use crate::error::StartError;
 use crate::format::host_name;
 use crate::metrics;
-use crate::process::descriptors::Descriptors;
-use crate::server::Observed;
+use crate::process::descriptors::DescriptorBudget;
+use crate::server::NodeStatus;
 
 /// Most looks at the cluster at the same time.
-const LOOKS_MAX: usize = 8;
+const BLOCKING_THREADS_MAX: usize = 8;
 
 /// The admin listener while it runs. It stops when this is dropped.
-pub(crate) struct Admin {
+pub(crate) struct AdminListener {
     pub(crate) address: SocketAddr,
     console: Arc<Console>,
     _stop: tokio::sync::oneshot::Sender<()>,
@@ -40,14 +40,14 @@ pub(crate) struct Admin {
 
 /// What the pages for machines are made from.
 #[derive(Clone)]
-struct Pages {
-    observed: Arc<Observed>,
+struct AdminState {
+    status: Arc<NodeStatus>,
     console: Arc<Console>,
 }
 
-impl Admin {
+impl AdminListener {
     /// The console's address.
-    pub(crate) fn link(&self) -> String {
+    pub(crate) fn console_url(&self) -> String {
         let token = self.console.token().map(|token| format!("#token={token}"));
         format!("http://{}/{}", self.address, token.unwrap_or_default())
     }
@@ -57,10 +57,10 @@ impl Admin {
 /// default address and it is taken: a second node of this host serves its clients all the same.
 pub(crate) fn start(
     config: &BrokerConfig,
-    observed: Arc<Observed>,
+    status: Arc<NodeStatus>,
     listeners: Vec<Arc<Listener>>,
-    descriptors: Descriptors,
-) -> Result<Option<Admin>, StartError> {
+    descriptors: DescriptorBudget,
+) -> Result<Option<AdminListener>, StartError> {
     let address = config.get(keys::OTTLA_ADMIN_LISTENER).trim();
     if address.is_empty() {
         return Ok(None);
@@ -84,9 +84,9 @@ pub(crate) fn start(
     let advertised = config.advertised_listeners().iter();
     let names = advertised.map(|listener| listener.server.host.clone()).chain([host_name()]);
     let names = (names.filter(|name| !name.is_empty()).collect(), local.port());
-    let host = Arc::clone(&observed) as _;
-    let console = Console::new(&observed.broker, host, listeners, names);
-    let router = routes(Pages { observed, console: Arc::clone(&console) });
+    let host = Arc::clone(&status) as _;
+    let console = Console::new(&status.broker, host, listeners, names);
+    let router = routes(AdminState { status, console: Arc::clone(&console) });
     let limits = http::Limits::new(descriptors.admin_connections());
     let (stop, stopped) = tokio::sync::oneshot::channel();
     let builder = thread::Builder::new().name("ottla-admin".to_owned()).stack_size(1 << 20);
@@ -96,7 +96,7 @@ pub(crate) fn start(
         }
     };
     builder.spawn(serve).map_err(StartError::system("start threads"))?;
-    Ok(Some(Admin { address: local, console, _stop: stop }))
+    Ok(Some(AdminListener { address: local, console, _stop: stop }))
 }
 
 fn run(
@@ -107,7 +107,7 @@ fn run(
 ) -> std::io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .thread_name("ottla-console")
-        .max_blocking_threads(LOOKS_MAX)
+        .max_blocking_threads(BLOCKING_THREADS_MAX)
         .enable_all()
         .build()?;
     runtime.block_on(async {
@@ -119,10 +119,10 @@ fn run(
     })
 }
 
-fn routes(pages: Pages) -> Router {
-    let console = pages.console.routes();
+fn routes(state: AdminState) -> Router {
+    let console = state.console.routes();
     let alive = || get(async || "alive\n");
-    let lost = async || (StatusCode::NOT_FOUND, "page not found; the console is at /\n");
+    let not_found = async || (StatusCode::NOT_FOUND, "page not found; the console is at /\n");
     Router::new()
         .route("/livez", alive())
         .route("/live", alive())
@@ -130,53 +130,52 @@ fn routes(pages: Pages) -> Router {
         .route("/ready", get(readyz))
         .route("/health", get(readyz))
         .route("/healthz", get(readyz))
-        .route("/troubles", get(show_troubles))
+        .route("/troubles", get(show_health_issues))
         .route("/metrics", get(show_metrics))
-        .with_state(pages)
+        .with_state(state)
         .merge(console)
-        .fallback(lost)
+        .fallback(not_found)
 }
 
-impl Pages {
+impl AdminState {
     /// The troubles as the sender of a request may see them, and whether details were left out.
-    fn troubles(&self, peer: SocketAddr, head: &Parts) -> (Vec<Trouble>, bool) {
+    fn health_issues(&self, peer: SocketAddr, head: &Parts) -> (Vec<Trouble>, bool) {
         // These describe the node's own setup. Any other may name a user, an address, a group or a topic.
         const PUBLIC: [Cause; 3] = [Cause::DiskLow, Cause::Certificate, Cause::CoordinatorTopic];
-        let mut troubles = self.observed.broker.current_troubles();
-        let is_private = |trouble: &Trouble| !PUBLIC.contains(&trouble.cause);
+        let mut issues = self.status.broker.current_troubles();
+        let is_private = |issue: &Trouble| !PUBLIC.contains(&issue.cause);
         let is_redacted =
-            troubles.iter().any(is_private) && !self.console.may_see_troubles(peer, head);
-        for trouble in troubles.iter_mut().filter(|trouble| is_redacted && is_private(trouble)) {
-            trouble.subject.clear();
-            trouble.sentence = format!(
+            issues.iter().any(is_private) && !self.console.may_see_troubles(peer, head);
+        for issue in issues.iter_mut().filter(|issue| is_redacted && is_private(issue)) {
+            issue.subject.clear();
+            issue.sentence = format!(
                 "the node reports the health issue \"{}\"; for details, see its log or log in to \
                  the console",
-                trouble.cause.name()
+                issue.cause.name()
             );
         }
-        (troubles, is_redacted)
+        (issues, is_redacted)
     }
 }
 
 /// 200 once clients are served and every directory is online, else 503; either way with what does not
 /// work. A full disk is no reason to send readers elsewhere.
 async fn readyz(
-    State(pages): State<Pages>,
+    State(state): State<AdminState>,
     ConnectInfo(peer): ConnectInfo<SocketAddr>,
     head: Parts,
 ) -> Response {
-    let observed = &pages.observed;
-    if !observed.is_ready.load(Ordering::Acquire) {
-        let how_far = match observed.opening.get() {
+    let status = &state.status;
+    if !status.is_ready.load(Ordering::Acquire) {
+        let progress = match status.log_loading.get() {
             Some((open, all)) => format!("starting: {open} of {all} logs are open\n"),
             None => "starting\n".to_owned(),
         };
-        return (StatusCode::SERVICE_UNAVAILABLE, how_far).into_response();
+        return (StatusCode::SERVICE_UNAVAILABLE, progress).into_response();
     }
-    let (troubles, _) = pages.troubles(peer, &head);
-    let is_offline = troubles.iter().any(|trouble| trouble.cause == Cause::DirectoryOffline);
-    let lines =
-        troubles.iter().map(|trouble| format!("{}: {}\n", trouble.cause.name(), trouble.sentence));
+    let (issues, _) = state.health_issues(peer, &head);
+    let is_offline = issues.iter().any(|issue| issue.cause == Cause::DirectoryOffline);
+    let lines = issues.iter().map(|issue| format!("{}: {}\n", issue.cause.name(), issue.sentence));
     let mut lines: Vec<String> = lines.collect();
     lines.dedup();
     let lines = lines.concat();
@@ -187,34 +186,34 @@ async fn readyz(
 }
 
 /// What `ottla doctor` asks for.
-async fn show_troubles(
-    State(pages): State<Pages>,
+async fn show_health_issues(
+    State(state): State<AdminState>,
     ConnectInfo(peer): ConnectInfo<SocketAddr>,
     head: Parts,
 ) -> Response {
-    let (observed, (troubles, is_redacted)) = (&pages.observed, pages.troubles(peer, &head));
-    let broker = &observed.broker;
-    let one = |trouble: &Trouble| {
+    let (status, (issues, is_redacted)) = (&state.status, state.health_issues(peer, &head));
+    let broker = &status.broker;
+    let to_json = |issue: &Trouble| {
         json!({
-            "cause": trouble.cause.name(),
-            "subject": trouble.subject,
-            "grave": trouble.is_grave(),
-            "since": trouble.since.0,
-            "count": trouble.count,
-            "sentence": trouble.sentence,
+            "cause": issue.cause.name(),
+            "subject": issue.subject,
+            "grave": issue.is_grave(),
+            "since": issue.since.0,
+            "count": issue.count,
+            "sentence": issue.sentence,
         })
     };
     let page = json!({
         "node": broker.node_id().0,
         "cluster": broker.cluster_id(),
-        "ready": observed.is_ready.load(Ordering::Acquire),
-        "troubles": troubles.iter().map(one).collect::<Vec<_>>(),
+        "ready": status.is_ready.load(Ordering::Acquire),
+        "troubles": issues.iter().map(to_json).collect::<Vec<_>>(),
         "redacted": is_redacted,
     });
     ([(header::CONTENT_TYPE, "application/json")], format!("{page}\n")).into_response()
 }
 
-async fn show_metrics(State(pages): State<Pages>) -> Response {
+async fn show_metrics(State(state): State<AdminState>) -> Response {
     let kind = [(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")];
-    (kind, metrics::render(&pages.observed)).into_response()
+    (kind, metrics::render(&state.status)).into_response()
 }

@@ -55,14 +55,14 @@ impl Options {
     pub fn load(&self) -> Result<Loaded, StartError> {
         let mut overrides = self.overrides.clone();
         if let Some(dir) = &self.data_dir {
-            overrides.push(("log.dirs".to_owned(), text_of(dir)?));
+            overrides.push(("log.dirs".to_owned(), path_to_string(dir)?));
         }
         let fail = |error| StartError::config(self.config.as_deref(), error);
-        let mut readings = Vec::new();
+        let mut decoded_paths = Vec::new();
         let text = match &self.config {
             Some(path) => {
                 let decoded = properties::decode(&read(path)?).map_err(fail)?;
-                readings = paths_in_java(&decoded).map_err(fail)?;
+                decoded_paths = resolve_path_encodings(&decoded).map_err(fail)?;
                 Some(decoded.text)
             }
             None => {
@@ -70,12 +70,12 @@ impl Options {
                 None
             }
         };
-        let chosen = readings.iter().map(|(key, paths, _)| (key.as_str(), paths.as_str()));
+        let chosen = decoded_paths.iter().map(|(key, paths, _)| (key.as_str(), paths.as_str()));
         let given = overrides.iter().map(|(k, v)| (k.as_str(), v.as_str()));
         let pairs: Vec<_> = chosen.chain(given).collect();
         let (config, mut warnings) =
             BrokerConfig::load_with_providers(text.as_deref(), &pairs, &LocalHost).map_err(fail)?;
-        warnings.extend(readings.into_iter().map(|(_, _, warning)| warning));
+        warnings.extend(decoded_paths.into_iter().map(|(_, _, warning)| warning));
         refuse_unsafe(&config).map_err(fail)?;
         let is_named = |name: &str| self.overrides.iter().any(|(key, _)| key == name);
         Ok(Loaded {
@@ -108,8 +108,10 @@ const REBALANCE_DELAY: (&str, &str) = ("group.initial.rebalance.delay.ms", "0");
 fn packaged_overrides(overrides: &mut Vec<(String, String)>) -> Result<(), StartError> {
     let find = |name: &str| overrides.iter().rev().find(|(key, _)| key == name);
     let dirs = find("log.dirs").or_else(|| find("log.dir"));
-    let dirs = dirs
-        .map_or_else(|| default_data_dir().and_then(|dir| text_of(&dir)), |_| Ok(String::new()))?;
+    let dirs = dirs.map_or_else(
+        || default_data_dir().and_then(|dir| path_to_string(&dir)),
+        |_| Ok(String::new()),
+    )?;
     let names_delay = find(REBALANCE_DELAY.0).is_some();
     let listeners = find("listeners").map(|(_, listeners)| listeners.clone());
     let names_controller = find("controller.listener.names").is_some();
@@ -120,7 +122,7 @@ fn packaged_overrides(overrides: &mut Vec<(String, String)>) -> Result<(), Start
             overrides.push(("listeners".to_owned(), listeners.clone()));
         }
         if !has_advertised {
-            overrides.push(("advertised.listeners".to_owned(), reachable(&listeners)));
+            overrides.push(("advertised.listeners".to_owned(), advertise_localhost(&listeners)));
         }
     } else {
         overrides.push(("listeners".to_owned(), LISTENERS.to_owned()));
@@ -136,11 +138,11 @@ fn packaged_overrides(overrides: &mut Vec<(String, String)>) -> Result<(), Start
 }
 
 /// Listeners on all interfaces are told to clients as `localhost`.
-fn reachable(listeners: &str) -> String {
+fn advertise_localhost(listeners: &str) -> String {
     let one = |listener: &str| {
         let listener = listener.trim();
-        for everywhere in ["://:", "://0.0.0.0:", "://[::]:"] {
-            if let Some((name, port)) = listener.split_once(everywhere) {
+        for wildcard in ["://:", "://0.0.0.0:", "://[::]:"] {
+            if let Some((name, port)) = listener.split_once(wildcard) {
                 return format!("{name}://localhost:{port}");
             }
         }
@@ -165,37 +167,37 @@ fn read(path: &Path) -> Result<Vec<u8>, StartError> {
 
 /// Directories whose names are UTF-8 in the file. Java reads other names there, and a node that was
 /// Kafka's has its data under those. Returns key, paths and what to say where the readings differ.
-fn paths_in_java(file: &Decoded) -> Result<Vec<(String, String, Warning)>, ConfigError> {
+fn resolve_path_encodings(file: &Decoded) -> Result<Vec<(String, String, Warning)>, ConfigError> {
     let Some(in_java) = &file.in_java else { return Ok(Vec::new()) };
     let (ours, javas) = (properties::parse(&file.text)?, properties::parse(in_java)?);
-    let mut readings = Vec::new();
+    let mut decoded_paths = Vec::new();
     for (ours, javas) in ours.into_iter().zip(javas) {
         let is_path = ["log.dirs", "log.dir", "metadata.log.dir"].contains(&ours.key.as_str());
         if !is_path || ours.value == javas.value {
             continue;
         }
         let pairs = ours.value.split(',').map(str::trim).zip(javas.value.split(',').map(str::trim));
-        let used = |(ours, javas)| if holds_more(javas, ours) { javas } else { ours };
+        let used = |(ours, javas)| if has_more_data(javas, ours) { javas } else { ours };
         let used = pairs.map(used).collect::<Vec<_>>().join(",");
         let warning = format!(
             "{}={} is UTF-8, which Kafka reads as {}; using {used}",
             ours.key, ours.value, javas.value
         );
-        readings.push((ours.key, used, Warning(warning)));
+        decoded_paths.push((ours.key, used, Warning(warning)));
     }
-    Ok(readings)
+    Ok(decoded_paths)
 }
 
 /// Whether `one` is a formatted directory, or one at all, and `other` is not.
-fn holds_more(one: &str, other: &str) -> bool {
-    let holds = |path: &str| {
+fn has_more_data(one: &str, other: &str) -> bool {
+    let rank = |path: &str| {
         let path = Path::new(path);
         (path.join(META_PROPERTIES).exists(), path.is_dir())
     };
-    holds(one) > holds(other)
+    rank(one) > rank(other)
 }
 
-fn text_of(path: &Path) -> Result<String, StartError> {
+fn path_to_string(path: &Path) -> Result<String, StartError> {
     let text = path.to_str().map(str::to_owned);
     text.ok_or_else(|| StartError::PathNotText(path.to_path_buf()))
 }
@@ -211,7 +213,7 @@ mod tests {
             ("A://0.0.0.0:1, B://h:2", "A://localhost:1,B://h:2"),
             ("A://[::]:1,B://[::1]:2", "A://localhost:1,B://[::1]:2"),
         ] {
-            assert_eq!(reachable(listeners), want);
+            assert_eq!(advertise_localhost(listeners), want);
         }
     }
 
@@ -251,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn of_two_readings_of_a_path_the_one_with_data_counts() {
+    fn of_two_decodings_of_a_path_the_one_with_data_is_used() {
         let dir = std::env::temp_dir().join(format!("ottla-readings-{}", std::process::id()));
         let (ours, javas) = (dir.join("gr\u{f6}\u{df}e"), dir.join("gr\u{c3}\u{b6}\u{c3}\u{9f}e"));
         std::fs::create_dir_all(&dir).unwrap();

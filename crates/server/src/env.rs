@@ -26,11 +26,11 @@ use ottla_protocol::ids::{Monotonic, Now};
 
 use self::clock::Clock;
 use self::disk::RealDisk;
-use self::job_queues::{Lanes, die};
+use self::job_queues::{JobQueues, fatal_exit};
 use self::timer::Timer;
 use crate::logging::audit::AuditLog;
 use crate::peers::Peers;
-use crate::security::tls::Keys;
+use crate::security::tls::TlsKeys;
 
 /// A write or a tick that takes this long is blocked, not just busy.
 const BLOCKED_AFTER: Duration = Duration::from_secs(2);
@@ -38,7 +38,7 @@ const BLOCKED_AFTER: Duration = Duration::from_secs(2);
 /// See the module.
 pub struct RealEnv {
     clock: Clock,
-    lanes: Lanes,
+    job_queues: JobQueues,
     timer: Arc<Timer>,
     control_timers: [Arc<Timer>; 2],
     disk: Arc<RealDisk>,
@@ -47,7 +47,7 @@ pub struct RealEnv {
     controller: NetServer,
     /// Connections that the process has descriptors for.
     connections_max: u32,
-    keys: Arc<Keys>,
+    keys: Arc<TlsKeys>,
     /// What the consoles of other nodes are told besides the broker.
     host: OnceLock<Arc<dyn Host>>,
     memory: MemoryPlan,
@@ -63,12 +63,12 @@ impl RealEnv {
         clock: Clock,
         (net, controller): (NetServer, NetServer),
         connections_max: u32,
-        keys: Arc<Keys>,
+        keys: Arc<TlsKeys>,
         disk: Arc<RealDisk>,
     ) -> Self {
         Self {
             clock,
-            lanes: Lanes::new(),
+            job_queues: JobQueues::new(),
             timer: Arc::new(Timer::new("ottla-timer", Broker::tick_data, clock)),
             control_timers: [
                 Arc::new(Timer::new("ottla-control", Broker::tick_quorum, clock)),
@@ -91,14 +91,14 @@ impl RealEnv {
     /// # Errors
     /// A thread cannot be started.
     pub fn attach(&self, broker: &Arc<Broker>) -> io::Result<()> {
-        self.lanes.attach(broker);
+        self.job_queues.attach(broker);
         self.peers.attach(broker);
         self.control_timers.iter().try_for_each(|timer| timer.start(broker))?;
         self.timer.start(broker)
     }
 
     /// From now on the consoles of other nodes are told of this one.
-    pub(crate) fn tell_consoles(&self, host: Arc<dyn Host>) {
+    pub(crate) fn set_console_host(&self, host: Arc<dyn Host>) {
         let _ = self.host.set(host);
     }
 
@@ -107,7 +107,7 @@ impl RealEnv {
         self.peers.stop();
         self.control_timers.iter().for_each(|timer| timer.stop());
         self.timer.stop();
-        self.lanes.stop();
+        self.job_queues.stop();
         self.audit.stop();
     }
 
@@ -130,19 +130,19 @@ impl Env for RealEnv {
     fn random(&self) -> u64 {
         /// Asked of the system at once: every command of a group takes some.
         const NUMBERS: usize = 32;
-        thread_local!(static LEFT: RefCell<Vec<u64>> = const { RefCell::new(Vec::new()) });
-        LEFT.with_borrow_mut(|left| {
-            left.pop().unwrap_or_else(|| {
+        thread_local!(static BUFFERED: RefCell<Vec<u64>> = const { RefCell::new(Vec::new()) });
+        BUFFERED.with_borrow_mut(|buffered| {
+            buffered.pop().unwrap_or_else(|| {
                 let bytes: [u8; NUMBERS * 8] = random_bytes();
                 let (numbers, _) = bytes.as_chunks();
-                left.extend(numbers.iter().map(|number| u64::from_ne_bytes(*number)));
-                left.pop().unwrap_or_default()
+                buffered.extend(numbers.iter().map(|number| u64::from_ne_bytes(*number)));
+                buffered.pop().unwrap_or_default()
             })
         })
     }
 
     fn submit(&self, job: Job) {
-        self.lanes.submit(job);
+        self.job_queues.submit(job);
     }
 
     fn schedule(&self, at: Monotonic) {
@@ -166,12 +166,12 @@ impl Env for RealEnv {
     }
 
     fn disk_stall(&self, log_dir: &Path) -> Duration {
-        self.disk.watch(log_dir).stall(Instant::now())
+        self.disk.monitor(log_dir).stall(Instant::now())
     }
 
     fn disk_stall_blocks(&self, log_dir: &Path) -> bool {
         // The ISR check takes every partition's lock, so the timer gets stuck behind an fsync that holds one.
-        let stall = self.disk.watch(log_dir).stall_without_syncs(Instant::now());
+        let stall = self.disk.monitor(log_dir).stall_without_syncs(Instant::now());
         stall.max(self.timer.stall()) >= BLOCKED_AFTER
     }
 
@@ -179,21 +179,21 @@ impl Env for RealEnv {
         self.peers.send(call);
     }
 
-    fn report(&self, broker: &Broker, question: &[u8]) -> Option<Bytes> {
-        ottla_console::answer(broker, &**self.host.get()?, question)
+    fn report(&self, broker: &Broker, request: &[u8]) -> Option<Bytes> {
+        ottla_console::answer(broker, &**self.host.get()?, request)
     }
 
     fn limit_connections(&self, config: &BrokerConfig, rates: &IpRates) {
         use crate::network::listeners::limits;
-        let within = |mut limits: ottla_net::ConnectionLimits| {
+        let cap = |mut limits: ottla_net::ConnectionLimits| {
             limits.max = limits.max.min(self.connections_max);
             limits
         };
-        self.net.set_limits(within(limits(config, rates, config.broker_listeners())));
+        self.net.set_limits(cap(limits(config, rates, config.broker_listeners())));
         // Quotas of addresses are for clients.
         let none = IpRates::default();
         let of_controller = limits(config, &none, config.controller_listeners());
-        self.controller.set_limits(within(of_controller));
+        self.controller.set_limits(cap(of_controller));
         self.keys.apply(config);
     }
 
@@ -201,9 +201,9 @@ impl Env for RealEnv {
         self.keys.check(config, listener)
     }
 
-    fn give_up(&self, why: &str) {
-        tracing::error!("{why}");
-        let _ = writeln!(io::stderr(), "ottla: {why}");
+    fn give_up(&self, reason: &str) {
+        tracing::error!("{reason}");
+        let _ = writeln!(io::stderr(), "ottla: {reason}");
         std::process::exit(1)
     }
 
@@ -221,9 +221,9 @@ pub(crate) fn random_bytes<const N: usize>() -> [u8; N] {
             Ok(count) => filled += count,
             Err(rustix::io::Errno::INTR) => {}
             // Ids that are not unique would mix up directories and producers.
-            Err(error) => {
-                die(&format!("failed to get random bytes from the operating system: {error}"))
-            }
+            Err(error) => fatal_exit(&format!(
+                "failed to get random bytes from the operating system: {error}"
+            )),
         }
     }
     bytes

@@ -53,7 +53,7 @@ pub enum StartError {
     #[error(transparent)]
     Broker(#[from] ottla_broker::StartError),
     /// A socket.
-    #[error("{listener}: {error}{}", advice(error))]
+    #[error("{listener}: {error}{}", listen_hint(error))]
     Listen {
         /// The listener or the key.
         listener: String,
@@ -104,7 +104,7 @@ impl StartError {
 }
 
 /// What to do about an address that cannot be listened on.
-fn advice(error: &io::Error) -> &'static str {
+fn listen_hint(error: &io::Error) -> &'static str {
     match error.kind() {
         io::ErrorKind::AddrInUse => "; stop the process that uses the port, or choose another port",
         io::ErrorKind::AddrNotAvailable => {

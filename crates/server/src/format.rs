@@ -83,8 +83,8 @@ pub(crate) fn check_is_dir(path: &Path) -> Result<(), StartError> {
     if path.is_dir() || !path.exists() {
         return Ok(());
     }
-    let sentence = "which is not a directory; specify a directory";
-    Err(StartError::Format(format!("log.dirs contains {}, {sentence}", path.display())))
+    let message = "which is not a directory; specify a directory";
+    Err(StartError::Format(format!("log.dirs contains {}, {message}", path.display())))
 }
 
 /// The command that formats what is not formatted of a node's directories.
@@ -149,10 +149,10 @@ fn first_voters(
     format: &Format,
     directory_id: Uuid,
 ) -> Result<Option<VoterSet>, StartError> {
-    let fail = |sentence: &str| Err(StartError::Format(sentence.to_owned()));
-    let is_fixed = !config.quorum_voters().is_empty();
+    let fail = |message: &str| Err(StartError::Format(message.to_owned()));
+    let is_static = !config.quorum_voters().is_empty();
     let voters = match &format.voters {
-        FirstVoters::Standalone | FirstVoters::Initial(_) if is_fixed => {
+        FirstVoters::Standalone | FirstVoters::Initial(_) if is_static => {
             return fail(
                 "--standalone and --initial-controllers require a dynamic quorum, but \
                  controller.quorum.voters is set; remove it and set \
@@ -164,7 +164,7 @@ fn first_voters(
                 "--standalone requires a controller, but process.roles does not include controller",
             );
         }
-        FirstVoters::Configured if !is_fixed && config.is_controller() => {
+        FirstVoters::Configured if !is_static && config.is_controller() => {
             return fail(
                 "this node is a controller and controller.quorum.voters is not set; specify \
                  --standalone if it is the first controller of its cluster, --initial-controllers \
@@ -172,7 +172,7 @@ fn first_voters(
                  quorum",
             );
         }
-        FirstVoters::Configured | FirstVoters::Others => (!is_fixed).then(VoterSet::default),
+        FirstVoters::Configured | FirstVoters::Others => (!is_static).then(VoterSet::default),
         FirstVoters::Standalone => {
             let configured = config.advertised_controller_listeners();
             let listeners = format.controller.as_deref().unwrap_or(configured);
@@ -201,8 +201,8 @@ fn bootstrap(format: &Format, voters: Option<&VoterSet>) -> Result<Vec<u8>, Star
     let version = levels.iter().find(|(name, _)| *name == METADATA_VERSION);
     let version = version.map_or(MetadataVersion::LATEST, |(_, level)| MetadataVersion(*level));
     if !format.credentials.is_empty() && !version.has_scram() {
-        let sentence = "--add-scram requires metadata.version 3.5-IV2 or later";
-        return Err(StartError::Format(sentence.to_owned()));
+        let message = "--add-scram requires metadata.version 3.5-IV2 or later";
+        return Err(StartError::Format(message.to_owned()));
     }
     let mut records = format_records(&levels);
     records.extend(format.credentials.iter().map(credential_record));
@@ -240,8 +240,8 @@ fn standalone_voter(
     });
     let endpoints: Vec<_> = endpoints.collect();
     if endpoints.is_empty() || endpoints.iter().any(|endpoint| endpoint.port == 0) {
-        let sentence = "--standalone requires a controller listener with a fixed port in listeners";
-        return Err(StartError::Format(sentence.to_owned()));
+        let message = "--standalone requires a controller listener with a fixed port in listeners";
+        return Err(StartError::Format(message.to_owned()));
     }
     let key = ReplicaKey { id: BrokerId(config.node_id()), directory_id };
     Ok(VoterSet::new([Voter { key, endpoints, kraft_versions: KRAFT_VERSIONS }]))
@@ -311,7 +311,7 @@ mod tests {
     }
 
     const DYNAMIC: &str = "controller.quorum.bootstrap.servers=127.0.0.1:19093";
-    const FIXED: &str = "controller.quorum.voters=1@127.0.0.1:19093";
+    const STATIC: &str = "controller.quorum.voters=1@127.0.0.1:19093";
 
     fn voters_of(config: &BrokerConfig, voters: FirstVoters) -> Result<Option<VoterSet>, String> {
         let format = Format { voters, ..Format::default() };
@@ -351,7 +351,7 @@ mod tests {
     }
 
     #[test]
-    fn a_user_to_begin_with_is_stored_as_kafka_does() {
+    fn an_initial_scram_user_is_stored_as_in_kafka() {
         /// Written by Kafka 4.4.0 with `--standalone --add-scram`.
         const KAFKAS: &[u8] =
             include_bytes!("../../metadata/testdata/format-add-scram-4.4.0.checkpoint");
@@ -378,11 +378,11 @@ mod tests {
     }
 
     #[test]
-    fn fixed_voters_and_those_that_can_change_exclude_each_other() {
+    fn static_and_dynamic_quorums_exclude_each_other() {
         let initial = || FirstVoters::initial(CONTROLLERS).unwrap();
         for (text, voters, reason) in [
-            (FIXED, FirstVoters::Standalone, "controller.quorum.voters is set"),
-            (FIXED, initial(), "controller.quorum.voters is set"),
+            (STATIC, FirstVoters::Standalone, "controller.quorum.voters is set"),
+            (STATIC, initial(), "controller.quorum.voters is set"),
             (DYNAMIC, FirstVoters::Configured, "controller.quorum.voters is not set"),
         ] {
             let error = voters_of(&config(text), voters).unwrap_err();
@@ -390,7 +390,7 @@ mod tests {
         }
         // As in Kafka, a fixed quorum may be formatted so, too.
         for voters in [FirstVoters::Configured, FirstVoters::Others] {
-            assert_eq!(voters_of(&config(FIXED), voters), Ok(None));
+            assert_eq!(voters_of(&config(STATIC), voters), Ok(None));
         }
     }
 }

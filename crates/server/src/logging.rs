@@ -48,8 +48,8 @@ fn has_colours() -> bool {
     let is = |name: &str, wanted: fn(&std::ffi::OsStr) -> bool| {
         std::env::var_os(name).is_some_and(|value| wanted(&value))
     };
-    let refused = is("NO_COLOR", |value| !value.is_empty()) || is("TERM", |value| value == "dumb");
-    std::io::stdout().is_terminal() && !refused
+    let disabled = is("NO_COLOR", |value| !value.is_empty()) || is("TERM", |value| value == "dumb");
+    std::io::stdout().is_terminal() && !disabled
 }
 
 /// Changes the levels, as a client asked for.

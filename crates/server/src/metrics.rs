@@ -15,7 +15,7 @@ use ottla_protocol::ApiKey;
 use ottla_protocol::ids::Timestamp;
 
 use crate::process::usage;
-use crate::server::Observed;
+use crate::server::NodeStatus;
 
 /// Text in Prometheus' exposition format.
 #[derive(Default)]
@@ -46,18 +46,18 @@ impl Page {
 }
 
 /// The page now.
-pub(crate) fn render(observed: &Observed) -> String {
+pub(crate) fn render(status: &NodeStatus) -> String {
     let mut page = Page::default();
-    requests(&mut page, &observed.broker);
-    latency::render(&mut page, &observed.broker, &mut observed.recent.lock());
-    listeners(&mut page, observed);
-    replicas::render(&mut page, &observed.broker);
-    gauges::render(&mut page, &observed.broker);
-    transactions(&mut page, &observed.broker);
-    quotas(&mut page, &observed.broker);
-    clients(&mut page, &observed.broker);
+    requests(&mut page, &status.broker);
+    latency::render(&mut page, &status.broker, &mut status.quantile_window.lock());
+    listeners(&mut page, status);
+    replicas::render(&mut page, &status.broker);
+    gauges::render(&mut page, &status.broker);
+    transactions(&mut page, &status.broker);
+    quotas(&mut page, &status.broker);
+    clients(&mut page, &status.broker);
     let help = "Events that the audit log dropped.";
-    page.one(("ottla_audit_events_dropped_total", "counter", help), observed.audit.dropped());
+    page.one(("ottla_audit_events_dropped_total", "counter", help), status.audit.dropped());
     process(&mut page);
     page.0
 }
@@ -123,9 +123,9 @@ fn requests(page: &mut Page, broker: &Broker) {
             format!("kafka_server_sharegroupmetrics_deadletterqueue{name}producerequests_total");
         page.one((&name, "counter", help), counter.get());
     }
-    let left_out = topics.len().saturating_sub(TOPICS_MAX);
+    let omitted = topics.len().saturating_sub(TOPICS_MAX);
     let help = "Topics omitted from per-topic metrics by the series limit.";
-    page.one(("ottla_topics_not_shown", "gauge", help), left_out);
+    page.one(("ottla_topics_not_shown", "gauge", help), omitted);
     let (mut produce, mut fetch) = (0, 0);
     let name = "kafka_network_requestmetrics_requests_total";
     page.head(name, "counter", "Requests started.");
@@ -146,8 +146,8 @@ fn requests(page: &mut Page, broker: &Broker) {
     page.one(("kafka_server_brokertopicmetrics_totalfetchrequests_total", "counter", help), fetch);
 }
 
-fn listeners(page: &mut Page, observed: &Observed) {
-    let served = observed.listeners.lock();
+fn listeners(page: &mut Page, status: &NodeStatus) {
+    let served = status.listeners.lock();
     let readings: Vec<_> =
         served.iter().map(|(name, metrics)| (name.as_str(), metrics.read())).collect();
     type Read = fn(&ottla_net::NetCounters) -> u64;
@@ -206,12 +206,12 @@ fn listeners(page: &mut Page, observed: &Observed) {
             page.sample(name, &[("listener", listener)], read(counters));
         }
     }
-    let days = "ottla_certificate_days";
-    page.head(days, "gauge", "Days until the certificate of a listener expires.");
-    for (listener, left) in observed.keys.days() {
-        page.sample(days, &[("listener", listener)], left);
+    let name = "ottla_certificate_days";
+    page.head(name, "gauge", "Days until the certificate of a listener expires.");
+    for (listener, left) in status.keys.days_to_expiry() {
+        page.sample(name, &[("listener", listener)], left);
     }
-    let open = observed.connections.connections();
+    let open = status.connections.connections();
     page.one(("ottla_connections", "gauge", "Open connections on all listeners."), open);
 }
 
@@ -258,9 +258,9 @@ fn transactions(page: &mut Page, broker: &Broker) {
     let before = Timestamp(now.0 - i64::from(timeout) - LATE_MS);
     let (mut producers, mut late) = (0, 0);
     for partition in broker.partitions.all() {
-        let looked = partition
+        let read = partition
             .with_log(None, |log, _| (log.producer_count(), log.has_transaction_since(before)));
-        let (count, is_late) = looked.unwrap_or_default();
+        let (count, is_late) = read.unwrap_or_default();
         producers += count;
         late += usize::from(is_late);
     }
@@ -302,7 +302,7 @@ fn clients(page: &mut Page, broker: &Broker) {
     let mut families: BTreeMap<String, (SampleKind, Page)> = BTreeMap::new();
     broker.telemetry.samples(broker.env().monotonic(), &mut |sample| {
         let short = sample.name.strip_prefix("org.apache.kafka.").unwrap_or(sample.name);
-        let name = format!("kafka_client_{}", word(short));
+        let name = format!("kafka_client_{}", sanitize_name(short));
         let (id, facts) = (sample.client.to_string(), sample.facts);
         let address = facts.address.ip().to_string();
         let values =
@@ -313,7 +313,7 @@ fn clients(page: &mut Page, broker: &Broker) {
             .map(|(own, value)| (own.to_owned(), value.as_str()))
             .collect();
         for (attribute, value) in sample.attributes {
-            let attribute = word(attribute);
+            let attribute = sanitize_name(attribute);
             if labels.iter().all(|(label, _)| *label != attribute) {
                 labels.push((attribute, value));
             }
@@ -337,13 +337,13 @@ fn clients(page: &mut Page, broker: &Broker) {
 }
 
 /// A name that Prometheus takes.
-fn word(text: &str) -> String {
+fn sanitize_name(text: &str) -> String {
     let letter = |letter: char| if letter.is_ascii_alphanumeric() { letter } else { '_' };
-    let word: String = text.chars().map(letter).collect();
-    if word.starts_with(|first: char| first.is_ascii_digit()) || word.is_empty() {
-        return format!("_{word}");
+    let sanitize_name: String = text.chars().map(letter).collect();
+    if sanitize_name.starts_with(|first: char| first.is_ascii_digit()) || sanitize_name.is_empty() {
+        return format!("_{sanitize_name}");
     }
-    word
+    sanitize_name
 }
 
 /// What Prometheus' client libraries say about a process.

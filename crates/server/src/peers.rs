@@ -21,25 +21,25 @@ use parking_lot::Mutex;
 use tokio::runtime::Runtime;
 use tokio::sync::mpsc;
 
-use self::dns::Names;
-use self::probe::{Prober, is_gone};
-use self::security::{CredentialCache, LoginFailure, Way};
-use crate::security::tls::Keys;
+use self::dns::DnsCache;
+use self::probe::{Prober, is_unreachable};
+use self::security::{AuthenticationError, CredentialCache, PeerSecurity};
+use crate::security::tls::TlsKeys;
 
 /// How long a connection without requests is kept.
-const IDLE: Duration = Duration::from_mins(1);
+const IDLE_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// How long an append of what a leader sent may take at the end.
-const APPEND: Duration = Duration::from_secs(5);
+const APPEND_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Most names that are looked up at the same time. A lookup may take as long as name servers are silent.
 const LOOKUPS_MAX: usize = 64;
 
 /// Requests to other nodes. The runtime starts with the first one: a node by itself has none.
 pub(crate) struct Peers {
-    keys: Arc<Keys>,
+    keys: Arc<TlsKeys>,
     broker: OnceLock<Weak<Broker>>,
-    names: Arc<Names>,
+    dns: Arc<DnsCache>,
     prober: Arc<Prober>,
     credentials: Arc<CredentialCache>,
     state: Mutex<State>,
@@ -47,14 +47,14 @@ pub(crate) struct Peers {
 
 #[derive(Default)]
 struct State {
-    runtimes: BTreeMap<Plane, Runtime>,
-    links: BTreeMap<(Line, Address, Channel), mpsc::UnboundedSender<Queued>>,
+    runtimes: BTreeMap<IoThread, Runtime>,
+    connections: BTreeMap<(Line, Address, Channel), mpsc::UnboundedSender<Queued>>,
     is_stopped: bool,
 }
 
 /// The thread on which a line's responses are handled.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Plane {
+enum IoThread {
     /// Votes, heartbeats and metadata. Nothing here waits for a partition.
     Control,
     /// Replica fetches. Small responses are appended here, so that a replicated record wakes one thread, not three.
@@ -63,7 +63,7 @@ enum Plane {
     Coordinators,
 }
 
-impl Plane {
+impl IoThread {
     fn of(line: Line) -> Self {
         match line {
             Line::Metadata | Line::Quorum | Line::Controller | Line::Probe => Self::Control,
@@ -81,11 +81,11 @@ struct Queued {
 
 impl Peers {
     /// Nobody is asked yet. `keys` are those for other nodes.
-    pub(crate) fn new(keys: Arc<Keys>) -> Self {
+    pub(crate) fn new(keys: Arc<TlsKeys>) -> Self {
         Self {
             keys,
             broker: OnceLock::new(),
-            names: Arc::default(),
+            dns: Arc::default(),
             prober: Arc::default(),
             credentials: Arc::default(),
             state: Mutex::default(),
@@ -106,47 +106,47 @@ impl Peers {
         }
         let key = (call.line, call.to.clone(), call.channel);
         let call = Queued { call, since: Instant::now() };
-        let call = match state.links.get(&key) {
-            Some(link) => match link.send(call) {
+        let call = match state.connections.get(&key) {
+            Some(connection) => match connection.send(call) {
                 Ok(()) => return,
                 // It ended, having been idle.
-                Err(refused) => refused.0,
+                Err(unsent) => unsent.0,
             },
             None => call,
         };
-        let State { runtimes, links, .. } = &mut *state;
-        let plane = Plane::of(key.0);
+        let State { runtimes, connections, .. } = &mut *state;
+        let thread = IoThread::of(key.0);
         let has_other = !runtimes.is_empty();
-        if let Entry::Vacant(vacant) = runtimes.entry(plane) {
-            match start(plane) {
+        if let Entry::Vacant(vacant) = runtimes.entry(thread) {
+            match start(thread) {
                 Ok(started) => _ = vacant.insert(started),
                 // A runtime needs file descriptors: this connection runs on another plane's thread.
                 Err(error) if has_other && ottla_storage::is_out_of_files(&error) => {}
-                Err(error) => {
-                    crate::env::job_queues::die(&format!("failed to start a thread: {error}"))
-                }
+                Err(error) => crate::env::job_queues::fatal_exit(&format!(
+                    "failed to start a thread: {error}"
+                )),
             }
         }
-        let Some(runtime) = runtimes.get(&plane).or_else(|| runtimes.values().next()) else {
+        let Some(runtime) = runtimes.get(&thread).or_else(|| runtimes.values().next()) else {
             return;
         };
-        links.retain(|_, link| !link.is_closed());
+        connections.retain(|_, connection| !connection.is_closed());
         let (sender, calls) = mpsc::unbounded_channel();
         let _ = sender.send(call);
-        let link = Link {
+        let connection = PeerConnection {
             line: key.0,
             to: key.1.clone(),
             keys: Arc::clone(&self.keys),
-            names: Arc::clone(&self.names),
+            dns: Arc::clone(&self.dns),
             prober: Arc::clone(&self.prober),
             credentials: Arc::clone(&self.credentials),
             client: None,
-            until: None,
-            told: None,
+            reauthenticate_at: None,
+            logged_error: None,
             failed_connects: 0,
         };
-        runtime.spawn(link.serve(calls, Weak::clone(broker)));
-        links.insert(key, sender);
+        runtime.spawn(connection.serve(calls, Weak::clone(broker)));
+        connections.insert(key, sender);
     }
 
     /// Ends all connections; what waits for an answer gets none. What a leader sent is appended first: the logs are
@@ -155,29 +155,29 @@ impl Peers {
         let runtimes = {
             let mut state = self.state.lock();
             state.is_stopped = true;
-            state.links.clear();
+            state.connections.clear();
             std::mem::take(&mut state.runtimes)
         };
-        for (plane, runtime) in runtimes {
-            match plane {
-                Plane::Replicas => runtime.shutdown_timeout(APPEND),
-                Plane::Control | Plane::Coordinators => runtime.shutdown_background(),
+        for (thread, runtime) in runtimes {
+            match thread {
+                IoThread::Replicas => runtime.shutdown_timeout(APPEND_TIMEOUT),
+                IoThread::Control | IoThread::Coordinators => runtime.shutdown_background(),
             }
         }
     }
 }
 
-fn start(plane: Plane) -> std::io::Result<Runtime> {
+fn start(thread: IoThread) -> std::io::Result<Runtime> {
     tokio::runtime::Builder::new_multi_thread()
         .worker_threads(1)
-        .thread_name(match plane {
-            Plane::Control => "ottla-peers-ctl",
-            Plane::Replicas => "ottla-replicas",
-            Plane::Coordinators => "ottla-peers",
+        .thread_name(match thread {
+            IoThread::Control => "ottla-peers-ctl",
+            IoThread::Replicas => "ottla-replicas",
+            IoThread::Coordinators => "ottla-peers",
         })
         .on_thread_start(move || {
-            if plane == Plane::Replicas {
-                crate::env::job_queues::replicate_here();
+            if thread == IoThread::Replicas {
+                crate::env::job_queues::enable_inline_replication();
             }
         })
         .thread_stack_size(1 << 20)
@@ -188,64 +188,74 @@ fn start(plane: Plane) -> std::io::Result<Runtime> {
 }
 
 /// One connection: made when it is needed, and anew after an error.
-struct Link {
+struct PeerConnection {
     line: Line,
     to: Address,
-    keys: Arc<Keys>,
-    names: Arc<Names>,
+    keys: Arc<TlsKeys>,
+    dns: Arc<DnsCache>,
     prober: Arc<Prober>,
     credentials: Arc<CredentialCache>,
     client: Option<Client>,
     /// When the log-in is to be renewed, which is done by another connection.
-    until: Option<Instant>,
+    reauthenticate_at: Option<Instant>,
     /// Why this node was not let in, as the log has it already.
-    told: Option<String>,
+    logged_error: Option<String>,
     /// Consecutive failures; each doubles the connection setup timeout (KIP-601).
     failed_connects: u32,
 }
 
-impl Link {
+impl PeerConnection {
     async fn serve(mut self, mut calls: mpsc::UnboundedReceiver<Queued>, broker: Weak<Broker>) {
-        while let Some(Queued { call, since }) = next(&mut calls, tokio::time::sleep(IDLE)).await {
-            let mut answer = None;
+        while let Some(Queued { call, since }) =
+            next(&mut calls, tokio::time::sleep(IDLE_TIMEOUT)).await
+        {
+            let mut response = None;
             if let Some(left) = call.timeout.checked_sub(since.elapsed()) {
-                answer = tokio::time::timeout(left, self.ask(&broker, &call.frame)).await.ok();
-                if let Some(client) = self.client.take_if(|_| !matches!(answer, Some(Ok(_)))) {
+                response =
+                    tokio::time::timeout(left, self.request(&broker, &call.frame)).await.ok();
+                if let Some(client) = self.client.take_if(|_| !matches!(response, Some(Ok(_)))) {
                     client.abort();
                 }
             }
-            let answer = answer.unwrap_or_else(|| {
+            let response = response.unwrap_or_else(|| {
                 Err(CallError::NoAnswer(format!(
                     "no response from {}:{} within {:?}",
                     self.to.host, self.to.port, call.timeout
                 )))
             });
             let Some(broker) = broker.upgrade() else { return };
-            call.answer(&broker, answer);
+            call.answer(&broker, response);
         }
     }
 
     /// Sends a request. A connection that was there may have ended with an earlier process of the other node: then
     /// another one is made at once for what may be asked twice, and nobody waits who tries again later.
-    async fn ask(&mut self, broker: &Weak<Broker>, frame: &Bytes) -> Result<Bytes, CallError> {
+    async fn request(&mut self, broker: &Weak<Broker>, frame: &Bytes) -> Result<Bytes, CallError> {
         if self.line == Line::Probe {
-            return self.prober.probe(&self.names, &self.to).await.map(|()| Bytes::new());
+            return self.prober.probe(&self.dns, &self.to).await.map(|()| Bytes::new());
         }
-        if self.until.is_some_and(|until| until <= Instant::now()) {
+        if self
+            .reauthenticate_at
+            .is_some_and(|reauthenticate_at| reauthenticate_at <= Instant::now())
+        {
             self.client = None;
         }
-        let may_repeat = self.client.is_some()
+        let is_retriable = self.client.is_some()
             && matches!(self.line, Line::Metadata | Line::Quorum | Line::Replicas);
-        match self.ask_once(broker, frame).await {
-            Err(CallError::Disconnected(_)) if may_repeat => {
+        match self.request_once(broker, frame).await {
+            Err(CallError::Disconnected(_)) if is_retriable => {
                 self.client = None;
-                self.ask_once(broker, frame).await
+                self.request_once(broker, frame).await
             }
-            answer => answer,
+            response => response,
         }
     }
 
-    async fn ask_once(&mut self, broker: &Weak<Broker>, frame: &Bytes) -> Result<Bytes, CallError> {
+    async fn request_once(
+        &mut self,
+        broker: &Weak<Broker>,
+        frame: &Bytes,
+    ) -> Result<Bytes, CallError> {
         let client = match &mut self.client {
             Some(client) => client,
             None => {
@@ -254,56 +264,61 @@ impl Link {
             }
         };
         // The client writes the size itself.
-        client.request(frame.get(4..).unwrap_or_default()).await.map_err(failed)
+        client.request(frame.get(4..).unwrap_or_default()).await.map_err(call_error)
     }
 
     /// Connects, shakes hands and logs in, as the listener of the other node wants it.
     async fn connect(&mut self, broker: &Weak<Broker>) -> Result<Client, CallError> {
         let config = broker.upgrade().map(|broker| broker.config());
-        let connect_timeout =
-            config.as_ref().map_or(IDLE, |config| setup_timeout(config, self.failed_connects));
-        let redact = |why: String| config.as_ref().map(|config| config.redact(&why)).unwrap_or(why);
-        let way = config.as_ref().map_or_else(
-            || Ok(Way::default()),
-            |config| Way::of(config, (&self.keys, &self.credentials), self.line),
+        let connect_timeout = config
+            .as_ref()
+            .map_or(IDLE_TIMEOUT, |config| setup_timeout(config, self.failed_connects));
+        let redact =
+            |reason: String| config.as_ref().map(|config| config.redact(&reason)).unwrap_or(reason);
+        let security = config.as_ref().map_or_else(
+            || Ok(PeerSecurity::default()),
+            |config| PeerSecurity::of(config, (&self.keys, &self.credentials), self.line),
         );
-        let way = way.map_err(|why| self.not_let_in(redact(why)))?;
-        let look_up = self.names.find(&self.to.host, self.to.port);
+        let security = security.map_err(|reason| self.authentication_failed(redact(reason)))?;
+        let lookup = self.dns.resolve(&self.to.host, self.to.port);
         // The call's own timeout bounds the request.
         let options = ClientOptions {
-            tls: way.tls.clone(),
+            tls: security.tls.clone(),
             connect_timeout,
             request_timeout: Duration::MAX,
             ..ClientOptions::default()
         };
-        let connected = Client::connect_by(look_up, &self.to.host, self.to.port, options).await;
+        let connected = Client::connect_by(lookup, &self.to.host, self.to.port, options).await;
         self.failed_connects =
             if connected.is_ok() { 0 } else { self.failed_connects.saturating_add(1) };
         let mut client = connected.map_err(|error| match &error {
             // What TLS says: one side does not trust the other.
             ClientError::Connect { error: cause, .. } if cause.kind() == ErrorKind::InvalidData => {
-                self.not_let_in(error.to_string())
+                self.authentication_failed(error.to_string())
             }
-            _ => failed(error),
+            _ => call_error(error),
         })?;
-        let holds = way.log_in(&mut client, &self.to.host).await.map_err(|error| match error {
-            LoginFailure::Connection(error) => failed(error),
-            LoginFailure::Refused(why) => self.not_let_in(redact(why)),
-        })?;
+        let session_lifetime = security.authenticate(&mut client, &self.to.host).await.map_err(
+            |error| match error {
+                AuthenticationError::Connection(error) => call_error(error),
+                AuthenticationError::Rejected(reason) => self.authentication_failed(redact(reason)),
+            },
+        )?;
         // Once it is over the other side closes the connection at the next request.
-        self.until = holds.map(|holds| Instant::now() + holds / 10 * 8);
-        self.told = None;
+        self.reauthenticate_at =
+            session_lifetime.map(|session_lifetime| Instant::now() + session_lifetime / 10 * 8);
+        self.logged_error = None;
         Ok(client)
     }
 
     /// Says once that this node does not get in at the other one: it tries again for ever.
-    fn not_let_in(&mut self, why: String) -> CallError {
-        if self.told.as_ref() != Some(&why) {
+    fn authentication_failed(&mut self, reason: String) -> CallError {
+        if self.logged_error.as_ref() != Some(&reason) {
             let Address { host, port } = &self.to;
-            tracing::warn!("failed to connect to the node at {host}:{port}: {why}");
-            self.told = Some(why.clone());
+            tracing::warn!("failed to connect to the node at {host}:{port}: {reason}");
+            self.logged_error = Some(reason.clone());
         }
-        CallError::NoAnswer(why)
+        CallError::NoAnswer(reason)
     }
 }
 
@@ -314,9 +329,9 @@ fn setup_timeout(config: &BrokerConfig, failed_connects: u32) -> Duration {
     Duration::from_millis(millis.max(1).unsigned_abs())
 }
 
-fn failed(error: ClientError) -> CallError {
+fn call_error(error: ClientError) -> CallError {
     match &error {
-        ClientError::Connect { error: cause, .. } if is_gone(cause) => {
+        ClientError::Connect { error: cause, .. } if is_unreachable(cause) => {
             CallError::Refused(error.to_string())
         }
         ClientError::Connect { error: cause, .. } if cause.kind() != ErrorKind::TimedOut => {
@@ -353,12 +368,13 @@ mod tests {
             ("socket.connection.setup.timeout.max.ms", "300"),
         ];
         let (config, _) = BrokerConfig::load(None, &settings).unwrap();
-        let timeouts = [0, 1, 2, u32::MAX].map(|failed| setup_timeout(&config, failed).as_millis());
+        let timeouts =
+            [0, 1, 2, u32::MAX].map(|failures| setup_timeout(&config, failures).as_millis());
         assert_eq!(timeouts, [100, 200, 300, 300]);
     }
 
     #[tokio::test]
-    async fn an_old_connection_is_replaced_for_what_may_be_asked_twice() {
+    async fn a_stale_connection_is_replaced_for_retriable_requests() {
         let socket = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = socket.local_addr().unwrap().port();
         // Each connection is answered once.
@@ -370,33 +386,33 @@ mod tests {
             }
         });
         let (config, _) = BrokerConfig::load(None, &[]).unwrap();
-        for (line, is_answered) in [(Line::Replicas, true), (Line::Controller, false)] {
-            let mut link = Link {
+        for (line, succeeds) in [(Line::Replicas, true), (Line::Controller, false)] {
+            let mut connection = PeerConnection {
                 line,
                 to: Address { host: "127.0.0.1".to_owned(), port },
-                keys: Arc::new(Keys::open(&config).unwrap()),
-                names: Arc::default(),
+                keys: Arc::new(TlsKeys::open(&config).unwrap()),
+                dns: Arc::default(),
                 prober: Arc::default(),
                 credentials: Arc::default(),
                 client: None,
-                until: None,
-                told: None,
+                reauthenticate_at: None,
+                logged_error: None,
                 failed_connects: 0,
             };
             let frame = Bytes::from_static(&[0, 0, 0, 2, 1, 2]);
-            for is_answered in [true, is_answered] {
-                let answer = link.ask(&Weak::new(), &frame).await;
-                assert_eq!(answer.is_ok(), is_answered, "{line:?}: {answer:?}");
+            for succeeds in [true, succeeds] {
+                let response = connection.request(&Weak::new(), &frame).await;
+                assert_eq!(response.is_ok(), succeeds, "{line:?}: {response:?}");
             }
         }
     }
 
     #[tokio::test]
-    async fn a_call_that_comes_when_its_line_ends_is_answered() {
-        let (link, mut calls) = mpsc::unbounded_channel();
-        let idle = async { link.send("late").unwrap() };
+    async fn a_call_that_races_with_the_idle_timeout_is_not_lost() {
+        let (connection, mut calls) = mpsc::unbounded_channel();
+        let idle = async { connection.send("late").unwrap() };
         assert_eq!(next(&mut calls, idle).await, Some("late"));
-        assert!(link.send("later").is_err(), "whoever sends that makes a new line");
+        assert!(connection.send("later").is_err(), "the sender has to open a new connection");
         assert_eq!(next(&mut calls, std::future::pending()).await, None);
     }
 }

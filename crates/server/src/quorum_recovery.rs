@@ -35,7 +35,7 @@ pub struct Standalone {
 }
 
 /// The metadata log as its files have it.
-struct Found {
+struct MetadataLog {
     /// The newest segment, and where its last whole batch ends.
     segment: (PathBuf, u64),
     voters: VoterSet,
@@ -48,12 +48,12 @@ struct Found {
 ///
 /// # Errors
 /// The node runs, is no voter whose quorum can change, or a disk operation failed.
-pub fn stand_alone(config: &BrokerConfig, is_wanted: bool) -> Result<Standalone, StartError> {
+pub fn stand_alone(config: &BrokerConfig, execute: bool) -> Result<Standalone, StartError> {
     let (disk, node) = (RealDisk::default(), BrokerId(config.node_id()));
     let data = Path::new(config.metadata_log_dir());
-    let refused = |why: String| Err(StartError::Format(why));
+    let rejected = |reason: String| Err(StartError::Format(reason));
     if !config.is_controller() {
-        return refused(format!(
+        return rejected(format!(
             "node {node} is not a controller: process.roles does not include controller"
         ));
     }
@@ -62,11 +62,11 @@ pub fn stand_alone(config: &BrokerConfig, is_wanted: bool) -> Result<Standalone,
         _ => io("lock", data, error),
     })?;
     let dir = data.join(METADATA_LOG);
-    let found = Found::read(&disk, &dir)?;
+    let found = MetadataLog::read(&disk, &dir)?;
     let directory_id = MetaProperties::read(&disk, data)?.and_then(|meta| meta.directory_id);
     let key = ReplicaKey { id: node, directory_id: directory_id.unwrap_or(Uuid::ZERO) };
     let Some(me) = found.voters.get(node).filter(|_| found.voters.contains(key)) else {
-        return refused(format!(
+        return rejected(format!(
             "{} does not list node {node} with this directory as a voter. If \
              controller.quorum.voters defines the voters, remove the lost ones from that setting \
              instead",
@@ -74,9 +74,9 @@ pub fn stand_alone(config: &BrokerConfig, is_wanted: bool) -> Result<Standalone,
         ));
     };
     let voters = found.voters.iter().map(|voter| voter.key.id).collect();
-    let told = Standalone { node, voters, log_end: found.log_end, epoch: found.epoch };
-    if !is_wanted {
-        return Ok(told);
+    let summary = Standalone { node, voters, log_end: found.log_end, epoch: found.epoch };
+    if !execute {
+        return Ok(summary);
     }
     let path = dir.join(QUORUM_STATE);
     let state = match files::read_text(&disk, &path)? {
@@ -100,10 +100,10 @@ pub fn stand_alone(config: &BrokerConfig, is_wanted: bool) -> Result<Standalone,
         file.sync()
     });
     written.map_err(|error| io("write", &segment, error))?;
-    Ok(told)
+    Ok(summary)
 }
 
-impl Found {
+impl MetadataLog {
     fn read(disk: &RealDisk, dir: &Path) -> Result<Self, StartError> {
         // Sorted by name, which begins with an offset of twenty digits.
         let names = disk.list(dir).map_err(|error| io("list", dir, error))?;
@@ -139,7 +139,7 @@ impl Found {
 fn read(
     disk: &RealDisk,
     path: &Path,
-    mut told: impl FnMut((Offset, LeaderEpoch), Option<VoterSet>),
+    mut on_batch: impl FnMut((Offset, LeaderEpoch), Option<VoterSet>),
 ) -> Result<u64, StartError> {
     let bytes = files::read(disk, path)?.unwrap_or_default();
     let mut end = 0;
@@ -155,7 +155,7 @@ fn read(
                 _ => None,
             });
         }
-        told((header.next_offset(), header.partition_leader_epoch), voters);
+        on_batch((header.next_offset(), header.partition_leader_epoch), voters);
         end += batch.bytes().len() as u64;
     }
     Ok(end)

@@ -18,7 +18,7 @@ use ottla_storage::{Disk, OpenFiles};
 use parking_lot::Mutex;
 use tokio::runtime::Runtime;
 
-use crate::admin::{self, Admin};
+use crate::admin::{self, AdminListener};
 use crate::env::RealEnv;
 use crate::env::clock::Clock;
 use crate::env::disk::RealDisk;
@@ -26,21 +26,21 @@ use crate::error::StartError;
 use crate::format::{self, FirstVoters, all_dirs, auto_format, random_uuid};
 use crate::logging::audit::AuditLog;
 use crate::network::acceptor::BrokerAcceptor;
-use crate::process::descriptors::Descriptors;
+use crate::process::descriptors::DescriptorBudget;
 
-use self::log_loader::{Progress, open_logs};
+use self::log_loader::{LoadProgress, open_logs};
 use crate::config::{Loaded, Options};
-use crate::env::job_queues::die;
+use crate::env::job_queues::fatal_exit;
 use crate::logging;
-use crate::metrics::latency::Recent;
-use crate::network::listeners::{self, Bound};
+use crate::metrics::latency::QuantileWindow;
+use crate::network::listeners::{self, Binding};
 use crate::process::signals::Signals;
-use crate::process::systemd::Manager;
+use crate::process::systemd::ServiceManager;
 use crate::process::usage;
-use crate::security::tls::{self, Keys};
+use crate::security::tls::{self, TlsKeys};
 
 /// How long connections may take to write their last answers when the node stops.
-const GRACE: Duration = Duration::from_secs(5);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Most threads that read cold file ranges for connections.
 const BLOCKING_THREADS_MAX: usize = 16;
@@ -50,34 +50,34 @@ pub struct Node {
     broker: Arc<Broker>,
     env: Arc<RealEnv>,
     net: NetServer,
-    controller: ControllerSide,
+    controller: ControllerListeners,
     addresses: Vec<(String, SocketAddr)>,
-    admin: Option<Admin>,
+    admin: Option<AdminListener>,
 }
 
 /// The controller's listeners, with connections of their own number and on a thread of their own: what
 /// clients do to this node keeps no broker from its heartbeats.
-struct ControllerSide {
+struct ControllerListeners {
     net: NetServer,
     runtime: Runtime,
 }
 
 /// What the admin listener reads.
-pub(crate) struct Observed {
+pub(crate) struct NodeStatus {
     pub(crate) broker: Arc<Broker>,
     /// Those that are served yet.
     pub(crate) listeners: Mutex<Vec<(String, Arc<NetMetrics>)>>,
     pub(crate) connections: NetServer,
-    pub(crate) keys: Arc<Keys>,
-    pub(crate) recent: Mutex<Recent>,
+    pub(crate) keys: Arc<TlsKeys>,
+    pub(crate) quantile_window: Mutex<QuantileWindow>,
     pub(crate) is_ready: Arc<AtomicBool>,
-    pub(crate) opening: Progress,
+    pub(crate) log_loading: LoadProgress,
     pub(crate) audit: Arc<AuditLog>,
     /// When the node began, in milliseconds since 1970.
     started: i64,
 }
 
-impl ottla_console::Host for Observed {
+impl ottla_console::Host for NodeStatus {
     fn is_ready(&self) -> bool {
         self.is_ready.load(Ordering::Acquire)
     }
@@ -87,7 +87,11 @@ impl ottla_console::Host for Observed {
     }
 
     fn certificates(&self) -> Vec<(String, i64)> {
-        self.keys.days().into_iter().map(|(listener, days)| (listener.to_owned(), days)).collect()
+        self.keys
+            .days_to_expiry()
+            .into_iter()
+            .map(|(listener, days)| (listener.to_owned(), days))
+            .collect()
     }
 
     fn is_own_user(&self, peer: SocketAddr, port: u16) -> bool {
@@ -95,10 +99,10 @@ impl ottla_console::Host for Observed {
     }
 }
 
-impl Observed {
+impl NodeStatus {
     fn new(
         broker: &Arc<Broker>,
-        (connections, keys): (&NetServer, &Arc<Keys>),
+        (connections, keys): (&NetServer, &Arc<TlsKeys>),
         is_ready: &Arc<AtomicBool>,
         env: &RealEnv,
     ) -> Arc<Self> {
@@ -108,9 +112,9 @@ impl Observed {
             broker: Arc::clone(broker),
             listeners: Mutex::default(),
             connections: connections.clone(),
-            recent: Mutex::default(),
+            quantile_window: Mutex::default(),
             is_ready: Arc::clone(is_ready),
-            opening: Progress::default(),
+            log_loading: LoadProgress::default(),
             started: broker.env().now().wall.0,
         })
     }
@@ -141,8 +145,8 @@ pub fn run_loaded(
     let is_ready = Arc::new(AtomicBool::new(false));
     let stop = runtime
         .block_on(async { Ok::<_, StartError>(Signals::new()?.stop(Arc::clone(&is_ready))) })?;
-    let manager = Manager::of_process();
-    let starting = manager.take_time(&runtime);
+    let manager = ServiceManager::from_env();
+    let starting = manager.extend_timeout(&runtime);
     let node = Node::start(loaded, &runtime, Arc::clone(&is_ready))
         .map_err(|error| error.redacted(&loaded.config))?;
     starting.abort();
@@ -204,10 +208,10 @@ impl Node {
     ) -> Result<Self, StartError> {
         let config = Arc::new(loaded.config.clone());
         let clock = Clock::start();
-        let keys = Arc::new(Keys::open(&config)?);
+        let keys = Arc::new(TlsKeys::open(&config)?);
         let plan = loaded.formats.then(|| auto_format::plan(loaded, FirstVoters::Configured));
         let bound = listeners::bind(loaded, &keys)?;
-        let descriptors = Descriptors::claim(&config);
+        let descriptors = DescriptorBudget::allocate(&config);
         let advertised_controller = bound.advertised_controller(&config);
         if let Some(plan) = plan {
             auto_format::execute(&config, plan?, &advertised_controller)?;
@@ -215,7 +219,8 @@ impl Node {
         let disk = Arc::new(RealDisk::new(&all_dirs(&config)));
         let dirs = open_dirs(&(Arc::clone(&disk) as _), loaded)?;
         let net = NetServer::new();
-        let controller = ControllerSide { net: NetServer::new(), runtime: controller_runtime()? };
+        let controller =
+            ControllerListeners { net: NetServer::new(), runtime: controller_runtime()? };
         let listeners = (net.clone(), controller.net.clone());
         let connections = descriptors.connections();
         let env = Arc::new(RealEnv::new(clock, listeners, connections, keys.clone(), disk.clone()));
@@ -231,11 +236,11 @@ impl Node {
             advertised_controller,
         };
         let (broker, mut tasks) = Broker::open(start)?;
-        let observed = Observed::new(&broker, (&net, &keys), &is_ready, &env);
-        env.tell_consoles(Arc::clone(&observed) as _);
+        let status = NodeStatus::new(&broker, (&net, &keys), &is_ready, &env);
+        env.set_console_host(Arc::clone(&status) as _);
         // Also while it waits for others and opens logs somebody asks whether it lives.
         let listeners = bound.broker.iter().map(|bound| Arc::clone(&bound.listener)).collect();
-        let admin = admin::start(&config, Arc::clone(&observed), listeners, descriptors)?;
+        let admin = admin::start(&config, Arc::clone(&status), listeners, descriptors)?;
         let all = bound.broker.iter().chain(&bound.controller);
         let addresses = all.map(|b| (b.listener.name.clone(), b.socket.local_addr())).collect();
         let controllers = (bound.controller, listeners::controller_budget(&config));
@@ -244,27 +249,27 @@ impl Node {
         let threads = config.log_dirs().len() * recovery_threads(&config);
         let mut controllers = Some(controllers);
         if broker.quorum.is_alone() {
-            open_logs(&broker, (&tasks, threads), &observed.opening);
+            open_logs(&broker, (&tasks, threads), &status.log_loading);
             env.attach(&broker).map_err(StartError::system("start threads"))?;
         } else {
             env.attach(&broker).map_err(StartError::system("start threads"))?;
             // Other nodes are answered at once: by that a quorum comes about.
             let served = controllers.take().map(serve_controllers).transpose()?;
-            observed.listeners.lock().extend(served.unwrap_or_default());
+            status.listeners.lock().extend(served.unwrap_or_default());
             env.schedule_control(env.monotonic());
             if config.is_broker() {
                 tracing::info!("waiting for the controllers to register this node");
-                lifecycle::wait_for(&broker, Stage::Registered)?;
+                lifecycle::wait_for_stage(&broker, Stage::Registered)?;
                 tasks = broker.take_over_metadata();
             }
-            open_logs(&broker, (&tasks, threads), &observed.opening);
+            open_logs(&broker, (&tasks, threads), &status.log_loading);
         }
         broker.serve()?;
-        lifecycle::wait_for(&broker, Stage::Serving)?;
+        lifecycle::wait_for_stage(&broker, Stage::Serving)?;
         // Only now are the dynamic settings known.
         refuse_unsafe(&broker.config()).map_err(|error| StartError::config(None, error))?;
         if config.is_broker() && broker.quorum.is_alone() {
-            warn_of_replication(&broker);
+            warn_of_replication_factors(&broker);
         }
         // Before the first client is let in: from then on a signal has to stop the node in order.
         is_ready.store(true, Ordering::Release);
@@ -273,7 +278,7 @@ impl Node {
         if let Some(bound) = controllers {
             served.append(&mut serve_controllers(bound)?);
         }
-        observed.listeners.lock().append(&mut served);
+        status.listeners.lock().append(&mut served);
         runtime.spawn(watch_keys(keys, Arc::downgrade(&broker)));
         Ok(Self { broker, env, net, controller, addresses, admin })
     }
@@ -299,7 +304,7 @@ impl Node {
     /// The address of its console, with what lets the reader of it change things where there are no users.
     #[must_use]
     pub fn console(&self) -> Option<String> {
-        self.admin.as_ref().map(Admin::link)
+        self.admin.as_ref().map(AdminListener::console_url)
     }
 
     /// Stops: accepts nothing more, lets connections write what is answered, closes the logs and
@@ -309,13 +314,14 @@ impl Node {
         let begun = Instant::now();
         if !self.broker.quorum.is_alone() {
             if self.broker.stage() == Stage::Serving && self.broker.epoch() >= 0 {
-                lifecycle::leave(&self.broker);
+                lifecycle::controlled_shutdown(&self.broker);
             }
             self.broker.quorum.resign(&self.broker);
         }
-        let ControllerSide { net: controller, runtime: controller_runtime } = self.controller;
+        let ControllerListeners { net: controller, runtime: controller_runtime } = self.controller;
         let aborted = runtime.block_on(async {
-            let (ours, others) = tokio::join!(self.net.shutdown(GRACE), controller.shutdown(GRACE));
+            let (ours, others) =
+                tokio::join!(self.net.shutdown(DRAIN_TIMEOUT), controller.shutdown(DRAIN_TIMEOUT));
             ours + others
         });
         controller_runtime.shutdown_background();
@@ -327,22 +333,22 @@ impl Node {
         let broker = &self.broker;
         let closed = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| broker.shut_down()));
         if closed.is_err() {
-            die("internal error during shutdown; the next start recovers the logs");
+            fatal_exit("internal error during shutdown; the next start recovers the logs");
         }
         tracing::info!("stopped in {} ms", begun.elapsed().as_millis());
     }
 }
 
 /// Has new keys read while the node runs.
-async fn watch_keys(keys: Arc<Keys>, broker: Weak<Broker>) {
+async fn watch_keys(keys: Arc<TlsKeys>, broker: Weak<Broker>) {
     loop {
         let (keys, broker) = (Arc::clone(&keys), Weak::clone(&broker));
-        let look = move || broker.upgrade().map(|broker| keys.look(&broker));
+        let poll = move || broker.upgrade().map(|broker| keys.poll(&broker));
         // None: the node is gone. An error: the runtime ends.
-        if !matches!(tokio::task::spawn_blocking(look).await, Ok(Some(()))) {
+        if !matches!(tokio::task::spawn_blocking(poll).await, Ok(Some(()))) {
             return;
         }
-        tokio::time::sleep(tls::LOOK_EVERY).await;
+        tokio::time::sleep(tls::POLL_INTERVAL).await;
     }
 }
 
@@ -378,7 +384,7 @@ fn open_dirs(disk: &Arc<dyn Disk>, loaded: &Loaded) -> Result<LogDirs, StartErro
 }
 
 /// Tells of topics that this cluster has too few brokers for, before a client waits for them.
-fn warn_of_replication(broker: &Broker) {
+fn warn_of_replication_factors(broker: &Broker) {
     let image = broker.image();
     let brokers = image.brokers().count().max(1);
     let exists = |topic: &str| image.topic(topic).is_some();
@@ -391,15 +397,19 @@ fn warn_of_replication(broker: &Broker) {
 fn serve(
     broker: &Arc<Broker>,
     net: &NetServer,
-    (bound, budget): (Vec<Bound>, MemoryBudget),
+    (bound, budget): (Vec<Binding>, MemoryBudget),
     (runtime, clock): (&Runtime, Clock),
 ) -> Result<Vec<(String, Arc<NetMetrics>)>, StartError> {
     let _in_runtime = runtime.enter();
     let mut metrics = Vec::new();
-    for Bound { listener, socket, settings, users } in bound {
+    for Binding { listener, socket, settings, mapping_rules } in bound {
         let name = listener.name.clone();
-        let acceptor =
-            Arc::new(BrokerAcceptor { broker: Arc::clone(broker), listener, clock, users });
+        let acceptor = Arc::new(BrokerAcceptor {
+            broker: Arc::clone(broker),
+            listener,
+            clock,
+            users: mapping_rules,
+        });
         let counters = net
             .serve(&name, socket, (settings, budget.clone()), acceptor)
             .map_err(|error| StartError::Listen { listener: name.clone(), error })?;

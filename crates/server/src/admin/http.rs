@@ -55,7 +55,7 @@ impl Limits {
 
 /// Serves connections until the future is dropped.
 pub(super) async fn serve(socket: TcpListener, router: Router, limits: Limits) {
-    let table = Arc::new(Mutex::new(Table { limits, open: BTreeMap::new() }));
+    let table = Arc::new(Mutex::new(ConnectionTable { limits, open: BTreeMap::new() }));
     // One more than the limit: the connection that makes room closes after the new one is accepted.
     let descriptors = Arc::new(Semaphore::new(limits.connections + 1));
     for id in 0.. {
@@ -67,7 +67,7 @@ pub(super) async fn serve(socket: TcpListener, router: Router, limits: Limits) {
         let changed = table.lock().admit(id);
         let (slot, router) = (Slot { id, table: Arc::clone(&table), changed }, router.clone());
         tokio::spawn(async move {
-            converse(stream, peer, router, &slot).await;
+            handle_connection(stream, peer, router, &slot).await;
             slot.table.lock().close(id);
             drop(descriptor);
         });
@@ -76,7 +76,7 @@ pub(super) async fn serve(socket: TcpListener, router: Router, limits: Limits) {
     }
 }
 
-async fn converse(stream: TcpStream, peer: SocketAddr, router: Router, slot: &Slot) {
+async fn handle_connection(stream: TcpStream, peer: SocketAddr, router: Router, slot: &Slot) {
     let router = TowerToHyperService::new(router);
     let service = service_fn(|mut request: Request<Incoming>| {
         slot.enter(Phase::Handling);
@@ -89,7 +89,7 @@ async fn converse(stream: TcpStream, peer: SocketAddr, router: Router, slot: &Sl
             response
         }
     });
-    let stream = TokioIo::new(Watched { stream, slot });
+    let stream = TokioIo::new(FlushTracker { stream, slot });
     let connection =
         http1::Builder::new().max_buf_size(HEAD_BYTES_MAX).serve_connection(stream, service);
     tokio::select! {
@@ -119,12 +119,12 @@ struct Entry {
 }
 
 /// The open connections. A connection closes when its entry is gone.
-struct Table {
+struct ConnectionTable {
     limits: Limits,
     open: BTreeMap<u64, Entry>,
 }
 
-impl Table {
+impl ConnectionTable {
     fn admit(&mut self, id: u64) -> Arc<Notify> {
         if self.open.len() >= self.limits.connections {
             // Idle connections go first, but requests in progress keep no more than half of the places.
@@ -188,7 +188,7 @@ impl Table {
 /// A connection's place in the table.
 struct Slot {
     id: u64,
-    table: Arc<Mutex<Table>>,
+    table: Arc<Mutex<ConnectionTable>>,
     changed: Arc<Notify>,
 }
 
@@ -207,12 +207,12 @@ impl Slot {
 }
 
 /// A socket that reports when a response is written: hyper flushes once its buffer is empty.
-struct Watched<'a> {
+struct FlushTracker<'a> {
     stream: TcpStream,
     slot: &'a Slot,
 }
 
-impl AsyncRead for Watched<'_> {
+impl AsyncRead for FlushTracker<'_> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -222,7 +222,7 @@ impl AsyncRead for Watched<'_> {
     }
 }
 
-impl AsyncWrite for Watched<'_> {
+impl AsyncWrite for FlushTracker<'_> {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -265,7 +265,7 @@ mod tests {
     const LARGE: usize = 40 << 20;
     const SHORT: Duration = Duration::from_millis(200);
     const NEVER: Duration = Duration::from_secs(3600);
-    const PATIENT: Limits =
+    const NO_TIMEOUTS: Limits =
         Limits { connections: 4, head_time: NEVER, response_time: NEVER, unread_bytes: u64::MAX };
 
     async fn start(limits: Limits) -> SocketAddr {
@@ -291,7 +291,7 @@ mod tests {
     }
 
     /// What arrives until the server closes the connection.
-    async fn rest(mut stream: TcpStream) -> Vec<u8> {
+    async fn read_until_closed(mut stream: TcpStream) -> Vec<u8> {
         let mut bytes = Vec::new();
         let read = tokio::time::timeout(Duration::from_secs(30), stream.read_to_end(&mut bytes));
         let _ = read.await.expect("the connection stays open");
@@ -299,54 +299,62 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn idle_and_stuck_connections_make_room_for_a_health_check() {
+    async fn idle_and_stuck_connections_are_evicted_for_a_health_check() {
         for text in [String::new(), "GET /li".to_owned(), request("/stuck")] {
-            let address = start(PATIENT).await;
+            let address = start(NO_TIMEOUTS).await;
             let mut held = Vec::new();
             for _ in 0..20 {
                 held.push(send(address, &text).await);
             }
-            assert!(rest(send(address, &request("/livez")).await).await.ends_with(b"alive"));
+            assert!(
+                read_until_closed(send(address, &request("/livez")).await)
+                    .await
+                    .ends_with(b"alive")
+            );
             for displaced in held.drain(..10) {
-                assert_eq!(rest(displaced).await, b"", "{text}");
+                assert_eq!(read_until_closed(displaced).await, b"", "{text}");
             }
         }
     }
 
     #[tokio::test]
     async fn idle_connections_do_not_displace_a_request_in_progress() {
-        let address = start(PATIENT).await;
+        let address = start(NO_TIMEOUTS).await;
         let mut reader = send(address, &request("/large")).await;
         reader.read_u8().await.unwrap();
         let mut held = Vec::new();
         for _ in 0..20 {
             held.push(send(address, "").await);
         }
-        assert!(rest(reader).await.len() > LARGE);
+        assert!(read_until_closed(reader).await.len() > LARGE);
     }
 
     #[tokio::test]
     async fn headers_are_limited_in_time_and_size() {
-        let address = start(Limits { head_time: SHORT, ..PATIENT }).await;
-        assert_eq!(rest(send(address, "GET /livez HTTP/1.1\r\n").await).await, b"");
+        let address = start(Limits { head_time: SHORT, ..NO_TIMEOUTS }).await;
+        assert_eq!(read_until_closed(send(address, "GET /livez HTTP/1.1\r\n").await).await, b"");
         let kept_alive = send(address, "GET /livez HTTP/1.1\r\n\r\n").await;
-        assert!(rest(kept_alive).await.ends_with(b"alive"));
+        assert!(read_until_closed(kept_alive).await.ends_with(b"alive"));
         let endless = format!("GET /livez HTTP/1.1\r\nA: {}", "a".repeat(4 * HEAD_BYTES_MAX));
-        assert!(!rest(send(start(PATIENT).await, &endless).await).await.ends_with(b"alive"));
+        assert!(
+            !read_until_closed(send(start(NO_TIMEOUTS).await, &endless).await)
+                .await
+                .ends_with(b"alive")
+        );
     }
 
     #[tokio::test]
     async fn slow_readers_are_limited_in_time_and_memory() {
-        let address = start(Limits { response_time: SHORT, ..PATIENT }).await;
+        let address = start(Limits { response_time: SHORT, ..NO_TIMEOUTS }).await;
         let mut slow = send(address, &request("/large")).await;
         slow.read_u8().await.unwrap();
         sleep(2 * SHORT).await;
-        assert!(rest(slow).await.len() < LARGE);
+        assert!(read_until_closed(slow).await.len() < LARGE);
 
-        let address = start(Limits { unread_bytes: LARGE as u64, ..PATIENT }).await;
+        let address = start(Limits { unread_bytes: LARGE as u64, ..NO_TIMEOUTS }).await;
         let mut slow = send(address, &request("/large")).await;
         slow.read_u8().await.unwrap();
-        assert!(rest(send(address, &request("/large")).await).await.len() > LARGE);
-        assert!(rest(slow).await.len() < LARGE);
+        assert!(read_until_closed(send(address, &request("/large")).await).await.len() > LARGE);
+        assert!(read_until_closed(slow).await.len() < LARGE);
     }
 }

@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use rustix::fs::FlockOperation;
 use rustix::io::{Errno, ReadWriteFlags};
 
-use crate::env::disk_monitor::DiskWatch;
+use crate::env::disk_monitor::DiskMonitor;
 
 /// Most parts that one `pwritev` takes (`IOV_MAX` on Linux).
 const PARTS_MAX: usize = 1024;
@@ -40,46 +40,46 @@ const FETCHED_MAX: usize = 16;
 /// The real disk.
 #[derive(Debug, Default)]
 pub struct RealDisk {
-    roots: Vec<Root>,
+    data_dirs: Vec<DataDir>,
     /// For paths outside the data directories.
-    unwatched: Arc<DiskWatch>,
+    default_monitor: Arc<DiskMonitor>,
     /// Bytes written by this process since a file system was synced as a whole.
     written: Arc<AtomicU64>,
 }
 
 /// A data directory.
 #[derive(Debug)]
-struct Root {
+struct DataDir {
     path: PathBuf,
     /// Held open: `syncfs` reports the errors of the file system since then. Absent where it does
     /// not.
     handle: Option<File>,
     /// Held open so that renames of logs can be synced when no file descriptor is left.
     spare: Option<File>,
-    watch: Arc<DiskWatch>,
+    monitor: Arc<DiskMonitor>,
 }
 
 impl RealDisk {
     /// The real disk, on which [`Disk::sync_tree`] is fast for these directories. They must exist.
     #[must_use]
     pub fn new(data_dirs: &[PathBuf]) -> Self {
-        let root = |path: &PathBuf| Root {
+        let data_dir = |path: &PathBuf| DataDir {
             path: path.clone(),
             handle: File::open(path).ok().filter(syncfs_reports_errors),
             spare: File::open(path).ok(),
-            watch: Arc::default(),
+            monitor: Arc::default(),
         };
-        Self { roots: data_dirs.iter().map(root).collect(), ..Self::default() }
+        Self { data_dirs: data_dirs.iter().map(data_dir).collect(), ..Self::default() }
     }
 
     /// The innermost data directory that contains `path`.
-    fn root(&self, path: &Path) -> Option<&Root> {
-        let roots = self.roots.iter().filter(|root| path.starts_with(&root.path));
-        roots.max_by_key(|root| root.path.as_os_str().len())
+    fn data_dir(&self, path: &Path) -> Option<&DataDir> {
+        let data_dirs = self.data_dirs.iter().filter(|data_dir| path.starts_with(&data_dir.path));
+        data_dirs.max_by_key(|data_dir| data_dir.path.as_os_str().len())
     }
 
-    pub(crate) fn watch(&self, path: &Path) -> &Arc<DiskWatch> {
-        self.root(path).map_or(&self.unwatched, |root| &root.watch)
+    pub(crate) fn monitor(&self, path: &Path) -> &Arc<DiskMonitor> {
+        self.data_dir(path).map_or(&self.default_monitor, |data_dir| &data_dir.monitor)
     }
 
     /// Bytes that other programs have written and that are not on a disk yet, about.
@@ -117,7 +117,7 @@ fn file_system(file: &File) -> u64 {
 
 /// Whether a call failed because this file system, or this system, has no such operation: nothing is
 /// known to be wrong with the disk.
-fn is_missing(error: Errno) -> bool {
+fn is_unsupported(error: Errno) -> bool {
     matches!(error, Errno::INVAL | Errno::NOSYS | Errno::OPNOTSUPP)
 }
 
@@ -125,7 +125,7 @@ fn is_missing(error: Errno) -> bool {
 #[derive(Debug)]
 struct RealFile {
     file: File,
-    watch: Arc<DiskWatch>,
+    monitor: Arc<DiskMonitor>,
     /// Bytes written since the last sync of this file.
     dirty: AtomicU64,
     written: Arc<AtomicU64>,
@@ -146,15 +146,15 @@ impl Disk for RealDisk {
             OpenMode::Create => options.write(true).create(true).truncate(false),
             OpenMode::CreateNew => options.write(true).create_new(true),
         };
-        let _operation = self.watch(path).begin();
+        let _operation = self.monitor(path).begin();
         let (file, written) = (options.open(path)?, Arc::clone(&self.written));
         let (dirty, fetched, is_memory) = <_>::default();
-        let watch = Arc::clone(self.watch(path));
-        Ok(Arc::new(RealFile { file, watch, dirty, written, fetched, is_memory }))
+        let monitor = Arc::clone(self.monitor(path));
+        Ok(Arc::new(RealFile { file, monitor, dirty, written, fetched, is_memory }))
     }
 
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
-        let _operation = self.watch(path).begin();
+        let _operation = self.monitor(path).begin();
         fs::create_dir_all(path)
     }
 
@@ -178,12 +178,12 @@ impl Disk for RealDisk {
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        let _operation = self.watch(from).begin();
+        let _operation = self.monitor(from).begin();
         fs::rename(from, to)
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {
-        let _operation = self.watch(path).begin();
+        let _operation = self.monitor(path).begin();
         fs::remove_file(path)
     }
 
@@ -194,18 +194,20 @@ impl Disk for RealDisk {
     /// Does what can be done: the parent of a data directory may be one that this process may enter and
     /// not read, and some file systems (9p, CIFS, some of FUSE) do not sync directories.
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
-        let _operation = self.watch(path).begin_sync(0);
+        let _operation = self.monitor(path).begin_sync(0);
         let synced = match File::open(path) {
             Ok(directory) => rustix::fs::fsync(&directory),
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => return Ok(()),
             Err(error) if ottla_storage::is_out_of_files(&error) => {
-                let root = self.root(path).filter(|root| root.path == path);
-                rustix::fs::fsync(root.and_then(|root| root.spare.as_ref()).ok_or(error)?)
+                let data_dir = self.data_dir(path).filter(|data_dir| data_dir.path == path);
+                rustix::fs::fsync(
+                    data_dir.and_then(|data_dir| data_dir.spare.as_ref()).ok_or(error)?,
+                )
             }
             Err(error) => return Err(error),
         };
         match synced {
-            Err(error) if !is_missing(error) => Err(error.into()),
+            Err(error) if !is_unsupported(error) => Err(error.into()),
             _ => Ok(()),
         }
     }
@@ -213,18 +215,20 @@ impl Disk for RealDisk {
     /// `syncfs`, where the kernel reports its errors (Linux 5.8) and the file system is known to pass
     /// them on. It writes what other programs have written, too: with much of that, single syncs take less.
     fn sync_tree(&self, path: &Path, syncs: usize) -> io::Result<bool> {
-        let root = self.root(path);
-        let Some(handle) = root.and_then(|root| root.handle.as_ref()) else { return Ok(false) };
-        let worth = (syncs as u64).saturating_mul(BYTES_PER_SYNC).min(BYTES_OF_OTHERS_MAX);
+        let data_dir = self.data_dir(path);
+        let Some(handle) = data_dir.and_then(|data_dir| data_dir.handle.as_ref()) else {
+            return Ok(false);
+        };
+        let threshold = (syncs as u64).saturating_mul(BYTES_PER_SYNC).min(BYTES_OF_OTHERS_MAX);
         // Without single syncs in its place there is no choice.
         let of_others = self.unsynced_of_others();
-        if syncs < usize::MAX && of_others > worth {
+        if syncs < usize::MAX && of_others > threshold {
             return Ok(false);
         }
         let before = self.written.load(Ordering::Relaxed);
-        let _operation = self.watch(path).begin_sync(before.saturating_add(of_others));
+        let _operation = self.monitor(path).begin_sync(before.saturating_add(of_others));
         match rustix::fs::syncfs(handle) {
-            Err(error) if is_missing(error) => return Ok(false),
+            Err(error) if is_unsupported(error) => return Ok(false),
             done => done?,
         }
         self.written.fetch_sub(before, Ordering::Relaxed);
@@ -232,7 +236,7 @@ impl Disk for RealDisk {
     }
 
     fn exists(&self, path: &Path) -> io::Result<bool> {
-        let _operation = self.watch(path).begin();
+        let _operation = self.monitor(path).begin();
         path.try_exists()
     }
 
@@ -245,7 +249,7 @@ impl Disk for RealDisk {
         match rustix::fs::fcntl_lock(&file, FlockOperation::NonBlockingLockExclusive) {
             Ok(()) => Ok(Box::new(file)),
             // This file system has no locks: nobody can hold one.
-            Err(error) if is_missing(error) => {
+            Err(error) if is_unsupported(error) => {
                 let path = path.display();
                 tracing::warn!(
                     "failed to lock {path}: {error}; make sure that no other node uses this \
@@ -260,7 +264,7 @@ impl Disk for RealDisk {
     }
 
     fn space(&self, path: &Path) -> io::Result<Space> {
-        let _operation = self.watch(path).begin();
+        let _operation = self.monitor(path).begin();
         let found = rustix::fs::statvfs(path)?;
         Ok(Space {
             total: found.f_blocks.saturating_mul(found.f_frsize),
@@ -275,7 +279,7 @@ impl DiskFile for RealFile {
     }
 
     fn read_at(&self, buf: &mut [u8], position: u64) -> io::Result<usize> {
-        let _operation = self.watch.begin();
+        let _operation = self.monitor.begin();
         read_all(buf, position, |buf, position| self.file.read_at(buf, position))
     }
 
@@ -286,7 +290,7 @@ impl DiskFile for RealFile {
             Ok(rustix::io::preadv2(&self.file, buf, position, ReadWriteFlags::NOWAIT)?)
         });
         match read {
-            Err(error) if Errno::from_io_error(&error).is_some_and(is_missing) => {
+            Err(error) if Errno::from_io_error(&error).is_some_and(is_unsupported) => {
                 if self.is_fetched(position..end) {
                     return self.read_at(buf, position);
                 }
@@ -318,7 +322,7 @@ impl DiskFile for RealFile {
         let total: usize = parts.iter().map(|part| part.len()).sum();
         self.written.fetch_add(total as u64, Ordering::Relaxed);
         self.dirty.fetch_add(total as u64, Ordering::Relaxed);
-        let _operation = self.watch.begin();
+        let _operation = self.monitor.begin();
         let written = write_some(&self.file, parts, position)?;
         if written < total { write_rest(&self.file, parts, (written, position)) } else { Ok(()) }
     }
@@ -332,12 +336,12 @@ impl DiskFile for RealFile {
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        let _operation = self.watch.begin();
+        let _operation = self.monitor.begin();
         self.file.set_len(len)
     }
 
     fn sync(&self) -> io::Result<()> {
-        let _operation = self.watch.begin_sync(self.dirty.swap(0, Ordering::Relaxed));
+        let _operation = self.monitor.begin_sync(self.dirty.swap(0, Ordering::Relaxed));
         self.file.sync_data()
     }
 
@@ -435,7 +439,7 @@ mod tests {
     }
 
     #[test]
-    fn modes_say_what_must_exist() {
+    fn the_open_mode_decides_whether_the_file_must_exist() {
         let dir = scratch("modes");
         let path = dir.join("f");
         let kind = |mode| RealDisk::default().open(&path, mode).err().map(|error| error.kind());
@@ -461,8 +465,8 @@ mod tests {
         let path = dir.join("f");
         fs::write(&path, [7; 100]).unwrap();
         let (file, is_memory) = (File::open(&path).unwrap(), OnceLock::from(false));
-        let (watch, dirty, written, fetched) = <_>::default();
-        let file = RealFile { file, watch, dirty, written, fetched, is_memory };
+        let (monitor, dirty, written, fetched) = <_>::default();
+        let file = RealFile { file, monitor, dirty, written, fetched, is_memory };
         file.fetch(0, 10).unwrap();
         file.fetch(50, 10).unwrap();
         let known = [(0, 10), (2, 5), (50, 60), (5, 15), (20, 21)];

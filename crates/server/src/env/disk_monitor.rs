@@ -13,7 +13,7 @@ const WRITEBACK_SECONDS_MAX: u64 = 30;
 
 /// When each operation in progress should have returned. At most one entry per thread.
 #[derive(Debug, Default)]
-pub(crate) struct DiskWatch {
+pub(crate) struct DiskMonitor {
     syncs: Mutex<Vec<Instant>>,
     others: Mutex<Vec<Instant>>,
 }
@@ -24,7 +24,7 @@ pub(crate) struct Operation<'a> {
     due: Instant,
 }
 
-impl DiskWatch {
+impl DiskMonitor {
     pub(crate) fn begin(&self) -> Operation<'_> {
         Operation::new(&self.others, Instant::now())
     }
@@ -70,16 +70,16 @@ mod tests {
 
     #[test]
     fn the_most_overdue_operation_counts_and_a_large_sync_gets_more_time() {
-        let watch = DiskWatch::default();
-        let (write, sync) = (watch.begin(), watch.begin_sync(200 << 20));
+        let monitor = DiskMonitor::default();
+        let (write, sync) = (monitor.begin(), monitor.begin_sync(200 << 20));
         let now = write.due + Duration::from_secs(15);
-        assert_eq!(watch.stall(now), Duration::from_secs(15));
+        assert_eq!(monitor.stall(now), Duration::from_secs(15));
         drop(write);
-        assert_eq!(watch.stall(now), Duration::ZERO);
+        assert_eq!(monitor.stall(now), Duration::ZERO);
         let now = sync.due + Duration::from_secs(3);
-        assert_eq!(watch.stall(now), Duration::from_secs(3));
-        assert_eq!(watch.stall_without_syncs(now), Duration::ZERO);
+        assert_eq!(monitor.stall(now), Duration::from_secs(3));
+        assert_eq!(monitor.stall_without_syncs(now), Duration::ZERO);
         drop(sync);
-        assert_eq!(watch.stall(now), Duration::ZERO);
+        assert_eq!(monitor.stall(now), Duration::ZERO);
     }
 }

@@ -33,19 +33,19 @@ const INLINE_BYTES: usize = 64 << 10;
 
 thread_local! {
     /// Whether this thread takes in small answers of leaders itself, instead of waking another one.
-    static REPLICATES: Cell<bool> = const { Cell::new(false) };
+    static REPLICATES_INLINE: Cell<bool> = const { Cell::new(false) };
     /// The jobs that this thread runs itself after the request that it is handling; `None` outside of one.
     static AFTER_REQUEST: RefCell<Option<Vec<Job>>> = const { RefCell::new(None) };
 }
 
 /// From now on this thread takes in small answers of leaders itself.
-pub(crate) fn replicate_here() {
-    REPLICATES.set(true);
+pub(crate) fn enable_inline_replication() {
+    REPLICATES_INLINE.set(true);
 }
 
 /// Handles a request. If that is a follower's fetch which commits records of groups, their members are answered
 /// from this thread: no other one is woken for that. Not in the middle of the request, which may hold a shard's lock.
-pub(crate) fn with_commits_here(broker: &Broker, handle: impl FnOnce()) {
+pub(crate) fn with_inline_commits(broker: &Broker, handle: impl FnOnce()) {
     AFTER_REQUEST.set(Some(Vec::new()));
     let handled = catch_unwind(AssertUnwindSafe(handle));
     AFTER_REQUEST.take().into_iter().flatten().for_each(|job| run(broker, job));
@@ -53,7 +53,7 @@ pub(crate) fn with_commits_here(broker: &Broker, handle: impl FnOnce()) {
 }
 
 /// The threads, and what waits for them.
-pub(crate) struct Lanes {
+pub(crate) struct JobQueues {
     broker: OnceLock<Weak<Broker>>,
     quorum: Worker,
     metadata: Worker,
@@ -85,7 +85,7 @@ struct State {
     thread: Option<thread::JoinHandle<()>>,
 }
 
-impl Lanes {
+impl JobQueues {
     pub(crate) fn new() -> Self {
         Self {
             broker: OnceLock::new(),
@@ -108,7 +108,7 @@ impl Lanes {
 
     /// Queues a job, or does it now where that is cheaper.
     pub(crate) fn submit(&self, job: Job) {
-        if REPLICATES.get()
+        if REPLICATES_INLINE.get()
             && let Job::Replicate(fetched) = &job
             && fetched.bytes().is_some_and(|bytes| bytes <= INLINE_BYTES)
             && let Some(broker) = self.broker.get().and_then(Weak::upgrade)
@@ -195,7 +195,7 @@ impl Worker {
         match builder.spawn(move || shared.run(&broker)) {
             Ok(thread) => state.thread = Some(thread),
             // Acknowledgements would wait for ever: better the next start.
-            Err(error) => die(&format!("failed to start a thread: {error}")),
+            Err(error) => fatal_exit(&format!("failed to start a thread: {error}")),
         }
     }
 }
@@ -223,15 +223,15 @@ impl Shared {
 }
 
 fn run(broker: &Broker, job: Job) {
-    let what = format!("{job:?}");
+    let description = format!("{job:?}");
     if catch_unwind(AssertUnwindSafe(|| broker.run(job))).is_err() {
-        die(&format!("internal error in the job \"{what}\""));
+        fatal_exit(&format!("internal error in the job \"{description}\""));
     }
 }
 
 /// Ends the process: what is in memory may no longer agree with the disk, and going on could
 /// acknowledge what is lost. The next start recovers from the disk.
-pub(crate) fn die(why: &str) -> ! {
-    tracing::error!("{why}; exiting because the in-memory state may be inconsistent");
+pub(crate) fn fatal_exit(reason: &str) -> ! {
+    tracing::error!("{reason}; exiting because the in-memory state may be inconsistent");
     std::process::exit(70)
 }

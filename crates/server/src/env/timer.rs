@@ -10,7 +10,7 @@ use ottla_protocol::ids::Monotonic;
 use parking_lot::{Condvar, Mutex};
 
 use crate::env::clock::Clock;
-use crate::env::job_queues::die;
+use crate::env::job_queues::fatal_exit;
 
 /// When to call next, shared with those who ask for an earlier call.
 pub(crate) struct Timer {
@@ -78,7 +78,7 @@ impl Timer {
             let Some(broker) = broker.upgrade() else { return };
             match catch_unwind(AssertUnwindSafe(|| (self.tick)(&broker))) {
                 Ok(next) => self.schedule(next),
-                Err(_) => die("internal error in the timer thread"),
+                Err(_) => fatal_exit("internal error in the timer thread"),
             }
         }
     }

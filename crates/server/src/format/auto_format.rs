@@ -87,7 +87,7 @@ pub(crate) fn plan(loaded: &Loaded, requested: FirstVoters) -> Result<Format, St
     if let Some(warning) = plan.join_existing_quorum(config)? {
         tracing::warn!("{warning}");
     } else if plan.voters.is_only(BrokerId(config.node_id())) {
-        check_founding(config, &plan)?;
+        check_new_cluster(config, &plan)?;
     } else {
         check_joining(config, &plan, is_alone)?;
     }
@@ -108,7 +108,7 @@ pub(crate) fn execute(
     Ok(())
 }
 
-fn check_founding(config: &BrokerConfig, plan: &Format) -> Result<(), StartError> {
+fn check_new_cluster(config: &BrokerConfig, plan: &Format) -> Result<(), StartError> {
     reject_existing_logs(config)?;
     match &plan.cluster_id {
         Some(id) if existing_quorum::is_contacted_as_voter(config, id)? => {

@@ -22,8 +22,8 @@ use tokio::time::{Instant, sleep, timeout};
 use super::FirstVoters;
 use super::own_address::other_controllers;
 use crate::error::StartError;
-use crate::peers::security::Way;
-use crate::security::tls::Keys;
+use crate::peers::security::PeerSecurity;
+use crate::security::tls::TlsKeys;
 
 /// How long one controller has to respond, including the lookup and the login.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
@@ -38,7 +38,7 @@ const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_millis(200);
 const CONTROLLERS: i8 = 2;
 
 /// One controller's view of its quorum.
-struct View {
+struct QuorumView {
     server: Server,
     cluster_id: String,
     has_leader: bool,
@@ -58,14 +58,15 @@ pub(super) fn find(
         return Ok(None);
     }
     // Storage may be formatted before the keys are installed; the start reports what is missing.
-    let keys = Keys::open(config).ok();
-    let way = keys.and_then(|keys| Way::of(config, (&keys, &Arc::default()), Line::Quorum).ok());
-    let Some(way) = way.map(Arc::new) else { return Ok(None) };
+    let keys = TlsKeys::open(config).ok();
+    let security =
+        keys.and_then(|keys| PeerSecurity::of(config, (&keys, &Arc::default()), Line::Quorum).ok());
+    let Some(security) = security.map(Arc::new) else { return Ok(None) };
     let node = BrokerId(config.node_id());
     block_on(async {
         let deadline = Instant::now() + ELECTION_TIMEOUT;
         loop {
-            let mut views = describe_all(&way, &servers).await;
+            let mut views = describe_all(&security, &servers).await;
             views.retain(|view| {
                 view.cluster_id == cluster_id
                     && (view.has_leader || view.epoch > 0 || !view.registered.is_empty())
@@ -127,18 +128,18 @@ async fn is_request_to_voter(stream: &TcpStream, cluster_id: &str) -> bool {
     is_about_a_log && String::from_utf8_lossy(received).contains(cluster_id)
 }
 
-async fn describe_all(way: &Arc<Way>, servers: &[Server]) -> Vec<View> {
+async fn describe_all(security: &Arc<PeerSecurity>, servers: &[Server]) -> Vec<QuorumView> {
     let mut requests = JoinSet::new();
     for server in servers {
-        requests.spawn(timeout(REQUEST_TIMEOUT, describe(Arc::clone(way), server.clone())));
+        requests.spawn(timeout(REQUEST_TIMEOUT, describe(Arc::clone(security), server.clone())));
     }
     requests.join_all().await.into_iter().flatten().flatten().collect()
 }
 
-async fn describe(way: Arc<Way>, server: Server) -> Option<View> {
-    let options = ClientOptions { tls: way.tls.clone(), ..ClientOptions::default() };
+async fn describe(security: Arc<PeerSecurity>, server: Server) -> Option<QuorumView> {
+    let options = ClientOptions { tls: security.tls.clone(), ..ClientOptions::default() };
     let mut client = Client::connect(&server.host, server.port, options).await.ok()?;
-    way.log_in(&mut client, &server.host).await.ok()?;
+    security.authenticate(&mut client, &server.host).await.ok()?;
     let request = DescribeClusterRequest { endpoint_type: CONTROLLERS, ..Default::default() };
     let cluster = send(&mut client, 1, &request).await?;
     let topic = TopicData {
@@ -149,7 +150,7 @@ async fn describe(way: Arc<Way>, server: Server) -> Option<View> {
     let request = DescribeQuorumRequest { topics: vec![topic], ..Default::default() };
     let quorum = send(&mut client, 0, &request).await?;
     let partition = quorum.topics.first().and_then(|topic| topic.partitions.first());
-    Some(View {
+    Some(QuorumView {
         server,
         cluster_id: cluster.cluster_id.to_string(),
         has_leader: partition.is_some_and(|partition| partition.error_code == 0)

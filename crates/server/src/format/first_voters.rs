@@ -37,29 +37,29 @@ impl FromStr for InitialController {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let wrong = |what: &str| {
+        let invalid = |what: &str| {
             format!(
                 "invalid initial controller '{text}': {what}; expected ID@HOST:PORT:DIRECTORY_ID"
             )
         };
-        let (id, rest) = text.split_once('@').ok_or_else(|| wrong("the @ is missing"))?;
+        let (id, rest) = text.split_once('@').ok_or_else(|| invalid("the @ is missing"))?;
         let id = id.parse().ok().filter(|id| *id >= 0);
-        let id = id.ok_or_else(|| wrong("the node id is not a number from 0 to 2147483647"))?;
+        let id = id.ok_or_else(|| invalid("the node id is not a number from 0 to 2147483647"))?;
         let mut parts = rest.rsplitn(3, ':');
         let (Some(directory_id), Some(port), Some(host)) =
             (parts.next(), parts.next(), parts.next())
         else {
-            return Err(wrong("the host, the port or the directory id is missing"));
+            return Err(invalid("the host, the port or the directory id is missing"));
         };
         let directory_id = directory_id
             .parse()
-            .map_err(|_| wrong("the directory id is not a UUID as printed by `random-uuid`"))?;
+            .map_err(|_| invalid("the directory id is not a UUID as printed by `random-uuid`"))?;
         let port = port.parse().ok().filter(|port| *port > 0);
-        let port = port.ok_or_else(|| wrong("the port is not a number from 1 to 65535"))?;
+        let port = port.ok_or_else(|| invalid("the port is not a number from 1 to 65535"))?;
         let address = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
         let host = address.unwrap_or(host).to_owned();
         if host.is_empty() {
-            return Err(wrong("the host is missing"));
+            return Err(invalid("the host is missing"));
         }
         Ok(Self { id: BrokerId(id), host, port, directory_id })
     }
@@ -75,12 +75,12 @@ impl FirstVoters {
         let mut controllers: Vec<InitialController> = Vec::new();
         for text in texts {
             let new: InitialController = text.parse()?;
-            let has_twin = |known: &InitialController| {
+            let is_duplicate = |known: &InitialController| {
                 known.id == new.id || known.directory_id == new.directory_id
             };
-            if controllers.iter().any(has_twin) {
-                let sentence = "duplicate node id or directory id";
-                return Err(format!("invalid initial controller '{text}': {sentence}"));
+            if controllers.iter().any(is_duplicate) {
+                let message = "duplicate node id or directory id";
+                return Err(format!("invalid initial controller '{text}': {message}"));
             }
             controllers.push(new);
         }
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn a_list_that_cannot_be_read_is_refused_with_the_reason() {
+    fn an_invalid_list_is_rejected_with_the_reason() {
         let [first, second] = IDS;
         for (list, reason) in [
             (String::new(), "is empty"),

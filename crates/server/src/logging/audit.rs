@@ -66,15 +66,15 @@ impl Queue {
             AuditKind::Authorization => Some(&mut self.denials),
             _ => None,
         };
-        let has_room = match count {
+        let fits = match count {
             Some(count) => {
                 *count = count.saturating_add(1);
                 *count <= RATE_MAX && self.text.len() < QUEUE_BYTES_MAX / 4
             }
             None => self.text.len() < QUEUE_BYTES_MAX,
         };
-        self.drop_events(u64::from(!has_room));
-        has_room
+        self.drop_events(u64::from(!fits));
+        fits
     }
 
     fn drop_events(&mut self, count: u64) {

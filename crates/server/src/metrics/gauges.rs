@@ -15,7 +15,7 @@ const SERIES_MAX: usize = 10_000;
 /// Appends everything.
 pub(crate) fn render(page: &mut Page, broker: &Broker) {
     build(page);
-    troubles(page, broker);
+    health_issues(page, broker);
     disks(page, broker);
     logs(page, broker);
     groups(page, broker);
@@ -27,12 +27,12 @@ fn build(page: &mut Page) {
     page.sample(NAME, &[("version", env!("CARGO_PKG_VERSION"))], 1);
 }
 
-fn troubles(page: &mut Page, broker: &Broker) {
+fn health_issues(page: &mut Page, broker: &Broker) {
     let mut causes: BTreeMap<&str, (usize, u64)> = BTreeMap::new();
-    for trouble in broker.current_troubles() {
-        let (subjects, cases) = causes.entry(trouble.cause.name()).or_default();
+    for issue in broker.current_troubles() {
+        let (subjects, cases) = causes.entry(issue.cause.name()).or_default();
         *subjects += 1;
-        *cases += trouble.count;
+        *cases += issue.count;
     }
     let (current, cases) = ("ottla_troubles", "ottla_trouble_cases");
     page.head(current, "gauge", "Active health issues, by cause; /readyz describes them.");
@@ -60,16 +60,16 @@ fn disks(page: &mut Page, broker: &Broker) {
 
 fn logs(page: &mut Page, broker: &Broker) {
     let partitions = broker.partitions.all();
-    let left_out = partitions.len().saturating_sub(SERIES_MAX);
+    let omitted = partitions.len().saturating_sub(SERIES_MAX);
     let help = "Partitions omitted from per-partition metrics by the series limit.";
-    page.one(("ottla_partitions_not_shown", "gauge", help), left_out);
-    let look = |partition: &std::sync::Arc<Partition>| {
+    page.one(("ottla_partitions_not_shown", "gauge", help), omitted);
+    let read = |partition: &std::sync::Arc<Partition>| {
         let log = partition.with_log(None, |log, offsets| {
             [log.size_bytes(), number(offsets.log_start.0), number(offsets.log_end.0)]
         });
         Some((partition.name.topic.clone(), partition.name.index.0.to_string(), log.ok()?))
     };
-    let logs: Vec<_> = partitions.iter().take(SERIES_MAX).filter_map(look).collect();
+    let logs: Vec<_> = partitions.iter().take(SERIES_MAX).filter_map(read).collect();
     for (at, name, help) in [
         (0, "kafka_log_log_size", "Size of a partition's log, in bytes."),
         (1, "kafka_log_log_logstartoffset", "Log start offset of a partition."),
@@ -95,11 +95,11 @@ fn groups(page: &mut Page, broker: &Broker) {
     }
     // What a group has not read of a partition that is led here. Shards are looked at one by one, and
     // partitions afterwards: no lock is held while another one is taken.
-    let mut positions = Vec::new();
+    let mut committed_offsets = Vec::new();
     broker.groups.look(|shard| {
         for (group, topic, partition, offset) in shard.committed() {
-            if positions.len() < SERIES_MAX {
-                positions.push((group.clone(), topic.clone(), partition, offset));
+            if committed_offsets.len() < SERIES_MAX {
+                committed_offsets.push((group.clone(), topic.clone(), partition, offset));
             }
         }
     });
@@ -108,17 +108,17 @@ fn groups(page: &mut Page, broker: &Broker) {
         let found = image.topic(&topic);
         let found = found.filter(|topic| topic.partition(PartitionIndex(index)).is_some())?;
         let partition = broker.partitions.get(found.id, index)?;
-        let look = partition.with_log(None, |log, offsets| {
+        let read = partition.with_log(None, |log, offsets| {
             let next = Offset(offset).max(offsets.log_start);
             let lag = offsets.high_watermark.0.saturating_sub(next.0).max(0);
             // What is not in memory is not waited for.
             let written = || log.cached_reader().written_at(next).ok().flatten();
             (lag, if lag > 0 { written() } else { None })
         });
-        let (lag, written) = look.ok()?;
+        let (lag, written) = read.ok()?;
         Some((group, topic, index.to_string(), lag, written))
     };
-    let lags: Vec<_> = positions.into_iter().filter_map(lag).collect();
+    let lags: Vec<_> = committed_offsets.into_iter().filter_map(lag).collect();
     let name = "kafka_consumergroup_lag";
     page.head(name, "gauge", "Consumer lag of a group on a partition, in records.");
     for (group, topic, index, lag, _) in &lags {

@@ -21,21 +21,21 @@ const QUANTILES: [(f64, &str); 6] = [
 ];
 
 /// Quantiles are those of the last one to two times this: who looks at a page wants to know now.
-const KEPT_MS: i64 = 60_000;
+const WINDOW_MS: i64 = 60_000;
 
-type Readings = BTreeMap<(&'static str, &'static str), Times>;
+type Snapshots = BTreeMap<(&'static str, &'static str), Times>;
 
 /// Readings of earlier pages, by family and request. Bounded by the number of APIs.
 #[derive(Default)]
-pub(crate) struct Recent {
-    older: Readings,
-    newer: Readings,
+pub(crate) struct QuantileWindow {
+    older: Snapshots,
+    newer: Snapshots,
     since: Monotonic,
 }
 
-type Part = fn(&Latencies) -> &Times;
+type Selector = fn(&Latencies) -> &Times;
 
-const FAMILIES: [(&str, &str, Part); 3] = [
+const FAMILIES: [(&str, &str, Selector); 3] = [
     (
         "kafka_network_requestmetrics_totaltimems",
         "Time from the start of a request until its response is ready, in milliseconds.",
@@ -57,19 +57,19 @@ const FAMILIES: [(&str, &str, Part); 3] = [
 const SECONDS: &str = "ottla_request_seconds";
 
 /// Appends the latencies to a page.
-pub(crate) fn render(page: &mut Page, broker: &Broker, recent: &mut Recent) {
+pub(crate) fn render(page: &mut Page, broker: &Broker, window: &mut QuantileWindow) {
     let latencies = broker.metrics.latencies();
-    let mut read = Readings::new();
-    for (family, help, part) in FAMILIES {
+    let mut read = Snapshots::new();
+    for (family, help, select) in FAMILIES {
         page.head(family, "summary", help);
         for (request, latency) in &latencies {
-            let times = part(latency);
-            let lately = recent.lately((family, request), times);
-            summary(page, (family, request), (times, &lately));
+            let times = select(latency);
+            let recent = window.recent((family, request), times);
+            summary(page, (family, request), (times, &recent));
             read.insert((family, request), times.clone());
         }
     }
-    recent.remember(read, broker.env().monotonic());
+    window.rotate(read, broker.env().monotonic());
     page.head(
         SECONDS,
         "histogram",
@@ -80,24 +80,24 @@ pub(crate) fn render(page: &mut Page, broker: &Broker, recent: &mut Recent) {
     }
 }
 
-impl Recent {
-    fn lately(&self, key: (&'static str, &'static str), times: &Times) -> Times {
+impl QuantileWindow {
+    fn recent(&self, key: (&'static str, &'static str), times: &Times) -> Times {
         self.older.get(&key).map_or_else(|| times.clone(), |older| times.since(older))
     }
 
-    fn remember(&mut self, read: Readings, now: Monotonic) {
-        if now >= self.since.plus_millis(KEPT_MS) {
+    fn rotate(&mut self, read: Snapshots, now: Monotonic) {
+        if now >= self.since.plus_millis(WINDOW_MS) {
             self.older = std::mem::replace(&mut self.newer, read);
             self.since = now;
         }
     }
 }
 
-fn summary(page: &mut Page, (family, request): (&str, &str), (all, lately): (&Times, &Times)) {
+fn summary(page: &mut Page, (family, request): (&str, &str), (all, recent): (&Times, &Times)) {
     for (quantile, text) in QUANTILES {
         let labels = [("request", request), ("quantile", text)];
         // What was not measured is not a number, as in Prometheus' own summaries.
-        page.sample(family, &labels, lately.quantile_ms(quantile).unwrap_or(f64::NAN));
+        page.sample(family, &labels, recent.quantile_ms(quantile).unwrap_or(f64::NAN));
     }
     page.sample(&format!("{family}_sum"), &[("request", request)], all.sum_ms());
     page.sample(&format!("{family}_count"), &[("request", request)], all.count());
@@ -121,14 +121,14 @@ mod tests {
     #[test]
     fn quantiles_are_of_the_last_minutes_and_counts_of_all_time() {
         const KEY: (&str, &str) = ("f", "Produce");
-        let (total, mut recent) = (Histogram::default(), Recent::default());
+        let (total, mut window) = (Histogram::default(), QuantileWindow::default());
         let minute = |minutes: u64| Monotonic(minutes * 60_000_000);
-        let mut look = |at, millis: u64| {
+        let mut scrape = |at, millis: u64| {
             total.record(millis * 1000);
             let times = total.read();
-            let lately = recent.lately(KEY, &times);
-            recent.remember([(KEY, times.clone())].into(), at);
-            (times.count(), lately.count(), lately.quantile_ms(1.0).unwrap() > 500.0)
+            let recent = window.recent(KEY, &times);
+            window.rotate([(KEY, times.clone())].into(), at);
+            (times.count(), recent.count(), recent.quantile_ms(1.0).unwrap() > 500.0)
         };
         // One slow request, then fast ones: it is the slowest until it is two minutes old.
         for (at, millis, want) in [
@@ -138,7 +138,7 @@ mod tests {
             (minute(3), 1, (4, 3, false)),
             (minute(4), 1, (5, 3, false)),
         ] {
-            assert_eq!(look(at, millis), want, "at {at:?}");
+            assert_eq!(scrape(at, millis), want, "at {at:?}");
         }
     }
 }

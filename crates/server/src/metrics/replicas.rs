@@ -28,9 +28,9 @@ pub(crate) fn render(page: &mut Page, broker: &Broker) {
     let directories = broker.directories().iter();
     let failed = directories.filter(|directory| directory.offline().is_some()).count();
     let fenced = image.brokers().filter(|broker| broker.fenced).count();
-    let here = broker.partitions.all().len();
+    let local = broker.partitions.all().len();
     for (name, help, value) in [
-        ("server_replicamanager_partitioncount", "Partitions on this broker.", here),
+        ("server_replicamanager_partitioncount", "Partitions on this broker.", local),
         ("server_replicamanager_leadercount", "Partitions that this broker leads.", counts.led),
         (
             "server_replicamanager_underreplicatedpartitions",
@@ -85,7 +85,7 @@ pub(crate) fn render(page: &mut Page, broker: &Broker) {
 /// Replicas as the metadata has them; a leader whose log directory is offline leads nothing.
 fn count(broker: &Broker, image: &Image) -> Counts {
     let me = broker.node_id();
-    let is_gone = |partition: &Partition| partition.directory().offline().is_some();
+    let is_offline = |partition: &Partition| partition.directory().offline().is_some();
     let mut counts = Counts::default();
     for topic in image.topics() {
         for (index, partition) in topic.partitions() {
@@ -96,13 +96,13 @@ fn count(broker: &Broker, image: &Image) -> Counts {
                 counts.leaderless += usize::from(!is_alive);
                 continue;
             }
-            let here = broker.partitions.get(topic.id, index.0);
-            let here = here.as_deref().filter(|here| !is_gone(here));
-            counts.offline += usize::from(here.is_none());
+            let local = broker.partitions.get(topic.id, index.0);
+            let local = local.as_deref().filter(|local| !is_offline(local));
+            counts.offline += usize::from(local.is_none());
             let leads = partition.leader == me;
-            counts.leaderless += usize::from(!is_alive || (leads && here.is_none()));
-            if let Some(here) = here.filter(|_| leads) {
-                counts.add_led(partition, here.topic_config().min_insync_replicas);
+            counts.leaderless += usize::from(!is_alive || (leads && local.is_none()));
+            if let Some(local) = local.filter(|_| leads) {
+                counts.add_led(partition, local.topic_config().min_insync_replicas);
             }
         }
     }

@@ -17,7 +17,7 @@ use ottla_security::tls::{MappingRules, Names};
 use ottla_storage::LogSlice;
 
 use crate::env::clock::Clock;
-use crate::env::job_queues::with_commits_here;
+use crate::env::job_queues::with_inline_commits;
 
 /// Makes the broker's side of every connection of one listener.
 pub struct BrokerAcceptor {
@@ -31,14 +31,14 @@ pub struct BrokerAcceptor {
     pub users: Option<MappingRules>,
 }
 
-struct Adapter {
+struct BrokerConnection {
     broker: Arc<Broker>,
     connection: Connection,
     clock: Clock,
 }
 
 /// A client whose certificate stands for nobody. It is closed without an answer.
-struct Unknown(String);
+struct RejectedConnection(String);
 
 struct NetWake(Waker);
 
@@ -57,7 +57,7 @@ impl Acceptor for BrokerAcceptor {
         }
         let principal = match principal {
             Ok(principal) => principal,
-            Err(why) => return Box::new(Unknown(why)),
+            Err(reason) => return Box::new(RejectedConnection(reason)),
         };
         let info = ConnectionInfo {
             id: info.id,
@@ -71,12 +71,16 @@ impl Acceptor for BrokerAcceptor {
             trail: Default::default(),
         };
         let connection = Connection::new(Arc::clone(&self.broker), info, Arc::new(NetWake(waker)));
-        Box::new(Adapter { broker: Arc::clone(&self.broker), connection, clock: self.clock })
+        Box::new(BrokerConnection {
+            broker: Arc::clone(&self.broker),
+            connection,
+            clock: self.clock,
+        })
     }
 
-    fn refused(&self, peer: SocketAddr, why: Refusal) {
+    fn refused(&self, peer: SocketAddr, refusal: Refusal) {
         let ip = peer.ip().to_canonical();
-        let reason = match why {
+        let reason = match refusal {
             Refusal::PerIp { limit } => format!(
                 "rejecting connections from {ip}: it has {limit} open, the limit set by \
                  max.connections.per.ip or its override. Check for clients that leak connections"
@@ -90,8 +94,8 @@ impl Acceptor for BrokerAcceptor {
         self.broker.connections_refused(&ip.to_string(), &reason);
     }
 
-    fn handshake_failed(&self, peer: SocketAddr, why: &str) {
-        self.audit_tls(peer, Err(why));
+    fn handshake_failed(&self, peer: SocketAddr, reason: &str) {
+        self.audit_tls(peer, Err(reason));
     }
 
     fn full(&self) {
@@ -135,7 +139,7 @@ impl BrokerAcceptor {
     }
 }
 
-impl ottla_net::Connection for Unknown {
+impl ottla_net::Connection for RejectedConnection {
     fn ready_for_frame(&self) -> bool {
         false
     }
@@ -161,7 +165,7 @@ impl ottla_net::Connection for Unknown {
     }
 }
 
-impl ottla_net::Connection for Adapter {
+impl ottla_net::Connection for BrokerConnection {
     fn ready_for_frame(&self) -> bool {
         self.connection.ready_for_frame()
     }
@@ -171,7 +175,7 @@ impl ottla_net::Connection for Adapter {
     }
 
     fn frame(&mut self, frame: Bytes, now: Instant) {
-        with_commits_here(&self.broker, || self.connection.frame(frame, self.clock.at(now)));
+        with_inline_commits(&self.broker, || self.connection.frame(frame, self.clock.at(now)));
     }
 
     fn begin_burst(&mut self) {

@@ -19,42 +19,45 @@ use crate::error::StartError;
 use crate::format::host_name;
 use crate::process::memory;
 use crate::security::sasl;
-use crate::security::tls::{self, Keys};
+use crate::security::tls::{self, TlsKeys};
 
 /// Most bytes of requests that the controller's listeners hold, where `queued.max.request.bytes` does
 /// not say: what brokers and tools send is small.
 const CONTROLLER_BYTES_MAX: usize = 64 << 20;
 
 /// A listener that is bound and not served yet.
-pub(crate) struct Bound {
+pub(crate) struct Binding {
     pub(crate) listener: Arc<Listener>,
     pub(crate) socket: BoundListener,
     pub(crate) settings: Settings,
     /// Whom certificates stand for, where they say who a client is.
-    pub(crate) users: Option<MappingRules>,
+    pub(crate) mapping_rules: Option<MappingRules>,
 }
 
 /// The listeners of a node.
-pub(crate) struct AllBound {
-    pub(crate) broker: Vec<Bound>,
-    pub(crate) controller: Vec<Bound>,
+pub(crate) struct Bindings {
+    pub(crate) broker: Vec<Binding>,
+    pub(crate) controller: Vec<Binding>,
 }
 
 /// Binds the listeners of both roles.
-pub(crate) fn bind(loaded: &Loaded, keys: &Keys) -> Result<AllBound, StartError> {
+pub(crate) fn bind(loaded: &Loaded, keys: &TlsKeys) -> Result<Bindings, StartError> {
     let (config, gateway) = (&loaded.config, loaded.gateway);
-    let told = |name: &str| {
-        let told = config.advertised_listeners().iter().find(|told| told.name == *name);
+    let advertised_for = |name: &str| {
+        let configured =
+            config.advertised_listeners().iter().find(|configured| configured.name == *name);
         // A host in `listeners` is advertised as written, except in a container, whose names its host does not know.
-        let is_written = |told: &ottla_config::Listener| {
-            let is_wildcard = told.server.host.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified());
+        let is_literal = |configured: &ottla_config::Listener| {
+            let is_wildcard =
+                configured.server.host.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified());
             let mut bound = config.broker_listeners().iter();
             gateway.is_none()
                 && !is_wildcard
-                && bound.any(|bound| bound.name == *name && bound.server == told.server)
+                && bound.any(|bound| bound.name == *name && bound.server == configured.server)
         };
-        told.filter(|told| {
-            (!loaded.advertises_reached || is_written(told)) && !told.server.host.is_empty()
+        configured.filter(|configured| {
+            (!loaded.advertises_reached || is_literal(configured))
+                && !configured.server.host.is_empty()
         })
     };
     sasl::check_login_modules(config)?;
@@ -63,48 +66,48 @@ pub(crate) fn bind(loaded: &Loaded, keys: &Keys) -> Result<AllBound, StartError>
     let mut broker = Vec::new();
     for listener in config.broker_listeners() {
         let sasl = sasl_of(listener)?;
-        let (socket, settings, users) = bind_one((config, keys), listener)?;
+        let (socket, settings, mapping_rules) = bind_one((config, keys), listener)?;
         let port = socket.local_addr().port();
-        let advertised = told(&listener.name).map(|told| Endpoint {
-            host: told.server.host.clone(),
-            port: if told.server.port == 0 { port } else { told.server.port },
+        let advertised = advertised_for(&listener.name).map(|configured| Endpoint {
+            host: configured.server.host.clone(),
+            port: if configured.server.port == 0 { port } else { configured.server.port },
         });
         let name = listener.name.clone();
         let kind = ListenerKind::Broker;
         let listener = Arc::new(Listener { name, kind, advertised, port, gateway, sasl });
-        broker.push(Bound { listener, socket, settings, users });
+        broker.push(Binding { listener, socket, settings, mapping_rules });
     }
     let mut controller = Vec::new();
     for listener in config.controller_listeners() {
         let sasl = sasl_of(listener)?;
-        let (socket, settings, users) = bind_one((config, keys), listener)?;
+        let (socket, settings, mapping_rules) = bind_one((config, keys), listener)?;
         let port = socket.local_addr().port();
         let name = listener.name.clone();
         let kind = ListenerKind::Controller;
         let listener = Arc::new(Listener { name, kind, advertised: None, port, gateway, sasl });
-        controller.push(Bound { listener, socket, settings, users });
+        controller.push(Binding { listener, socket, settings, mapping_rules });
     }
-    Ok(AllBound { broker, controller })
+    Ok(Bindings { broker, controller })
 }
 
 fn bind_one(
-    (config, keys): (&BrokerConfig, &Keys),
+    (config, keys): (&BrokerConfig, &TlsKeys),
     listener: &ottla_config::Listener,
 ) -> Result<(BoundListener, Settings, Option<MappingRules>), StartError> {
-    let users = tls::users(config, &listener.name)?;
+    let mapping_rules = tls::mapping_rules(config, &listener.name)?;
     let settings =
         Settings { tls: keys.listener(&listener.name), ..settings(config, &listener.name) };
     let server = &listener.server;
     let socket = BoundListener::bind(&server.host, server.port, &settings)
         .map_err(|error| StartError::Listen { listener: listener.name.clone(), error })?;
-    Ok((socket, settings, users))
+    Ok((socket, settings, mapping_rules))
 }
 
-impl AllBound {
+impl Bindings {
     /// What other brokers and clients are told, with the host names and ports that the configuration
     /// leaves open.
     pub(crate) fn advertised(&self, config: &BrokerConfig) -> Vec<ottla_config::Listener> {
-        complete(config.advertised_listeners(), &self.broker)
+        fill_in_defaults(config.advertised_listeners(), &self.broker)
     }
 
     /// What other nodes and tools are told of the controller.
@@ -112,13 +115,16 @@ impl AllBound {
         &self,
         config: &BrokerConfig,
     ) -> Vec<ottla_config::Listener> {
-        complete(config.advertised_controller_listeners(), &self.controller)
+        fill_in_defaults(config.advertised_controller_listeners(), &self.controller)
     }
 }
 
-fn complete(told: &[ottla_config::Listener], bound: &[Bound]) -> Vec<ottla_config::Listener> {
-    let mut told = told.to_vec();
-    for listener in &mut told {
+fn fill_in_defaults(
+    configured: &[ottla_config::Listener],
+    bound: &[Binding],
+) -> Vec<ottla_config::Listener> {
+    let mut configured = configured.to_vec();
+    for listener in &mut configured {
         let bound = bound.iter().find(|bound| bound.listener.name == listener.name);
         match bound.map(|bound| bound.listener.port) {
             Some(port) if listener.server.port == 0 => listener.server.port = port,
@@ -128,7 +134,7 @@ fn complete(told: &[ottla_config::Listener], bound: &[Bound]) -> Vec<ottla_confi
             listener.server.host = host_name();
         }
     }
-    told
+    configured
 }
 
 /// The bound on the memory of received frames.

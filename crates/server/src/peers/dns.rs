@@ -13,93 +13,93 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
 /// How long name servers have before the addresses are used that a name had before.
-const PATIENCE: Duration = Duration::from_millis(200);
+const FALLBACK_AFTER: Duration = Duration::from_millis(200);
 
-type Answer = Result<Vec<SocketAddr>, String>;
-type Lookup = watch::Receiver<Option<Answer>>;
-type Asked = Pin<Box<dyn Future<Output = io::Result<Vec<SocketAddr>>> + Send>>;
+type LookupResult = Result<Vec<SocketAddr>, String>;
+type Lookup = watch::Receiver<Option<LookupResult>>;
+type LookupFuture = Pin<Box<dyn Future<Output = io::Result<Vec<SocketAddr>>> + Send>>;
 
 /// What is known of each name. One lookup of it runs at a time, however many wait.
-pub(crate) struct Names {
-    names: Mutex<BTreeMap<String, Name>>,
+pub(crate) struct DnsCache {
+    entries: Mutex<BTreeMap<String, Entry>>,
     /// Asks the system for the addresses of a host.
-    ask: fn(String) -> Asked,
+    resolver: fn(String) -> LookupFuture,
 }
 
 #[derive(Default)]
-struct Name {
-    known: Vec<SocketAddr>,
+struct Entry {
+    cached: Vec<SocketAddr>,
     running: Option<(Instant, Lookup)>,
 }
 
-impl Default for Names {
+impl Default for DnsCache {
     fn default() -> Self {
-        Self { names: Mutex::default(), ask: |host| Box::pin(ask_the_system(host)) }
+        Self { entries: Mutex::default(), resolver: |host| Box::pin(system_resolver(host)) }
     }
 }
 
-async fn ask_the_system(host: String) -> io::Result<Vec<SocketAddr>> {
+async fn system_resolver(host: String) -> io::Result<Vec<SocketAddr>> {
     Ok(tokio::net::lookup_host((host.as_str(), 0)).await?.collect())
 }
 
-impl Names {
+impl DnsCache {
     /// The addresses of a host, with `port`.
     ///
     /// # Errors
     /// There is no such name, or nobody knows and none was known before.
-    pub(crate) async fn find(
+    pub(crate) async fn resolve(
         self: &Arc<Self>,
         host: &str,
         port: u16,
     ) -> io::Result<Vec<SocketAddr>> {
-        let (since, mut lookup, known) = self.look_up(host);
-        let answered = lookup.wait_for(Option::is_some);
-        let answer = match known.is_empty() {
-            true => Some(answered.await),
-            false => timeout_at(since + PATIENCE, answered).await.ok(),
+        let (since, mut lookup, cached) = self.join_lookup(host);
+        let completed = lookup.wait_for(Option::is_some);
+        let result = match cached.is_empty() {
+            true => Some(completed.await),
+            false => timeout_at(since + FALLBACK_AFTER, completed).await.ok(),
         };
-        let answer = answer.and_then(|answer| answer.ok()?.clone());
-        let found = match answer {
+        let result = result.and_then(|result| result.ok()?.clone());
+        let found = match result {
             Some(Ok(found)) => found,
-            Some(Err(error)) if known.is_empty() || is_unknown(&error) => {
+            Some(Err(error)) if cached.is_empty() || is_not_found(&error) => {
                 return Err(io::Error::other(error));
             }
-            _ => known,
+            _ => cached,
         };
         Ok(found.into_iter().map(|at| SocketAddr::new(at.ip(), port)).collect())
     }
 
     /// Joins the lookup of a name, or begins one.
-    fn look_up(self: &Arc<Self>, host: &str) -> (Instant, Lookup, Vec<SocketAddr>) {
-        let mut names = self.names.lock();
-        let name = names.entry(host.to_owned()).or_default();
-        if let Some((since, lookup)) = &name.running {
-            return (*since, lookup.clone(), name.known.clone());
+    fn join_lookup(self: &Arc<Self>, host: &str) -> (Instant, Lookup, Vec<SocketAddr>) {
+        let mut entries = self.entries.lock();
+        let entry = entries.entry(host.to_owned()).or_default();
+        if let Some((since, lookup)) = &entry.running {
+            return (*since, lookup.clone(), entry.cached.clone());
         }
         let (done, lookup) = watch::channel(None);
         let since = Instant::now();
-        name.running = Some((since, lookup.clone()));
-        let (names, host) = (Arc::clone(self), host.to_owned());
+        entry.running = Some((since, lookup.clone()));
+        let (dns, host) = (Arc::clone(self), host.to_owned());
         tokio::spawn(async move {
-            let answer = (names.ask)(host.clone()).await.map_err(|error| error.to_string());
-            names.end(&host, &answer);
-            done.send_replace(Some(answer));
+            let result = (dns.resolver)(host.clone()).await.map_err(|error| error.to_string());
+            dns.finish_lookup(&host, &result);
+            done.send_replace(Some(result));
         });
-        (since, lookup, name.known.clone())
+        (since, lookup, entry.cached.clone())
     }
 
-    fn end(&self, host: &str, answer: &Answer) {
-        if let Some(name) = self.names.lock().get_mut(host) {
-            name.running = None;
-            if let Ok(found) = answer {
-                name.known.clone_from(found);
+    fn finish_lookup(&self, host: &str, result: &LookupResult) {
+        if let Some(entry) = self.entries.lock().get_mut(host) {
+            entry.running = None;
+            if let Ok(found) = result {
+                entry.cached.clone_from(found);
             }
         }
     }
 }
 
 /// Whether that is what the resolvers of glibc and musl say of a name that does not exist; the error has no kind.
-pub(crate) fn is_unknown(error: &str) -> bool {
+pub(crate) fn is_not_found(error: &str) -> bool {
     error.ends_with("not known") || error.ends_with("does not resolve")
 }
 
@@ -111,7 +111,7 @@ mod tests {
 
     static IS_SILENT: AtomicBool = AtomicBool::new(false);
 
-    fn ask(host: String) -> Asked {
+    fn resolver(host: String) -> LookupFuture {
         Box::pin(async move {
             match host.as_str() {
                 "removed" => Err(io::Error::other("Name or service not known")),
@@ -122,17 +122,17 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn silent_name_servers_hold_up_nobody_whose_address_is_known() {
-        let names = Arc::new(Names { ask, ..Names::default() });
+    async fn silent_name_servers_do_not_delay_a_cached_host() {
+        let dns = Arc::new(DnsCache { resolver, ..DnsCache::default() });
         let address = SocketAddr::from(([10, 0, 0, 1], 9093));
-        assert_eq!(names.find("known", 9093).await.unwrap(), [address]);
+        assert_eq!(dns.resolve("known", 9093).await.unwrap(), [address]);
         IS_SILENT.store(true, Ordering::Release);
         for _ in 0..2 {
-            assert_eq!(names.find("known", 9093).await.unwrap(), [address]);
+            assert_eq!(dns.resolve("known", 9093).await.unwrap(), [address]);
         }
-        let new = tokio::time::timeout(2 * PATIENCE, names.find("new", 9093));
+        let new = tokio::time::timeout(2 * FALLBACK_AFTER, dns.resolve("new", 9093));
         assert!(new.await.is_err(), "it has to be asked for");
-        let removed = names.find("removed", 9093).await.unwrap_err();
-        assert!(is_unknown(&removed.to_string()));
+        let removed = dns.resolve("removed", 9093).await.unwrap_err();
+        assert!(is_not_found(&removed.to_string()));
     }
 }

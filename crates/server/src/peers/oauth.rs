@@ -25,9 +25,9 @@ const SETTINGS: [&str; 7] = [
 
 /// One provider for each listener, so that all connections to it share a token.
 #[derive(Default)]
-pub(crate) struct Tokens(Mutex<BTreeMap<String, (Module, Arc<Provider>)>>);
+pub(crate) struct TokenProviders(Mutex<BTreeMap<String, (Module, Arc<Provider>)>>);
 
-impl Tokens {
+impl TokenProviders {
     /// The provider for a listener, or `None` if the node makes unsecured tokens itself.
     ///
     /// # Errors

@@ -10,7 +10,7 @@ use ottla_raft::Address;
 use parking_lot::Mutex;
 use tokio::net::TcpStream;
 
-use crate::peers::dns::Names;
+use crate::peers::dns::DnsCache;
 
 /// Remembers the socket address at which each listener last accepted a probe.
 #[derive(Default)]
@@ -22,8 +22,8 @@ impl Prober {
     /// # Errors
     /// [`CallError::Refused`] only if the socket address that accepted before refuses: a name that is missing, or
     /// that points elsewhere, proves nothing about the process.
-    pub(crate) async fn probe(&self, names: &Arc<Names>, to: &Address) -> Result<(), CallError> {
-        self.connect(to, names.find(&to.host, to.port).await.unwrap_or_default()).await
+    pub(crate) async fn probe(&self, dns: &Arc<DnsCache>, to: &Address) -> Result<(), CallError> {
+        self.connect(to, dns.resolve(&to.host, to.port).await.unwrap_or_default()).await
     }
 
     async fn connect(&self, to: &Address, mut resolved: Vec<SocketAddr>) -> Result<(), CallError> {
@@ -34,7 +34,7 @@ impl Prober {
         let connected = TcpStream::connect(&*resolved).await.and_then(|stream| stream.peer_addr());
         let address = connected.map_err(|error| {
             let message = format!("failed to connect to {}:{}: {error}", to.host, to.port);
-            match reached.is_some() && is_gone(&error) {
+            match reached.is_some() && is_unreachable(&error) {
                 true => CallError::Refused(message),
                 false => CallError::NoAnswer(message),
             }
@@ -45,7 +45,7 @@ impl Prober {
 }
 
 /// Whether a connection failed because no process listens at the address, or its host is gone.
-pub(crate) fn is_gone(error: &io::Error) -> bool {
+pub(crate) fn is_unreachable(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::ConnectionRefused | ErrorKind::HostUnreachable)
 }
 

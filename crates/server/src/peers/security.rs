@@ -16,51 +16,51 @@ use ottla_security::sasl::client::Credentials;
 use rustls::ClientConfig;
 
 use crate::env::random_bytes;
-use crate::peers::oauth::Tokens;
+use crate::peers::oauth::TokenProviders;
 use crate::security::sasl;
-use crate::security::tls::Keys;
+use crate::security::tls::TlsKeys;
 
 /// The Kerberos tickets and OAuth tokens that all connections to other nodes share.
 #[derive(Default)]
 pub(crate) struct CredentialCache {
     tickets: Arc<Tickets>,
-    tokens: Tokens,
+    tokens: TokenProviders,
 }
 
 /// What a connection begins with.
 #[derive(Default)]
-pub(crate) struct Way {
+pub(crate) struct PeerSecurity {
     /// The handshake, if there is TLS.
     pub(crate) tls: Option<Arc<ClientConfig>>,
-    login: Option<(Mechanism, Source)>,
+    login: Option<(Mechanism, CredentialSource)>,
 }
 
 /// With what this node logs in elsewhere.
-enum Source {
-    Known(Credentials),
+enum CredentialSource {
+    Static(Credentials),
     Kerberos(kerberos::User),
     Provider(Arc<Provider>),
 }
 
 /// Why nobody was let in.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum LoginFailure {
+pub(crate) enum AuthenticationError {
     /// The connection failed.
     #[error(transparent)]
     Connection(#[from] ClientError),
     /// The other side refuses, or is not to be trusted.
     #[error("{0}")]
-    Refused(String),
+    Rejected(String),
 }
 
-impl Way {
+impl PeerSecurity {
     /// The way to the listener that a line leads to.
     ///
     /// # Errors
     /// What the configuration lacks.
     pub(crate) fn of(
         config: &BrokerConfig,
-        (keys, cache): (&Keys, &CredentialCache),
+        (keys, cache): (&TlsKeys, &CredentialCache),
         line: Line,
     ) -> Result<Self, String> {
         use SecurityProtocol::{SaslPlaintext, SaslSsl, Ssl};
@@ -79,45 +79,45 @@ impl Way {
         };
         let protocol = config.protocol(listener);
         let has_tls = matches!(protocol, Some(Ssl | SaslSsl));
-        let logs_in = matches!(protocol, Some(SaslPlaintext | SaslSsl));
+        let has_sasl = matches!(protocol, Some(SaslPlaintext | SaslSsl));
         Ok(Self {
             tls: has_tls.then(|| keys.client(listener)).transpose()?,
-            login: logs_in.then(|| credentials(config, (listener, key), cache)).transpose()?,
+            login: has_sasl.then(|| credentials(config, (listener, key), cache)).transpose()?,
         })
     }
 
     /// Logs in on a connection to a host that was just made. Returns for how long that holds, if not for ever.
-    pub(crate) async fn log_in(
+    pub(crate) async fn authenticate(
         &self,
         client: &mut Client,
         host: &str,
-    ) -> Result<Option<Duration>, LoginFailure> {
+    ) -> Result<Option<Duration>, AuthenticationError> {
         let Some((mechanism, source)) = &self.login else { return Ok(None) };
         let credentials = match source {
-            Source::Known(credentials) => credentials.clone(),
-            Source::Kerberos(user) => {
-                user.credentials(host).await.map_err(LoginFailure::Refused)?
+            CredentialSource::Static(credentials) => credentials.clone(),
+            CredentialSource::Kerberos(user) => {
+                user.credentials(host).await.map_err(AuthenticationError::Rejected)?
             }
-            Source::Provider(provider) => {
-                Credentials::Bearer(provider.token().await.map_err(LoginFailure::Refused)?)
+            CredentialSource::Provider(provider) => {
+                Credentials::Bearer(provider.token().await.map_err(AuthenticationError::Rejected)?)
             }
         };
-        let refused = |error: ottla_security::login::LoginError| {
+        let rejected = |error: ottla_security::login::LoginError| {
             match source {
-                Source::Kerberos(user) => user.refused(),
-                Source::Provider(provider) => provider.rejected(),
-                Source::Known(_) => {}
+                CredentialSource::Kerberos(user) => user.refused(),
+                CredentialSource::Provider(provider) => provider.rejected(),
+                CredentialSource::Static(_) => {}
             }
-            LoginFailure::Refused(error.0)
+            AuthenticationError::Rejected(error.0)
         };
         let nonce = format!("{:032x}", u128::from_ne_bytes(random_bytes()));
         let now = SystemTime::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_millis());
-        let chance = (nonce, i64::try_from(now).unwrap_or(i64::MAX));
+        let nonce_and_time = (nonce, i64::try_from(now).unwrap_or(i64::MAX));
         let (mut login, mut request) =
-            LoginRequests::new(*mechanism, &credentials, chance).map_err(refused)?;
+            LoginRequests::new(*mechanism, &credentials, nonce_and_time).map_err(rejected)?;
         loop {
-            let answer = client.request(&request).await?;
-            match login.step(answer).map_err(refused)? {
+            let response = client.request(&request).await?;
+            match login.step(response).map_err(rejected)? {
                 Next::Send(next) => request = next,
                 Next::Done => {
                     let millis = login.lifetime_ms().and_then(|millis| u64::try_from(millis).ok());
@@ -133,13 +133,13 @@ fn credentials(
     config: &BrokerConfig,
     (listener, key): (&str, &str),
     cache: &CredentialCache,
-) -> Result<(Mechanism, Source), String> {
+) -> Result<(Mechanism, CredentialSource), String> {
     let name = config.text(key).unwrap_or("GSSAPI").trim();
     let mechanism = Mechanism::from_name(name).ok_or_else(|| {
-        let known = Mechanism::ALL.map(Mechanism::name).join(", ");
+        let supported = Mechanism::ALL.map(Mechanism::name).join(", ");
         format!(
             "{key}={name}: this node cannot authenticate with that mechanism; supported mechanisms \
-             are {known}"
+             are {supported}"
         )
     })?;
     let setting = format!("listener.name.{listener}.{name}.sasl.jaas.config").to_ascii_lowercase();
@@ -155,21 +155,21 @@ fn credentials(
              other nodes"
         )
     })?;
-    let known = || {
-        let known = Credentials::from_module(mechanism, module);
-        known.map(Source::Known).map_err(|error| error.to_string())
+    let from_module = || {
+        let parsed = Credentials::from_module(mechanism, module);
+        parsed.map(CredentialSource::Static).map_err(|error| error.to_string())
     };
     let source = match mechanism {
         Mechanism::Gssapi => {
             let service = config.mechanism_text(listener, name, "sasl.kerberos.service.name");
             let user = kerberos::User::from_module(module, service, Arc::clone(&cache.tickets));
-            user.map(Source::Kerberos)
+            user.map(CredentialSource::Kerberos)
         }
         Mechanism::OauthBearer => match cache.tokens.provider(config, listener, module)? {
-            Some(provider) => Ok(Source::Provider(provider)),
-            None => known(),
+            Some(provider) => Ok(CredentialSource::Provider(provider)),
+            None => from_module(),
         },
-        Mechanism::Plain | Mechanism::Scram(_) => known(),
+        Mechanism::Plain | Mechanism::Scram(_) => from_module(),
     };
     source.map(|source| (mechanism, source)).map_err(|error| format!("{setting}: {error}"))
 }

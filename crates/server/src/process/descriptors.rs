@@ -9,7 +9,7 @@ const LIMIT_MAX: u64 = 1 << 20;
 
 /// How the descriptors are shared out.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Descriptors {
+pub(crate) struct DescriptorBudget {
     /// What the process may have open.
     pub(crate) limit: u64,
     /// Files that logs hold open.
@@ -17,11 +17,11 @@ pub(crate) struct Descriptors {
     connections: u64,
 }
 
-impl Descriptors {
+impl DescriptorBudget {
     /// Raises the limit of this process and shares it out.
-    pub(crate) fn claim(config: &BrokerConfig) -> Self {
-        let shares = Self::of(raise(), config.get(keys::OTTLA_LOG_OPEN_FILES_MAX));
-        tracing::debug!("{shares:?}");
+    pub(crate) fn allocate(config: &BrokerConfig) -> Self {
+        let budget = Self::split(raise(), config.get(keys::OTTLA_LOG_OPEN_FILES_MAX));
+        tracing::debug!("{budget:?}");
         let segment = u64::try_from(config.get(keys::LOG_SEGMENT_BYTES)).unwrap_or(0);
         if let Some(limit) = getrlimit(Resource::Fsize).current.filter(|&limit| limit < segment) {
             tracing::warn!(
@@ -30,7 +30,7 @@ impl Descriptors {
                  reaches the limit; raise the limit, or lower log.segment.bytes"
             );
         }
-        shares
+        budget
     }
 
     /// Connections of all listeners.
@@ -45,7 +45,7 @@ impl Descriptors {
 
     /// Half for connections and three eighths for logs, unless `log_files` says a number; the rest is
     /// for files that an answer holds on to, and for everything else.
-    fn of(limit: u64, log_files: i32) -> Self {
+    fn split(limit: u64, log_files: i32) -> Self {
         let log_files = match u64::try_from(log_files) {
             Ok(count @ 1..) => count.min(limit / 2),
             _ => limit / 8 * 3,
@@ -79,18 +79,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_limit_is_shared_out_and_never_exceeded() {
-        for (limit, asked, log_files, connections) in [
+    fn the_budget_never_exceeds_the_limit() {
+        for (limit, configured, log_files, connections) in [
             (1024, -1, 384, 512),
             (1024, 0, 384, 512),
             (1024, 100, 100, 796),
             (1024, 100_000, 512, 384),
             (LIMIT_MAX, -1, 393_216, 524_288),
         ] {
-            let shares = Descriptors::of(limit, asked);
-            assert_eq!(shares, Descriptors { limit, log_files, connections }, "{limit} {asked}");
+            let budget = DescriptorBudget::split(limit, configured);
+            assert_eq!(
+                budget,
+                DescriptorBudget { limit, log_files, connections },
+                "{limit} {configured}"
+            );
             assert!(
-                shares.log_files + shares.connections + (shares.admin_connections() as u64) < limit
+                budget.log_files + budget.connections + (budget.admin_connections() as u64) < limit
             );
         }
     }

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use crate::error::StartError;
 
 /// Signals that come together are one: `timeout` and some supervisors signal the process and its group.
-const TOGETHER: Duration = Duration::from_secs(1);
+const COALESCE_WINDOW: Duration = Duration::from_secs(1);
 
 /// Number of SIGXFSZ on Linux, but for MIPS.
 const SIGXFSZ: i32 = 25;
@@ -69,7 +69,7 @@ impl Signals {
             let _ = stop.send(());
             let code = loop {
                 let code = self.next().await;
-                if first.elapsed() >= TOGETHER {
+                if first.elapsed() >= COALESCE_WINDOW {
                     break code;
                 }
             };

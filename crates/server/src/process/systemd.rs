@@ -12,26 +12,26 @@ use tokio::runtime::Runtime;
 use tokio::task::AbortHandle;
 
 /// A start or a stop that takes long says so every so often.
-const STEP: Duration = Duration::from_secs(5);
+const EXTEND_INTERVAL: Duration = Duration::from_secs(5);
 
 /// For how long the service manager then waits at least.
-const PATIENCE: Duration = Duration::from_secs(30);
+const EXTEND_BY: Duration = Duration::from_secs(30);
 
 /// The service manager of this process.
 #[derive(Debug, Clone)]
-pub(crate) struct Manager {
+pub(crate) struct ServiceManager {
     socket: Option<OsString>,
 }
 
-impl Manager {
+impl ServiceManager {
     /// The one that the environment names.
-    pub(crate) fn of_process() -> Self {
+    pub(crate) fn from_env() -> Self {
         Self { socket: std::env::var_os("NOTIFY_SOCKET").filter(|path| !path.is_empty()) }
     }
 
     /// The node serves clients. From now on a watchdog hears of it as often as it asks for.
     pub(crate) fn ready(&self, runtime: &Runtime) {
-        self.tell("READY=1");
+        self.notify("READY=1");
         if let Some(every) = watchdog_interval() {
             // From the threads that serve clients: if those stand still, so does this.
             self.repeat(runtime, "WATCHDOG=1".to_owned(), every);
@@ -40,13 +40,17 @@ impl Manager {
 
     /// The node stops.
     pub(crate) fn stopping(&self) {
-        self.tell("STOPPING=1");
+        self.notify("STOPPING=1");
     }
 
     /// Asks for patience until the task is aborted: recovering logs may take longer than a service
     /// manager waits for a start.
-    pub(crate) fn take_time(&self, runtime: &Runtime) -> AbortHandle {
-        self.repeat(runtime, format!("EXTEND_TIMEOUT_USEC={}", PATIENCE.as_micros()), STEP)
+    pub(crate) fn extend_timeout(&self, runtime: &Runtime) -> AbortHandle {
+        self.repeat(
+            runtime,
+            format!("EXTEND_TIMEOUT_USEC={}", EXTEND_BY.as_micros()),
+            EXTEND_INTERVAL,
+        )
     }
 
     fn repeat(&self, runtime: &Runtime, message: String, every: Duration) -> AbortHandle {
@@ -54,13 +58,13 @@ impl Manager {
         let task = runtime.spawn(async move {
             while manager.socket.is_some() {
                 tokio::time::sleep(every).await;
-                manager.tell(&message);
+                manager.notify(&message);
             }
         });
         task.abort_handle()
     }
 
-    fn tell(&self, message: &str) {
+    fn notify(&self, message: &str) {
         let Some(socket) = &self.socket else { return };
         if let Err(error) = send(socket, message) {
             tracing::warn!(

@@ -15,7 +15,7 @@ use crate::error::StartError;
 use crate::security::jwks::Jwks;
 
 /// How often a file with keys is looked at.
-const FILE_LOOK: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The text of the login file that `KAFKA_OPTS` names, if it names one.
 pub(crate) fn login_file() -> Result<Option<String>, StartError> {
@@ -134,14 +134,14 @@ impl KeyFile {
 
     fn modified(&self) -> Option<SystemTime> {
         let (Self::Jwks(path) | Self::Keytab(path)) = self;
-        std::fs::metadata(path).and_then(|about| about.modified()).ok()
+        std::fs::metadata(path).and_then(|metadata| metadata.modified()).ok()
     }
 }
 
 /// Reads the file again when it changes, for as long as the listener exists.
 fn watch(sasl: &Weak<Sasl>, file: &KeyFile, mut modified: Option<SystemTime>) {
     loop {
-        std::thread::sleep(FILE_LOOK);
+        std::thread::sleep(POLL_INTERVAL);
         let Some(sasl) = sasl.upgrade() else { return };
         let now = file.modified();
         if std::mem::replace(&mut modified, now) == now {

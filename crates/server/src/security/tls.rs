@@ -19,16 +19,16 @@ use crate::error::StartError;
 
 /// How often the files are looked at. A change counts when it is seen a second time, so that nobody reads
 /// a file that is being written.
-pub(crate) const LOOK_EVERY: Duration = Duration::from_secs(2);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// A certificate that expires sooner is a trouble, once it is in the last quarter of its lifetime.
-const DAYS_WARNED: i64 = 30;
+const EXPIRY_WARNING_DAYS: i64 = 30;
 
 /// The keys of all listeners with TLS: those of this node, and those of others that it connects to.
 #[derive(Default)]
-pub(crate) struct Keys(Vec<Kept>);
+pub(crate) struct TlsKeys(Vec<ListenerKeys>);
 
-struct Kept {
+struct ListenerKeys {
     listener: String,
     /// For clients, if this node has the listener.
     server: Option<ListenerTls>,
@@ -39,7 +39,7 @@ struct Kept {
 
 struct State {
     /// What the settings and files were of which the keys in force were made.
-    source: u64,
+    fingerprint: u64,
     /// What they were when they were looked at last,
     seen: u64,
     /// and when they were read last.
@@ -52,14 +52,14 @@ struct State {
 }
 
 /// What was made of settings and files.
-struct Made {
+struct LoadedKeys {
     server: Option<Server>,
     lifetime: Option<Lifetime>,
     client: Result<Arc<ClientConfig>, TlsError>,
     settings: Settings,
 }
 
-impl Keys {
+impl TlsKeys {
     /// Reads the keys of all listeners.
     ///
     /// # Errors
@@ -73,8 +73,10 @@ impl Keys {
         let mut all = Vec::new();
         for (index, name) in names.into_iter().enumerate() {
             if has_tls(config, name) {
-                let kept = Kept::open(config, name, (index < own, peers.contains(&name)));
-                all.push(kept.map_err(|error| StartError::Tls(described(config, name, &error)))?);
+                let entry = ListenerKeys::open(config, name, (index < own, peers.contains(&name)));
+                all.push(
+                    entry.map_err(|error| StartError::Tls(describe_error(config, name, &error)))?,
+                );
             }
         }
         if !all.is_empty() {
@@ -85,7 +87,7 @@ impl Keys {
 
     /// What a listener shakes hands with, if it has TLS.
     pub(crate) fn listener(&self, name: &str) -> Option<ListenerTls> {
-        self.0.iter().find(|kept| kept.listener == name)?.server.clone()
+        self.0.iter().find(|entry| entry.listener == name)?.server.clone()
     }
 
     /// What this node connects to others' listeners of that name with.
@@ -93,9 +95,9 @@ impl Keys {
     /// # Errors
     /// The settings do not say whom to trust.
     pub(crate) fn client(&self, name: &str) -> Result<Arc<ClientConfig>, String> {
-        let kept = self.0.iter().find(|kept| kept.listener == name);
-        let kept = kept.ok_or_else(|| format!("listener {name} did not use TLS at startup"))?;
-        kept.state.lock().client.clone()
+        let entry = self.0.iter().find(|entry| entry.listener == name);
+        let entry = entry.ok_or_else(|| format!("listener {name} did not use TLS at startup"))?;
+        entry.state.lock().client.clone()
     }
 
     /// Whether a changed configuration has keys that can be used for a listener.
@@ -103,42 +105,44 @@ impl Keys {
     /// # Errors
     /// It has not: why.
     pub(crate) fn check(&self, config: &BrokerConfig, listener: &str) -> Result<(), String> {
-        let is_it = |kept: &&Kept| kept.listener.eq_ignore_ascii_case(listener);
-        let Some(kept) = self.0.iter().find(is_it) else { return Ok(()) };
-        if source(config, &kept.listener) == kept.state.lock().source {
+        let is_match = |entry: &&ListenerKeys| entry.listener.eq_ignore_ascii_case(listener);
+        let Some(entry) = self.0.iter().find(is_match) else { return Ok(()) };
+        if fingerprint(config, &entry.listener) == entry.state.lock().fingerprint {
             return Ok(());
         }
-        let made = kept.make_next(config).map(drop);
-        made.map_err(|error| described(config, &kept.listener, &error))
+        let loaded = entry.load_replacement(config).map(drop);
+        loaded.map_err(|error| describe_error(config, &entry.listener, &error))
     }
 
     /// Uses what a changed configuration says.
     pub(crate) fn apply(&self, config: &BrokerConfig) {
-        self.0.iter().for_each(|kept| kept.renew(config, true));
+        self.0.iter().for_each(|entry| entry.reload(config, true));
     }
 
     /// Looks at the files, and tells of what does not work.
-    pub(crate) fn look(&self, broker: &Broker) {
+    pub(crate) fn poll(&self, broker: &Broker) {
         let config = broker.config();
-        for kept in &self.0 {
-            kept.renew(&config, false);
-            let listener = &kept.listener;
-            let problem = kept.state.lock().problem.clone();
-            let sentence = problem.map(|problem| {
+        for entry in &self.0 {
+            entry.reload(&config, false);
+            let listener = &entry.listener;
+            let problem = entry.state.lock().problem.clone();
+            let message = problem.map(|problem| {
                 format!(
                     "failed to reload the TLS keys of listener {listener}: {problem}; the previous \
                      keys remain in use"
                 )
             });
-            broker.certificate_trouble(listener, sentence);
-            broker.certificate_trouble(&format!("{listener} (expiry)"), kept.ends_soon());
+            broker.certificate_trouble(listener, message);
+            broker.certificate_trouble(&format!("{listener} (expiry)"), entry.expiry_warning());
         }
     }
 
     /// Days until the certificates of this node's listeners end.
-    pub(crate) fn days(&self) -> Vec<(&str, i64)> {
-        let served = self.0.iter().filter(|kept| kept.server.is_some());
-        served.filter_map(|kept| Some((kept.listener.as_str(), kept.days()?))).collect()
+    pub(crate) fn days_to_expiry(&self) -> Vec<(&str, i64)> {
+        let served = self.0.iter().filter(|entry| entry.server.is_some());
+        served
+            .filter_map(|entry| Some((entry.listener.as_str(), entry.days_to_expiry()?)))
+            .collect()
     }
 }
 
@@ -161,75 +165,75 @@ fn check_system_properties(property: &dyn Fn(&str) -> Option<String>) -> Result<
     Ok(())
 }
 
-impl Kept {
+impl ListenerKeys {
     fn open(
         config: &BrokerConfig,
         listener: &str,
         (serves, connects): (bool, bool),
     ) -> Result<Self, TlsError> {
-        let source = source(config, listener);
-        let made = make(config, listener, serves)?;
-        for warning in &made.settings.warnings {
+        let fingerprint = fingerprint(config, listener);
+        let loaded = load(config, listener, serves)?;
+        for warning in &loaded.settings.warnings {
             tracing::warn!(listener, "{warning}");
         }
         // A node by itself talks to nobody, and need not trust itself.
         let is_alone =
             config.is_broker() && config.is_controller() && config.quorum_voters().len() < 2;
         if connects {
-            let files = files(&made.settings)?;
-            made.settings.trust_each_other(&files, UnixTime::now())?;
-            if !is_alone && let Err(error) = &made.client {
+            let files = files(&loaded.settings)?;
+            loaded.settings.trust_each_other(&files, UnixTime::now())?;
+            if !is_alone && let Err(error) = &loaded.client {
                 return Err(error.clone());
             }
         }
         let state = State {
-            source,
-            seen: source,
-            tried: source,
-            names: made.server.as_ref().map(|server| server.names.clone()),
-            lifetime: made.lifetime,
-            client: made.client.map_err(|error| described(config, listener, &error)),
+            fingerprint,
+            seen: fingerprint,
+            tried: fingerprint,
+            names: loaded.server.as_ref().map(|server| server.names.clone()),
+            lifetime: loaded.lifetime,
+            client: loaded.client.map_err(|error| describe_error(config, listener, &error)),
             problem: None,
         };
-        let server = made.server.map(|server| ListenerTls::new(server.config));
+        let server = loaded.server.map(|server| ListenerTls::new(server.config));
         Ok(Self { listener: listener.to_owned(), server, connects, state: Mutex::new(state) })
     }
 
     /// Makes keys of what is there now, if they may take the place of those in force.
-    fn make_next(&self, config: &BrokerConfig) -> Result<Made, TlsError> {
-        let made = make(config, &self.listener, self.server.is_some())?;
-        if let (Some(old), Some(new)) = (&self.state.lock().names, &made.server) {
-            let allowed = old.may_become(&new.names, made.settings.changes);
+    fn load_replacement(&self, config: &BrokerConfig) -> Result<LoadedKeys, TlsError> {
+        let loaded = load(config, &self.listener, self.server.is_some())?;
+        if let (Some(old), Some(new)) = (&self.state.lock().names, &loaded.server) {
+            let allowed = old.may_become(&new.names, loaded.settings.changes);
             let setting = "the new certificate".to_owned();
             allowed.map_err(|problem| TlsError { setting, problem })?;
         }
         if self.connects {
-            made.settings.trust_each_other(&files(&made.settings)?, UnixTime::now())?;
+            loaded.settings.trust_each_other(&files(&loaded.settings)?, UnixTime::now())?;
         }
-        Ok(made)
+        Ok(loaded)
     }
 
     /// Reads settings and files again if they changed: `at_once`, or when the change was seen before.
-    fn renew(&self, config: &BrokerConfig, at_once: bool) {
-        let now = source(config, &self.listener);
+    fn reload(&self, config: &BrokerConfig, immediately: bool) {
+        let now = fingerprint(config, &self.listener);
         {
             let mut state = self.state.lock();
-            if now == state.source {
+            if now == state.fingerprint {
                 // Also if it changed in between, and back.
                 (state.tried, state.problem) = (now, None);
             }
             let was_seen = std::mem::replace(&mut state.seen, now) == now;
-            if now == state.tried || !(was_seen || at_once) {
+            if now == state.tried || !(was_seen || immediately) {
                 return;
             }
             state.tried = now;
         }
-        let made = self.make_next(config);
+        let loaded = self.load_replacement(config);
         let mut state = self.state.lock();
         let listener = &*self.listener;
-        match made {
-            Ok(made) => {
-                if let (Some(tls), Some(new)) = (&self.server, made.server) {
+        match loaded {
+            Ok(loaded) => {
+                if let (Some(tls), Some(new)) = (&self.server, loaded.server) {
                     let days = days_until(new.names.not_after);
                     tracing::info!(
                         listener,
@@ -237,22 +241,24 @@ impl Kept {
                         "reloaded the certificate; new connections use it"
                     );
                     tls.replace(new.config);
-                    (state.names, state.lifetime) = (Some(new.names), made.lifetime);
+                    (state.names, state.lifetime) = (Some(new.names), loaded.lifetime);
                 }
-                state.client = made.client.map_err(|error| described(config, listener, &error));
-                (state.source, state.problem) = (now, None);
+                state.client =
+                    loaded.client.map_err(|error| describe_error(config, listener, &error));
+                (state.fingerprint, state.problem) = (now, None);
             }
-            Err(error) => state.problem = Some(described(config, listener, &error)),
+            Err(error) => state.problem = Some(describe_error(config, listener, &error)),
         }
     }
 
-    fn days(&self) -> Option<i64> {
+    fn days_to_expiry(&self) -> Option<i64> {
         self.state.lock().names.as_ref().map(|names| days_until(names.not_after))
     }
 
-    fn ends_soon(&self) -> Option<String> {
+    fn expiry_warning(&self) -> Option<String> {
         let is_overdue = self.state.lock().lifetime?.is_renewal_overdue(now_seconds());
-        let days = self.days().filter(|days| is_overdue && *days < DAYS_WARNED)?;
+        let days =
+            self.days_to_expiry().filter(|days| is_overdue && *days < EXPIRY_WARNING_DAYS)?;
         let listener = &self.listener;
         let when = match days {
             ..0 => "has expired, and clients reject it".to_owned(),
@@ -313,7 +319,7 @@ fn prefixed(listener: &str, key: &str) -> String {
 }
 
 /// What the settings of a listener are, and of when and how large the files are that they name.
-fn source(config: &BrokerConfig, listener: &str) -> u64 {
+fn fingerprint(config: &BrokerConfig, listener: &str) -> u64 {
     let mut seen = DefaultHasher::new();
     if let Ok(settings) = settings(config, listener, &mut seen) {
         for location in settings.locations().into_iter().flatten() {
@@ -339,16 +345,16 @@ fn files(settings: &Settings) -> Result<Files, TlsError> {
     })
 }
 
-fn make(config: &BrokerConfig, listener: &str, serves: bool) -> Result<Made, TlsError> {
+fn load(config: &BrokerConfig, listener: &str, serves: bool) -> Result<LoadedKeys, TlsError> {
     let settings = settings(config, listener, &mut DefaultHasher::new())?;
     let files = files(&settings)?;
     let served = serves.then(|| settings.server_with_lifetime(&files)).transpose()?;
     let (server, lifetime) = served.unzip();
-    Ok(Made { server, lifetime, client: settings.client(&files), settings })
+    Ok(LoadedKeys { server, lifetime, client: settings.client(&files), settings })
 }
 
 /// An error with the listener, and with the key as it is written.
-fn described(config: &BrokerConfig, listener: &str, error: &TlsError) -> String {
+fn describe_error(config: &BrokerConfig, listener: &str, error: &TlsError) -> String {
     let key = error.setting.split('=').next().unwrap_or_default();
     let own = prefixed(listener, key);
     let is_own = config.is_set(&own);
@@ -360,7 +366,7 @@ fn described(config: &BrokerConfig, listener: &str, error: &TlsError) -> String 
 ///
 /// # Errors
 /// A rule cannot be read.
-pub(crate) fn users(
+pub(crate) fn mapping_rules(
     config: &BrokerConfig,
     listener: &str,
 ) -> Result<Option<MappingRules>, StartError> {
@@ -371,7 +377,7 @@ pub(crate) fn users(
     let rules = config.listener_text(listener, KEY).map_or(Ok(MappingRules::default()), |rules| {
         MappingRules::parse(rules).map_err(|error| {
             let error = TlsError { setting: KEY.to_owned(), problem: error.to_string() };
-            StartError::Tls(described(config, listener, &error))
+            StartError::Tls(describe_error(config, listener, &error))
         })
     });
     rules.map(Some)

@@ -11,7 +11,7 @@ use crate::error::StartError;
 
 /// How long the controller may take to move the leaderships of a node that stops. A container has ten
 /// seconds for all of a stop.
-const LEAVE_WITHIN: Duration = Duration::from_secs(5);
+const CONTROLLED_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
 struct Unpark(Thread);
 
@@ -25,7 +25,7 @@ impl Wake for Unpark {
 ///
 /// # Errors
 /// The controllers refuse it.
-pub(crate) fn wait_for(broker: &Broker, stage: Stage) -> Result<(), StartError> {
+pub(crate) fn wait_for_stage(broker: &Broker, stage: Stage) -> Result<(), StartError> {
     loop {
         let waiter = Waiter::new(Arc::new(Unpark(thread::current())));
         broker.on_stage(&waiter);
@@ -40,8 +40,8 @@ pub(crate) fn wait_for(broker: &Broker, stage: Stage) -> Result<(), StartError> 
 }
 
 /// Asks the controllers to move what this node leads, while it still serves its clients.
-pub(crate) fn leave(broker: &Broker) {
-    broker.begin_leaving(LEAVE_WITHIN);
+pub(crate) fn controlled_shutdown(broker: &Broker) {
+    broker.begin_leaving(CONTROLLED_SHUTDOWN_TIMEOUT);
     // Refused, it has nothing that could be moved.
-    let _ = wait_for(broker, Stage::Gone);
+    let _ = wait_for_stage(broker, Stage::Gone);
 }

@@ -8,26 +8,26 @@ use std::time::{Duration, Instant};
 
 use ottla_broker::{Broker, OpenTask};
 
-use crate::env::job_queues::die;
+use crate::env::job_queues::fatal_exit;
 
 /// At most this often a line says how far it is.
-const SAID_EVERY: Duration = Duration::from_secs(1);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Stack of a thread that opens logs.
 const STACK_BYTES: usize = 1 << 20;
 
 /// How many logs are open, and of how many.
 #[derive(Debug, Default)]
-pub(crate) struct Progress {
+pub(crate) struct LoadProgress {
     open: AtomicUsize,
-    all: AtomicUsize,
+    total: AtomicUsize,
 }
 
-impl Progress {
+impl LoadProgress {
     /// `None` before the first log.
     pub(crate) fn get(&self) -> Option<(usize, usize)> {
-        let all = self.all.load(Ordering::Relaxed);
-        (all > 0).then(|| (self.open.load(Ordering::Relaxed), all))
+        let total = self.total.load(Ordering::Relaxed);
+        (total > 0).then(|| (self.open.load(Ordering::Relaxed), total))
     }
 }
 
@@ -36,20 +36,20 @@ impl Progress {
 pub(crate) fn open_logs(
     broker: &Arc<Broker>,
     (tasks, threads): (&[OpenTask], usize),
-    progress: &Progress,
+    progress: &LoadProgress,
 ) {
-    progress.all.store(tasks.len(), Ordering::Relaxed);
+    progress.total.store(tasks.len(), Ordering::Relaxed);
     let (next, done) = (&AtomicUsize::new(0), &progress.open);
     let started = Instant::now();
     let work = move || {
-        let mut said = started;
+        let mut last_logged = started;
         while let Some(task) = tasks.get(next.fetch_add(1, Ordering::Relaxed)) {
             if catch_unwind(AssertUnwindSafe(|| broker.open_log(task))).is_err() {
-                die(&format!("internal error while opening {task:?}"));
+                fatal_exit(&format!("internal error while opening {task:?}"));
             }
             let done = done.fetch_add(1, Ordering::Relaxed) + 1;
-            if said.elapsed() >= SAID_EVERY {
-                said = Instant::now();
+            if last_logged.elapsed() >= PROGRESS_INTERVAL {
+                last_logged = Instant::now();
                 tracing::info!("opening logs: {done} of {}", tasks.len());
             }
         }
