@@ -61,7 +61,8 @@ impl RealEnv {
     #[must_use]
     pub(crate) fn new(
         clock: Clock,
-        (net, controller): (NetServer, NetServer),
+        net: NetServer,
+        controller: NetServer,
         connections_max: u32,
         keys: Arc<TlsKeys>,
         disk: Arc<RealDisk>,

@@ -19,20 +19,25 @@ use crate::server::NodeStatus;
 
 /// Text in Prometheus' exposition format.
 #[derive(Default)]
-pub(crate) struct Page(String);
+struct Page(String);
 
 impl Page {
-    pub(crate) fn head(&mut self, name: &str, kind: &str, help: &str) {
+    fn head(&mut self, name: &str, kind: &str, help: &str) {
         // Writing into a string does not fail.
         let _ = writeln!(self.0, "# HELP {name} {help}\n# TYPE {name} {kind}");
     }
 
-    pub(crate) fn one(&mut self, (name, kind, help): (&str, &str, &str), value: impl Display) {
-        self.head(name, kind, help);
+    fn gauge(&mut self, name: &str, help: &str, value: impl Display) {
+        self.head(name, "gauge", help);
         self.sample(name, &[], value);
     }
 
-    pub(crate) fn sample(&mut self, name: &str, labels: &[(&str, &str)], value: impl Display) {
+    fn counter(&mut self, name: &str, help: &str, value: impl Display) {
+        self.head(name, "counter", help);
+        self.sample(name, &[], value);
+    }
+
+    fn sample(&mut self, name: &str, labels: &[(&str, &str)], value: impl Display) {
         self.0.push_str(name);
         for (index, (label, text)) in labels.iter().enumerate() {
             // Two names must not get the same label, so every escape has the form `\u{..}`.
@@ -57,7 +62,7 @@ pub(crate) fn render(status: &NodeStatus) -> String {
     quotas(&mut page, &status.broker);
     clients(&mut page, &status.broker);
     let help = "Events that the audit log dropped.";
-    page.one(("ottla_audit_events_dropped_total", "counter", help), status.audit.dropped());
+    page.counter("ottla_audit_events_dropped_total", help, status.audit.dropped());
     process(&mut page);
     page.0
 }
@@ -96,7 +101,7 @@ fn requests(page: &mut Page, broker: &Broker) {
     .enumerate()
     {
         let name = format!("kafka_server_brokertopicmetrics_{name}_total");
-        page.one((&name, "counter", help), counter.get());
+        page.counter(&name, help, counter.get());
         for (topic, counts) in topics.iter().take(TOPICS_MAX) {
             if let Some(count) = counts.get(index) {
                 page.sample(&name, &[("topic", topic)], count);
@@ -121,11 +126,11 @@ fn requests(page: &mut Page, broker: &Broker) {
     {
         let name =
             format!("kafka_server_sharegroupmetrics_deadletterqueue{name}producerequests_total");
-        page.one((&name, "counter", help), counter.get());
+        page.counter(&name, help, counter.get());
     }
     let omitted = topics.len().saturating_sub(TOPICS_MAX);
     let help = "Topics omitted from per-topic metrics by the series limit.";
-    page.one(("ottla_topics_not_shown", "gauge", help), omitted);
+    page.gauge("ottla_topics_not_shown", help, omitted);
     let (mut produce, mut fetch) = (0, 0);
     let name = "kafka_network_requestmetrics_requests_total";
     page.head(name, "counter", "Requests started.");
@@ -138,12 +143,9 @@ fn requests(page: &mut Page, broker: &Broker) {
         }
     }
     let help = "Produce requests.";
-    page.one(
-        ("kafka_server_brokertopicmetrics_totalproducerequests_total", "counter", help),
-        produce,
-    );
+    page.counter("kafka_server_brokertopicmetrics_totalproducerequests_total", help, produce);
     let help = "Fetch requests.";
-    page.one(("kafka_server_brokertopicmetrics_totalfetchrequests_total", "counter", help), fetch);
+    page.counter("kafka_server_brokertopicmetrics_totalfetchrequests_total", help, fetch);
 }
 
 fn listeners(page: &mut Page, status: &NodeStatus) {
@@ -212,7 +214,7 @@ fn listeners(page: &mut Page, status: &NodeStatus) {
         page.sample(name, &[("listener", listener)], left);
     }
     let open = status.connections.connections();
-    page.one(("ottla_connections", "gauge", "Open connections on all listeners."), open);
+    page.gauge("ottla_connections", "Open connections on all listeners.", open);
 }
 
 /// What the clients that are under a quota use of it, and how they are throttled.
@@ -223,7 +225,7 @@ fn quotas(page: &mut Page, broker: &Broker) {
         Quota::Request => "kafka_server_quota_request_time",
         Quota::Mutation => "kafka_server_quota_mutation_rate",
     };
-    let mut family = |(name, help): (&str, &str), value: &dyn Fn(&Usage) -> Option<f64>| {
+    let mut family = |name: &str, help: &str, value: &dyn Fn(&Usage) -> Option<f64>| {
         page.head(name, "gauge", help);
         for (one, value) in usage.iter().filter_map(|one| Some((one, value(one)?))) {
             let mut labels = vec![("resource", one.quota.name())];
@@ -243,10 +245,10 @@ fn quotas(page: &mut Page, broker: &Broker) {
             "Partitions created or deleted per second by clients with a quota.",
         ),
     ] {
-        family((name, help), &|one| (of(one) == name).then_some(one.rate));
+        family(name, help, &|one| (of(one) == name).then_some(one.rate));
     }
     let help = "Average throttle time of throttled requests, in milliseconds.";
-    family(("kafka_server_quota_throttle_time", help), &|one| Some(one.throttle_ms));
+    family("kafka_server_quota_throttle_time", help, &|one| Some(one.throttle_ms));
 }
 
 /// How long a transaction may be open beyond the longest timeout before it counts as late.
@@ -265,21 +267,15 @@ fn transactions(page: &mut Page, broker: &Broker) {
         late += usize::from(is_late);
     }
     let help = "Producer ids tracked by the partitions on this broker.";
-    page.one(("kafka_server_replicamanager_produceridcount", "gauge", help), producers);
-    page.one(
-        (
-            "kafka_server_replicamanager_partitionswithlatetransactionscount",
-            "gauge",
-            "Partitions with a transaction open for longer than the maximum timeout.",
-        ),
+    page.gauge("kafka_server_replicamanager_produceridcount", help, producers);
+    page.gauge(
+        "kafka_server_replicamanager_partitionswithlatetransactionscount",
+        "Partitions with a transaction open for longer than the maximum timeout.",
         late,
     );
-    page.one(
-        (
-            "kafka_server_addpartitionstotxnmanager_verificationfailurerate_total",
-            "counter",
-            "Transaction verifications that failed.",
-        ),
+    page.counter(
+        "kafka_server_addpartitionstotxnmanager_verificationfailurerate_total",
+        "Transaction verifications that failed.",
         broker.metrics.failed_verification.get(),
     );
     let name = "ottla_transactional_ids";
@@ -330,38 +326,36 @@ fn clients(page: &mut Page, broker: &Broker) {
     }
     let (known, series, dropped) = broker.telemetry.counts();
     let help = "Clients that request telemetry subscriptions or push metrics.";
-    page.one(("ottla_telemetry_clients", "gauge", help), known);
-    page.one(("ottla_telemetry_series", "gauge", "Client telemetry series stored."), series);
+    page.gauge("ottla_telemetry_clients", help, known);
+    page.gauge("ottla_telemetry_series", "Client telemetry series stored.", series);
     let help = "Client telemetry samples dropped by the series or name length limit.";
-    page.one(("ottla_telemetry_dropped_total", "counter", help), dropped);
+    page.counter("ottla_telemetry_dropped_total", help, dropped);
 }
 
 /// A name that Prometheus takes.
 fn sanitize_name(text: &str) -> String {
     let letter = |letter: char| if letter.is_ascii_alphanumeric() { letter } else { '_' };
-    let sanitize_name: String = text.chars().map(letter).collect();
-    if sanitize_name.starts_with(|first: char| first.is_ascii_digit()) || sanitize_name.is_empty() {
-        return format!("_{sanitize_name}");
+    let name: String = text.chars().map(letter).collect();
+    if name.starts_with(|first: char| first.is_ascii_digit()) || name.is_empty() {
+        return format!("_{name}");
     }
-    sanitize_name
+    name
 }
 
 /// What Prometheus' client libraries say about a process.
 fn process(page: &mut Page) {
     let process = usage::read();
     let cpu = process.cpu_seconds;
-    page.one(("process_cpu_seconds_total", "counter", "CPU time used, in seconds."), cpu);
+    page.counter("process_cpu_seconds_total", "CPU time used, in seconds.", cpu);
     let (resident, size) = (process.resident_bytes, process.virtual_bytes);
-    page.one(
-        ("process_resident_memory_bytes", "gauge", "Resident memory size, in bytes."),
-        resident,
-    );
-    page.one(("process_virtual_memory_bytes", "gauge", "Virtual memory size, in bytes."), size);
-    page.one(("process_threads", "gauge", "Threads."), process.threads);
-    page.one(("process_open_fds", "gauge", "Open file descriptors."), process.descriptors);
+    page.gauge("process_resident_memory_bytes", "Resident memory size, in bytes.", resident);
+    page.gauge("process_virtual_memory_bytes", "Virtual memory size, in bytes.", size);
+    page.gauge("process_threads", "Threads.", process.threads);
+    page.gauge("process_open_fds", "Open file descriptors.", process.descriptors);
     let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
-    page.one(
-        ("process_max_fds", "gauge", "Maximum number of open file descriptors."),
+    page.gauge(
+        "process_max_fds",
+        "Maximum number of open file descriptors.",
         limit.unwrap_or(u64::MAX),
     );
 }
@@ -388,7 +382,7 @@ mod tests {
     #[test]
     fn samples_are_prometheus_text() {
         let mut page = Page::default();
-        page.one(("a_total", "counter", "A."), 1);
+        page.counter("a_total", "A.", 1);
         page.sample("b", &[("x", "say \"hi\"\\"), ("y", "2")], 0.5);
         assert_eq!(
             page.0,

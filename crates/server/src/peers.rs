@@ -277,7 +277,7 @@ impl PeerConnection {
             |reason: String| config.as_ref().map(|config| config.redact(&reason)).unwrap_or(reason);
         let security = config.as_ref().map_or_else(
             || Ok(PeerSecurity::default()),
-            |config| PeerSecurity::of(config, (&self.keys, &self.credentials), self.line),
+            |config| PeerSecurity::of(config, &self.keys, &self.credentials, self.line),
         );
         let security = security.map_err(|reason| self.authentication_failed(redact(reason)))?;
         let lookup = self.dns.resolve(&self.to.host, self.to.port);

@@ -102,7 +102,8 @@ impl ottla_console::Host for NodeStatus {
 impl NodeStatus {
     fn new(
         broker: &Arc<Broker>,
-        (connections, keys): (&NetServer, &Arc<TlsKeys>),
+        connections: &NetServer,
+        keys: &Arc<TlsKeys>,
         is_ready: &Arc<AtomicBool>,
         env: &RealEnv,
     ) -> Arc<Self> {
@@ -221,9 +222,15 @@ impl Node {
         let net = NetServer::new();
         let controller =
             ControllerListeners { net: NetServer::new(), runtime: controller_runtime()? };
-        let listeners = (net.clone(), controller.net.clone());
         let connections = descriptors.connections();
-        let env = Arc::new(RealEnv::new(clock, listeners, connections, keys.clone(), disk.clone()));
+        let env = Arc::new(RealEnv::new(
+            clock,
+            net.clone(),
+            controller.net.clone(),
+            connections,
+            keys.clone(),
+            disk.clone(),
+        ));
         let audit = env.audit.start(config.get(keys::OTTLA_AUDIT_LOG_FILE), config.node_id());
         audit.map_err(StartError::system("open the audit log"))?;
         let start = StartBroker {
@@ -236,7 +243,7 @@ impl Node {
             advertised_controller,
         };
         let (broker, mut tasks) = Broker::open(start)?;
-        let status = NodeStatus::new(&broker, (&net, &keys), &is_ready, &env);
+        let status = NodeStatus::new(&broker, &net, &keys, &is_ready, &env);
         env.set_console_host(Arc::clone(&status) as _);
         // Also while it waits for others and opens logs somebody asks whether it lives.
         let listeners = bound.broker.iter().map(|bound| Arc::clone(&bound.listener)).collect();
@@ -244,12 +251,13 @@ impl Node {
         let all = bound.broker.iter().chain(&bound.controller);
         let addresses = all.map(|b| (b.listener.name.clone(), b.socket.local_addr())).collect();
         let controllers = (bound.controller, listeners::controller_budget(&config));
-        let serve_controllers =
-            |bound| serve(&broker, &controller.net, bound, (&controller.runtime, clock));
+        let serve_controllers = |(bound, budget)| {
+            serve(&broker, &controller.net, bound, budget, &controller.runtime, clock)
+        };
         let threads = config.log_dirs().len() * recovery_threads(&config);
         let mut controllers = Some(controllers);
         if broker.quorum.is_alone() {
-            open_logs(&broker, (&tasks, threads), &status.log_loading);
+            open_logs(&broker, &tasks, threads, &status.log_loading);
             env.attach(&broker).map_err(StartError::system("start threads"))?;
         } else {
             env.attach(&broker).map_err(StartError::system("start threads"))?;
@@ -262,7 +270,7 @@ impl Node {
                 lifecycle::wait_for_stage(&broker, Stage::Registered)?;
                 tasks = broker.take_over_metadata();
             }
-            open_logs(&broker, (&tasks, threads), &status.log_loading);
+            open_logs(&broker, &tasks, threads, &status.log_loading);
         }
         broker.serve()?;
         lifecycle::wait_for_stage(&broker, Stage::Serving)?;
@@ -273,8 +281,8 @@ impl Node {
         }
         // Before the first client is let in: from then on a signal has to stop the node in order.
         is_ready.store(true, Ordering::Release);
-        let clients = (bound.broker, listeners::budget(&config));
-        let mut served = serve(&broker, &net, clients, (runtime, clock))?;
+        let budget = listeners::budget(&config);
+        let mut served = serve(&broker, &net, bound.broker, budget, runtime, clock)?;
         if let Some(bound) = controllers {
             served.append(&mut serve_controllers(bound)?);
         }
@@ -397,8 +405,10 @@ fn warn_of_replication_factors(broker: &Broker) {
 fn serve(
     broker: &Arc<Broker>,
     net: &NetServer,
-    (bound, budget): (Vec<Binding>, MemoryBudget),
-    (runtime, clock): (&Runtime, Clock),
+    bound: Vec<Binding>,
+    budget: MemoryBudget,
+    runtime: &Runtime,
+    clock: Clock,
 ) -> Result<Vec<(String, Arc<NetMetrics>)>, StartError> {
     let _in_runtime = runtime.enter();
     let mut metrics = Vec::new();

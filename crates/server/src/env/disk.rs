@@ -324,7 +324,7 @@ impl DiskFile for RealFile {
         self.dirty.fetch_add(total as u64, Ordering::Relaxed);
         let _operation = self.monitor.begin();
         let written = write_some(&self.file, parts, position)?;
-        if written < total { write_rest(&self.file, parts, (written, position)) } else { Ok(()) }
+        if written < total { write_rest(&self.file, parts, written, position) } else { Ok(()) }
     }
 
     fn modified(&self) -> io::Result<Option<SystemTime>> {
@@ -389,7 +389,8 @@ fn read_all(
 fn write_rest(
     file: &File,
     parts: &[IoSlice<'_>],
-    (mut written, mut position): (usize, u64),
+    mut written: usize,
+    mut position: u64,
 ) -> io::Result<()> {
     let mut parts = parts.to_vec();
     let mut rest = parts.as_mut_slice();

@@ -60,7 +60,7 @@ pub(super) fn find(
     // Storage may be formatted before the keys are installed; the start reports what is missing.
     let keys = TlsKeys::open(config).ok();
     let security =
-        keys.and_then(|keys| PeerSecurity::of(config, (&keys, &Arc::default()), Line::Quorum).ok());
+        keys.and_then(|keys| PeerSecurity::of(config, &keys, &Arc::default(), Line::Quorum).ok());
     let Some(security) = security.map(Arc::new) else { return Ok(None) };
     let node = BrokerId(config.node_id());
     block_on(async {

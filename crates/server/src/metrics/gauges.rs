@@ -13,7 +13,7 @@ use crate::metrics::Page;
 const SERIES_MAX: usize = 10_000;
 
 /// Appends everything.
-pub(crate) fn render(page: &mut Page, broker: &Broker) {
+pub(super) fn render(page: &mut Page, broker: &Broker) {
     build(page);
     health_issues(page, broker);
     disks(page, broker);
@@ -62,7 +62,7 @@ fn logs(page: &mut Page, broker: &Broker) {
     let partitions = broker.partitions.all();
     let omitted = partitions.len().saturating_sub(SERIES_MAX);
     let help = "Partitions omitted from per-partition metrics by the series limit.";
-    page.one(("ottla_partitions_not_shown", "gauge", help), omitted);
+    page.gauge("ottla_partitions_not_shown", help, omitted);
     let read = |partition: &std::sync::Arc<Partition>| {
         let log = partition.with_log(None, |log, offsets| {
             [log.size_bytes(), number(offsets.log_start.0), number(offsets.log_end.0)]

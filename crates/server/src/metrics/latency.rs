@@ -57,7 +57,7 @@ const FAMILIES: [(&str, &str, Selector); 3] = [
 const SECONDS: &str = "ottla_request_seconds";
 
 /// Appends the latencies to a page.
-pub(crate) fn render(page: &mut Page, broker: &Broker, window: &mut QuantileWindow) {
+pub(super) fn render(page: &mut Page, broker: &Broker, window: &mut QuantileWindow) {
     let latencies = broker.metrics.latencies();
     let mut read = Snapshots::new();
     for (family, help, select) in FAMILIES {
@@ -65,7 +65,7 @@ pub(crate) fn render(page: &mut Page, broker: &Broker, window: &mut QuantileWind
         for (request, latency) in &latencies {
             let times = select(latency);
             let recent = window.recent((family, request), times);
-            summary(page, (family, request), (times, &recent));
+            summary(page, family, request, times, &recent);
             read.insert((family, request), times.clone());
         }
     }
@@ -93,7 +93,7 @@ impl QuantileWindow {
     }
 }
 
-fn summary(page: &mut Page, (family, request): (&str, &str), (all, recent): (&Times, &Times)) {
+fn summary(page: &mut Page, family: &str, request: &str, all: &Times, recent: &Times) {
     for (quantile, text) in QUANTILES {
         let labels = [("request", request), ("quantile", text)];
         // What was not measured is not a number, as in Prometheus' own summaries.

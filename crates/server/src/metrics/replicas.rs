@@ -22,7 +22,7 @@ struct Counts {
 }
 
 /// Appends everything.
-pub(crate) fn render(page: &mut Page, broker: &Broker) {
+pub(super) fn render(page: &mut Page, broker: &Broker) {
     let image = broker.image();
     let counts = count(broker, &image);
     let directories = broker.directories().iter();
@@ -76,7 +76,7 @@ pub(crate) fn render(page: &mut Page, broker: &Broker) {
             fenced,
         ),
     ] {
-        page.one((&format!("kafka_{name}"), "gauge", help), value);
+        page.gauge(&format!("kafka_{name}"), help, value);
     }
     changes(page, broker);
     quorum(page, broker);
@@ -141,7 +141,7 @@ fn changes(page: &mut Page, broker: &Broker) {
             &metrics.unclean_elections,
         ),
     ] {
-        page.one((&format!("kafka_{name}_total"), "counter", help), counter.get());
+        page.counter(&format!("kafka_{name}_total"), help, counter.get());
     }
     // Kafka's is a timer. Here an election is part of a command, and takes no time of its own.
     let name = "kafka_controller_controllerstats_leaderelectionrateandtimems";
@@ -183,6 +183,6 @@ fn quorum(page: &mut Page, broker: &Broker) {
             high_watermark.0,
         ),
     ] {
-        page.one((&format!("kafka_{name}"), "gauge", help), value);
+        page.gauge(&format!("kafka_{name}"), help, value);
     }
 }

@@ -66,7 +66,7 @@ pub(crate) fn bind(loaded: &Loaded, keys: &TlsKeys) -> Result<Bindings, StartErr
     let mut broker = Vec::new();
     for listener in config.broker_listeners() {
         let sasl = sasl_of(listener)?;
-        let (socket, settings, mapping_rules) = bind_one((config, keys), listener)?;
+        let (socket, settings, mapping_rules) = bind_one(config, keys, listener)?;
         let port = socket.local_addr().port();
         let advertised = advertised_for(&listener.name).map(|configured| Endpoint {
             host: configured.server.host.clone(),
@@ -80,7 +80,7 @@ pub(crate) fn bind(loaded: &Loaded, keys: &TlsKeys) -> Result<Bindings, StartErr
     let mut controller = Vec::new();
     for listener in config.controller_listeners() {
         let sasl = sasl_of(listener)?;
-        let (socket, settings, mapping_rules) = bind_one((config, keys), listener)?;
+        let (socket, settings, mapping_rules) = bind_one(config, keys, listener)?;
         let port = socket.local_addr().port();
         let name = listener.name.clone();
         let kind = ListenerKind::Controller;
@@ -91,7 +91,8 @@ pub(crate) fn bind(loaded: &Loaded, keys: &TlsKeys) -> Result<Bindings, StartErr
 }
 
 fn bind_one(
-    (config, keys): (&BrokerConfig, &TlsKeys),
+    config: &BrokerConfig,
+    keys: &TlsKeys,
     listener: &ottla_config::Listener,
 ) -> Result<(BoundListener, Settings, Option<MappingRules>), StartError> {
     let mapping_rules = tls::mapping_rules(config, &listener.name)?;

@@ -60,7 +60,8 @@ impl PeerSecurity {
     /// What the configuration lacks.
     pub(crate) fn of(
         config: &BrokerConfig,
-        (keys, cache): (&TlsKeys, &CredentialCache),
+        keys: &TlsKeys,
+        cache: &CredentialCache,
         line: Line,
     ) -> Result<Self, String> {
         use SecurityProtocol::{SaslPlaintext, SaslSsl, Ssl};
@@ -82,7 +83,7 @@ impl PeerSecurity {
         let has_sasl = matches!(protocol, Some(SaslPlaintext | SaslSsl));
         Ok(Self {
             tls: has_tls.then(|| keys.client(listener)).transpose()?,
-            login: has_sasl.then(|| credentials(config, (listener, key), cache)).transpose()?,
+            login: has_sasl.then(|| credentials(config, listener, key, cache)).transpose()?,
         })
     }
 
@@ -131,7 +132,8 @@ impl PeerSecurity {
 /// Who this node is at a listener of others.
 fn credentials(
     config: &BrokerConfig,
-    (listener, key): (&str, &str),
+    listener: &str,
+    key: &str,
     cache: &CredentialCache,
 ) -> Result<(Mechanism, CredentialSource), String> {
     let name = config.text(key).unwrap_or("GSSAPI").trim();

@@ -73,7 +73,7 @@ impl TlsKeys {
         let mut all = Vec::new();
         for (index, name) in names.into_iter().enumerate() {
             if has_tls(config, name) {
-                let entry = ListenerKeys::open(config, name, (index < own, peers.contains(&name)));
+                let entry = ListenerKeys::open(config, name, index < own, peers.contains(&name));
                 all.push(
                     entry.map_err(|error| StartError::Tls(describe_error(config, name, &error)))?,
                 );
@@ -169,7 +169,8 @@ impl ListenerKeys {
     fn open(
         config: &BrokerConfig,
         listener: &str,
-        (serves, connects): (bool, bool),
+        serves: bool,
+        connects: bool,
     ) -> Result<Self, TlsError> {
         let fingerprint = fingerprint(config, listener);
         let loaded = load(config, listener, serves)?;

@@ -35,7 +35,8 @@ impl LoadProgress {
 /// offline.
 pub(crate) fn open_logs(
     broker: &Arc<Broker>,
-    (tasks, threads): (&[OpenTask], usize),
+    tasks: &[OpenTask],
+    threads: usize,
     progress: &LoadProgress,
 ) {
     progress.total.store(tasks.len(), Ordering::Relaxed);
