@@ -1,5 +1,5 @@
-//! The admin listener: health, metrics and the console over HTTP, on a thread and a runtime of its own, so that
-//! it answers while data threads are busy.
+//! The admin listener: serves health checks, metrics and the console over HTTP. It has its own thread and
+//! runtime, so it responds while the data threads are busy.
 
 mod http;
 pub(crate) mod socket_owner;
@@ -28,17 +28,17 @@ use crate::metrics;
 use crate::process::descriptors::DescriptorBudget;
 use crate::server::NodeStatus;
 
-/// Most looks at the cluster at the same time.
+/// Limits how many console requests inspect the cluster concurrently.
 const BLOCKING_THREADS_MAX: usize = 8;
 
-/// The admin listener while it runs. It stops when this is dropped.
+/// The running admin listener. Dropping it stops the listener.
 pub(crate) struct AdminListener {
     pub(crate) address: SocketAddr,
     console: Arc<Console>,
     _stop: tokio::sync::oneshot::Sender<()>,
 }
 
-/// What the pages for machines are made from.
+/// The state shared by the health and metrics routes.
 #[derive(Clone)]
 struct AdminState {
     status: Arc<NodeStatus>,
@@ -46,15 +46,15 @@ struct AdminState {
 }
 
 impl AdminListener {
-    /// The console's address.
+    /// The console's URL, including its access token if it has one.
     pub(crate) fn console_url(&self) -> String {
         let token = self.console.token().map(|token| format!("#token={token}"));
         format!("http://{}/{}", self.address, token.unwrap_or_default())
     }
 }
 
-/// Starts the listener of `ottla.admin.listener`; none if it is empty, or if nobody asked for the
-/// default address and it is taken: a second node of this host serves its clients all the same.
+/// Starts the listener at `ottla.admin.listener`. Returns `None` if the setting is empty, or if it is unset
+/// and the default address is in use, so that a second node on the same host still starts.
 pub(crate) fn start(
     config: &BrokerConfig,
     status: Arc<NodeStatus>,
@@ -138,9 +138,11 @@ fn routes(state: AdminState) -> Router {
 }
 
 impl AdminState {
-    /// The troubles as the sender of a request may see them, and whether details were left out.
+    /// The active health issues, redacted unless the requester may see their details, and whether any were
+    /// redacted.
     fn health_issues(&self, peer: SocketAddr, head: &Parts) -> (Vec<Trouble>, bool) {
-        // These describe the node's own setup. Any other may name a user, an address, a group or a topic.
+        // These causes describe the node's own setup. Any other may name a user, an address, a group or a
+        // topic.
         const PUBLIC: [Cause; 3] = [Cause::DiskLow, Cause::Certificate, Cause::CoordinatorTopic];
         let mut issues = self.status.broker.current_troubles();
         let is_private = |issue: &Trouble| !PUBLIC.contains(&issue.cause);
@@ -158,8 +160,8 @@ impl AdminState {
     }
 }
 
-/// 200 once clients are served and every directory is online, else 503; either way with what does not
-/// work. A full disk is no reason to send readers elsewhere.
+/// The readiness check: 200 once the node serves clients and every log directory is online, otherwise 503.
+/// Both list the health issues. A full disk does not fail the check, because consumers can still read.
 async fn readyz(
     State(state): State<AdminState>,
     ConnectInfo(peer): ConnectInfo<SocketAddr>,
@@ -185,7 +187,7 @@ async fn readyz(
     }
 }
 
-/// What `ottla doctor` asks for.
+/// Lists the health issues as JSON, for `ottla doctor`.
 async fn show_health_issues(
     State(state): State<AdminState>,
     ConnectInfo(peer): ConnectInfo<SocketAddr>,

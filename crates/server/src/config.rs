@@ -1,4 +1,4 @@
-//! Where the configuration comes from: a file, the command line, or neither.
+//! Loads the node's configuration from a file, command-line overrides and built-in defaults.
 
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -11,47 +11,48 @@ use ottla_storage::dirs::META_PROPERTIES;
 
 use crate::error::StartError;
 
-/// What the command line says.
+/// The configuration sources given on the command line.
 #[derive(Debug, Clone, Default)]
 pub struct Options {
-    /// `server.properties`. Without one the node is a cluster of its own on port 9092.
+    /// The path of `server.properties`. Without it, the node runs as a single-node cluster on port 9092.
     pub config: Option<PathBuf>,
-    /// Settings that win over the file, as key and value.
+    /// Settings that override the file, as key and value.
     pub overrides: Vec<(String, String)>,
-    /// Wins over `log.dirs`, also of the overrides.
+    /// Replaces `log.dirs`, even if `overrides` sets it.
     pub data_dir: Option<PathBuf>,
-    /// Format the directories that are not formatted, also with a file.
+    /// Formats unformatted directories at startup even if there is a configuration file.
     pub format: bool,
 }
 
-/// A configuration ready to start with.
+/// A validated configuration and the startup options derived from it.
 #[derive(Debug, Clone)]
 pub struct Loaded {
-    /// The configuration.
+    /// The node's static configuration.
     pub config: BrokerConfig,
-    /// The file it was read from, if there is one.
+    /// The configuration file, if there is one.
     pub file: Option<PathBuf>,
-    /// To be logged once there is a log.
+    /// Configuration warnings, to be logged once logging is initialized.
     pub warnings: Vec<Warning>,
-    /// Whether directories that are not formatted are formatted at the start: asked for, or no
-    /// configuration file that could have named the wrong disk.
+    /// Whether startup formats unformatted directories: on request, or if there is no configuration file that
+    /// could name the wrong disk.
     pub formats: bool,
-    /// Whether clients are told the address they reached the node at: nobody configured one.
+    /// Whether the node advertises the address that each client connected to, because `advertised.listeners`
+    /// is not set.
     pub advertises_reached: bool,
-    /// In a container, where clients come from that connected to a port of the host: they are told
-    /// `localhost` where others are told the address they reached.
+    /// In a container, the source address of clients that connect through a published port of the host. The
+    /// node advertises `localhost` to them instead of the address that they connected to.
     pub gateway: Option<IpAddr>,
-    /// The id of the cluster that a start founds; a random one if there is none.
+    /// The cluster id for automatic formatting; `None` generates a random one.
     pub cluster_id: Option<String>,
-    /// Users that such a cluster begins with.
+    /// The initial SCRAM credentials of a cluster that automatic formatting creates.
     pub credentials: Vec<ScramCredentialUpsertion>,
 }
 
 impl Options {
-    /// Reads the configuration.
+    /// Reads and validates the configuration.
     ///
     /// # Errors
-    /// The file cannot be read, or its settings cannot be used or would be less safe here.
+    /// The file cannot be read, or a setting is invalid or would be less safe in Ottla than in Kafka.
     pub fn load(&self) -> Result<Loaded, StartError> {
         let mut overrides = self.overrides.clone();
         if let Some(dir) = &self.data_dir {
@@ -94,17 +95,17 @@ impl Options {
     }
 }
 
-/// Where a node without file listens: as in the file that Kafka is shipped with, but that the controller
-/// is reached from this machine only. Whoever reaches it decides about the cluster.
+/// The listeners without a configuration file. They match Kafka's packaged file, except that the controller
+/// binds to loopback: any client that reaches it controls the cluster.
 const LISTENERS: &str = "PLAINTEXT://:9092,CONTROLLER://localhost:9093";
 
-/// Not Kafka's default: a node without file is for development, where a group's first member is often
-/// its only one.
+/// Differs from Kafka's default because a node without a configuration file is for development, where a
+/// group's first member is often its only one.
 const REBALANCE_DELAY: (&str, &str) = ("group.initial.rebalance.delay.ms", "0");
 
-/// Completes what a node without file starts with: a data directory, and for listeners given on the
-/// command line the controller's one and advertised addresses. Who chose another port than 9092 may
-/// well run several nodes on this machine, so the system chooses the controller's.
+/// Adds the defaults of a node without a configuration file: a data directory, listeners and the rebalance
+/// delay. Listeners from the command line get advertised addresses and a controller listener. Its port is
+/// ephemeral, because a custom broker port suggests several nodes on this machine.
 fn packaged_overrides(overrides: &mut Vec<(String, String)>) -> Result<(), StartError> {
     let find = |name: &str| overrides.iter().rev().find(|(key, _)| key == name);
     let dirs = find("log.dirs").or_else(|| find("log.dir"));
@@ -137,7 +138,7 @@ fn packaged_overrides(overrides: &mut Vec<(String, String)>) -> Result<(), Start
     Ok(())
 }
 
-/// Listeners on all interfaces are told to clients as `localhost`.
+/// Derives `advertised.listeners` from `listeners` by replacing wildcard hosts with `localhost`.
 fn advertise_localhost(listeners: &str) -> String {
     let one = |listener: &str| {
         let listener = listener.trim();
@@ -151,7 +152,7 @@ fn advertise_localhost(listeners: &str) -> String {
     listeners.split(',').map(one).collect::<Vec<_>>().join(",")
 }
 
-/// `$XDG_DATA_HOME/ottla`, else `~/.local/share/ottla`.
+/// `$XDG_DATA_HOME/ottla`, or else `~/.local/share/ottla`.
 fn default_data_dir() -> Result<PathBuf, StartError> {
     let dir_of = |name: &str| {
         let path = PathBuf::from(std::env::var_os(name)?);
@@ -165,8 +166,9 @@ fn read(path: &Path) -> Result<Vec<u8>, StartError> {
     std::fs::read(path).map_err(|error| StartError::ConfigFile { path: path.to_path_buf(), error })
 }
 
-/// Directories whose names are UTF-8 in the file. Java reads other names there, and a node that was
-/// Kafka's has its data under those. Returns key, paths and what to say where the readings differ.
+/// Resolves directory settings that are UTF-8 in the file. Java decodes them as ISO 8859-1, so a node
+/// migrated from Kafka has its data under that other name. Returns the key, the chosen paths and a warning
+/// for each setting whose two decodings differ.
 fn resolve_path_encodings(file: &Decoded) -> Result<Vec<(String, String, Warning)>, ConfigError> {
     let Some(in_java) = &file.in_java else { return Ok(Vec::new()) };
     let (ours, javas) = (properties::parse(&file.text)?, properties::parse(in_java)?);
@@ -188,7 +190,7 @@ fn resolve_path_encodings(file: &Decoded) -> Result<Vec<(String, String, Warning
     Ok(decoded_paths)
 }
 
-/// Whether `one` is a formatted directory, or one at all, and `other` is not.
+/// Whether `one` ranks above `other`: a formatted directory, then any directory, then a missing one.
 fn has_more_data(one: &str, other: &str) -> bool {
     let rank = |path: &str| {
         let path = Path::new(path);

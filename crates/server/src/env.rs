@@ -1,4 +1,5 @@
-//! The broker's environment: real clocks, the system's randomness, threads and a timer.
+//! The broker's [`Env`] on a real node: clocks, randomness, job threads, timers and connections to other
+//! nodes.
 
 pub(crate) mod clock;
 pub(crate) mod disk;
@@ -32,10 +33,10 @@ use crate::logging::audit::AuditLog;
 use crate::peers::Peers;
 use crate::security::tls::TlsKeys;
 
-/// A write or a tick that takes this long is blocked, not just busy.
+/// A disk operation or a timer tick that takes this long counts as blocked rather than busy.
 const BLOCKED_AFTER: Duration = Duration::from_secs(2);
 
-/// See the module.
+/// The [`Env`] of a real node. It owns the job threads, the timer threads and the connections to other nodes.
 pub struct RealEnv {
     clock: Clock,
     job_queues: JobQueues,
@@ -45,19 +46,19 @@ pub struct RealEnv {
     peers: Peers,
     net: NetServer,
     controller: NetServer,
-    /// Connections that the process has descriptors for.
+    /// The connection limit that the file descriptor budget allows.
     connections_max: u32,
     keys: Arc<TlsKeys>,
-    /// What the consoles of other nodes are told besides the broker.
+    /// Supplies this node's process and listener status to the consoles of other nodes.
     host: OnceLock<Arc<dyn Host>>,
     memory: MemoryPlan,
     pub(crate) audit: Arc<AuditLog>,
 }
 
 impl RealEnv {
-    /// An environment that does not run anything yet. `net` and `controller`, the listeners of the two
-    /// roles, are told the limits on connections, and never more than `connections_max`. `keys` are told
-    /// of changes, too.
+    /// Creates an environment that is idle until [`Self::attach`]. Configuration changes update `keys` and
+    /// the connection limits of `net` (broker listeners) and `controller`, which never exceed
+    /// `connections_max`.
     #[must_use]
     pub(crate) fn new(
         clock: Clock,
@@ -87,7 +88,7 @@ impl RealEnv {
         }
     }
 
-    /// Starts to run `broker`'s jobs and timers.
+    /// Starts running `broker`'s jobs and timers.
     ///
     /// # Errors
     /// A thread cannot be started.
@@ -98,12 +99,13 @@ impl RealEnv {
         self.timer.start(broker)
     }
 
-    /// From now on the consoles of other nodes are told of this one.
+    /// Enables responses to the status requests of other nodes' consoles.
     pub(crate) fn set_console_host(&self, host: Arc<dyn Host>) {
         let _ = self.host.set(host);
     }
 
-    /// Ends the timers, runs the jobs that are queued, and ends the threads.
+    /// Closes the connections to other nodes, stops the timers, runs the queued jobs and flushes the audit
+    /// log.
     pub fn stop(&self) {
         self.peers.stop();
         self.control_timers.iter().for_each(|timer| timer.stop());
@@ -112,7 +114,7 @@ impl RealEnv {
         self.audit.stop();
     }
 
-    /// The clocks.
+    /// The clock that the broker reads.
     #[must_use]
     pub fn clock(&self) -> Clock {
         self.clock
@@ -129,7 +131,7 @@ impl Env for RealEnv {
     }
 
     fn random(&self) -> u64 {
-        /// Asked of the system at once: every command of a group takes some.
+        /// Random numbers per system call. They are batched because every group command needs some.
         const NUMBERS: usize = 32;
         thread_local!(static BUFFERED: RefCell<Vec<u64>> = const { RefCell::new(Vec::new()) });
         BUFFERED.with_borrow_mut(|buffered| {
@@ -191,7 +193,7 @@ impl Env for RealEnv {
             limits
         };
         self.net.set_limits(cap(limits(config, rates, config.broker_listeners())));
-        // Quotas of addresses are for clients.
+        // Per-IP connection quotas apply only to the broker listeners.
         let none = IpRates::default();
         let of_controller = limits(config, &none, config.controller_listeners());
         self.controller.set_limits(cap(of_controller));
@@ -213,7 +215,7 @@ impl Env for RealEnv {
     }
 }
 
-/// Unpredictable bytes of the system.
+/// Returns cryptographically secure random bytes from the operating system.
 pub(crate) fn random_bytes<const N: usize>() -> [u8; N] {
     let mut bytes = [0; N];
     let mut filled = 0;
@@ -221,7 +223,7 @@ pub(crate) fn random_bytes<const N: usize>() -> [u8; N] {
         match rustix::rand::getrandom(rest, rustix::rand::GetRandomFlags::empty()) {
             Ok(count) => filled += count,
             Err(rustix::io::Errno::INTR) => {}
-            // Ids that are not unique would mix up directories and producers.
+            // There is no safe fallback: duplicate ids would mix up directories and producers.
             Err(error) => fatal_exit(&format!(
                 "failed to get random bytes from the operating system: {error}"
             )),

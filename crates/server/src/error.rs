@@ -1,4 +1,4 @@
-//! Why a node does not start: one sentence, and what to do.
+//! Startup errors. Each message states the cause and, where possible, the remedy.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -6,77 +6,77 @@ use std::path::{Path, PathBuf};
 use ottla_config::{BrokerConfig, ConfigError};
 use ottla_storage::dirs::DirsError;
 
-/// Why a node does not start, or a directory is not formatted.
+/// An error that prevents a node from starting or its storage from being formatted.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// The configuration file cannot be read.
     #[error("failed to read {path}: {error}; specify the configuration file with --config", path = path.display())]
     ConfigFile {
-        /// The file.
+        /// The file's path.
         path: PathBuf,
-        /// What the system says.
+        /// The I/O error.
         error: io::Error,
     },
-    /// The configuration cannot be used.
+    /// The configuration is invalid or unsafe.
     #[error("{place}: {error}")]
     Config {
-        /// The file, or `configuration`.
+        /// The path of the configuration file, or the word `configuration` if there is none.
         place: String,
-        /// What is wrong.
+        /// The validation error.
         error: ConfigError,
     },
-    /// There is no place for data by default.
+    /// No data directory was specified, and the environment yields no default.
     #[error("HOME is not set, so there is no default data directory; specify one with --data-dir")]
     NoDataDir,
-    /// A path that configuration cannot carry.
+    /// A path is not valid UTF-8, so it cannot be a configuration value.
     #[error("{0:?} is not valid UTF-8; choose another path")]
     PathNotText(PathBuf),
-    /// A data directory.
+    /// A data directory cannot be opened or formatted.
     #[error(transparent)]
     Dirs(#[from] DirsError),
-    /// A directory that is not formatted, with a configuration file.
+    /// A directory is not formatted, and automatic formatting is off because there is a configuration file.
     #[error(
         "{path} is not formatted: it has no meta.properties. For a new node, run `{command}` once; \
          otherwise mount the correct volume there",
         path = path.display()
     )]
     Unformatted {
-        /// The directory.
+        /// The unformatted directory.
         path: PathBuf,
         /// The command that formats it.
         command: String,
     },
-    /// What to format is not clear.
+    /// Formatting or quorum recovery was rejected, for the given reason.
     #[error("{0}")]
     Format(String),
-    /// The broker itself.
+    /// The broker failed to start.
     #[error(transparent)]
     Broker(#[from] ottla_broker::StartError),
-    /// A socket.
+    /// A listener cannot be bound or served.
     #[error("{listener}: {error}{}", listen_hint(error))]
     Listen {
-        /// The listener or the key.
+        /// The listener's name, or the setting that defines its address.
         listener: String,
-        /// What the system says.
+        /// The socket error.
         error: io::Error,
     },
-    /// How clients log in.
+    /// A listener's SASL authentication cannot be set up.
     #[error("listener {listener}: {error}")]
     LogIn {
-        /// The listener.
+        /// The listener's name.
         listener: String,
-        /// What is wrong, and what to do.
+        /// The cause and the remedy.
         error: String,
     },
-    /// The keys of a listener with TLS.
+    /// A listener's TLS keys or settings cannot be used.
     #[error("{0}")]
     Tls(String),
-    /// Threads, signals.
+    /// An operating system call failed, such as starting a thread or installing a signal handler.
     #[error("failed to {what}: {error}")]
     System {
-        /// What was tried.
+        /// The failed action, worded to follow "failed to".
         what: &'static str,
-        /// What the system says.
+        /// The operating system's error.
         error: io::Error,
     },
 }
@@ -87,7 +87,7 @@ impl StartError {
         Self::Config { place, error }
     }
 
-    /// The error without the values that config providers supplied.
+    /// Removes the values that config providers supplied, which may be secrets, from the message.
     pub(crate) fn redacted(self, config: &BrokerConfig) -> Self {
         match self {
             Self::LogIn { listener, error } => {
@@ -103,7 +103,7 @@ impl StartError {
     }
 }
 
-/// What to do about an address that cannot be listened on.
+/// The remedy to append to a bind error; empty if there is none.
 fn listen_hint(error: &io::Error) -> &'static str {
     match error.kind() {
         io::ErrorKind::AddrInUse => "; stop the process that uses the port, or choose another port",

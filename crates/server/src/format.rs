@@ -1,4 +1,4 @@
-//! Formatting a node's directories, as `kafka-storage format` does.
+//! Formats a node's directories, as `kafka-storage format` does.
 
 pub(crate) mod auto_format;
 mod existing_quorum;
@@ -27,30 +27,31 @@ use crate::env::clock::Clock;
 use crate::env::random_bytes;
 use crate::error::StartError;
 
-/// What to format a node with.
+/// The options of [`format()`].
 #[derive(Debug, Clone, Default)]
 pub struct Format {
-    /// The cluster's id; if none is given that of the directories which are formatted, else a random one.
+    /// The cluster id. Defaults to that of the directories already formatted, or else to a random one.
     pub cluster_id: Option<String>,
-    /// Who votes first. All but those that are configured may change later (KIP-853).
+    /// The initial voters. Unless the quorum is static, they can change later (KIP-853).
     pub voters: FirstVoters,
-    /// Leave directories that are formatted as they are.
+    /// Skips directories that are already formatted instead of failing.
     pub ignore_formatted: bool,
-    /// Feature levels other than the default: name and level.
+    /// The features whose initial level differs from the default, as name and level.
     pub levels: Vec<(String, i16)>,
-    /// Users that the cluster begins with.
+    /// The cluster's initial SCRAM credentials.
     pub credentials: Vec<ScramCredentialUpsertion>,
-    /// Where the controller is reached, if it is bound already; else the configuration says so.
+    /// The advertised controller listeners if they are already bound; `None` takes them from the
+    /// configuration.
     pub controller: Option<Vec<ottla_config::Listener>>,
 }
 
-/// A random id, as `kafka-storage random-uuid` prints it.
+/// Generates a random id, like `kafka-storage random-uuid`.
 #[must_use]
 pub fn random_uuid() -> Uuid {
     Uuid::from_random(random_bytes())
 }
 
-/// The directories of a node, each once, the metadata log's among them.
+/// The node's log directories and its metadata log directory, without duplicates.
 #[must_use]
 pub fn all_dirs(config: &BrokerConfig) -> Vec<PathBuf> {
     let mut paths: Vec<PathBuf> = Vec::new();
@@ -64,7 +65,7 @@ pub fn all_dirs(config: &BrokerConfig) -> Vec<PathBuf> {
     paths
 }
 
-/// The cluster's id that a directory of the node names already, if any.
+/// The cluster id in the node's first formatted directory, if there is one.
 pub(crate) fn known_cluster_id(
     disk: &dyn Disk,
     config: &BrokerConfig,
@@ -78,7 +79,7 @@ pub(crate) fn known_cluster_id(
     Ok(None)
 }
 
-/// Refuses a path of `log.dirs` where something else is than a directory.
+/// Rejects a path in `log.dirs` that exists but is not a directory.
 pub(crate) fn check_is_dir(path: &Path) -> Result<(), StartError> {
     if path.is_dir() || !path.exists() {
         return Ok(());
@@ -87,11 +88,11 @@ pub(crate) fn check_is_dir(path: &Path) -> Result<(), StartError> {
     Err(StartError::Format(format!("log.dirs contains {}, {message}", path.display())))
 }
 
-/// The command that formats what is not formatted of a node's directories.
+/// The command to suggest for formatting the node's unformatted directories.
 pub(crate) fn command(disk: &dyn Disk, config: &BrokerConfig, file: Option<&Path>) -> String {
     let mut command = "ottla storage format".to_owned();
     if config.is_controller() && config.quorum_voters().is_empty() {
-        // One of several that lost its disk founds no cluster of its own.
+        // A controller that lost its disk must rejoin the others, not create a new cluster.
         let is_one_of_several = !own_address::other_controllers(config).is_empty();
         command.push_str(match is_one_of_several {
             true => " --no-initial-controllers --cluster-id ID",
@@ -108,10 +109,11 @@ pub(crate) fn command(disk: &dyn Disk, config: &BrokerConfig, file: Option<&Path
     command
 }
 
-/// Formats the directories of a node. Returns the cluster's id and what was done.
+/// Formats the node's directories. Returns the cluster id and the directories that were formatted or skipped.
 ///
 /// # Errors
-/// What the options leave open, a directory that is formatted or not ours, or a disk error.
+/// The options are incomplete or conflict, a directory is already formatted or belongs to another node or
+/// cluster, or a disk operation fails.
 pub fn format(
     disk: &dyn Disk,
     config: &BrokerConfig,
@@ -142,8 +144,8 @@ pub fn format(
     Ok((cluster_id, formatted))
 }
 
-/// The voters that the bootstrap snapshot names: `None` if they are fixed, an empty set if this node does
-/// not know them yet.
+/// The voters for the bootstrap snapshot: `None` for a static quorum, and an empty set if this node has yet
+/// to discover them.
 fn first_voters(
     config: &BrokerConfig,
     format: &Format,
@@ -194,7 +196,7 @@ fn first_voters(
     }
 }
 
-/// The bytes of the bootstrap snapshot of a controller.
+/// Builds a controller's bootstrap snapshot, with the initial feature levels and SCRAM credentials.
 fn bootstrap(format: &Format, voters: Option<&VoterSet>) -> Result<Vec<u8>, StartError> {
     let now = Clock::start().now().wall;
     let levels: Vec<_> = format.levels.iter().map(|(name, level)| (&**name, *level)).collect();
@@ -209,7 +211,7 @@ fn bootstrap(format: &Format, voters: Option<&VoterSet>) -> Result<Vec<u8>, Star
     snapshot(voters, &records, now).map_err(StartError::Format)
 }
 
-/// The nodes of `--initial-controllers`, reached by the preferred listener of controllers.
+/// The voter set for `--initial-controllers`. Its endpoints use the first of `controller.listener.names`.
 fn initial_voters(config: &BrokerConfig, controllers: &[InitialController]) -> VoterSet {
     let listener = config.controller_listener_names().first().cloned().unwrap_or_default();
     let voter = |controller: &InitialController| Voter {
@@ -224,7 +226,7 @@ fn initial_voters(config: &BrokerConfig, controllers: &[InitialController]) -> V
     VoterSet::new(controllers.iter().map(voter))
 }
 
-/// This node as the only voter.
+/// The voter set that contains only this node.
 fn standalone_voter(
     config: &BrokerConfig,
     listeners: &[ottla_config::Listener],
@@ -247,7 +249,7 @@ fn standalone_voter(
     Ok(VoterSet::new([Voter { key, endpoints, kraft_versions: KRAFT_VERSIONS }]))
 }
 
-/// The snapshot's bytes: header, records, footer.
+/// Encodes a snapshot: the header and voters, then `records`, then the footer.
 fn snapshot(
     voters: Option<&VoterSet>,
     records: &[VersionedRecord],
@@ -272,7 +274,7 @@ fn snapshot(
     Ok(bytes)
 }
 
-/// This machine's name.
+/// This machine's host name, or `localhost` if it has none.
 pub(crate) fn host_name() -> String {
     let name = rustix::system::uname();
     let name = name.nodename().to_string_lossy();
@@ -388,7 +390,7 @@ mod tests {
             let error = voters_of(&config(text), voters).unwrap_err();
             assert!(error.contains(reason), "{error}");
         }
-        // As in Kafka, a fixed quorum may be formatted so, too.
+        // As in Kafka, a static quorum also accepts `--no-initial-controllers`.
         for voters in [FirstVoters::Configured, FirstVoters::Others] {
             assert_eq!(voters_of(&config(STATIC), voters), Ok(None));
         }

@@ -1,11 +1,12 @@
-//! Wires a node together: the only crate with the real clock, disk, threads and signals.
+//! Runs an Ottla node: supplies the broker with real clocks, disks, threads, sockets and signals.
 //!
-//! - [`run`]: a whole process, from the configuration to the last clean byte.
-//! - [`Node`]: a node inside another program, such as a test.
-//! - [`format`]: what `ottla storage format` does.
+//! - [`run`] runs a node as a process, from loading the configuration to the graceful shutdown.
+//! - [`Node`] runs a node inside another program, such as a test.
+//! - [`format()`] implements `ottla storage format`.
 //!
-//! Start, in order: configuration, refusals, listeners bound (not served), directories identified
-//! and locked, metadata, logs, served. Stop: the reverse.
+//! Startup loads the configuration, rejects unsafe settings, binds the listeners, identifies and locks the
+//! log directories, loads the metadata, opens the logs and then accepts connections. Shutdown reverses that
+//! order.
 #![allow(
     clippy::disallowed_methods,
     reason = "this crate is the edge: it hands clocks, files and threads to the others"

@@ -14,16 +14,16 @@ use tracing_subscriber::{Layer, Registry, reload};
 
 use self::fields::EscapedFields;
 
-/// The filter of the log that this process writes; `None` until [`init`] started it.
+/// The handle for changing log levels at runtime; unset until [`init`] installs the subscriber.
 static FILTER: OnceLock<reload::Handle<Targets, Registry>> = OnceLock::new();
 
-/// Starts the log as `ottla.log.level` and `ottla.log.format` say. Without effect if the process
-/// has one already.
+/// Initializes logging from `ottla.log.level` and `ottla.log.format`. Does nothing if the process already has
+/// a subscriber.
 pub(crate) fn init(config: &BrokerConfig) {
     let filter = filter(config.get(keys::OTTLA_LOG_LEVEL));
     let filter = filter.unwrap_or_else(|_| Targets::new().with_default(LevelFilter::INFO));
     let layer = tracing_subscriber::fmt::layer();
-    // A line that cannot be written, because the terminal is gone, must not end the node.
+    // A failed write, for example to a closed terminal, must not stop the node.
     let layer = layer.log_internal_errors(false);
     let layer = match config.get(keys::OTTLA_LOG_FORMAT) {
         "json" => layer.json().flatten_event(true).boxed(),
@@ -32,18 +32,18 @@ pub(crate) fn init(config: &BrokerConfig) {
     let (filter, handle) = reload::Layer::new(filter);
     let started = tracing_subscriber::registry().with(layer.with_filter(filter)).try_init();
     if started.is_ok() {
-        // Set once: starting a second log is an error above.
+        // This runs at most once, because a second `try_init` fails.
         let _first = FILTER.set(handle);
     }
 }
 
-/// What the levels of a configuration let through.
+/// Parses log levels in the syntax of `ottla.log.level`.
 fn filter(levels: &str) -> Result<Targets, String> {
     let directives = log_directives(levels).ok_or("unknown log level")?;
     directives.parse::<Targets>().map_err(|error| error.to_string())
 }
 
-/// In a terminal that shows them, unless <https://no-color.org> is asked for.
+/// Whether to color the log: only on a capable terminal, and not with `NO_COLOR` (<https://no-color.org>).
 fn has_colours() -> bool {
     let is = |name: &str, wanted: fn(&std::ffi::OsStr) -> bool| {
         std::env::var_os(name).is_some_and(|value| wanted(&value))
@@ -52,7 +52,7 @@ fn has_colours() -> bool {
     std::io::stdout().is_terminal() && !disabled
 }
 
-/// Changes the levels, as a client asked for.
+/// Applies a dynamic change of the log levels.
 pub(crate) fn set_levels(directives: &str) {
     let filter = match filter(directives) {
         Ok(filter) => filter,

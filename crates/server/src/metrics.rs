@@ -17,13 +17,13 @@ use ottla_protocol::ids::Timestamp;
 use crate::process::usage;
 use crate::server::NodeStatus;
 
-/// Text in Prometheus' exposition format.
+/// A response body in Prometheus' text exposition format.
 #[derive(Default)]
 struct Page(String);
 
 impl Page {
     fn head(&mut self, name: &str, kind: &str, help: &str) {
-        // Writing into a string does not fail.
+        // Writing to a `String` cannot fail.
         let _ = writeln!(self.0, "# HELP {name} {help}\n# TYPE {name} {kind}");
     }
 
@@ -40,7 +40,7 @@ impl Page {
     fn sample(&mut self, name: &str, labels: &[(&str, &str)], value: impl Display) {
         self.0.push_str(name);
         for (index, (label, text)) in labels.iter().enumerate() {
-            // Two names must not get the same label, so every escape has the form `\u{..}`.
+            // Distinct names must yield distinct labels, so every escape has the form `\u{..}`.
             let text = text.replace("\\u{", "\\u{5c}u{").replace('\r', "\\u{d}");
             let text = ottla_client::text::escape_lines(&text);
             let text = text.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");
@@ -50,7 +50,7 @@ impl Page {
     }
 }
 
-/// The page now.
+/// Renders all metrics for one scrape.
 pub(crate) fn render(status: &NodeStatus) -> String {
     let mut page = Page::default();
     requests(&mut page, &status.broker);
@@ -67,10 +67,10 @@ pub(crate) fn render(status: &NodeStatus) -> String {
     page.0
 }
 
-/// Most topics whose traffic is shown by name.
+/// The limit on topics with per-topic series.
 const TOPICS_MAX: usize = 2000;
 
-/// Records in, bytes in and bytes out of every topic that had any.
+/// The records in, bytes in and bytes out of every topic that has had traffic.
 fn topics(broker: &Broker) -> BTreeMap<String, [u64; 3]> {
     let mut topics: BTreeMap<String, [u64; 3]> = BTreeMap::new();
     for partition in broker.partitions.all() {
@@ -157,7 +157,7 @@ fn listeners(page: &mut Page, status: &NodeStatus) {
         ("kafka_server_socketservermetrics_connection_count", "gauge", "Open connections.", |c| {
             c.open()
         }),
-        // The same under a name that `promtool check metrics` has no objection to.
+        // The same gauge under a name that passes `promtool check metrics`.
         ("ottla_listener_connections", "gauge", "Open connections.", |c| c.open()),
         (
             "kafka_server_socketservermetrics_connection_creation_total",
@@ -217,7 +217,7 @@ fn listeners(page: &mut Page, status: &NodeStatus) {
     page.gauge("ottla_connections", "Open connections on all listeners.", open);
 }
 
-/// What the clients that are under a quota use of it, and how they are throttled.
+/// Renders the usage and throttle time of clients that have a quota.
 fn quotas(page: &mut Page, broker: &Broker) {
     let usage = broker.quotas.usage(broker.env().monotonic());
     let of = |one: &Usage| match one.quota {
@@ -251,7 +251,7 @@ fn quotas(page: &mut Page, broker: &Broker) {
     family("kafka_server_quota_throttle_time", help, &|one| Some(one.throttle_ms));
 }
 
-/// How long a transaction may be open beyond the longest timeout before it counts as late.
+/// How long a transaction may stay open beyond `transaction.max.timeout.ms` before it counts as late.
 const LATE_MS: i64 = 5 * 60 * 1000;
 
 fn transactions(page: &mut Page, broker: &Broker) {
@@ -285,8 +285,8 @@ fn transactions(page: &mut Page, broker: &Broker) {
     }
 }
 
-/// What clients push of their own metrics (KIP-714): `org.apache.kafka.producer.record.send.total`
-/// is `kafka_client_producer_record_send_total`.
+/// Renders the metrics that clients push (KIP-714). For example,
+/// `org.apache.kafka.producer.record.send.total` becomes `kafka_client_producer_record_send_total`.
 fn clients(page: &mut Page, broker: &Broker) {
     const OWN: [&str; 5] = [
         "client_instance_id",
@@ -332,7 +332,7 @@ fn clients(page: &mut Page, broker: &Broker) {
     page.counter("ottla_telemetry_dropped_total", help, dropped);
 }
 
-/// A name that Prometheus takes.
+/// Converts `text` to a valid Prometheus metric or label name.
 fn sanitize_name(text: &str) -> String {
     let letter = |letter: char| if letter.is_ascii_alphanumeric() { letter } else { '_' };
     let name: String = text.chars().map(letter).collect();
@@ -342,7 +342,7 @@ fn sanitize_name(text: &str) -> String {
     name
 }
 
-/// What Prometheus' client libraries say about a process.
+/// Renders the standard process metrics of Prometheus' client libraries.
 fn process(page: &mut Page) {
     let process = usage::read();
     let cpu = process.cpu_seconds;

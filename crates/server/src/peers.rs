@@ -1,4 +1,5 @@
-//! Connections to other nodes: one task for each line, channel and address, on the thread of its [`Plane`].
+//! The transport for requests to other nodes. Each combination of request class, address and channel has one
+//! connection, served by a task on its [`IoThread`].
 
 mod dns;
 mod oauth;
@@ -26,16 +27,16 @@ use self::probe::{Prober, is_unreachable};
 use self::security::{AuthenticationError, CredentialCache, PeerSecurity};
 use crate::security::tls::TlsKeys;
 
-/// How long a connection without requests is kept.
+/// How long an idle connection stays open.
 const IDLE_TIMEOUT: Duration = Duration::from_mins(1);
 
-/// How long an append of what a leader sent may take at the end.
+/// How long a shutdown waits for the append of a replica fetch response.
 const APPEND_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Most names that are looked up at the same time. A lookup may take as long as name servers are silent.
+/// The limit on concurrent DNS lookups. Each blocks a thread for as long as the name server does not respond.
 const LOOKUPS_MAX: usize = 64;
 
-/// Requests to other nodes. The runtime starts with the first one: a node by itself has none.
+/// The connections to other nodes. Each thread starts with its first request, so a single node runs none.
 pub(crate) struct Peers {
     keys: Arc<TlsKeys>,
     broker: OnceLock<Weak<Broker>>,
@@ -52,14 +53,15 @@ struct State {
     is_stopped: bool,
 }
 
-/// The thread on which a line's responses are handled.
+/// The thread that drives a connection and handles its responses.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum IoThread {
     /// Votes, heartbeats and metadata. Nothing here waits for a partition.
     Control,
-    /// Replica fetches. Small responses are appended here, so that a replicated record wakes one thread, not three.
+    /// Replica fetches. Small responses are appended here, so that a replicated record wakes one thread, not
+    /// three.
     Replicas,
-    /// Everything else; these responses may append to logs.
+    /// All other requests. Their responses may append to logs.
     Coordinators,
 }
 
@@ -73,14 +75,15 @@ impl IoThread {
     }
 }
 
-/// A call's timeout includes its time in the queue: a silent peer must not build up a backlog of stale requests.
+/// A queued call. Its timeout includes the time in the queue, so an unresponsive peer cannot build up a
+/// backlog of stale requests.
 struct Queued {
     call: Call,
     since: Instant,
 }
 
 impl Peers {
-    /// Nobody is asked yet. `keys` are those for other nodes.
+    /// Creates the transport without opening a connection. `keys` supplies the TLS client configurations.
     pub(crate) fn new(keys: Arc<TlsKeys>) -> Self {
         Self {
             keys,
@@ -96,8 +99,8 @@ impl Peers {
         let _ = self.broker.set(Arc::downgrade(broker));
     }
 
-    /// Queues a request. Each one waits for its answer or its time-out before the next of its line is
-    /// sent, and whoever asks has a bound on what it asks for.
+    /// Queues a request. A connection sends the next request only after the previous one has completed or
+    /// timed out. The queue is unbounded because each caller bounds its outstanding requests.
     pub(crate) fn send(&self, call: Call) {
         let Some(broker) = self.broker.get() else { return };
         let mut state = self.state.lock();
@@ -109,7 +112,7 @@ impl Peers {
         let call = match state.connections.get(&key) {
             Some(connection) => match connection.send(call) {
                 Ok(()) => return,
-                // It ended, having been idle.
+                // The connection's task has ended after the idle timeout.
                 Err(unsent) => unsent.0,
             },
             None => call,
@@ -120,7 +123,7 @@ impl Peers {
         if let Entry::Vacant(vacant) = runtimes.entry(thread) {
             match start(thread) {
                 Ok(started) => _ = vacant.insert(started),
-                // A runtime needs file descriptors: this connection runs on another plane's thread.
+                // A new runtime needs file descriptors, so run this connection on an existing thread.
                 Err(error) if has_other && ottla_storage::is_out_of_files(&error) => {}
                 Err(error) => crate::env::job_queues::fatal_exit(&format!(
                     "failed to start a thread: {error}"
@@ -149,8 +152,8 @@ impl Peers {
         connections.insert(key, sender);
     }
 
-    /// Ends all connections; what waits for an answer gets none. What a leader sent is appended first: the logs are
-    /// closed next.
+    /// Closes all connections; pending calls never complete. Waits for a replica append in progress, because
+    /// the logs are closed next.
     pub(crate) fn stop(&self) {
         let runtimes = {
             let mut state = self.state.lock();
@@ -181,13 +184,13 @@ fn start(thread: IoThread) -> std::io::Result<Runtime> {
             }
         })
         .thread_stack_size(1 << 20)
-        // One for each name that is looked up.
+        // Each DNS lookup in progress takes one blocking thread.
         .max_blocking_threads(LOOKUPS_MAX)
         .enable_all()
         .build()
 }
 
-/// One connection: made when it is needed, and anew after an error.
+/// A connection to another node. It connects on demand, and reconnects after an error.
 struct PeerConnection {
     line: Line,
     to: Address,
@@ -196,11 +199,11 @@ struct PeerConnection {
     prober: Arc<Prober>,
     credentials: Arc<CredentialCache>,
     client: Option<Client>,
-    /// When the log-in is to be renewed, which is done by another connection.
+    /// When to replace the connection, ahead of the expiry of its SASL session.
     reauthenticate_at: Option<Instant>,
-    /// Why this node was not let in, as the log has it already.
+    /// The last authentication error that was logged, to avoid repeating it.
     logged_error: Option<String>,
-    /// Consecutive failures; each doubles the connection setup timeout (KIP-601).
+    /// The number of consecutive failed connects. Each doubles the connection setup timeout (KIP-601).
     failed_connects: u32,
 }
 
@@ -228,8 +231,8 @@ impl PeerConnection {
         }
     }
 
-    /// Sends a request. A connection that was there may have ended with an earlier process of the other node: then
-    /// another one is made at once for what may be asked twice, and nobody waits who tries again later.
+    /// Sends a request. An existing connection may have broken when the other node restarted, so a request
+    /// that is safe to repeat is retried at once on a new connection, which spares the caller its backoff.
     async fn request(&mut self, broker: &Weak<Broker>, frame: &Bytes) -> Result<Bytes, CallError> {
         if self.line == Line::Probe {
             return self.prober.probe(&self.dns, &self.to).await.map(|()| Bytes::new());
@@ -263,11 +266,11 @@ impl PeerConnection {
                 self.client.insert(connected)
             }
         };
-        // The client writes the size itself.
+        // Skip the size prefix, which the client adds itself.
         client.request(frame.get(4..).unwrap_or_default()).await.map_err(call_error)
     }
 
-    /// Connects, shakes hands and logs in, as the listener of the other node wants it.
+    /// Connects, and performs the TLS handshake and SASL authentication that the remote listener requires.
     async fn connect(&mut self, broker: &Weak<Broker>) -> Result<Client, CallError> {
         let config = broker.upgrade().map(|broker| broker.config());
         let connect_timeout = config
@@ -292,7 +295,7 @@ impl PeerConnection {
         self.failed_connects =
             if connected.is_ok() { 0 } else { self.failed_connects.saturating_add(1) };
         let mut client = connected.map_err(|error| match &error {
-            // What TLS says: one side does not trust the other.
+            // rustls reports a failed handshake, such as an untrusted certificate, as `InvalidData`.
             ClientError::Connect { error: cause, .. } if cause.kind() == ErrorKind::InvalidData => {
                 self.authentication_failed(error.to_string())
             }
@@ -304,14 +307,15 @@ impl PeerConnection {
                 AuthenticationError::Rejected(reason) => self.authentication_failed(redact(reason)),
             },
         )?;
-        // Once it is over the other side closes the connection at the next request.
+        // Reconnect at 80% of the session lifetime: after it, the peer closes the connection on the next
+        // request.
         self.reauthenticate_at =
             session_lifetime.map(|session_lifetime| Instant::now() + session_lifetime / 10 * 8);
         self.logged_error = None;
         Ok(client)
     }
 
-    /// Says once that this node does not get in at the other one: it tries again for ever.
+    /// Logs a TLS or SASL failure unless it repeats the last one, because callers retry forever.
     fn authentication_failed(&mut self, reason: String) -> CallError {
         if self.logged_error.as_ref() != Some(&reason) {
             let Address { host, port } = &self.to;
@@ -342,7 +346,7 @@ fn call_error(error: ClientError) -> CallError {
     }
 }
 
-/// The next call, or none once `idle` is over. One that was sent at that moment is not lost.
+/// The next call, or `None` once `idle` completes. A call that races with the timeout is still returned.
 async fn next<T>(
     calls: &mut mpsc::UnboundedReceiver<T>,
     idle: impl Future<Output = ()>,
@@ -377,7 +381,7 @@ mod tests {
     async fn a_stale_connection_is_replaced_for_retriable_requests() {
         let socket = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = socket.local_addr().unwrap().port();
-        // Each connection is answered once.
+        // The server closes each connection after one response.
         tokio::spawn(async move {
             while let Ok((mut stream, _)) = socket.accept().await {
                 let mut request = [0; 6];

@@ -1,4 +1,5 @@
-//! A controller that goes on by itself after most of the voters were lost for good.
+//! Disaster recovery: makes a surviving controller the only voter after a majority of the voters is lost for
+//! good.
 
 use std::io::IoSlice;
 use std::path::{Path, PathBuf};
@@ -17,37 +18,38 @@ use crate::env::clock::Clock;
 use crate::env::disk::RealDisk;
 use crate::error::StartError;
 
-/// How far the new epoch lies above the last one here. Lost voters may have begun some since: a record of theirs
-/// in an epoch that is given to others again would be taken for one of this log.
+/// The gap between the last local epoch and the new one. The lost voters may have started later epochs; if
+/// one were reused, their records in it would be mistaken for this log's.
 const EPOCHS_SKIPPED: i32 = 1000;
 
-/// What a node knows of its quorum.
+/// A stopped controller's quorum state, as [`stand_alone`] found it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Standalone {
-    /// The node.
+    /// The controller's node id.
     pub node: BrokerId,
-    /// Who voted until now.
+    /// The voters before the recovery.
     pub voters: Vec<BrokerId>,
-    /// Where its metadata log ends: of several controllers that are left the one with most should go on.
+    /// The end offset of the metadata log. Of several surviving controllers, recover the one with the longest
+    /// log.
     pub log_end: Offset,
-    /// The epoch of its last record.
+    /// The leader epoch of the log's last record.
     pub epoch: LeaderEpoch,
 }
 
-/// The metadata log as its files have it.
+/// A summary of the metadata log, read from its snapshot and segment files.
 struct MetadataLog {
-    /// The newest segment, and where its last whole batch ends.
+    /// The newest segment, and the byte position after its last valid batch.
     segment: (PathBuf, u64),
     voters: VoterSet,
     log_end: Offset,
     epoch: LeaderEpoch,
 }
 
-/// Makes a stopped controller the only voter, if `is_wanted`; else only tells what there is. Everything in its log
-/// counts as committed from its next start on.
+/// Reports a stopped controller's quorum state and, if `execute` is set, makes it the only voter. Its whole
+/// log then counts as committed from its next start.
 ///
 /// # Errors
-/// The node runs, is no voter whose quorum can change, or a disk operation failed.
+/// The node is running or is not a voter of a dynamic quorum, or a disk operation fails.
 pub fn stand_alone(config: &BrokerConfig, execute: bool) -> Result<Standalone, StartError> {
     let (disk, node) = (RealDisk::default(), BrokerId(config.node_id()));
     let data = Path::new(config.metadata_log_dir());
@@ -86,7 +88,7 @@ pub fn stand_alone(config: &BrokerConfig, execute: bool) -> Result<Standalone, S
     };
     let epoch = LeaderEpoch(state.epoch.max(found.epoch).0.saturating_add(EPOCHS_SKIPPED));
     let alone = VoterSet::new([me.clone()]);
-    // First, since the log must not be ahead of it.
+    // Write the quorum state first, because the log's epoch must never be ahead of it.
     let state = QuorumState { epoch, leader: None, voted: None };
     files::replace(&disk, &path, state.to_text(1, &alone).as_bytes())?;
     let place = ControlPlace { base: found.log_end, epoch, timestamp: Clock::start().now().wall };
@@ -94,7 +96,7 @@ pub fn stand_alone(config: &BrokerConfig, execute: bool) -> Result<Standalone, S
     let batch = batch.map_err(|error| StartError::Format(error.to_string()))?;
     let (segment, end) = found.segment;
     let written = disk.open(&segment, OpenMode::ReadWrite).and_then(|file| {
-        // What a crash left of a batch.
+        // Truncate any partial batch left by a crash.
         file.set_len(end)?;
         file.write_at(&[IoSlice::new(&batch)], end)?;
         file.sync()
@@ -105,7 +107,7 @@ pub fn stand_alone(config: &BrokerConfig, execute: bool) -> Result<Standalone, S
 
 impl MetadataLog {
     fn read(disk: &RealDisk, dir: &Path) -> Result<Self, StartError> {
-        // Sorted by name, which begins with an offset of twenty digits.
+        // The list is sorted by name, and so by the 20-digit offset that starts each name.
         let names = disk.list(dir).map_err(|error| io("list", dir, error))?;
         let names: Vec<_> = names.into_iter().map(|entry| entry.name).collect();
         let of =
@@ -123,7 +125,7 @@ impl MetadataLog {
             let path = dir.join(name);
             let end = read(disk, &path, |(next, at), found| {
                 (log_end, epoch) = (log_end.max(next), epoch.max(at));
-                // What a snapshot holds may be in the log still.
+                // The log may still hold records that the snapshot covers.
                 voters = found.or(voters.take());
             })?;
             segment = Some((path, end));
@@ -134,8 +136,8 @@ impl MetadataLog {
     }
 }
 
-/// Tells of each whole batch where it ends, its epoch, and the voters that it names. Returns where the last one
-/// ends in the file.
+/// Calls `on_batch` with the end offset, leader epoch and voter set, if any, of each batch up to the first
+/// corrupt one. Returns the byte position after the last valid batch.
 fn read(
     disk: &RealDisk,
     path: &Path,

@@ -1,4 +1,4 @@
-//! A node: started in order, served, stopped in order.
+//! Starts a node's components in order, serves clients, and shuts down gracefully.
 
 mod lifecycle;
 mod log_loader;
@@ -39,13 +39,13 @@ use crate::process::systemd::ServiceManager;
 use crate::process::usage;
 use crate::security::tls::{self, TlsKeys};
 
-/// How long connections may take to write their last answers when the node stops.
+/// How long a shutdown waits for connections to write their last responses.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Most threads that read cold file ranges for connections.
+/// The limit on threads that read uncached file ranges for connections.
 const BLOCKING_THREADS_MAX: usize = 16;
 
-/// A node that serves clients.
+/// A running node: a broker, a controller or both. Call [`Node::stop`] to shut it down gracefully.
 pub struct Node {
     broker: Arc<Broker>,
     env: Arc<RealEnv>,
@@ -55,17 +55,17 @@ pub struct Node {
     admin: Option<AdminListener>,
 }
 
-/// The controller's listeners, with connections of their own number and on a thread of their own: what
-/// clients do to this node keeps no broker from its heartbeats.
+/// The controller listeners. They have their own connection limit and thread, so client load on this node
+/// cannot delay broker heartbeats.
 struct ControllerListeners {
     net: NetServer,
     runtime: Runtime,
 }
 
-/// What the admin listener reads.
+/// The node's state as the health checks, the metrics and the console read it.
 pub(crate) struct NodeStatus {
     pub(crate) broker: Arc<Broker>,
-    /// Those that are served yet.
+    /// The counters of the listeners that already accept connections, by listener name.
     pub(crate) listeners: Mutex<Vec<(String, Arc<NetMetrics>)>>,
     pub(crate) connections: NetServer,
     pub(crate) keys: Arc<TlsKeys>,
@@ -73,7 +73,7 @@ pub(crate) struct NodeStatus {
     pub(crate) is_ready: Arc<AtomicBool>,
     pub(crate) log_loading: LoadProgress,
     pub(crate) audit: Arc<AuditLog>,
-    /// When the node began, in milliseconds since 1970.
+    /// The node's start time, in milliseconds since the Unix epoch.
     started: i64,
 }
 
@@ -121,7 +121,7 @@ impl NodeStatus {
     }
 }
 
-/// Runs a node until SIGTERM, SIGINT or SIGHUP. `started` is when the process began.
+/// Runs a node until SIGTERM, SIGINT or SIGHUP. `started` is the start time of the process.
 ///
 /// # Errors
 /// The node cannot start; see [`StartError`].
@@ -129,10 +129,10 @@ pub fn run(options: &Options, started: Instant) -> Result<(), StartError> {
     run_loaded(&options.load()?, started, |_| ())
 }
 
-/// The same with a configuration that is read. `ready` is called once clients are served.
+/// Like [`run`], with a configuration that is already loaded. Calls `ready` once the node serves clients.
 ///
 /// # Errors
-/// As [`run`].
+/// The node cannot start; see [`StartError`].
 pub fn run_loaded(
     loaded: &Loaded,
     started: Instant,
@@ -164,14 +164,14 @@ pub fn run_loaded(
     );
     manager.ready(&runtime);
     ready(&node);
-    // An error is the sender's end, which is the process's.
+    // An error means that the signal task is gone, which happens only when the process exits.
     let _ = runtime.block_on(stop);
     manager.stopping();
     node.stop(&runtime);
     Ok(())
 }
 
-/// The runtime of the connections: one thread per core.
+/// Builds the runtime for client connections, with one thread per core.
 ///
 /// # Errors
 /// Threads cannot be started.
@@ -185,7 +185,7 @@ pub fn runtime() -> Result<Runtime, StartError> {
         .map_err(StartError::system("start threads"))
 }
 
-/// The runtime of the controller's connections: one thread.
+/// Builds the single-threaded runtime for the controller listeners.
 fn controller_runtime() -> Result<Runtime, StartError> {
     tokio::runtime::Builder::new_multi_thread()
         .worker_threads(1)
@@ -198,10 +198,11 @@ fn controller_runtime() -> Result<Runtime, StartError> {
 }
 
 impl Node {
-    /// Starts a node whose connections run on `runtime`; `is_ready` is set when it lets clients in.
+    /// Starts a node whose client connections run on `runtime`. Sets `is_ready` just before it accepts
+    /// clients.
     ///
     /// # Errors
-    /// See [`StartError`].
+    /// The node cannot start; see [`StartError`].
     pub fn start(
         loaded: &Loaded,
         runtime: &Runtime,
@@ -245,7 +246,7 @@ impl Node {
         let (broker, mut tasks) = Broker::open(start)?;
         let status = NodeStatus::new(&broker, &net, &keys, &is_ready, &env);
         env.set_console_host(Arc::clone(&status) as _);
-        // Also while it waits for others and opens logs somebody asks whether it lives.
+        // Start the admin listener early: liveness checks arrive during registration and log recovery.
         let listeners = bound.broker.iter().map(|bound| Arc::clone(&bound.listener)).collect();
         let admin = admin::start(&config, Arc::clone(&status), listeners, descriptors)?;
         let all = bound.broker.iter().chain(&bound.controller);
@@ -261,7 +262,7 @@ impl Node {
             env.attach(&broker).map_err(StartError::system("start threads"))?;
         } else {
             env.attach(&broker).map_err(StartError::system("start threads"))?;
-            // Other nodes are answered at once: by that a quorum comes about.
+            // Serve the controller listeners at once, because the quorum needs them to elect a leader.
             let served = controllers.take().map(serve_controllers).transpose()?;
             status.listeners.lock().extend(served.unwrap_or_default());
             env.schedule_control(env.monotonic());
@@ -274,12 +275,12 @@ impl Node {
         }
         broker.serve()?;
         lifecycle::wait_for_stage(&broker, Stage::Serving)?;
-        // Only now are the dynamic settings known.
+        // The dynamic settings are known only now.
         refuse_unsafe(&broker.config()).map_err(|error| StartError::config(None, error))?;
         if config.is_broker() && broker.quorum.is_alone() {
             warn_of_replication_factors(&broker);
         }
-        // Before the first client is let in: from then on a signal has to stop the node in order.
+        // Set before the first client is accepted: from then on a signal must trigger a graceful shutdown.
         is_ready.store(true, Ordering::Release);
         let budget = listeners::budget(&config);
         let mut served = serve(&broker, &net, bound.broker, budget, runtime, clock)?;
@@ -291,13 +292,13 @@ impl Node {
         Ok(Self { broker, env, net, controller, addresses, admin })
     }
 
-    /// The listeners by name, with the addresses they are bound to.
+    /// The name and bound address of each Kafka listener.
     #[must_use]
     pub fn addresses(&self) -> &[(String, SocketAddr)] {
         &self.addresses
     }
 
-    /// The broker.
+    /// The node's broker, which also hosts the controller role.
     #[must_use]
     pub fn broker(&self) -> &Arc<Broker> {
         &self.broker
@@ -309,14 +310,15 @@ impl Node {
         self.admin.as_ref().map(|admin| admin.address)
     }
 
-    /// The address of its console, with what lets the reader of it change things where there are no users.
+    /// The console's URL, if the admin listener runs. On a cluster without users it includes the token that
+    /// permits changes.
     #[must_use]
     pub fn console(&self) -> Option<String> {
         self.admin.as_ref().map(AdminListener::console_url)
     }
 
-    /// Stops: accepts nothing more, lets connections write what is answered, closes the logs and
-    /// marks them clean.
+    /// Shuts down gracefully: hands over leaderships, stops accepting connections, writes the completed
+    /// responses, closes the logs and records the clean shutdown.
     pub fn stop(self, runtime: &Runtime) {
         tracing::info!("stopping");
         let begun = Instant::now();
@@ -336,7 +338,7 @@ impl Node {
         if aborted > 0 {
             tracing::warn!("aborted {aborted} connections that did not close in time");
         }
-        // Timers and jobs first: none may touch a log that is closed.
+        // Stop timers and jobs first, because none may touch a closed log.
         self.env.stop();
         let broker = &self.broker;
         let closed = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| broker.shut_down()));
@@ -347,12 +349,12 @@ impl Node {
     }
 }
 
-/// Has new keys read while the node runs.
+/// Polls for changed TLS keys until the node stops.
 async fn watch_keys(keys: Arc<TlsKeys>, broker: Weak<Broker>) {
     loop {
         let (keys, broker) = (Arc::clone(&keys), Weak::clone(&broker));
         let poll = move || broker.upgrade().map(|broker| keys.poll(&broker));
-        // None: the node is gone. An error: the runtime ends.
+        // `None` means that the broker was dropped, and an error that the runtime is shutting down.
         if !matches!(tokio::task::spawn_blocking(poll).await, Ok(Some(()))) {
             return;
         }
@@ -360,16 +362,16 @@ async fn watch_keys(keys: Arc<TlsKeys>, broker: Weak<Broker>) {
     }
 }
 
-/// Threads that open the logs of one directory.
+/// The number of log recovery threads per log directory.
 fn recovery_threads(config: &BrokerConfig) -> usize {
     usize::try_from(config.get(keys::NUM_RECOVERY_THREADS_PER_DATA_DIR)).unwrap_or(1)
 }
 
-/// Opens the node's directories.
+/// Validates and locks the node's directories.
 fn open_dirs(disk: &Arc<dyn Disk>, loaded: &Loaded) -> Result<LogDirs, StartError> {
     let config = &loaded.config;
     let paths = all_dirs(config);
-    // Another directory would go offline alone.
+    // Only the metadata directory is fatal here; any other just goes offline.
     format::check_is_dir(Path::new(config.metadata_log_dir()))?;
     let plan = OpenDirs {
         paths: &paths,
@@ -391,7 +393,7 @@ fn open_dirs(disk: &Arc<dyn Disk>, loaded: &Loaded) -> Result<LogDirs, StartErro
     Ok(dirs)
 }
 
-/// Tells of topics that this cluster has too few brokers for, before a client waits for them.
+/// Warns of replication settings that need more brokers than the cluster has, before a client waits on them.
 fn warn_of_replication_factors(broker: &Broker) {
     let image = broker.image();
     let brokers = image.brokers().count().max(1);
@@ -401,7 +403,7 @@ fn warn_of_replication_factors(broker: &Broker) {
     }
 }
 
-/// Lets clients in.
+/// Starts accepting connections on `bound`. Returns each listener's name and counters.
 fn serve(
     broker: &Arc<Broker>,
     net: &NetServer,

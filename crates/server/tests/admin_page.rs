@@ -1,4 +1,4 @@
-//! What people find at the admin listener's address.
+//! The pages and health routes of the admin listener.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::io::{Read, Write};
@@ -43,7 +43,7 @@ fn the_console_is_there_and_health_is_found_under_its_usual_names() {
         "{page}"
     );
     assert!(page.contains("content-security-policy: default-src 'none'"), "{page}");
-    // Each file that it names is there, and none is of others.
+    // Every asset that the page references is served by the node itself.
     for name in [" href=\"", " src=\""] {
         for link in page.split(name).skip(1).filter_map(|rest| rest.split('"').next()) {
             let link = link.split('#').next().unwrap();

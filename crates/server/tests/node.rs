@@ -1,4 +1,4 @@
-//! A node over real sockets and files: started, asked, stopped, started again.
+//! Starts, queries, stops and restarts a node on real sockets and files.
 #![allow(
     clippy::unwrap_used,
     clippy::panic,
@@ -155,7 +155,7 @@ fn the_admin_listener_tells_health_and_counts_requests() {
 
 #[test]
 fn a_second_node_starts_without_the_default_admin_listener() {
-    // Whoever has the port: it is in use.
+    // If this bind fails, another process holds the port, which serves the test equally well.
     let _taken = std::net::TcpListener::bind("127.0.0.1:9644");
     let scratch = Scratch::new("second");
     let runtime = ottla_server::runtime().unwrap();

@@ -1,4 +1,4 @@
-//! Nodes with OAUTHBEARER listeners, and an identity provider behind a private certificate authority.
+//! Nodes with OAUTHBEARER listeners, and an identity provider whose certificate comes from a private CA.
 #![allow(
     clippy::unwrap_used,
     clippy::indexing_slicing,
@@ -29,7 +29,7 @@ use tokio::runtime::Runtime;
 
 const PACKAGE: &str = "org.apache.kafka.common.security.oauthbearer";
 
-/// An Ed25519 key: the seed in PKCS#8, as RFC 8410 has it.
+/// An Ed25519 key, built from its seed in the PKCS#8 encoding of RFC 8410.
 fn signing_key(id: u8) -> EncodingKey {
     let head = [0x30, 0x2e, 2, 1, 0, 0x30, 5, 6, 3, 0x2b, 0x65, 0x70, 4, 0x22, 4, 0x20];
     EncodingKey::from_ed_der(&[&head[..], &[id; 32]].concat())

@@ -1,7 +1,6 @@
 //! HTTP connections of the admin listener, bounded in number, time and memory.
 //!
-//! A new connection is always accepted and an old one closed for it, so that no number of idle or slow clients
-//! keeps a health check waiting.
+//! At the limit a new connection evicts an old one, so idle or slow clients cannot delay a health check.
 
 use std::collections::BTreeMap;
 use std::io::{self, IoSlice};
@@ -26,19 +25,19 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::{Instant, sleep, timeout_at};
 
-/// Most bytes of a request line with its headers.
+/// The size limit of a request line and its headers.
 const HEAD_BYTES_MAX: usize = 64 << 10;
-/// The pause after `accept` failed, for example because no descriptor is left.
+/// The backoff after `accept` fails, for example for lack of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Limits {
     connections: usize,
-    /// For a request's headers, from the accept or the previous response on.
+    /// The timeout for a request's headers, counted from the accept or from the previous response.
     head_time: Duration,
-    /// For handling a request, and again for the client to read the response.
+    /// The timeout for handling a request, and separately for the client to read the response.
     response_time: Duration,
-    /// The budget for all unread responses. One response alone may be larger.
+    /// The memory budget for all unread responses. A single response may exceed it.
     unread_bytes: u64,
 }
 
@@ -56,7 +55,7 @@ impl Limits {
 /// Serves connections until the future is dropped.
 pub(super) async fn serve(socket: TcpListener, router: Router, limits: Limits) {
     let table = Arc::new(Mutex::new(ConnectionTable { limits, open: BTreeMap::new() }));
-    // One more than the limit: the connection that makes room closes after the new one is accepted.
+    // One more than the limit, because the evicted connection closes after the new one is accepted.
     let descriptors = Arc::new(Semaphore::new(limits.connections + 1));
     for id in 0.. {
         let descriptor = Arc::clone(&descriptors).acquire_owned().await;
@@ -71,7 +70,7 @@ pub(super) async fn serve(socket: TcpListener, router: Router, limits: Limits) {
             slot.table.lock().close(id);
             drop(descriptor);
         });
-        // The new connection reads its request before a flood of others can displace it.
+        // Let the new connection read its request before a flood of others can evict it.
         tokio::task::yield_now().await;
     }
 }
@@ -93,7 +92,7 @@ async fn handle_connection(stream: TcpStream, peer: SocketAddr, router: Router, 
     let connection =
         http1::Builder::new().max_buf_size(HEAD_BYTES_MAX).serve_connection(stream, service);
     tokio::select! {
-        // An error is the client's: a malformed request, or a connection that broke.
+        // Errors are the client's fault: a malformed request or a broken connection.
         _ = connection => {}
         () = slot.closed() => {}
     }
@@ -101,7 +100,7 @@ async fn handle_connection(stream: TcpStream, peer: SocketAddr, router: Router, 
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Phase {
-    /// The client owes the headers of a request.
+    /// The server waits for the headers of a request.
     Waiting,
     Handling,
     /// The client has yet to read a response.
@@ -113,12 +112,12 @@ enum Phase {
 struct Entry {
     phase: Phase,
     since: Instant,
-    /// Of the last response, until it is written. A pipelined request may be handled before that.
+    /// The size of the last response until it is written. A pipelined request may be handled before then.
     unread_bytes: u64,
     changed: Arc<Notify>,
 }
 
-/// The open connections. A connection closes when its entry is gone.
+/// The open connections. Removing an entry closes its connection.
 struct ConnectionTable {
     limits: Limits,
     open: BTreeMap<u64, Entry>,
@@ -127,7 +126,7 @@ struct ConnectionTable {
 impl ConnectionTable {
     fn admit(&mut self, id: u64) -> Arc<Notify> {
         if self.open.len() >= self.limits.connections {
-            // Idle connections go first, but requests in progress keep no more than half of the places.
+            // Evict idle connections first, unless requests in progress hold more than half of the slots.
             let is_idle = |entry: &Entry| entry.phase == Phase::Waiting;
             let idle = self.open.values().filter(|entry| is_idle(entry)).count();
             let closes_idle = 2 * idle >= self.open.len();
@@ -146,7 +145,7 @@ impl ConnectionTable {
         entry.changed.notify_one();
         if let Phase::Writing { bytes } = phase {
             entry.unread_bytes = bytes;
-            // Small responses, such as a health check's, go out at once and displace nobody.
+            // Small responses, such as a health check's, are written at once and evict no connection.
             while bytes > HEAD_BYTES_MAX as u64
                 && self.open.values().map(|entry| entry.unread_bytes).sum::<u64>()
                     > self.limits.unread_bytes
@@ -156,7 +155,7 @@ impl ConnectionTable {
         }
     }
 
-    /// Everything that was queued is written.
+    /// Records that the connection has written all its queued output.
     fn flushed(&mut self, id: u64) {
         let Some(entry) = self.open.get_mut(&id) else { return };
         entry.unread_bytes = 0;
@@ -171,7 +170,7 @@ impl ConnectionTable {
         Some(entry.since + if entry.phase == Phase::Waiting { head_time } else { response_time })
     }
 
-    /// Returns whether there was one to close.
+    /// Closes the candidate that has been in its phase longest. Returns false if there is no candidate.
     fn close_oldest(&mut self, is_candidate: impl Fn(u64, &Entry) -> bool) -> bool {
         let candidates = self.open.iter().filter(|(id, entry)| is_candidate(**id, entry));
         let oldest = candidates.min_by_key(|(_, entry)| entry.since).map(|(id, _)| *id);
@@ -185,7 +184,7 @@ impl ConnectionTable {
     }
 }
 
-/// A connection's place in the table.
+/// A connection's handle to its entry in the table.
 struct Slot {
     id: u64,
     table: Arc<Mutex<ConnectionTable>>,
@@ -197,7 +196,7 @@ impl Slot {
         self.table.lock().enter(self.id, phase);
     }
 
-    /// Completes when the connection was displaced or has missed its deadline.
+    /// Completes when the connection is evicted or misses its deadline.
     async fn closed(&self) {
         let deadline = || self.table.lock().deadline(self.id);
         while let Some(deadline) = deadline()
@@ -261,7 +260,7 @@ mod tests {
 
     use super::*;
 
-    /// More than the kernel buffers.
+    /// A response size that exceeds the kernel's socket buffers.
     const LARGE: usize = 40 << 20;
     const SHORT: Duration = Duration::from_millis(200);
     const NEVER: Duration = Duration::from_secs(3600);
@@ -290,7 +289,7 @@ mod tests {
         format!("GET {path} HTTP/1.1\r\nConnection: close\r\n\r\n")
     }
 
-    /// What arrives until the server closes the connection.
+    /// Reads until the server closes the connection.
     async fn read_until_closed(mut stream: TcpStream) -> Vec<u8> {
         let mut bytes = Vec::new();
         let read = tokio::time::timeout(Duration::from_secs(30), stream.read_to_end(&mut bytes));

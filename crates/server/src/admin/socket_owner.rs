@@ -1,15 +1,16 @@
-//! Which user of this machine owns the other end of a loopback connection.
+//! Finds the local user that owns the client end of a loopback connection.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader};
 use std::net::{IpAddr, SocketAddr};
 
-/// The state of a socket that a process still holds open. The kernel lists a closed one as root's.
+/// The TCP state of a socket that a process still holds open. The kernel lists a closed socket as root's.
 const ESTABLISHED: &str = "01";
-/// `nobody`, as which proxies run, and as which the kernel lists the users of other namespaces.
+/// The uid of `nobody`. It is never trusted: proxies run as it, and users of other namespaces appear as it.
 const NOBODY: u32 = 65534;
 
-/// Whether the socket that connects from `peer` to the local `port` belongs to root or to this process's user.
+/// Whether the socket that connects from `peer` to the local `port` belongs to root or to this process's
+/// user.
 pub(crate) fn is_own_user(peer: SocketAddr, port: u16) -> bool {
     let find = || {
         let tables = ["/proc/net/tcp", "/proc/net/tcp6"]
@@ -18,7 +19,7 @@ pub(crate) fn is_own_user(peer: SocketAddr, port: u16) -> bool {
         let mut rows = tables.flat_map(|table| BufReader::new(table).lines().map_while(Result::ok));
         rows.find_map(|row| owner(&row, peer, port))
     };
-    // The kernel may skip a row while other sockets come and go.
+    // Retry once: the kernel may skip a row while other sockets open and close.
     let owner = find().or_else(find);
     owner.is_some_and(|uid| is_trusted(uid, rustix::process::geteuid().as_raw()))
 }
@@ -27,7 +28,7 @@ fn is_trusted(uid: u32, own: u32) -> bool {
     uid == 0 || (uid == own && uid != NOBODY)
 }
 
-/// The user id in a row of `/proc/net/tcp` (proc_net(5)), if the row is that connection's.
+/// The uid in a row of `/proc/net/tcp` (proc_net(5)), if the row is the connection from `peer` to `port`.
 fn owner(row: &str, peer: SocketAddr, port: u16) -> Option<u32> {
     let fields: Vec<&str> = row.split_ascii_whitespace().take(8).collect();
     let [_, local, remote, ESTABLISHED, _, _, _, uid] = fields[..] else { return None };
@@ -36,7 +37,7 @@ fn owner(row: &str, peer: SocketAddr, port: u16) -> Option<u32> {
     (is_peer && remote.0.is_loopback() && remote.1 == port).then(|| uid.parse().ok())?
 }
 
-/// `0100007F:25AC`: the address as words in the machine's byte order, and the port.
+/// Parses an address such as `0100007F:25AC`: 32-bit words in native byte order, then the port.
 fn address(text: &str) -> Option<(IpAddr, u16)> {
     let (words, port) = text.split_once(':')?;
     let mut bytes = Vec::with_capacity(16);

@@ -1,29 +1,30 @@
-//! The real clocks.
+//! The system's monotonic and wall clocks.
 
 use std::time::{Duration, Instant, SystemTime};
 
 use ottla_protocol::ids::{Monotonic, Now, Timestamp};
 
-/// Reads both clocks. The monotonic one counts from when this value was made.
+/// Reads the monotonic and wall clocks. Monotonic time counts from [`Clock::start`].
 #[derive(Debug, Clone, Copy)]
 pub struct Clock {
     zero: Instant,
 }
 
 impl Clock {
-    /// A clock whose monotonic zero is now.
+    /// Creates a clock whose monotonic time is zero now.
     #[must_use]
     pub fn start() -> Self {
         Self { zero: Instant::now() }
     }
 
-    /// Both clocks now.
+    /// The current monotonic and wall time.
     #[must_use]
     pub fn now(&self) -> Now {
         self.at(Instant::now())
     }
 
-    /// Both clocks, the monotonic one as read before.
+    /// The current wall time, paired with the monotonic time of an `instant` that the caller has already
+    /// read.
     #[must_use]
     pub fn at(&self, instant: Instant) -> Now {
         let wall = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
@@ -31,14 +32,14 @@ impl Clock {
         Now { monotonic: self.monotonic(instant), wall }
     }
 
-    /// An instant as the broker counts it.
+    /// Converts an instant to the broker's monotonic time.
     #[must_use]
     pub fn monotonic(&self, instant: Instant) -> Monotonic {
         Monotonic::default().plus(instant.saturating_duration_since(self.zero))
     }
 
-    /// A point of the broker's clock as an instant; `None` for [`Monotonic::NEVER`] and what is too
-    /// far away to be one. Rounded up, so that who waits for it does not look too early.
+    /// Converts a monotonic time to an instant; `None` for [`Monotonic::NEVER`] and on overflow. A thread
+    /// that sleeps until the instant never wakes before `at`.
     #[must_use]
     pub fn instant(&self, at: Monotonic) -> Option<Instant> {
         match at {

@@ -1,4 +1,4 @@
-//! [`Disk`] over the operating system.
+//! Implements [`Disk`] on the operating system's file systems.
 
 use std::collections::VecDeque;
 use std::fs::{self, File, OpenOptions};
@@ -18,41 +18,40 @@ use rustix::io::{Errno, ReadWriteFlags};
 
 use crate::env::disk_monitor::DiskMonitor;
 
-/// Most parts that one `pwritev` takes (`IOV_MAX` on Linux).
+/// The maximum number of buffers in one `pwritev` (`IOV_MAX` on Linux).
 const PARTS_MAX: usize = 1024;
 
-/// What a disk writes in the time of one sync. Measured on ext4 on an SSD: closing a log takes 12 ms, in
-/// which the disk writes 6 MB.
+/// A low estimate of the bytes that a disk writes in the time of one fsync. On ext4 on an SSD, closing a log
+/// takes 12 ms, in which the disk writes 6 MB.
 const BYTES_PER_SYNC: u64 = 1 << 20;
 
-/// Of the data of other programs nobody waits for more than this.
+/// Above this amount of other programs' dirty data, individual fsyncs are always preferred to `syncfs`.
 const BYTES_OF_OTHERS_MAX: u64 = 1 << 30;
 
-/// Read at once to bring a range into memory.
+/// The size of each read that loads a range into the page cache.
 const FETCH_STEP: usize = 128 << 10;
 
-/// For how long a range that was fetched is taken to be in memory, where the file system does not say.
+/// How long a fetched range is assumed to stay in the page cache, on file systems that cannot report it.
 const FETCHED_MS: u128 = 2000;
 
-/// How many such ranges of a file are remembered: a search may need several at the same time.
+/// The number of fetched ranges remembered per file. One search may need several at a time.
 const FETCHED_MAX: usize = 16;
 
-/// The real disk.
+/// The [`Disk`] of a real node. It tracks the operations in each data directory to detect stalls.
 #[derive(Debug, Default)]
 pub struct RealDisk {
     data_dirs: Vec<DataDir>,
-    /// For paths outside the data directories.
+    /// The monitor for paths outside the data directories.
     default_monitor: Arc<DiskMonitor>,
-    /// Bytes written by this process since a file system was synced as a whole.
+    /// Bytes that this process has written since the last `syncfs`.
     written: Arc<AtomicU64>,
 }
 
-/// A data directory.
 #[derive(Debug)]
 struct DataDir {
     path: PathBuf,
-    /// Held open: `syncfs` reports the errors of the file system since then. Absent where it does
-    /// not.
+    /// The descriptor for `syncfs`, which reports the write errors since the descriptor was opened. `None` if
+    /// the kernel or the file system does not report them.
     handle: Option<File>,
     /// Held open so that renames of logs can be synced when no file descriptor is left.
     spare: Option<File>,
@@ -60,7 +59,7 @@ struct DataDir {
 }
 
 impl RealDisk {
-    /// The real disk, on which [`Disk::sync_tree`] is fast for these directories. They must exist.
+    /// Creates a disk with a fast [`Disk::sync_tree`] for `data_dirs`, which must exist.
     #[must_use]
     pub fn new(data_dirs: &[PathBuf]) -> Self {
         let data_dir = |path: &PathBuf| DataDir {
@@ -82,7 +81,7 @@ impl RealDisk {
         self.data_dir(path).map_or(&self.default_monitor, |data_dir| &data_dir.monitor)
     }
 
-    /// Bytes that other programs have written and that are not on a disk yet, about.
+    /// Estimates the dirty page cache bytes that belong to other programs.
     fn unsynced_of_others(&self) -> u64 {
         let memory = fs::read_to_string("/proc/meminfo").unwrap_or_default();
         let kilobytes = |name: &str| {
@@ -94,7 +93,7 @@ impl RealDisk {
     }
 }
 
-/// Whether `syncfs` on the file system of this directory tells what could not be written.
+/// Whether `syncfs` reports write errors on this directory's file system.
 fn syncfs_reports_errors(directory: &File) -> bool {
     const EXT4: u64 = 0xEF53;
     const XFS: u64 = 0x5846_5342;
@@ -110,18 +109,17 @@ fn syncfs_reports_errors(directory: &File) -> bool {
 const TMPFS: u64 = 0x0102_1994;
 const RAMFS: u64 = 0x8584_58F6;
 
-/// The type of the file system that a file is on; 0 if it is not told.
+/// The magic number of the file's file system; 0 if `fstatfs` fails.
 fn file_system(file: &File) -> u64 {
     rustix::fs::fstatfs(file).map_or(0, |found| found.f_type as u64)
 }
 
-/// Whether a call failed because this file system, or this system, has no such operation: nothing is
-/// known to be wrong with the disk.
+/// Whether the kernel or the file system lacks the operation. Such an error does not indicate a disk failure.
 fn is_unsupported(error: Errno) -> bool {
     matches!(error, Errno::INVAL | Errno::NOSYS | Errno::OPNOTSUPP)
 }
 
-/// An open file of the real disk.
+/// An open file of a [`RealDisk`].
 #[derive(Debug)]
 struct RealFile {
     file: File,
@@ -129,9 +127,9 @@ struct RealFile {
     /// Bytes written since the last sync of this file.
     dirty: AtomicU64,
     written: Arc<AtomicU64>,
-    /// Ranges that were fetched lately, and when.
+    /// The ranges that `fetch` recently loaded into the page cache, and when.
     fetched: Mutex<VecDeque<(Range<u64>, Instant)>>,
-    /// Whether the file system is all in memory.
+    /// Whether the file is on tmpfs or ramfs, where reads never block.
     is_memory: OnceLock<bool>,
 }
 
@@ -167,7 +165,7 @@ impl Disk for RealDisk {
             let len = match entry.metadata() {
                 Ok(_) if is_dir => 0,
                 Ok(metadata) => metadata.len(),
-                // Removed since the directory was read.
+                // The file was removed after the directory was read.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
                 Err(error) => return Err(error),
             };
@@ -191,8 +189,8 @@ impl Disk for RealDisk {
         fs::remove_dir_all(path)
     }
 
-    /// Does what can be done: the parent of a data directory may be one that this process may enter and
-    /// not read, and some file systems (9p, CIFS, some of FUSE) do not sync directories.
+    /// Succeeds without syncing where that is impossible: the process may lack read permission on the parent
+    /// of a data directory, and some file systems (9p, CIFS, some FUSE ones) cannot sync directories.
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
         let _operation = self.monitor(path).begin_sync(0);
         let synced = match File::open(path) {
@@ -212,15 +210,16 @@ impl Disk for RealDisk {
         }
     }
 
-    /// `syncfs`, where the kernel reports its errors (Linux 5.8) and the file system is known to pass
-    /// them on. It writes what other programs have written, too: with much of that, single syncs take less.
+    /// Uses `syncfs` if the kernel (Linux 5.8 or later) and the file system report its errors. It also
+    /// flushes other programs' dirty data, so this returns false if `syncs` individual fsyncs would be
+    /// faster.
     fn sync_tree(&self, path: &Path, syncs: usize) -> io::Result<bool> {
         let data_dir = self.data_dir(path);
         let Some(handle) = data_dir.and_then(|data_dir| data_dir.handle.as_ref()) else {
             return Ok(false);
         };
         let threshold = (syncs as u64).saturating_mul(BYTES_PER_SYNC).min(BYTES_OF_OTHERS_MAX);
-        // Without single syncs in its place there is no choice.
+        // `usize::MAX` means that the caller cannot fall back to individual fsyncs.
         let of_others = self.unsynced_of_others();
         if syncs < usize::MAX && of_others > threshold {
             return Ok(false);
@@ -240,15 +239,15 @@ impl Disk for RealDisk {
         path.try_exists()
     }
 
-    /// A record lock on the whole file, which is what Java's `FileChannel.lock` takes: a Kafka
-    /// process and this one see each other's. The file must not be opened a second time while the
-    /// lock is held: closing any descriptor of it would release the lock.
+    /// Takes a POSIX record lock on the whole file, as Java's `FileChannel.lock` does, so Kafka and Ottla
+    /// exclude each other. Do not open the file again while it is locked: closing any of its descriptors
+    /// releases the lock.
     fn lock(&self, path: &Path) -> io::Result<Box<dyn Send + Sync>> {
         let file =
             OpenOptions::new().read(true).write(true).create(true).truncate(false).open(path)?;
         match rustix::fs::fcntl_lock(&file, FlockOperation::NonBlockingLockExclusive) {
             Ok(()) => Ok(Box::new(file)),
-            // This file system has no locks: nobody can hold one.
+            // The file system does not support locks, so no other process can hold one.
             Err(error) if is_unsupported(error) => {
                 let path = path.display();
                 tracing::warn!(
@@ -257,7 +256,7 @@ impl Disk for RealDisk {
                 );
                 Ok(Box::new(file))
             }
-            // POSIX leaves it open which of the two says "held by another process".
+            // POSIX allows either error for a lock that another process holds.
             Err(Errno::ACCESS | Errno::AGAIN) => Err(io::ErrorKind::WouldBlock.into()),
             Err(error) => Err(error.into()),
         }
@@ -351,7 +350,7 @@ impl DiskFile for RealFile {
 }
 
 impl RealFile {
-    /// Whether a range is in memory, as far as known where `RWF_NOWAIT` does not work (overlayfs).
+    /// Guesses whether a range is in the page cache, for file systems without `RWF_NOWAIT` (overlayfs).
     fn is_fetched(&self, range: Range<u64>) -> bool {
         let in_memory = || [TMPFS, RAMFS].contains(&file_system(&self.file));
         *self.is_memory.get_or_init(in_memory)
@@ -363,7 +362,7 @@ impl RealFile {
     }
 }
 
-/// Reads with `read` until `buf` is full or the file ends.
+/// Calls `read` until `buf` is full or the file ends.
 fn read_all(
     mut buf: &mut [u8],
     mut position: u64,
@@ -385,7 +384,7 @@ fn read_all(
     Ok(done)
 }
 
-/// Writes after the first `written` bytes, which one call did not take all at once.
+/// Completes a short write. `written` bytes of `parts` are already in the file at `position`.
 fn write_rest(
     file: &File,
     parts: &[IoSlice<'_>],
@@ -407,7 +406,7 @@ fn write_rest(
     }
 }
 
-/// One vectored write, repeated when a signal interrupted it.
+/// Issues one `pwritev`, and retries it if a signal interrupts it.
 fn write_some(file: &File, parts: &[IoSlice<'_>], position: u64) -> io::Result<usize> {
     let parts = parts.get(..parts.len().min(PARTS_MAX)).unwrap_or(parts);
     loop {

@@ -4,21 +4,21 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-/// The slowest rate at which a working disk writes back dirty pages. A sync counts as stalled only after the time
-/// that its bytes take at this rate.
+/// The slowest rate at which a working disk writes back dirty pages. A sync counts as stalled only after the
+/// time that its bytes take at this rate.
 const WRITEBACK_BYTES_PER_SECOND_MIN: u64 = 10 << 20;
 
-/// The limit of that time: the kernel has written most bytes of a large file long before the sync.
+/// Caps that allowance, because the kernel writes back most of a large file long before the sync.
 const WRITEBACK_SECONDS_MAX: u64 = 30;
 
-/// When each operation in progress should have returned. At most one entry per thread.
+/// The times by which the operations in progress should have returned. Holds at most one entry per thread.
 #[derive(Debug, Default)]
 pub(crate) struct DiskMonitor {
     syncs: Mutex<Vec<Instant>>,
     others: Mutex<Vec<Instant>>,
 }
 
-/// An operation in progress, until it is dropped.
+/// A guard that registers a disk operation as in progress until it is dropped.
 pub(crate) struct Operation<'a> {
     list: &'a Mutex<Vec<Instant>>,
     due: Instant,

@@ -1,13 +1,14 @@
-//! Threads that run the broker's slow work.
+//! The queues and threads that run the broker's blocking jobs.
 //!
-//! One thread for the metadata quorum, one for what the metadata asks for, several for partitions, as many for
-//! reads of old data, one for what nobody waits for, one for what people want to know. The jobs of one partition run in order on one thread; a
-//! partition whose disk is slow delays only those that share its thread. A thread is started with its first job.
+//! The metadata quorum, metadata changes, background work and console reports have one thread each. Partition
+//! jobs, cold reads and coordinator loads each have a pool, in which a partition always maps to the same
+//! thread: its jobs run in order, and a slow disk delays only the partitions that share that thread. A thread
+//! starts with its first job.
 //!
-//! The queues have no bound of their own, because those who fill them have one: a partition has at
-//! most one flush and one read queued or running, the metadata log one flush and one snapshot, a coordinator
-//! partition one load, every periodic job is one entry, and there is one removal per deleted
-//! segment or directory. A report is asked for by another node, which waits for it before it asks again.
+//! The queues need no bound because their producers have one. At most one flush and one read per partition,
+//! one flush and one snapshot of the metadata log, one load per coordinator partition and one run of each
+//! periodic job are queued or running. There is one removal per deleted segment or directory, and a node that
+//! requests a report waits for it before it requests the next.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -21,30 +22,31 @@ use ottla_broker::groups::OFFSETS_TOPIC;
 use ottla_broker::jobs::{Job, Lane};
 use parking_lot::{Condvar, Mutex};
 
-/// Threads for partitions: enough for one stalled disk call not to be the only one in flight.
+/// The number of threads per pool: enough that one stalled disk call does not block all others.
 const DATA_THREADS: usize = 4;
 
-/// Stack of a thread that runs jobs; pages that are not touched cost nothing.
+/// The stack size of a job thread. Untouched pages cost no memory.
 const STACK_BYTES: usize = 1 << 20;
 
-/// Most bytes of records that a thread which asks other nodes appends itself. Larger answers would keep it
-/// from those of other leaders.
+/// The largest fetch response that the replica fetcher thread appends itself. A larger one would delay the
+/// responses of other leaders.
 const INLINE_BYTES: usize = 64 << 10;
 
 thread_local! {
-    /// Whether this thread takes in small answers of leaders itself, instead of waking another one.
+    /// Whether this thread appends small replica fetch responses itself instead of queueing them.
     static REPLICATES_INLINE: Cell<bool> = const { Cell::new(false) };
-    /// The jobs that this thread runs itself after the request that it is handling; `None` outside of one.
+    /// The jobs that this thread runs after the request that it is handling; `None` outside a request.
     static AFTER_REQUEST: RefCell<Option<Vec<Job>>> = const { RefCell::new(None) };
 }
 
-/// From now on this thread takes in small answers of leaders itself.
+/// Makes the calling thread append small replica fetch responses itself, which saves waking a job thread.
 pub(crate) fn enable_inline_replication() {
     REPLICATES_INLINE.set(true);
 }
 
-/// Handles a request. If that is a follower's fetch which commits records of groups, their members are answered
-/// from this thread: no other one is woken for that. Not in the middle of the request, which may hold a shard's lock.
+/// Runs `handle`, a request handler. If a follower's fetch commits records of `__consumer_offsets`, this
+/// thread then sends the waiting group responses itself, which saves waking a job thread. It does so only
+/// after the handler returns, because the handler may hold a shard's lock.
 pub(crate) fn with_inline_commits(broker: &Broker, handle: impl FnOnce()) {
     AFTER_REQUEST.set(Some(Vec::new()));
     let handled = catch_unwind(AssertUnwindSafe(handle));
@@ -52,7 +54,7 @@ pub(crate) fn with_inline_commits(broker: &Broker, handle: impl FnOnce()) {
     handled.unwrap_or_else(|panic| resume_unwind(panic));
 }
 
-/// The threads, and what waits for them.
+/// All job queues, each with its own thread.
 pub(crate) struct JobQueues {
     broker: OnceLock<Weak<Broker>>,
     quorum: Worker,
@@ -65,7 +67,7 @@ pub(crate) struct JobQueues {
     reports: Worker,
 }
 
-/// A queue and its thread.
+/// One job queue and its thread.
 struct Worker {
     name: &'static str,
     shared: Arc<Shared>,
@@ -99,14 +101,14 @@ impl JobQueues {
         }
     }
 
-    /// Starts to run jobs; those submitted before have waited.
+    /// Starts running jobs, including those submitted before this call.
     pub(crate) fn attach(&self, broker: &Arc<Broker>) {
         if self.broker.set(Arc::downgrade(broker)).is_ok() {
             self.all().for_each(|worker| worker.start_if_needed(&self.broker));
         }
     }
 
-    /// Queues a job, or does it now where that is cheaper.
+    /// Queues a job, or runs it on the calling thread where that is cheaper.
     pub(crate) fn submit(&self, job: Job) {
         if REPLICATES_INLINE.get()
             && let Job::Replicate(fetched) = &job
@@ -115,7 +117,7 @@ impl JobQueues {
         {
             return run(&broker, job);
         }
-        // Not those of transactions: they write markers, to any number of partitions.
+        // Commits of `__transaction_state` are always queued: they write markers to any number of partitions.
         if matches!(&job, Job::Committed(partition) if partition.name.topic == OFFSETS_TOPIC)
             && AFTER_REQUEST.with_borrow(Option::is_some)
         {
@@ -135,7 +137,7 @@ impl JobQueues {
         worker.start_if_needed(&self.broker);
     }
 
-    /// Runs what is queued and ends the threads. Jobs submitted later are not run.
+    /// Runs the queued jobs and joins the threads. Jobs submitted later are not run.
     pub(crate) fn stop(&self) {
         for worker in self.all() {
             worker.shared.state.lock().is_stopped = true;
@@ -144,7 +146,7 @@ impl JobQueues {
         for worker in self.all() {
             let thread = worker.shared.state.lock().thread.take();
             if let Some(thread) = thread {
-                // It cannot have panicked: that ends the process.
+                // The thread cannot have panicked, because a panic exits the process.
                 let _ = thread.join();
             }
         }
@@ -159,7 +161,7 @@ impl JobQueues {
     }
 }
 
-/// The thread of the job's partition.
+/// Picks the pool's worker by the job's partition, so that the jobs of a partition run in order.
 fn worker_of<'w>(workers: &'w [Worker; DATA_THREADS], job: &Job) -> &'w Worker {
     let mut hasher = DefaultHasher::new();
     match job {
@@ -169,7 +171,7 @@ fn worker_of<'w>(workers: &'w [Worker; DATA_THREADS], job: &Job) -> &'w Worker {
         | Job::Fetch(partition, _) => {
             (partition.name.topic_id, partition.name.index).hash(&mut hasher);
         }
-        // The answers of one leader come one after the other.
+        // The fetch responses of one leader are appended in order.
         Job::Replicate(fetched) => fetched.leader().hash(&mut hasher),
         _ => {}
     }
@@ -194,7 +196,7 @@ impl Worker {
         let builder = thread::Builder::new().name(self.name.to_owned()).stack_size(STACK_BYTES);
         match builder.spawn(move || shared.run(&broker)) {
             Ok(thread) => state.thread = Some(thread),
-            // Acknowledgements would wait for ever: better the next start.
+            // Without the thread, acknowledgements would wait forever.
             Err(error) => fatal_exit(&format!("failed to start a thread: {error}")),
         }
     }
@@ -229,8 +231,8 @@ fn run(broker: &Broker, job: Job) {
     }
 }
 
-/// Ends the process: what is in memory may no longer agree with the disk, and going on could
-/// acknowledge what is lost. The next start recovers from the disk.
+/// Exits the process after an internal error. The in-memory state may no longer match the disk, so continuing
+/// could acknowledge lost records. The next start recovers from the disk.
 pub(crate) fn fatal_exit(reason: &str) -> ! {
     tracing::error!("{reason}; exiting because the in-memory state may be inconsistent");
     std::process::exit(70)

@@ -1,4 +1,4 @@
-//! A thread that calls one part of [`Broker::tick`] when something is due.
+//! A thread that calls one part of [`Broker::tick`] when its next deadline is due.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Weak};
@@ -12,7 +12,7 @@ use parking_lot::{Condvar, Mutex};
 use crate::env::clock::Clock;
 use crate::env::job_queues::fatal_exit;
 
-/// When to call next, shared with those who ask for an earlier call.
+/// A timer thread and its next deadline, which other threads can move earlier.
 pub(crate) struct Timer {
     name: &'static str,
     tick: fn(&Broker) -> Monotonic,
@@ -36,7 +36,7 @@ impl Timer {
         Self { name, tick, clock, state: Mutex::new(state), changed: Condvar::new() }
     }
 
-    /// Asks for a call at `at` or earlier.
+    /// Requests a tick no later than `at`.
     pub(crate) fn schedule(&self, at: Monotonic) {
         let mut state = self.state.lock();
         if at < state.next {
@@ -50,7 +50,6 @@ impl Timer {
         self.state.lock().ticking_since.map_or(Duration::ZERO, |since| since.elapsed())
     }
 
-    /// Starts the thread.
     pub(crate) fn start(self: &Arc<Self>, broker: &Arc<Broker>) -> std::io::Result<()> {
         let (timer, broker) = (Arc::clone(self), Arc::downgrade(broker));
         let builder = thread::Builder::new().name(self.name.to_owned()).stack_size(1 << 20);
@@ -59,7 +58,7 @@ impl Timer {
         Ok(())
     }
 
-    /// Ends the thread.
+    /// Stops the thread after the tick in progress.
     pub(crate) fn stop(&self) {
         let thread = {
             let mut state = self.state.lock();
@@ -68,7 +67,7 @@ impl Timer {
         };
         self.changed.notify_all();
         if let Some(thread) = thread {
-            // It cannot have panicked: that ends the process.
+            // The thread cannot have panicked, because a panic exits the process.
             let _ = thread.join();
         }
     }
@@ -83,7 +82,7 @@ impl Timer {
         }
     }
 
-    /// Waits until a call is due; false when stopped.
+    /// Blocks until a tick is due. Returns false once the timer is stopped.
     fn wait(&self) -> bool {
         let mut state = self.state.lock();
         state.ticking_since = None;

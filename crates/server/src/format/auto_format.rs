@@ -1,4 +1,5 @@
-//! Decides whether a controller on an empty metadata directory founds a cluster or joins one.
+//! Automatic formatting at startup. Decides whether a controller with an empty metadata directory creates a
+//! cluster or joins one.
 
 use std::path::{Path, PathBuf};
 
@@ -15,8 +16,9 @@ use crate::error::StartError;
 const BOOTSTRAP_SERVERS: &str = "controller.quorum.bootstrap.servers";
 
 impl Format {
-    /// Asks the bootstrap servers whether the cluster exists already. If it does, and this node would found
-    /// it again or vote with a lost log, the node becomes an observer; the result is then a warning.
+    /// Checks with the bootstrap servers whether the cluster already exists. If it does, and this node would
+    /// create it again or vote with a lost log, changes the options to format an observer and returns a
+    /// warning.
     ///
     /// # Errors
     /// A directory cannot be read.
@@ -47,14 +49,14 @@ impl Format {
 /// Formats the unformatted directories of a node that is about to start, with the requested initial voters.
 ///
 /// # Errors
-/// The node can neither found nor join a cluster safely, or a disk operation fails.
+/// The node can neither create nor join a cluster safely, or a disk operation fails.
 pub fn format_for_start(loaded: &Loaded, voters: FirstVoters) -> Result<(), StartError> {
     crate::logging::init(&loaded.config);
     execute(&loaded.config, plan(loaded, voters)?, loaded.config.advertised_controller_listeners())
 }
 
-/// Chooses how a start formats. Call it before the listeners are bound: controllers that start together
-/// then refuse each other's connections instead of waiting for each other.
+/// Chooses the options for automatic formatting. Call it before binding the listeners: controllers that start
+/// together then reject each other's connections instead of waiting for each other.
 pub(crate) fn plan(loaded: &Loaded, requested: FirstVoters) -> Result<Format, StartError> {
     let config = &loaded.config;
     let known = known_cluster_id(&RealDisk::default(), config)?;
@@ -94,7 +96,8 @@ pub(crate) fn plan(loaded: &Loaded, requested: FirstVoters) -> Result<Format, St
     Ok(plan)
 }
 
-/// Formats as planned. `controller` are the advertised controller listeners, with their bound ports.
+/// Formats according to `plan`. `controller` holds the advertised controller listeners with their bound
+/// ports.
 pub(crate) fn execute(
     config: &BrokerConfig,
     plan: Format,
@@ -168,7 +171,8 @@ fn has_placeholder_server(loaded: &Loaded) -> bool {
     is_left_over || (!has_port && is_local(&server.host))
 }
 
-/// A new cluster knows no topics, and would treat the partitions in the other directories as strays.
+/// Rejects creating a cluster while a log directory holds partitions. The new cluster knows no topics, and
+/// would treat them as strays.
 fn reject_existing_logs(config: &BrokerConfig) -> Result<(), StartError> {
     let has_logs = |dir: &PathBuf| {
         let mut entries = dir.read_dir().into_iter().flatten().flatten();

@@ -1,4 +1,4 @@
-//! Looks for a running quorum before an empty directory is formatted as a voter.
+//! Detects a running quorum before an empty directory is formatted as a voter.
 //!
 //! A voter that lost its log must not vote under its old directory id (KIP-853): alone, or together with
 //! other empty voters, it would elect a leader without the cluster's metadata.
@@ -25,7 +25,7 @@ use crate::error::StartError;
 use crate::peers::security::PeerSecurity;
 use crate::security::tls::TlsKeys;
 
-/// How long one controller has to respond, including the lookup and the login.
+/// The timeout for querying one controller, including the DNS lookup and authentication.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long the first election of a new cluster may take.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(5);
@@ -46,8 +46,8 @@ struct QuorumView {
     registered: Vec<BrokerId>,
 }
 
-/// Returns a controller of `cluster_id` that shows that this node must not become one of `voters`.
-/// An initial controller that merely starts later than the others has never registered, and may.
+/// Returns a running controller of `cluster_id` if this node must not be formatted as one of `voters`. An
+/// initial controller that merely starts later than the others has never registered, so it may be.
 pub(super) fn find(
     config: &BrokerConfig,
     cluster_id: &str,
@@ -57,7 +57,7 @@ pub(super) fn find(
     if servers.is_empty() {
         return Ok(None);
     }
-    // Storage may be formatted before the keys are installed; the start reports what is missing.
+    // Storage may be formatted before the TLS keys are installed; startup reports missing keys later.
     let keys = TlsKeys::open(config).ok();
     let security =
         keys.and_then(|keys| PeerSecurity::of(config, &keys, &Arc::default(), Line::Quorum).ok());
@@ -87,8 +87,8 @@ pub(super) fn find(
     })
 }
 
-/// Whether a node of `cluster_id` treats this node's address as a voter's. This is the only trace of
-/// a quorum that the configuration does not name, and only a PLAINTEXT listener shows it.
+/// Listens briefly for a node of `cluster_id` that treats this node's address as a voter's. That is the only
+/// evidence of a quorum that the configuration does not name, and it works only on a PLAINTEXT listener.
 pub(super) fn is_contacted_as_voter(
     config: &BrokerConfig,
     cluster_id: &str,
@@ -97,7 +97,7 @@ pub(super) fn is_contacted_as_voter(
     let Server { host, port } = &listener.server;
     let host = if host.is_empty() { "0.0.0.0" } else { host };
     let listen = async {
-        // The start reports an address that cannot be bound.
+        // Startup reports an address that cannot be bound later.
         let Ok(socket) = TcpListener::bind((host, *port)).await else { return false };
         while let Ok((stream, _)) = socket.accept().await {
             let request = is_request_to_voter(&stream, cluster_id);
@@ -162,7 +162,7 @@ async fn describe(security: Arc<PeerSecurity>, server: Server) -> Option<QuorumV
 
 async fn send<R: Request>(client: &mut Client, version: i16, request: &R) -> Option<R::Response> {
     let frame = encode_request(version, 0, None, request).ok()?.bytes;
-    // The client writes the size itself.
+    // Skip the size prefix, which the client adds itself.
     let response = client.request(frame.get(4..)?).await.ok()?;
     decode_response::<R>(response, version).ok().map(|(_, body)| body)
 }
@@ -171,7 +171,7 @@ fn block_on<T>(future: impl Future<Output = T>) -> Result<T, StartError> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(StartError::system("contact the other controllers"))?;
     let output = runtime.block_on(future);
-    // Dropping the runtime would wait for silent name servers.
+    // Dropping the runtime would block on DNS lookups that get no response.
     runtime.shutdown_background();
     Ok(output)
 }

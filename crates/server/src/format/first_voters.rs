@@ -1,33 +1,33 @@
-//! Who votes first in the quorum that a controller is formatted for.
+//! The initial voters of the metadata quorum, as chosen when a controller is formatted.
 
 use std::str::FromStr;
 
 use ottla_protocol::Uuid;
 use ottla_protocol::ids::BrokerId;
 
-/// Who votes first.
+/// The source of the metadata quorum's initial voters.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub enum FirstVoters {
-    /// The nodes of `controller.quorum.voters`, for ever.
+    /// The static quorum in `controller.quorum.voters`.
     #[default]
     Configured,
-    /// This node alone (`--standalone`).
+    /// This node is the only voter (`--standalone`).
     Standalone,
-    /// These nodes (`--initial-controllers`). Each is formatted with the same list.
+    /// The listed controllers (`--initial-controllers`). Each must be formatted with the same list.
     Initial(Vec<InitialController>),
-    /// Others: this node finds them through `controller.quorum.bootstrap.servers`
+    /// This node discovers the voters through `controller.quorum.bootstrap.servers`
     /// (`--no-initial-controllers`).
     Others,
 }
 
-/// One of `--initial-controllers`: `ID@HOST:PORT:DIRECTORY_ID`.
+/// An entry of `--initial-controllers`: `ID@HOST:PORT:DIRECTORY_ID`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct InitialController {
-    /// The node.
+    /// The controller's node id.
     pub id: BrokerId,
-    /// Where its controller is reached, without the brackets of IPv6.
+    /// The host of its controller listener. An IPv6 address has no brackets.
     pub host: String,
-    /// The port there.
+    /// The port of its controller listener.
     pub port: u16,
     /// The id of its metadata directory.
     pub directory_id: Uuid,
@@ -66,10 +66,10 @@ impl FromStr for InitialController {
 }
 
 impl FirstVoters {
-    /// Reads the list of `--initial-controllers`.
+    /// Parses the value of `--initial-controllers`.
     ///
     /// # Errors
-    /// An empty list, one that cannot be read, or a node or directory that is named twice.
+    /// The list is empty or malformed, or repeats a node id or a directory id.
     pub fn initial(list: &str) -> Result<Self, String> {
         let texts = list.split(',').map(str::trim).filter(|text| !text.is_empty());
         let mut controllers: Vec<InitialController> = Vec::new();
@@ -90,7 +90,7 @@ impl FirstVoters {
         Ok(Self::Initial(controllers))
     }
 
-    /// Whether the node that is formatted, `id`, is the only voter.
+    /// Whether node `id`, which is being formatted, is the only voter.
     pub(super) fn is_only(&self, id: BrokerId) -> bool {
         match self {
             Self::Standalone => true,
@@ -99,7 +99,7 @@ impl FirstVoters {
         }
     }
 
-    /// What the list says of a node, if it is in one.
+    /// The entry of `--initial-controllers` for node `id`, if there is one.
     #[must_use]
     pub fn named(&self, id: BrokerId) -> Option<&InitialController> {
         match self {

@@ -1,4 +1,4 @@
-//! Decides which of `controller.quorum.bootstrap.servers` are this node.
+//! Determines which of `controller.quorum.bootstrap.servers` refer to this node.
 
 use std::net::{IpAddr, ToSocketAddrs, UdpSocket};
 
@@ -6,7 +6,7 @@ use ottla_config::{BrokerConfig, Server, keys};
 
 use super::host_name;
 
-/// The bootstrap servers that may lead to another node.
+/// The bootstrap servers that may refer to another node.
 pub(super) fn other_controllers(config: &BrokerConfig) -> Vec<Server> {
     let machine = Machine { name: host_name(), resolve, has_address };
     let mut servers = config.bootstrap_servers();
@@ -39,7 +39,7 @@ impl Machine {
         let (local, remote): (Vec<_>, Vec<_>) =
             (self.resolve)(&server.host).into_iter().partition(|ip| (self.has_address)(*ip));
         if local.is_empty() {
-            // A Service's address, or a pod's name that resolves only once the pod is ready.
+            // The host may be a Kubernetes Service, or a pod name that resolves only once the pod is ready.
             return remote.len() <= 1 && self.is_own_name(config, &server.host);
         }
         // Nodes on one machine can share a port on different addresses.
@@ -73,7 +73,7 @@ fn resolve(host: &str) -> Vec<IpAddr> {
 }
 
 fn has_address(ip: IpAddr) -> bool {
-    // With `ip_nonlocal_bind` any address can be bound, but not connected from. No packet is sent.
+    // With `ip_nonlocal_bind` any address can be bound, but only a local one can connect. No packet is sent.
     ip.is_loopback() || UdpSocket::bind((ip, 0)).and_then(|socket| socket.connect((ip, 1))).is_ok()
 }
 

@@ -1,6 +1,7 @@
-//! Writes the audit log: one JSON object per line, on a thread of its own.
+//! Writes the audit log, one JSON object per line, on a dedicated thread.
 //!
-//! A request never waits for the file. An event that does not fit is counted, and the count is written in its place.
+//! A request never waits for the file. Events that exceed a limit are dropped, and their count is logged
+//! instead.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
@@ -14,16 +15,17 @@ use ottla_broker::audit::{AuditEvent, AuditKind, AuditOutcome};
 use parking_lot::{Condvar, Mutex};
 use serde_json::json;
 
-/// The value of `ottla.audit.log.file` that stands for standard output.
+/// The value of `ottla.audit.log.file` that selects standard output.
 const STDOUT: &str = "-";
-/// Most bytes that wait for the file. Authentications and denials, which anybody can cause, may take a quarter.
+/// The size limit of the queue. Authentications and denials, which any client can cause, may fill a quarter.
 const QUEUE_BYTES_MAX: usize = 16 << 20;
-/// Most authentication results, and most denials, in one [`RATE_WINDOW`]. Changes have no such limit.
+/// The limit on authentication events, and separately on denials, per [`RATE_WINDOW`]. Change events have no
+/// rate limit.
 const RATE_MAX: u32 = 10_000;
 const RATE_WINDOW: Duration = Duration::from_secs(10);
-/// Most characters of a field. Clients choose names of up to 32 KiB.
+/// Fields are truncated to this length, because clients can send names of up to 32 KiB.
 const FIELD_CHARS_MAX: usize = 1024;
-/// The pause after a write, so that events share writes and a failing disk is not retried in a loop.
+/// The pause after a write, which batches events and keeps a failing disk from being retried in a tight loop.
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// How long a shutdown waits for the last write. A pipe or a mount may block forever.
@@ -49,14 +51,14 @@ struct Queue {
     window_start: Option<Instant>,
     authentications: u32,
     denials: u32,
-    /// Dropped events that the file does not mention yet.
+    /// The number of dropped events that the file does not report yet.
     unreported: u64,
     dropped: u64,
     is_stopped: bool,
 }
 
 impl Queue {
-    /// Whether there is room for an event. Otherwise it counts as dropped.
+    /// Whether an event is within the rate and size limits. If not, counts it as dropped.
     fn admits(&mut self, kind: AuditKind, now: Instant) -> bool {
         if self.window_start.is_none_or(|start| now >= start + RATE_WINDOW) {
             (self.window_start, self.authentications, self.denials) = (Some(now), 0, 0);
@@ -84,7 +86,7 @@ impl Queue {
 }
 
 impl AuditLog {
-    /// Opens the file and starts the writer. An empty path leaves the log off.
+    /// Opens the file and starts the writer thread. An empty path leaves the audit log disabled.
     pub(crate) fn start(&self, path: &str, node_id: i32) -> io::Result<()> {
         if path.is_empty() {
             return Ok(());
@@ -110,12 +112,12 @@ impl AuditLog {
         shared.changed.notify_one();
     }
 
-    /// The events that were dropped since the start.
+    /// The number of events dropped since startup.
     pub(crate) fn dropped(&self) -> u64 {
         self.shared.get().map_or(0, |shared| shared.queue.lock().dropped)
     }
 
-    /// Writes what is queued, and ends the writer.
+    /// Flushes the queue and stops the writer, waiting at most [`STOP_TIMEOUT`].
     pub(crate) fn stop(&self) {
         let (Some(shared), Some(thread)) = (self.shared.get(), self.thread.lock().take()) else {
             return;
@@ -150,7 +152,7 @@ impl Shared {
                 text.push_str(&format!("{gap}\n"));
             }
             if has_failed {
-                // The failed write may have ended inside a line.
+                // The failed write may have left a partial line.
                 text.insert(0, '\n');
             }
             let written = sink.write(&text);
@@ -191,7 +193,7 @@ impl Sink {
         let Self::File(path, file) = self else {
             return io::stdout().lock().write_all(text.as_bytes());
         };
-        // Log rotation renames the file.
+        // Reopen the path if log rotation has renamed the file.
         if path.metadata().ok().map(|named| named.ino()) != Some(file.metadata()?.ino()) {
             *file = open(path)?;
         }

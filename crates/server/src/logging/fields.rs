@@ -1,5 +1,5 @@
-//! The fields of a log line in the text format. Whatever a client has put into a name, an event is one line and
-//! carries no escape sequence.
+//! Escapes the fields of text log lines, so that a name chosen by a client cannot add a line or a terminal
+//! escape sequence.
 
 use std::fmt;
 

@@ -1,4 +1,4 @@
-//! What the node holds now, on `/metrics`: partitions, logs, groups, disks and troubles.
+//! Gauges for the build, health issues, disk space, partition logs, groups and consumer lag.
 
 use std::collections::BTreeMap;
 
@@ -9,10 +9,9 @@ use ottla_protocol::ids::{Offset, PartitionIndex};
 
 use crate::metrics::Page;
 
-/// Most partitions whose log is shown by name, and most positions of groups.
+/// The limit on partitions with per-partition series, and separately on committed offsets with lag series.
 const SERIES_MAX: usize = 10_000;
 
-/// Appends everything.
 pub(super) fn render(page: &mut Page, broker: &Broker) {
     build(page);
     health_issues(page, broker);
@@ -93,8 +92,8 @@ fn groups(page: &mut Page, broker: &Broker) {
     for (state, count) in states {
         page.sample(name, &[("state", state)], count);
     }
-    // What a group has not read of a partition that is led here. Shards are looked at one by one, and
-    // partitions afterwards: no lock is held while another one is taken.
+    // Consumer lag. Collect the committed offsets shard by shard and read the partitions afterwards, so that
+    // no two locks are held at once.
     let mut committed_offsets = Vec::new();
     broker.groups.look(|shard| {
         for (group, topic, partition, offset) in shard.committed() {
@@ -111,7 +110,7 @@ fn groups(page: &mut Page, broker: &Broker) {
         let read = partition.with_log(None, |log, offsets| {
             let next = Offset(offset).max(offsets.log_start);
             let lag = offsets.high_watermark.0.saturating_sub(next.0).max(0);
-            // What is not in memory is not waited for.
+            // Omit the timestamp if reading it would block on the disk.
             let written = || log.cached_reader().written_at(next).ok().flatten();
             (lag, if lag > 0 { written() } else { None })
         });

@@ -1,5 +1,5 @@
-//! How long requests take, on `/metrics`: the summaries that dashboards for Kafka's JMX exporter read,
-//! and a histogram, which can be added up over nodes.
+//! Request latency metrics: the summaries that dashboards for Kafka's JMX exporter read, and a histogram that
+//! can be aggregated across nodes.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use ottla_protocol::ids::Monotonic;
 
 use crate::metrics::Page;
 
-/// The shares that Kafka's histograms tell.
+/// The quantiles that Kafka's histograms report.
 const QUANTILES: [(f64, &str); 6] = [
     (0.5, "0.5"),
     (0.75, "0.75"),
@@ -20,12 +20,13 @@ const QUANTILES: [(f64, &str); 6] = [
     (0.999, "0.999"),
 ];
 
-/// Quantiles are those of the last one to two times this: who looks at a page wants to know now.
+/// Quantiles cover the last one to two windows of this length, so that they reflect the current latency.
 const WINDOW_MS: i64 = 60_000;
 
 type Snapshots = BTreeMap<(&'static str, &'static str), Times>;
 
-/// Readings of earlier pages, by family and request. Bounded by the number of APIs.
+/// Histogram snapshots from earlier scrapes, by metric family and request type. Subtracting `older` leaves
+/// the recent requests. Bounded by the number of APIs.
 #[derive(Default)]
 pub(crate) struct QuantileWindow {
     older: Snapshots,
@@ -53,10 +54,9 @@ const FAMILIES: [(&str, &str, Selector); 3] = [
     ),
 ];
 
-/// The histogram.
+/// The name of the latency histogram.
 const SECONDS: &str = "ottla_request_seconds";
 
-/// Appends the latencies to a page.
 pub(super) fn render(page: &mut Page, broker: &Broker, window: &mut QuantileWindow) {
     let latencies = broker.metrics.latencies();
     let mut read = Snapshots::new();
@@ -96,7 +96,7 @@ impl QuantileWindow {
 fn summary(page: &mut Page, family: &str, request: &str, all: &Times, recent: &Times) {
     for (quantile, text) in QUANTILES {
         let labels = [("request", request), ("quantile", text)];
-        // What was not measured is not a number, as in Prometheus' own summaries.
+        // A quantile without observations is NaN, as in Prometheus' own summaries.
         page.sample(family, &labels, recent.quantile_ms(quantile).unwrap_or(f64::NAN));
     }
     page.sample(&format!("{family}_sum"), &[("request", request)], all.sum_ms());
@@ -130,7 +130,7 @@ mod tests {
             window.rotate([(KEY, times.clone())].into(), at);
             (times.count(), recent.count(), recent.quantile_ms(1.0).unwrap() > 500.0)
         };
-        // One slow request, then fast ones: it is the slowest until it is two minutes old.
+        // One slow request, then fast ones: it remains the maximum until it is two minutes old.
         for (at, millis, want) in [
             (minute(1), 1000, (1, 1, true)),
             (minute(2), 1, (2, 2, true)),

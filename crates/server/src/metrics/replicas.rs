@@ -1,4 +1,4 @@
-//! How the cluster is, on `/metrics`: replicas, leaders, brokers and controllers.
+//! Metrics for replicas, partition leaders, brokers and the metadata quorum.
 
 use ottla_broker::Broker;
 use ottla_broker::partition::Partition;
@@ -6,22 +6,21 @@ use ottla_metadata::{Image, PartitionImage};
 
 use crate::metrics::Page;
 
-/// Partitions by what is the matter with them.
+/// Partition counts by replication state.
 #[derive(Debug, Default)]
 struct Counts {
     all: usize,
     leaderless: usize,
     not_preferred: usize,
-    /// Of those led here.
+    /// The partitions that this broker leads. The next three counts are subsets of them.
     led: usize,
     under_replicated: usize,
     under_min_isr: usize,
     at_min_isr: usize,
-    /// Replicas here that cannot be used.
+    /// The replicas assigned to this broker that are not open or whose log directory is offline.
     offline: usize,
 }
 
-/// Appends everything.
 pub(super) fn render(page: &mut Page, broker: &Broker) {
     let image = broker.image();
     let counts = count(broker, &image);
@@ -82,7 +81,8 @@ pub(super) fn render(page: &mut Page, broker: &Broker) {
     quorum(page, broker);
 }
 
-/// Replicas as the metadata has them; a leader whose log directory is offline leads nothing.
+/// Counts the partitions in the metadata image. One that this broker leads from an offline log directory
+/// counts as leaderless.
 fn count(broker: &Broker, image: &Image) -> Counts {
     let me = broker.node_id();
     let is_offline = |partition: &Partition| partition.directory().offline().is_some();
@@ -114,14 +114,14 @@ impl Counts {
         let (in_sync, all) = (partition.isr.len(), partition.replicas.len());
         let min_isr = usize::try_from(min_isr).unwrap_or(1).min(all);
         self.led += 1;
-        // What a reassignment adds does not lack yet.
+        // Replicas that a reassignment is adding do not make the partition under-replicated.
         self.under_replicated += usize::from(in_sync < all - partition.adding.len());
         self.under_min_isr += usize::from(in_sync < min_isr);
         self.at_min_isr += usize::from(in_sync == min_isr);
     }
 }
 
-/// What happened to replicas since the start.
+/// Renders the ISR change and leader election counters, and the maximum follower lag.
 fn changes(page: &mut Page, broker: &Broker) {
     let metrics = &broker.metrics;
     for (name, help, counter) in [
@@ -143,7 +143,7 @@ fn changes(page: &mut Page, broker: &Broker) {
     ] {
         page.counter(&format!("kafka_{name}_total"), help, counter.get());
     }
-    // Kafka's is a timer. Here an election is part of a command, and takes no time of its own.
+    // Kafka's metric is a timer. Ottla elects within a controller command, so it reports only the count.
     let name = "kafka_controller_controllerstats_leaderelectionrateandtimems";
     page.head(name, "summary", "Partition leader elections in the cluster.");
     page.sample(&format!("{name}_count"), &[], metrics.leader_elections.get());
@@ -156,9 +156,9 @@ fn changes(page: &mut Page, broker: &Broker) {
     page.sample(name, &[("clientId", "Replica")], broker.replica_lag());
 }
 
-/// The metadata quorum, as this node knows it.
+/// Renders this node's view of the metadata quorum.
 fn quorum(page: &mut Page, broker: &Broker) {
-    // Where it is reached is not asked about.
+    // The leader's address is not needed, so the listener name is empty.
     let leader = broker.quorum.leader("");
     let high_watermark = broker.quorum.describe(broker.env().now()).high_watermark;
     for (name, help, value) in [

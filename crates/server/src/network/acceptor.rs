@@ -1,4 +1,5 @@
-//! Joins `net` and `broker`, which do not know each other: frames in, answers out.
+//! Connects `ottla-net` to `ottla-broker`, neither of which depends on the other: passes request frames to
+//! the broker and its responses to the socket.
 
 use std::collections::VecDeque;
 use std::io;
@@ -19,15 +20,15 @@ use ottla_storage::LogSlice;
 use crate::env::clock::Clock;
 use crate::env::job_queues::with_inline_commits;
 
-/// Makes the broker's side of every connection of one listener.
+/// Creates a broker [`Connection`] for each connection that one listener accepts.
 pub struct BrokerAcceptor {
-    /// The broker.
+    /// The broker that handles the requests.
     pub broker: Arc<Broker>,
-    /// The listener as the broker sees it.
+    /// The listener on which the connections arrive.
     pub listener: Arc<Listener>,
     /// The clock of the broker's environment.
     pub clock: Clock,
-    /// Whom certificates stand for, where they say who a client is.
+    /// The rules that map client certificates to principals; `None` unless the listener's protocol is SSL.
     pub users: Option<MappingRules>,
 }
 
@@ -37,12 +38,12 @@ struct BrokerConnection {
     clock: Clock,
 }
 
-/// A client whose certificate stands for nobody. It is closed without an answer.
+/// A connection whose certificate maps to no principal, with the reason. It closes without a response.
 struct RejectedConnection(String);
 
 struct NetWake(Waker);
 
-/// A log slice as a file to send from.
+/// Lets the network layer send a log slice directly from its segment file.
 struct SliceSource(LogSlice);
 
 impl Acceptor for BrokerAcceptor {
@@ -113,7 +114,7 @@ impl Acceptor for BrokerAcceptor {
 }
 
 impl BrokerAcceptor {
-    /// Audits a TLS handshake: the principal of the client's certificate, or why it failed.
+    /// Audits a TLS handshake. `result` is the principal of the client's certificate, or the error message.
     fn audit_tls(&self, peer: SocketAddr, result: Result<&str, &str>) {
         let (address, listener) = (peer.ip(), &*self.listener.name);
         self.broker.env().audit(&AuditEvent {
@@ -126,7 +127,7 @@ impl BrokerAcceptor {
         });
     }
 
-    /// Who a client is before it logs in.
+    /// The client's principal before SASL authentication: mapped from its certificate, or anonymous.
     fn principal(&self, info: &ottla_net::ConnectionInfo) -> Result<ByteString, String> {
         let (Some(users), Some(certificate)) = (&self.users, &info.certificate) else {
             return Ok(ottla_broker::ANONYMOUS.into());
@@ -225,7 +226,7 @@ impl Wake for NetWake {
 }
 
 impl FileSource for SliceSource {
-    /// None once the log was truncated below the slice: then `read_at` refuses.
+    /// Returns `None` once the log was truncated below the slice; `read_at` then fails.
     fn fd(&self) -> Option<BorrowedFd<'_>> {
         let fd = self.0.file.raw_fd().filter(|_| self.0.is_intact())?;
         // SAFETY: `raw_fd` is the descriptor of the open file that `self.0.file` holds, which is

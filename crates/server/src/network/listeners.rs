@@ -1,5 +1,5 @@
-//! Listeners: bound early, so that a port in use ends the start at once and clients that come
-//! before the node is ready wait in the kernel's backlog; served once it is ready.
+//! Binds and configures the Kafka listeners. They are bound early, so a port in use fails the startup at
+//! once, and clients that connect before the node is ready wait in the kernel's backlog.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -21,32 +21,33 @@ use crate::process::memory;
 use crate::security::sasl;
 use crate::security::tls::{self, TlsKeys};
 
-/// Most bytes of requests that the controller's listeners hold, where `queued.max.request.bytes` does
-/// not say: what brokers and tools send is small.
+/// The controller listeners' request memory budget unless `queued.max.request.bytes` is set. Requests from
+/// brokers and tools are small.
 const CONTROLLER_BYTES_MAX: usize = 64 << 20;
 
-/// A listener that is bound and not served yet.
+/// A listener that is bound but does not accept connections yet.
 pub(crate) struct Binding {
     pub(crate) listener: Arc<Listener>,
     pub(crate) socket: BoundListener,
     pub(crate) settings: Settings,
-    /// Whom certificates stand for, where they say who a client is.
+    /// The rules that map client certificates to principals; `None` unless the listener's protocol is SSL.
     pub(crate) mapping_rules: Option<MappingRules>,
 }
 
-/// The listeners of a node.
+/// The bound listeners of a node, by role.
 pub(crate) struct Bindings {
     pub(crate) broker: Vec<Binding>,
     pub(crate) controller: Vec<Binding>,
 }
 
-/// Binds the listeners of both roles.
+/// Binds the broker and controller listeners, and loads their SASL keys.
 pub(crate) fn bind(loaded: &Loaded, keys: &TlsKeys) -> Result<Bindings, StartError> {
     let (config, gateway) = (&loaded.config, loaded.gateway);
     let advertised_for = |name: &str| {
         let configured =
             config.advertised_listeners().iter().find(|configured| configured.name == *name);
-        // A host in `listeners` is advertised as written, except in a container, whose names its host does not know.
+        // A host in `listeners` is advertised as written, except in a container: its names do not resolve
+        // outside.
         let is_literal = |configured: &ottla_config::Listener| {
             let is_wildcard =
                 configured.server.host.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified());
@@ -105,13 +106,12 @@ fn bind_one(
 }
 
 impl Bindings {
-    /// What other brokers and clients are told, with the host names and ports that the configuration
-    /// leaves open.
+    /// The advertised broker listeners, with empty hosts and zero ports filled in.
     pub(crate) fn advertised(&self, config: &BrokerConfig) -> Vec<ottla_config::Listener> {
         fill_in_defaults(config.advertised_listeners(), &self.broker)
     }
 
-    /// What other nodes and tools are told of the controller.
+    /// The advertised controller listeners, with empty hosts and zero ports filled in.
     pub(crate) fn advertised_controller(
         &self,
         config: &BrokerConfig,
@@ -138,7 +138,7 @@ fn fill_in_defaults(
     configured
 }
 
-/// The bound on the memory of received frames.
+/// The broker listeners' memory budget for received requests.
 pub(crate) fn budget(config: &BrokerConfig) -> MemoryBudget {
     match usize::try_from(config.get(keys::QUEUED_MAX_REQUEST_BYTES)) {
         Ok(bytes) if bytes > 0 => MemoryBudget::for_clients(bytes),
@@ -146,8 +146,8 @@ pub(crate) fn budget(config: &BrokerConfig) -> MemoryBudget {
     }
 }
 
-/// The same for the listeners of the controller: clients that fill the brokers' budget do not keep
-/// brokers from their heartbeats.
+/// The controller listeners' memory budget for received requests. It is separate so that clients that exhaust
+/// the broker's budget cannot block broker heartbeats.
 pub(crate) fn controller_budget(config: &BrokerConfig) -> MemoryBudget {
     match usize::try_from(config.get(keys::QUEUED_MAX_REQUEST_BYTES)) {
         Ok(bytes) if bytes > 0 => MemoryBudget::new(bytes),
@@ -155,8 +155,7 @@ pub(crate) fn controller_budget(config: &BrokerConfig) -> MemoryBudget {
     }
 }
 
-/// The limits on the connections of `listeners`, which are those of one role; dynamic settings and
-/// quotas of addresses included.
+/// The connection limits for the `listeners` of one role, including dynamic settings and per-IP quotas.
 pub(crate) fn limits(
     config: &BrokerConfig,
     ip_rates: &IpRates,
@@ -165,11 +164,11 @@ pub(crate) fn limits(
     let windows = config.get(keys::QUOTA_WINDOW_NUM) - 1;
     let seconds = config.get(keys::QUOTA_WINDOW_SIZE_SECONDS);
     let rate = |per_second: f64| ConnectionRate {
-        // What Kafka answers a rate of 0 with: nobody gets in.
+        // As in Kafka, a rate of 0 admits no connection.
         per_second: per_second.max(1e-9),
         burst_seconds: f64::from(windows) * f64::from(seconds),
     };
-    // The default is no limit.
+    // `i32::MAX`, the default, means unlimited.
     let limited = |per_second: &i32| *per_second != i32::MAX;
     let creation = |per_second: i32| Some(per_second).filter(limited).map(f64::from).map(rate);
     let own = |listener: &str, key: &str| -> Option<i32> {
@@ -214,8 +213,8 @@ fn per_ip_overrides(config: &BrokerConfig) -> BTreeMap<IpAddr, u32> {
 
 fn settings(config: &BrokerConfig, listener: &str) -> Settings {
     let own = |key: &str| config.listener_number(listener, key);
-    // -1 leaves a socket buffer to the kernel, and so does no setting: through Kafka's 100 KiB a batch of 1 MB
-    // takes ten trips.
+    // The kernel sizes a socket buffer that is unset or -1. With Kafka's default of 100 KiB, a 1 MB batch
+    // would take ten round trips.
     let buffer = |key: &str, general: i32| {
         let bytes = own(key).or_else(|| config.is_set(key).then_some(general.into()))?;
         u32::try_from(bytes).ok()

@@ -1,5 +1,5 @@
-//! The addresses of other nodes by their names. Name servers may be silent for seconds, Docker's for instance
-//! when a container is gone and its host is offline; nobody waits for that whose address is known.
+//! Resolves the host names of other nodes, and falls back to cached addresses. A name server may not respond
+//! for seconds, as Docker's does when a container is gone and its host is offline.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -12,17 +12,17 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
-/// How long name servers have before the addresses are used that a name had before.
+/// How long a lookup may take before the host's cached addresses are used instead.
 const FALLBACK_AFTER: Duration = Duration::from_millis(200);
 
 type LookupResult = Result<Vec<SocketAddr>, String>;
 type Lookup = watch::Receiver<Option<LookupResult>>;
 type LookupFuture = Pin<Box<dyn Future<Output = io::Result<Vec<SocketAddr>>> + Send>>;
 
-/// What is known of each name. One lookup of it runs at a time, however many wait.
+/// The last resolved addresses of each host. Concurrent callers share one lookup per host.
 pub(crate) struct DnsCache {
     entries: Mutex<BTreeMap<String, Entry>>,
-    /// Asks the system for the addresses of a host.
+    /// The function that resolves a host; tests replace it.
     resolver: fn(String) -> LookupFuture,
 }
 
@@ -43,10 +43,10 @@ async fn system_resolver(host: String) -> io::Result<Vec<SocketAddr>> {
 }
 
 impl DnsCache {
-    /// The addresses of a host, with `port`.
+    /// Resolves `host`, and returns its addresses with `port`.
     ///
     /// # Errors
-    /// There is no such name, or nobody knows and none was known before.
+    /// The name does not exist, or the lookup fails and no address is cached.
     pub(crate) async fn resolve(
         self: &Arc<Self>,
         host: &str,
@@ -69,7 +69,8 @@ impl DnsCache {
         Ok(found.into_iter().map(|at| SocketAddr::new(at.ip(), port)).collect())
     }
 
-    /// Joins the lookup of a name, or begins one.
+    /// Joins the running lookup of `host` or starts one. Returns its start time, its result channel and the
+    /// cached addresses.
     fn join_lookup(self: &Arc<Self>, host: &str) -> (Instant, Lookup, Vec<SocketAddr>) {
         let mut entries = self.entries.lock();
         let entry = entries.entry(host.to_owned()).or_default();
@@ -98,7 +99,7 @@ impl DnsCache {
     }
 }
 
-/// Whether that is what the resolvers of glibc and musl say of a name that does not exist; the error has no kind.
+/// Whether glibc's or musl's resolver reports a name that does not exist. The error has no distinct kind.
 pub(crate) fn is_not_found(error: &str) -> bool {
     error.ends_with("not known") || error.ends_with("does not resolve")
 }

@@ -23,15 +23,15 @@ const SETTINGS: [&str; 7] = [
     "sasl.oauthbearer.scope",
 ];
 
-/// One provider for each listener, so that all connections to it share a token.
+/// One token provider per listener, so that all connections to that listener share a token.
 #[derive(Default)]
 pub(crate) struct TokenProviders(Mutex<BTreeMap<String, (Module, Arc<Provider>)>>);
 
 impl TokenProviders {
-    /// The provider for a listener, or `None` if the node makes unsecured tokens itself.
+    /// The provider for a listener, or `None` if the node creates unsecured tokens itself.
     ///
     /// # Errors
-    /// A setting is missing or cannot be used.
+    /// A setting is missing or invalid.
     pub(crate) fn provider(
         &self,
         config: &BrokerConfig,

@@ -20,15 +20,15 @@ pub(crate) struct Prober {
 
 impl Prober {
     /// # Errors
-    /// [`CallError::Refused`] only if the socket address that accepted before refuses: a name that is missing, or
-    /// that points elsewhere, proves nothing about the process.
+    /// [`CallError::Refused`] only if the socket address that accepted an earlier probe now rejects the
+    /// connection. A name that does not resolve, or resolves elsewhere, proves nothing about the process.
     pub(crate) async fn probe(&self, dns: &Arc<DnsCache>, to: &Address) -> Result<(), CallError> {
         self.connect(to, dns.resolve(&to.host, to.port).await.unwrap_or_default()).await
     }
 
     async fn connect(&self, to: &Address, mut resolved: Vec<SocketAddr>) -> Result<(), CallError> {
         let reached = self.reached.lock().get(to).copied();
-        // The error of the last address is the one reported.
+        // Try the known address last, because `connect` returns the last address's error.
         resolved.retain(|address| Some(*address) != reached);
         resolved.extend(reached);
         let connected = TcpStream::connect(&*resolved).await.and_then(|stream| stream.peer_addr());

@@ -1,4 +1,4 @@
-//! How other nodes are reached: over TLS or not, and as whom.
+//! TLS and SASL authentication for connections to other nodes.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -27,37 +27,37 @@ pub(crate) struct CredentialCache {
     tokens: TokenProviders,
 }
 
-/// What a connection begins with.
+/// The security settings of a connection to another node. The default is PLAINTEXT.
 #[derive(Default)]
 pub(crate) struct PeerSecurity {
-    /// The handshake, if there is TLS.
+    /// The TLS client configuration; `None` if the listener does not use TLS.
     pub(crate) tls: Option<Arc<ClientConfig>>,
     login: Option<(Mechanism, CredentialSource)>,
 }
 
-/// With what this node logs in elsewhere.
+/// The source of the SASL credentials with which this node authenticates.
 enum CredentialSource {
     Static(Credentials),
     Kerberos(kerberos::User),
     Provider(Arc<Provider>),
 }
 
-/// Why nobody was let in.
+/// A failure to authenticate to another node.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum AuthenticationError {
     /// The connection failed.
     #[error(transparent)]
     Connection(#[from] ClientError),
-    /// The other side refuses, or is not to be trusted.
+    /// Credentials could not be obtained, or one side rejected the other.
     #[error("{0}")]
     Rejected(String),
 }
 
 impl PeerSecurity {
-    /// The way to the listener that a line leads to.
+    /// The security settings of the listener that `line` uses: the controller or the inter-broker listener.
     ///
     /// # Errors
-    /// What the configuration lacks.
+    /// The TLS or SASL settings are missing or invalid.
     pub(crate) fn of(
         config: &BrokerConfig,
         keys: &TlsKeys,
@@ -87,7 +87,7 @@ impl PeerSecurity {
         })
     }
 
-    /// Logs in on a connection to a host that was just made. Returns for how long that holds, if not for ever.
+    /// Authenticates a new connection to `host`. Returns the session lifetime if it is limited (KIP-368).
     pub(crate) async fn authenticate(
         &self,
         client: &mut Client,
@@ -129,7 +129,7 @@ impl PeerSecurity {
     }
 }
 
-/// Who this node is at a listener of others.
+/// The mechanism that the setting `key` names, and this node's credentials for `listener` on other nodes.
 fn credentials(
     config: &BrokerConfig,
     listener: &str,
@@ -145,7 +145,7 @@ fn credentials(
         )
     })?;
     let setting = format!("listener.name.{listener}.{name}.sasl.jaas.config").to_ascii_lowercase();
-    // As in Java, the section that says who may log in here also says who this node is elsewhere.
+    // As in Java, the JAAS section that authenticates clients also holds this node's own credentials.
     let file = if config.is_set(&setting) { Ok(None) } else { sasl::login_file() };
     let file = file.map_err(|error| error.to_string())?;
     let section = login_modules(config, (listener, mechanism), file.as_deref(), &java::property);

@@ -1,24 +1,24 @@
-//! Limits of the process. File descriptors: how many the process may have, and what they are for. A node works with any
-//! limit; it raises the soft one to the hard one, and bounds itself to what that is.
+//! Budgets the process's file descriptors. A node works with any open file limit: it raises the soft limit to
+//! the hard limit and stays within the result.
 
 use ottla_config::{BrokerConfig, keys};
 use rustix::process::{Resource, getrlimit, setrlimit};
 
-/// Taken as the limit where there is none.
+/// Caps the open file limit, and stands in for an unlimited one.
 const LIMIT_MAX: u64 = 1 << 20;
 
-/// How the descriptors are shared out.
+/// The split of the open file limit between logs and connections.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct DescriptorBudget {
-    /// What the process may have open.
+    /// The process's open file limit.
     pub(crate) limit: u64,
-    /// Files that logs hold open.
+    /// The number of files that the logs may keep open.
     pub(crate) log_files: u64,
     connections: u64,
 }
 
 impl DescriptorBudget {
-    /// Raises the limit of this process and shares it out.
+    /// Raises the open file limit and splits it. Also warns if the file size limit is below the segment size.
     pub(crate) fn allocate(config: &BrokerConfig) -> Self {
         let budget = Self::split(raise(), config.get(keys::OTTLA_LOG_OPEN_FILES_MAX));
         tracing::debug!("{budget:?}");
@@ -33,18 +33,19 @@ impl DescriptorBudget {
         budget
     }
 
-    /// Connections of all listeners.
+    /// The connection limit of the Kafka listeners.
     pub(crate) fn connections(self) -> u32 {
         u32::try_from(self.connections).unwrap_or(u32::MAX)
     }
 
-    /// Connections of the admin listener: a quarter of what logs and the other listeners leave.
+    /// The admin listener's connection limit: a quarter of what logs and Kafka listeners leave, within 4 to
+    /// 256.
     pub(crate) fn admin_connections(self) -> usize {
         usize::try_from(self.limit / 32).unwrap_or(usize::MAX).clamp(4, 256)
     }
 
-    /// Half for connections and three eighths for logs, unless `log_files` says a number; the rest is
-    /// for files that an answer holds on to, and for everything else.
+    /// Reserves an eighth of `limit` for files held by responses in flight and for other uses. Logs get three
+    /// eighths, or `log_files` (at most half) if that is positive. Connections get the rest.
     fn split(limit: u64, log_files: i32) -> Self {
         let log_files = match u64::try_from(log_files) {
             Ok(count @ 1..) => count.min(limit / 2),
@@ -54,12 +55,12 @@ impl DescriptorBudget {
     }
 }
 
-/// Raises the soft limit of open files to the hard one.
+/// Raises the soft open file limit to the hard limit.
 pub fn raise_open_files() {
     raise();
 }
 
-/// Raises the soft limit to the hard one. Returns the limit then in force.
+/// Raises the soft open file limit to the hard limit, and returns the effective limit.
 fn raise() -> u64 {
     let mut limit = getrlimit(Resource::Nofile);
     let soft = limit.current;

@@ -11,7 +11,8 @@ pub fn cgroup_memory_limit() -> Option<u64> {
     cgroup_limit(|path| std::fs::read_to_string(path).ok())
 }
 
-/// The budgets for the least of the cgroup's limit, the process's limits and the machine's memory.
+/// The memory budgets, derived from the lowest of the cgroup limit, the resource limits and the machine's
+/// RAM.
 pub(crate) fn plan() -> MemoryPlan {
     let machine = rustix::system::sysinfo();
     #[allow(clippy::useless_conversion, reason = "the field has 32 bits on some targets")]
@@ -22,8 +23,8 @@ pub(crate) fn plan() -> MemoryPlan {
     )
 }
 
-/// In a container the mount point is the container's own group, and the path below it may not exist. Trying every
-/// ancestor covers that too.
+/// Reads the limit of the process's cgroup and of every ancestor. That also covers containers, where the
+/// mount point is the container's own cgroup and the path below it may not exist.
 fn cgroup_limit(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
     let groups = read(Path::new("/proc/self/cgroup"))?;
     let files = groups.lines().filter_map(|line| {
@@ -39,7 +40,7 @@ fn cgroup_limit(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
         Some(ancestors.map(move |group| Path::new(root).join(group).join(file)))
     });
     let limits = files.flatten().filter_map(|file| read(&file)?.trim().parse::<u64>().ok());
-    // Version 1 reports no limit as a number near `i64::MAX`.
+    // cgroup v1 reports an absent limit as a number near `i64::MAX`.
     limits.filter(|limit| *limit < 1 << 62).min()
 }
 

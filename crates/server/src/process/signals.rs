@@ -1,4 +1,5 @@
-//! Signals: the first SIGTERM, SIGINT or SIGHUP stops in order, a later one at once.
+//! Signal handling: the first SIGTERM, SIGINT or SIGHUP starts a graceful shutdown, and a later one exits at
+//! once.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -9,26 +10,27 @@ use tokio::time::Instant;
 
 use crate::error::StartError;
 
-/// Signals that come together are one: `timeout` and some supervisors signal the process and its group.
+/// Signals within this window count as one: `timeout` and some supervisors signal both the process and its
+/// group.
 const COALESCE_WINDOW: Duration = Duration::from_secs(1);
 
-/// Number of SIGXFSZ on Linux, but for MIPS.
+/// The number of SIGXFSZ on Linux, except on MIPS.
 const SIGXFSZ: i32 = 25;
 
-/// Signals of this process, received from when this value is made.
+/// The termination signals that the process has received since this value was created.
 pub(crate) struct Signals {
     interrupt: Signal,
     terminate: Signal,
-    /// `None` where whoever started the process ignores it, as `nohup` does.
+    /// `None` if the process was started with SIGHUP ignored, as by `nohup`.
     hangup: Option<Signal>,
 }
 
 impl Signals {
-    /// Takes over the signals that end a node. Within a tokio runtime.
+    /// Installs the signal handlers. Must be called within a tokio runtime.
     pub(crate) fn new() -> Result<Self, StartError> {
         let take = |kind| signal(kind).map_err(StartError::system("handle signals"));
-        // Received and never looked at: a write beyond the file size limit then fails with EFBIG, which
-        // is a full disk, in place of ending the process without a word.
+        // Handle and ignore SIGXFSZ. A write beyond the file size limit then fails with EFBIG, which is
+        // treated as a full disk, instead of silently killing the process.
         drop(take(SignalKind::from_raw(SIGXFSZ))?);
         let hangup = SignalKind::hangup();
         Ok(Self {
@@ -38,7 +40,7 @@ impl Signals {
         })
     }
 
-    /// Waits for the next signal and returns the exit code that says so (128 and its number).
+    /// Waits for the next signal and returns its conventional exit code, 128 plus its number.
     async fn next(&mut self) -> i32 {
         let hangup = async {
             match &mut self.hangup {
@@ -53,9 +55,8 @@ impl Signals {
         }
     }
 
-    /// Resolves with the first signal once `ready` is set; before that the process ends at once, for
-    /// nothing was acknowledged yet, and so it does with a signal that follows the first one after a
-    /// while: somebody is in a hurry.
+    /// Returns a receiver that completes on the first signal after `ready` is set. An earlier signal exits at
+    /// once, because nothing has been acknowledged yet. So does a second one after [`COALESCE_WINDOW`].
     pub(crate) fn stop(mut self, ready: Arc<AtomicBool>) -> tokio::sync::oneshot::Receiver<()> {
         let (stop, stopped) = tokio::sync::oneshot::channel();
         tokio::spawn(async move {
@@ -65,7 +66,7 @@ impl Signals {
                 std::process::exit(code);
             }
             let first = Instant::now();
-            // The receiver is gone only when the process ends anyway.
+            // The receiver is dropped only when the process is exiting anyway.
             let _ = stop.send(());
             let code = loop {
                 let code = self.next().await;

@@ -1,5 +1,5 @@
-//! What a service manager is told (`sd_notify(3)`): when the node serves, when it stops, and that it
-//! lives. Without `NOTIFY_SOCKET` in the environment nobody is told anything.
+//! Notifies systemd of readiness, shutdown and liveness (`sd_notify(3)`). Does nothing unless `NOTIFY_SOCKET`
+//! is set.
 
 use std::ffi::{OsStr, OsString};
 use std::io;
@@ -11,40 +11,39 @@ use std::time::Duration;
 use tokio::runtime::Runtime;
 use tokio::task::AbortHandle;
 
-/// A start or a stop that takes long says so every so often.
+/// How often a slow startup extends systemd's timeout.
 const EXTEND_INTERVAL: Duration = Duration::from_secs(5);
 
-/// For how long the service manager then waits at least.
+/// How long systemd waits, at least, after each extension.
 const EXTEND_BY: Duration = Duration::from_secs(30);
 
-/// The service manager of this process.
+/// The service manager that started this process, if any.
 #[derive(Debug, Clone)]
 pub(crate) struct ServiceManager {
     socket: Option<OsString>,
 }
 
 impl ServiceManager {
-    /// The one that the environment names.
     pub(crate) fn from_env() -> Self {
         Self { socket: std::env::var_os("NOTIFY_SOCKET").filter(|path| !path.is_empty()) }
     }
 
-    /// The node serves clients. From now on a watchdog hears of it as often as it asks for.
+    /// Reports that the node serves clients, and starts the watchdog pings if systemd expects them.
     pub(crate) fn ready(&self, runtime: &Runtime) {
         self.notify("READY=1");
         if let Some(every) = watchdog_interval() {
-            // From the threads that serve clients: if those stand still, so does this.
+            // Ping from the runtime that serves clients, so that the pings stop if it hangs.
             self.repeat(runtime, "WATCHDOG=1".to_owned(), every);
         }
     }
 
-    /// The node stops.
+    /// Reports that the shutdown has begun.
     pub(crate) fn stopping(&self) {
         self.notify("STOPPING=1");
     }
 
-    /// Asks for patience until the task is aborted: recovering logs may take longer than a service
-    /// manager waits for a start.
+    /// Extends systemd's startup timeout until the returned task is aborted. Log recovery may exceed that
+    /// timeout.
     pub(crate) fn extend_timeout(&self, runtime: &Runtime) -> AbortHandle {
         self.repeat(
             runtime,
@@ -75,7 +74,7 @@ impl ServiceManager {
     }
 }
 
-/// Sends one datagram; a name that begins with `@` is an abstract one.
+/// Sends one datagram without blocking. A socket name that starts with `@` is in the abstract namespace.
 fn send(socket: &OsStr, message: &str) -> io::Result<()> {
     let address = match socket.as_bytes().strip_prefix(b"@") {
         Some(name) => SocketAddr::from_abstract_name(name)?,
@@ -86,7 +85,7 @@ fn send(socket: &OsStr, message: &str) -> io::Result<()> {
     sender.send_to_addr(message.as_bytes(), &address).map(|_| ())
 }
 
-/// Half of what `WATCHDOG_USEC` allows, if it is meant for this process.
+/// Half of `WATCHDOG_USEC`, unless `WATCHDOG_PID` names another process.
 fn watchdog_interval() -> Option<Duration> {
     let number = |name| std::env::var(name).ok()?.parse::<u64>().ok();
     let ours = number("WATCHDOG_PID").is_none_or(|pid| pid == u64::from(std::process::id()));

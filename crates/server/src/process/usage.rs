@@ -1,13 +1,13 @@
-//! What this process uses, from `/proc`.
+//! Reads this process's resource usage from `/proc`.
 
 use ottla_console::Process;
 
-/// Looks now. What the system does not tell is 0.
+/// The current resource usage. A value that cannot be read is 0.
 pub(crate) fn read() -> Process {
     let page_size = rustix::param::page_size() as u64;
     let ticks = rustix::param::clock_ticks_per_second();
     let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
-    // The command's name may hold spaces; what follows its parenthesis is numbers from field 3 on.
+    // The command name may contain spaces. Field 3 and the following ones come after its closing parenthesis.
     let fields: Vec<&str> =
         stat.rsplit_once(") ").map(|(_, rest)| rest.split(' ').collect()).unwrap_or_default();
     let field = |number: usize| -> u64 {

@@ -10,15 +10,15 @@ use ottla_client::http::{self, Endpoint};
 use ottla_config::BrokerConfig;
 use ottla_security::sasl::{Keys, Mechanism};
 
-/// Largest JWKS document.
+/// The size limit of a JWKS document.
 const KEYS_BYTES_MAX: u64 = 1 << 20;
 
-/// Shortest time between two fetches that unknown key ids cause. Anybody can send such a token.
+/// The minimum interval between fetches triggered by unknown key ids, which any client can send.
 const UNKNOWN_KEY_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The JWKS endpoint of one listener.
 pub(crate) struct Jwks {
-    /// Names the endpoint in messages, without secrets.
+    /// The endpoint's name for messages, with secrets removed.
     name: String,
     endpoint: Endpoint,
     refresh: Duration,
@@ -27,7 +27,7 @@ pub(crate) struct Jwks {
 
 impl Jwks {
     /// # Errors
-    /// The TLS options of the login module cannot be used.
+    /// The TLS options of the login module are invalid.
     pub(crate) fn new(
         config: &BrokerConfig,
         listener: &str,
@@ -45,10 +45,10 @@ impl Jwks {
         })
     }
 
-    /// Fetches the first keys. As in Kafka, retries end once the longest backoff has passed.
+    /// Fetches the initial keys. As in Kafka, retries end once the maximum backoff has elapsed.
     ///
     /// # Errors
-    /// There are no keys, so nobody could authenticate.
+    /// No keys were loaded, so no client could authenticate.
     pub(crate) fn load_first(&self, sasl: &Sasl) -> Result<(), String> {
         let started = Instant::now();
         let mut failures = 0;
@@ -66,9 +66,9 @@ impl Jwks {
         Ok(())
     }
 
-    /// Refreshes the keys for as long as the listener exists.
+    /// Starts a thread that refreshes the keys for as long as the listener exists.
     pub(crate) fn spawn(self, sasl: &Arc<Sasl>) -> std::io::Result<()> {
-        // One pending request stands for any number of tokens.
+        // One pending refresh covers any number of tokens with unknown key ids.
         let (sender, unknown_keys) = mpsc::sync_channel(1);
         sasl.on_unknown_key(move || {
             let _ = sender.try_send(());
@@ -103,7 +103,8 @@ impl Jwks {
         }
     }
 
-    /// The old keys stay in use unless the endpoint returns a key set. An empty set withdraws them all.
+    /// Fetches and installs the keys. The old keys stay in use unless the endpoint returns a key set; an
+    /// empty set revokes them all.
     fn load(&self, sasl: &Sasl) -> Result<(), String> {
         let name = &self.name;
         let body = self.endpoint.get(KEYS_BYTES_MAX).map_err(|error| format!("{name}: {error}"))?;

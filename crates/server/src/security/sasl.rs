@@ -1,4 +1,4 @@
-//! How clients log in at the listeners: Java's login file, and the keys that sign bearer tokens.
+//! Sets up SASL on the listeners: reads the JAAS file, and loads and reloads JWKS files and Kerberos keytabs.
 
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};
@@ -14,18 +14,18 @@ use ottla_security::sasl::{Keys, Mechanism};
 use crate::error::StartError;
 use crate::security::jwks::Jwks;
 
-/// How often a file with keys is looked at.
+/// How often a key file is checked for changes.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The text of the login file that `KAFKA_OPTS` names, if it names one.
+/// The contents of the JAAS file that `KAFKA_OPTS` names, if any.
 pub(crate) fn login_file() -> Result<Option<String>, StartError> {
     let Some(path) = java::file("java.security.auth.login.config") else { return Ok(None) };
     let text = std::fs::read_to_string(&path);
     text.map(Some).map_err(|error| StartError::ConfigFile { path, error })
 }
 
-/// Rejects the login modules that no listener of this node reads at startup: those of other listeners, and those
-/// for connections to the controllers.
+/// Validates the login modules that no listener of this node reads at startup: those of other listeners, and
+/// those for connections to the controllers.
 pub(crate) fn check_login_modules(config: &BrokerConfig) -> Result<(), StartError> {
     let failed = |message: String| StartError::config(None, ConfigError::Unsafe(message));
     for (key, text) in config.layer(Source::StaticBroker).into_iter().flatten() {
@@ -48,7 +48,8 @@ fn has_sasl(protocol: SecurityProtocol) -> bool {
     matches!(protocol, SecurityProtocol::SaslPlaintext | SecurityProtocol::SaslSsl)
 }
 
-/// How clients log in at a listener; `None` where they need not.
+/// Builds a listener's SASL state and starts its key refresh threads; `None` if the listener does not use
+/// SASL.
 pub(crate) fn of_listener(
     config: &BrokerConfig,
     listener: &ottla_config::Listener,
@@ -103,16 +104,16 @@ pub(crate) fn of_listener(
     Ok(Some(sasl))
 }
 
-/// A file with keys.
+/// A key file that is reloaded when it changes.
 enum KeyFile {
-    /// Those of a provider of bearer tokens.
+    /// The public keys that verify OAuth bearer tokens.
     Jwks(PathBuf),
-    /// Those of this service, for tickets.
+    /// The service keys that decrypt Kerberos tickets.
     Keytab(PathBuf),
 }
 
 impl KeyFile {
-    /// Reads the keys and puts them in force. Returns what the log says of them.
+    /// Reads the keys and installs them in `sasl`. Returns the message to log.
     fn load(&self, sasl: &Sasl) -> Result<String, String> {
         let (Self::Jwks(path) | Self::Keytab(path)) = self;
         let failed = |error: &dyn std::fmt::Display| format!("{}: {error}", path.display());
@@ -124,7 +125,7 @@ impl KeyFile {
         }
         let keys = Keys::parse_set(&file).map_err(|error| failed(&error))?;
         let count = keys.len();
-        // An empty set withdraws the old keys.
+        // An empty set revokes the old keys.
         sasl.set_keys(keys);
         match count {
             0 => Err(failed(&"the JWKS has no public key for signatures")),
@@ -138,7 +139,7 @@ impl KeyFile {
     }
 }
 
-/// Reads the file again when it changes, for as long as the listener exists.
+/// Reloads the file whenever its modification time changes, for as long as the listener exists.
 fn watch(sasl: &Weak<Sasl>, file: &KeyFile, mut modified: Option<SystemTime>) {
     loop {
         std::thread::sleep(POLL_INTERVAL);

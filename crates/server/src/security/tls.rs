@@ -1,4 +1,4 @@
-//! The keys and certificates of this node: read at the start, and again when a file or a setting changes.
+//! Loads the node's TLS keys and certificates at startup, and reloads them when a file or a setting changes.
 
 use std::cell::RefCell;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -17,41 +17,42 @@ use rustls::pki_types::UnixTime;
 
 use crate::error::StartError;
 
-/// How often the files are looked at. A change counts when it is seen a second time, so that nobody reads
-/// a file that is being written.
+/// How often the key files are checked. A change takes effect once two checks agree, so that a file is not
+/// read while it is being written.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
-/// A certificate that expires sooner is a trouble, once it is in the last quarter of its lifetime.
+/// A certificate that expires within this many days is a health issue, once it is in the last quarter of its
+/// lifetime.
 const EXPIRY_WARNING_DAYS: i64 = 30;
 
-/// The keys of all listeners with TLS: those of this node, and those of others that it connects to.
+/// The keys of every TLS listener that this node serves or connects to on other nodes.
 #[derive(Default)]
 pub(crate) struct TlsKeys(Vec<ListenerKeys>);
 
 struct ListenerKeys {
     listener: String,
-    /// For clients, if this node has the listener.
+    /// The server configuration; `None` if this node does not serve the listener.
     server: Option<ListenerTls>,
-    /// Whether this node connects to others there.
+    /// Whether this node connects to this listener on other nodes.
     connects: bool,
     state: Mutex<State>,
 }
 
 struct State {
-    /// What the settings and files were of which the keys in force were made.
+    /// The fingerprint of the settings and files that the keys in use came from.
     fingerprint: u64,
-    /// What they were when they were looked at last,
+    /// The fingerprint at the last check.
     seen: u64,
-    /// and when they were read last.
+    /// The fingerprint at the last attempt to load the keys.
     tried: u64,
     names: Option<Names>,
     lifetime: Option<Lifetime>,
     client: Result<Arc<ClientConfig>, String>,
-    /// Why what is there now is not used.
+    /// The error that keeps the current settings and files from being used.
     problem: Option<String>,
 }
 
-/// What was made of settings and files.
+/// The TLS configurations built from one listener's settings and files.
 struct LoadedKeys {
     server: Option<Server>,
     lifetime: Option<Lifetime>,
@@ -60,10 +61,10 @@ struct LoadedKeys {
 }
 
 impl TlsKeys {
-    /// Reads the keys of all listeners.
+    /// Loads the keys of all TLS listeners.
     ///
     /// # Errors
-    /// Some cannot be used, or nodes with them would refuse each other.
+    /// A key is unusable, or nodes with these keys would reject each other.
     pub(crate) fn open(config: &BrokerConfig) -> Result<Self, StartError> {
         let bound = config.broker_listeners().iter().chain(config.controller_listeners());
         let mut names: Vec<&str> = bound.map(|listener| listener.name.as_str()).collect();
@@ -85,25 +86,25 @@ impl TlsKeys {
         Ok(Self(all))
     }
 
-    /// What a listener shakes hands with, if it has TLS.
+    /// The server configuration of a listener, if this node serves it with TLS.
     pub(crate) fn listener(&self, name: &str) -> Option<ListenerTls> {
         self.0.iter().find(|entry| entry.listener == name)?.server.clone()
     }
 
-    /// What this node connects to others' listeners of that name with.
+    /// The client configuration for connecting to the listener `name` on other nodes.
     ///
     /// # Errors
-    /// The settings do not say whom to trust.
+    /// The listener did not use TLS at startup, or its settings yield no usable trust store.
     pub(crate) fn client(&self, name: &str) -> Result<Arc<ClientConfig>, String> {
         let entry = self.0.iter().find(|entry| entry.listener == name);
         let entry = entry.ok_or_else(|| format!("listener {name} did not use TLS at startup"))?;
         entry.state.lock().client.clone()
     }
 
-    /// Whether a changed configuration has keys that can be used for a listener.
+    /// Validates a listener's keys under a proposed configuration, without applying it.
     ///
     /// # Errors
-    /// It has not: why.
+    /// The new keys are unusable or may not replace the current ones.
     pub(crate) fn check(&self, config: &BrokerConfig, listener: &str) -> Result<(), String> {
         let is_match = |entry: &&ListenerKeys| entry.listener.eq_ignore_ascii_case(listener);
         let Some(entry) = self.0.iter().find(is_match) else { return Ok(()) };
@@ -114,12 +115,12 @@ impl TlsKeys {
         loaded.map_err(|error| describe_error(config, &entry.listener, &error))
     }
 
-    /// Uses what a changed configuration says.
+    /// Reloads the keys at once after a dynamic configuration change.
     pub(crate) fn apply(&self, config: &BrokerConfig) {
         self.0.iter().for_each(|entry| entry.reload(config, true));
     }
 
-    /// Looks at the files, and tells of what does not work.
+    /// Reloads changed key files, and reports reload failures and expiring certificates as health issues.
     pub(crate) fn poll(&self, broker: &Broker) {
         let config = broker.config();
         for entry in &self.0 {
@@ -137,7 +138,7 @@ impl TlsKeys {
         }
     }
 
-    /// Days until the certificates of this node's listeners end.
+    /// The days until the certificate of each served listener expires.
     pub(crate) fn days_to_expiry(&self) -> Vec<(&str, i64)> {
         let served = self.0.iter().filter(|entry| entry.server.is_some());
         served
@@ -177,7 +178,7 @@ impl ListenerKeys {
         for warning in &loaded.settings.warnings {
             tracing::warn!(listener, "{warning}");
         }
-        // A node by itself talks to nobody, and need not trust itself.
+        // A single combined node connects to no other node, so it need not trust its own certificate.
         let is_alone =
             config.is_broker() && config.is_controller() && config.quorum_voters().len() < 2;
         if connects {
@@ -200,7 +201,7 @@ impl ListenerKeys {
         Ok(Self { listener: listener.to_owned(), server, connects, state: Mutex::new(state) })
     }
 
-    /// Makes keys of what is there now, if they may take the place of those in force.
+    /// Loads the keys from the current settings and files, and checks that they may replace those in use.
     fn load_replacement(&self, config: &BrokerConfig) -> Result<LoadedKeys, TlsError> {
         let loaded = load(config, &self.listener, self.server.is_some())?;
         if let (Some(old), Some(new)) = (&self.state.lock().names, &loaded.server) {
@@ -214,13 +215,13 @@ impl ListenerKeys {
         Ok(loaded)
     }
 
-    /// Reads settings and files again if they changed: `at_once`, or when the change was seen before.
+    /// Reloads the keys if their fingerprint has changed: `immediately`, or once two checks agree on it.
     fn reload(&self, config: &BrokerConfig, immediately: bool) {
         let now = fingerprint(config, &self.listener);
         {
             let mut state = self.state.lock();
             if now == state.fingerprint {
-                // Also if it changed in between, and back.
+                // This also clears the error of a change that was reverted.
                 (state.tried, state.problem) = (now, None);
             }
             let was_seen = std::mem::replace(&mut state.seen, now) == now;
@@ -282,7 +283,7 @@ fn days_until(seconds: i64) -> i64 {
     (seconds - now_seconds()).div_euclid(24 * 60 * 60)
 }
 
-/// The listeners of other nodes that this one connects to: those of controllers, and of brokers.
+/// The listeners on other nodes that this node connects to: the controller and inter-broker listeners.
 fn peer_listeners(config: &BrokerConfig) -> Vec<&str> {
     let controllers = config.controller_listener_names().first().map(String::as_str);
     controllers.into_iter().chain([config.inter_broker_listener()]).collect()
@@ -293,7 +294,7 @@ fn has_tls(config: &BrokerConfig, listener: &str) -> bool {
     matches!(config.protocol(listener), Some(Ssl | SaslSsl))
 }
 
-/// The settings of a listener. Each one that is asked for goes to `seen`, too.
+/// Reads a listener's TLS settings, and hashes each key and value that it reads into `seen`.
 fn settings(
     config: &BrokerConfig,
     listener: &str,
@@ -301,7 +302,7 @@ fn settings(
 ) -> Result<Settings, TlsError> {
     let seen = RefCell::new(seen);
     let get = |key: &str| {
-        // Without a prefix it is for listeners where nothing else says who a client is.
+        // Without a listener prefix, `ssl.client.auth` applies only to SSL listeners, not to SASL_SSL.
         let is_general =
             key != "ssl.client.auth" || config.protocol(listener) == Some(SecurityProtocol::Ssl);
         let value = match is_general {
@@ -319,7 +320,7 @@ fn prefixed(listener: &str, key: &str) -> String {
     format!("listener.name.{}.{key}", listener.to_ascii_lowercase())
 }
 
-/// What the settings of a listener are, and of when and how large the files are that they name.
+/// Hashes a listener's TLS settings and the modification time and size of the files that they name.
 fn fingerprint(config: &BrokerConfig, listener: &str) -> u64 {
     let mut seen = DefaultHasher::new();
     if let Ok(settings) = settings(config, listener, &mut seen) {
@@ -354,7 +355,7 @@ fn load(config: &BrokerConfig, listener: &str, serves: bool) -> Result<LoadedKey
     Ok(LoadedKeys { server, lifetime, client: settings.client(&files), settings })
 }
 
-/// An error with the listener, and with the key as it is written.
+/// Formats an error with the listener's name, and with the setting's listener prefix if it was set with one.
 fn describe_error(config: &BrokerConfig, listener: &str, error: &TlsError) -> String {
     let key = error.setting.split('=').next().unwrap_or_default();
     let own = prefixed(listener, key);
@@ -363,10 +364,11 @@ fn describe_error(config: &BrokerConfig, listener: &str, error: &TlsError) -> St
     format!("listener {listener}: {error}")
 }
 
-/// Whom the certificates of clients stand for. Only where nothing else says who they are.
+/// The rules that map client certificates to principals. `None` unless the listener's protocol is SSL,
+/// because SASL determines the principal on SASL_SSL.
 ///
 /// # Errors
-/// A rule cannot be read.
+/// A rule is malformed.
 pub(crate) fn mapping_rules(
     config: &BrokerConfig,
     listener: &str,

@@ -1,4 +1,4 @@
-//! Waiting for controllers on other nodes: to be registered, to be let in, to be let go.
+//! Blocks startup and shutdown on the broker's lifecycle: registration, unfencing and controlled shutdown.
 
 use std::sync::Arc;
 use std::thread::{self, Thread};
@@ -9,8 +9,8 @@ use ottla_broker::{Broker, Stage};
 
 use crate::error::StartError;
 
-/// How long the controller may take to move the leaderships of a node that stops. A container has ten
-/// seconds for all of a stop.
+/// How long the controller may take to move this broker's leaderships. A container has ten seconds for the
+/// whole shutdown.
 const CONTROLLED_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
 struct Unpark(Thread);
@@ -21,10 +21,10 @@ impl Wake for Unpark {
     }
 }
 
-/// Waits until this node is at `stage` of its way into the cluster. One that is no broker is always there.
+/// Blocks until the broker reaches `stage`. A node without the broker role does not wait.
 ///
 /// # Errors
-/// The controllers refuse it.
+/// The controller rejects the broker.
 pub(crate) fn wait_for_stage(broker: &Broker, stage: Stage) -> Result<(), StartError> {
     loop {
         let waiter = Waiter::new(Arc::new(Unpark(thread::current())));
@@ -39,9 +39,9 @@ pub(crate) fn wait_for_stage(broker: &Broker, stage: Stage) -> Result<(), StartE
     }
 }
 
-/// Asks the controllers to move what this node leads, while it still serves its clients.
+/// Requests a controlled shutdown and waits for it. The broker serves clients while its leaderships move.
 pub(crate) fn controlled_shutdown(broker: &Broker) {
     broker.begin_leaving(CONTROLLED_SHUTDOWN_TIMEOUT);
-    // Refused, it has nothing that could be moved.
+    // A rejected broker has no leaderships to move.
     let _ = wait_for_stage(broker, Stage::Gone);
 }

@@ -1,4 +1,4 @@
-//! Opening the logs at start, on several threads, with a word about the progress.
+//! Opens and recovers the partition logs at startup, in parallel, and logs the progress.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -10,13 +10,13 @@ use ottla_broker::{Broker, OpenTask};
 
 use crate::env::job_queues::fatal_exit;
 
-/// At most this often a line says how far it is.
+/// The minimum interval between a thread's progress messages.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Stack of a thread that opens logs.
+/// The stack size of a log recovery thread.
 const STACK_BYTES: usize = 1 << 20;
 
-/// How many logs are open, and of how many.
+/// The progress of log loading, which the readiness check reports.
 #[derive(Debug, Default)]
 pub(crate) struct LoadProgress {
     open: AtomicUsize,
@@ -24,15 +24,14 @@ pub(crate) struct LoadProgress {
 }
 
 impl LoadProgress {
-    /// `None` before the first log.
+    /// The number of open logs and the total; `None` before loading starts or if there are no logs.
     pub(crate) fn get(&self) -> Option<(usize, usize)> {
         let total = self.total.load(Ordering::Relaxed);
         (total > 0).then(|| (self.open.load(Ordering::Relaxed), total))
     }
 }
 
-/// Opens all logs on `threads` threads. Errors are the broker's business: it takes the directory
-/// offline.
+/// Opens all logs on up to `threads` threads. The broker handles an error by taking the directory offline.
 pub(crate) fn open_logs(
     broker: &Arc<Broker>,
     tasks: &[OpenTask],
@@ -55,7 +54,7 @@ pub(crate) fn open_logs(
             }
         }
     };
-    // The calling thread works, too: an empty node starts no thread for this.
+    // The calling thread also opens logs, so a node without logs starts no thread.
     let others = threads.min(tasks.len()).saturating_sub(1);
     thread::scope(|scope| {
         for _ in 0..others {
