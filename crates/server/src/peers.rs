@@ -25,10 +25,11 @@ use tokio::sync::mpsc;
 use self::dns::DnsCache;
 use self::probe::{Prober, is_unreachable};
 use self::security::{AuthenticationError, CredentialCache, PeerSecurity};
+use crate::env::job_queues::{enable_inline_replication, fatal_exit};
 use crate::security::tls::TlsKeys;
 
 /// How long an idle connection stays open.
-const IDLE_TIMEOUT: Duration = Duration::from_mins(1);
+const IDLE_MAX: Duration = Duration::from_mins(1);
 
 /// How long a shutdown waits for the append of a replica fetch response.
 const APPEND_TIMEOUT: Duration = Duration::from_secs(5);
@@ -125,9 +126,7 @@ impl Peers {
                 Ok(started) => _ = vacant.insert(started),
                 // A new runtime needs file descriptors, so run this connection on an existing thread.
                 Err(error) if has_other && ottla_storage::is_out_of_files(&error) => {}
-                Err(error) => crate::env::job_queues::fatal_exit(&format!(
-                    "failed to start a thread: {error}"
-                )),
+                Err(error) => fatal_exit(&format!("failed to start a thread: {error}")),
             }
         }
         let Some(runtime) = runtimes.get(&thread).or_else(|| runtimes.values().next()) else {
@@ -180,7 +179,7 @@ fn start(thread: IoThread) -> std::io::Result<Runtime> {
         })
         .on_thread_start(move || {
             if thread == IoThread::Replicas {
-                crate::env::job_queues::enable_inline_replication();
+                enable_inline_replication();
             }
         })
         .thread_stack_size(1 << 20)
@@ -210,7 +209,7 @@ struct PeerConnection {
 impl PeerConnection {
     async fn serve(mut self, mut calls: mpsc::UnboundedReceiver<Queued>, broker: Weak<Broker>) {
         while let Some(Queued { call, since }) =
-            next(&mut calls, tokio::time::sleep(IDLE_TIMEOUT)).await
+            next(&mut calls, tokio::time::sleep(IDLE_MAX)).await
         {
             let mut response = None;
             if let Some(left) = call.timeout.checked_sub(since.elapsed()) {
@@ -237,10 +236,7 @@ impl PeerConnection {
         if self.line == Line::Probe {
             return self.prober.probe(&self.dns, &self.to).await.map(|()| Bytes::new());
         }
-        if self
-            .reauthenticate_at
-            .is_some_and(|reauthenticate_at| reauthenticate_at <= Instant::now())
-        {
+        if self.reauthenticate_at.is_some_and(|at| at <= Instant::now()) {
             self.client = None;
         }
         let is_retriable = self.client.is_some()
@@ -273,9 +269,8 @@ impl PeerConnection {
     /// Connects, and performs the TLS handshake and SASL authentication that the remote listener requires.
     async fn connect(&mut self, broker: &Weak<Broker>) -> Result<Client, CallError> {
         let config = broker.upgrade().map(|broker| broker.config());
-        let connect_timeout = config
-            .as_ref()
-            .map_or(IDLE_TIMEOUT, |config| setup_timeout(config, self.failed_connects));
+        let connect_timeout =
+            config.as_ref().map_or(IDLE_MAX, |config| setup_timeout(config, self.failed_connects));
         let redact =
             |reason: String| config.as_ref().map(|config| config.redact(&reason)).unwrap_or(reason);
         let security = config.as_ref().map_or_else(
@@ -301,16 +296,14 @@ impl PeerConnection {
             }
             _ => call_error(error),
         })?;
-        let session_lifetime = security.authenticate(&mut client, &self.to.host).await.map_err(
-            |error| match error {
-                AuthenticationError::Connection(error) => call_error(error),
-                AuthenticationError::Rejected(reason) => self.authentication_failed(redact(reason)),
-            },
-        )?;
+        let authenticated = security.authenticate(&mut client, &self.to.host).await;
+        let lifetime = authenticated.map_err(|error| match error {
+            AuthenticationError::Connection(error) => call_error(error),
+            AuthenticationError::Rejected(reason) => self.authentication_failed(redact(reason)),
+        })?;
         // Reconnect at 80% of the session lifetime: after it, the peer closes the connection on the next
         // request.
-        self.reauthenticate_at =
-            session_lifetime.map(|session_lifetime| Instant::now() + session_lifetime / 10 * 8);
+        self.reauthenticate_at = lifetime.map(|lifetime| Instant::now() + lifetime / 10 * 8);
         self.logged_error = None;
         Ok(client)
     }

@@ -18,6 +18,7 @@ use ottla_storage::{Disk, OpenFiles};
 use parking_lot::Mutex;
 use tokio::runtime::Runtime;
 
+use self::log_loader::{LoadProgress, open_logs};
 use crate::admin::{self, AdminListener};
 use crate::env::RealEnv;
 use crate::env::clock::Clock;
@@ -28,7 +29,6 @@ use crate::logging::audit::AuditLog;
 use crate::network::acceptor::BrokerAcceptor;
 use crate::process::descriptors::DescriptorBudget;
 
-use self::log_loader::{LoadProgress, open_logs};
 use crate::config::{Loaded, Options};
 use crate::env::job_queues::fatal_exit;
 use crate::logging;

@@ -23,7 +23,7 @@ fn stable_body(response: &str) -> String {
 }
 
 #[test]
-fn the_console_is_there_and_health_is_found_under_its_usual_names() {
+fn the_console_and_the_usual_health_routes_are_served() {
     let pairs = [
         ("listeners", "PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:0"),
         ("advertised.listeners", "PLAINTEXT://kafka.example:1234"),

@@ -86,7 +86,7 @@ async fn get(node: &Node, path: &str) -> String {
 }
 
 #[test]
-fn a_topic_is_there_after_a_clean_restart() {
+fn a_topic_survives_a_clean_restart() {
     let scratch = Scratch::new("restart");
     let runtime = ottla_server::runtime().unwrap();
     let node = start(&options(&scratch.0), &runtime).unwrap();
@@ -113,7 +113,7 @@ fn a_topic_is_there_after_a_clean_restart() {
 }
 
 #[test]
-fn clients_are_told_the_port_that_the_system_chose() {
+fn an_ephemeral_port_is_advertised() {
     let scratch = Scratch::new("port");
     let runtime = ottla_server::runtime().unwrap();
     let node = start(&options(&scratch.0), &runtime).unwrap();
@@ -128,7 +128,7 @@ fn clients_are_told_the_port_that_the_system_chose() {
 }
 
 #[test]
-fn the_admin_listener_tells_health_and_counts_requests() {
+fn the_admin_listener_reports_health_and_counts_requests() {
     let scratch = Scratch::new("admin");
     let runtime = ottla_server::runtime().unwrap();
     let node = start(&options(&scratch.0), &runtime).unwrap();
@@ -171,7 +171,7 @@ fn a_second_node_starts_without_the_default_admin_listener() {
 }
 
 #[test]
-fn a_page_of_metrics_tells_the_traffic_of_each_topic_and_how_long_requests_took() {
+fn metrics_report_topic_traffic_and_request_latency() {
     use ottla_protocol::ids::Timestamp;
     use ottla_protocol::messages as m;
     use ottla_protocol::records::{BatchBuilder, BatchOptions};
@@ -244,7 +244,7 @@ fn a_page_of_metrics_tells_the_traffic_of_each_topic_and_how_long_requests_took(
 }
 
 #[test]
-fn a_directory_is_not_formatted_behind_the_back_of_a_configuration_file() {
+fn a_configuration_file_disables_automatic_formatting() {
     let scratch = Scratch::new("unformatted");
     std::fs::create_dir_all(&scratch.0).unwrap();
     let file = scratch.0.join("server.properties");

@@ -73,12 +73,12 @@ impl RealDisk {
 
     /// The innermost data directory that contains `path`.
     fn data_dir(&self, path: &Path) -> Option<&DataDir> {
-        let data_dirs = self.data_dirs.iter().filter(|data_dir| path.starts_with(&data_dir.path));
-        data_dirs.max_by_key(|data_dir| data_dir.path.as_os_str().len())
+        let dirs = self.data_dirs.iter().filter(|dir| path.starts_with(&dir.path));
+        dirs.max_by_key(|dir| dir.path.as_os_str().len())
     }
 
     pub(crate) fn monitor(&self, path: &Path) -> &Arc<DiskMonitor> {
-        self.data_dir(path).map_or(&self.default_monitor, |data_dir| &data_dir.monitor)
+        self.data_dir(path).map_or(&self.default_monitor, |dir| &dir.monitor)
     }
 
     /// Estimates the dirty page cache bytes that belong to other programs.
@@ -197,10 +197,8 @@ impl Disk for RealDisk {
             Ok(directory) => rustix::fs::fsync(&directory),
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => return Ok(()),
             Err(error) if ottla_storage::is_out_of_files(&error) => {
-                let data_dir = self.data_dir(path).filter(|data_dir| data_dir.path == path);
-                rustix::fs::fsync(
-                    data_dir.and_then(|data_dir| data_dir.spare.as_ref()).ok_or(error)?,
-                )
+                let data_dir = self.data_dir(path).filter(|dir| dir.path == path);
+                rustix::fs::fsync(data_dir.and_then(|dir| dir.spare.as_ref()).ok_or(error)?)
             }
             Err(error) => return Err(error),
         };
@@ -215,7 +213,7 @@ impl Disk for RealDisk {
     /// faster.
     fn sync_tree(&self, path: &Path, syncs: usize) -> io::Result<bool> {
         let data_dir = self.data_dir(path);
-        let Some(handle) = data_dir.and_then(|data_dir| data_dir.handle.as_ref()) else {
+        let Some(handle) = data_dir.and_then(|dir| dir.handle.as_ref()) else {
             return Ok(false);
         };
         let threshold = (syncs as u64).saturating_mul(BYTES_PER_SYNC).min(BYTES_OF_OTHERS_MAX);

@@ -44,21 +44,18 @@ pub(crate) struct Bindings {
 pub(crate) fn bind(loaded: &Loaded, keys: &TlsKeys) -> Result<Bindings, StartError> {
     let (config, gateway) = (&loaded.config, loaded.gateway);
     let advertised_for = |name: &str| {
-        let configured =
-            config.advertised_listeners().iter().find(|configured| configured.name == *name);
+        let entry = config.advertised_listeners().iter().find(|entry| entry.name == *name);
         // A host in `listeners` is advertised as written, except in a container: its names do not resolve
         // outside.
-        let is_literal = |configured: &ottla_config::Listener| {
-            let is_wildcard =
-                configured.server.host.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified());
+        let is_literal = |entry: &ottla_config::Listener| {
+            let is_wildcard = entry.server.host.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified());
             let mut bound = config.broker_listeners().iter();
             gateway.is_none()
                 && !is_wildcard
-                && bound.any(|bound| bound.name == *name && bound.server == configured.server)
+                && bound.any(|bound| bound.name == *name && bound.server == entry.server)
         };
-        configured.filter(|configured| {
-            (!loaded.advertises_reached || is_literal(configured))
-                && !configured.server.host.is_empty()
+        entry.filter(|entry| {
+            (!loaded.advertises_reached || is_literal(entry)) && !entry.server.host.is_empty()
         })
     };
     sasl::check_login_modules(config)?;
