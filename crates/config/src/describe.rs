@@ -45,7 +45,7 @@ pub fn describe_topic(overrides: &Settings, broker: &BrokerConfig) -> Vec<Entry>
     rows.map(|row| {
         let value = topic::effective(row.name, overrides, broker).text();
         let inherited = row.synonyms.first().map(|name| broker_synonyms(name, broker));
-        resource_entry(row, value, overrides, (Source::Topic, inherited.unwrap_or_default()))
+        resource_entry(row, value, overrides, Source::Topic, inherited.unwrap_or_default())
     })
     .collect()
 }
@@ -74,7 +74,7 @@ pub fn describe_group(overrides: &Settings, broker: &BrokerConfig) -> Vec<Entry>
             Some(name) => broker_synonyms(name, broker),
             None => own_default(row).into_iter().collect(),
         };
-        resource_entry(row, value, overrides, (Source::Group, inherited))
+        resource_entry(row, value, overrides, Source::Group, inherited)
     })
     .collect()
 }
@@ -84,7 +84,7 @@ pub fn describe_client_metrics(overrides: &Settings) -> Vec<Entry> {
     let entry = |row: &'static KeyDef| {
         let own = overrides.get(row.name).and_then(|text| row.parse(text).ok());
         let value = own.unwrap_or_else(|| row.default_value()).text();
-        resource_entry(row, value, overrides, (Source::ClientMetrics, Vec::new()))
+        resource_entry(row, value, overrides, Source::ClientMetrics, Vec::new())
     };
     Kind::ClientMetrics.keys().map(entry).collect()
 }
@@ -144,7 +144,8 @@ fn resource_entry(
     row: &'static KeyDef,
     value: Option<String>,
     overrides: &Settings,
-    (source, mut synonyms): (Source, Vec<Synonym>),
+    source: Source,
+    mut synonyms: Vec<Synonym>,
 ) -> Entry {
     if overrides.contains_key(row.name) {
         let own = Synonym { name: row.name.to_owned(), value: value.clone(), source };

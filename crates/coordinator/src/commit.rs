@@ -83,7 +83,7 @@ impl GroupShard {
                 };
                 let key = (&request.group_id, &topic.name, partition.partition_index);
                 let record = may(&topic.name, topic.topic_id, partition.partition_index)
-                    .and_then(|()| self.commit_record(key, &position, (ctx.now, expire)));
+                    .and_then(|()| self.commit_record(key, &position, ctx.now, expire));
                 match record {
                     Ok(record) => out.records.push(record),
                     Err(error) => answer.error_code = error.code(),
@@ -131,7 +131,7 @@ impl GroupShard {
                 };
                 let key = (&request.group_id, &topic.name, partition.partition_index);
                 let record = may(&topic.name, topic.topic_id, partition.partition_index)
-                    .and_then(|()| self.commit_record(key, &position, (ctx.now, -1)));
+                    .and_then(|()| self.commit_record(key, &position, ctx.now, -1));
                 match record {
                     Ok(record) => out.records.push(record),
                     Err(error) => answer.error_code = error.code(),
@@ -301,7 +301,8 @@ impl GroupShard {
         &self,
         key: (&ByteString, &ByteString, i32),
         position: &Position<'_>,
-        (now, expire_timestamp): (Now, i64),
+        now: Now,
+        expire_timestamp: i64,
     ) -> Result<LogRecord, ErrorCode> {
         if self.topics.is_deleted(position.topic_id) {
             return Err(ErrorCode::UnknownTopicOrPartition); // Since the handler looked.

@@ -163,7 +163,7 @@ impl Machine for GroupShard {
                 out.complete(ticket, Response::ShareGroup(found));
             }
             Command::ChangeShareGroup { group, begun, ended } => {
-                let changed = self.change_share_group(&group, (&begun, &ended), &mut out);
+                let changed = self.change_share_group(&group, &begun, &ended, &mut out);
                 out.complete(ticket, Response::ShareBegun(changed.err().unwrap_or_default()));
             }
             Command::OffsetCommit(request) => return self.offset_commit(ticket, &request, ctx),
@@ -334,7 +334,7 @@ impl Machine for GroupShard {
             }
             Some(Undo::StaticMember { group, old_id, new_id, old }) => {
                 self.with_group(&group, now, &mut out, |group, step| {
-                    group.restore_static(step, (&old_id, &new_id), *old);
+                    group.restore_static(step, &old_id, &new_id, *old);
                 });
             }
             Some(Undo::DeletedTopics(from)) => self.delete_again_later(from, now),

@@ -60,7 +60,8 @@ impl<'a> PartitionChange<'a> {
     pub(crate) fn new(
         image: &'a Image,
         topic: &TopicImage,
-        (index, old): (PartitionIndex, &'a PartitionImage),
+        index: PartitionIndex,
+        old: &'a PartitionImage,
         min_isr: usize,
     ) -> Self {
         Self {

@@ -117,7 +117,8 @@ impl Share {
     pub(crate) fn poll_grow(
         &mut self,
         cx: &mut Context<'_>,
-        (budget, bytes): (&MemoryBudget, usize),
+        budget: &MemoryBudget,
+        bytes: usize,
         waiting: &mut Option<Waiting>,
     ) -> Poll<()> {
         if budget.total == Semaphore::MAX_PERMITS {

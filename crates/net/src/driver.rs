@@ -132,8 +132,10 @@ enum Stopped {
 
 impl Driver {
     pub(crate) fn new(
-        (transport, waker): (Transport, Waker),
-        (connection, info): (Box<dyn Connection>, ConnectionInfo),
+        transport: Transport,
+        waker: Waker,
+        connection: Box<dyn Connection>,
+        info: ConnectionInfo,
         shared: Arc<Shared>,
         slot: Slot,
     ) -> Self {
@@ -169,7 +171,7 @@ impl Driver {
     fn work(&mut self, cx: &mut Context<'_>, now: Instant) -> Result<Waits, CloseReason> {
         let mut received = 0;
         let mut written = Written::default();
-        let result = self.work_until_blocked(cx, now, (&mut received, &mut written));
+        let result = self.work_until_blocked(cx, now, &mut received, &mut written);
         self.inbox.trim();
         let metrics = &self.shared.metrics;
         if received > 0 {
@@ -194,14 +196,15 @@ impl Driver {
         &mut self,
         cx: &mut Context<'_>,
         now: Instant,
-        (received, written): (&mut usize, &mut Written),
+        received: &mut usize,
+        written: &mut Written,
     ) -> Result<Waits, CloseReason> {
         for _ in 0..POLL_ROUNDS {
             if self.inbox.unfinished().map_or(0, |(len, _)| len).max(*received) >= LARGE_BYTES {
                 task::release_queue();
             }
             let stopped = self.hand_over(cx, now)?;
-            match self.outbox.poll_write(cx, &mut self.transport, (POLL_BYTES, written)) {
+            match self.outbox.poll_write(cx, &mut self.transport, POLL_BYTES, written) {
                 Poll::Ready(result) => result?,
                 Poll::Pending if self.outbox.is_warming() => return Ok(Waits::Us),
                 Poll::Pending => return Ok(Waits::Room),
@@ -272,13 +275,13 @@ impl Driver {
                 return Ok(Stopped::NotReady);
             }
             let of_client = self.connection.frame_bytes_max();
-            let budget = match of_client {
+            let (budget, free) = match of_client {
                 u32::MAX => (&self.shared.budget, self.shared.budget.exempt_bytes),
                 _ => (&self.shared.strangers, STRANGER_FREE_BYTES),
             };
             let max = of_client.min(self.shared.settings.frame_bytes_max);
             let waited = self.inbox.is_waiting();
-            match self.inbox.next(max, budget, cx)? {
+            match self.inbox.next(max, budget, free, cx)? {
                 Next::Frame(frame) => {
                     add(&self.shared.metrics.frames_in, 1);
                     (self.frame_deadline, self.receiving_since) = (None, None);

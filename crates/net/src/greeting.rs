@@ -55,7 +55,7 @@ impl Greeting {
         info.certificate = None;
         add(&shared.metrics.accepted, 1);
         let transport = Transport::new(stream, Some(Box::new(session)));
-        Some(Driver::new((transport, waker), (connection, info), shared, slot).into_task())
+        Some(Driver::new(transport, waker, connection, info, shared, slot).into_task())
     }
 
     async fn shake_hands(

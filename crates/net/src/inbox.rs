@@ -98,7 +98,8 @@ impl Inbox {
     pub(crate) fn next(
         &mut self,
         max: u32,
-        (budget, free): (&MemoryBudget, usize),
+        budget: &MemoryBudget,
+        free: usize,
         cx: &mut Context<'_>,
     ) -> Result<Next, CloseReason> {
         let len = match self.frame {
@@ -172,7 +173,7 @@ impl Inbox {
     fn poll_budget(&mut self, len: usize, budget: &MemoryBudget, cx: &mut Context<'_>) -> Poll<()> {
         while self.share.bytes() < len && self.share.bytes() <= self.buf.len() {
             let target = len.min(budget.first_share.max(self.share.bytes().saturating_mul(2)));
-            ready!(self.share.poll_grow(cx, (budget, target), &mut self.waiting));
+            ready!(self.share.poll_grow(cx, budget, target, &mut self.waiting));
         }
         Poll::Ready(())
     }

@@ -174,7 +174,8 @@ impl Registry {
     /// Enters a connection from `ip`.
     pub(crate) fn admit(
         self: &Arc<Self>,
-        (listener, ip): (usize, IpAddr),
+        listener: usize,
+        ip: IpAddr,
         waker: &Waker,
         now: Instant,
     ) -> Result<Slot, Refusal> {
@@ -254,7 +255,7 @@ mod tests {
             per_ip_overrides: BTreeMap::from([(b, 2)]),
             ..ConnectionLimits::default()
         });
-        let admit = |ip| registry.admit((0, ip), &Waker::detached(), Instant::now());
+        let admit = |ip| registry.admit(0, ip, &Waker::detached(), Instant::now());
         let first = admit(a);
         assert!(first.is_ok());
         assert_eq!(admit(a).err(), Some(Refusal::PerIp { limit: 1 }));

@@ -108,18 +108,19 @@ impl Outbox {
         &mut self,
         cx: &mut Context<'_>,
         transport: &mut Transport,
-        (quota, written): (usize, &mut Written),
+        quota: usize,
+        written: &mut Written,
     ) -> Poll<Result<(), CloseReason>> {
         let stream = &transport.stream;
         if let Some(tls) = &mut transport.tls {
-            return self.poll_sealed(cx, (stream, tls), (quota, written));
+            return self.poll_sealed(cx, stream, tls, quota, written);
         }
         let files = self.parts.iter().filter(|part| matches!(part, Part::File(_))).take(2).count();
         if files > 1 && !self.started {
             self.corked = rustix::net::sockopt::set_tcp_cork(stream, true).is_ok();
         }
         self.started = !self.parts.is_empty();
-        let result = self.poll_parts(cx, stream, (quota, written));
+        let result = self.poll_parts(cx, stream, quota, written);
         // Also when the client must be waited for: what fills no packet would be held back for
         // 200 ms, and the client may need it to make room.
         if std::mem::take(&mut self.corked) {
@@ -136,7 +137,8 @@ impl Outbox {
         &mut self,
         cx: &mut Context<'_>,
         stream: &TcpStream,
-        (quota, written): (usize, &mut Written),
+        quota: usize,
+        written: &mut Written,
     ) -> Poll<Result<(), CloseReason>> {
         while let Some(part) = self.parts.front_mut() {
             if written.bytes >= quota {
@@ -206,7 +208,7 @@ impl Outbox {
         let Some(fd) = slice.file.fd() else { return Poll::Ready(self.copy_file()) };
         if slice.position >= self.resident_end {
             let step = slice.len.min(FILE_STEP);
-            if !is_resident(&slice.file, fd, (slice.position, step)) {
+            if !is_resident(&slice.file, fd, slice.position, step) {
                 self.warm(written);
                 return Poll::Ready(Ok(()));
             }
@@ -242,8 +244,10 @@ impl Outbox {
     fn poll_sealed(
         &mut self,
         cx: &mut Context<'_>,
-        (stream, tls): (&TcpStream, &mut Session),
-        (quota, written): (usize, &mut Written),
+        stream: &TcpStream,
+        tls: &mut Session,
+        quota: usize,
+        written: &mut Written,
     ) -> Poll<Result<(), CloseReason>> {
         loop {
             while !tls.outgoing.unsent().is_empty() {
@@ -424,11 +428,7 @@ fn poll_socket(
 }
 
 /// Whether a read of the range would not wait for the disk, judged by a few of its pages.
-fn is_resident(
-    file: &Arc<dyn FileSource>,
-    fd: BorrowedFd<'_>,
-    (position, len): (u64, u64),
-) -> bool {
+fn is_resident(file: &Arc<dyn FileSource>, fd: BorrowedFd<'_>, position: u64, len: u64) -> bool {
     let last = len.saturating_sub(1);
     let all = [0, last, last / 3, last / 3 * 2];
     let probes = if len > (64 << 10) { all.as_slice() } else { all.get(..2).unwrap_or_default() };

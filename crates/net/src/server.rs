@@ -167,8 +167,7 @@ impl Accepting {
     fn accepted(&self, stream: TcpStream, peer: SocketAddr) {
         let waker = Waker::default();
         let peer = SocketAddr::new(peer.ip().to_canonical(), peer.port());
-        let from = (self.place.number, peer.ip());
-        let slot = match self.registry.admit(from, &waker, Instant::now()) {
+        let slot = match self.registry.admit(self.place.number, peer.ip(), &waker, Instant::now()) {
             Ok(slot) => slot,
             Err(why) => return self.refuse(stream, peer, why),
         };
@@ -184,7 +183,7 @@ impl Accepting {
                 let connection = self.acceptor.accept(&info, waker.clone());
                 add(&self.shared.metrics.accepted, 1);
                 let transport = Transport::new(stream, None);
-                let driver = Driver::new((transport, waker), (connection, info), shared, slot);
+                let driver = Driver::new(transport, waker, connection, info, shared, slot);
                 tokio::spawn(driver.into_task())
             }
             Some(tls) => {

@@ -147,7 +147,7 @@ impl Quorum {
             return;
         }
         let Answer { number, from, said } = answer;
-        let Some(said) = said else { return self.count((number, from), false, now, out) };
+        let Some(said) = said else { return self.count(number, from, false, now, out) };
         // A voter in epoch 0 has no records, whatever made it reject the request.
         if !said.granted && said.epoch.0 > 0 {
             self.suspect_records_elsewhere(now);
@@ -157,13 +157,13 @@ impl Quorum {
             return self.hear_of(&said, now);
         }
         if said.epoch < self.state.epoch && !said.granted {
-            return self.count((number, from), false, now, out);
+            return self.count(number, from, false, now, out);
         }
         let names_other = said.leader.is_some_and(|leader| leader != self.config.replica.id);
         if matches!(self.role, Role::Candidate(_)) && names_other && !said.granted {
             return self.hear_of(&said, now);
         }
-        self.count((number, from), said.granted, now, out);
+        self.count(number, from, said.granted, now, out);
     }
 
     /// Wiped voters must not found the cluster again while another voter may still have its records. For a while,
@@ -188,7 +188,8 @@ impl Quorum {
 
     fn count(
         &mut self,
-        (number, from): (u64, BrokerId),
+        number: u64,
+        from: BrokerId,
         granted: bool,
         now: Now,
         out: &mut Vec<Action>,
@@ -329,7 +330,7 @@ impl Quorum {
         now: Now,
         out: &mut Vec<Action>,
     ) -> Result<(), Refusal> {
-        self.check_claim((claim.leader, claim.epoch), claim.meant)?;
+        self.check_claim(claim.leader, claim.epoch, claim.meant)?;
         if claim.leader == self.config.replica.id || matches!(self.role, Role::Gone) {
             return Ok(());
         }
@@ -345,7 +346,7 @@ impl Quorum {
 
     /// A leader stops: who has most of its log stands first.
     pub(crate) fn epoch_ended(&mut self, end: &EndOfEpoch, now: Now) -> Result<(), Refusal> {
-        self.check_claim((end.leader, end.epoch), None)?;
+        self.check_claim(end.leader, end.epoch, None)?;
         let is_followed = end.epoch == self.state.epoch
             && matches!(self.role, Role::Follower)
             && self.state.leader == Some(end.leader);
@@ -365,7 +366,8 @@ impl Quorum {
     /// `meant`.
     fn check_claim(
         &self,
-        (leader, epoch): (BrokerId, LeaderEpoch),
+        leader: BrokerId,
+        epoch: LeaderEpoch,
         meant: Option<ReplicaKey>,
     ) -> Result<(), Refusal> {
         self.check_sender(leader, epoch)?;

@@ -106,11 +106,11 @@ impl Quorum {
         match &mut self.role {
             Role::Leader(leader) if is_voter => {
                 let progress = leader.followers.entry(key.id).or_default();
-                progress.fetched((offset, leader_end), now);
+                progress.fetched(offset, leader_end, now);
                 progress.directory_id = key.directory_id;
                 self.commit(now, &mut out);
             }
-            _ => self.observers.fetched(key, (offset, leader_end), now),
+            _ => self.observers.fetched(key, offset, leader_end, now),
         }
         out
     }

@@ -191,7 +191,7 @@ impl Quorum {
             Input::Flushed { end } => self.flush_done(end, now, &mut out)?,
             Input::LogFailed => self.end(ResignReason::LogFailed, &mut out),
             Input::SnapshotTaken { end, epoch } => {
-                self.snapshot_taken((end, epoch), now, &mut out)?;
+                self.snapshot_taken(end, epoch, now, &mut out)?;
             }
             Input::SnapshotFailed => self.snapshot_failed(now),
             Input::Written => self.written(now, &mut out),

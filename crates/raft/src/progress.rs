@@ -108,7 +108,7 @@ impl Default for Progress {
 }
 
 impl Progress {
-    pub(crate) fn fetched(&mut self, (offset, leader_end): (Offset, Offset), now: Now) {
+    pub(crate) fn fetched(&mut self, offset: Offset, leader_end: Offset, now: Now) {
         if offset >= leader_end {
             self.last_caught_up = now.wall;
         } else if offset >= self.leader_end {
@@ -136,14 +136,20 @@ impl Progress {
 pub(crate) struct Observers(BTreeMap<ReplicaKey, Progress>);
 
 impl Observers {
-    pub(crate) fn fetched(&mut self, key: ReplicaKey, ends: (Offset, Offset), now: Now) {
+    pub(crate) fn fetched(
+        &mut self,
+        key: ReplicaKey,
+        offset: Offset,
+        leader_end: Offset,
+        now: Now,
+    ) {
         if !self.0.contains_key(&key) && self.0.len() >= OBSERVERS_MAX {
             let oldest = self.0.iter().min_by_key(|(_, observer)| observer.fetched);
             if let Some(oldest) = oldest.map(|(key, _)| *key) {
                 self.0.remove(&oldest);
             }
         }
-        self.0.entry(key).or_default().fetched(ends, now);
+        self.0.entry(key).or_default().fetched(offset, leader_end, now);
     }
 
     pub(crate) fn describe(&self, now: Now) -> Vec<ReplicaDescription> {

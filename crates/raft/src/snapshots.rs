@@ -46,7 +46,8 @@ impl Quorum {
 
     pub(crate) fn snapshot_taken(
         &mut self,
-        (end, epoch): (Offset, LeaderEpoch),
+        end: Offset,
+        epoch: LeaderEpoch,
         now: Now,
         out: &mut Vec<Action>,
     ) -> Result<(), RaftError> {

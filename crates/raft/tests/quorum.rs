@@ -291,19 +291,13 @@ impl Cluster {
 
     fn send(&mut self, from: usize, to: usize, request: Request) {
         if self.is_cut(from, to) {
-            return self.fail((from, to), &request, FetchFailure::Other, 2 * SECOND);
+            return self.fail(from, to, &request, FetchFailure::Other, 2 * SECOND);
         }
         let time = self.now + self.rng.below(self.latency) + 1;
         self.at(time, Event::Request(from, to, request));
     }
 
-    fn fail(
-        &mut self,
-        (from, to): (usize, usize),
-        request: &Request,
-        why: FetchFailure,
-        after: u64,
-    ) {
+    fn fail(&mut self, from: usize, to: usize, request: &Request, why: FetchFailure, after: u64) {
         let life = self.nodes[from].life;
         let response = match request {
             Request::Fetch(order) => Response::Fetch(order.number, None, why),
@@ -330,7 +324,7 @@ impl Cluster {
     fn request(&mut self, from: usize, to: usize, request: Request) {
         let life = self.nodes[from].life;
         if self.nodes[to].quorum.is_none() {
-            return self.fail((from, to), &request, FetchFailure::Disconnected, 1);
+            return self.fail(from, to, &request, FetchFailure::Disconnected, 1);
         }
         match request {
             Request::Fetch(order) => {

@@ -113,7 +113,7 @@ impl Log {
             end = found.map_or(end, |(_, entry)| end.min(entry.base_offset));
             // A second try does not find the batch any more.
             self.cut = Some(Cut::To(end));
-            truncate_segment(segment, &self.home, (size, end))?;
+            truncate_segment(segment, &self.home, size, end)?;
         }
         self.next_offset = end;
         self.log_start = self.log_start.min(end);
@@ -323,7 +323,8 @@ impl Log {
 fn truncate_segment(
     segment: &mut Segment,
     home: &crate::home::Home,
-    (size, end): (u32, Offset),
+    size: u32,
+    end: Offset,
 ) -> Result<(), StorageError> {
     let path = home.path(segment.base, ext::LOG);
     let file = segment.file(home)?;

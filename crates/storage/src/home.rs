@@ -136,7 +136,8 @@ impl Home {
     pub(crate) fn lazily(
         &self,
         lazy: &LazyFile,
-        (base, ext): (Offset, &str),
+        base: Offset,
+        ext: &str,
         mode: OpenMode,
     ) -> Result<Arc<dyn DiskFile>, StorageError> {
         let file = lazy.get(&self.open_files, || self.open(&self.path(base, ext), mode))?;

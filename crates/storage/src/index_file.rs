@@ -304,7 +304,7 @@ impl<E: Entry> IndexFile<E> {
 
     /// The open file.
     pub(crate) fn handle(&self, home: &Home) -> Result<Arc<dyn DiskFile>, StorageError> {
-        home.lazily(&self.file, (self.base, E::EXT), OpenMode::Create)
+        home.lazily(&self.file, self.base, E::EXT, OpenMode::Create)
     }
 
     /// See [`LazyFile::take_closed`].

@@ -283,8 +283,7 @@ impl LogReader<'_> {
     ) -> Result<Vec<AbortedTxn>, StorageError> {
         let mut found = Vec::new();
         for segment in self.log.segments.iter().skip(self.log.segment_at(from)) {
-            let entries = (segment.base, segment.txn_len);
-            let whole = txn_index::scan(self.home, entries, from, |txn| {
+            let whole = txn_index::scan(self.home, segment.base, segment.txn_len, from, |txn| {
                 if txn.first_offset < upper_bound {
                     found.push(txn);
                 }

@@ -79,7 +79,7 @@ impl Segment {
 
     /// The open log file.
     pub(crate) fn file(&self, home: &Home) -> Result<Arc<dyn DiskFile>, StorageError> {
-        home.lazily(&self.log, (self.base, ext::LOG), OpenMode::ReadWrite)
+        home.lazily(&self.log, self.base, ext::LOG, OpenMode::ReadWrite)
     }
 
     /// Whether a file was closed since this was asked last.

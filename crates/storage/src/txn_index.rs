@@ -85,16 +85,15 @@ pub(crate) fn cut(home: &Home, base: Offset, len: u32) -> Result<(), StorageErro
 /// Entries read at once by [`scan`].
 const SCAN_ENTRIES: usize = 120;
 
-/// Gives the entries of the segment whose base offset and bytes are `segment` to `each`, in the order
-/// of their markers, from the first one whose marker is at or above `from`, while `each` returns
-/// true. Returns whether it always did.
+/// Passes the entries in the first `len` bytes of segment `base`'s index to `each`, in marker order, from the
+/// first marker at or above `from`. Stops and returns false as soon as `each` does.
 pub(crate) fn scan(
     home: &Home,
-    segment: (Offset, u32),
+    base: Offset,
+    len: u32,
     from: Offset,
     mut each: impl FnMut(AbortedTxn) -> bool,
 ) -> Result<bool, StorageError> {
-    let (base, len) = segment;
     if len == 0 {
         return Ok(true);
     }

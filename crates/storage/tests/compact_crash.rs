@@ -134,7 +134,8 @@ fn check_order(disk: &MemDisk, context: &str) {
 
 /// Lets the disk die in the `ops`th change of a compaction; whether it died.
 fn crash_at(
-    (seed, ops): (u64, u64),
+    seed: u64,
+    ops: u64,
     clean: fn(&mut Log, &Model) -> Done,
     prepare: impl Fn(&MemDisk),
 ) -> bool {
@@ -163,7 +164,7 @@ fn crash_at(
 #[test]
 fn a_crash_at_any_write_of_a_compaction_loses_nothing() {
     for seed in 0..2 {
-        let died = (0..500).take_while(|ops| crash_at((seed, *ops), clean, |_| {})).count();
+        let died = (0..500).take_while(|ops| crash_at(seed, *ops, clean, |_| {})).count();
         assert!((20..500).contains(&died), "seed {seed}: {died} operations");
     }
 }
@@ -171,7 +172,7 @@ fn a_crash_at_any_write_of_a_compaction_loses_nothing() {
 #[test]
 fn a_crash_while_a_swap_is_ended_by_the_next_one_loses_nothing() {
     for seed in 0..2 {
-        let died = (0..500).take_while(|ops| crash_at((seed, *ops), clean_twice, |_| {})).count();
+        let died = (0..500).take_while(|ops| crash_at(seed, *ops, clean_twice, |_| {})).count();
         assert!((20..500).contains(&died), "seed {seed}: {died} operations");
     }
 }
@@ -179,7 +180,7 @@ fn a_crash_while_a_swap_is_ended_by_the_next_one_loses_nothing() {
 #[test]
 fn a_crash_while_a_swap_is_undone_loses_nothing() {
     for seed in 0..6 {
-        let crash = |ops: &u64| crash_at((seed, *ops), clean_after_one_undone, |_| {});
+        let crash = |ops: &u64| crash_at(seed, *ops, clean_after_one_undone, |_| {});
         let died = (0..60).take_while(crash).count();
         assert!((20..=60).contains(&died), "seed {seed}: {died} operations");
     }
@@ -248,7 +249,7 @@ fn leaving_out_any_sync_of_a_compaction_loses_something() {
     let lost = ignored.map(|(what, ignore)| {
         let lost = (0..6).any(|seed| {
             (0..80).any(|ops| {
-                let crash = AssertUnwindSafe(|| crash_at((seed, ops), clean, ignore));
+                let crash = AssertUnwindSafe(|| crash_at(seed, ops, clean, ignore));
                 catch_unwind(crash).is_err()
             })
         });

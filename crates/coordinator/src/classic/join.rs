@@ -65,7 +65,7 @@ impl ClassicGroup {
         let id = new_member_id(request.group_instance_id.as_ref(), ctx);
         if let Some(instance) = &request.group_instance_id {
             match self.static_members.get(instance).cloned() {
-                Some(old_id) => self.replace_static(step, join, (&old_id, id)),
+                Some(old_id) => self.replace_static(step, join, &old_id, id),
                 None => self.add_and_rebalance(step, join, id),
             }
         } else if ctx.api_version >= MEMBER_ID_REQUIRED_FROM {
@@ -146,7 +146,8 @@ impl ClassicGroup {
         &mut self,
         step: &mut Step<'_>,
         join: Join<'_>,
-        (old_id, new_id): (&ByteString, ByteString),
+        old_id: &ByteString,
+        new_id: ByteString,
     ) {
         let Join { ticket, request, ctx } = join;
         let old_leader = self.leader.clone();
@@ -188,7 +189,8 @@ impl ClassicGroup {
     pub(crate) fn restore_static(
         &mut self,
         step: &mut Step<'_>,
-        (old_id, new_id): (&str, &str),
+        old_id: &str,
+        new_id: &str,
         old: Member,
     ) {
         self.rename(new_id, ByteString::from(old_id));

@@ -593,7 +593,7 @@ impl Plan<'_> {
         let times = config.of(self.image, self.group_id);
         let target_before = self.known_as.and_then(|id| self.group.targets.get(id));
         let News { epoch, assignment_epoch, new_target, expressions, is_seen } =
-            self.look(visitor, (config, times), records);
+            self.look(visitor, config, times, records);
         let none = Partitions::new();
         let target = new_target.as_ref().or(target_before).unwrap_or(&none);
         if new_target.is_none()
@@ -604,7 +604,7 @@ impl Plan<'_> {
         }
         let expressions = expressions.as_ref().unwrap_or(&self.group.expressions);
         let (current, changed) =
-            self.reconcile(request, (assignment_epoch, target), expressions, records);
+            self.reconcile(request, assignment_epoch, target, expressions, records);
         let answers = request.member_epoch == JOINING || changed || is_full(request);
         let response = ConsumerGroupHeartbeatResponse {
             member_id: Some(self.member_id.clone()),
@@ -633,7 +633,8 @@ impl Plan<'_> {
     fn look(
         &self,
         visitor: &Visitor<'_>,
-        (config, times): (&ConsumerConfig, Times),
+        config: &ConsumerConfig,
+        times: Times,
         records: &mut Vec<LogRecord>,
     ) -> News {
         let before = self.known_as.and_then(|id| self.group.members.get(id));
@@ -720,13 +721,12 @@ impl Plan<'_> {
         if expressions.is_empty() || !(is_new || (!self.is_seen && is_due)) {
             return (expressions, self.is_seen || known.is_empty());
         }
-        let version = self.image.provenance().offset.0;
+        let version = self.image.provenance().offset;
         for (text, topics) in &mut expressions {
             let matching = subscription::matching(self.image, text, filter);
             if *topics != matching || !known.contains_key(text) {
                 *topics = matching;
-                let at = (version, self.now.wall.0);
-                to.push(records::expression(self.group_id, text, topics, at));
+                to.push(records::expression(self.group_id, text, topics, version, self.now.wall));
             }
         }
         (expressions, true)
@@ -773,7 +773,8 @@ impl Plan<'_> {
     fn reconcile(
         &self,
         request: &Request,
-        (epoch, target): (i32, &Partitions),
+        epoch: i32,
+        target: &Partitions,
         expressions: &Expressions,
         to: &mut Vec<LogRecord>,
     ) -> (Cow<'_, Current>, bool) {

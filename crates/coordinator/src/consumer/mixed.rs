@@ -132,8 +132,8 @@ impl GroupShard {
         request: &SyncGroupRequest,
         now: Now,
     ) -> SyncGroupResponse {
-        let id = (&request.member_id, request.group_instance_id.as_ref());
-        let answer = self.guest(&request.group_id, id, request.generation_id).and_then(
+        let (id, instance) = (&request.member_id, request.group_instance_id.as_ref());
+        let answer = self.guest(&request.group_id, id, instance, request.generation_id).and_then(
             |(group, member, classic)| {
                 let is_other = |kind: &ByteString| *kind != CONSUMER;
                 if request.protocol_type.as_ref().is_some_and(is_other) {
@@ -163,7 +163,7 @@ impl GroupShard {
     pub(crate) fn heartbeat_of_guest(&mut self, request: &HeartbeatRequest, now: Now) -> ErrorCode {
         let (group_id, id) = (&request.group_id, &request.member_id);
         let instance = request.group_instance_id.as_ref();
-        let found = self.guest(group_id, (id, instance), request.generation_id);
+        let found = self.guest(group_id, id, instance, request.generation_id);
         let (session_ms, rebalance_ms, joins) = match found {
             Err(error) => return error,
             Ok((group, member, classic)) => {
@@ -329,7 +329,8 @@ impl GroupShard {
     fn guest(
         &self,
         group_id: &str,
-        (id, instance): (&ByteString, Option<&ByteString>),
+        id: &ByteString,
+        instance: Option<&ByteString>,
         generation: i32,
     ) -> Result<(&ConsumerGroup, &Current, &ClassicMemberMetadata), ErrorCode> {
         let group = self.consumers.get(group_id).ok_or(ErrorCode::UnknownMemberId)?;

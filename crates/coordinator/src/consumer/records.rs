@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use bytestring::ByteString;
 use ottla_protocol::codec::{DecodeError, LogRecord as _, decode_exact};
+use ottla_protocol::ids::{Offset, Timestamp};
 use ottla_protocol::log_record::{encode_key, encode_value};
 use ottla_protocol::messages::consumer_group_current_member_assignment_value::TopicPartitions;
 use ottla_protocol::messages::consumer_group_target_assignment_member_value::TopicPartition;
@@ -152,12 +153,13 @@ pub(crate) fn expression(
     group: &ByteString,
     text: &ByteString,
     topics: &[ByteString],
-    (version, timestamp): (i64, i64),
+    version: Offset,
+    timestamp: Timestamp,
 ) -> LogRecord {
     let value = ConsumerGroupRegularExpressionValue {
         topics: topics.to_vec(),
-        version,
-        timestamp,
+        version: version.0,
+        timestamp: timestamp.0,
         ..Default::default()
     };
     put(&expression_key(group, text), &value)

@@ -468,7 +468,7 @@ impl GroupShard {
         let changes = self.topics.changes();
         let step = Step { group, image: &image, now: ctx.now, is_seen: group.seen == changes };
         let mut records = Records { group: group_id, to: &mut out.records };
-        let outcome = step.carry_out(&mut records, (request, ctx), times.assignment_ms);
+        let outcome = step.carry_out(&mut records, request, ctx, times.assignment_ms);
         let response = ShareGroupHeartbeatResponse {
             member_id: Some(member_id.clone()),
             member_epoch: outcome.epoch,
@@ -630,7 +630,8 @@ impl GroupShard {
     pub(crate) fn change_share_group(
         &self,
         id: &ByteString,
-        (begun, ended): (&[ShareKey], &[ShareKey]),
+        begun: &[ShareKey],
+        ended: &[ShareKey],
         out: &mut Output,
     ) -> Result<(), ErrorCode> {
         let fresh = ShareGroup::default();
@@ -691,7 +692,8 @@ impl Step<'_> {
     fn carry_out(
         &self,
         records: &mut Records<'_>,
-        (request, ctx): (&Request, &CommandContext),
+        request: &Request,
+        ctx: &CommandContext,
         assignment_ms: i32,
     ) -> Outcome {
         let Self { group, image, .. } = self;

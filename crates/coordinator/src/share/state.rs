@@ -214,6 +214,14 @@ impl Stored {
     }
 }
 
+/// The scalar fields of a ShareUpdate record.
+#[derive(Clone, Copy)]
+struct StateUpdate {
+    leader_epoch: i32,
+    start_offset: i64,
+    complete_count: i32,
+}
+
 fn snapshot_key(key: &ShareKey) -> bytes::Bytes {
     let ShareKey { group, topic_id, partition } = key.clone();
     written(encode_key(&ShareSnapshotKey { group_id: group, topic_id, partition }))
@@ -259,8 +267,9 @@ impl ShareStateShard {
                     return Err(ErrorCode::FencedLeaderEpoch);
                 }
                 if leader_epoch > stored.leader_epoch {
-                    let complete = stored.complete_count;
-                    records.push(self.news((key, stored), (leader_epoch, -1, complete), &[], now));
+                    let complete_count = stored.complete_count;
+                    let update = StateUpdate { leader_epoch, start_offset: -1, complete_count };
+                    records.push(self.update_record(key, stored, update, &[], now));
                 }
                 Ok(ShareState { batches: stored.batches.to_vec(), leader_epoch, ..stored.answer() })
             }
@@ -281,8 +290,8 @@ impl ShareStateShard {
                 if state_epoch < stored.state_epoch {
                     return Err(ErrorCode::FencedStateEpoch);
                 }
-                let news = (leader_epoch, start_offset, complete_count);
-                records.push(self.news((key, stored), news, &batches, now));
+                let update = StateUpdate { leader_epoch, start_offset, complete_count };
+                records.push(self.update_record(key, stored, update, &batches, now));
                 Ok(ShareState::none(ErrorCode::None))
             }
             ShareStateAsk::Summarize => {
@@ -297,14 +306,16 @@ impl ShareStateShard {
         }
     }
 
-    /// An update, or after many of them a snapshot.
-    fn news(
+    /// The ShareUpdate record for a change, or a ShareSnapshot once enough updates have accumulated.
+    fn update_record(
         &self,
-        (key, stored): (&ShareKey, &Stored),
-        (leader_epoch, start_offset, complete_count): (i32, i64, i32),
+        key: &ShareKey,
+        stored: &Stored,
+        update: StateUpdate,
         batches: &[StateBatch],
         now: Now,
     ) -> LogRecord {
+        let StateUpdate { leader_epoch, start_offset, complete_count } = update;
         if stored.updates >= self.config.updates_per_snapshot {
             let mut next = Stored { leader_epoch, ..stored.clone() };
             next.update(start_offset, complete_count, batches);

@@ -255,7 +255,7 @@ impl GroupShard {
         let settings = self.config.streams.of(&image, id);
         if group.epoch > group.assignment_epoch && !group.members.is_empty() {
             let members = group.members.iter().collect();
-            let targets = group.targets_of(&members, (topology, &fitted), settings.standbys, None);
+            let targets = group.targets_of(&members, topology, &fitted, settings.standbys, None);
             for (member, target) in &targets {
                 if group.targets.get(*member) != Some(target) {
                     out.records.push(records::target(id, member, target));
@@ -481,7 +481,8 @@ impl StreamsGroup {
     fn targets_of<'a>(
         &self,
         members: &BTreeMap<&'a ByteString, &Member>,
-        (topology, fitted): (&StreamsGroupTopologyValue, &Fitted),
+        topology: &StreamsGroupTopologyValue,
+        fitted: &Fitted,
         standbys: usize,
         renamed: Option<(&ByteString, Option<&ByteString>)>,
     ) -> Vec<(&'a ByteString, Assignment)> {
@@ -657,7 +658,7 @@ impl Visit<'_> {
         members.insert(member_id, self.member);
         let renamed = Some((member_id, self.known_as));
         let standbys = self.settings.standbys;
-        let targets = self.group.targets_of(&members, (self.topology, fitted), standbys, renamed);
+        let targets = self.group.targets_of(&members, self.topology, fitted, standbys, renamed);
         let mut own = None;
         for (id, target) in targets {
             let is_own = id == member_id;

@@ -26,7 +26,8 @@ const END_BUMPS_FROM: i16 = 5;
 impl TransactionShard {
     pub(super) fn init_producer_id(
         &mut self,
-        (ticket, ctx): (Ticket, &CommandContext),
+        ticket: Ticket,
+        ctx: &CommandContext,
         request: &InitProducerIdRequest,
         spare: Option<ProducerId>,
         out: &mut Out,
@@ -156,7 +157,8 @@ impl TransactionShard {
 
     pub(super) fn end_txn(
         &mut self,
-        (ticket, ctx): (Ticket, &CommandContext),
+        ticket: Ticket,
+        ctx: &CommandContext,
         request: &EndTxnRequest,
         spare: Option<ProducerId>,
         out: &mut Out,

@@ -101,11 +101,11 @@ impl Machine for TransactionShard {
         let mut out = self.step(ctx.now);
         let response = match command {
             TxnCommand::InitProducerId { request, spare } => {
-                self.init_producer_id((ticket, ctx), &request, spare, &mut out);
+                self.init_producer_id(ticket, ctx, &request, spare, &mut out);
                 return out;
             }
             TxnCommand::EndTxn { request, spare } => {
-                self.end_txn((ticket, ctx), &request, spare, &mut out);
+                self.end_txn(ticket, ctx, &request, spare, &mut out);
                 return out;
             }
             TxnCommand::AddPartitions { add, batched } => {

@@ -136,7 +136,7 @@ fn alter(
     let isr = wished_isr(wish);
     check(leader, old, wish)?;
     let min_isr = election::min_isr(env.image, &topic.name, env.config.min_insync_replicas);
-    let mut change = PartitionChange::new(env.image, topic, (index, old), min_isr);
+    let mut change = PartitionChange::new(env.image, topic, index, old, min_isr);
     let eligible = isr.iter().filter(|(id, epoch)| is_eligible(env, old, *id, *epoch));
     change.isr = eligible.map(|(id, _)| *id).collect();
     if isr.iter().all(|(id, _)| *id != leader) {

@@ -34,8 +34,8 @@ impl Run for AssignReplicasToDirsRequest {
             let mut topics = Vec::new();
             for topic in &directory.topics {
                 let one = |partition_index: i32| {
-                    let at = (topic.topic_id, PartitionIndex(partition_index));
-                    let code = assign(env, broker, directory.id, at, &mut pending).err();
+                    let (topic, index) = (topic.topic_id, PartitionIndex(partition_index));
+                    let code = assign(env, broker, directory.id, topic, index, &mut pending).err();
                     let error_code = code.map_or(0, ErrorCode::code);
                     response::PartitionData { partition_index, error_code, ..Default::default() }
                 };
@@ -94,7 +94,8 @@ fn assign(
     env: &Env<'_, '_>,
     broker: BrokerId,
     directory: Uuid,
-    (topic, index): (Uuid, PartitionIndex),
+    topic: Uuid,
+    index: PartitionIndex,
     pending: &mut Pending,
 ) -> Result<(), ErrorCode> {
     let topic = env.image.topic_by_id(topic).ok_or(ErrorCode::UnknownTopicId)?;

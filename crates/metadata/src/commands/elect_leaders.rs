@@ -126,7 +126,7 @@ fn elect(
         }
     }
     let min_isr = election::min_isr(env.image, &topic.name, env.config.min_insync_replicas);
-    let mut change = PartitionChange::new(env.image, topic, (at, partition), min_isr);
+    let mut change = PartitionChange::new(env.image, topic, at, partition, min_isr);
     change.election = kind;
     change.most_complete =
         env.recovery.best_active(env.image, PartitionId { topic: topic.id, index: at });

@@ -32,7 +32,8 @@ impl Run for AlterPartitionReassignmentsRequest {
                 let target = partition.replicas.as_deref();
                 let altered = alter(
                     env,
-                    (topic, partition.partition_index),
+                    topic,
+                    partition.partition_index,
                     target,
                     self.allow_replication_factor_change,
                 );
@@ -69,7 +70,8 @@ impl Run for AlterPartitionReassignmentsRequest {
 
 fn alter(
     env: &Env<'_, '_>,
-    (topic, index): (Option<&TopicImage>, i32),
+    topic: Option<&TopicImage>,
+    index: i32,
     target: Option<&[i32]>,
     factor_may_change: bool,
 ) -> Result<Option<VersionedRecord>, ApiError> {
@@ -80,7 +82,7 @@ fn alter(
     let topic = topic.ok_or_else(unknown)?;
     let partition = topic.partition(index).ok_or_else(unknown)?;
     let min_isr = election::min_isr(env.image, &topic.name, env.config.min_insync_replicas);
-    let mut change = PartitionChange::new(env.image, topic, (index, partition), min_isr);
+    let mut change = PartitionChange::new(env.image, topic, index, partition, min_isr);
     match target {
         None => cancel(partition, &mut change)?,
         Some(target) => {

@@ -63,7 +63,7 @@ pub(super) fn remove_replicas(
             if departure == Departure::Clean && (!in_isr || recovery::is_needed(image, partition)) {
                 continue;
             }
-            let mut change = PartitionChange::new(image, topic, (index, partition), min_isr);
+            let mut change = PartitionChange::new(image, topic, index, partition, min_isr);
             change.isr.retain(|replica| *replica != id);
             change.without = Some(id);
             change.departure = departure;
@@ -88,7 +88,7 @@ pub(super) fn partitions_with(env: &Env<'_, '_>, id: BrokerId) -> Vec<VersionedR
             election::allows_unclean(env.image, &topic.name, env.config.unclean_election);
         for (index, partition) in topic.partitions().filter(|(_, partition)| leaderless(partition))
         {
-            let mut change = PartitionChange::new(env.image, topic, (index, partition), min_isr);
+            let mut change = PartitionChange::new(env.image, topic, index, partition, min_isr);
             change.with = Some(id);
             if unclean_election {
                 change.election = Election::Unclean;
@@ -118,7 +118,7 @@ pub(super) fn recovered_partitions(
         let topic = image.topic_by_id(id.topic)?;
         let min_isr = election::min_isr(&image, &topic.name, env.config.min_insync_replicas);
         let mut change =
-            PartitionChange::new(&image, topic, (id.index, topic.partition(id.index)?), min_isr);
+            PartitionChange::new(&image, topic, id.index, topic.partition(id.index)?, min_isr);
         change.election = Election::Unclean;
         change.most_complete = Some(leader);
         change.build()

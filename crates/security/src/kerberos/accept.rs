@@ -50,7 +50,7 @@ pub struct Accepted {
 pub struct Replays(BTreeSet<(i64, Vec<u8>)>);
 
 impl Replays {
-    fn is_new(&mut self, (made_s, now_s): (i64, i64), authenticator: &[u8]) -> bool {
+    fn is_new(&mut self, made_s: i64, now_s: i64, authenticator: &[u8]) -> bool {
         self.0 = self.0.split_off(&(now_s - SKEW_S, Vec::new()));
         // Its end is a checksum over random bytes, too.
         let end = authenticator.len().saturating_sub(24);
@@ -104,7 +104,7 @@ impl Service {
                 "the clock skew of {principal} is {off} seconds, and the limit is {SKEW_S}"
             ));
         }
-        if !replays.is_new((made_s, now_s), sealed) {
+        if !replays.is_new(made_s, now_s, sealed) {
             return refused(format!("the authenticator of {principal} is a replay"));
         }
         let about = authenticator.cksum.filter(|sum| sum.r#type == GSS_CHECKSUM);
@@ -147,7 +147,7 @@ impl Service {
         let own = self.principal.as_ref().unwrap_or(&named);
         let part = &request.ticket.enc_part;
         let mut failure = KerberosError::NoKey { principal: own.to_string(), kind: part.etype };
-        for key in keytab.of_ticket(own, (part.etype, part.kvno)) {
+        for key in keytab.of_ticket(own, part.etype, part.kvno) {
             match key.decrypt(USAGE_TICKET, &part.cipher) {
                 Ok(plain) => return decode(&plain, "failed to decode the ticket"),
                 Err(error) => failure = error,

@@ -80,7 +80,7 @@ impl Ask {
         let service = Principal::granting(&client.realm, &client.realm);
         let kinds = keys.iter().map(|key| key.kind()).collect::<Vec<_>>();
         let nonce = chance.number("nonce");
-        let mut body = body(&service, &kinds, (now_s, nonce));
+        let mut body = body(&service, &kinds, now_s, nonce);
         body.cname = Some(client.name());
         let request = encode(&AsReq(request(AS_REQ, proof, body)))?;
         let (realm, client) = (client.realm.clone(), client.clone());
@@ -98,7 +98,7 @@ impl Ask {
     ) -> Result<Self, KerberosError> {
         let chance = Chance::new(seed);
         let nonce = chance.number("nonce");
-        let mut body = body(service, &Kind::ALL, (now_s, nonce));
+        let mut body = body(service, &Kind::ALL, now_s, nonce);
         if service.grants_for().is_none() {
             body.kdc_options.0.set(CANONICALIZE, true);
             body.sname = Some(PrincipalName { r#type: HOST_BASED, ..service.name() });
@@ -185,7 +185,7 @@ fn request(kind: i32, data: PaData, req_body: KdcReqBody) -> KdcReq {
     KdcReq { pvno: VERSION.into(), msg_type: kind.into(), padata: Some(vec![data]), req_body }
 }
 
-fn body(service: &Principal, kinds: &[Kind], (now_s, nonce): (i64, u32)) -> KdcReqBody {
+fn body(service: &Principal, kinds: &[Kind], now_s: i64, nonce: u32) -> KdcReqBody {
     KdcReqBody {
         kdc_options: KdcOptions(no_flags()),
         cname: None,

@@ -74,7 +74,8 @@ impl Keytab {
     pub(super) fn of_ticket(
         &self,
         principal: &Principal,
-        (kind, version): (i32, Option<u32>),
+        kind: i32,
+        version: Option<u32>,
     ) -> impl Iterator<Item = &Key> {
         let fits = |entry: &&Entry| entry.key.kind().number() == kind;
         let mut found: Vec<_> = self.entries(principal).filter(fits).collect();
@@ -146,7 +147,7 @@ mod tests {
         let keys: Vec<_> = keytab.keys(&principal).iter().map(|key| key.reveal()).collect();
         assert_eq!(keys, [&long[..], &new]);
         let fits = |version| {
-            let found = keytab.of_ticket(&principal, (17, version));
+            let found = keytab.of_ticket(&principal, 17, version);
             found.map(|key| key.reveal()[0]).collect::<Vec<_>>()
         };
         assert_eq!((fits(Some(300)), fits(None)), (vec![1, 2], vec![2, 1]));

@@ -82,18 +82,17 @@ impl Client {
                 State::Told(plain::client(user, password.reveal()))
             }
             (Mechanism::Scram(hash), Credentials::Password { user, password, is_token }) => {
-                let secrets = (password.clone(), nonce);
-                State::Scram(scram::Client::new(hash, user, secrets, *is_token))
+                State::Scram(scram::Client::new(hash, user, password.clone(), nonce, *is_token))
             }
             (Mechanism::OauthBearer, Credentials::Bearer(token)) => {
                 State::Told(bearer::client(&String::from_utf8_lossy(token.reveal())))
             }
             (Mechanism::OauthBearer, Credentials::Unsecured(user)) => {
                 let now_s = now_ms / 1000;
-                State::Told(bearer::client(&token::unsecured(user, (now_s, now_s + 3600))))
+                State::Told(bearer::client(&token::unsecured(user, now_s, now_s + 3600)))
             }
             (Mechanism::Gssapi, Credentials::Ticket(ticket)) => {
-                State::Gssapi(gssapi::Client::new(ticket, (&nonce, now_ms))?)
+                State::Gssapi(gssapi::Client::new(ticket, &nonce, now_ms)?)
             }
             _ => return Err(format!("the credentials are not for {mechanism}")),
         };

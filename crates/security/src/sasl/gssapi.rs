@@ -76,7 +76,7 @@ pub(super) struct Client {
 }
 
 impl Client {
-    pub(super) fn new(ticket: &Ticket, (seed, now_ms): (&str, i64)) -> Result<Self, String> {
+    pub(super) fn new(ticket: &Ticket, seed: &str, now_ms: i64) -> Result<Self, String> {
         let presented = ticket.present((now_ms / 1000, seed));
         let (first, context) = presented.map_err(|error| error.to_string())?;
         Ok(Self { first, context, name: ticket.client.to_string(), has_chosen: false })

@@ -304,7 +304,8 @@ impl Client {
     pub(super) fn new(
         hash: Hash,
         user: &str,
-        (password, nonce): (Secret, String),
+        password: Secret,
+        nonce: String,
         is_token: bool,
     ) -> Self {
         let extension = if is_token { ",tokenauth=true" } else { "" };

@@ -249,7 +249,7 @@ fn a_token_counts_if_the_provider_signed_it_for_us_and_it_is_not_over() {
     let (rest, signature) = signed.rsplit_once('.').unwrap();
     let secret = EncodingKey::from_secret(b"public").unwrap();
     let shared = jsonwebtoken::encode(&Header::new(Algorithm::HS256), &good, &secret).unwrap();
-    let nobodys = super::token::unsecured("alice", (now_s, now_s + 60));
+    let nobodys = super::token::unsecured("alice", now_s, now_s + 60);
     for (token, why) in [
         (sign(&good, &other), "another key"),
         (format!("{rest}."), "no signature"),

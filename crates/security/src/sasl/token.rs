@@ -287,7 +287,7 @@ impl Validator {
 }
 
 /// A token without a signature, for servers that ask for one.
-pub(super) fn unsecured(user: &str, (issued_s, ends_s): (i64, i64)) -> String {
+pub(super) fn unsecured(user: &str, issued_s: i64, ends_s: i64) -> String {
     let claims = serde_json::json!({ "sub": user, "iat": issued_s, "exp": ends_s });
     let part = |value: &Value| URL_SAFE_NO_PAD.encode(value.to_string());
     format!("{}.{}.", part(&serde_json::json!({ "alg": "none" })), part(&claims))

@@ -204,7 +204,7 @@ impl<'a> PublicKey<'a> {
                     (Hash::Sha256, 32) => &ring_signature::RSA_PSS_2048_8192_SHA256,
                     (Hash::Sha384, 48) => &ring_signature::RSA_PSS_2048_8192_SHA384,
                     (Hash::Sha512, 64) => &ring_signature::RSA_PSS_2048_8192_SHA512,
-                    _ => return self.verify_pss((hash, salt), message, signature).is_some(),
+                    _ => return self.verify_pss(hash, salt, message, signature).is_some(),
                 }
             }
             (K::P256, A::Ecdsa(Hash::Sha256)) => &ring_signature::ECDSA_P256_SHA256_ASN1,
@@ -242,7 +242,7 @@ impl<'a> PublicKey<'a> {
         }
     }
 
-    fn verify_pss(&self, (hash, salt): (Hash, usize), message: &[u8], signed: &[u8]) -> Option<()> {
+    fn verify_pss(&self, hash: Hash, salt: usize, message: &[u8], signed: &[u8]) -> Option<()> {
         use rsa::pss::{Signature, VerifyingKey};
         if salt > RSA_BITS_MAX / 8 {
             return None;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use ottla_protocol::ids::{Offset, Timestamp};
 
+use super::work::Settings;
 use crate::disk::{DiskFile, OpenMode};
 use crate::error::{Context, StorageError};
 use crate::home::{Home, ext, file_name};
@@ -80,7 +81,7 @@ impl Output {
     pub(crate) fn create(
         home: &Home,
         base: Offset,
-        (interval, index_bytes): (u32, u32),
+        settings: &Settings,
         txn_index: bool,
     ) -> Result<Self, StorageError> {
         let part = |ext| Part::create(Self::name(home, base, ext, CLEANED), home);
@@ -88,8 +89,8 @@ impl Output {
             base,
             changed: false,
             home: home.clone(),
-            interval,
-            index_bytes,
+            interval: settings.index_interval,
+            index_bytes: settings.index_bytes,
             log: part(ext::LOG)?,
             index: part(ext::INDEX)?,
             time_index: part(ext::TIME_INDEX)?,

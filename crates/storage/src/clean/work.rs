@@ -318,8 +318,7 @@ impl CleanWork {
 
     fn begin_group(&mut self, group: Range<usize>) -> Result<(), CleanError> {
         let Some(first) = self.snapshot.sources.get(group.start) else { return Ok(()) };
-        let index = (self.settings.index_interval, self.settings.index_bytes);
-        let output = Output::create(&self.home, first.base, index, first.txn_len > 0)?;
+        let output = Output::create(&self.home, first.base, &self.settings, first.txn_len > 0)?;
         let at = Cursor { source: group.start, position: 0 };
         self.phase = Phase::Copy { group, at, output };
         Ok(())

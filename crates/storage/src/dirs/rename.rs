@@ -25,7 +25,7 @@ pub fn rename_log(disk: &dyn Disk, dir: &Path, from: &str, to: &str) -> Result<(
         Err(error) if error.kind() == io::ErrorKind::CrossesDevices => {
             match to.strip_suffix(STRAY) {
                 // A start removes what a crash leaves under this name.
-                Some(plain) => copy_log(disk, dir, &old, (&format!("{plain}{DELETE}"), to))?,
+                Some(plain) => copy_log(disk, dir, &old, &format!("{plain}{DELETE}"), to)?,
                 None if parse_dir_name(to).is_some_and(|log| log.kind == LogKind::Delete) => {
                     disk.create_dir_all(&new).at("create", &new)?;
                 }
@@ -51,7 +51,8 @@ fn copy_log(
     disk: &dyn Disk,
     dir: &Path,
     old: &Path,
-    (part, to): (&str, &str),
+    part: &str,
+    to: &str,
 ) -> Result<(), DirsError> {
     let part = dir.join(part);
     disk.create_dir_all(&part).at("create", &part)?;

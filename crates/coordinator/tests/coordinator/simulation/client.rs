@@ -97,7 +97,8 @@ impl Client {
     /// The next request, as this call at this time; `offset` is what it commits if it commits.
     pub(super) fn next(
         &mut self,
-        (call, now): (u64, u64),
+        call: u64,
+        now: u64,
         rng: &mut Rng,
         offset: i64,
     ) -> Option<(Command, i16)> {
