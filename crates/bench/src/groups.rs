@@ -7,7 +7,7 @@ use bytestring::ByteString;
 use ottla_protocol::messages::consumer_group_heartbeat_request::TopicPartitions;
 use ottla_protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
 
-use crate::call::{BACKOFF, BenchError, Caller, RETRIES_MAX, is_retriable, refuse};
+use crate::client::{BACKOFF, BenchError, Caller, RETRIES_MAX, is_retriable, refuse};
 use crate::meter::cpu_seconds;
 use crate::report::{Row, quantile};
 

@@ -6,7 +6,7 @@
 //! machine disturbs both alike.
 #![allow(clippy::disallowed_methods, reason = "a measurement reads clocks and /proc")]
 
-mod call;
+mod client;
 mod groups;
 mod meter;
 mod producer;
@@ -18,7 +18,7 @@ use std::process::ExitCode;
 
 use clap::{Args, Parser, Subcommand};
 
-use crate::call::BenchError;
+use crate::client::BenchError;
 use crate::report::Row;
 use crate::txn::Cadence;
 

@@ -1,6 +1,6 @@
 //! CPU time of processes, from Linux's `/proc`.
 
-use crate::call::BenchError;
+use crate::client::BenchError;
 
 /// `USER_HZ`: the kernel's tick in `/proc/PID/stat`, 100 on every architecture Linux runs on today.
 const TICKS_PER_SECOND: f64 = 100.0;

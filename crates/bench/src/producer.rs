@@ -9,7 +9,7 @@ use ottla_protocol::messages::produce_request::{PartitionProduceData, TopicProdu
 use ottla_protocol::messages::{EndTxnRequest, InitProducerIdRequest, ProduceRequest};
 use ottla_protocol::records::{BatchBuilder, BatchOptions};
 
-use crate::call::{BACKOFF, BenchError, Caller, RETRIES_MAX, TIMEOUT_MS, is_retriable, refuse};
+use crate::client::{BACKOFF, BenchError, Caller, RETRIES_MAX, TIMEOUT_MS, is_retriable, refuse};
 
 const INIT_PRODUCER_ID: i16 = 4;
 const PRODUCE: i16 = 12;

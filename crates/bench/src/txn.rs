@@ -5,7 +5,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use ottla_protocol::ids::Timestamp;
 
-use crate::call::BenchError;
+use crate::client::BenchError;
 use crate::meter::cpu_seconds;
 use crate::producer::Producer;
 use crate::report::{Row, quantile};

@@ -27,7 +27,6 @@ mod budget;
 pub mod client;
 mod connection;
 mod driver;
-mod greeting;
 mod inbox;
 mod limits;
 mod listener;
@@ -35,6 +34,7 @@ mod load;
 mod log_limit;
 mod metrics;
 mod outbox;
+mod pending;
 mod rates;
 mod server;
 mod sync;
@@ -48,11 +48,11 @@ pub use connection::{
     Acceptor, CloseReason, Connection, ConnectionId, ConnectionInfo, FileSlice, FileSource, Part,
     Refusal,
 };
-pub use greeting::HANDSHAKE_MAX;
 pub use limits::{ConnectionLimits, ListenerLimits};
 pub use listener::{BoundListener, Settings};
 pub use metrics::{NetCounters, NetMetrics};
 pub use outbox::OUTBOX_BYTES;
+pub use pending::HANDSHAKE_MAX;
 pub use rates::ConnectionRate;
 pub use server::NetServer;
 pub use task::run_blocking;

@@ -13,11 +13,11 @@ use tokio::task::JoinHandle;
 use crate::budget::MemoryBudget;
 use crate::connection::{Acceptor, ConnectionInfo, Refusal};
 use crate::driver::{Driver, STRANGERS_BYTES, Shared};
-use crate::greeting::Greeting;
 use crate::limits::{ConnectionLimits, Place, Registry};
 use crate::listener::{BoundListener, Settings};
 use crate::log_limit::LogLimit;
 use crate::metrics::{NetMetrics, add};
+use crate::pending::Greeting;
 use crate::transport::Transport;
 use crate::wake::Waker;
 

@@ -8,7 +8,7 @@ use ottla_protocol::records::{
 };
 
 use crate::error::{AppendError, Context, StorageError};
-use crate::home::ext;
+use crate::location::ext;
 use crate::log::{Active, Foreseen, Log};
 use crate::marker::{build_marker, marker_of};
 use crate::producers::{CompletedTxn, Sequenced, TxnEnd, TxnMarker, Unverified, VerificationGuard};

@@ -9,7 +9,7 @@ use ottla_protocol::ids::{Now, Offset};
 use crate::dirs::PARTITION_METADATA;
 use crate::disk::{Disk, DiskFile, OpenMode};
 use crate::error::{Context, StorageError, is_full};
-use crate::home::{Directory, Home, ext};
+use crate::location::{Directory, Home, ext};
 use crate::log::{Foreseen, Log};
 use crate::names::NamesWork;
 use crate::txn_index;

@@ -11,7 +11,7 @@ use ottla_protocol::ids::{Offset, Timestamp};
 
 use crate::disk::{DiskFile, OpenMode};
 use crate::error::{Context, StorageError};
-use crate::home::{Home, ext};
+use crate::location::{Home, ext};
 use crate::open_files::LazyFile;
 
 /// Gathered entries that are written at once.

@@ -11,15 +11,14 @@ pub mod checkpoint;
 mod clean;
 mod cold;
 mod config;
-mod cut;
 pub mod dirs;
 pub mod disk;
 mod epochs;
 mod error;
 mod flush;
-mod home;
 mod index_file;
 pub mod inspect;
+mod location;
 mod log;
 mod marker;
 mod names;
@@ -33,6 +32,7 @@ mod segment;
 mod swap;
 mod tail;
 mod tail_cache;
+mod truncate;
 mod txn_index;
 mod validate;
 
@@ -42,14 +42,13 @@ pub use clean::{
 };
 pub use cold::ColdRead;
 pub use config::{LogConfig, OpenLog};
-pub use cut::{DeleteWork, Retired};
 pub use disk::{DirEntry, Disk, DiskFile, OpenMode, Space};
 pub use epochs::{EpochCache, EpochEntry};
 pub use error::{
     AppendError, ProducerStateError, ReadError, StorageError, is_out_of_files, is_temporary,
 };
 pub use flush::{FlushWork, Flushed, SharedFlush};
-pub use home::LogDisk;
+pub use location::LogDisk;
 pub use log::Log;
 pub use names::NamesWork;
 pub use open_files::OpenFiles;
@@ -59,5 +58,6 @@ pub use producers::{
 pub use read::{LogReader, LogSlice};
 pub use recovery::{Cut, RecoveryReport};
 pub use search::FoundTimestamp;
+pub use truncate::{DeleteWork, Retired};
 pub use txn_index::AbortedTxn;
 pub use validate::{ProduceError, ProduceRules, RejectedRecord, ValidatedBatch, validate};

@@ -8,14 +8,14 @@ use ottla_protocol::ids::{LeaderEpoch, Monotonic, Offset, Timestamp};
 
 use crate::clean::Swap;
 use crate::config::LogConfig;
-use crate::cut::Cut;
 use crate::epochs::{EpochCache, EpochEntry};
 use crate::error::StorageError;
-use crate::home::Home;
+use crate::location::Home;
 use crate::names::NamesWork;
 use crate::producers::{ProducerState, Producers};
 use crate::segment::Segment;
 use crate::tail::Tail;
+use crate::truncate::Cut;
 use crate::txn_index::AbortedTxn;
 
 /// The log of one partition. The caller holds the partition's lock around every call.

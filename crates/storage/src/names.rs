@@ -11,7 +11,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use crate::error::{Context, StorageError};
-use crate::home::Home;
+use crate::location::Home;
 
 /// Changes of names in a log's directory, and their syncs. Whoever comes first makes them; the others
 /// wait for that. If nobody does, the log does before it removes or replaces other segments, or a flush

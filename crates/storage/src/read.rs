@@ -8,7 +8,7 @@ use ottla_protocol::ids::{Offset, Timestamp};
 
 use crate::disk::DiskFile;
 use crate::error::{ReadError, StorageError};
-use crate::home::Home;
+use crate::location::Home;
 use crate::log::Log;
 use crate::search::FoundTimestamp;
 use crate::segment::Segment;

@@ -4,7 +4,7 @@ use ottla_protocol::ids::{LeaderEpoch, Offset, Timestamp};
 use ottla_protocol::records::{BatchView, TimestampType, WalkLimits, records};
 
 use crate::error::{Context, StorageError};
-use crate::home::ext;
+use crate::location::ext;
 use crate::read::LogReader;
 use crate::scan::{Entry, SEEK_CHUNK, Scanner, Step};
 use crate::segment::Segment;

@@ -8,8 +8,8 @@ use ottla_protocol::ids::{Offset, Timestamp};
 use crate::config::LogConfig;
 use crate::disk::{DiskFile, OpenMode};
 use crate::error::{Context, StorageError};
-use crate::home::{Home, ext};
 use crate::index_file::{IndexFile, OffsetEntry, TimeEntry};
+use crate::location::{Home, ext};
 use crate::open_files::LazyFile;
 use crate::scan::{Entry, SEEK_CHUNK, Scanner, Step};
 

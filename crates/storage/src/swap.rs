@@ -7,7 +7,7 @@ use ottla_protocol::ids::Offset;
 
 use crate::disk::{DirEntry, OpenMode};
 use crate::error::{Context, StorageError};
-use crate::home::{Home, ext, parse_name};
+use crate::location::{Home, ext, parse_name};
 use crate::scan::{Scanner, Step, WALK_CHUNK};
 
 /// Removes `.deleted`, `.cleaned` and `.tmp` files and finishes a swap: a `.log.swap` is complete
@@ -85,5 +85,5 @@ fn end_of(home: &Home, base: Offset) -> Result<Offset, StorageError> {
 }
 
 fn swap_path(home: &Home, base: Offset, ext: &str) -> PathBuf {
-    home.dir.join(format!("{}.swap", crate::home::file_name(base, ext)))
+    home.dir.join(format!("{}.swap", crate::location::file_name(base, ext)))
 }

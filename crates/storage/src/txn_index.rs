@@ -8,7 +8,7 @@ use ottla_protocol::ids::{Offset, ProducerId};
 use crate::cold::Around;
 use crate::disk::OpenMode;
 use crate::error::{Context, StorageError};
-use crate::home::{Home, ext};
+use crate::location::{Home, ext};
 
 /// Bytes of an entry.
 pub(crate) const ENTRY_LEN: u32 = 34;

@@ -7,7 +7,7 @@
 mod assignor;
 mod describe;
 mod heartbeat;
-mod mixed;
+mod migration;
 mod reconcile;
 mod records;
 mod subscription;

@@ -5,7 +5,7 @@
 //! that is durable. A start after a crash undoes the swap before the first sync and finishes it after
 //! that. Renames and syncs, which wait for the file system's journal, are done without the partition's
 //! lock ([`crate::names`]); meanwhile the log uses the new segment under its `.swap` names
-//! ([`crate::home::Home::path`]). Whatever else removes or replaces segments settles the swap first.
+//! ([`crate::location::Home::path`]). Whatever else removes or replaces segments settles the swap first.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -14,12 +14,12 @@ use ottla_protocol::ids::{Now, Offset, Timestamp};
 
 use super::output::{CLEANED, Output};
 use super::work::{CleanWork, Source};
-use crate::cut::DeleteWork;
 use crate::error::StorageError;
-use crate::home::{SWAP, ext, file_name};
+use crate::location::{SWAP, ext, file_name};
 use crate::log::Log;
 use crate::names::{Change, NamesWork, full_is_fatal, retired};
 use crate::segment::Segment;
+use crate::truncate::DeleteWork;
 
 /// How far [`Log::install_step`] came.
 pub enum Installing {

@@ -9,8 +9,8 @@ use ottla_protocol::ids::{Offset, Timestamp};
 use super::work::Settings;
 use crate::disk::{DiskFile, OpenMode};
 use crate::error::{Context, StorageError};
-use crate::home::{Home, ext, file_name};
 use crate::index_file::{Entry as _, OffsetEntry, TimeEntry};
+use crate::location::{Home, ext, file_name};
 use crate::scan::Entry;
 use crate::txn_index::AbortedTxn;
 

@@ -18,7 +18,7 @@ use super::plan::CleanProgress;
 use super::transactions::Transactions;
 use crate::disk::{DiskFile, OpenMode};
 use crate::error::{Context, StorageError};
-use crate::home::{Home, ext};
+use crate::location::{Home, ext};
 use crate::scan::{Entry, Scanner, Step, WALK_CHUNK};
 use crate::txn_index::AbortedTxn;
 

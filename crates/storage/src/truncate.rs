@@ -8,8 +8,8 @@ use ottla_protocol::ids::{Monotonic, Now, Offset, Timestamp};
 
 use crate::disk::Disk;
 use crate::error::{Context, StorageError};
-use crate::home::ext;
 use crate::index_file::TimeEntry;
+use crate::location::ext;
 use crate::log::{Active, Log};
 use crate::names::{Change, NamesWork, retired};
 use crate::scan::{Scanner, Step, WALK_CHUNK};
@@ -322,7 +322,7 @@ impl Log {
 /// start after a crash makes entries above the newest one below the recovery point anew.
 fn truncate_segment(
     segment: &mut Segment,
-    home: &crate::home::Home,
+    home: &crate::location::Home,
     size: u32,
     end: Offset,
 ) -> Result<(), StorageError> {
