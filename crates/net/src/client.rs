@@ -130,7 +130,7 @@ impl Client {
             let stream = TcpStream::connect(&*look_up.await?).await?;
             stream.set_nodelay(true)?;
             match &options.tls {
-                Some(config) => shake_hands(stream, host, Arc::clone(config)).await,
+                Some(config) => handshake(stream, host, Arc::clone(config)).await,
                 None => Ok(Stream::Plain(BufReader::with_capacity(READ_BYTES, stream))),
             }
         };
@@ -222,7 +222,7 @@ impl Client {
 }
 
 /// The certificate has to be that of `host`, unless the configuration says otherwise.
-async fn shake_hands(
+async fn handshake(
     stream: TcpStream,
     host: &str,
     config: Arc<rustls::ClientConfig>,

@@ -89,9 +89,16 @@ pub trait Connection: Send + 'static {
         0
     }
 
-    /// Whether the client's next frame may stay in the socket until the [`Waker`] is used or the deadline
-    /// passes, because nothing would come of it before. Who has a frame waiting for most wakes is then not
-    /// woken for the frame itself.
+    /// Whether the client's next frame may stay in the socket until the [`Waker`] fires or the deadline
+    /// passes, because it could not be served earlier. That saves one wake-up per frame for a client that
+    /// usually has its next request in flight.
+    fn defers_read(&self) -> bool {
+        #[allow(deprecated, reason = "implementations of the old name keep working")]
+        self.rests()
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use defers_read")]
     fn rests(&self) -> bool {
         false
     }

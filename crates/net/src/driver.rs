@@ -231,7 +231,9 @@ impl Driver {
             if *received >= POLL_BYTES {
                 break;
             }
-            if self.inbox.unfinished().is_none() && self.connection.rests() && self.transport.rest()
+            if self.inbox.unfinished().is_none()
+                && self.connection.defers_read()
+                && self.transport.defer_read()
             {
                 return Ok(Waits::Us);
             }

@@ -77,12 +77,12 @@ struct State {
 /// All listeners together, among the buckets of listeners.
 const ALL: usize = usize::MAX;
 
-/// A listener as the registry knows it.
+/// A listener's identity in the connection registry.
 #[derive(Debug, Clone)]
-pub(crate) struct Place {
+pub(crate) struct ListenerInfo {
     pub(crate) number: usize,
     pub(crate) name: Arc<str>,
-    /// The limits of the broker as a whole do not hold it back: brokers reach each other by it.
+    /// Whether the broker-wide limits do not apply, because this is the inter-broker listener.
     pub(crate) is_exempt: bool,
 }
 
@@ -131,7 +131,7 @@ impl Registry {
     }
 
     /// Whether a listener may accept one more.
-    pub(crate) fn has_room(&self, listener: &Place) -> bool {
+    pub(crate) fn has_room(&self, listener: &ListenerInfo) -> bool {
         let state = self.state.lock();
         let of_listener = state.per_listener.get(&listener.number).copied().unwrap_or(0);
         let own_max = state.limits.of_listener(&listener.name).max;
@@ -143,7 +143,7 @@ impl Registry {
     ///
     /// # Errors
     /// It has to wait this long, and then ask again.
-    pub(crate) fn pace(&self, listener: &Place, now: Instant) -> Result<(), Duration> {
+    pub(crate) fn pace(&self, listener: &ListenerInfo, now: Instant) -> Result<(), Duration> {
         let mut state = self.state.lock();
         let State { limits, came, .. } = &mut *state;
         let own = limits.of_listener(&listener.name).rate.map(|rate| (listener.number, rate));

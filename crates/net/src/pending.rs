@@ -1,4 +1,4 @@
-//! Connections over TLS until hands are shaken. Only then the protocol side hears of them.
+//! Accepted TLS connections whose handshake is in progress. The protocol layer sees them only afterwards.
 
 use std::future::poll_fn;
 use std::io;
@@ -15,15 +15,16 @@ use crate::driver::{Driver, Shared};
 use crate::limits::Slot;
 use crate::metrics::add;
 use crate::task::Task;
-use crate::tls::{HandshakeError, Session, shake_hands};
+use crate::tls::{HandshakeError, Session, handshake};
 use crate::transport::Transport;
 use crate::wake::Waker;
 
 /// Time for the handshake.
 pub const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
 
-/// A connection that was accepted, and counts as one.
-pub(crate) struct Greeting {
+/// An accepted connection before its TLS handshake completes. It already counts against the connection
+/// limits.
+pub(crate) struct PendingConnection {
     pub(crate) stream: TcpStream,
     pub(crate) waker: Waker,
     pub(crate) info: ConnectionInfo,
@@ -32,18 +33,18 @@ pub(crate) struct Greeting {
     pub(crate) acceptor: Arc<dyn Acceptor>,
 }
 
-impl Greeting {
-    /// Shakes hands, and then serves the connection until it ends.
+impl PendingConnection {
+    /// Performs the handshake, then serves the connection until it closes.
     pub(crate) async fn run(self, config: Arc<ServerConfig>) {
         // What the handshake needs is freed when it is done: only the connection itself is kept.
-        if let Some(task) = Box::pin(self.greet(config)).await {
+        if let Some(task) = Box::pin(self.establish(config)).await {
             task.await;
         }
     }
 
-    async fn greet(mut self, config: Arc<ServerConfig>) -> Option<Task> {
-        let (session, certificate) = match self.shake_hands(config).await {
-            Ok(shaken) => shaken,
+    async fn establish(mut self, config: Arc<ServerConfig>) -> Option<Task> {
+        let (session, certificate) = match self.handshake(config).await {
+            Ok(established) => established,
             Err(error) => {
                 self.failed(&error);
                 return None;
@@ -58,11 +59,11 @@ impl Greeting {
         Some(Driver::new(transport, waker, connection, info, shared, slot).into_task())
     }
 
-    async fn shake_hands(
+    async fn handshake(
         &mut self,
         config: Arc<ServerConfig>,
     ) -> Result<(Session, Option<Vec<u8>>), HandshakeError> {
-        let mut shaking = std::pin::pin!(shake_hands(&mut self.stream, config));
+        let mut future = std::pin::pin!(handshake(&mut self.stream, config));
         let until_stop = poll_fn(|cx| {
             self.waker.register(cx.waker());
             if self.shared.stopping.load(Ordering::Acquire) {
@@ -70,7 +71,7 @@ impl Greeting {
                     io::Error::new(io::ErrorKind::Interrupted, "the server is shutting down");
                 return Poll::Ready(Err(stopping.into()));
             }
-            shaking.as_mut().poll(cx)
+            future.as_mut().poll(cx)
         });
         tokio::time::timeout(HANDSHAKE_MAX, until_stop).await.unwrap_or_else(|_| {
             let late =

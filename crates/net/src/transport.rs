@@ -16,36 +16,36 @@ use crate::tls::Session;
 pub(crate) struct Transport {
     pub(crate) stream: TcpStream,
     pub(crate) tls: Option<Box<Session>>,
-    /// The kernel does not tell of a small frame that arrives.
-    rests: bool,
-    /// So often [`Transport::rest`] is not worth it.
-    awake: u32,
+    /// Whether `SO_RCVLOWAT` is raised, so that a small frame does not wake the task.
+    defers_read: bool,
+    /// The number of upcoming [`Transport::defer_read`] calls that decline to defer.
+    eager_reads: u32,
 }
 
-/// Fewer bytes wake nobody while a connection rests.
-const REST_BYTES: i32 = 16 << 10;
+/// While reads are deferred, the socket becomes readable only with this many bytes.
+const DEFER_BYTES: i32 = 16 << 10;
 
-/// A client whose next frame was not there yet is listened to at once for so many frames.
-const AWAKE: u32 = 16;
+/// After a deferred read finds no frame, this many frames are read without deferral.
+const EAGER_READS: u32 = 16;
 
 impl Transport {
     pub(crate) fn new(stream: TcpStream, tls: Option<Box<Session>>) -> Self {
-        Self { stream, tls, rests: false, awake: 0 }
+        Self { stream, tls, defers_read: false, eager_reads: 0 }
     }
 
-    /// From now on the kernel does not tell of a small frame that arrives, until [`Transport::poll_read`]
-    /// finds none. False if that is not worth it.
-    pub(crate) fn rest(&mut self) -> bool {
-        if self.tls.is_some() || self.awake > 0 {
-            self.awake = self.awake.saturating_sub(1);
+    /// Suppresses wake-ups for small frames until [`Transport::poll_read`] finds no data. Returns false if
+    /// deferral is not worthwhile: with TLS, or after a recent miss.
+    pub(crate) fn defer_read(&mut self) -> bool {
+        if self.tls.is_some() || self.eager_reads > 0 {
+            self.eager_reads = self.eager_reads.saturating_sub(1);
             return false;
         }
-        self.rests = self.rests || receive_low_mark(&self.stream, REST_BYTES).is_ok();
-        self.rests
+        self.defers_read = self.defers_read || receive_low_mark(&self.stream, DEFER_BYTES).is_ok();
+        self.defers_read
     }
 
-    /// Reads what came while the connection rested, or has the kernel tell again.
-    fn read_rested(&mut self, room: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+    /// Reads the bytes that arrived during the deferral. If there are none, restores normal wake-ups.
+    fn read_deferred(&mut self, room: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         // SAFETY: `recv` makes nothing of it uninitialized.
         let unfilled = unsafe { room.unfilled_mut() };
         match rustix::net::recv(&self.stream, unfilled, RecvFlags::DONTWAIT) {
@@ -57,7 +57,7 @@ impl Transport {
                 Poll::Ready(Ok(()))
             }
             Err(Errno::AGAIN | Errno::INTR) => {
-                (self.rests, self.awake) = (false, AWAKE);
+                (self.defers_read, self.eager_reads) = (false, EAGER_READS);
                 // The kernel tells at once of what has arrived since.
                 match receive_low_mark(&self.stream, 1) {
                     Ok(()) => Poll::Pending,
@@ -72,7 +72,7 @@ impl Transport {
     pub(crate) fn poll_read_ready(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match &self.tls {
             Some(tls) => tls.poll_read_ready(cx, &self.stream),
-            None if self.rests => Poll::Ready(Ok(())),
+            None if self.defers_read => Poll::Ready(Ok(())),
             None => self.stream.poll_read_ready(cx),
         }
     }
@@ -83,8 +83,8 @@ impl Transport {
         cx: &mut Context<'_>,
         room: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        if self.rests
-            && let Poll::Ready(read) = self.read_rested(room)
+        if self.defers_read
+            && let Poll::Ready(read) = self.read_deferred(room)
         {
             return Poll::Ready(read);
         }

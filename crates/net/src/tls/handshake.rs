@@ -65,7 +65,7 @@ fn explained(error: &rustls::Error) -> String {
 }
 
 /// Runs the handshake. Returns the session and the client's certificate.
-pub(crate) async fn shake_hands(
+pub(crate) async fn handshake(
     stream: &mut TcpStream,
     config: Arc<ServerConfig>,
 ) -> Result<(Session, Option<Vec<u8>>), HandshakeError> {

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use rustls::ServerConfig;
 
-pub(crate) use handshake::{HandshakeError, shake_hands};
+pub(crate) use handshake::{HandshakeError, handshake};
 pub(crate) use session::{Session, WRITE_BYTES};
 
 /// The certificate, keys and rules of a listener's handshakes. Clones are the same.

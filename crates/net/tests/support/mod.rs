@@ -215,7 +215,7 @@ pub struct Scripted {
     pub frames_max: usize,
     pub deadline: Option<Instant>,
     pub close: Option<String>,
-    pub rests: bool,
+    pub defers_read: bool,
     pub file: Option<Arc<dyn FileSource>>,
     pub on_frame: fn(&mut Scripted, Instant),
     pub on_poll: fn(&mut Scripted, Instant),
@@ -232,7 +232,7 @@ impl Scripted {
             frames_max: 1,
             deadline: None,
             close: None,
-            rests: false,
+            defers_read: false,
             file: None,
             on_frame: nothing,
             on_poll: nothing,
@@ -261,8 +261,8 @@ impl Connection for Scripted {
         parts.extend(answer);
         true
     }
-    fn rests(&self) -> bool {
-        self.rests
+    fn defers_read(&self) -> bool {
+        self.defers_read
     }
     fn deadline(&self) -> Option<Instant> {
         self.deadline

@@ -197,7 +197,7 @@ impl ottla_net::Connection for BrokerConnection {
         self.connection.buffered_bytes()
     }
 
-    fn rests(&self) -> bool {
+    fn defers_read(&self) -> bool {
         self.connection.rests()
     }
 

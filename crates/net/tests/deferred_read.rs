@@ -14,7 +14,7 @@ use support::{Scripted, connect, framed, receive, send, start_scripted, until};
 /// Long enough for a frame to arrive that is not to be read.
 const A_WHILE: Duration = Duration::from_millis(50);
 
-/// A server that answers each frame, and rests afterwards for so long or until it is woken.
+/// A server that responds to each frame, and then defers reading for a while or until it is woken.
 fn resting(rest: Duration) -> (support::Running, Arc<Mutex<Vec<Waker>>>) {
     let wakers = Arc::new(Mutex::new(Vec::new()));
     let of_all = Arc::clone(&wakers);
@@ -27,16 +27,16 @@ fn resting(rest: Duration) -> (support::Running, Arc<Mutex<Vec<Waker>>>) {
                 Duration::MAX => |connection, _| {
                     let frame = connection.frames.pop_front().unwrap();
                     connection.answer(&frame);
-                    connection.rests = true;
+                    connection.defers_read = true;
                 },
                 _ => |connection, now| {
                     let frame = connection.frames.pop_front().unwrap();
                     connection.answer(&frame);
-                    (connection.rests, connection.deadline) = (true, Some(now + A_WHILE));
+                    (connection.defers_read, connection.deadline) = (true, Some(now + A_WHILE));
                 },
             };
             connection.on_poll =
-                |connection, _| (connection.rests, connection.deadline) = (false, None);
+                |connection, _| (connection.defers_read, connection.deadline) = (false, None);
         },
     );
     (running, wakers)
