@@ -9,7 +9,7 @@ use ottla_protocol::records::{
 
 use crate::error::{AppendError, Context, StorageError};
 use crate::location::ext;
-use crate::log::{Active, Foreseen, Log};
+use crate::log::{Active, Log, PendingAbortEntry};
 use crate::marker::{build_marker, marker_of};
 use crate::producers::{CompletedTxn, Sequenced, TxnEnd, TxnMarker, Unverified, VerificationGuard};
 use crate::scan::Entry;
@@ -224,7 +224,7 @@ impl Log {
     /// Appends batches of which only the first may be an abort.
     fn append_followed(&mut self, records: &[u8], now: Now) -> Result<(), AppendError> {
         if let Some(Ok(first)) = batches(records).next() {
-            self.foresee_abort(first.header(), first.records_payload())?;
+            self.prewrite_abort_entry(first.header(), first.records_payload())?;
         }
         let mut position = self.write(&[IoSlice::new(records)], records.len())?;
         for batch in batches(records).flatten() {
@@ -244,7 +244,7 @@ impl Log {
         let (placed, parsed) = place(header, self.next_offset, leader_epoch)?;
         let run = Run::of(&parsed);
         let rolled = self.make_room(&run, now)?;
-        self.foresee_abort(&parsed, payload)?;
+        self.prewrite_abort_entry(&parsed, payload)?;
         let position = self.write(&[IoSlice::new(&placed), IoSlice::new(payload)], run.len)?;
         self.settle_parsed(position, &parsed, payload, now)?;
         Ok(self.appended(&parsed, rolled))
@@ -319,7 +319,7 @@ impl Log {
         if full || too_far {
             return Ok(true);
         }
-        let first = segment.first_timestamp(&self.home)?;
+        let first = segment.first_timestamp(&self.location)?;
         let waited = if first >= Timestamp(0) && run.max_timestamp >= Timestamp(0) {
             run.max_timestamp.0.saturating_sub(first.0)
         } else {
@@ -329,10 +329,11 @@ impl Log {
             return Ok(true);
         }
         // Read now, which may fail for lack of descriptors: after the write nothing may.
-        segment.time_index.last(&self.home)?;
+        segment.time_index.last(&self.location)?;
         // One slot of the time index stays free for the entry at sealing.
-        Ok(segment.index.len(&self.home)?.saturating_add(entries) > config.segment_index_bytes / 8
-            || segment.time_index.len(&self.home)?.saturating_add(entries)
+        Ok(segment.index.len(&self.location)?.saturating_add(entries)
+            > config.segment_index_bytes / 8
+            || segment.time_index.len(&self.location)?.saturating_add(entries)
                 >= config.segment_index_bytes / 12)
     }
 
@@ -358,19 +359,19 @@ impl Log {
             if active.base == base {
                 return Ok(());
             }
-            active.seal(&self.home, &self.config)?;
-            if self.active.foreseen != Foreseen::Nothing {
-                txn_index::cut(&self.home, active.base, active.txn_len)?;
+            active.seal(&self.location, &self.config)?;
+            if self.active.pending_abort != PendingAbortEntry::Nothing {
+                txn_index::cut(&self.location, active.base, active.txn_len)?;
             }
             active.durable = false; // One that was opened again was taken for durable until now.
         }
         if self.unsynced.names.pending() {
             // A segment must not outlive the one before it.
-            self.home.sync_dir()?;
+            self.location.sync_dir()?;
             self.unsynced.names.synced = self.unsynced.names.made;
         }
         self.write_snapshot(base)?;
-        let segment = Segment::create(&self.home, base, &self.config, now.wall)?;
+        let segment = Segment::create(&self.location, base, &self.config, now.wall)?;
         self.unsynced.names.change();
         if self.segments.last().is_some_and(|active| active.size == 0) {
             // A segment that never got a record is replaced, not kept.
@@ -387,9 +388,9 @@ impl Log {
     fn write(&mut self, parts: &[IoSlice<'_>], len: usize) -> Result<u32, AppendError> {
         let segment = self.active_segment()?;
         let position = segment.size;
-        let written = segment.file(&self.home).and_then(|file| {
+        let written = segment.file(&self.location).and_then(|file| {
             file.write_at(parts, u64::from(position))
-                .at("write", || self.home.path(segment.base, ext::LOG))
+                .at("write", || self.location.path(segment.base, ext::LOG))
         });
         debug_assert_eq!(
             parts.iter().map(|part| part.len()).sum::<usize>(),
@@ -398,7 +399,7 @@ impl Log {
         );
         if written.is_err() {
             // The next append overwrites what was written; without one, it is cut here or at close.
-            self.active.dirty_end = segment.cut_log(&self.home).is_err();
+            self.active.dirty_end = segment.cut_log(&self.location).is_err();
         }
         self.watch(written)?;
         self.active.tail.written(position, parts);
@@ -435,7 +436,7 @@ impl Log {
         }
         let mut settled = Ok(());
         if let Some(segment) = self.segments.last_mut() {
-            match segment.on_entry(&self.home, position, &entry, indexing) {
+            match segment.on_entry(&self.location, position, &entry, indexing) {
                 Ok(since) => self.active.since_index = since,
                 Err(error) => settled = Err(error),
             }
@@ -467,10 +468,14 @@ impl Log {
         }
     }
 
-    /// Writes the index entry of the transaction that this batch aborts, if it is such a marker, before
-    /// the batch: a full disk must not take the marker without the entry, or the aborted records would
-    /// be read. The entry counts once the marker is in the log.
-    fn foresee_abort(&mut self, header: &BatchHeader, payload: &[u8]) -> Result<(), StorageError> {
+    /// If the batch is an abort marker, writes its `.txnindex` entry first. Otherwise a full disk could
+    /// accept the marker without the entry, and consumers would read the aborted records. The entry counts
+    /// once the marker is in the log.
+    fn prewrite_abort_entry(
+        &mut self,
+        header: &BatchHeader,
+        payload: &[u8],
+    ) -> Result<(), StorageError> {
         let marker = crate::marker::parse_marker(header, payload);
         let Some(marker) = marker.filter(|marker| marker.end == TxnEnd::Abort) else {
             return Ok(());
@@ -480,10 +485,10 @@ impl Log {
         };
         let aborted = self.aborted(&txn);
         let Some(segment) = self.segments.last() else { return Ok(()) };
-        self.active.foreseen = Foreseen::Maybe;
-        let written = txn_index::append(&self.home, segment.base, segment.txn_len, &aborted);
+        self.active.pending_abort = PendingAbortEntry::Maybe;
+        let written = txn_index::append(&self.location, segment.base, segment.txn_len, &aborted);
         self.watch(written)?;
-        self.active.foreseen = Foreseen::Written(aborted);
+        self.active.pending_abort = PendingAbortEntry::Written(aborted);
         Ok(())
     }
 
@@ -502,14 +507,15 @@ impl Log {
             return Ok(());
         }
         let aborted = self.aborted(txn);
-        let foreseen = std::mem::take(&mut self.active.foreseen) == Foreseen::Written(aborted);
+        let is_written =
+            std::mem::take(&mut self.active.pending_abort) == PendingAbortEntry::Written(aborted);
         let at = self.segment_at(txn.last_offset);
         if let Some(segment) = self.segments.get_mut(at) {
             if segment.txn_len == 0 {
                 self.unsynced.names.change();
             }
-            if !foreseen {
-                txn_index::append(&self.home, segment.base, segment.txn_len, &aborted)?;
+            if !is_written {
+                txn_index::append(&self.location, segment.base, segment.txn_len, &aborted)?;
             }
             segment.txn_len += txn_index::ENTRY_LEN;
         }
@@ -522,8 +528,8 @@ impl Log {
         let Some(segment) = self.segments.last_mut() else { return Ok(()) };
         let mut written = Ok(());
         if segment.index.wants_write() {
-            written = segment.time_index.write_gathered(&self.home, bytes);
-            written = written.and_then(|()| segment.index.write_gathered(&self.home, bytes));
+            written = segment.time_index.write_gathered(&self.location, bytes);
+            written = written.and_then(|()| segment.index.write_gathered(&self.location, bytes));
         }
         match written {
             Err(error) if !error.is_fatal() => Ok(()),

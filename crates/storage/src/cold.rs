@@ -49,19 +49,19 @@ impl fmt::Display for ColdRead {
 
 impl std::error::Error for ColdRead {}
 
-/// What is fetched around a cold read.
+/// How much of a file a cold read loads into the page cache.
 #[derive(Clone, Copy)]
-pub(crate) enum Around {
-    /// The whole file: an index that is searched.
+pub(crate) enum Prefetch {
+    /// The whole file, for an index that is searched.
     Whole,
-    /// The range and what follows it.
+    /// The requested range and the bytes after it.
     Ahead,
 }
 
 /// A file that is only read where it is in memory.
 pub(crate) struct CachedFile {
     pub(crate) file: Arc<dyn DiskFile>,
-    pub(crate) around: Around,
+    pub(crate) prefetch: Prefetch,
 }
 
 impl DiskFile for CachedFile {
@@ -72,9 +72,9 @@ impl DiskFile for CachedFile {
     fn read_at(&self, buf: &mut [u8], position: u64) -> io::Result<usize> {
         match self.file.read_cached(buf, position) {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                let (position, len) = match self.around {
-                    Around::Whole => (0, self.file.len()?),
-                    Around::Ahead => (position, AHEAD_BYTES.max(buf.len() as u64)),
+                let (position, len) = match self.prefetch {
+                    Prefetch::Whole => (0, self.file.len()?),
+                    Prefetch::Ahead => (position, AHEAD_BYTES.max(buf.len() as u64)),
                 };
                 let cold = ColdRead { file: Arc::clone(&self.file), position, len };
                 Err(io::Error::new(io::ErrorKind::WouldBlock, cold))

@@ -11,7 +11,7 @@ use ottla_protocol::ids::{Offset, Timestamp};
 
 use crate::disk::{DiskFile, OpenMode};
 use crate::error::{Context, StorageError};
-use crate::location::{Home, ext};
+use crate::location::{LogLocation, ext};
 use crate::open_files::LazyFile;
 
 /// Gathered entries that are written at once.
@@ -117,16 +117,20 @@ impl<E: Entry> IndexFile<E> {
     }
 
     /// A new, empty index at full size. What had its name before is emptied.
-    pub(crate) fn create(home: &Home, base: Offset, bytes: u32) -> Result<Self, StorageError> {
+    pub(crate) fn create(
+        location: &LogLocation,
+        base: Offset,
+        bytes: u32,
+    ) -> Result<Self, StorageError> {
         let mut index = Self::cold(base);
-        index.reset(home, bytes)?;
+        index.reset(location, bytes)?;
         Ok(index)
     }
 
     /// Forgets all entries and allocates the file again.
-    pub(crate) fn reset(&mut self, home: &Home, bytes: u32) -> Result<(), StorageError> {
-        let path = home.path(self.base, E::EXT);
-        let file = home.open(&path, OpenMode::Create)?;
+    pub(crate) fn reset(&mut self, location: &LogLocation, bytes: u32) -> Result<(), StorageError> {
+        let path = location.path(self.base, E::EXT);
+        let file = location.open(&path, OpenMode::Create)?;
         if file.len().context("stat", &path)? > 0 {
             file.set_len(0).context("empty", &path)?;
         }
@@ -141,8 +145,8 @@ impl<E: Entry> IndexFile<E> {
     }
 
     /// Number of entries.
-    pub(crate) fn len(&self, home: &Home) -> Result<u32, StorageError> {
-        Ok(self.written(home)? + u32::try_from(self.gathered.len()).unwrap_or(0))
+    pub(crate) fn len(&self, location: &LogLocation) -> Result<u32, StorageError> {
+        Ok(self.written(location)? + u32::try_from(self.gathered.len()).unwrap_or(0))
     }
 
     /// Adds an entry to the gathered ones; [`Self::write_gathered`] brings them to the file.
@@ -167,13 +171,17 @@ impl<E: Entry> IndexFile<E> {
     }
 
     /// Writes the gathered entries; they stay gathered on an error.
-    pub(crate) fn write_gathered(&mut self, home: &Home, bytes: u32) -> Result<(), StorageError> {
+    pub(crate) fn write_gathered(
+        &mut self,
+        location: &LogLocation,
+        bytes: u32,
+    ) -> Result<(), StorageError> {
         if self.gathered.is_empty() {
             return Ok(());
         }
-        let written = self.written(home)?;
-        let path = home.path(self.base, E::EXT);
-        let file = self.handle(home)?;
+        let written = self.written(location)?;
+        let path = location.path(self.base, E::EXT);
+        let file = self.handle(location)?;
         if !self.allocated {
             let used = u64::from(written) * u64::from(E::SIZE);
             file.set_len(u64::from(bytes - bytes % E::SIZE).max(used))
@@ -187,17 +195,17 @@ impl<E: Entry> IndexFile<E> {
         file.write_at(&[IoSlice::new(&encoded)], at).context("write", &path)?;
         self.allocated = true;
         self.changed = true;
-        self.written = OnceLock::from(self.len(home)?);
+        self.written = OnceLock::from(self.len(location)?);
         self.gathered.clear();
         Ok(())
     }
 
     /// Cuts the file to its entries: the segment is not active any more, or the log closes.
-    pub(crate) fn trim(&mut self, home: &Home, bytes: u32) -> Result<(), StorageError> {
-        self.write_gathered(home, bytes)?;
-        let used = u64::from(self.written(home)?) * u64::from(E::SIZE);
-        let path = home.path(self.base, E::EXT);
-        let file = self.handle(home)?;
+    pub(crate) fn trim(&mut self, location: &LogLocation, bytes: u32) -> Result<(), StorageError> {
+        self.write_gathered(location, bytes)?;
+        let used = u64::from(self.written(location)?) * u64::from(E::SIZE);
+        let path = location.path(self.base, E::EXT);
+        let file = self.handle(location)?;
         if file.len().context("stat", &path)? != used {
             file.set_len(used).context("trim", &path)?;
             self.changed = true;
@@ -207,15 +215,19 @@ impl<E: Entry> IndexFile<E> {
     }
 
     /// Keeps the first `keep` entries and zeroes the rest of the file.
-    pub(crate) fn truncate(&mut self, home: &Home, keep: u32) -> Result<(), StorageError> {
-        let written = self.written(home)?;
+    pub(crate) fn truncate(
+        &mut self,
+        location: &LogLocation,
+        keep: u32,
+    ) -> Result<(), StorageError> {
+        let written = self.written(location)?;
         self.gathered.truncate(keep.saturating_sub(written) as usize);
         self.newest = OnceLock::new();
         if keep >= written {
             return Ok(());
         }
-        let path = home.path(self.base, E::EXT);
-        let file = self.handle(home)?;
+        let path = location.path(self.base, E::EXT);
+        let file = self.handle(location)?;
         file.set_len(u64::from(keep) * u64::from(E::SIZE)).context("truncate", &path)?;
         self.written = OnceLock::from(keep);
         self.allocated = false;
@@ -226,32 +238,32 @@ impl<E: Entry> IndexFile<E> {
     /// Keeps the entries of offsets below `end`.
     pub(crate) fn truncate_to_offset(
         &mut self,
-        home: &Home,
+        location: &LogLocation,
         end: Offset,
     ) -> Result<(), StorageError> {
-        let keep = self.partition_point(home, |entry| entry.offset() < end)?;
-        self.truncate(home, keep)
+        let keep = self.partition_point(location, |entry| entry.offset() < end)?;
+        self.truncate(location, keep)
     }
 
     /// The last entry for which `before` holds, when it holds for a prefix of the entries.
     pub(crate) fn last_where(
         &self,
-        home: &Home,
+        location: &LogLocation,
         before: impl Fn(E) -> bool,
     ) -> Result<Option<E>, StorageError> {
-        match self.partition_point(home, before)?.checked_sub(1) {
-            Some(slot) => self.get(home, slot),
+        match self.partition_point(location, before)?.checked_sub(1) {
+            Some(slot) => self.get(location, slot),
             None => Ok(None),
         }
     }
 
     /// The newest entry.
-    pub(crate) fn last(&self, home: &Home) -> Result<Option<E>, StorageError> {
+    pub(crate) fn last(&self, location: &LogLocation) -> Result<Option<E>, StorageError> {
         if let Some(newest) = self.newest.get() {
             return Ok(*newest);
         }
-        let newest = match self.len(home)?.checked_sub(1) {
-            Some(slot) => self.get(home, slot)?,
+        let newest = match self.len(location)?.checked_sub(1) {
+            Some(slot) => self.get(location, slot)?,
             None => None,
         };
         Ok(*self.newest.get_or_init(|| newest))
@@ -260,10 +272,10 @@ impl<E: Entry> IndexFile<E> {
     /// Number of leading entries for which `before` holds.
     pub(crate) fn partition_point(
         &self,
-        home: &Home,
+        location: &LogLocation,
         before: impl Fn(E) -> bool,
     ) -> Result<u32, StorageError> {
-        let written = self.written(home)?;
+        let written = self.written(location)?;
         if self.gathered.first().is_some_and(|&entry| before(entry)) {
             let gathered = self.gathered.partition_point(|&entry| before(entry));
             return Ok(written + u32::try_from(gathered).unwrap_or(0));
@@ -271,7 +283,7 @@ impl<E: Entry> IndexFile<E> {
         let (mut low, mut high) = (0, written);
         while low < high {
             let middle = low + (high - low) / 2;
-            if self.get(home, middle)?.is_some_and(&before) {
+            if self.get(location, middle)?.is_some_and(&before) {
                 low = middle + 1;
             } else {
                 high = middle;
@@ -281,21 +293,21 @@ impl<E: Entry> IndexFile<E> {
     }
 
     /// The entry in `slot`.
-    pub(crate) fn get(&self, home: &Home, slot: u32) -> Result<Option<E>, StorageError> {
-        let written = self.written(home)?;
+    pub(crate) fn get(&self, location: &LogLocation, slot: u32) -> Result<Option<E>, StorageError> {
+        let written = self.written(location)?;
         if let Some(gathered) = slot.checked_sub(written) {
             return Ok(self.gathered.get(gathered as usize).copied());
         }
-        read_slot(self.handle(home)?.as_ref(), self.base, slot)
-            .at("read", || home.path(self.base, E::EXT))
+        read_slot(self.handle(location)?.as_ref(), self.base, slot)
+            .at("read", || location.path(self.base, E::EXT))
     }
 
     /// All entries in the file, for the checks of recovery.
-    pub(crate) fn read_all(&self, home: &Home) -> Result<Vec<E>, StorageError> {
-        let len = self.written(home)? as usize * E::SIZE as usize;
-        let path = home.path(self.base, E::EXT);
+    pub(crate) fn read_all(&self, location: &LogLocation) -> Result<Vec<E>, StorageError> {
+        let len = self.written(location)? as usize * E::SIZE as usize;
+        let path = location.path(self.base, E::EXT);
         let mut bytes = vec![0; len];
-        self.handle(home)?.read_at(&mut bytes, 0).context("read", &path)?;
+        self.handle(location)?.read_at(&mut bytes, 0).context("read", &path)?;
         Ok(bytes
             .chunks_exact(E::SIZE as usize)
             .map_while(|chunk| E::decode(chunk, self.base))
@@ -303,8 +315,8 @@ impl<E: Entry> IndexFile<E> {
     }
 
     /// The open file.
-    pub(crate) fn handle(&self, home: &Home) -> Result<Arc<dyn DiskFile>, StorageError> {
-        home.lazily(&self.file, self.base, E::EXT, OpenMode::Create)
+    pub(crate) fn handle(&self, location: &LogLocation) -> Result<Arc<dyn DiskFile>, StorageError> {
+        location.lazily(&self.file, self.base, E::EXT, OpenMode::Create)
     }
 
     /// See [`LazyFile::take_closed`].
@@ -317,12 +329,12 @@ impl<E: Entry> IndexFile<E> {
         self.file = LazyFile::new();
     }
 
-    fn written(&self, home: &Home) -> Result<u32, StorageError> {
+    fn written(&self, location: &LogLocation) -> Result<u32, StorageError> {
         if let Some(&written) = self.written.get() {
             return Ok(written);
         }
-        let path = home.path(self.base, E::EXT);
-        let file = self.handle(home)?;
+        let path = location.path(self.base, E::EXT);
+        let file = self.handle(location)?;
         let slots = file.len().context("stat", &path)? / u64::from(E::SIZE);
         let slots = u32::try_from(slots).unwrap_or(u32::MAX);
         let used = used_slots::<E>(file.as_ref(), self.base, slots).context("read", &path)?;

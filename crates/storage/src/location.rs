@@ -1,4 +1,4 @@
-//! The directory of one log and the names in it.
+//! The directory of one log, and the names of its files.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use ottla_protocol::ids::Offset;
 use parking_lot::Mutex;
 
-use crate::cold::{Around, CachedFile};
+use crate::cold::{CachedFile, Prefetch};
 use crate::disk::{Disk, DiskFile, OpenMode};
 use crate::error::{Context, StorageError};
 use crate::open_files::{LazyFile, OpenFiles};
@@ -53,9 +53,9 @@ impl<D: Disk> From<Arc<D>> for LogDisk {
     }
 }
 
-/// Where a log lives.
+/// A log's directory, with the disk and the shared caches through which its files are accessed.
 #[derive(Clone)]
-pub(crate) struct Home {
+pub(crate) struct LogLocation {
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) dir: Arc<Path>,
     /// Bounds the files that are open.
@@ -85,7 +85,7 @@ impl Directory {
     }
 }
 
-impl Home {
+impl LogLocation {
     pub(crate) fn new(disk: LogDisk, dir: PathBuf) -> Self {
         let LogDisk { disk, open_files, tail_cache } = disk;
         let swapping = Arc::new(AtomicI64::new(-1));
@@ -141,12 +141,16 @@ impl Home {
         mode: OpenMode,
     ) -> Result<Arc<dyn DiskFile>, StorageError> {
         let file = lazy.get(&self.open_files, || self.open(&self.path(base, ext), mode))?;
-        Ok(self.patient(file, if ext == ext::LOG { Around::Ahead } else { Around::Whole }))
+        Ok(self.reader_for(file, if ext == ext::LOG { Prefetch::Ahead } else { Prefetch::Whole }))
     }
 
-    /// The file, to be read with the patience of this value.
-    pub(crate) fn patient(&self, file: Arc<dyn DiskFile>, around: Around) -> Arc<dyn DiskFile> {
-        if self.waits { file } else { Arc::new(CachedFile { file, around }) }
+    /// Wraps `file` so that uncached reads fail instead of blocking, if this location is [`Self::cached`].
+    pub(crate) fn reader_for(
+        &self,
+        file: Arc<dyn DiskFile>,
+        prefetch: Prefetch,
+    ) -> Arc<dyn DiskFile> {
+        if self.waits { file } else { Arc::new(CachedFile { file, prefetch }) }
     }
 
     /// All bytes of a small file.

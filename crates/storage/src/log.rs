@@ -10,19 +10,19 @@ use crate::clean::Swap;
 use crate::config::LogConfig;
 use crate::epochs::{EpochCache, EpochEntry};
 use crate::error::StorageError;
-use crate::location::Home;
+use crate::location::LogLocation;
 use crate::names::NamesWork;
 use crate::producers::{ProducerState, Producers};
 use crate::segment::Segment;
 use crate::tail::Tail;
-use crate::truncate::Cut;
+use crate::truncate::Truncation;
 use crate::txn_index::AbortedTxn;
 
 /// The log of one partition. The caller holds the partition's lock around every call.
 pub struct Log {
-    pub(crate) home: Home,
-    /// The same, for reads that do not wait for the disk.
-    pub(crate) cached: Home,
+    pub(crate) location: LogLocation,
+    /// The same location, for reads that must not block on the disk.
+    pub(crate) cached: LogLocation,
     pub(crate) config: Arc<LogConfig>,
     /// By base offset; never empty, the last one is active.
     pub(crate) segments: Vec<Segment>,
@@ -42,7 +42,7 @@ pub struct Log {
     /// Names of segments that retention took out; they may not have been changed yet.
     pub(crate) retiring: Option<NamesWork>,
     /// A truncation that a full disk stopped half way.
-    pub(crate) cut: Option<Cut>,
+    pub(crate) cut: Option<Truncation>,
 }
 
 /// What only the active segment has.
@@ -57,18 +57,19 @@ pub(crate) struct Active {
     /// A failed append may have left bytes behind the end.
     pub(crate) dirty_end: bool,
     /// The abort index entry that was written for a marker which is not in the log yet.
-    pub(crate) foreseen: Foreseen,
+    pub(crate) pending_abort: PendingAbortEntry,
 }
 
-/// What is behind the counted entries of the active segment's abort index.
+/// The uncounted tail of the active segment's `.txnindex`. An entry is written before its abort marker, and
+/// counts only once the marker is in the log.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) enum Foreseen {
-    /// Nothing.
+pub(crate) enum PendingAbortEntry {
+    /// No bytes follow the counted entries.
     #[default]
     Nothing,
-    /// Perhaps an entry, or a part of one, whose marker did not come into the log.
+    /// A whole or partial entry may follow, whose marker was not appended.
     Maybe,
-    /// This entry.
+    /// This entry follows, and its marker is not in the log yet.
     Written(AbortedTxn),
 }
 
@@ -277,8 +278,8 @@ impl Log {
     /// The log's directory is called `dir` from now on. The name may not be on the disk: it is synced
     /// with the next flush, and until then nothing at or above `confirmed` counts as synced.
     pub fn moved_to(&mut self, dir: &Path, confirmed: Offset) {
-        self.home.dir = dir.into();
-        self.cached.dir = Arc::clone(&self.home.dir);
+        self.location.dir = dir.into();
+        self.cached.dir = Arc::clone(&self.location.dir);
         self.unsynced.cap(confirmed);
         self.unsynced.new_dir = true;
     }
@@ -303,13 +304,13 @@ impl Log {
     /// into what may then have its name, and no names are changed there. Waits while one writes small
     /// files, and while names are changed.
     pub fn leave_directory(&self) {
-        self.home.directory.lock().ours = false;
+        self.location.directory.lock().ours = false;
     }
 
     /// Refuses changes after an I/O error.
     pub(crate) fn check_online(&self) -> Result<(), StorageError> {
         if self.offline {
-            return Err(StorageError::AlreadyOffline { path: self.home.dir.to_path_buf() });
+            return Err(StorageError::AlreadyOffline { path: self.location.dir.to_path_buf() });
         }
         Ok(())
     }
@@ -344,7 +345,7 @@ impl Log {
     pub(crate) fn no_segment(&self) -> StorageError {
         debug_assert!(false, "a log always has a segment");
         StorageError::Corrupt {
-            path: self.home.dir.to_path_buf(),
+            path: self.location.dir.to_path_buf(),
             what: "the log has no segments".to_owned(),
         }
     }

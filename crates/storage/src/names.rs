@@ -11,7 +11,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use crate::error::{Context, StorageError};
-use crate::location::Home;
+use crate::location::LogLocation;
 
 /// Changes of names in a log's directory, and their syncs. Whoever comes first makes them; the others
 /// wait for that. If nobody does, the log does before it removes or replaces other segments, or a flush
@@ -20,7 +20,7 @@ use crate::location::Home;
 pub struct NamesWork(Arc<Names>);
 
 struct Names {
-    home: Home,
+    location: LogLocation,
     changes: Vec<Change>,
     progress: Mutex<Progress>,
 }
@@ -46,9 +46,9 @@ pub(crate) enum Change {
 }
 
 impl NamesWork {
-    pub(crate) fn new(home: &Home, changes: Vec<Change>) -> Self {
+    pub(crate) fn new(location: &LogLocation, changes: Vec<Change>) -> Self {
         Self(Arc::new(Names {
-            home: home.clone(),
+            location: location.clone(),
             changes,
             progress: Mutex::new(Progress::From(0)),
         }))
@@ -74,7 +74,9 @@ impl NamesWork {
             Progress::From(next) => next,
             Progress::Done => return Ok(()),
             Progress::Failed => {
-                return Err(StorageError::AlreadyOffline { path: names.home.dir.to_path_buf() });
+                return Err(StorageError::AlreadyOffline {
+                    path: names.location.dir.to_path_buf(),
+                });
             }
         };
         let changed = match names.change(&mut next) {
@@ -109,20 +111,20 @@ impl Names {
 
     /// Makes the changes from `next` on, and leaves it at the one that fails.
     fn change(&self, next: &mut usize) -> Result<(), StorageError> {
-        let home = &self.home;
-        let directory = home.directory.lock();
+        let location = &self.location;
+        let directory = location.directory.lock();
         if !directory.ours {
             return Ok(());
         }
         for change in self.changes.iter().skip(*next) {
             match change {
-                Change::Rename(from, to) => home.rename(from, to)?,
-                Change::Retire(path) => match home.disk.rename(path, &retired(path)) {
+                Change::Rename(from, to) => location.rename(from, to)?,
+                Change::Retire(path) => match location.disk.rename(path, &retired(path)) {
                     Err(error) if error.kind() == ErrorKind::NotFound => {}
                     renamed => renamed.context("rename", path)?,
                 },
-                Change::Remove(path) => home.remove(path)?,
-                Change::Sync => home.sync_dir()?,
+                Change::Remove(path) => location.remove(path)?,
+                Change::Sync => location.sync_dir()?,
             }
             *next += 1;
         }

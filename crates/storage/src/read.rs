@@ -8,7 +8,7 @@ use ottla_protocol::ids::{Offset, Timestamp};
 
 use crate::disk::DiskFile;
 use crate::error::{ReadError, StorageError};
-use crate::location::Home;
+use crate::location::LogLocation;
 use crate::log::Log;
 use crate::search::FoundTimestamp;
 use crate::segment::Segment;
@@ -75,9 +75,9 @@ impl std::fmt::Debug for LogSlice {
     }
 }
 
-/// What a read asks for.
+/// The start offset and the limits of one read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Want {
+struct ReadRequest {
     from: Offset,
     max_bytes: u32,
     upper_bound: Offset,
@@ -88,20 +88,20 @@ struct Want {
 #[derive(Clone, Copy)]
 pub struct LogReader<'l> {
     pub(crate) log: &'l Log,
-    pub(crate) home: &'l Home,
+    pub(crate) location: &'l LogLocation,
 }
 
 impl Log {
     /// Reads that wait for the disk.
     #[must_use]
     pub const fn reader(&self) -> LogReader<'_> {
-        LogReader { log: self, home: &self.home }
+        LogReader { log: self, location: &self.location }
     }
 
     /// Reads that fail with [`StorageError::Cold`] where they would have to wait for the disk.
     #[must_use]
     pub const fn cached_reader(&self) -> LogReader<'_> {
-        LogReader { log: self, home: &self.cached }
+        LogReader { log: self, location: &self.cached }
     }
 
     /// [`LogReader::read`], waiting for the disk.
@@ -164,7 +164,7 @@ impl LogReader<'_> {
             });
         }
         let upper_bound = upper_bound.min(self.log.next_offset);
-        let want = Want { from, max_bytes, upper_bound, at_least_one_batch };
+        let want = ReadRequest { from, max_bytes, upper_bound, at_least_one_batch };
         let mut at = self.log.segment_at(from);
         while let Some(segment) = self.log.segments.get(at).filter(|_| from < upper_bound) {
             let last = at + 1 == self.log.segments.len();
@@ -189,7 +189,7 @@ impl LogReader<'_> {
         }
         let from = self.log.segment_at(offset.max(self.log.log_start));
         for segment in self.log.segments.iter().skip(from) {
-            if let Some((_, entry)) = segment.find(self.home, offset)? {
+            if let Some((_, entry)) = segment.find(self.location, offset)? {
                 return Ok(Some(entry.max_timestamp));
             }
         }
@@ -200,12 +200,12 @@ impl LogReader<'_> {
         &self,
         segment: &Segment,
         last: bool,
-        want: &Want,
+        want: &ReadRequest,
     ) -> Result<Option<LogSlice>, StorageError> {
         let hot = if last { self.log.active.tail.find(want.from, segment.size) } else { None };
         let (position, first_end, base) = match hot {
             Some(hot) => (hot.position, hot.end, hot.base_offset),
-            None => match segment.find(self.home, want.from)? {
+            None => match segment.find(self.location, want.from)? {
                 Some((position, entry)) => (position, position + entry.size, entry.base_offset),
                 None => return Ok(None),
             },
@@ -222,7 +222,8 @@ impl LogReader<'_> {
         slice.first_batch_incomplete = slice.len < first_len;
         slice.is_last = last && slice.len == end - position;
         if last {
-            slice.tail = self.log.active.tail.bytes(&self.home.tail_cache, segment.size - position);
+            slice.tail =
+                self.log.active.tail.bytes(&self.location.tail_cache, segment.size - position);
         }
         Ok(Some(slice))
     }
@@ -246,7 +247,7 @@ impl LogReader<'_> {
         if last && let Some(hot) = self.log.active.tail.find(bound, segment.size) {
             return Ok(hot.position);
         }
-        let found = segment.find(self.home, bound)?;
+        let found = segment.find(self.location, bound)?;
         Ok(found.map_or(segment.size, |(position, _)| position))
     }
 
@@ -258,7 +259,7 @@ impl LogReader<'_> {
         base_offset: Offset,
     ) -> Result<LogSlice, StorageError> {
         Ok(LogSlice {
-            file: segment.file(&self.log.home)?,
+            file: segment.file(&self.log.location)?,
             position: u64::from(position),
             len,
             base_offset,
@@ -283,12 +284,13 @@ impl LogReader<'_> {
     ) -> Result<Vec<AbortedTxn>, StorageError> {
         let mut found = Vec::new();
         for segment in self.log.segments.iter().skip(self.log.segment_at(from)) {
-            let whole = txn_index::scan(self.home, segment.base, segment.txn_len, from, |txn| {
-                if txn.first_offset < upper_bound {
-                    found.push(txn);
-                }
-                txn.last_stable_offset < upper_bound
-            })?;
+            let whole =
+                txn_index::scan(self.location, segment.base, segment.txn_len, from, |txn| {
+                    if txn.first_offset < upper_bound {
+                        found.push(txn);
+                    }
+                    txn.last_stable_offset < upper_bound
+                })?;
             if !whole {
                 break;
             }
@@ -322,10 +324,11 @@ impl LogReader<'_> {
     /// An offset that is not below the records of `slice`, from the index of its segment.
     fn end_of(&self, slice: &LogSlice, segment: &Segment) -> Result<Option<Offset>, StorageError> {
         let end = slice.position + u64::from(slice.len);
-        let slot =
-            segment.index.partition_point(self.home, |entry| u64::from(entry.position) < end)?;
-        match segment.index.get(self.home, slot)? {
-            Some(entry) => segment.base_offset_at(self.home, entry),
+        let slot = segment
+            .index
+            .partition_point(self.location, |entry| u64::from(entry.position) < end)?;
+        match segment.index.get(self.location, slot)? {
+            Some(entry) => segment.base_offset_at(self.location, entry),
             None => Ok(None),
         }
     }

@@ -11,15 +11,15 @@ use crate::tail_cache::{LOG_BYTES_MAX, TailBytes, TailCache};
 const KEPT: usize = 16;
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-struct Place {
+struct BatchPosition {
     base_offset: Offset,
     last_offset: Offset,
     position: u32,
 }
 
-/// A remembered batch.
+/// The location of one of the active segment's newest batches.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Hot {
+pub(crate) struct TailBatch {
     pub(crate) base_offset: Offset,
     pub(crate) position: u32,
     pub(crate) end: u32,
@@ -34,7 +34,7 @@ pub(crate) struct Tail {
 
 #[derive(Debug, Default)]
 struct Ring {
-    places: [Place; KEPT],
+    places: [BatchPosition; KEPT],
     /// Batches ever pushed; the newest is at `(pushed - 1) % KEPT`.
     pushed: usize,
     /// Made by the first reader.
@@ -46,7 +46,7 @@ impl Tail {
     pub(crate) fn push(&mut self, base_offset: Offset, last_offset: Offset, position: u32) {
         let ring = self.ring.get_or_insert_default();
         if let Some(place) = ring.places.get_mut(ring.pushed % KEPT) {
-            *place = Place { base_offset, last_offset, position };
+            *place = BatchPosition { base_offset, last_offset, position };
         }
         ring.pushed += 1;
     }
@@ -68,7 +68,7 @@ impl Tail {
 
     /// The first batch that ends at or after `offset`, if it is known to be a remembered one.
     /// `end` is the end of the newest.
-    pub(crate) fn find(&self, offset: Offset, end: u32) -> Option<Hot> {
+    pub(crate) fn find(&self, offset: Offset, end: u32) -> Option<TailBatch> {
         let ring = self.ring.as_ref()?;
         let mut newer = None;
         let mut batch_end = end;
@@ -77,8 +77,8 @@ impl Tail {
             if place.last_offset < offset {
                 return newer;
             }
-            let Place { base_offset, position, .. } = *place;
-            newer = Some(Hot { base_offset, position, end: batch_end });
+            let BatchPosition { base_offset, position, .. } = *place;
+            newer = Some(TailBatch { base_offset, position, end: batch_end });
             if base_offset <= offset {
                 return newer;
             }

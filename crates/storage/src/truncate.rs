@@ -1,4 +1,4 @@
-//! Cutting a log at either end: truncation, DeleteRecords, retention.
+//! Removes records from either end of a log: truncation, DeleteRecords and retention.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -52,12 +52,12 @@ pub struct Retired {
     pub files: DeleteWork,
 }
 
-/// What a truncation leaves.
+/// The target of a truncation.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Cut {
-    /// The records before an offset.
+pub(crate) enum Truncation {
+    /// Keeps the records below this offset.
     To(Offset),
-    /// Nothing: the log begins at an offset, with a segment made at this time.
+    /// Removes all records. The log restarts at this offset, with a segment created at this time.
     Fully(Offset, Timestamp),
 }
 
@@ -82,15 +82,15 @@ impl Log {
         if end < first {
             return self.truncate_fully_and_start_at(end, Timestamp::NONE);
         }
-        self.finish_cut(Cut::To(end))
+        self.finish_cut(Truncation::To(end))
     }
 
     /// Does all of a truncation, once more if a part was done before.
-    pub(crate) fn finish_cut(&mut self, cut: Cut) -> Result<(), StorageError> {
+    pub(crate) fn finish_cut(&mut self, cut: Truncation) -> Result<(), StorageError> {
         self.cut = Some(cut);
         let done = match cut {
-            Cut::To(end) => self.try_truncate(end),
-            Cut::Fully(start, created) => self.try_truncate_fully(start, created),
+            Truncation::To(end) => self.try_truncate(end),
+            Truncation::Fully(start, created) => self.try_truncate_fully(start, created),
         };
         if done.is_ok() {
             self.cut = None;
@@ -108,12 +108,12 @@ impl Log {
         }
         let mut end = end;
         if let Some(segment) = self.segments.last_mut() {
-            let found = segment.find(&self.home, end)?;
+            let found = segment.find(&self.location, end)?;
             let size = found.map_or(segment.size, |(position, _)| position);
             end = found.map_or(end, |(_, entry)| end.min(entry.base_offset));
             // A second try does not find the batch any more.
-            self.cut = Some(Cut::To(end));
-            truncate_segment(segment, &self.home, size, end)?;
+            self.cut = Some(Truncation::To(end));
+            truncate_segment(segment, &self.location, size, end)?;
         }
         self.next_offset = end;
         self.log_start = self.log_start.min(end);
@@ -131,7 +131,7 @@ impl Log {
         created: Timestamp,
     ) -> Result<(), StorageError> {
         self.begin_change()?;
-        self.finish_cut(Cut::Fully(start, created))
+        self.finish_cut(Truncation::Fully(start, created))
     }
 
     fn try_truncate_fully(
@@ -151,7 +151,7 @@ impl Log {
             self.drop_segment(segment)?;
             self.segments.pop();
         }
-        self.segments.push(Segment::create(&self.home, start, &self.config, created)?);
+        self.segments.push(Segment::create(&self.location, start, &self.config, created)?);
         self.unsynced.names.change();
         self.epochs.clear();
         self.unsynced.epochs.change();
@@ -240,10 +240,10 @@ impl Log {
             // recovery would take all that follows for lost.
             changes.push(Change::Sync);
         }
-        let names = NamesWork::new(&self.home, changes);
+        let names = NamesWork::new(&self.location, changes);
         self.retiring = Some(names.clone());
         let due = now.monotonic.plus_millis(self.config.file_delete_delay_ms);
-        let (disk, late) = (Arc::clone(&self.home.disk), Some(names.clone()));
+        let (disk, late) = (Arc::clone(&self.location.disk), Some(names.clone()));
         Ok(Some(Retired { names, files: DeleteWork { disk, names: late, due, files } }))
     }
 
@@ -274,7 +274,7 @@ impl Log {
         if !self.config.cleanup_delete || self.config.retention_ms < 0 {
             return Ok(false);
         }
-        let newest = segment.newest(&self.home)?;
+        let newest = segment.newest(&self.location)?;
         Ok(now.wall.0.saturating_sub(newest.0) > self.config.retention_ms)
     }
 
@@ -284,7 +284,7 @@ impl Log {
         let mut paths = self.segment_files(segment);
         let old = self.snapshots.partition_point(|&snapshot| snapshot < next);
         let old = self.snapshots.drain(..old);
-        paths.extend(old.map(|snapshot| self.home.path(snapshot, ext::SNAPSHOT)));
+        paths.extend(old.map(|snapshot| self.location.path(snapshot, ext::SNAPSHOT)));
         paths
     }
 
@@ -292,7 +292,7 @@ impl Log {
         ext::SEGMENT
             .into_iter()
             .filter(|ext| *ext != ext::TXN_INDEX || segment.txn_len > 0)
-            .map(|ext| self.home.path(segment.base, ext))
+            .map(|ext| self.location.path(segment.base, ext))
             .collect()
     }
 
@@ -300,21 +300,21 @@ impl Log {
     /// the log has grown beyond its offset again, would tell of other records.
     pub(crate) fn remove_snapshot(&mut self, offset: Offset) -> Result<(), StorageError> {
         self.unsynced.names.change();
-        self.home.remove(&self.home.path(offset, ext::SNAPSHOT))
+        self.location.remove(&self.location.path(offset, ext::SNAPSHOT))
     }
 
     /// Removes the last segment. Its records are durably gone before its indexes, which recovery
     /// would miss, before the segment before it, which would leave a gap, and before anything is
     /// written where they would continue.
     fn drop_segment(&self, segment: &Segment) -> Result<(), StorageError> {
-        self.home.remove(&self.home.path(segment.base, ext::LOG))?;
-        self.home.sync_dir()?;
+        self.location.remove(&self.location.path(segment.base, ext::LOG))?;
+        self.location.sync_dir()?;
         self.remove_segment_files(segment)
     }
 
     /// Removes a segment's files at once.
     pub(crate) fn remove_segment_files(&self, segment: &Segment) -> Result<(), StorageError> {
-        self.segment_files(segment).iter().try_for_each(|path| self.home.remove(path))
+        self.segment_files(segment).iter().try_for_each(|path| self.location.remove(path))
     }
 }
 
@@ -322,24 +322,24 @@ impl Log {
 /// start after a crash makes entries above the newest one below the recovery point anew.
 fn truncate_segment(
     segment: &mut Segment,
-    home: &crate::location::Home,
+    location: &crate::location::LogLocation,
     size: u32,
     end: Offset,
 ) -> Result<(), StorageError> {
-    let path = home.path(segment.base, ext::LOG);
-    let file = segment.file(home)?;
+    let path = location.path(segment.base, ext::LOG);
+    let file = segment.file(location)?;
     file.set_len(u64::from(size)).context("truncate", &path)?;
     segment.size = size;
     segment.durable = false;
     file.sync().context("sync", &path)?;
-    segment.index.truncate_to_offset(home, end)?;
-    segment.time_index.truncate_to_offset(home, end)?;
+    segment.index.truncate_to_offset(location, end)?;
+    segment.time_index.truncate_to_offset(location, end)?;
     if segment.txn_len > 0 {
-        segment.txn_len = txn_index::truncate(home, segment.base, end)?;
+        segment.txn_len = txn_index::truncate(location, segment.base, end)?;
     }
     segment.set_largest(None);
     let mut largest: Option<TimeEntry> = None;
-    let start = segment.index.last(home)?.map_or(0, |entry| entry.position);
+    let start = segment.index.last(location)?.map_or(0, |entry| entry.position);
     let mut scanner = Scanner::new(file.as_ref(), start, size, WALK_CHUNK);
     let mut next = segment.base;
     while let Step::Entry { entry, .. } = scanner.step().context("read", &path)? {
@@ -351,7 +351,7 @@ fn truncate_segment(
             largest = Some(TimeEntry { timestamp: entry.max_timestamp, offset: entry.last_offset });
         }
     }
-    let indexed = segment.time_index.last(home)?;
+    let indexed = segment.time_index.last(location)?;
     segment.set_largest(match (indexed, largest) {
         (Some(a), Some(b)) if a.timestamp >= b.timestamp => Some(a),
         (a, b) => b.or(a),

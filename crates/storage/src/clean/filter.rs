@@ -25,20 +25,20 @@ pub(crate) struct Filter<'a> {
     pub(crate) horizon: Timestamp,
 }
 
-/// What is left of a batch.
+/// The part of a batch that compaction retains.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Left {
-    /// All of it, byte for byte.
+pub(crate) enum Retained {
+    /// The whole batch, byte for byte.
     Same,
-    /// These bytes.
+    /// A rewritten batch.
     Changed(Vec<u8>),
-    /// Nothing.
+    /// The batch is removed.
     Nothing,
 }
 
 /// What is left of a batch, and the entry of the transaction index that its marker keeps.
 pub(crate) struct Filtered {
-    pub(crate) left: Left,
+    pub(crate) left: Retained,
     pub(crate) aborted: Option<AbortedTxn>,
 }
 
@@ -82,7 +82,7 @@ impl Filter<'_> {
         batch: &BatchView<'_>,
         needless_marker: bool,
         keep_empty: bool,
-    ) -> Result<Left, BuildError> {
+    ) -> Result<Retained, BuildError> {
         let header = batch.header();
         let (mut all, mut tombstone, mut any) = (true, false, false);
         for record in records(batch, &LIMITS)? {
@@ -99,10 +99,10 @@ impl Filter<'_> {
         }
         let first_time = (tombstone || needless_marker) && !header.has_delete_horizon();
         if all && !first_time {
-            return Ok(Left::Same);
+            return Ok(Retained::Same);
         }
         let horizon = if first_time { Some(self.horizon) } else { header.delete_horizon() };
-        self.rebuild(batch, horizon).map(Left::Changed)
+        self.rebuild(batch, horizon).map(Retained::Changed)
     }
 
     fn keeps(&self, header: &BatchHeader, record: &Record<'_>) -> bool {
@@ -146,17 +146,17 @@ impl LastRecord {
     }
 }
 
-fn emptied(header: &BatchHeader, keep_empty: bool) -> Result<Left, BuildError> {
+fn emptied(header: &BatchHeader, keep_empty: bool) -> Result<Retained, BuildError> {
     if !keep_empty {
-        return Ok(Left::Nothing);
+        return Ok(Retained::Nothing);
     }
     if header.records_count == 0 {
-        return Ok(Left::Same);
+        return Ok(Retained::Same);
     }
     let mut builder = BatchBuilder::new(options(header, None)?);
     builder.set_last_offset(header.last_offset())?;
     builder.set_max_timestamp(header.max_timestamp);
-    builder.build().map(Left::Changed)
+    builder.build().map(Retained::Changed)
 }
 
 fn options(header: &BatchHeader, horizon: Option<Timestamp>) -> Result<BatchOptions, BuildError> {

@@ -10,7 +10,7 @@ use super::work::Settings;
 use crate::disk::{DiskFile, OpenMode};
 use crate::error::{Context, StorageError};
 use crate::index_file::{Entry as _, OffsetEntry, TimeEntry};
-use crate::location::{Home, ext, file_name};
+use crate::location::{LogLocation, ext, file_name};
 use crate::scan::Entry;
 use crate::txn_index::AbortedTxn;
 
@@ -26,8 +26,8 @@ struct Part {
 }
 
 impl Part {
-    fn create(path: PathBuf, home: &Home) -> Result<Self, StorageError> {
-        let file = home.open(&path, OpenMode::Create)?;
+    fn create(path: PathBuf, location: &LogLocation) -> Result<Self, StorageError> {
+        let file = location.open(&path, OpenMode::Create)?;
         // One of an earlier attempt may be there.
         file.set_len(0).context("empty", &path)?;
         Ok(Self { path, file, written: 0, gathered: Vec::new() })
@@ -60,7 +60,7 @@ pub(crate) struct Output {
     pub(crate) base: Offset,
     /// A batch was left out or changed.
     pub(crate) changed: bool,
-    home: Home,
+    location: LogLocation,
     interval: u32,
     index_bytes: u32,
     log: Part,
@@ -79,16 +79,16 @@ impl Output {
     /// Creates the files. `txn_index` creates that one, too, because one that exists is to be
     /// replaced even if no entry stays.
     pub(crate) fn create(
-        home: &Home,
+        location: &LogLocation,
         base: Offset,
         settings: &Settings,
         txn_index: bool,
     ) -> Result<Self, StorageError> {
-        let part = |ext| Part::create(Self::name(home, base, ext, CLEANED), home);
+        let part = |ext| Part::create(Self::name(location, base, ext, CLEANED), location);
         Ok(Self {
             base,
             changed: false,
-            home: home.clone(),
+            location: location.clone(),
             interval: settings.index_interval,
             index_bytes: settings.index_bytes,
             log: part(ext::LOG)?,
@@ -102,8 +102,8 @@ impl Output {
     }
 
     /// The path of one of the files while it has `suffix`.
-    pub(crate) fn name(home: &Home, base: Offset, ext: &str, suffix: &str) -> PathBuf {
-        home.dir.join(format!("{}{suffix}", file_name(base, ext)))
+    pub(crate) fn name(location: &LogLocation, base: Offset, ext: &str, suffix: &str) -> PathBuf {
+        location.dir.join(format!("{}{suffix}", file_name(base, ext)))
     }
 
     /// The suffixes of the files there are, the log last.
@@ -155,8 +155,8 @@ impl Output {
     /// Adds an entry to the transaction index.
     pub(crate) fn push_aborted(&mut self, txn: &AbortedTxn) -> Result<(), StorageError> {
         if self.txn_index.is_none() {
-            let path = Self::name(&self.home, self.base, ext::TXN_INDEX, CLEANED);
-            self.txn_index = Some(Part::create(path, &self.home)?);
+            let path = Self::name(&self.location, self.base, ext::TXN_INDEX, CLEANED);
+            self.txn_index = Some(Part::create(path, &self.location)?);
         }
         if let Some(part) = &mut self.txn_index {
             part.gathered.extend_from_slice(&txn.encode());
@@ -179,7 +179,7 @@ impl Output {
     /// Removes the files. What cannot be removed goes at the next start.
     pub(crate) fn remove(&self) {
         for ext in self.files() {
-            let _ = self.home.remove(&Self::name(&self.home, self.base, ext, CLEANED));
+            let _ = self.location.remove(&Self::name(&self.location, self.base, ext, CLEANED));
         }
     }
 

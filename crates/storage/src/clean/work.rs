@@ -11,14 +11,14 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use ottla_protocol::ids::{Offset, ProducerEpoch, ProducerId, Timestamp};
 use ottla_protocol::records::{BatchView, records};
 
-use super::filter::{Filter, Filtered, LIMITS, Left};
+use super::filter::{Filter, Filtered, LIMITS, Retained};
 use super::offset_map::OffsetMap;
 use super::output::Output;
 use super::plan::CleanProgress;
 use super::transactions::Transactions;
 use crate::disk::{DiskFile, OpenMode};
 use crate::error::{Context, StorageError};
-use crate::location::{Home, ext};
+use crate::location::{LogLocation, ext};
 use crate::scan::{Entry, Scanner, Step, WALK_CHUNK};
 use crate::txn_index::AbortedTxn;
 
@@ -126,7 +126,7 @@ enum Phase {
 
 /// One cleaning of one log.
 pub struct CleanWork {
-    home: Home,
+    location: LogLocation,
     settings: Settings,
     pub(super) snapshot: Snapshot,
     map: OffsetMap,
@@ -140,7 +140,7 @@ pub struct CleanWork {
 }
 
 impl CleanWork {
-    pub(super) fn new(home: Home, settings: Settings, snapshot: Snapshot) -> Self {
+    pub(super) fn new(location: LogLocation, settings: Settings, snapshot: Snapshot) -> Self {
         let first_dirty = snapshot.first_dirty;
         let span = u64::try_from(snapshot.upper_bound.0 - first_dirty.0).unwrap_or(0);
         let source =
@@ -153,7 +153,7 @@ impl CleanWork {
             groups: VecDeque::new(),
             moved_bytes: 0,
             file: None,
-            home,
+            location,
             settings,
             snapshot,
         }
@@ -318,7 +318,7 @@ impl CleanWork {
 
     fn begin_group(&mut self, group: Range<usize>) -> Result<(), CleanError> {
         let Some(first) = self.snapshot.sources.get(group.start) else { return Ok(()) };
-        let output = Output::create(&self.home, first.base, &self.settings, first.txn_len > 0)?;
+        let output = Output::create(&self.location, first.base, &self.settings, first.txn_len > 0)?;
         let at = Cursor { source: group.start, position: 0 };
         self.phase = Phase::Copy { group, at, output };
         Ok(())
@@ -383,9 +383,9 @@ impl CleanWork {
                 .filter_batch(bytes, keep_empty)
                 .map_err(|what| self.unreadable(&source, position, what))?;
             match left {
-                Left::Nothing => output.changed = true,
-                Left::Same => self.write(output, &entry, bytes)?,
-                Left::Changed(bytes) => {
+                Retained::Nothing => output.changed = true,
+                Retained::Same => self.write(output, &entry, bytes)?,
+                Retained::Changed(bytes) => {
                     let entry = Entry::parse(&bytes)
                         .map_err(|what| self.unreadable(&source, position, what))?;
                     output.changed = true;
@@ -455,13 +455,13 @@ impl CleanWork {
             return Ok(Arc::clone(file));
         }
         let Some(source) = self.snapshot.sources.get(at) else { return Err(CleanError::Changed) };
-        let file = self.home.open(&self.path(source), OpenMode::Read)?;
+        let file = self.location.open(&self.path(source), OpenMode::Read)?;
         self.file = Some((at, Arc::clone(&file)));
         Ok(file)
     }
 
     fn path(&self, source: &Source) -> PathBuf {
-        self.home.path(source.base, ext::LOG)
+        self.location.path(source.base, ext::LOG)
     }
 
     fn unreadable(&self, source: &Source, position: u32, what: String) -> CleanError {
