@@ -25,7 +25,7 @@ use ottla_protocol::messages::{StreamsGroupHeartbeatRequest, StreamsGroupHeartbe
 use crate::classic::Member;
 use crate::consumer::TopicFilter;
 use crate::machine::coordinator_error;
-use crate::offsets::PartitionOf;
+use crate::offsets::OffsetKey;
 use crate::shard::GroupShard;
 use crate::share::{ShareGroupState, ShareKey};
 
@@ -168,7 +168,7 @@ pub(crate) enum Undo {
         old: Box<Member>,
     },
     /// Offsets of deleted topics were to be deleted, from here on.
-    DeletedTopics(Option<PartitionOf>),
+    DeletedTopics(Option<OffsetKey>),
 }
 
 impl Command {

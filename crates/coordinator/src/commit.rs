@@ -18,7 +18,7 @@ use ottla_protocol::messages::{
 use crate::classic::{ClassicGroup, GroupState};
 use crate::command::{Output, Response};
 use crate::machine::{CommandContext, LogRecord, Ticket};
-use crate::offsets::{Committed, PartitionOf, commit_response, txn_commit_response};
+use crate::offsets::{Committed, OffsetKey, commit_response, txn_commit_response};
 use crate::records;
 use crate::shard::GroupShard;
 
@@ -35,8 +35,8 @@ pub(crate) struct Committer<'a> {
     pub(crate) transactional: bool,
 }
 
-/// What is committed for one partition.
-struct Position<'a> {
+/// The offset and metadata that a request commits for one partition.
+struct PartitionCommit<'a> {
     offset: i64,
     leader_epoch: i32,
     metadata: Option<&'a ByteString>,
@@ -75,7 +75,7 @@ impl GroupShard {
         };
         for (topic, answers) in request.topics.iter().zip(&mut response.topics) {
             for (partition, answer) in topic.partitions.iter().zip(&mut answers.partitions) {
-                let position = Position {
+                let commit = PartitionCommit {
                     offset: partition.committed_offset,
                     leader_epoch: partition.committed_leader_epoch,
                     metadata: partition.committed_metadata.as_ref(),
@@ -83,7 +83,7 @@ impl GroupShard {
                 };
                 let key = (&request.group_id, &topic.name, partition.partition_index);
                 let record = may(&topic.name, topic.topic_id, partition.partition_index)
-                    .and_then(|()| self.commit_record(key, &position, ctx.now, expire));
+                    .and_then(|()| self.commit_record(key, &commit, ctx.now, expire));
                 match record {
                     Ok(record) => out.records.push(record),
                     Err(error) => answer.error_code = error.code(),
@@ -123,7 +123,7 @@ impl GroupShard {
         };
         for (topic, answers) in request.topics.iter().zip(&mut response.topics) {
             for (partition, answer) in topic.partitions.iter().zip(&mut answers.partitions) {
-                let position = Position {
+                let commit = PartitionCommit {
                     offset: partition.committed_offset,
                     leader_epoch: partition.committed_leader_epoch,
                     metadata: partition.committed_metadata.as_ref(),
@@ -131,7 +131,7 @@ impl GroupShard {
                 };
                 let key = (&request.group_id, &topic.name, partition.partition_index);
                 let record = may(&topic.name, topic.topic_id, partition.partition_index)
-                    .and_then(|()| self.commit_record(key, &position, ctx.now, -1));
+                    .and_then(|()| self.commit_record(key, &commit, ctx.now, -1));
                 match record {
                     Ok(record) => out.records.push(record),
                     Err(error) => answer.error_code = error.code(),
@@ -168,7 +168,7 @@ impl GroupShard {
         let one = |topic: &ByteString, id: Uuid, partition: i32| {
             if require_stable
                 && offsets.is_pending(topic, partition)
-                && self.is_unstable(&PartitionOf::from((&group.group_id, topic, partition)))
+                && self.is_unstable(&OffsetKey::from((&group.group_id, topic, partition)))
             {
                 return unknown_offset(partition, ErrorCode::UnstableOffsetCommit);
             }
@@ -300,26 +300,26 @@ impl GroupShard {
     fn commit_record(
         &self,
         key: (&ByteString, &ByteString, i32),
-        position: &Position<'_>,
+        commit: &PartitionCommit<'_>,
         now: Now,
         expire_timestamp: i64,
     ) -> Result<LogRecord, ErrorCode> {
-        if self.topics.is_deleted(position.topic_id) {
+        if self.topics.is_deleted(commit.topic_id) {
             return Err(ErrorCode::UnknownTopicOrPartition); // Since the handler looked.
         }
         let max = self.config.offset_metadata_max;
         // The length in UTF-8 bounds the one in UTF-16, which Kafka compares, from above.
         let too_large = |text: &ByteString| text.len() > max && text.encode_utf16().count() > max;
-        if position.metadata.is_some_and(too_large) {
+        if commit.metadata.is_some_and(too_large) {
             return Err(ErrorCode::OffsetMetadataTooLarge);
         }
         let committed = Committed {
-            offset: position.offset,
-            leader_epoch: position.leader_epoch,
-            metadata: position.metadata.cloned().unwrap_or_default(),
+            offset: commit.offset,
+            leader_epoch: commit.leader_epoch,
+            metadata: commit.metadata.cloned().unwrap_or_default(),
             commit_timestamp: now.wall.0,
             expire_timestamp,
-            topic_id: position.topic_id,
+            topic_id: commit.topic_id,
             at: Offset::NONE,
         };
         Ok(records::offset_commit(key, &committed))

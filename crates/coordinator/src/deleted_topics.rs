@@ -12,7 +12,7 @@ use ottla_protocol::Uuid;
 use ottla_protocol::ids::Now;
 
 use crate::command::{GroupUndo, Output, Undo};
-use crate::offsets::{Committed, PartitionOf};
+use crate::offsets::{Committed, OffsetKey};
 use crate::records;
 use crate::shard::GroupShard;
 use crate::timers::Timer;
@@ -36,7 +36,7 @@ pub(crate) struct Topics {
     /// How often there was news.
     changes: u64,
     /// Where the next batch of tombstones begins.
-    next: Option<PartitionOf>,
+    next: Option<OffsetKey>,
 }
 
 impl Topics {
@@ -72,12 +72,12 @@ impl Topics {
 
 impl GroupShard {
     /// Whether an open transaction commits an offset here, for a topic that exists.
-    pub(crate) fn is_unstable(&self, key: &PartitionOf) -> bool {
+    pub(crate) fn is_unstable(&self, key: &OffsetKey) -> bool {
         self.offsets.pending_of(key).any(|committed| !self.topics.is_deleted(committed.topic_id))
     }
 
     /// Whether all that is stored here is of deleted topics: a tombstone takes nothing else along.
-    fn is_void(&self, key: &PartitionOf) -> bool {
+    fn is_void(&self, key: &OffsetKey) -> bool {
         let committed =
             self.offsets.group(&key.group).and_then(|g| g.get(&key.topic, key.partition));
         committed.is_none_or(|committed| self.topics.is_deleted(committed.topic_id))
@@ -93,7 +93,7 @@ impl GroupShard {
     }
 
     /// The log refused the tombstones of a step that began at `from`.
-    pub(crate) fn delete_again_later(&mut self, from: Option<PartitionOf>, now: Now) {
+    pub(crate) fn delete_again_later(&mut self, from: Option<OffsetKey>, now: Now) {
         self.topics.next = from;
         self.timers.set(Timer::DeletedTopics, now.monotonic.plus_millis(RETRY_MS));
     }
@@ -131,7 +131,7 @@ impl GroupShard {
             out.records.push(tombstone);
         }
         if !is_done {
-            self.topics.next = last.map(PartitionOf::from);
+            self.topics.next = last.map(OffsetKey::from);
             self.timers.set(Timer::DeletedTopics, now.monotonic.plus_millis(PAUSE_MS));
         }
         if !out.records.is_empty() {

@@ -50,23 +50,23 @@ pub(crate) struct GroupOffsets {
 pub(crate) struct Offsets {
     groups: BTreeMap<ByteString, GroupOffsets>,
     /// What each open transaction commits when it ends well.
-    transactions: BTreeMap<ProducerId, BTreeMap<PartitionOf, Committed>>,
+    transactions: BTreeMap<ProducerId, BTreeMap<OffsetKey, Committed>>,
     /// The values that records above the high watermark replaced.
-    replaced: Uncommitted<(PartitionOf, Option<Committed>)>,
+    replaced: Uncommitted<(OffsetKey, Option<Committed>)>,
 }
 
-/// A partition of a topic as one group sees it.
+/// The key of a committed offset.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct PartitionOf {
+pub(crate) struct OffsetKey {
     pub(crate) group: ByteString,
     pub(crate) topic: ByteString,
     pub(crate) partition: i32,
 }
 
-/// A [`PartitionOf`] where it is stored: group, topic and partition.
+/// A borrowed [`OffsetKey`]: group, topic and partition.
 pub(crate) type KeyRef<'a> = (&'a ByteString, &'a ByteString, i32);
 
-impl From<KeyRef<'_>> for PartitionOf {
+impl From<KeyRef<'_>> for OffsetKey {
     fn from((group, topic, partition): KeyRef<'_>) -> Self {
         Self { group: group.clone(), topic: topic.clone(), partition }
     }
@@ -159,7 +159,7 @@ impl Offsets {
     /// Every committed offset, in the order of groups, topics and partitions, from `first` on.
     pub(crate) fn committed_from<'a>(
         &'a self,
-        first: Option<&'a PartitionOf>,
+        first: Option<&'a OffsetKey>,
     ) -> impl Iterator<Item = (KeyRef<'a>, &'a Committed)> {
         let from = |name: Option<&'a ByteString>| {
             (name.map_or(Bound::Unbounded, Bound::Included), Bound::Unbounded)
@@ -178,12 +178,12 @@ impl Offsets {
     }
 
     /// All partitions that open transactions commit offsets for.
-    pub(crate) fn pending(&self) -> BTreeSet<&PartitionOf> {
+    pub(crate) fn pending(&self) -> BTreeSet<&OffsetKey> {
         self.transactions.values().flat_map(BTreeMap::keys).collect()
     }
 
     /// What open transactions commit for a partition.
-    pub(crate) fn pending_of(&self, key: &PartitionOf) -> impl Iterator<Item = &Committed> {
+    pub(crate) fn pending_of(&self, key: &OffsetKey) -> impl Iterator<Item = &Committed> {
         let group = self.groups.get(&key.group);
         let producers = group.and_then(|g| g.pending.get(&key.topic)?.get(&key.partition));
         let transactions = producers.into_iter().flatten().filter_map(|p| self.transactions.get(p));
@@ -196,7 +196,7 @@ impl Offsets {
     }
 
     /// A committed offset is in the log, perhaps as part of a transaction.
-    pub(crate) fn put(&mut self, key: PartitionOf, committed: Committed, producer: ProducerId) {
+    pub(crate) fn put(&mut self, key: OffsetKey, committed: Committed, producer: ProducerId) {
         if producer == ProducerId::NONE {
             self.commit(key, committed);
             return;
@@ -208,7 +208,7 @@ impl Offsets {
     }
 
     /// A tombstone is in the log: offsets of open transactions before it are void too.
-    pub(crate) fn delete(&mut self, key: &PartitionOf) {
+    pub(crate) fn delete(&mut self, key: &OffsetKey) {
         let Some(group) = self.groups.get_mut(&key.group) else { return };
         let old = remove_nested(&mut group.committed, &key.topic, key.partition);
         self.replaced.push((key.clone(), old));
@@ -249,14 +249,14 @@ impl Offsets {
         touched
     }
 
-    fn commit(&mut self, key: PartitionOf, committed: Committed) {
+    fn commit(&mut self, key: OffsetKey, committed: Committed) {
         let group = self.groups.entry(key.group.clone()).or_default();
         let partitions = group.committed.entry(key.topic.clone()).or_default();
         let old = partitions.insert(key.partition, committed);
         self.replaced.push((key, old));
     }
 
-    fn unpend(&mut self, key: &PartitionOf, producer: ProducerId) {
+    fn unpend(&mut self, key: &OffsetKey, producer: ProducerId) {
         let Some(group) = self.groups.get_mut(&key.group) else { return };
         let Some(partitions) = group.pending.get_mut(&key.topic) else { return };
         if let Some(producers) = partitions.get_mut(&key.partition) {

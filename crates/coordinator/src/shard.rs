@@ -22,7 +22,7 @@ use crate::machine::{
     CommandContext, LogPosition, LogRecord, Machine, Ticket, coordinator_error, detach,
     detach_bytes,
 };
-use crate::offsets::{Committed, Offsets, PartitionOf};
+use crate::offsets::{Committed, OffsetKey, Offsets};
 use crate::records::{self, Entry, ReplayError};
 use crate::share::{ShareGroup, ShareGroupChange};
 use crate::streams::{self, StreamsGroup};
@@ -262,14 +262,14 @@ impl Machine for GroupShard {
         }
         match entry {
             Entry::Offset { group, topic, partition, value } => {
-                let key = PartitionOf { group, topic, partition };
+                let key = OffsetKey { group, topic, partition };
                 match value {
                     Some(value) => {
                         let id = self.ensure_group(&key.group);
                         let topic = detach(&key.topic);
                         let mut committed = Committed::from_value(&value, offset);
                         self.topics.identify(&topic, &mut committed);
-                        let key = PartitionOf { group: id, topic, partition };
+                        let key = OffsetKey { group: id, topic, partition };
                         self.offsets.put(key, committed, producer);
                     }
                     None => self.offsets.delete(&key),

@@ -44,7 +44,7 @@ impl Assignor {
     /// topic has.
     pub(crate) fn assign(
         self,
-        members: &[Reader<'_>],
+        members: &[MemberSpec<'_>],
         topics: &BTreeMap<Uuid, i32>,
     ) -> Vec<Partitions> {
         match self {
@@ -54,8 +54,8 @@ impl Assignor {
     }
 }
 
-/// A member as an assignor sees it.
-pub(crate) struct Reader<'a> {
+/// The assignor's input for one member: its subscription and previous target assignment.
+pub(crate) struct MemberSpec<'a> {
     pub(crate) id: &'a ByteString,
     pub(crate) instance: Option<&'a ByteString>,
     /// The topics it reads, in order. Members that read the same share one list.
@@ -77,7 +77,7 @@ struct Balance {
     owners: BTreeMap<(Uuid, i32), usize>,
 }
 
-fn uniform(members: &[Reader<'_>], topics: &BTreeMap<Uuid, i32>) -> Vec<Partitions> {
+fn uniform(members: &[MemberSpec<'_>], topics: &BTreeMap<Uuid, i32>) -> Vec<Partitions> {
     let mut balance = Balance::new(members);
     for (index, member) in members.iter().enumerate() {
         for (topic, partitions) in member.target.into_iter().flatten() {
@@ -114,7 +114,7 @@ fn uniform(members: &[Reader<'_>], topics: &BTreeMap<Uuid, i32>) -> Vec<Partitio
 }
 
 impl Balance {
-    fn new(members: &[Reader<'_>]) -> Self {
+    fn new(members: &[MemberSpec<'_>]) -> Self {
         let mut classes: Vec<Loads> = Vec::new();
         let mut by_topics: BTreeMap<&[Uuid], usize> = BTreeMap::new();
         let mut class_of = Vec::with_capacity(members.len());
@@ -180,7 +180,7 @@ impl Balance {
 
 /// Gives every partition a reader, and every reader a partition: with more readers than partitions some
 /// are read by several, as only share groups may.
-pub(crate) fn share_out(members: &[Reader<'_>], partitions: &Partitions) -> Vec<Partitions> {
+pub(crate) fn share_out(members: &[MemberSpec<'_>], partitions: &Partitions) -> Vec<Partitions> {
     let counts: BTreeMap<Uuid, i32> = partitions
         .iter()
         .map(|(topic, partitions)| (*topic, partitions.last().map_or(0, |last| last + 1)))
@@ -210,7 +210,7 @@ pub(crate) fn share_out(members: &[Reader<'_>], partitions: &Partitions) -> Vec<
     targets
 }
 
-fn range(members: &[Reader<'_>], topics: &BTreeMap<Uuid, i32>) -> Vec<Partitions> {
+fn range(members: &[MemberSpec<'_>], topics: &BTreeMap<Uuid, i32>) -> Vec<Partitions> {
     let mut order: Vec<usize> = (0..members.len()).collect();
     // Static members first, by the name that stays.
     order.sort_by_key(|index| {
@@ -252,11 +252,11 @@ mod tests {
         let topics: BTreeMap<Uuid, i32> =
             counts.iter().map(|(id, count)| (Uuid::from_u128(*id), *count)).collect();
         let readers = |targets: Option<&'_ [Partitions]>| -> Vec<Partitions> {
-            let readers: Vec<Reader<'_>> = ids
+            let readers: Vec<MemberSpec<'_>> = ids
                 .iter()
                 .zip(&lists)
                 .enumerate()
-                .map(|(n, (id, list))| Reader {
+                .map(|(n, (id, list))| MemberSpec {
                     id,
                     instance: None,
                     topics: Rc::clone(list),

@@ -15,10 +15,12 @@ use ottla_protocol::messages::{
 };
 use ottla_protocol::{ErrorCode, Uuid};
 
-use super::assignor::{Assignor, Reader};
-use super::reconcile::{self, Goal};
+use super::assignor::{Assignor, MemberSpec};
+use super::reconcile::{self, Reconciliation};
 use super::subscription::{self, TopicFilter, TopicLists};
-use super::{AWAY, Assigned, ConsumerGroup, Current, Expressions, Partitions, Progress, records};
+use super::{
+    AWAY, Assigned, ConsumerGroup, Expressions, MemberAssignment, MemberState, Partitions, records,
+};
 use crate::classic::GroupState;
 use crate::command::{Output, Response};
 use crate::config::{ConsumerConfig, Times};
@@ -36,11 +38,11 @@ const RESOLVE_MS: i64 = 1_000;
 /// After how long a member is put out again whose removal the log refused.
 const RETRY_MS: i64 = 5_000;
 
-/// Why a heartbeat is refused.
-pub(super) struct Refusal(pub(super) ErrorCode, String);
+/// The error code and message of a rejected heartbeat.
+pub(super) struct Rejection(pub(super) ErrorCode, String);
 
-/// A member with a heartbeat, or a JoinGroup that stands for one.
-pub(super) struct Visitor<'a> {
+/// A ConsumerGroupHeartbeat with its context. A classic member's JoinGroup is converted to one.
+pub(super) struct Heartbeat<'a> {
     pub(super) request: &'a Request,
     pub(super) filter: &'a TopicFilter,
     pub(super) ctx: &'a CommandContext,
@@ -48,7 +50,7 @@ pub(super) struct Visitor<'a> {
     pub(super) classic: Option<ClassicMemberMetadata>,
 }
 
-impl Refusal {
+impl Rejection {
     fn invalid(message: &str) -> Self {
         Self(ErrorCode::InvalidRequest, message.to_owned())
     }
@@ -76,8 +78,8 @@ struct Plan<'a> {
     now: Now,
 }
 
-/// What a look at the group brings.
-struct News {
+/// The group's epochs and assignment after [`Plan::update_group`].
+struct GroupUpdate {
     epoch: i32,
     assignment_epoch: i32,
     /// What the member is to have, if that was computed anew.
@@ -127,7 +129,7 @@ impl GroupShard {
                 });
                 step.response
             }
-            Err(Refusal(error, message)) => ConsumerGroupHeartbeatResponse {
+            Err(Rejection(error, message)) => ConsumerGroupHeartbeatResponse {
                 error_code: error.code(),
                 error_message: Some(message.into()),
                 ..Default::default()
@@ -176,21 +178,21 @@ impl GroupShard {
         filter: &TopicFilter,
         ctx: &CommandContext,
         records: &mut Vec<LogRecord>,
-    ) -> Result<Step, Refusal> {
+    ) -> Result<Step, Rejection> {
         self.check_heartbeat(request, ctx.api_version)?;
         if request.member_epoch < JOINING {
             return self.leave_consumer_group(request, ctx.now, records);
         }
-        self.visit(&Visitor { request, filter, ctx, classic: None }, records)
+        self.join_or_update(&Heartbeat { request, filter, ctx, classic: None }, records)
     }
 
-    /// A member joins or goes on.
-    pub(super) fn visit(
+    /// Handles the heartbeat of a member that joins or stays in the group.
+    pub(super) fn join_or_update(
         &self,
-        visitor: &Visitor<'_>,
+        heartbeat: &Heartbeat<'_>,
         records: &mut Vec<LogRecord>,
-    ) -> Result<Step, Refusal> {
-        let Visitor { request, ctx, .. } = visitor;
+    ) -> Result<Step, Rejection> {
+        let Heartbeat { request, ctx, .. } = heartbeat;
         let made;
         let (group, is_new) = match self.consumers.get(&request.group_id) {
             Some(group) => (group, false),
@@ -206,15 +208,16 @@ impl GroupShard {
         } else {
             &request.member_id
         };
-        let known_as = group.seat(visitor, member_id, self.config.consumer.size_max)?;
+        let known_as =
+            group.resolve_member_id(heartbeat, member_id, self.config.consumer.size_max)?;
         let before = known_as.and_then(|id| group.members.get(id));
-        let member = described_by(visitor, before);
+        let member = described_by(heartbeat, before);
         if let Some(text) = subscription::expression(&member)
             && before.and_then(subscription::expression) != Some(text)
         {
             whole_match(text).map_err(|error| {
                 let message = format!("SubscribedTopicRegex {text} is not a valid pattern.");
-                Refusal(error, message)
+                Rejection(error, message)
             })?;
         }
         if let Some(old) = known_as.filter(|old| *old != member_id) {
@@ -234,13 +237,13 @@ impl GroupShard {
             is_seen: !is_new && group.seen == self.topics.changes(),
             now: ctx.now,
         };
-        Ok(plan.carry_out(visitor, &self.config.consumer, records))
+        Ok(plan.carry_out(heartbeat, &self.config.consumer, records))
     }
 
-    fn check_heartbeat(&self, request: &Request, version: i16) -> Result<(), Refusal> {
+    fn check_heartbeat(&self, request: &Request, version: i16) -> Result<(), Rejection> {
         let is_empty =
             |text: &Option<ByteString>| text.as_ref().is_some_and(|text| text.is_empty());
-        let invalid = |message: &str| Err(Refusal::invalid(message));
+        let invalid = |message: &str| Err(Rejection::invalid(message));
         if request.group_id.is_empty() {
             return invalid("GroupId can't be empty.");
         }
@@ -286,7 +289,7 @@ impl GroupShard {
                     "ServerAssignor {name} is not supported. Supported assignors: {}.",
                     known.join(", ")
                 );
-                Err(Refusal(ErrorCode::UnsupportedAssignor, message))
+                Err(Rejection(ErrorCode::UnsupportedAssignor, message))
             }
             _ => Ok(()),
         }
@@ -297,11 +300,11 @@ impl GroupShard {
         &self,
         request: &Request,
         records: &mut Vec<LogRecord>,
-    ) -> Result<ConsumerGroup, Refusal> {
+    ) -> Result<ConsumerGroup, Rejection> {
         let id = &request.group_id;
         let is_other = self.streams.contains_key(id) || self.shares.contains_key(id);
         if request.member_epoch != JOINING || is_other {
-            return Err(Refusal::no_group(id));
+            return Err(Rejection::no_group(id));
         }
         match self.groups.get(id) {
             Some(group) => {
@@ -315,12 +318,12 @@ impl GroupShard {
                          consumer group: they use a custom assignor, or \
                          group.consumer.migration.policy or group.consumer.max.size forbids it."
                     );
-                    Refusal(ErrorCode::GroupIdNotFound, message)
+                    Rejection(ErrorCode::GroupIdNotFound, message)
                 })
             }
             None if self.groups_count() >= self.config.groups_max => {
                 let message = "The coordinator has reached its group limit.".to_owned();
-                Err(Refusal(ErrorCode::CoordinatorNotAvailable, message))
+                Err(Rejection(ErrorCode::CoordinatorNotAvailable, message))
             }
             None => Ok(ConsumerGroup::default()),
         }
@@ -331,17 +334,18 @@ impl GroupShard {
         request: &Request,
         now: Now,
         records: &mut Vec<LogRecord>,
-    ) -> Result<Step, Refusal> {
+    ) -> Result<Step, Rejection> {
         let group_id = &request.group_id;
-        let group = self.consumers.get(group_id).ok_or_else(|| Refusal::no_group(group_id))?;
+        let group = self.consumers.get(group_id).ok_or_else(|| Rejection::no_group(group_id))?;
         let member_id = &request.member_id;
         group.check_instance(request, member_id)?;
         let current =
             group.current.get(member_id).filter(|_| group.members.contains_key(member_id));
-        let current = current.ok_or_else(|| Refusal::no_member(group_id, member_id))?;
+        let current = current.ok_or_else(|| Rejection::no_member(group_id, member_id))?;
         let mut is_downgraded = false;
         if request.member_epoch == AWAY {
-            let mut away = Current { epoch: AWAY, previous: current.epoch, ..current.clone() };
+            let mut away =
+                MemberAssignment { epoch: AWAY, previous: current.epoch, ..current.clone() };
             let epochs = away.assigned.values_mut().chain(away.revoking.values_mut());
             epochs.flat_map(BTreeMap::values_mut).for_each(|epoch| *epoch = 0);
             records.push(records::current(group_id, member_id, &away));
@@ -393,7 +397,7 @@ impl GroupShard {
             let times = self.config.consumer.of(&image, id);
             for (member_id, member) in &group.members {
                 let current = group.current.get(member_id);
-                if current.is_some_and(|current| current.progress == Progress::Unrevoked) {
+                if current.is_some_and(|current| current.progress == MemberState::Unrevoked) {
                     let timer = Timer::Revocation { group: id.clone(), member: member_id.clone() };
                     let millis = member.rebalance_timeout_ms.into();
                     self.timers.set(timer, now.monotonic.plus_millis(millis));
@@ -407,25 +411,26 @@ impl GroupShard {
 }
 
 impl ConsumerGroup {
-    /// Under which id the member that asks is known; `None`: it is new.
-    fn seat<'a>(
+    /// The id under which the group knows the requesting member; `None` for a new member. For a static member
+    /// that rejoins, it differs from the id in the request.
+    fn resolve_member_id<'a>(
         &'a self,
-        visitor: &Visitor<'_>,
+        heartbeat: &Heartbeat<'_>,
         member_id: &ByteString,
         size_max: usize,
-    ) -> Result<Option<&'a ByteString>, Refusal> {
-        let request = visitor.request;
+    ) -> Result<Option<&'a ByteString>, Rejection> {
+        let request = heartbeat.request;
         let joins = request.member_epoch == JOINING;
         let instance = request.instance_id.as_ref().and_then(|id| self.instances.get(id));
         if joins && let Some(known) = instance {
             let epoch = self.current.get(known).map_or(AWAY, |current| current.epoch);
-            if known != member_id && epoch != AWAY && visitor.classic.is_none() {
+            if known != member_id && epoch != AWAY && heartbeat.classic.is_none() {
                 let message = format!(
                     "Static member {member_id} with instance id {} cannot join the group because the \
                      instance id is owned by member {known}.",
                     request.instance_id.as_deref().unwrap_or_default()
                 );
-                return Err(Refusal(ErrorCode::UnreleasedInstanceId, message));
+                return Err(Rejection(ErrorCode::UnreleasedInstanceId, message));
             }
             return Ok(Some(known));
         }
@@ -433,18 +438,18 @@ impl ConsumerGroup {
         match self.members.get_key_value(member_id) {
             Some((known, _)) if joins => Ok(Some(known)),
             Some((known, _)) => self.check_epoch(request, known).map(|()| Some(known)),
-            None if !joins => Err(Refusal::no_member(&request.group_id, member_id)),
+            None if !joins => Err(Rejection::no_member(&request.group_id, member_id)),
             None if self.members.len() >= size_max => {
                 let message =
                     format!("The group has reached its maximum size of {size_max} members.");
-                Err(Refusal(ErrorCode::GroupMaxSizeReached, message))
+                Err(Rejection(ErrorCode::GroupMaxSizeReached, message))
             }
             None => Ok(None),
         }
     }
 
     /// Whether the instance id, if there is one, is the member's.
-    fn check_instance(&self, request: &Request, member_id: &ByteString) -> Result<(), Refusal> {
+    fn check_instance(&self, request: &Request, member_id: &ByteString) -> Result<(), Rejection> {
         let Some(instance) = &request.instance_id else { return Ok(()) };
         match self.instances.get(instance) {
             Some(known) if known == member_id => Ok(()),
@@ -452,18 +457,18 @@ impl ConsumerGroup {
                 let message = format!(
                     "Static member {member_id} with instance id {instance} was fenced by member {known}."
                 );
-                Err(Refusal(ErrorCode::FencedInstanceId, message))
+                Err(Rejection(ErrorCode::FencedInstanceId, message))
             }
             None if request.member_epoch == JOINING => Ok(()),
             None => {
                 let message = format!("Instance id {instance} is unknown.");
-                Err(Refusal(ErrorCode::UnknownMemberId, message))
+                Err(Rejection(ErrorCode::UnknownMemberId, message))
             }
         }
     }
 
-    fn check_epoch(&self, request: &Request, member_id: &ByteString) -> Result<(), Refusal> {
-        let none = Current::default();
+    fn check_epoch(&self, request: &Request, member_id: &ByteString) -> Result<(), Rejection> {
+        let none = MemberAssignment::default();
         let current = self.current.get(member_id).unwrap_or(&none);
         // The answer with the new epoch may have been lost.
         let owns_no_more = || {
@@ -483,7 +488,7 @@ impl ConsumerGroup {
              abandon its partitions and rejoin.",
             current.epoch
         );
-        Err(Refusal(ErrorCode::FencedMemberEpoch, message))
+        Err(Rejection(ErrorCode::FencedMemberEpoch, message))
     }
 
     /// The records that take members away.
@@ -527,9 +532,9 @@ fn preferred<'a>(members: impl Iterator<Item = &'a Member>) -> Option<&'a ByteSt
 }
 
 /// The member as it describes itself; what it leaves out is as before.
-fn described_by<'a>(visitor: &Visitor<'_>, before: Option<&'a Member>) -> Cow<'a, Member> {
-    let Visitor { request, ctx, .. } = visitor;
-    if let Some(before) = before.filter(|before| visitor.says_nothing_new(before)) {
+fn described_by<'a>(heartbeat: &Heartbeat<'_>, before: Option<&'a Member>) -> Cow<'a, Member> {
+    let Heartbeat { request, ctx, .. } = heartbeat;
+    if let Some(before) = before.filter(|before| heartbeat.says_nothing_new(before)) {
         return Cow::Borrowed(before);
     }
     let mut member = before.cloned().unwrap_or_else(|| Member {
@@ -541,7 +546,7 @@ fn described_by<'a>(visitor: &Visitor<'_>, before: Option<&'a Member>) -> Cow<'a
     });
     member.client_id = ctx.client_id.clone();
     member.client_host = ctx.client_host.clone();
-    member.classic_member_metadata.clone_from(&visitor.classic);
+    member.classic_member_metadata.clone_from(&heartbeat.classic);
     if request.instance_id.is_some() {
         member.instance_id.clone_from(&request.instance_id);
     }
@@ -565,10 +570,10 @@ fn described_by<'a>(visitor: &Visitor<'_>, before: Option<&'a Member>) -> Cow<'a
     Cow::Owned(member)
 }
 
-impl Visitor<'_> {
+impl Heartbeat<'_> {
     /// Whether the member is as it was, like nearly always.
     fn says_nothing_new(&self, before: &Member) -> bool {
-        let Visitor { request, ctx, classic, .. } = self;
+        let Heartbeat { request, ctx, classic, .. } = self;
         (request.instance_id.is_none() || request.instance_id == before.instance_id)
             && request.rack_id.is_none()
             && request.rebalance_timeout_ms == -1
@@ -585,15 +590,15 @@ impl Plan<'_> {
     /// Makes the records of a heartbeat behind that of the member itself, and its answer.
     fn carry_out(
         &self,
-        visitor: &Visitor<'_>,
+        heartbeat: &Heartbeat<'_>,
         config: &ConsumerConfig,
         records: &mut Vec<LogRecord>,
     ) -> Step {
-        let request = visitor.request;
+        let request = heartbeat.request;
         let times = config.of(self.image, self.group_id);
         let target_before = self.known_as.and_then(|id| self.group.targets.get(id));
-        let News { epoch, assignment_epoch, new_target, expressions, is_seen } =
-            self.look(visitor, config, times, records);
+        let GroupUpdate { epoch, assignment_epoch, new_target, expressions, is_seen } =
+            self.update_group(heartbeat, config, times, records);
         let none = Partitions::new();
         let target = new_target.as_ref().or(target_before).unwrap_or(&none);
         if new_target.is_none()
@@ -613,8 +618,8 @@ impl Plan<'_> {
             assignment: answers.then(|| assignment(&current.assigned)),
             ..Default::default()
         };
-        let is_classic = visitor.classic.is_some();
-        let revokes = is_classic || current.progress == Progress::Unrevoked;
+        let is_classic = heartbeat.classic.is_some();
+        let revokes = is_classic || current.progress == MemberState::Unrevoked;
         Step {
             response,
             member_id: self.member_id.clone(),
@@ -628,21 +633,21 @@ impl Plan<'_> {
         }
     }
 
-    /// Compares the group with the metadata and with what the member says, and computes new targets if that
-    /// is due.
-    fn look(
+    /// Compares the group with the metadata and the member's heartbeat, and computes a new target assignment
+    /// if one is due.
+    fn update_group(
         &self,
-        visitor: &Visitor<'_>,
+        heartbeat: &Heartbeat<'_>,
         config: &ConsumerConfig,
         times: Times,
         records: &mut Vec<LogRecord>,
-    ) -> News {
+    ) -> GroupUpdate {
         let before = self.known_as.and_then(|id| self.group.members.get(id));
         let is_same = before.is_some_and(|before| {
             before.subscribed_topic_names == self.member.subscribed_topic_names
                 && subscription::expression(before) == subscription::expression(self.member)
         });
-        let mut news = News {
+        let mut news = GroupUpdate {
             epoch: self.group.epoch,
             assignment_epoch: self.group.assignment_epoch,
             new_target: None,
@@ -656,7 +661,7 @@ impl Plan<'_> {
             return news;
         }
         let members = self.members();
-        let (resolved, is_seen) = self.resolve(&members, visitor.filter, records);
+        let (resolved, is_seen) = self.resolve(&members, heartbeat.filter, records);
         let names = subscription::names(members.iter().map(|(_, member)| *member), &resolved);
         let hash = subscription::metadata_hash(self.image, &names);
         let reads = !self.member.subscribed_topic_names.is_empty()
@@ -682,7 +687,7 @@ impl Plan<'_> {
             news.assignment_epoch = news.epoch;
             records.push(records::assignment(self.group_id, news.epoch, now));
         }
-        News { expressions: Some(resolved), is_seen, ..news }
+        GroupUpdate { expressions: Some(resolved), is_seen, ..news }
     }
 
     /// The members as they are with this heartbeat, in the order of their ids.
@@ -745,9 +750,9 @@ impl Plan<'_> {
             let id = if id == self.member_id { self.known_as } else { Some(id) };
             id.and_then(|id| self.group.targets.get(id))
         };
-        let readers: Vec<Reader<'_>> = members
+        let readers: Vec<MemberSpec<'_>> = members
             .iter()
-            .map(|(id, member)| Reader {
+            .map(|(id, member)| MemberSpec {
                 id,
                 instance: member.instance_id.as_ref(),
                 topics: Rc::clone(&lists.of(member)),
@@ -777,12 +782,12 @@ impl Plan<'_> {
         target: &Partitions,
         expressions: &Expressions,
         to: &mut Vec<LogRecord>,
-    ) -> (Cow<'_, Current>, bool) {
+    ) -> (Cow<'_, MemberAssignment>, bool) {
         let before = self.known_as.and_then(|id| self.group.current.get(id));
         let is_renamed = self.known_as != Some(self.member_id);
         let from = match before {
             Some(before) if !is_renamed => Cow::Borrowed(before),
-            Some(before) => Cow::Owned(Current { epoch: 0, ..before.clone() }),
+            Some(before) => Cow::Owned(MemberAssignment { epoch: 0, ..before.clone() }),
             None => Cow::default(),
         };
         let matched = subscription::expression(self.member).and_then(|text| expressions.get(text));
@@ -800,8 +805,8 @@ impl Plan<'_> {
             owner.is_none_or(|owner| Some(owner) == self.known_as)
         };
         let owned = request.topic_partitions.as_deref();
-        let goal = Goal { epoch, target, owned, reads: &reads, is_free: &is_free };
-        let stepped = reconcile::step(&from, &goal);
+        let step = Reconciliation { epoch, target, owned, reads: &reads, is_free: &is_free };
+        let stepped = reconcile::step(&from, &step);
         if stepped.is_none() && !is_renamed && before.is_some() {
             return (from, false);
         }

@@ -24,8 +24,10 @@ use ottla_protocol::messages::{
 };
 use ottla_protocol::{ErrorCode, Uuid};
 
-use super::heartbeat::Visitor;
-use super::{Assigned, ConsumerGroup, Current, Partitions, Progress, TopicFilter, records};
+use super::heartbeat::Heartbeat;
+use super::{
+    Assigned, ConsumerGroup, MemberAssignment, MemberState, Partitions, TopicFilter, records,
+};
 use crate::classic::{ClassicGroup, GroupState, Member, join_error, left};
 use crate::command::{Output, Response};
 use crate::machine::{CommandContext, LogRecord, Ticket};
@@ -114,8 +116,9 @@ impl GroupShard {
             ..Default::default()
         };
         let filter = TopicFilter::default();
-        let visitor = Visitor { request: &heartbeat, filter: &filter, ctx, classic: Some(classic) };
-        let step = self.visit(&visitor, records).map_err(|refusal| refusal.0)?;
+        let heartbeat =
+            Heartbeat { request: &heartbeat, filter: &filter, ctx, classic: Some(classic) };
+        let step = self.join_or_update(&heartbeat, records).map_err(|rejection| rejection.0)?;
         self.after_visit(&request.group_id, &step, ctx.now);
         Ok(JoinGroupResponse {
             generation_id: step.response.member_epoch,
@@ -133,21 +136,23 @@ impl GroupShard {
         now: Now,
     ) -> SyncGroupResponse {
         let (id, instance) = (&request.member_id, request.group_instance_id.as_ref());
-        let answer = self.guest(&request.group_id, id, instance, request.generation_id).and_then(
-            |(group, member, classic)| {
+        let answer = self
+            .classic_member(&request.group_id, id, instance, request.generation_id)
+            .and_then(|(group, member, classic)| {
                 let is_other = |kind: &ByteString| *kind != CONSUMER;
                 if request.protocol_type.as_ref().is_some_and(is_other) {
                     return Err(ErrorCode::InconsistentGroupProtocol);
                 }
-                if member.epoch < group.assignment_epoch && member.progress != Progress::Unrevoked {
+                if member.epoch < group.assignment_epoch
+                    && member.progress != MemberState::Unrevoked
+                {
                     return Err(ErrorCode::RebalanceInProgress);
                 }
                 let assignment = encode_assignment(&self.topics.image(), classic, &member.assigned);
                 let name =
                     classic.supported_protocols.first().map(|protocol| protocol.name.clone());
                 Ok((assignment, name, classic.session_timeout_ms))
-            },
-        );
+            });
         match answer {
             Err(error) => SyncGroupResponse { error_code: error.code(), ..Default::default() },
             Ok((assignment, protocol_name, session_ms)) => {
@@ -163,15 +168,15 @@ impl GroupShard {
     pub(crate) fn heartbeat_of_guest(&mut self, request: &HeartbeatRequest, now: Now) -> ErrorCode {
         let (group_id, id) = (&request.group_id, &request.member_id);
         let instance = request.group_instance_id.as_ref();
-        let found = self.guest(group_id, id, instance, request.generation_id);
+        let found = self.classic_member(group_id, id, instance, request.generation_id);
         let (session_ms, rebalance_ms, joins) = match found {
             Err(error) => return error,
             Ok((group, member, classic)) => {
                 let joins = member.epoch < group.assignment_epoch
                     || match member.progress {
-                        Progress::Stable => false,
-                        Progress::Unrevoked => true,
-                        Progress::Unreleased => group.can_take_more(id, member),
+                        MemberState::Stable => false,
+                        MemberState::Unrevoked => true,
+                        MemberState::Unreleased => group.can_take_more(id, member),
                     };
                 let rebalance_ms = group.members.get(id).map_or(0, |m| m.rebalance_timeout_ms);
                 (classic.session_timeout_ms, rebalance_ms, joins)
@@ -296,7 +301,7 @@ impl GroupShard {
             group.apply_member(member_id.clone(), Some(value));
             currents.push((
                 member_id,
-                Current { epoch, previous: epoch, assigned, ..Default::default() },
+                MemberAssignment { epoch, previous: epoch, assigned, ..Default::default() },
             ));
         }
         let names = super::subscription::names(group.members.values(), &group.expressions);
@@ -325,14 +330,14 @@ impl GroupShard {
         self.timers.set(timer, now.monotonic.plus_millis(session_ms.into()));
     }
 
-    /// A member of the classic protocol in its generation.
-    fn guest(
+    /// Finds a classic-protocol member of a consumer group, and validates its generation.
+    fn classic_member(
         &self,
         group_id: &str,
         id: &ByteString,
         instance: Option<&ByteString>,
         generation: i32,
-    ) -> Result<(&ConsumerGroup, &Current, &ClassicMemberMetadata), ErrorCode> {
+    ) -> Result<(&ConsumerGroup, &MemberAssignment, &ClassicMemberMetadata), ErrorCode> {
         let group = self.consumers.get(group_id).ok_or(ErrorCode::UnknownMemberId)?;
         match instance.map(|instance| group.instances.get(instance)) {
             Some(None) => return Err(ErrorCode::UnknownMemberId),
@@ -364,7 +369,7 @@ impl ConsumerGroup {
     }
 
     /// Whether a partition that a member waits for has been given back.
-    fn can_take_more(&self, id: &ByteString, current: &Current) -> bool {
+    fn can_take_more(&self, id: &ByteString, current: &MemberAssignment) -> bool {
         let target = self.targets.get(id).into_iter().flatten();
         let mut wanted = target.flat_map(|(topic, partitions)| {
             partitions.iter().map(move |partition| (*topic, *partition))

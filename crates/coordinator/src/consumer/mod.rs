@@ -20,7 +20,7 @@ use ottla_protocol::messages::ConsumerGroupMemberMetadataValue;
 use ottla_protocol::{ErrorCode, Uuid};
 
 pub use assignor::Assignor;
-pub(crate) use assignor::{Reader, share_out};
+pub(crate) use assignor::{MemberSpec, share_out};
 pub(crate) use describe::undescribed;
 pub(crate) use records::{Change, change, group_gone};
 pub use subscription::TopicFilter;
@@ -55,7 +55,7 @@ pub(crate) struct ConsumerGroup {
     assigned_at: i64,
     members: BTreeMap<ByteString, ConsumerGroupMemberMetadataValue>,
     targets: BTreeMap<ByteString, Partitions>,
-    current: BTreeMap<ByteString, Current>,
+    current: BTreeMap<ByteString, MemberAssignment>,
     expressions: Expressions,
     /// The member that has a partition, and perhaps has yet to give it back.
     owners: BTreeMap<(Uuid, i32), ByteString>,
@@ -67,9 +67,9 @@ pub(crate) struct ConsumerGroup {
     resolved: Monotonic,
 }
 
-/// How far a member has got towards its target.
+/// A member's progress in reconciling with its target assignment (KIP-848).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) enum Progress {
+pub(crate) enum MemberState {
     #[default]
     Stable = 0,
     /// It has to give partitions back.
@@ -78,7 +78,7 @@ pub(crate) enum Progress {
     Unreleased = 2,
 }
 
-impl Progress {
+impl MemberState {
     fn from_number(number: i8) -> Self {
         match number {
             1 => Self::Unrevoked,
@@ -88,14 +88,14 @@ impl Progress {
     }
 }
 
-/// What a member has.
+/// A member's current assignment, with its epochs and reconciliation state.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(crate) struct Current {
+pub(crate) struct MemberAssignment {
     /// The assignment epoch that it has reached; 0: none yet.
     epoch: i32,
     /// Its epoch before that, in which it asks again if an answer was lost.
     previous: i32,
-    progress: Progress,
+    progress: MemberState,
     assigned: Assigned,
     /// What it has to give back.
     revoking: Assigned,
@@ -141,7 +141,7 @@ impl ConsumerGroup {
             Change::Member(id, value) => self.apply_member(id, value.map(|value| *value)),
             Change::Target(id, Some(target)) => drop(self.targets.insert(id, target)),
             Change::Target(id, None) => drop(self.targets.remove(&id)),
-            Change::Current(id, current) => self.apply_current(id, current),
+            Change::MemberAssignment(id, current) => self.apply_current(id, current),
             Change::Expression(text, Some(topics)) => drop(self.expressions.insert(text, topics)),
             Change::Expression(text, None) => drop(self.expressions.remove(&text)),
         }
@@ -163,8 +163,8 @@ impl ConsumerGroup {
         }
     }
 
-    fn apply_current(&mut self, id: ByteString, current: Option<Current>) {
-        let partitions = |current: &Current| -> Vec<(Uuid, i32)> {
+    fn apply_current(&mut self, id: ByteString, current: Option<MemberAssignment>) {
+        let partitions = |current: &MemberAssignment| -> Vec<(Uuid, i32)> {
             let topics = current.assigned.iter().chain(&current.revoking);
             topics.flat_map(|(topic, p)| p.keys().map(|partition| (*topic, *partition))).collect()
         };
@@ -191,7 +191,7 @@ impl ConsumerGroup {
     pub(crate) fn state(&self) -> &'static str {
         let is_stable = |id: &ByteString| {
             self.current.get(id).is_some_and(|current| {
-                current.progress == Progress::Stable && current.epoch == self.assignment_epoch
+                current.progress == MemberState::Stable && current.epoch == self.assignment_epoch
             })
         };
         if self.members.is_empty() {

@@ -4,10 +4,10 @@
 use ottla_protocol::Uuid;
 use ottla_protocol::messages::consumer_group_heartbeat_request::TopicPartitions;
 
-use super::{Assigned, Current, Partitions, Progress};
+use super::{Assigned, MemberAssignment, MemberState, Partitions};
 
-/// Where a member is to get, and what its heartbeat says.
-pub(crate) struct Goal<'a> {
+/// The inputs of one reconciliation step: the member's target assignment and its heartbeat.
+pub(crate) struct Reconciliation<'a> {
     /// The epoch of the target.
     pub(crate) epoch: i32,
     pub(crate) target: &'a Partitions,
@@ -19,18 +19,21 @@ pub(crate) struct Goal<'a> {
     pub(crate) is_free: &'a dyn Fn(Uuid, i32) -> bool,
 }
 
-/// One step towards the goal; `None` if the member has nothing to do. [`Current::previous`] is left as it was.
-pub(crate) fn step(current: &Current, goal: &Goal<'_>) -> Option<Current> {
+/// One step towards the goal; `None` if the member has nothing to do. [`MemberAssignment::previous`] is left as it was.
+pub(crate) fn step(
+    current: &MemberAssignment,
+    step: &Reconciliation<'_>,
+) -> Option<MemberAssignment> {
     match current.progress {
-        Progress::Unrevoked if !goal.proves_revoked(&current.revoking) => {
-            drop_unread(current, goal)
+        MemberState::Unrevoked if !step.proves_revoked(&current.revoking) => {
+            drop_unread(current, step)
         }
-        Progress::Stable if current.epoch == goal.epoch => drop_unread(current, goal),
-        _ => Some(next(current, goal)),
+        MemberState::Stable if current.epoch == step.epoch => drop_unread(current, step),
+        _ => Some(next(current, step)),
     }
 }
 
-impl Goal<'_> {
+impl Reconciliation<'_> {
     fn proves_revoked(&self, revoking: &Assigned) -> bool {
         self.owned.is_some_and(|owned| {
             owned.iter().all(|topic| {
@@ -47,50 +50,55 @@ impl Goal<'_> {
 }
 
 /// Nothing new, but partitions of topics that the member has ceased to read go back at once.
-fn drop_unread(current: &Current, goal: &Goal<'_>) -> Option<Current> {
-    if current.assigned.keys().all(|topic| (goal.reads)(*topic)) {
+fn drop_unread(current: &MemberAssignment, step: &Reconciliation<'_>) -> Option<MemberAssignment> {
+    if current.assigned.keys().all(|topic| (step.reads)(*topic)) {
         return None;
     }
     let mut current = current.clone();
     let (kept, unread) = std::mem::take(&mut current.assigned)
         .into_iter()
-        .partition::<Assigned, _>(|(topic, _)| (goal.reads)(*topic));
+        .partition::<Assigned, _>(|(topic, _)| (step.reads)(*topic));
     current.assigned = kept;
     for (topic, partitions) in unread {
         current.revoking.entry(topic).or_default().extend(partitions);
     }
-    if current.progress != Progress::Unrevoked && goal.proves_revoked(&current.revoking) {
+    if current.progress != MemberState::Unrevoked && step.proves_revoked(&current.revoking) {
         current.revoking.clear();
     } else {
-        current.progress = Progress::Unrevoked;
+        current.progress = MemberState::Unrevoked;
     }
     Some(current)
 }
 
-fn next(current: &Current, goal: &Goal<'_>) -> Current {
+fn next(current: &MemberAssignment, step: &Reconciliation<'_>) -> MemberAssignment {
     let (mut assigned, mut revoking) = (Assigned::new(), Assigned::new());
     for (topic, partitions) in &current.assigned {
         for (partition, epoch) in partitions {
-            let to = if goal.wants(*topic, *partition) { &mut assigned } else { &mut revoking };
+            let to = if step.wants(*topic, *partition) { &mut assigned } else { &mut revoking };
             to.entry(*topic).or_default().insert(*partition, *epoch);
         }
     }
-    if !revoking.is_empty() && !goal.proves_revoked(&revoking) {
-        return Current { progress: Progress::Unrevoked, assigned, revoking, ..*current };
+    if !revoking.is_empty() && !step.proves_revoked(&revoking) {
+        return MemberAssignment {
+            progress: MemberState::Unrevoked,
+            assigned,
+            revoking,
+            ..*current
+        };
     }
-    let mut progress = Progress::Stable;
-    for (topic, partitions) in goal.target.iter().filter(|(topic, _)| (goal.reads)(**topic)) {
+    let mut progress = MemberState::Stable;
+    for (topic, partitions) in step.target.iter().filter(|(topic, _)| (step.reads)(**topic)) {
         for partition in partitions {
             if assigned.get(topic).is_some_and(|has| has.contains_key(partition)) {
                 continue;
             }
-            if (goal.is_free)(*topic, *partition) {
-                assigned.entry(*topic).or_default().insert(*partition, goal.epoch);
+            if (step.is_free)(*topic, *partition) {
+                assigned.entry(*topic).or_default().insert(*partition, step.epoch);
             } else {
-                progress = Progress::Unreleased;
+                progress = MemberState::Unreleased;
             }
         }
     }
     let revoking = Assigned::new();
-    Current { epoch: goal.epoch, progress, assigned, revoking, ..*current }
+    MemberAssignment { epoch: step.epoch, progress, assigned, revoking, ..*current }
 }

@@ -16,7 +16,7 @@ use ottla_protocol::messages::{
     ConsumerGroupTargetAssignmentMetadataValue,
 };
 
-use super::{Assigned, Current, Partitions, Progress};
+use super::{Assigned, MemberAssignment, MemberState, Partitions};
 use crate::machine::{LogRecord, detach_bytes};
 use crate::records::{read_value, written};
 
@@ -29,7 +29,7 @@ pub(crate) enum Change {
     Member(ByteString, Option<Box<ConsumerGroupMemberMetadataValue>>),
     Assignment(Option<ConsumerGroupTargetAssignmentMetadataValue>),
     Target(ByteString, Option<Partitions>),
-    Current(ByteString, Option<Current>),
+    MemberAssignment(ByteString, Option<MemberAssignment>),
     Expression(ByteString, Option<Vec<ByteString>>),
 }
 
@@ -41,7 +41,7 @@ impl Change {
             Self::Member(_, value) => value.is_some(),
             Self::Assignment(value) => value.is_some(),
             Self::Target(_, value) => value.is_some(),
-            Self::Current(_, value) => value.is_some(),
+            Self::MemberAssignment(_, value) => value.is_some(),
             Self::Expression(_, value) => value.is_some(),
         }
     }
@@ -80,7 +80,10 @@ pub(crate) fn change(
             let key: ConsumerGroupCurrentMemberAssignmentKey = decode_exact(key, VERSION)?;
             let value: Option<ConsumerGroupCurrentMemberAssignmentValue> =
                 value.map(read_value).transpose()?;
-            (key.group_id, Change::Current(key.member_id, value.map(|value| to_current(&value))))
+            (
+                key.group_id,
+                Change::MemberAssignment(key.member_id, value.map(|value| to_current(&value))),
+            )
         }
         ConsumerGroupRegularExpressionKey::TYPE => {
             let key: ConsumerGroupRegularExpressionKey = decode_exact(key, VERSION)?;
@@ -136,7 +139,11 @@ pub(crate) fn target(group: &ByteString, id: &ByteString, partitions: &Partition
 }
 
 /// What a member has.
-pub(crate) fn current(group: &ByteString, id: &ByteString, current: &Current) -> LogRecord {
+pub(crate) fn current(
+    group: &ByteString,
+    id: &ByteString,
+    current: &MemberAssignment,
+) -> LogRecord {
     let value = ConsumerGroupCurrentMemberAssignmentValue {
         member_epoch: current.epoch,
         previous_member_epoch: current.previous,
@@ -226,11 +233,11 @@ fn to_target(value: ConsumerGroupTargetAssignmentMemberValue) -> Partitions {
     topics.map(|topic| (topic.topic_id, topic.partitions.into_iter().collect())).collect()
 }
 
-fn to_current(value: &ConsumerGroupCurrentMemberAssignmentValue) -> Current {
-    Current {
+fn to_current(value: &ConsumerGroupCurrentMemberAssignmentValue) -> MemberAssignment {
+    MemberAssignment {
         epoch: value.member_epoch,
         previous: value.previous_member_epoch,
-        progress: Progress::from_number(value.state),
+        progress: MemberState::from_number(value.state),
         assigned: to_assigned(&value.assigned_partitions, value.member_epoch),
         revoking: to_assigned(&value.partitions_pending_revocation, value.member_epoch),
     }

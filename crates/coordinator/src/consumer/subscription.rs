@@ -14,12 +14,12 @@ use twox_hash::XxHash3_64;
 use super::Expressions;
 use crate::pattern::whole_match;
 
-/// Whether a topic is to be seen.
-type Sees = dyn Fn(&str) -> bool + Send + Sync;
+/// Whether a topic, given by name, is visible to the requester.
+type TopicPredicate = dyn Fn(&str) -> bool + Send + Sync;
 
 /// Which topics the one who asks may know of. `Default` is all.
 #[derive(Clone, Default)]
-pub struct TopicFilter(Option<Arc<Sees>>);
+pub struct TopicFilter(Option<Arc<TopicPredicate>>);
 
 impl TopicFilter {
     /// Those that `sees` says.

@@ -65,7 +65,7 @@ pub(crate) struct ShareGroup {
     assigned_at: i64,
     members: BTreeMap<ByteString, Member>,
     targets: BTreeMap<ByteString, Partitions>,
-    current: BTreeMap<ByteString, Standing>,
+    current: BTreeMap<ByteString, MemberAssignment>,
     /// Partitions whose state exists.
     initialized: Partitions,
     /// Partitions whose state is being made.
@@ -94,9 +94,9 @@ struct Epochs {
     before: i32,
 }
 
-/// Where a member stands.
+/// A share group member's epochs and current assignment.
 #[derive(Debug, Clone, Default)]
-struct Standing {
+struct MemberAssignment {
     epochs: Epochs,
     /// What it was told to read.
     assigned: Partitions,
@@ -350,7 +350,7 @@ impl ShareGroup {
                 let topics = value.assigned_partitions.into_iter();
                 let assigned =
                     topics.map(|topic| (topic.topic_id, topic.partitions.into_iter().collect()));
-                self.current.insert(id, Standing { epochs, assigned: assigned.collect() });
+                self.current.insert(id, MemberAssignment { epochs, assigned: assigned.collect() });
             }
             Change::Current(id, None) => drop(self.current.remove(&id)),
         }
@@ -404,9 +404,9 @@ impl GroupShard {
         ctx: &CommandContext,
     ) -> Output {
         let mut out = Output::default();
-        let response = self.share_beat(request, ctx, &mut out).unwrap_or_else(|refusal| {
+        let response = self.share_beat(request, ctx, &mut out).unwrap_or_else(|rejection| {
             out.records.clear();
-            refusal
+            rejection
         });
         out.complete(ticket, Response::ShareGroupHeartbeat(response));
         out

@@ -7,8 +7,8 @@ use bytestring::ByteString;
 
 use super::{Assignment, Tasks};
 
-/// A member as the assignor sees it.
-pub(crate) struct Worker<'a> {
+/// The assignor's input for one member: its process and previous target assignment.
+pub(crate) struct MemberSpec<'a> {
     pub(crate) process: &'a ByteString,
     /// What it was to have until now.
     pub(crate) target: Option<&'a Assignment>,
@@ -27,7 +27,7 @@ fn add(tasks: &mut Tasks, task: &Task) {
 /// What each member is to have, in their order. `tasks` says how many tasks each subtopology has,
 /// `stateful` which of them have state worth `standbys` copies.
 pub(crate) fn assign(
-    members: &[Worker<'_>],
+    members: &[MemberSpec<'_>],
     tasks: &BTreeMap<ByteString, i32>,
     stateful: &BTreeSet<ByteString>,
     standbys: usize,
@@ -58,7 +58,7 @@ pub(crate) fn assign(
         let least = |candidates: &mut dyn Iterator<Item = usize>| {
             candidates.min_by_key(|member| (loads.get(*member).copied(), *member))
         };
-        let is_standby = |m: &Worker<'_>| m.target.is_some_and(|t| has(&t.standby, task));
+        let is_standby = |m: &MemberSpec<'_>| m.target.is_some_and(|t| has(&t.standby, task));
         let warm =
             members.iter().enumerate().filter(|(_, m)| is_standby(m)).map(|(index, _)| index);
         let mut warm = warm.filter(|member| loads.get(*member).is_some_and(|load| *load < share));
@@ -90,7 +90,7 @@ pub(crate) fn assign(
 
 /// Gives each task a copy in a process that has none, where there is one.
 fn add_copies(
-    members: &[Worker<'_>],
+    members: &[MemberSpec<'_>],
     tasks: &[&Task],
     targets: &mut [Assignment],
     loads: &mut [usize],
@@ -136,17 +136,17 @@ mod tests {
         let processes: Vec<ByteString> = vec!["p".into(), "q".into(), "q".into()];
         let mut targets: Vec<Assignment> = Vec::new();
         for members in [1, 2, 3, 2, 3] {
-            let workers: Vec<Worker<'_>> = processes
+            let workers: Vec<MemberSpec<'_>> = processes
                 .iter()
                 .take(members)
                 .enumerate()
-                .map(|(index, process)| Worker { process, target: targets.get(index) })
+                .map(|(index, process)| MemberSpec { process, target: targets.get(index) })
                 .collect();
             let next = assign(&workers, &tasks, &stateful, 1);
-            let again: Vec<Worker<'_>> = workers
+            let again: Vec<MemberSpec<'_>> = workers
                 .iter()
                 .zip(&next)
-                .map(|(w, t)| Worker { process: w.process, target: Some(t) })
+                .map(|(w, t)| MemberSpec { process: w.process, target: Some(t) })
                 .collect();
             assert_eq!(
                 assign(&again, &tasks, &stateful, 1),

@@ -33,7 +33,7 @@ impl StreamsGroup {
             ] {
                 more.into_iter().for_each(|(id, p)| tasks.entry(id).or_default().extend(p));
             }
-            let offsets = self.passing.offsets.get(member_id).cloned().unwrap_or_default();
+            let offsets = self.transient.offsets.get(member_id).cloned().unwrap_or_default();
             r::Member {
                 member_id: member_id.clone(),
                 member_epoch: current.epoch,

@@ -18,9 +18,9 @@ use ottla_protocol::messages::{
     StreamsGroupMemberMetadataValue as Member, StreamsGroupTopologyValue,
 };
 
-use super::assignor::{Worker, assign};
-use super::topology::{self, Fitted};
-use super::{AWAY, Assignment, Current, Progress, StreamsGroup, Tasks, records};
+use super::assignor::{MemberSpec, assign};
+use super::topology::{self, ConfiguredTopology};
+use super::{AWAY, Assignment, MemberAssignment, MemberState, StreamsGroup, Tasks, records};
 use crate::classic::GroupState;
 use crate::command::{Output, Response};
 use crate::config::StreamsSettings;
@@ -44,11 +44,11 @@ const STATUS_MISSING_INTERNAL: i8 = 3;
 const STATUS_SHUTDOWN: i8 = 4;
 const STATUS_DELAYED: i8 = 5;
 
-/// Why a heartbeat is refused.
-struct Refusal(ErrorCode, String);
+/// The error code and message of a rejected heartbeat.
+struct Rejection(ErrorCode, String);
 
-fn invalid(message: &str) -> Refusal {
-    Refusal(ErrorCode::InvalidRequest, message.to_owned())
+fn invalid(message: &str) -> Rejection {
+    Rejection(ErrorCode::InvalidRequest, message.to_owned())
 }
 
 /// A member's step, and what follows for the timers.
@@ -78,7 +78,7 @@ impl GroupShard {
                 self.after_streams_beat(request, &step, ctx.now);
                 (step.response, step.to_create)
             }
-            Err(Refusal(error, message)) => {
+            Err(Rejection(error, message)) => {
                 let response = StreamsGroupHeartbeatResponse {
                     error_code: error.code(),
                     error_message: Some(message.into()),
@@ -107,13 +107,13 @@ impl GroupShard {
         }
         if let Some(known) = self.streams.get_mut(&group) {
             if step.is_settled {
-                known.passing.seen = self.topics.changes();
+                known.transient.seen = self.topics.changes();
             }
-            known.passing.standbys = step.standbys.or(known.passing.standbys);
-            known.passing.shuts_down |= request.shutdown_application;
+            known.transient.standbys = step.standbys.or(known.transient.standbys);
+            known.transient.shuts_down |= request.shutdown_application;
             if let Some(offsets) = &request.task_offsets {
                 let ends = detach_offsets(request.task_end_offsets.as_deref().unwrap_or_default());
-                known.passing.offsets.insert(member.clone(), (detach_offsets(offsets), ends));
+                known.transient.offsets.insert(member.clone(), (detach_offsets(offsets), ends));
             }
         }
         let revocation = Timer::Revocation { group, member };
@@ -129,7 +129,7 @@ impl GroupShard {
         request: &Request,
         ctx: &CommandContext,
         records: &mut Vec<LogRecord>,
-    ) -> Result<Step, Refusal> {
+    ) -> Result<Step, Rejection> {
         check(request)?;
         let (group_id, member_id) = (&request.group_id, &request.member_id);
         if request.member_epoch < JOINING {
@@ -143,7 +143,7 @@ impl GroupShard {
                 &fresh
             }
         };
-        let known_as = group.seat(request, self.config.streams.size_max)?;
+        let known_as = group.resolve_member_id(request, self.config.streams.size_max)?;
         let before = known_as.and_then(|id| group.members.get(id));
         let given = request.topology.as_ref().map(topology::stored);
         if let (Some(given), Some(known)) = (&given, &group.topology)
@@ -167,7 +167,7 @@ impl GroupShard {
             records.push(records::topology(group_id, topology));
         }
         let image = self.topics.image();
-        let visit = Visit {
+        let heartbeat = Heartbeat {
             group,
             request,
             member: &member,
@@ -175,22 +175,22 @@ impl GroupShard {
             topology,
             image: &image,
             settings: self.config.streams.of(&image, group_id),
-            is_seen: group.passing.seen == self.topics.changes(),
+            is_seen: group.transient.seen == self.topics.changes(),
             is_delayed: self.timers.is_set(&Timer::FirstTasks(group_id.clone())),
             now: ctx.now,
         };
-        Ok(visit.carry_out(records))
+        Ok(heartbeat.carry_out(records))
     }
 
     fn admit_streams_group(
         &self,
         request: &Request,
         records: &mut Vec<LogRecord>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejection> {
         let id = &request.group_id;
         let no_group = || {
             let message = format!("Group {id} not found, or it is not a streams group.");
-            Refusal(ErrorCode::GroupIdNotFound, message)
+            Rejection(ErrorCode::GroupIdNotFound, message)
         };
         let is_other = self.consumers.contains_key(id) || self.shares.contains_key(id);
         if request.member_epoch != JOINING || is_other {
@@ -204,7 +204,7 @@ impl GroupShard {
             Some(_) => Err(no_group()),
             None if self.groups_count() >= self.config.groups_max => {
                 let message = "The coordinator has reached its group limit.".to_owned();
-                Err(Refusal(ErrorCode::CoordinatorNotAvailable, message))
+                Err(Rejection(ErrorCode::CoordinatorNotAvailable, message))
             }
             None => Ok(()),
         }
@@ -214,17 +214,17 @@ impl GroupShard {
         &self,
         request: &Request,
         records: &mut Vec<LogRecord>,
-    ) -> Result<Step, Refusal> {
+    ) -> Result<Step, Rejection> {
         let (group_id, member_id) = (&request.group_id, &request.member_id);
         let no_group =
-            || Refusal(ErrorCode::GroupIdNotFound, format!("Group {group_id} not found."));
+            || Rejection(ErrorCode::GroupIdNotFound, format!("Group {group_id} not found."));
         let group = self.streams.get(group_id).ok_or_else(no_group)?;
         group.check_instance(request)?;
         let current =
             group.current.get(member_id).filter(|_| group.members.contains_key(member_id));
         let current = current.ok_or_else(|| no_member(request))?;
         if request.member_epoch == AWAY {
-            let away = Current { epoch: AWAY, previous: current.epoch, ..current.clone() };
+            let away = MemberAssignment { epoch: AWAY, previous: current.epoch, ..current.clone() };
             records.push(records::current(group_id, member_id, &away));
         } else {
             group.remove(group_id, member_id, records);
@@ -264,7 +264,7 @@ impl GroupShard {
             out.records.push(records::targets(id, group.epoch, now.wall.0));
         }
         if let Some(group) = self.streams.get_mut(id) {
-            group.passing.standbys = Some(settings.standbys);
+            group.transient.standbys = Some(settings.standbys);
         }
     }
 
@@ -294,7 +294,7 @@ impl GroupShard {
             for (member_id, member) in &group.members {
                 let (group_id, id) = (id.clone(), member_id.clone());
                 let current = group.current.get(member_id);
-                if current.is_some_and(|current| current.progress == Progress::Unrevoked) {
+                if current.is_some_and(|current| current.progress == MemberState::Unrevoked) {
                     let timer = Timer::Revocation { group: group_id.clone(), member: id.clone() };
                     let millis = member.rebalance_timeout_ms.into();
                     self.timers.set(timer, now.monotonic.plus_millis(millis));
@@ -309,7 +309,7 @@ impl GroupShard {
     }
 }
 
-fn check(request: &Request) -> Result<(), Refusal> {
+fn check(request: &Request) -> Result<(), Rejection> {
     let is_empty = |text: &Option<ByteString>| text.as_ref().is_some_and(|text| text.is_empty());
     if request.group_id.is_empty() {
         return Err(invalid("GroupId can't be empty."));
@@ -352,7 +352,7 @@ fn check(request: &Request) -> Result<(), Refusal> {
 }
 
 /// Tasks that a member owns have to be of the topology.
-fn check_tasks(request: &Request, topology: &StreamsGroupTopologyValue) -> Result<(), Refusal> {
+fn check_tasks(request: &Request, topology: &StreamsGroupTopologyValue) -> Result<(), Rejection> {
     let lists = [&request.active_tasks, &request.standby_tasks, &request.warmup_tasks];
     for task in lists.into_iter().flatten().flatten() {
         if !topology.subtopologies.iter().any(|sub| sub.subtopology_id == task.subtopology_id) {
@@ -363,10 +363,10 @@ fn check_tasks(request: &Request, topology: &StreamsGroupTopologyValue) -> Resul
     Ok(())
 }
 
-fn no_member(request: &Request) -> Refusal {
+fn no_member(request: &Request) -> Rejection {
     let (group, member) = (&request.group_id, &request.member_id);
     let message = format!("Member {member} is not a member of group {group}.");
-    Refusal(ErrorCode::UnknownMemberId, message)
+    Rejection(ErrorCode::UnknownMemberId, message)
 }
 
 /// The member as it describes itself; what it leaves out is as before.
@@ -419,24 +419,28 @@ impl StreamsGroup {
     }
 
     /// Whether the instance id, if there is one, is the member's.
-    fn check_instance(&self, request: &Request) -> Result<(), Refusal> {
+    fn check_instance(&self, request: &Request) -> Result<(), Rejection> {
         match self.known_instance(request) {
             Some(known) if *known != request.member_id => {
                 let message = format!("The static member was fenced by member {known}.");
-                Err(Refusal(ErrorCode::FencedInstanceId, message))
+                Err(Rejection(ErrorCode::FencedInstanceId, message))
             }
             _ => Ok(()),
         }
     }
 
-    /// Under which id the member that asks is known; `None`: it is new.
-    fn seat(&self, request: &Request, size_max: usize) -> Result<Option<&ByteString>, Refusal> {
+    /// The id under which the group knows the requesting member; `None` for a new member.
+    fn resolve_member_id(
+        &self,
+        request: &Request,
+        size_max: usize,
+    ) -> Result<Option<&ByteString>, Rejection> {
         let joins = request.member_epoch == JOINING;
         if joins && let Some(known) = self.known_instance(request) {
             let epoch = self.current.get(known).map_or(AWAY, |current| current.epoch);
             if *known != request.member_id && epoch != AWAY {
                 let message = format!("The instance id is owned by member {known}.");
-                return Err(Refusal(ErrorCode::UnreleasedInstanceId, message));
+                return Err(Rejection(ErrorCode::UnreleasedInstanceId, message));
             }
             return Ok(Some(known));
         }
@@ -447,7 +451,7 @@ impl StreamsGroup {
             } else if self.members.len() >= size_max {
                 let message =
                     format!("The group has reached its maximum size of {size_max} members.");
-                return Err(Refusal(ErrorCode::GroupMaxSizeReached, message));
+                return Err(Rejection(ErrorCode::GroupMaxSizeReached, message));
             }
             return Ok(None);
         };
@@ -464,7 +468,7 @@ impl StreamsGroup {
              abandon its tasks and rejoin.",
             current.epoch
         );
-        Err(Refusal(ErrorCode::FencedMemberEpoch, message))
+        Err(Rejection(ErrorCode::FencedMemberEpoch, message))
     }
 
     /// The records that take a member away.
@@ -482,7 +486,7 @@ impl StreamsGroup {
         &self,
         members: &BTreeMap<&'a ByteString, &Member>,
         topology: &StreamsGroupTopologyValue,
-        fitted: &Fitted,
+        fitted: &ConfiguredTopology,
         standbys: usize,
         renamed: Option<(&ByteString, Option<&ByteString>)>,
     ) -> Vec<(&'a ByteString, Assignment)> {
@@ -494,9 +498,9 @@ impl StreamsGroup {
             Some((new, old)) if new == id => old.and_then(|old| self.targets.get(old)),
             _ => self.targets.get(id),
         };
-        let workers: Vec<Worker<'_>> = members
+        let workers: Vec<MemberSpec<'_>> = members
             .iter()
-            .map(|(id, member)| Worker { process: &member.process_id, target: target_of(id) })
+            .map(|(id, member)| MemberSpec { process: &member.process_id, target: target_of(id) })
             .collect();
         let stateful =
             topology.subtopologies.iter().filter(|s| !s.state_changelog_topics.is_empty());
@@ -512,8 +516,8 @@ fn owned(request: &Request) -> Option<Vec<(&ByteString, i32)>> {
     Some(lists.flat_map(|t| t.partitions.iter().map(|p| (&t.subtopology_id, *p))).collect())
 }
 
-/// A heartbeat of a member that joins or stays.
-struct Visit<'a> {
+/// The heartbeat of a member that joins or stays, with the group state that handling it needs.
+struct Heartbeat<'a> {
     group: &'a StreamsGroup,
     request: &'a Request,
     member: &'a Member,
@@ -527,7 +531,7 @@ struct Visit<'a> {
     now: Now,
 }
 
-impl Visit<'_> {
+impl Heartbeat<'_> {
     fn carry_out(&self, to: &mut Vec<LogRecord>) -> Step {
         let Self { group, request, member, settings, .. } = self;
         let (group_id, member_id) = (&request.group_id, &request.member_id);
@@ -539,7 +543,7 @@ impl Visit<'_> {
             (&before.rack_id, &before.process_id, &before.client_tags)
                 != (&member.rack_id, &member.process_id, &member.client_tags)
         });
-        let is_resized = group.passing.standbys.is_some_and(|known| known != settings.standbys);
+        let is_resized = group.transient.standbys.is_some_and(|known| known != settings.standbys);
         let mut epoch = group.epoch;
         if is_changed || is_resized || (!self.is_seen && hash != group.metadata_hash) {
             epoch = epoch.saturating_add(1);
@@ -575,7 +579,7 @@ impl Visit<'_> {
         }
         let tells = request.member_epoch == JOINING || current.assigned != from.assigned;
         let response = self.answer(&fitted, &current, tells, epoch > assignment_epoch);
-        let revokes = current.progress == Progress::Unrevoked;
+        let revokes = current.progress == MemberState::Unrevoked;
         Step {
             response,
             to_create: fitted.to_create,
@@ -589,15 +593,15 @@ impl Visit<'_> {
 
     fn answer(
         &self,
-        fitted: &Fitted,
-        current: &Current,
+        fitted: &ConfiguredTopology,
+        current: &MemberAssignment,
         tells: bool,
         is_late: bool,
     ) -> StreamsGroupHeartbeatResponse {
         let Self { group, request, settings, .. } = self;
         let member_id = &request.member_id;
         let tasks = |tasks: &Tasks| tells.then(|| told(tasks));
-        let endpoint_epoch = group.passing.endpoint_epoch;
+        let endpoint_epoch = group.transient.endpoint_epoch;
         let serves = request.endpoint_information_epoch != endpoint_epoch;
         let serves = serves && group.members.values().any(|member| member.user_endpoint.is_some());
         StreamsGroupHeartbeatResponse {
@@ -616,7 +620,7 @@ impl Visit<'_> {
         }
     }
 
-    fn status(&self, fitted: &Fitted, is_late: bool) -> Vec<Status> {
+    fn status(&self, fitted: &ConfiguredTopology, is_late: bool) -> Vec<Status> {
         let mut all = Vec::new();
         let mut say = |status_code: i8, detail: String| {
             let status_detail = detail.into();
@@ -625,7 +629,7 @@ impl Visit<'_> {
         let names = |names: &mut dyn Iterator<Item = &ByteString>| {
             names.map(|name| &**name).collect::<Vec<&str>>().join(", ")
         };
-        if self.group.passing.shuts_down || self.request.shutdown_application {
+        if self.group.transient.shuts_down || self.request.shutdown_application {
             say(STATUS_SHUTDOWN, "A member requested the shutdown of the application.".to_owned());
         }
         if is_late {
@@ -649,7 +653,7 @@ impl Visit<'_> {
     }
 
     /// Computes all targets. Returns the one of this member.
-    fn assign(&self, fitted: &Fitted, to: &mut Vec<LogRecord>) -> Option<Assignment> {
+    fn assign(&self, fitted: &ConfiguredTopology, to: &mut Vec<LogRecord>) -> Option<Assignment> {
         let member_id = &self.request.member_id;
         let mut members: BTreeMap<&ByteString, &Member> = self.group.members.iter().collect();
         if let Some(known_as) = self.known_as {
@@ -674,14 +678,19 @@ impl Visit<'_> {
     }
 
     /// One step of the member towards its target.
-    fn reconcile(&self, from: &Current, target: &Assignment, epoch: i32) -> Current {
+    fn reconcile(
+        &self,
+        from: &MemberAssignment,
+        target: &Assignment,
+        epoch: i32,
+    ) -> MemberAssignment {
         let owned = owned(self.request);
         let gave_back = |tasks: &Assignment| {
             owned.as_ref().is_some_and(|owned| owned.iter().all(|(id, p)| !tasks.has(id, *p)))
         };
         match from.progress {
-            Progress::Unrevoked if !gave_back(&from.revoking) => return from.clone(),
-            Progress::Stable if from.epoch == epoch => return from.clone(),
+            MemberState::Unrevoked if !gave_back(&from.revoking) => return from.clone(),
+            MemberState::Stable if from.epoch == epoch => return from.clone(),
             _ => {}
         }
         let (active, lost_active) = split(&from.assigned.active, &target.active);
@@ -689,9 +698,14 @@ impl Visit<'_> {
         let mut assigned = Assignment { active, standby };
         let revoking = Assignment { active: lost_active, standby: lost_standby };
         if !revoking.is_empty() && !gave_back(&revoking) {
-            return Current { progress: Progress::Unrevoked, assigned, revoking, ..*from };
+            return MemberAssignment {
+                progress: MemberState::Unrevoked,
+                assigned,
+                revoking,
+                ..*from
+            };
         }
-        let mut progress = Progress::Stable;
+        let mut progress = MemberState::Stable;
         let (wanted_active, wanted_standby) = (target.active.iter(), target.standby.iter());
         for (tasks, wanted) in
             [(&mut assigned.active, wanted_active), (&mut assigned.standby, wanted_standby)]
@@ -704,12 +718,12 @@ impl Visit<'_> {
                     if self.is_free(id, *partition, target) {
                         tasks.entry(id.clone()).or_default().insert(*partition);
                     } else {
-                        progress = Progress::Unreleased;
+                        progress = MemberState::Unreleased;
                     }
                 }
             }
         }
-        Current { epoch, progress, assigned, revoking: Assignment::default(), ..*from }
+        MemberAssignment { epoch, progress, assigned, revoking: Assignment::default(), ..*from }
     }
 
     /// Whether nobody else runs a task, and no other member of the same process has a copy.
@@ -729,7 +743,7 @@ impl Visit<'_> {
     }
 
     /// Which partitions can be asked for at the endpoints of members.
-    fn endpoints(&self, fitted: &Fitted) -> Vec<EndpointToPartitions> {
+    fn endpoints(&self, fitted: &ConfiguredTopology) -> Vec<EndpointToPartitions> {
         let partitions = |tasks: &Tasks| -> Vec<TopicPartition> {
             let mut topics: BTreeMap<&ByteString, Vec<i32>> = BTreeMap::new();
             for sub in &self.topology.subtopologies {

@@ -48,9 +48,9 @@ impl Assignment {
     }
 }
 
-/// How far a member has got towards its target.
+/// A member's progress in reconciling with its target assignment (KIP-1071).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) enum Progress {
+pub(crate) enum MemberState {
     #[default]
     Stable = 1,
     /// It has to give tasks back.
@@ -59,7 +59,7 @@ pub(crate) enum Progress {
     Unreleased = 3,
 }
 
-impl Progress {
+impl MemberState {
     fn from_number(number: i8) -> Self {
         match number {
             2 => Self::Unrevoked,
@@ -69,12 +69,12 @@ impl Progress {
     }
 }
 
-/// What a member has.
+/// A member's current tasks, with its epochs and reconciliation state.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Current {
+pub(crate) struct MemberAssignment {
     epoch: i32,
     previous: i32,
-    progress: Progress,
+    progress: MemberState,
     assigned: Assignment,
     /// What it has to give back.
     revoking: Assignment,
@@ -93,14 +93,14 @@ pub(crate) struct StreamsGroup {
     assigned_at: i64,
     members: BTreeMap<ByteString, StreamsGroupMemberMetadataValue>,
     targets: BTreeMap<ByteString, Assignment>,
-    current: BTreeMap<ByteString, Current>,
+    current: BTreeMap<ByteString, MemberAssignment>,
     /// What is not stored.
-    passing: Passing,
+    transient: TransientState,
 }
 
-/// What a group's coordinator knows as long as it lives.
+/// Group state that is not stored in the log, and is lost when the coordinator moves.
 #[derive(Debug, Default)]
-struct Passing {
+struct TransientState {
     /// Which metadata the group was last compared with.
     seen: u64,
     /// How many standby copies the last targets have.
@@ -125,7 +125,7 @@ impl Default for StreamsGroup {
             members: BTreeMap::new(),
             targets: BTreeMap::new(),
             current: BTreeMap::new(),
-            passing: Passing::default(),
+            transient: TransientState::default(),
         }
     }
 }
@@ -151,21 +151,21 @@ impl StreamsGroup {
             Change::Group(None) | Change::Topology(None) | Change::Targets(None) => {}
             Change::Member(id, Some(value)) => drop(self.members.insert(id, value)),
             Change::Member(id, None) => {
-                self.passing.offsets.remove(&id);
+                self.transient.offsets.remove(&id);
                 self.members.remove(&id);
-                self.passing.shuts_down &= !self.members.is_empty();
+                self.transient.shuts_down &= !self.members.is_empty();
             }
             Change::Target(id, Some(target)) => drop(self.targets.insert(id, target)),
             Change::Target(id, None) => drop(self.targets.remove(&id)),
-            Change::Current(id, Some(current)) => {
+            Change::MemberAssignment(id, Some(current)) => {
                 let before = self.current.insert(id.clone(), current);
                 let now = self.current.get(&id).map(|current| &current.assigned);
-                self.passing.endpoint_epoch +=
+                self.transient.endpoint_epoch +=
                     i32::from(before.as_ref().map(|c| &c.assigned) != now);
             }
-            Change::Current(id, None) => {
+            Change::MemberAssignment(id, None) => {
                 self.current.remove(&id);
-                self.passing.endpoint_epoch += 1;
+                self.transient.endpoint_epoch += 1;
             }
         }
     }
@@ -178,7 +178,7 @@ impl StreamsGroup {
     pub(crate) fn state(&self) -> &'static str {
         let is_stable = |id: &ByteString| {
             self.current.get(id).is_some_and(|current| {
-                current.progress == Progress::Stable && current.epoch == self.assignment_epoch
+                current.progress == MemberState::Stable && current.epoch == self.assignment_epoch
             })
         };
         if self.members.is_empty() {

@@ -13,7 +13,7 @@ use ottla_protocol::messages::{
     streams_group_current_member_assignment_value, streams_group_target_assignment_member_value,
 };
 
-use super::{Assignment, Current, Progress, Tasks};
+use super::{Assignment, MemberAssignment, MemberState, Tasks};
 use crate::machine::{LogRecord, detach_bytes};
 use crate::records::{read_value, written};
 
@@ -27,7 +27,7 @@ pub(crate) enum Change {
     Member(ByteString, Option<StreamsGroupMemberMetadataValue>),
     Targets(Option<StreamsGroupTargetAssignmentMetadataValue>),
     Target(ByteString, Option<Assignment>),
-    Current(ByteString, Option<Current>),
+    MemberAssignment(ByteString, Option<MemberAssignment>),
 }
 
 impl Change {
@@ -39,7 +39,7 @@ impl Change {
             Self::Member(_, value) => value.is_some(),
             Self::Targets(value) => value.is_some(),
             Self::Target(_, value) => value.is_some(),
-            Self::Current(_, value) => value.is_some(),
+            Self::MemberAssignment(_, value) => value.is_some(),
         }
     }
 }
@@ -79,7 +79,7 @@ pub(crate) fn change(
             let key: StreamsGroupCurrentMemberAssignmentKey = decode_exact(key, VERSION)?;
             let value: Option<StreamsGroupCurrentMemberAssignmentValue> =
                 value.map(read_value).transpose()?;
-            (key.group_id, Change::Current(key.member_id, value.map(to_current)))
+            (key.group_id, Change::MemberAssignment(key.member_id, value.map(to_current)))
         }
         _ => return Ok(None),
     }))
@@ -153,7 +153,11 @@ pub(crate) fn target(group: &ByteString, id: &ByteString, target: &Assignment) -
     record(&StreamsGroupTargetAssignmentMemberKey { group_id, member_id }, Some(&value))
 }
 
-pub(crate) fn current(group: &ByteString, id: &ByteString, current: &Current) -> LogRecord {
+pub(crate) fn current(
+    group: &ByteString,
+    id: &ByteString,
+    current: &MemberAssignment,
+) -> LogRecord {
     use streams_group_current_member_assignment_value::TaskIds;
     let tasks = |tasks: &Tasks| -> Vec<TaskIds> {
         let tasks = tasks.iter().map(|(subtopology, partitions)| TaskIds {
@@ -216,16 +220,16 @@ fn to_target(value: StreamsGroupTargetAssignmentMemberValue) -> Assignment {
     Assignment { active: tasks(value.active_tasks), standby: tasks(value.standby_tasks) }
 }
 
-fn to_current(value: StreamsGroupCurrentMemberAssignmentValue) -> Current {
+fn to_current(value: StreamsGroupCurrentMemberAssignmentValue) -> MemberAssignment {
     use streams_group_current_member_assignment_value::TaskIds;
     let tasks = |tasks: Vec<TaskIds>| -> Tasks {
         let tasks = tasks.into_iter();
         tasks.map(|task| (task.subtopology_id, task.partitions.into_iter().collect())).collect()
     };
-    Current {
+    MemberAssignment {
         epoch: value.member_epoch,
         previous: value.previous_member_epoch,
-        progress: Progress::from_number(value.state),
+        progress: MemberState::from_number(value.state),
         assigned: Assignment {
             active: tasks(value.active_tasks),
             standby: tasks(value.standby_tasks),

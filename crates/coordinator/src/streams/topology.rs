@@ -15,9 +15,9 @@ use ottla_protocol::messages::streams_group_topology_value::{
 /// Rounds in which partition counts follow from each other, at most.
 const ROUNDS_MAX: usize = 1_000;
 
-/// A topology beside the topics of the cluster.
+/// A topology resolved against the cluster's topics: task counts, partition counts and missing topics.
 #[derive(Debug, Default)]
-pub(crate) struct Fitted {
+pub(crate) struct ConfiguredTopology {
     /// How many tasks each subtopology has.
     pub(crate) tasks: BTreeMap<ByteString, i32>,
     /// How many partitions each topic has, or is to have.
@@ -30,7 +30,7 @@ pub(crate) struct Fitted {
     pub(crate) to_create: Vec<CreatableTopic>,
 }
 
-impl Fitted {
+impl ConfiguredTopology {
     /// Whether tasks can be handed out.
     pub(crate) fn is_ready(&self) -> bool {
         self.missing.is_empty() && self.mismatch.is_none() && self.to_create.is_empty()
@@ -137,8 +137,8 @@ pub(crate) fn topics(topology: &StreamsGroupTopologyValue) -> BTreeSet<&ByteStri
 }
 
 /// Fits a topology to the topics that exist.
-pub(crate) fn fit(image: &Image, topology: &StreamsGroupTopologyValue) -> Fitted {
-    let mut fitted = Fitted::default();
+pub(crate) fn fit(image: &Image, topology: &StreamsGroupTopologyValue) -> ConfiguredTopology {
+    let mut fitted = ConfiguredTopology::default();
     let count = |name: &ByteString| {
         image.topic(name).map(|topic| i32::try_from(topic.partition_count()).unwrap_or(i32::MAX))
     };
@@ -201,7 +201,7 @@ fn creatable(topic: &TopicInfo, partitions: i32) -> CreatableTopic {
     }
 }
 
-impl Fitted {
+impl ConfiguredTopology {
     /// A repartition topic has as many partitions as the largest input of who writes it, unless the client
     /// says otherwise; topics that are joined have equally many.
     fn count_repartitioned(&mut self, topology: &StreamsGroupTopologyValue) {

@@ -12,7 +12,7 @@ use ottla_protocol::messages::describe_transactions_response::{
 use ottla_protocol::messages::list_transactions_response::TransactionState as Listed;
 use regex::Regex;
 
-use super::shard::{Known, TransactionShard};
+use super::shard::{TransactionEntry, TransactionShard};
 use super::state::TransactionState;
 use crate::pattern::whole_match;
 
@@ -50,7 +50,7 @@ impl TransactionFilter {
         Ok((filter, unknown))
     }
 
-    fn lets_through(&self, id: &str, known: &Known, now: Timestamp) -> bool {
+    fn lets_through(&self, id: &str, known: &TransactionEntry, now: Timestamp) -> bool {
         let txn = &known.txn;
         let age = now.0.saturating_sub(txn.started.0);
         self.states.as_ref().is_none_or(|states| states.contains(&txn.state))

@@ -11,7 +11,7 @@ use super::command::{
     AddPartitions, TopicPartition, TxnResponse, fenced_for_version, not_ended, not_initialised,
 };
 use super::shard::{Out, TransactionShard};
-use super::transition::{Add, End, Ended, Init, Initialised, KIP_890, Refusal, Transaction};
+use super::transition::{Add, End, Ended, Init, Initialised, KIP_890, Rejection, Transaction};
 use crate::machine::{CommandContext, Ticket};
 
 /// The timeout of a transaction under two-phase commit (KIP-939): none.
@@ -38,8 +38,8 @@ impl TransactionShard {
                 producer_epoch: txn.epoch.0,
                 ..Default::default()
             }),
-            Err(Refusal::NeedProducerId) => TxnResponse::NeedProducerId,
-            Err(Refusal::Error(error)) => {
+            Err(Rejection::NeedProducerId) => TxnResponse::NeedProducerId,
+            Err(Rejection::Error(error)) => {
                 let error = fenced_for_version(error, ctx, INIT_FENCED_FROM);
                 TxnResponse::InitProducerId(not_initialised(error))
             }
@@ -53,7 +53,7 @@ impl TransactionShard {
         spare: Option<ProducerId>,
         ctx: &CommandContext,
         out: &mut Out,
-    ) -> Result<Transaction, Refusal> {
+    ) -> Result<Transaction, Rejection> {
         let expected = expected(request)?;
         let timeout_ms = self.admit(request)?;
         let now = ctx.now.wall;
@@ -62,7 +62,7 @@ impl TransactionShard {
             if self.ids.len() >= self.config.transactional_ids_max {
                 return Err(ErrorCode::CoordinatorNotAvailable.into());
             }
-            let txn = Transaction::new(spare.ok_or(Refusal::NeedProducerId)?, timeout_ms, now);
+            let txn = Transaction::new(spare.ok_or(Rejection::NeedProducerId)?, timeout_ms, now);
             self.write(id, &txn, out);
             return Ok(txn);
         };
@@ -169,8 +169,8 @@ impl TransactionShard {
                 producer_epoch: epoch.0,
                 ..Default::default()
             }),
-            Err(Refusal::NeedProducerId) => TxnResponse::NeedProducerId,
-            Err(Refusal::Error(error)) => {
+            Err(Rejection::NeedProducerId) => TxnResponse::NeedProducerId,
+            Err(Rejection::Error(error)) => {
                 TxnResponse::EndTxn(not_ended(fenced_for_version(error, ctx, END_FENCED_FROM)))
             }
         };
@@ -184,7 +184,7 @@ impl TransactionShard {
         spare: Option<ProducerId>,
         ctx: &CommandContext,
         out: &mut Out,
-    ) -> Result<(ProducerId, ProducerEpoch), Refusal> {
+    ) -> Result<(ProducerId, ProducerEpoch), Rejection> {
         let txn = self.find(&request.transactional_id)?;
         let end = End {
             producer_id: ProducerId(request.producer_id),
@@ -197,7 +197,7 @@ impl TransactionShard {
         let ended = if bumps { txn.end_bumped(&end) } else { txn.end(&end) };
         let ended = match ended {
             // librdkafka ends the transaction whose partitions were refused, and takes this error for fatal.
-            Err(Refusal::Error(ErrorCode::InvalidTxnState))
+            Err(Rejection::Error(ErrorCode::InvalidTxnState))
                 if !bumps && !end.commit && self.was_next_refused(&request.transactional_id) =>
             {
                 Ended::Already

@@ -28,7 +28,7 @@ pub(crate) type Out = Output<TransactionShard>;
 #[derive(Debug)]
 pub struct TransactionShard {
     pub(super) config: TransactionConfig,
-    pub(super) ids: BTreeMap<ByteString, Known>,
+    pub(super) ids: BTreeMap<ByteString, TransactionEntry>,
     pub(super) timers: Timers<Timer>,
     /// The transaction that the current step aborts for its timeout.
     pub(super) timed_out: Option<TimedOut>,
@@ -44,9 +44,9 @@ pub struct TransactionShard {
     last_epoch: Option<(ByteString, ProducerEpoch)>,
 }
 
-/// A transactional id.
+/// The coordinator's in-memory state for one transactional id.
 #[derive(Debug)]
-pub(crate) struct Known {
+pub(crate) struct TransactionEntry {
     pub(super) txn: Transaction,
     /// In a Prepare state, once loaded.
     pub(super) markers: Option<Progress>,
@@ -272,13 +272,13 @@ impl TransactionShard {
             _ => ProducerEpoch::NONE,
         };
         let txn = Transaction { last_epoch, ..txn };
-        let was_open = self.ids.get(id).is_some_and(Known::is_open);
+        let was_open = self.ids.get(id).is_some_and(TransactionEntry::is_open);
         let timeout_ms = i64::from(txn.timeout_ms);
         let expires = txn.expires_at().is_some();
         let goes_on =
             matches!(txn.state, TransactionState::CompleteCommit | TransactionState::CompleteAbort)
                 && self.ids.get(id).is_some_and(|old| old.next_was_refused);
-        let known = Known { txn, markers: None, next_was_refused: goes_on };
+        let known = TransactionEntry { txn, markers: None, next_was_refused: goes_on };
         let is_open = known.is_open();
         if let Some(old) = self.ids.get_mut(id) {
             *old = known;
@@ -335,7 +335,7 @@ impl TransactionShard {
     }
 }
 
-impl Known {
+impl TransactionEntry {
     fn is_open(&self) -> bool {
         self.txn.state == TransactionState::Ongoing
     }

@@ -42,15 +42,15 @@ pub(crate) struct Transaction {
     pub(crate) client_version: i16,
 }
 
-/// Why a transition does not happen.
+/// The reason that a state transition cannot be made.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Refusal {
+pub(crate) enum Rejection {
     Error(ErrorCode),
     /// It takes a fresh producer id, and there is none.
     NeedProducerId,
 }
 
-impl From<ErrorCode> for Refusal {
+impl From<ErrorCode> for Rejection {
     fn from(error: ErrorCode) -> Self {
         Self::Error(error)
     }
@@ -135,7 +135,7 @@ impl Transaction {
     }
 
     /// InitProducerId of a known id.
-    pub(crate) fn init(&self, init: &Init) -> Result<Initialised, Refusal> {
+    pub(crate) fn init(&self, init: &Init) -> Result<Initialised, Rejection> {
         let is_other = init.expected.is_some_and(|(id, epoch)| !self.may_be_called(id, epoch));
         if is_other && self.state.prepared().is_none() {
             return Err(ErrorCode::ProducerFenced.into());
@@ -165,7 +165,7 @@ impl Transaction {
         id == self.producer_id || (id == self.previous_producer_id && epoch >= LAST_EPOCH)
     }
 
-    fn ready(&self, init: &Init) -> Result<Self, Refusal> {
+    fn ready(&self, init: &Init) -> Result<Self, Rejection> {
         let expected = init.expected.map(|(_, epoch)| epoch);
         let (producer_id, epoch, last_epoch) = match expected {
             // The repetition of a request whose answer got lost. Another producer's would have
@@ -176,7 +176,11 @@ impl Transaction {
                 }
                 if self.epoch > LAST_EPOCH {
                     // A timeout used the epoch that is reserved for fencing.
-                    (init.spare.ok_or(Refusal::NeedProducerId)?, ProducerEpoch(0), self.last_epoch)
+                    (
+                        init.spare.ok_or(Rejection::NeedProducerId)?,
+                        ProducerEpoch(0),
+                        self.last_epoch,
+                    )
                 } else {
                     (self.producer_id, self.epoch, self.last_epoch)
                 }
@@ -184,7 +188,7 @@ impl Transaction {
             _ => {
                 let last = if expected.is_some() { self.epoch } else { ProducerEpoch::NONE };
                 if self.epoch >= LAST_EPOCH {
-                    let spare = init.spare.ok_or(Refusal::NeedProducerId)?;
+                    let spare = init.spare.ok_or(Rejection::NeedProducerId)?;
                     (spare, ProducerEpoch(0), last)
                 } else {
                     (self.producer_id, next(self.epoch), last)
@@ -247,7 +251,7 @@ impl Transaction {
     }
 
     /// EndTxn of a client before KIP-890: the epoch stays.
-    pub(crate) fn end(&self, end: &End) -> Result<Ended, Refusal> {
+    pub(crate) fn end(&self, end: &End) -> Result<Ended, Rejection> {
         if self.producer_id != end.producer_id {
             return Err(ErrorCode::InvalidProducerIdMapping.into());
         }
@@ -266,7 +270,7 @@ impl Transaction {
     /// EndTxn of a client of KIP-890: the epoch grows with each. That tells a repetition from the
     /// end of the next transaction, which may be empty if it is aborted. After a transaction of a
     /// client before KIP-890 there is nothing to repeat: who has the epoch before was put out.
-    pub(crate) fn end_bumped(&self, end: &End) -> Result<Ended, Refusal> {
+    pub(crate) fn end_bumped(&self, end: &End) -> Result<Ended, Rejection> {
         // The producer learns its next id and epoch before the markers are written, and may use them at once.
         if self.state.prepared().is_some() {
             return Err(ErrorCode::ConcurrentTransactions.into());
@@ -371,11 +375,11 @@ impl Transaction {
         commit: bool,
         spare: Option<ProducerId>,
         now: Timestamp,
-    ) -> Result<Self, Refusal> {
+    ) -> Result<Self, Rejection> {
         let next_producer_id = if self.epoch < LAST_EPOCH {
             ProducerId::NONE
         } else {
-            spare.ok_or(Refusal::NeedProducerId)?
+            spare.ok_or(Rejection::NeedProducerId)?
         };
         let empty = self.state != TransactionState::Ongoing;
         Ok(Self {
@@ -395,7 +399,7 @@ impl Transaction {
 }
 
 /// The answer to the repetition of an EndTxn.
-fn repeated(complete: bool) -> Result<Ended, Refusal> {
+fn repeated(complete: bool) -> Result<Ended, Rejection> {
     if complete { Ok(Ended::Already) } else { Err(ErrorCode::ConcurrentTransactions.into()) }
 }
 
