@@ -60,13 +60,13 @@ pub(crate) enum BenchError {
 }
 
 /// One connection to a broker.
-pub(crate) struct Caller {
+pub(crate) struct BrokerClient {
     client: Client,
     client_id: ByteString,
     correlation: i32,
 }
 
-impl Caller {
+impl BrokerClient {
     pub(crate) async fn connect(address: &str) -> Result<Self, BenchError> {
         let parts = address.rsplit_once(':');
         let parsed = parts.and_then(|(host, port)| Some((host, port.parse().ok()?)));

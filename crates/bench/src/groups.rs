@@ -7,7 +7,7 @@ use bytestring::ByteString;
 use ottla_protocol::messages::consumer_group_heartbeat_request::TopicPartitions;
 use ottla_protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
 
-use crate::client::{BACKOFF, BenchError, Caller, RETRIES_MAX, is_retriable, refuse};
+use crate::client::{BACKOFF, BenchError, BrokerClient, RETRIES_MAX, is_retriable, refuse};
 use crate::meter::cpu_seconds;
 use crate::report::{Row, quantile};
 
@@ -20,16 +20,16 @@ const REBALANCE_TIMEOUT_MS: i32 = 60_000;
 const ROUNDS_MAX: u32 = 1_000;
 
 /// What the table of the turns shows.
-pub(crate) const ROWS: [Row<Figures>; 4] = [
+pub(crate) const ROWS: [Row<Results>; 4] = [
     ("until all have partitions, s", |f| Some(f.settled_seconds)),
     ("CPU until then, s", |f| f.settled_cpu_seconds),
     ("CPU per heartbeat, us", |f| f.cpu_us),
     ("heartbeat p99, ms", |f| Some(f.p99_ms)),
 ];
 
-/// What one turn of one broker gave.
+/// The measurements of one run against one broker.
 #[derive(Debug)]
-pub(crate) struct Figures {
+pub(crate) struct Results {
     /// From the first member's join until each knows its partitions.
     settled_seconds: f64,
     /// CPU of the broker in that time.
@@ -42,7 +42,7 @@ pub(crate) struct Figures {
     p99_ms: f64,
 }
 
-impl fmt::Display for Figures {
+impl fmt::Display for Results {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "settled after {:.2} s", self.settled_seconds)?;
         if let Some(cpu) = self.settled_cpu_seconds {
@@ -74,10 +74,10 @@ struct Member {
 }
 
 /// Runs one turn with a topic and a group of its own.
-pub(crate) async fn run(plan: &Plan<'_>) -> Result<Figures, BenchError> {
+pub(crate) async fn run(plan: &Plan<'_>) -> Result<Results, BenchError> {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let name = format!("ottla-bench-{}-{}", std::process::id(), since.as_millis());
-    let mut caller = Caller::connect(plan.address).await?;
+    let mut caller = BrokerClient::connect(plan.address).await?;
     caller.create_topic(&name, plan.partitions).await?;
     caller.find_coordinator(GROUPS, &name).await?;
     let name = ByteString::from(name);
@@ -114,7 +114,7 @@ pub(crate) async fn run(plan: &Plan<'_>) -> Result<Figures, BenchError> {
     }
     caller.delete_topic(&name).await?;
     let measured = !plan.pids.is_empty();
-    Ok(Figures {
+    Ok(Results {
         settled_seconds,
         settled_cpu_seconds: measured.then_some(settled_cpu),
         per_second,
@@ -128,7 +128,7 @@ const LEAVES: i32 = -1;
 
 /// Heartbeats until all partitions are given out and every member has confirmed its own.
 async fn settle(
-    caller: &mut Caller,
+    caller: &mut BrokerClient,
     name: &ByteString,
     members: &mut [Member],
     partitions: i32,
@@ -154,7 +154,7 @@ async fn settle(
 }
 
 async fn heartbeat(
-    caller: &mut Caller,
+    caller: &mut BrokerClient,
     name: &ByteString,
     member: &mut Member,
 ) -> Result<(), BenchError> {

@@ -38,7 +38,7 @@ enum Command {
 }
 
 #[derive(Debug, Args)]
-struct Sides {
+struct Targets {
     /// Address of the broker, HOST:PORT.
     #[arg(long)]
     broker: String,
@@ -62,7 +62,7 @@ struct Sides {
 #[derive(Debug, Args)]
 struct TxnArgs {
     #[command(flatten)]
-    sides: Sides,
+    sides: Targets,
     /// Partitions that a transaction writes to.
     #[arg(long, default_value_t = 3)]
     partitions: i32,
@@ -74,7 +74,7 @@ struct TxnArgs {
 #[derive(Debug, Args)]
 struct GroupsArgs {
     #[command(flatten)]
-    sides: Sides,
+    sides: Targets,
     /// Members of the group, one count after the other.
     #[arg(long, value_delimiter = ',', default_value = "100,1000")]
     members: Vec<usize>,
@@ -118,7 +118,7 @@ fn groups(args: &GroupsArgs) -> Result<(), String> {
     Ok(())
 }
 
-impl Sides {
+impl Targets {
     /// Every broker has its turn in each round; then the table is printed.
     fn in_turns<F: Display>(
         &self,

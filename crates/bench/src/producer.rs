@@ -9,7 +9,9 @@ use ottla_protocol::messages::produce_request::{PartitionProduceData, TopicProdu
 use ottla_protocol::messages::{EndTxnRequest, InitProducerIdRequest, ProduceRequest};
 use ottla_protocol::records::{BatchBuilder, BatchOptions};
 
-use crate::client::{BACKOFF, BenchError, Caller, RETRIES_MAX, TIMEOUT_MS, is_retriable, refuse};
+use crate::client::{
+    BACKOFF, BenchError, BrokerClient, RETRIES_MAX, TIMEOUT_MS, is_retriable, refuse,
+};
 
 const INIT_PRODUCER_ID: i16 = 4;
 const PRODUCE: i16 = 12;
@@ -20,7 +22,7 @@ const TRANSACTIONS: i8 = 1;
 
 /// The producer and its topic.
 pub(crate) struct Producer {
-    caller: Caller,
+    caller: BrokerClient,
     topic: ByteString,
     transactional_id: ByteString,
     id: ProducerId,
@@ -40,7 +42,7 @@ impl Producer {
         partitions: i32,
         record_bytes: usize,
     ) -> Result<Self, BenchError> {
-        let mut caller = Caller::connect(address).await?;
+        let mut caller = BrokerClient::connect(address).await?;
         caller.create_topic(topic, partitions).await?;
         caller.find_coordinator(TRANSACTIONS, topic).await?;
         let mut producer = Self {

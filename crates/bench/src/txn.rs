@@ -34,7 +34,7 @@ impl fmt::Display for Cadence {
 }
 
 /// What the table of the turns shows.
-pub(crate) const ROWS: [Row<Figures>; 5] = [
+pub(crate) const ROWS: [Row<Results>; 5] = [
     ("transactions per second", |f| Some(f.per_second)),
     ("CPU per transaction, us", |f| f.cpu_us),
     ("commit p50, ms", |f| f.commit_ms.first().copied()),
@@ -42,9 +42,9 @@ pub(crate) const ROWS: [Row<Figures>; 5] = [
     ("commit p99.9, ms", |f| f.commit_ms.get(2).copied()),
 ];
 
-/// What one turn of one broker gave.
+/// The measurements of one run against one broker.
 #[derive(Debug)]
-pub(crate) struct Figures {
+pub(crate) struct Results {
     /// Transactions committed.
     pub(crate) transactions: usize,
     /// The same per second.
@@ -57,7 +57,7 @@ pub(crate) struct Figures {
     pub(crate) retries: u64,
 }
 
-impl fmt::Display for Figures {
+impl fmt::Display for Results {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let [p50, p99, p999] = self.commit_ms;
         write!(f, "{} transactions, {:.0}/s", self.transactions, self.per_second)?;
@@ -79,7 +79,7 @@ pub(crate) struct Plan<'a> {
 }
 
 /// Runs one turn on a topic of its own.
-pub(crate) async fn run(plan: &Plan<'_>) -> Result<Figures, BenchError> {
+pub(crate) async fn run(plan: &Plan<'_>) -> Result<Results, BenchError> {
     let unique = wall().0;
     let topic = format!("ottla-bench-{}-{unique}", std::process::id());
     let mut producer =
@@ -95,7 +95,7 @@ pub(crate) async fn run(plan: &Plan<'_>) -> Result<Figures, BenchError> {
     let retries = producer.retries;
     producer.finish().await?;
     commits.sort_unstable();
-    Ok(Figures {
+    Ok(Results {
         transactions: commits.len(),
         per_second: commits.len() as f64 / wall_seconds,
         cpu_us: (!plan.pids.is_empty()).then(|| cpu * 1e6 / commits.len().max(1) as f64),

@@ -7,8 +7,9 @@ use ottla_protocol::ids::{BrokerId, Monotonic, Offset};
 
 use crate::image::Image;
 
+/// The controller's record of one broker's heartbeats.
 #[derive(Debug, Clone, Copy)]
-struct Beat {
+struct BrokerSession {
     epoch: i64,
     at: Monotonic,
     offset: Offset,
@@ -20,7 +21,7 @@ struct Beat {
     leaves_at: Option<Offset>,
 }
 
-impl Beat {
+impl BrokerSession {
     /// When its session is over.
     fn ends(&self, timeout: Duration) -> Monotonic {
         if self.gone { Monotonic(0) } else { self.at.plus(timeout) }
@@ -29,7 +30,7 @@ impl Beat {
 
 /// One entry per registered broker, so bounded by the registrations.
 #[derive(Debug, Default)]
-pub(crate) struct Heartbeats(BTreeMap<BrokerId, Beat>);
+pub(crate) struct Heartbeats(BTreeMap<BrokerId, BrokerSession>);
 
 impl Heartbeats {
     /// Counts from now for every registered broker.
@@ -37,37 +38,37 @@ impl Heartbeats {
         self.0.clear();
         for broker in image.brokers() {
             self.touch(broker.id, broker.epoch, now, Offset::NONE);
-            if let Some(beat) = self.0.get_mut(&broker.id) {
-                beat.heard = false;
+            if let Some(session) = self.0.get_mut(&broker.id) {
+                session.heard = false;
             }
         }
     }
 
     pub(crate) fn touch(&mut self, id: BrokerId, epoch: i64, at: Monotonic, offset: Offset) {
-        let known = self.0.get(&id).filter(|beat| beat.epoch == epoch);
-        let leaves_at = known.and_then(|beat| beat.leaves_at);
+        let known = self.0.get(&id).filter(|session| session.epoch == epoch);
+        let leaves_at = known.and_then(|session| session.leaves_at);
         // A request that waited for the controller carries the time of its arrival.
-        let at = known.map_or(at, |beat| beat.at.max(at));
-        self.0.insert(id, Beat { epoch, at, offset, heard: true, gone: false, leaves_at });
+        let at = known.map_or(at, |session| session.at.max(at));
+        self.0.insert(id, BrokerSession { epoch, at, offset, heard: true, gone: false, leaves_at });
     }
 
     /// Ends the session of a broker whose process is gone.
     pub(crate) fn end(&mut self, id: BrokerId, epoch: i64) {
-        if let Some(beat) = self.0.get_mut(&id).filter(|beat| beat.epoch == epoch) {
-            beat.gone = true;
+        if let Some(session) = self.0.get_mut(&id).filter(|session| session.epoch == epoch) {
+            session.gone = true;
         }
     }
 
     /// Extends every session, to at most a full one from `now`.
     pub(crate) fn extend(&mut self, by: Duration, now: Monotonic) {
-        for beat in self.0.values_mut().filter(|beat| beat.at < now) {
-            beat.at = beat.at.plus(by).min(now);
+        for session in self.0.values_mut().filter(|session| session.at < now) {
+            session.at = session.at.plus(by).min(now);
         }
     }
 
     /// Whether [`Heartbeats::end`] ended the session.
     pub(crate) fn is_gone(&self, id: BrokerId) -> bool {
-        self.0.get(&id).is_some_and(|beat| beat.gone)
+        self.0.get(&id).is_some_and(|session| session.gone)
     }
 
     pub(crate) fn forget(&mut self, id: BrokerId) {
@@ -76,26 +77,29 @@ impl Heartbeats {
 
     /// Remembers the first offset that all others must know before `id` may go.
     pub(crate) fn leaves(&mut self, id: BrokerId, offset: Offset) {
-        if let Some(beat) = self.0.get_mut(&id) {
-            beat.leaves_at.get_or_insert(offset);
+        if let Some(session) = self.0.get_mut(&id) {
+            session.leaves_at.get_or_insert(offset);
         }
     }
 
     /// Whether all active brokers but `id` know what happened when it began to shut down.
     pub(crate) fn may_leave(&self, id: BrokerId, image: &Image) -> bool {
-        let Some(leaves_at) = self.0.get(&id).and_then(|beat| beat.leaves_at) else { return true };
+        let Some(leaves_at) = self.0.get(&id).and_then(|session| session.leaves_at) else {
+            return true;
+        };
         let mut others = image.brokers().filter(|broker| broker.id != id && broker.is_active());
-        others.all(|broker| self.0.get(&broker.id).is_some_and(|beat| beat.offset >= leaves_at))
+        others
+            .all(|broker| self.0.get(&broker.id).is_some_and(|session| session.offset >= leaves_at))
     }
 
     /// Whether the broker was heard from within `timeout`.
     pub(crate) fn is_live(&self, id: BrokerId, now: Monotonic, timeout: Duration) -> bool {
-        self.0.get(&id).is_some_and(|beat| now < beat.ends(timeout))
+        self.0.get(&id).is_some_and(|session| now < session.ends(timeout))
     }
 
     /// Whether the broker was heard from since this controller became active.
     pub(crate) fn was_heard(&self, id: BrokerId) -> bool {
-        self.0.get(&id).is_some_and(|beat| beat.heard)
+        self.0.get(&id).is_some_and(|session| session.heard)
     }
 
     /// Unfenced brokers that were not heard from within `timeout`.
@@ -107,8 +111,9 @@ impl Heartbeats {
     /// When the next broker becomes stale unless it is heard from.
     pub(crate) fn next_stale(&self, image: &Image, timeout: Duration) -> Monotonic {
         let unfenced = image.brokers().filter(|broker| !broker.fenced);
-        let due =
-            unfenced.filter_map(|broker| self.0.get(&broker.id)).map(|beat| beat.ends(timeout));
+        let due = unfenced
+            .filter_map(|broker| self.0.get(&broker.id))
+            .map(|session| session.ends(timeout));
         due.min().unwrap_or(Monotonic::NEVER)
     }
 }

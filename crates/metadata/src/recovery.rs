@@ -37,7 +37,7 @@ struct Position {
 
 /// Why a partition stays offline.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-enum Obstacle {
+enum OfflineReason {
     #[error(
         "only brokers {0:?} are known to have every committed record. Start one of them with its log directory"
     )]
@@ -58,7 +58,7 @@ struct Offline {
     leader_epoch: LeaderEpoch,
     since: Monotonic,
     positions: BTreeMap<BrokerId, Position>,
-    logged: Option<Obstacle>,
+    logged: Option<OfflineReason>,
 }
 
 /// Bounded by the registered brokers and the replicas of leaderless partitions.
@@ -235,9 +235,9 @@ impl Scan<'_> {
         id: PartitionId,
         partition: &PartitionImage,
         offline: &Offline,
-    ) -> Result<BrokerId, Obstacle> {
+    ) -> Result<BrokerId, OfflineReason> {
         if !is_needed(self.image, partition) {
-            return Err(Obstacle::Eligible(raw_ids(
+            return Err(OfflineReason::Eligible(raw_ids(
                 &[&partition.isr[..], &partition.elr].concat(),
             )));
         }
@@ -262,11 +262,11 @@ impl Scan<'_> {
             Some(*broker) == last || (is_registered && !is_skipped)
         });
         if !absent.is_empty() {
-            return Err(Obstacle::Absent(raw_ids(&absent)));
+            return Err(OfflineReason::Absent(raw_ids(&absent)));
         }
         match (unsupported.first(), best_with_records) {
             (Some(_), _) if last.is_none() => {
-                return Err(Obstacle::Unsupported(raw_ids(&unsupported)));
+                return Err(OfflineReason::Unsupported(raw_ids(&unsupported)));
             }
             // No log is shorter than an empty one.
             (Some(unknown), None) => return Ok(*unknown),
@@ -275,7 +275,11 @@ impl Scan<'_> {
         let position = best.and_then(|best| offline.positions.get(&best));
         let mut winners = ranked;
         winners.retain(|broker| offline.positions.get(broker) == position);
-        winners.iter().copied().find(is_active).ok_or_else(|| Obstacle::Absent(raw_ids(&winners)))
+        winners
+            .iter()
+            .copied()
+            .find(is_active)
+            .ok_or_else(|| OfflineReason::Absent(raw_ids(&winners)))
     }
 
     /// Whether the wait is over for a replica that was absent long before the partition went offline. The others have

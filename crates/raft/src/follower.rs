@@ -75,9 +75,9 @@ pub enum FetchFailure {
     Other,
 }
 
-/// The way to the leader.
+/// The state of this node's fetches from the quorum leader.
 #[derive(Debug, Default)]
-pub(crate) struct Link {
+pub(crate) struct FetchState {
     /// Which of the controllers is asked next.
     server: usize,
     leader: Option<(BrokerId, Option<Address>)>,
@@ -371,7 +371,7 @@ impl Quorum {
     }
 }
 
-impl Link {
+impl FetchState {
     pub(crate) fn follow(&mut self, leader: BrokerId, address: Option<Address>) {
         let is_same = self.leader.as_ref().is_some_and(|(id, _)| *id == leader);
         self.leader = Some((leader, address));

@@ -37,8 +37,8 @@ pub(crate) struct Unflushed {
     bytes: u64,
 }
 
-/// What the leader writes next that is no data.
-enum Writing {
+/// The control batch that the leader must append next.
+enum PendingControl {
     Epoch(LeaderEpoch),
     Voters(VoterSet),
 }
@@ -210,14 +210,14 @@ impl Quorum {
         others
     }
 
-    fn writing(&self) -> Option<Writing> {
+    fn writing(&self) -> Option<PendingControl> {
         match &self.role {
             Role::Candidate(candidate) if candidate.is_elected => {
-                Some(Writing::Epoch(self.state.epoch))
+                Some(PendingControl::Epoch(self.state.epoch))
             }
-            Role::Leader(Leader { above: Some(epoch), .. }) => Some(Writing::Epoch(*epoch)),
+            Role::Leader(Leader { above: Some(epoch), .. }) => Some(PendingControl::Epoch(*epoch)),
             Role::Leader(Leader { change: Some(voters), .. }) => {
-                Some(Writing::Voters(voters.clone()))
+                Some(PendingControl::Voters(voters.clone()))
             }
             _ => None,
         }
@@ -228,8 +228,8 @@ impl Quorum {
     #[must_use]
     pub fn to_write(&self) -> Option<ControlBatch> {
         let (epoch, records) = match self.writing()? {
-            Writing::Epoch(epoch) => (epoch, self.epoch_start().0),
-            Writing::Voters(voters) => (self.state.epoch, self.change(voters)),
+            PendingControl::Epoch(epoch) => (epoch, self.epoch_start().0),
+            PendingControl::Voters(voters) => (self.state.epoch, self.change(voters)),
         };
         Some(ControlBatch { base: self.log_end, epoch, records })
     }
@@ -246,8 +246,8 @@ impl Quorum {
     pub(crate) fn written(&mut self, now: Now, out: &mut Vec<Action>) {
         let base = self.log_end;
         match self.writing() {
-            Some(Writing::Epoch(epoch)) => self.lead(epoch, now, out),
-            Some(Writing::Voters(voters)) => {
+            Some(PendingControl::Epoch(epoch)) => self.lead(epoch, now, out),
+            Some(PendingControl::Voters(voters)) => {
                 let records = self.change(voters.clone()).len() as u64;
                 self.voters.replace(base, VoterSource::Log(voters));
                 self.grow(records, 0, now);

@@ -6,7 +6,7 @@ use ottla_protocol::ids::{BrokerId, LeaderEpoch, Monotonic, Now, Offset, Timesta
 
 use crate::action::{Action, Ids, Input, RaftError, ResignReason, Start, VoterSource};
 use crate::election::Candidate;
-use crate::follower::Link;
+use crate::follower::FetchState;
 use crate::leader::{Leader, Unflushed};
 use crate::membership::VoterHistory;
 use crate::message::{Address, Ask, Order};
@@ -81,7 +81,7 @@ pub struct Quorum {
     pub(crate) abstains_until: Option<Monotonic>,
     /// Until when a candidate with an empty log needs the pre-vote of every voter.
     pub(crate) unanimous_until: Option<Monotonic>,
-    pub(crate) link: Link,
+    pub(crate) link: FetchState,
     pub(crate) observers: Observers,
     /// Requests so far: the number of the last one.
     pub(crate) requests: u64,
@@ -172,7 +172,7 @@ impl Quorum {
             last_commit: Timestamp::NONE,
             abstains_until: None,
             unanimous_until: None,
-            link: Link::default(),
+            link: FetchState::default(),
             observers: Observers::default(),
             requests: 0,
         })

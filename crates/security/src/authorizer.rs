@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use crate::acl::{Acl, Resource};
 use crate::principal;
-use crate::rules::{Ask, Found, Rules};
+use crate::rules::{AclMatch, Ask, Rules};
 
 /// Decides. The rules come with every question: they are part of the metadata of that moment.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -71,10 +71,10 @@ impl Authorizer {
             return Decision { allowed: true, reason: Reason::SuperUser };
         }
         match rules.find(ask) {
-            Found::Denied(acl) => Decision { allowed: false, reason: Reason::Rule(acl) },
-            Found::Allowed(acl) => Decision { allowed: true, reason: Reason::Rule(acl) },
-            Found::Nothing => Decision { allowed: false, reason: Reason::NoMatch },
-            Found::NoRule => {
+            AclMatch::Denied(acl) => Decision { allowed: false, reason: Reason::Rule(acl) },
+            AclMatch::Allowed(acl) => Decision { allowed: true, reason: Reason::Rule(acl) },
+            AclMatch::Nothing => Decision { allowed: false, reason: Reason::NoMatch },
+            AclMatch::NoRule => {
                 Decision { allowed: self.allows_without_rules, reason: Reason::NoRule }
             }
         }

@@ -47,8 +47,8 @@ struct Rule {
     host: Host,
 }
 
-/// What the rules say; the authorizer makes a decision of it.
-pub(crate) enum Found<'a> {
+/// The result of matching a request against the ACLs. The authorizer turns it into a decision.
+pub(crate) enum AclMatch<'a> {
     Denied(&'a Acl),
     Allowed(&'a Acl),
     /// There are rules for the resource, none of which is for the question.
@@ -139,20 +139,20 @@ impl Rules {
     }
 
     /// What the rules say to a question. A denial wins over what is allowed.
-    pub(crate) fn find(&self, ask: &Ask<'_>) -> Found<'_> {
-        let Some(of_type) = self.of_type(ask.resource.kind()) else { return Found::NoRule };
-        let mut found = Found::NoRule;
+    pub(crate) fn find(&self, ask: &Ask<'_>) -> AclMatch<'_> {
+        let Some(of_type) = self.of_type(ask.resource.kind()) else { return AclMatch::NoRule };
+        let mut found = AclMatch::NoRule;
         for by_principal in of_type.about(ask.resource.name()) {
-            if matches!(found, Found::NoRule) {
-                found = Found::Nothing;
+            if matches!(found, AclMatch::NoRule) {
+                found = AclMatch::Nothing;
             }
             for principal in [ask.principal, EVERYBODY] {
                 let rules = by_principal.get(principal).map(|rules| rules.as_slice());
                 for rule in rules.unwrap_or_default() {
                     match rule.answer(ask) {
-                        Some(Permission::Deny) => return Found::Denied(&rule.acl),
-                        Some(Permission::Allow) if !matches!(found, Found::Allowed(_)) => {
-                            found = Found::Allowed(&rule.acl);
+                        Some(Permission::Deny) => return AclMatch::Denied(&rule.acl),
+                        Some(Permission::Allow) if !matches!(found, AclMatch::Allowed(_)) => {
+                            found = AclMatch::Allowed(&rule.acl);
                         }
                         _ => {}
                     }

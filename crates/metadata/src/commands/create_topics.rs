@@ -32,7 +32,7 @@ impl Run for CreateTopicsRequest {
 
     fn run(&self, env: &mut Env<'_, '_>) -> (Vec<VersionedRecord>, CreateTopicsResponse) {
         let counts = count(self.topics.iter().map(|topic| &*topic.name));
-        let refused = self.refused(env);
+        let request_error = self.request_error(env);
         let broker = effective_broker(&env.config.broker, env.image, env.config.node_id);
         let mut records = Vec::new();
         let mut topics = Vec::new();
@@ -40,7 +40,7 @@ impl Run for CreateTopicsRequest {
         let mut keys: BTreeMap<String, String> = BTreeMap::new();
         for topic in first_of_each(&self.topics, |topic| &topic.name) {
             let twice = counts.get(&*topic.name).is_some_and(|count| *count > 1);
-            let created = match &refused {
+            let created = match &request_error {
                 Some(error) => Err(error.clone()),
                 None if twice => Err(duplicate()),
                 None => check_name(env, &topic.name, &mut keys)
@@ -62,13 +62,13 @@ impl Run for CreateTopicsRequest {
     }
 }
 
-trait Refuse {
-    fn refused(&self, env: &Env<'_, '_>) -> Option<ApiError>;
+trait ValidateRequest {
+    fn request_error(&self, env: &Env<'_, '_>) -> Option<ApiError>;
 }
 
-impl Refuse for CreateTopicsRequest {
-    /// What refuses all topics of the request.
-    fn refused(&self, env: &Env<'_, '_>) -> Option<ApiError> {
+impl ValidateRequest for CreateTopicsRequest {
+    /// The error that rejects every topic of the request, if any.
+    fn request_error(&self, env: &Env<'_, '_>) -> Option<ApiError> {
         if self.timeout_ms <= 0 {
             return Some(ApiError::code(ErrorCode::RequestTimedOut));
         }

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 
 use rasn_kerberos::{ApRep, EncApRepPart, EncryptedData, KerberosFlags};
 
-use super::context::{self, Context, Inside, Side};
+use super::context::{self, Context, Side, TokenId};
 use super::crypto::Key;
 use super::messages::{ApReq, Authenticator, EncTicketPart};
-use super::{Chance, KerberosError, Keytab, LocalNames, Principal, SKEW_S, decode, encode};
+use super::{KerberosError, Keytab, LocalNames, Principal, SKEW_S, SeededRandom, decode, encode};
 
 /// Most log-ins that are remembered; more within [`SKEW_S`] are refused.
 const LOG_INS_MAX: usize = 1 << 20;
@@ -78,7 +78,7 @@ impl Service {
         token: &[u8],
         (now_s, seed): (i64, &str),
     ) -> Result<Accepted, KerberosError> {
-        let request = context::open(Inside::ApReq, token)?;
+        let request = context::open(TokenId::ApReq, token)?;
         let request: ApReq = decode(request, "failed to decode the AP-REQ message")?;
         if request.pvno != VERSION.into() || request.msg_type != AP_REQ.into() {
             return Err(KerberosError::Malformed("the AP-REQ message has an unsupported version"));
@@ -119,19 +119,19 @@ impl Service {
         // A service that proves nothing counts on from the client's number.
         let (mut number, mut proof) = (authenticator.seq_number.unwrap_or(0), None);
         if flags & MUTUAL != 0 {
-            let chance = Chance::new(seed);
-            number = chance.number("sequence");
+            let rng = SeededRandom::new(seed);
+            number = rng.number("sequence");
             let part = EncApRepPart {
                 ctime: authenticator.ctime,
                 cusec: authenticator.cusec,
                 subkey: None,
                 seq_number: Some(number),
             };
-            let cipher = session.encrypt(USAGE_AP_REP, chance.bytes("proof"), &encode(&part)?);
+            let cipher = session.encrypt(USAGE_AP_REP, rng.bytes("proof"), &encode(&part)?);
             let etype = session.kind().number();
             let enc_part = EncryptedData { etype, kvno: None, cipher: cipher.into() };
             let answer = ApRep { pvno: VERSION.into(), msg_type: AP_REP.into(), enc_part };
-            proof = Some(context::token(Inside::ApRep, &encode(&answer)?));
+            proof = Some(context::token(TokenId::ApRep, &encode(&answer)?));
         }
         let own = authenticator.subkey.map(|key| Key::new(key.r#type, &key.value)).transpose()?;
         let context = Context::new(own.unwrap_or(session), Side::Service, number);

@@ -9,20 +9,20 @@ const MECHANISM: [u8; 11] = [0x06, 0x09, 0x2a, 0x86, 0x48, 0x86, 0xf7, 0x12, 0x0
 /// `[APPLICATION 0]`, constructed.
 const TOKEN: u8 = 0x60;
 
-/// What a token has inside.
+/// The `TOK_ID` of a context token, which identifies the message inside (RFC 4121, section 4.1).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Inside {
+pub(super) enum TokenId {
     ApReq = 0x0100,
     ApRep = 0x0200,
 }
 
-pub(super) fn token(inside: Inside, message: &[u8]) -> Vec<u8> {
+pub(super) fn token(inside: TokenId, message: &[u8]) -> Vec<u8> {
     let id = (inside as u16).to_be_bytes();
     der::value(TOKEN, &[&MECHANISM[..], &id, message].concat())
 }
 
 /// The message of a token.
-pub(super) fn open(inside: Inside, token: &[u8]) -> Result<&[u8], KerberosError> {
+pub(super) fn open(inside: TokenId, token: &[u8]) -> Result<&[u8], KerberosError> {
     let (content, _) =
         der::read(TOKEN, token).ok_or(KerberosError::Malformed("not a GSS-API token"))?;
     let message = content.strip_prefix(&MECHANISM);
@@ -146,9 +146,9 @@ mod tests {
 
     #[test]
     fn a_token_has_one_message() {
-        let token = token(Inside::ApReq, b"message");
-        assert_eq!(open(Inside::ApReq, &token).unwrap(), b"message");
-        assert!(open(Inside::ApRep, &token).is_err());
-        assert!((0..token.len()).all(|len| open(Inside::ApReq, &token[..len]).is_err()));
+        let token = token(TokenId::ApReq, b"message");
+        assert_eq!(open(TokenId::ApReq, &token).unwrap(), b"message");
+        assert!(open(TokenId::ApRep, &token).is_err());
+        assert!((0..token.len()).all(|len| open(TokenId::ApReq, &token[..len]).is_err()));
     }
 }

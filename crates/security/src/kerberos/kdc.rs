@@ -6,13 +6,13 @@ use rasn_kerberos::{
 };
 
 use super::accept::{AP_REQ, GSS_CHECKSUM, USAGE_AUTHENTICATOR, VERSION};
-use super::context::{self, Context, Inside, Side};
+use super::context::{self, Context, Side, TokenId};
 use super::crypto::{Key, Kind};
 use super::messages::{
     self, ApReq, AsRep, AsReq, Authenticator, EncAsRepPart, EncKdcRepPart, EncTgsRepPart, KdcRep,
     KdcReq, KdcReqBody, KerberosString, KrbError, PrincipalName, TgsRep, TgsReq,
 };
-use super::{Chance, KerberosError, Keytab, Principal, decode, encode, time};
+use super::{KerberosError, Keytab, Principal, SeededRandom, decode, encode, time};
 
 const AS_REQ: i32 = 10;
 const TGS_REQ: i32 = 12;
@@ -71,15 +71,15 @@ impl Ask {
             let why = format!("the keytab has no AES key for {client}; it contains: {keytab}");
             return Err(KerberosError::Refused(why));
         };
-        let chance = Chance::new(seed);
+        let rng = SeededRandom::new(seed);
         let moment = PaEncTsEnc { patimestamp: time(now_s), pausec: Some(0.into()) };
-        let proof = key.encrypt(USAGE_TIMESTAMP, chance.bytes("timestamp"), &encode(&moment)?);
+        let proof = key.encrypt(USAGE_TIMESTAMP, rng.bytes("timestamp"), &encode(&moment)?);
         let etype = key.kind().number();
         let proof = EncryptedData { etype, kvno: None, cipher: proof.into() };
         let proof = PaData { r#type: PA_TIMESTAMP, value: encode(&proof)?.into() };
         let service = Principal::granting(&client.realm, &client.realm);
         let kinds = keys.iter().map(|key| key.kind()).collect::<Vec<_>>();
-        let nonce = chance.number("nonce");
+        let nonce = rng.number("nonce");
         let mut body = body(&service, &kinds, now_s, nonce);
         body.cname = Some(client.name());
         let request = encode(&AsReq(request(AS_REQ, proof, body)))?;
@@ -96,8 +96,8 @@ impl Ask {
         service: &Principal,
         (now_s, seed): (i64, &str),
     ) -> Result<Self, KerberosError> {
-        let chance = Chance::new(seed);
-        let nonce = chance.number("nonce");
+        let rng = SeededRandom::new(seed);
+        let nonce = rng.number("nonce");
         let mut body = body(service, &Kind::ALL, now_s, nonce);
         if service.grants_for().is_none() {
             body.kdc_options.0.set(CANONICALIZE, true);
@@ -108,7 +108,7 @@ impl Ask {
         let sum = Checksum { r#type: key.kind().checksum_number(), checksum: sum.into() };
         let mut authenticator = granting.authenticator(now_s);
         authenticator.cksum = Some(sum);
-        let shown = granting.show(&authenticator, USAGE_TGS_AUTHENTICATOR, &chance)?;
+        let shown = granting.show(&authenticator, USAGE_TGS_AUTHENTICATOR, &rng)?;
         let shown = PaData { r#type: PA_TGS_REQ, value: encode(&shown)?.into() };
         let request = encode(&TgsReq(request(TGS_REQ, shown, body)))?;
         let (client, keys) = (granting.client.clone(), vec![key.clone()]);
@@ -226,10 +226,9 @@ impl Ticket {
         &self,
         authenticator: &Authenticator,
         usage: u32,
-        chance: &Chance,
+        rng: &SeededRandom,
     ) -> Result<ApReq, KerberosError> {
-        let cipher =
-            self.key.encrypt(usage, chance.bytes("authenticator"), &encode(authenticator)?);
+        let cipher = self.key.encrypt(usage, rng.bytes("authenticator"), &encode(authenticator)?);
         let etype = self.key.kind().number();
         Ok(ApReq {
             pvno: VERSION.into(),
@@ -247,11 +246,11 @@ impl Ticket {
     pub fn present(&self, (now_s, seed): (i64, &str)) -> Result<(Vec<u8>, Context), KerberosError> {
         /// Messages are signed, and no other may come between.
         const FLAGS: u8 = 0x20 | 0x08 | 0x04;
-        let chance = Chance::new(seed);
+        let rng = SeededRandom::new(seed);
         let kind = self.key.kind();
-        let random: [u8; 32] = chance.bytes("key");
+        let random: [u8; 32] = rng.bytes("key");
         let own = Key::new(kind.number(), random.get(..kind.key_bytes()).unwrap_or_default())?;
-        let number = chance.number("sequence");
+        let number = rng.number("sequence");
         let mut about = [0; 24];
         // 16 bytes would bind the log-in to a connection; then come the flags. The smallest byte is first.
         (about[0], about[20]) = (16, FLAGS);
@@ -260,8 +259,8 @@ impl Ticket {
         let value = own.reveal().into();
         authenticator.subkey = Some(EncryptionKey { r#type: kind.number(), value });
         authenticator.seq_number = Some(number);
-        let shown = self.show(&authenticator, USAGE_AUTHENTICATOR, &chance)?;
-        let token = context::token(Inside::ApReq, &encode(&shown)?);
+        let shown = self.show(&authenticator, USAGE_AUTHENTICATOR, &rng)?;
+        let token = context::token(TokenId::ApReq, &encode(&shown)?);
         Ok((token, Context::new(own, Side::Client, number)))
     }
 }

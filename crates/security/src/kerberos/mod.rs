@@ -55,11 +55,11 @@ pub enum KerberosError {
     Refused(String),
 }
 
-/// What is random in one exchange, made from a text that nobody can guess.
+/// Derives the random values of one exchange from an unpredictable seed.
 #[derive(Debug, Clone)]
-pub(crate) struct Chance(crate::Secret);
+pub(crate) struct SeededRandom(crate::Secret);
 
-impl Chance {
+impl SeededRandom {
     pub(crate) fn new(seed: &str) -> Self {
         Self(seed.into())
     }

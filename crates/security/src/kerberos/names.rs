@@ -121,12 +121,12 @@ struct Map {
     format: String,
     /// This text has to match it as a whole.
     whole: Option<Regex>,
-    replacement: Option<(Replacement, Reach)>,
+    replacement: Option<(Replacement, ReplaceMode)>,
     case: Case,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq)]
-enum Reach {
+enum ReplaceMode {
     First,
     All,
 }
@@ -169,8 +169,8 @@ impl Rule {
             let (from, after) = after.split_once('/')?;
             let (to, after) = after.split_once('/')?;
             let after_all = after.strip_prefix('g');
-            let reach = if after_all.is_some() { Reach::All } else { Reach::First };
-            replacement = Some((Replacement::new(Regex::new(from).ok()?, to), reach));
+            let mode = if after_all.is_some() { ReplaceMode::All } else { ReplaceMode::First };
+            replacement = Some((Replacement::new(Regex::new(from).ok()?, to), mode));
             rest = after_all.unwrap_or(after);
         }
         let case = match rest.strip_prefix('/').unwrap_or(rest) {
@@ -197,8 +197,8 @@ impl Rule {
         }
         let user = match &map.replacement {
             None => text,
-            Some((replacement, Reach::First)) => replacement.first(&text)?,
-            Some((replacement, Reach::All)) => replacement.all(&text)?,
+            Some((replacement, ReplaceMode::First)) => replacement.first(&text)?,
+            Some((replacement, ReplaceMode::All)) => replacement.all(&text)?,
         };
         Some(map.case.of(user))
     }

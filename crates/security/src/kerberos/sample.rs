@@ -5,7 +5,7 @@
 use rasn_kerberos::{ApOptions, EncryptedData, EncryptionKey, TicketFlags, TransitedEncoding};
 
 use super::accept::{AP_REQ, USAGE_AUTHENTICATOR, USAGE_TICKET, VERSION};
-use super::context::{self, Inside};
+use super::context::{self, TokenId};
 use super::crypto::{Key, Kind};
 use super::kdc::{Ticket, no_flags};
 use super::messages::{self, ApReq, EncTicketPart};
@@ -72,7 +72,7 @@ pub fn cache_file(client: &str) -> Result<Vec<u8>, KerberosError> {
 pub fn plaintexts(etype: i32, client: &str) -> Result<[Vec<u8>; 2], KerberosError> {
     let ticket = ticket(etype, client, |_| {})?;
     let (token, _) = ticket.present((NOW_S, "sample"))?;
-    let request: ApReq = decode(context::open(Inside::ApReq, &token)?, "the sample is invalid")?;
+    let request: ApReq = decode(context::open(TokenId::ApReq, &token)?, "the sample is invalid")?;
     Ok([
         Key::new(18, &SERVICE_KEY)?.decrypt(USAGE_TICKET, &request.ticket.enc_part.cipher)?,
         ticket.key.decrypt(USAGE_AUTHENTICATOR, &request.authenticator.cipher)?,
@@ -92,7 +92,7 @@ pub fn token(etype: i32, ticket: &[u8], authenticator: &[u8]) -> Result<Vec<u8>,
         ticket: encrypt_ticket(ticket)?,
         authenticator: EncryptedData { etype, kvno: None, cipher },
     };
-    Ok(context::token(Inside::ApReq, &encode(&request)?))
+    Ok(context::token(TokenId::ApReq, &encode(&request)?))
 }
 
 /// What a KDC issues, after `change`.

@@ -131,12 +131,12 @@ impl ScramKeys {
 #[derive(Debug)]
 pub(super) struct Server {
     hash: Hash,
-    asked: Option<Asked>,
+    asked: Option<Challenge>,
 }
 
-/// The first message was answered.
+/// The server's state between its first message and the client's proof.
 #[derive(Debug)]
-struct Asked {
+struct Challenge {
     user: String,
     /// `None` for a user that does not exist.
     login: Option<Login>,
@@ -218,12 +218,12 @@ impl Server {
         let answer = format!("r={nonce},s={salt},i={}", keys.iterations);
         let messages = format!("{bare},{answer}");
         let header = text.strip_suffix(bare).unwrap_or_default().to_owned();
-        self.asked = Some(Asked { user, login, keys, nonce, header, messages });
+        self.asked = Some(Challenge { user, login, keys, nonce, header, messages });
         Ok(Step::Continue(answer.into_bytes()))
     }
 
     /// `c=GS2 HEADER,r=NONCE[,EXTENSION]...,p=PROOF`
-    fn last(&self, text: &str, asked: Asked) -> Result<Step, Refusal> {
+    fn last(&self, text: &str, asked: Challenge) -> Result<Step, Refusal> {
         let (hash, mechanism) = (self.hash, Mechanism::Scram(self.hash));
         let malformed = |what: &str| Refusal::malformed(mechanism, what);
         let (without_proof, proof) =

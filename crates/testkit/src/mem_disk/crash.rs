@@ -14,17 +14,17 @@ pub(super) enum Choice {
 /// The state a machine finds when it comes up again.
 pub(super) fn crash(state: &State, choice: &Choice) -> State {
     let mut after = state.clone();
-    let mut luck = Luck::new(choice);
+    let mut choices = CrashChoices::new(choice);
     for op in &state.names {
-        if luck.keeps() {
+        if choices.keeps() {
             after.apply_name(&op.change);
         }
     }
     for (&ino, inode) in &state.inodes {
         if let (Node::File(before), Ok(file)) = (&inode.node, after.file(ino)) {
-            luck.next_file();
+            choices.next_file();
             for op in &before.journal {
-                keep_some(&mut file.durable, &op.change, &mut luck);
+                keep_some(&mut file.durable, &op.change, &mut choices);
             }
         }
     }
@@ -32,9 +32,9 @@ pub(super) fn crash(state: &State, choice: &Choice) -> State {
     after
 }
 
-fn keep_some(content: &mut Content, change: &FileChange, luck: &mut Luck) {
+fn keep_some(content: &mut Content, change: &FileChange, choices: &mut CrashChoices) {
     let FileChange::Write { position, bytes } = change else {
-        if luck.keeps() {
+        if choices.keeps() {
             apply(content, change);
         }
         return;
@@ -42,24 +42,24 @@ fn keep_some(content: &mut Content, change: &FileChange, luck: &mut Luck) {
     let end = position + bytes.len() as u64;
     for (from, to, _) in pieces(*position, bytes.len() as u64) {
         let piece = &bytes[(from - position) as usize..(to - position) as usize];
-        for (at, part) in luck.surviving(piece) {
+        for (at, part) in choices.surviving(piece) {
             content.write(from + at, part);
         }
     }
     // The new length may reach the medium without the data behind it.
-    if content.len < end && luck.grows() {
+    if content.len < end && choices.grows() {
         content.set_len(end);
     }
 }
 
-/// The choices of one crash. Each crash, and each file in it, leans another way, so that seeds reach
-/// both the extremes and the mixtures.
-enum Luck {
+/// Decides which unsynced changes survive one crash. Each crash, and each file in it, has its own bias, so
+/// that seeds reach both the extremes and the mixtures.
+enum CrashChoices {
     All(bool),
     Draw { rng: Rng, lean: u64 },
 }
 
-impl Luck {
+impl CrashChoices {
     fn new(choice: &Choice) -> Self {
         match choice {
             Choice::KeepAll => Self::All(true),
