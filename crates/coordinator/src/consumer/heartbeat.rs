@@ -805,8 +805,8 @@ impl Plan<'_> {
             owner.is_none_or(|owner| Some(owner) == self.known_as)
         };
         let owned = request.topic_partitions.as_deref();
-        let step = Reconciliation { epoch, target, owned, reads: &reads, is_free: &is_free };
-        let stepped = reconcile::step(&from, &step);
+        let input = Reconciliation { epoch, target, owned, reads: &reads, is_free: &is_free };
+        let stepped = reconcile::step(&from, &input);
         if stepped.is_none() && !is_renamed && before.is_some() {
             return (from, false);
         }

@@ -141,7 +141,7 @@ impl ConsumerGroup {
             Change::Member(id, value) => self.apply_member(id, value.map(|value| *value)),
             Change::Target(id, Some(target)) => drop(self.targets.insert(id, target)),
             Change::Target(id, None) => drop(self.targets.remove(&id)),
-            Change::MemberAssignment(id, current) => self.apply_current(id, current),
+            Change::Current(id, current) => self.apply_current(id, current),
             Change::Expression(text, Some(topics)) => drop(self.expressions.insert(text, topics)),
             Change::Expression(text, None) => drop(self.expressions.remove(&text)),
         }

@@ -6,7 +6,7 @@ use ottla_protocol::messages::consumer_group_heartbeat_request::TopicPartitions;
 
 use super::{Assigned, MemberAssignment, MemberState, Partitions};
 
-/// The inputs of one reconciliation step: the member's target assignment and its heartbeat.
+/// The inputs of one reconciliation input: the member's target assignment and its heartbeat.
 pub(crate) struct Reconciliation<'a> {
     /// The epoch of the target.
     pub(crate) epoch: i32,
@@ -19,17 +19,18 @@ pub(crate) struct Reconciliation<'a> {
     pub(crate) is_free: &'a dyn Fn(Uuid, i32) -> bool,
 }
 
-/// One step towards the goal; `None` if the member has nothing to do. [`MemberAssignment::previous`] is left as it was.
+/// Moves a member one step towards its target; `None` if nothing changes. Leaves
+/// [`MemberAssignment::previous`] as it is.
 pub(crate) fn step(
     current: &MemberAssignment,
-    step: &Reconciliation<'_>,
+    input: &Reconciliation<'_>,
 ) -> Option<MemberAssignment> {
     match current.progress {
-        MemberState::Unrevoked if !step.proves_revoked(&current.revoking) => {
-            drop_unread(current, step)
+        MemberState::Unrevoked if !input.proves_revoked(&current.revoking) => {
+            drop_unread(current, input)
         }
-        MemberState::Stable if current.epoch == step.epoch => drop_unread(current, step),
-        _ => Some(next(current, step)),
+        MemberState::Stable if current.epoch == input.epoch => drop_unread(current, input),
+        _ => Some(next(current, input)),
     }
 }
 
@@ -50,19 +51,19 @@ impl Reconciliation<'_> {
 }
 
 /// Nothing new, but partitions of topics that the member has ceased to read go back at once.
-fn drop_unread(current: &MemberAssignment, step: &Reconciliation<'_>) -> Option<MemberAssignment> {
-    if current.assigned.keys().all(|topic| (step.reads)(*topic)) {
+fn drop_unread(current: &MemberAssignment, input: &Reconciliation<'_>) -> Option<MemberAssignment> {
+    if current.assigned.keys().all(|topic| (input.reads)(*topic)) {
         return None;
     }
     let mut current = current.clone();
     let (kept, unread) = std::mem::take(&mut current.assigned)
         .into_iter()
-        .partition::<Assigned, _>(|(topic, _)| (step.reads)(*topic));
+        .partition::<Assigned, _>(|(topic, _)| (input.reads)(*topic));
     current.assigned = kept;
     for (topic, partitions) in unread {
         current.revoking.entry(topic).or_default().extend(partitions);
     }
-    if current.progress != MemberState::Unrevoked && step.proves_revoked(&current.revoking) {
+    if current.progress != MemberState::Unrevoked && input.proves_revoked(&current.revoking) {
         current.revoking.clear();
     } else {
         current.progress = MemberState::Unrevoked;
@@ -70,15 +71,15 @@ fn drop_unread(current: &MemberAssignment, step: &Reconciliation<'_>) -> Option<
     Some(current)
 }
 
-fn next(current: &MemberAssignment, step: &Reconciliation<'_>) -> MemberAssignment {
+fn next(current: &MemberAssignment, input: &Reconciliation<'_>) -> MemberAssignment {
     let (mut assigned, mut revoking) = (Assigned::new(), Assigned::new());
     for (topic, partitions) in &current.assigned {
         for (partition, epoch) in partitions {
-            let to = if step.wants(*topic, *partition) { &mut assigned } else { &mut revoking };
+            let to = if input.wants(*topic, *partition) { &mut assigned } else { &mut revoking };
             to.entry(*topic).or_default().insert(*partition, *epoch);
         }
     }
-    if !revoking.is_empty() && !step.proves_revoked(&revoking) {
+    if !revoking.is_empty() && !input.proves_revoked(&revoking) {
         return MemberAssignment {
             progress: MemberState::Unrevoked,
             assigned,
@@ -87,18 +88,18 @@ fn next(current: &MemberAssignment, step: &Reconciliation<'_>) -> MemberAssignme
         };
     }
     let mut progress = MemberState::Stable;
-    for (topic, partitions) in step.target.iter().filter(|(topic, _)| (step.reads)(**topic)) {
+    for (topic, partitions) in input.target.iter().filter(|(topic, _)| (input.reads)(**topic)) {
         for partition in partitions {
             if assigned.get(topic).is_some_and(|has| has.contains_key(partition)) {
                 continue;
             }
-            if (step.is_free)(*topic, *partition) {
-                assigned.entry(*topic).or_default().insert(*partition, step.epoch);
+            if (input.is_free)(*topic, *partition) {
+                assigned.entry(*topic).or_default().insert(*partition, input.epoch);
             } else {
                 progress = MemberState::Unreleased;
             }
         }
     }
     let revoking = Assigned::new();
-    MemberAssignment { epoch: step.epoch, progress, assigned, revoking, ..*current }
+    MemberAssignment { epoch: input.epoch, progress, assigned, revoking, ..*current }
 }

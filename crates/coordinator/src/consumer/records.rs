@@ -29,7 +29,7 @@ pub(crate) enum Change {
     Member(ByteString, Option<Box<ConsumerGroupMemberMetadataValue>>),
     Assignment(Option<ConsumerGroupTargetAssignmentMetadataValue>),
     Target(ByteString, Option<Partitions>),
-    MemberAssignment(ByteString, Option<MemberAssignment>),
+    Current(ByteString, Option<MemberAssignment>),
     Expression(ByteString, Option<Vec<ByteString>>),
 }
 
@@ -41,7 +41,7 @@ impl Change {
             Self::Member(_, value) => value.is_some(),
             Self::Assignment(value) => value.is_some(),
             Self::Target(_, value) => value.is_some(),
-            Self::MemberAssignment(_, value) => value.is_some(),
+            Self::Current(_, value) => value.is_some(),
             Self::Expression(_, value) => value.is_some(),
         }
     }
@@ -80,10 +80,7 @@ pub(crate) fn change(
             let key: ConsumerGroupCurrentMemberAssignmentKey = decode_exact(key, VERSION)?;
             let value: Option<ConsumerGroupCurrentMemberAssignmentValue> =
                 value.map(read_value).transpose()?;
-            (
-                key.group_id,
-                Change::MemberAssignment(key.member_id, value.map(|value| to_current(&value))),
-            )
+            (key.group_id, Change::Current(key.member_id, value.map(|value| to_current(&value))))
         }
         ConsumerGroupRegularExpressionKey::TYPE => {
             let key: ConsumerGroupRegularExpressionKey = decode_exact(key, VERSION)?;

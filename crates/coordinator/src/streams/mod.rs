@@ -157,13 +157,13 @@ impl StreamsGroup {
             }
             Change::Target(id, Some(target)) => drop(self.targets.insert(id, target)),
             Change::Target(id, None) => drop(self.targets.remove(&id)),
-            Change::MemberAssignment(id, Some(current)) => {
+            Change::Current(id, Some(current)) => {
                 let before = self.current.insert(id.clone(), current);
                 let now = self.current.get(&id).map(|current| &current.assigned);
                 self.transient.endpoint_epoch +=
                     i32::from(before.as_ref().map(|c| &c.assigned) != now);
             }
-            Change::MemberAssignment(id, None) => {
+            Change::Current(id, None) => {
                 self.current.remove(&id);
                 self.transient.endpoint_epoch += 1;
             }

@@ -27,7 +27,7 @@ pub(crate) enum Change {
     Member(ByteString, Option<StreamsGroupMemberMetadataValue>),
     Targets(Option<StreamsGroupTargetAssignmentMetadataValue>),
     Target(ByteString, Option<Assignment>),
-    MemberAssignment(ByteString, Option<MemberAssignment>),
+    Current(ByteString, Option<MemberAssignment>),
 }
 
 impl Change {
@@ -39,7 +39,7 @@ impl Change {
             Self::Member(_, value) => value.is_some(),
             Self::Targets(value) => value.is_some(),
             Self::Target(_, value) => value.is_some(),
-            Self::MemberAssignment(_, value) => value.is_some(),
+            Self::Current(_, value) => value.is_some(),
         }
     }
 }
@@ -79,7 +79,7 @@ pub(crate) fn change(
             let key: StreamsGroupCurrentMemberAssignmentKey = decode_exact(key, VERSION)?;
             let value: Option<StreamsGroupCurrentMemberAssignmentValue> =
                 value.map(read_value).transpose()?;
-            (key.group_id, Change::MemberAssignment(key.member_id, value.map(to_current)))
+            (key.group_id, Change::Current(key.member_id, value.map(to_current)))
         }
         _ => return Ok(None),
     }))

@@ -232,8 +232,8 @@ impl World {
             return;
         }
         self.next_offset += 1;
-        let call = (self.next_call, self.millis);
-        if let Some((command, version)) = client.next(call, &mut self.rng, self.next_offset) {
+        let next = client.next(self.next_call, self.millis, &mut self.rng, self.next_offset);
+        if let Some((command, version)) = next {
             self.send(index, command, version);
         }
     }
