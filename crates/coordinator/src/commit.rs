@@ -66,13 +66,6 @@ impl GroupShard {
         self.renew_committer(&who, ctx.now);
         let mut response = commit_response(request, 0);
         let expire = expire_timestamp(request.retention_time_ms, ctx.now);
-        let consumers = self.consumers.get(&request.group_id);
-        let streams = self.streams.get(&request.group_id);
-        let may = |name: &str, topic, partition| match (consumers, streams) {
-            (Some(group), _) => group.may_commit(&who, topic, partition),
-            (None, Some(group)) => group.may_commit(&who, name, partition),
-            (None, None) => Ok(()),
-        };
         for (topic, answers) in request.topics.iter().zip(&mut response.topics) {
             for (partition, answer) in topic.partitions.iter().zip(&mut answers.partitions) {
                 let commit = PartitionCommit {
@@ -82,9 +75,7 @@ impl GroupShard {
                     topic_id: topic.topic_id,
                 };
                 let key = (&request.group_id, &topic.name, partition.partition_index);
-                let record = may(&topic.name, topic.topic_id, partition.partition_index)
-                    .and_then(|()| self.commit_record(key, &commit, ctx.now, expire));
-                match record {
+                match self.commit_record(&who, key, &commit, ctx.now, expire) {
                     Ok(record) => out.records.push(record),
                     Err(error) => answer.error_code = error.code(),
                 }
@@ -114,13 +105,6 @@ impl GroupShard {
             return out;
         }
         let mut response = txn_commit_response(request, 0);
-        let consumers = self.consumers.get(&request.group_id);
-        let streams = self.streams.get(&request.group_id);
-        let may = |name: &str, topic, partition| match (consumers, streams) {
-            (Some(group), _) => group.may_commit(&who, topic, partition),
-            (None, Some(group)) => group.may_commit(&who, name, partition),
-            (None, None) => Ok(()),
-        };
         for (topic, answers) in request.topics.iter().zip(&mut response.topics) {
             for (partition, answer) in topic.partitions.iter().zip(&mut answers.partitions) {
                 let commit = PartitionCommit {
@@ -130,9 +114,7 @@ impl GroupShard {
                     topic_id: topic.topic_id,
                 };
                 let key = (&request.group_id, &topic.name, partition.partition_index);
-                let record = may(&topic.name, topic.topic_id, partition.partition_index)
-                    .and_then(|()| self.commit_record(key, &commit, ctx.now, -1));
-                match record {
+                match self.commit_record(&who, key, &commit, ctx.now, -1) {
                     Ok(record) => out.records.push(record),
                     Err(error) => answer.error_code = error.code(),
                 }
@@ -299,11 +281,18 @@ impl GroupShard {
 
     fn commit_record(
         &self,
+        who: &Committer<'_>,
         key: (&ByteString, &ByteString, i32),
         commit: &PartitionCommit<'_>,
         now: Now,
         expire_timestamp: i64,
     ) -> Result<LogRecord, ErrorCode> {
+        let (group, topic, partition) = key;
+        if let Some(group) = self.consumers.get(group) {
+            group.may_commit(who, commit.topic_id, partition)?;
+        } else if let Some(group) = self.streams.get(group) {
+            group.may_commit(who, topic, partition)?;
+        }
         if self.topics.is_deleted(commit.topic_id) {
             return Err(ErrorCode::UnknownTopicOrPartition); // Since the handler looked.
         }

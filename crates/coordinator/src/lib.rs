@@ -19,6 +19,7 @@ mod config;
 mod consumer;
 mod deleted_topics;
 mod find;
+mod heartbeat;
 mod machine;
 mod offset_fetch;
 mod offsets;

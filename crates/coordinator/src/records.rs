@@ -218,6 +218,19 @@ pub(crate) fn subscription_of(metadata: &Bytes) -> Option<ConsumerProtocolSubscr
     decode_prefix(metadata.slice(2..), version).ok()
 }
 
+/// A record of a consumer, share or streams group, all of which have version 0. `None` is a tombstone.
+pub(crate) fn record<K: codec::LogRecord, V: codec::LogRecord>(
+    key: &K,
+    value: Option<&V>,
+) -> LogRecord {
+    let value = value.map(|value| written(encode_value(value, 0)));
+    LogRecord { key: written(encode_key(key)), value }
+}
+
+pub(crate) fn tombstone(key: &impl codec::LogRecord) -> LogRecord {
+    LogRecord { key: written(encode_key(key)), value: None }
+}
+
 fn group_record(group: &ByteString, value: &GroupMetadataValue) -> LogRecord {
     let value = written(encode_value(value, GROUP_METADATA_VERSION));
     LogRecord { key: group_key(group), value: Some(value) }

@@ -24,22 +24,16 @@ use super::{
 use crate::classic::GroupState;
 use crate::command::{Output, Response};
 use crate::config::{ConsumerConfig, Times};
+use crate::heartbeat::{JOINING, Rejection};
 use crate::machine::{CommandContext, LogRecord, Ticket, detach};
 use crate::pattern::whole_match;
 use crate::shard::{GroupShard, abandon};
 use crate::timers::Timer;
 
-/// The epoch of a member that joins, perhaps again.
-const JOINING: i32 = 0;
 /// From this version on clients make their member ids (KIP-1082).
 const MEMBER_ID_FROM: i16 = 1;
 /// Expressions of a group are not resolved more often, whatever becomes of the metadata.
 const RESOLVE_MS: i64 = 1_000;
-/// After how long a member is put out again whose removal the log refused.
-const RETRY_MS: i64 = 5_000;
-
-/// The error code and message of a rejected heartbeat.
-pub(super) struct Rejection(pub(super) ErrorCode, String);
 
 /// A ConsumerGroupHeartbeat with its context. A classic member's JoinGroup is converted to one.
 pub(super) struct Heartbeat<'a> {
@@ -51,14 +45,6 @@ pub(super) struct Heartbeat<'a> {
 }
 
 impl Rejection {
-    fn invalid(message: &str) -> Self {
-        Self(ErrorCode::InvalidRequest, message.to_owned())
-    }
-
-    fn no_group(id: &str) -> Self {
-        Self(ErrorCode::GroupIdNotFound, format!("Group {id} not found."))
-    }
-
     fn no_member(group: &str, id: &str) -> Self {
         Self(ErrorCode::UnknownMemberId, format!("Member {id} is not a member of group {group}."))
     }
@@ -383,9 +369,7 @@ impl GroupShard {
             if self.take_out(group, &[member], now, &mut out.records) {
                 self.timers.set(Timer::Rebalance(group.clone()), now.monotonic);
             }
-            // The log may refuse that; if not, the timer finds nobody.
-            let again = Timer::Session { group: group.clone(), member: member.clone() };
-            self.timers.set(again, now.monotonic.plus_millis(RETRY_MS));
+            self.timers.retry_removal(group, member, now.monotonic);
         }
         true
     }

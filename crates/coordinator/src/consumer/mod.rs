@@ -27,6 +27,7 @@ pub use subscription::TopicFilter;
 pub(crate) use subscription::metadata_hash;
 
 use crate::commit::Committer;
+use crate::heartbeat::{AWAY, FIRST_EPOCH};
 
 /// Partitions by topic.
 pub(crate) type Partitions = BTreeMap<Uuid, BTreeSet<i32>>;
@@ -35,10 +36,6 @@ pub(crate) type Assigned = BTreeMap<Uuid, BTreeMap<i32, i32>>;
 /// The topics that each regular expression of a group matches.
 pub(crate) type Expressions = BTreeMap<ByteString, Vec<ByteString>>;
 
-/// The epoch of a group before its first member.
-const FIRST_EPOCH: i32 = 1;
-/// The epoch of a static member that is away and may come back.
-const AWAY: i32 = -2;
 /// From this version on OffsetCommit has the epoch of a member (KIP-848).
 const COMMIT_WITH_EPOCH_FROM: i16 = 9;
 

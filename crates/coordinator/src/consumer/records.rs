@@ -4,7 +4,6 @@ use bytes::Bytes;
 use bytestring::ByteString;
 use ottla_protocol::codec::{DecodeError, LogRecord as _, decode_exact};
 use ottla_protocol::ids::{Offset, Timestamp};
-use ottla_protocol::log_record::{encode_key, encode_value};
 use ottla_protocol::messages::consumer_group_current_member_assignment_value::TopicPartitions;
 use ottla_protocol::messages::consumer_group_target_assignment_member_value::TopicPartition;
 use ottla_protocol::messages::{
@@ -18,7 +17,7 @@ use ottla_protocol::messages::{
 
 use super::{Assigned, MemberAssignment, MemberState, Partitions};
 use crate::machine::{LogRecord, detach_bytes};
-use crate::records::{read_value, written};
+use crate::records::{read_value, record, tombstone};
 
 const VERSION: i16 = 0;
 
@@ -99,7 +98,7 @@ pub(crate) fn change(
 /// The group's epoch, and the hash of what it reads.
 pub(crate) fn group(id: &ByteString, epoch: i32, metadata_hash: i64) -> LogRecord {
     let value = ConsumerGroupMetadataValue { epoch, metadata_hash, ..Default::default() };
-    put(&group_key(id), &value)
+    record(&group_key(id), Some(&value))
 }
 
 /// A member as it described itself.
@@ -108,7 +107,7 @@ pub(crate) fn member(
     id: &ByteString,
     value: &ConsumerGroupMemberMetadataValue,
 ) -> LogRecord {
-    put(&member_key(group, id), value)
+    record(&member_key(group, id), Some(value))
 }
 
 /// For which epoch the targets were computed, and when.
@@ -118,7 +117,7 @@ pub(crate) fn assignment(id: &ByteString, assignment_epoch: i32, at: i64) -> Log
         assignment_timestamp: at,
         ..Default::default()
     };
-    put(&assignment_key(id), &value)
+    record(&assignment_key(id), Some(&value))
 }
 
 /// What a member is to have.
@@ -132,7 +131,7 @@ pub(crate) fn target(group: &ByteString, id: &ByteString, partitions: &Partition
         topic_partitions: topics.collect(),
         ..Default::default()
     };
-    put(&target_key(group, id), &value)
+    record(&target_key(group, id), Some(&value))
 }
 
 /// What a member has.
@@ -149,7 +148,7 @@ pub(crate) fn current(
         partitions_pending_revocation: from_assigned(&current.revoking),
         ..Default::default()
     };
-    put(&current_key(group, id), &value)
+    record(&current_key(group, id), Some(&value))
 }
 
 /// Which topics an expression matches.
@@ -166,7 +165,7 @@ pub(crate) fn expression(
         timestamp: timestamp.0,
         ..Default::default()
     };
-    put(&expression_key(group, text), &value)
+    record(&expression_key(group, text), Some(&value))
 }
 
 /// An expression that no member uses any more.
@@ -210,19 +209,6 @@ fn current_key(group: &ByteString, id: &ByteString) -> ConsumerGroupCurrentMembe
 
 fn expression_key(group: &ByteString, text: &ByteString) -> ConsumerGroupRegularExpressionKey {
     ConsumerGroupRegularExpressionKey { group_id: group.clone(), regular_expression: text.clone() }
-}
-
-fn put<K, V>(key: &K, value: &V) -> LogRecord
-where
-    K: ottla_protocol::codec::LogRecord,
-    V: ottla_protocol::codec::LogRecord,
-{
-    let value = written(encode_value(value, VERSION));
-    LogRecord { key: written(encode_key(key)), value: Some(value) }
-}
-
-fn tombstone<K: ottla_protocol::codec::LogRecord>(key: &K) -> LogRecord {
-    LogRecord { key: written(encode_key(key)), value: None }
 }
 
 fn to_target(value: ConsumerGroupTargetAssignmentMemberValue) -> Partitions {

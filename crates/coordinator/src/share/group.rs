@@ -12,7 +12,6 @@ use bytestring::ByteString;
 use ottla_metadata::Image;
 use ottla_protocol::codec::{DecodeError, LogRecord as _, decode_exact};
 use ottla_protocol::ids::Now;
-use ottla_protocol::log_record::{encode_key, encode_value};
 use ottla_protocol::messages::share_group_current_member_assignment_value::TopicPartitions as Current;
 use ottla_protocol::messages::share_group_describe_response::{
     Assignment as DescribedAssignment, DescribedGroup, Member as DescribedMember,
@@ -35,22 +34,18 @@ use ottla_protocol::{ErrorCode, Uuid};
 use super::state::ShareKey;
 use crate::command::{GroupAction, Output, Response};
 use crate::consumer::{Partitions, Reader, metadata_hash, share_out};
+use crate::heartbeat::{FIRST_EPOCH, JOINING};
 use crate::machine::{CommandContext, LogRecord, Ticket, detach, detach_bytes};
-use crate::records::{read_value, written};
+use crate::records::{read_value, record};
 use crate::shard::GroupShard;
 use crate::timers::Timer;
 
 const VERSION: i16 = 0;
-const JOINING: i32 = 0;
 const LEAVING: i32 = -1;
-/// The epoch of a group before its first member.
-const FIRST_EPOCH: i32 = 1;
 /// The one assignor of share groups.
 const ASSIGNOR: ByteString = ByteString::from_static("simple");
 /// After how long a share coordinator is asked again that has not answered for good.
 const ASK_AGAIN_MS: i64 = 500;
-/// After how long a member is put out again whose removal the log refused.
-const RETRY_MS: i64 = 5_000;
 
 /// How far the group epoch jumps to overtake the state of an earlier group with the same id.
 const EPOCH_JUMP: i32 = 1_000;
@@ -167,15 +162,6 @@ pub(crate) fn share_group_change(
         }
         _ => return Ok(None),
     }))
-}
-
-fn record<K, V>(key: &K, value: Option<&V>) -> LogRecord
-where
-    K: ottla_protocol::codec::LogRecord,
-    V: ottla_protocol::codec::LogRecord,
-{
-    let value = value.map(|value| written(encode_value(value, VERSION)));
-    LogRecord { key: written(encode_key(key)), value }
 }
 
 /// The records of one group.
@@ -561,8 +547,7 @@ impl GroupShard {
         if known.members.contains_key(member) {
             let mut records = Records { group, to: &mut out.records };
             known.remove(&mut records, member, &self.topics.image());
-            let again = Timer::Session { group: group.clone(), member: member.clone() };
-            self.timers.set(again, now.monotonic.plus_millis(RETRY_MS));
+            self.timers.retry_removal(group, member, now.monotonic);
         }
         true
     }

@@ -25,17 +25,15 @@ use crate::classic::GroupState;
 use crate::command::{Output, Response};
 use crate::config::StreamsSettings;
 use crate::consumer::metadata_hash;
+use crate::heartbeat::{JOINING, Rejection};
 use crate::machine::{CommandContext, LogRecord, Ticket, detach};
 use crate::shard::GroupShard;
 use crate::timers::Timer;
 
-const JOINING: i32 = 0;
 /// How often members are to tell their offsets.
 const TASK_OFFSET_INTERVAL_MS: i32 = 60_000;
 /// How far behind a copy may be and still count as caught up.
 const ACCEPTABLE_RECOVERY_LAG: i64 = 10_000;
-/// After how long a member is put out again whose removal the log refused.
-const RETRY_MS: i64 = 5_000;
 
 /// What a member has to be told beside its tasks.
 const STATUS_MISSING_SOURCES: i8 = 1;
@@ -43,13 +41,6 @@ const STATUS_MISMATCH: i8 = 2;
 const STATUS_MISSING_INTERNAL: i8 = 3;
 const STATUS_SHUTDOWN: i8 = 4;
 const STATUS_DELAYED: i8 = 5;
-
-/// The error code and message of a rejected heartbeat.
-struct Rejection(ErrorCode, String);
-
-fn invalid(message: &str) -> Rejection {
-    Rejection(ErrorCode::InvalidRequest, message.to_owned())
-}
 
 /// A member's step, and what follows for the timers.
 struct Step {
@@ -151,10 +142,10 @@ impl GroupShard {
         {
             let sentence = "The topology differs from the group's topology. Topology updates are not \
                  supported: delete the group first.";
-            return Err(invalid(sentence));
+            return Err(Rejection::invalid(sentence));
         }
         let topology = group.topology.as_ref().or(given.as_ref());
-        let topology = topology.ok_or_else(|| invalid("The group has no topology."))?;
+        let topology = topology.ok_or_else(|| Rejection::invalid("The group has no topology."))?;
         check_tasks(request, topology)?;
         let member = described_by(request, before, ctx, topology.epoch);
         if let Some(old) = known_as.filter(|old| *old != member_id) {
@@ -216,9 +207,7 @@ impl GroupShard {
         records: &mut Vec<LogRecord>,
     ) -> Result<Step, Rejection> {
         let (group_id, member_id) = (&request.group_id, &request.member_id);
-        let no_group =
-            || Rejection(ErrorCode::GroupIdNotFound, format!("Group {group_id} not found."));
-        let group = self.streams.get(group_id).ok_or_else(no_group)?;
+        let group = self.streams.get(group_id).ok_or_else(|| Rejection::no_group(group_id))?;
         group.check_instance(request)?;
         let current =
             group.current.get(member_id).filter(|_| group.members.contains_key(member_id));
@@ -280,8 +269,7 @@ impl GroupShard {
         let Some(known) = self.streams.get(group) else { return false };
         if known.members.contains_key(member) {
             known.remove(group, member, &mut out.records);
-            let again = Timer::Session { group: group.clone(), member: member.clone() };
-            self.timers.set(again, now.monotonic.plus_millis(RETRY_MS));
+            self.timers.retry_removal(group, member, now.monotonic);
         }
         true
     }
@@ -310,41 +298,40 @@ impl GroupShard {
 }
 
 fn check(request: &Request) -> Result<(), Rejection> {
+    let invalid = |message| Err(Rejection::invalid(message));
     let is_empty = |text: &Option<ByteString>| text.as_ref().is_some_and(|text| text.is_empty());
     if request.group_id.is_empty() {
-        return Err(invalid("GroupId can't be empty."));
+        return invalid("GroupId can't be empty.");
     } else if request.member_id.is_empty() {
-        return Err(invalid("MemberId can't be empty."));
+        return invalid("MemberId can't be empty.");
     } else if is_empty(&request.instance_id) {
-        return Err(invalid("InstanceId can't be empty."));
+        return invalid("InstanceId can't be empty.");
     }
     match request.member_epoch {
         JOINING => {
             let none = |tasks: &Option<Vec<OwnedTasks>>| tasks.as_ref().is_some_and(Vec::is_empty);
             if request.rebalance_timeout_ms == -1 {
-                return Err(invalid("RebalanceTimeoutMs must be provided in first request."));
+                return invalid("RebalanceTimeoutMs must be provided in first request.");
             } else if ![&request.active_tasks, &request.standby_tasks, &request.warmup_tasks]
                 .into_iter()
                 .all(none)
             {
-                return Err(invalid(
+                return invalid(
                     "ActiveTasks, StandbyTasks and WarmupTasks must be empty when \
                                     (re-)joining.",
-                ));
+                );
             }
             let Some(topology) = &request.topology else {
-                return Err(invalid("Topology must be non-null when (re-)joining."));
+                return invalid("Topology must be non-null when (re-)joining.");
             };
             if topology.subtopologies.iter().any(|sub| !sub.source_topic_regex.is_empty()) {
-                return Err(invalid(
-                    "Regular expressions for source topics are not supported yet.",
-                ));
+                return invalid("Regular expressions for source topics are not supported yet.");
             }
         }
-        AWAY if request.instance_id.is_none() => return Err(invalid("InstanceId can't be null.")),
-        epoch if epoch < AWAY => return Err(invalid("MemberEpoch is invalid.")),
+        AWAY if request.instance_id.is_none() => return invalid("InstanceId can't be null."),
+        epoch if epoch < AWAY => return invalid("MemberEpoch is invalid."),
         _ if request.topology.is_some() => {
-            return Err(invalid("Topology can only be provided when (re-)joining."));
+            return invalid("Topology can only be provided when (re-)joining.");
         }
         _ => {}
     }
@@ -357,7 +344,9 @@ fn check_tasks(request: &Request, topology: &StreamsGroupTopologyValue) -> Resul
     for task in lists.into_iter().flatten().flatten() {
         if !topology.subtopologies.iter().any(|sub| sub.subtopology_id == task.subtopology_id) {
             let id = &task.subtopology_id;
-            return Err(invalid(&format!("Subtopology {id} does not exist in the topology.")));
+            return Err(Rejection::invalid(&format!(
+                "Subtopology {id} does not exist in the topology."
+            )));
         }
     }
     Ok(())

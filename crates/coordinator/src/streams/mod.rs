@@ -20,14 +20,10 @@ pub(crate) use describe::undescribed;
 pub(crate) use records::{Change, change, group_gone};
 
 use crate::commit::Committer;
+use crate::heartbeat::{AWAY, FIRST_EPOCH};
 
 /// Tasks by subtopology.
 pub(crate) type Tasks = BTreeMap<ByteString, BTreeSet<i32>>;
-
-/// The epoch of a group before its first member.
-const FIRST_EPOCH: i32 = 1;
-/// The epoch of a static member that is away and may come back.
-const AWAY: i32 = -2;
 
 /// Tasks in their roles. Warm-up tasks are never handed out, as in Kafka 4.4.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -3,7 +3,6 @@
 use bytes::Bytes;
 use bytestring::ByteString;
 use ottla_protocol::codec::{DecodeError, LogRecord as _, decode_exact};
-use ottla_protocol::log_record::{encode_key, encode_value};
 use ottla_protocol::messages::{
     StreamsGroupCurrentMemberAssignmentKey, StreamsGroupCurrentMemberAssignmentValue,
     StreamsGroupMemberMetadataKey, StreamsGroupMemberMetadataValue, StreamsGroupMetadataKey,
@@ -15,7 +14,7 @@ use ottla_protocol::messages::{
 
 use super::{Assignment, MemberAssignment, MemberState, Tasks};
 use crate::machine::{LogRecord, detach_bytes};
-use crate::records::{read_value, written};
+use crate::records::{read_value, record};
 
 const VERSION: i16 = 0;
 
@@ -83,15 +82,6 @@ pub(crate) fn change(
         }
         _ => return Ok(None),
     }))
-}
-
-fn record<K, V>(key: &K, value: Option<&V>) -> LogRecord
-where
-    K: ottla_protocol::codec::LogRecord,
-    V: ottla_protocol::codec::LogRecord,
-{
-    let value = value.map(|value| written(encode_value(value, VERSION)));
-    LogRecord { key: written(encode_key(key)), value }
 }
 
 /// The group's epoch, the hash of its topics, and which topology they fit.
