@@ -152,62 +152,28 @@ fn listeners(page: &mut Page, status: &NodeStatus) {
     let served = status.listeners.lock();
     let readings: Vec<_> =
         served.iter().map(|(name, metrics)| (name.as_str(), metrics.read())).collect();
-    type Read = fn(&ottla_net::NetCounters) -> u64;
-    let rows: [(&str, &str, &str, Read); 11] = [
-        ("kafka_server_socketservermetrics_connection_count", "gauge", "Open connections.", |c| {
-            c.open()
-        }),
-        // The same gauge under a name that passes `promtool check metrics`.
-        ("ottla_listener_connections", "gauge", "Open connections.", |c| c.open()),
-        (
-            "kafka_server_socketservermetrics_connection_creation_total",
-            "counter",
-            "Connections accepted.",
-            |c| c.accepted,
-        ),
-        (
-            "kafka_server_socketservermetrics_connection_close_total",
-            "counter",
-            "Connections closed.",
-            |c| c.closed,
-        ),
-        (
-            "kafka_server_socketservermetrics_incoming_byte_total",
-            "counter",
-            "Bytes received.",
-            |c| c.bytes_in,
-        ),
-        ("kafka_server_socketservermetrics_outgoing_byte_total", "counter", "Bytes sent.", |c| {
-            c.bytes_out
-        }),
-        ("kafka_server_socketservermetrics_request_total", "counter", "Requests received.", |c| {
-            c.frames_in
-        }),
-        ("kafka_server_socketservermetrics_response_total", "counter", "Responses sent.", |c| {
-            c.responses_out
-        }),
-        ("ottla_connections_refused_total", "counter", "Connections rejected on accept.", |c| {
-            c.refused
-        }),
-        (
-            "ottla_tls_handshakes_failed_total",
-            "counter",
-            "Connections closed because the TLS handshake failed.",
-            |c| c.handshakes_failed,
-        ),
-        (
-            "ottla_connection_panics_total",
-            "counter",
-            "Connections closed by an internal error.",
-            |c| c.panics,
-        ),
-    ];
-    for (name, kind, help, read) in rows {
+    let mut family = |name: &str, kind, help, read: fn(&ottla_net::NetCounters) -> u64| {
         page.head(name, kind, help);
         for (listener, counters) in &readings {
             page.sample(name, &[("listener", listener)], read(counters));
         }
-    }
+    };
+    let kafka = |name| format!("kafka_server_socketservermetrics_{name}");
+    family(&kafka("connection_count"), "gauge", "Open connections.", |c| c.open());
+    // The same gauge under a name that passes `promtool check metrics`.
+    family("ottla_listener_connections", "gauge", "Open connections.", |c| c.open());
+    family(&kafka("connection_creation_total"), "counter", "Connections accepted.", |c| c.accepted);
+    family(&kafka("connection_close_total"), "counter", "Connections closed.", |c| c.closed);
+    family(&kafka("incoming_byte_total"), "counter", "Bytes received.", |c| c.bytes_in);
+    family(&kafka("outgoing_byte_total"), "counter", "Bytes sent.", |c| c.bytes_out);
+    family(&kafka("request_total"), "counter", "Requests received.", |c| c.frames_in);
+    family(&kafka("response_total"), "counter", "Responses sent.", |c| c.responses_out);
+    let help = "Connections rejected on accept.";
+    family("ottla_connections_refused_total", "counter", help, |c| c.refused);
+    let help = "Connections closed because the TLS handshake failed.";
+    family("ottla_tls_handshakes_failed_total", "counter", help, |c| c.handshakes_failed);
+    let help = "Connections closed by an internal error.";
+    family("ottla_connection_panics_total", "counter", help, |c| c.panics);
     let name = "ottla_certificate_days";
     page.head(name, "gauge", "Days until the certificate of a listener expires.");
     for (listener, left) in status.keys.days_to_expiry() {

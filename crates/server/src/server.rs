@@ -16,7 +16,7 @@ use ottla_protocol::ids::BrokerId;
 use ottla_storage::dirs::{DirsError, LogDirs, OpenDirs};
 use ottla_storage::{Disk, OpenFiles};
 use parking_lot::Mutex;
-use tokio::runtime::Runtime;
+use tokio::runtime::{Builder, Runtime};
 
 use self::log_loader::{LoadProgress, open_logs};
 use crate::admin::{self, AdminListener};
@@ -176,25 +176,23 @@ pub fn run_loaded(
 /// # Errors
 /// Threads cannot be started.
 pub fn runtime() -> Result<Runtime, StartError> {
-    tokio::runtime::Builder::new_multi_thread()
-        .thread_name("ottla-net")
-        .thread_stack_size(1 << 20)
-        .max_blocking_threads(BLOCKING_THREADS_MAX)
-        .enable_all()
-        .build()
-        .map_err(StartError::system("start threads"))
+    build_runtime(
+        Builder::new_multi_thread().max_blocking_threads(BLOCKING_THREADS_MAX),
+        "ottla-net",
+    )
 }
 
 /// Builds the single-threaded runtime for the controller listeners.
 fn controller_runtime() -> Result<Runtime, StartError> {
-    tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(1)
-        .thread_name("ottla-ctl")
-        .thread_stack_size(1 << 20)
-        .max_blocking_threads(1)
-        .enable_all()
-        .build()
-        .map_err(StartError::system("start threads"))
+    build_runtime(
+        Builder::new_multi_thread().worker_threads(1).max_blocking_threads(1),
+        "ottla-ctl",
+    )
+}
+
+fn build_runtime(builder: &mut Builder, name: &str) -> Result<Runtime, StartError> {
+    let builder = builder.thread_name(name).thread_stack_size(1 << 20).enable_all();
+    builder.build().map_err(StartError::system("start threads"))
 }
 
 impl Node {

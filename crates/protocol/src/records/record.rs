@@ -85,13 +85,7 @@ pub fn records<'a>(
     batch: &BatchView<'a>,
     limits: &WalkLimits,
 ) -> Result<RecordIter<'a>, RecordError> {
-    let header = batch.header();
-    let walk = Walk {
-        claimed: header.records_count,
-        base_timestamp: header.base_timestamp,
-        compression: header.compression()?,
-        limits: *limits,
-    };
+    let (header, walk) = (batch.header(), Walk::new(batch, limits)?);
     let payload = batch.records_payload();
     let source = if walk.compression == Compression::None {
         Either::Slice(SliceSource::new(payload))

@@ -122,13 +122,7 @@ pub fn walk_each(
     limits: &WalkLimits,
     see: impl FnMut(&RecordFacts),
 ) -> Result<WalkSummary, RecordError> {
-    let header = batch.header();
-    let walk = Walk {
-        claimed: header.records_count,
-        base_timestamp: header.base_timestamp,
-        compression: header.compression()?,
-        limits: *limits,
-    };
+    let walk = Walk::new(batch, limits)?;
     let payload = batch.records_payload();
     if walk.compression == Compression::None {
         let mut source = SliceSource::new(payload);
@@ -254,6 +248,13 @@ pub(super) struct Walk {
 }
 
 impl Walk {
+    #[inline]
+    pub(super) fn new(batch: &BatchView<'_>, limits: &WalkLimits) -> Result<Self, RecordError> {
+        let header = batch.header();
+        let (claimed, base_timestamp) = (header.records_count, header.base_timestamp);
+        Ok(Self { claimed, base_timestamp, compression: header.compression()?, limits: *limits })
+    }
+
     fn run<'a>(
         &self,
         source: &mut impl Source<'a>,

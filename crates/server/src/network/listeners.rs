@@ -60,46 +60,29 @@ pub(crate) fn bind(loaded: &Loaded, keys: &TlsKeys) -> Result<Bindings, StartErr
     };
     sasl::check_login_modules(config)?;
     let login_file = sasl::login_file()?;
-    let sasl_of = |listener| sasl::of_listener(config, listener, login_file.as_deref());
-    let mut broker = Vec::new();
-    for listener in config.broker_listeners() {
-        let sasl = sasl_of(listener)?;
-        let (socket, settings, mapping_rules) = bind_one(config, keys, listener)?;
+    let bind_one = |listener: &ottla_config::Listener, kind: ListenerKind| {
+        let (name, server) = (listener.name.clone(), &listener.server);
+        let sasl = sasl::of_listener(config, listener, login_file.as_deref())?;
+        let mapping_rules = tls::mapping_rules(config, &name)?;
+        let settings = Settings { tls: keys.listener(&name), ..settings(config, &name) };
+        let socket = BoundListener::bind(&server.host, server.port, &settings)
+            .map_err(|error| StartError::Listen { listener: name.clone(), error })?;
         let port = socket.local_addr().port();
-        let advertised = advertised_for(&listener.name).map(|configured| Endpoint {
-            host: configured.server.host.clone(),
-            port: if configured.server.port == 0 { port } else { configured.server.port },
+        let advertised = advertised_for(&name).filter(|_| matches!(kind, ListenerKind::Broker));
+        let advertised = advertised.map(|entry| Endpoint {
+            host: entry.server.host.clone(),
+            port: if entry.server.port == 0 { port } else { entry.server.port },
         });
-        let name = listener.name.clone();
-        let kind = ListenerKind::Broker;
         let listener = Arc::new(Listener { name, kind, advertised, port, gateway, sasl });
-        broker.push(Binding { listener, socket, settings, mapping_rules });
-    }
-    let mut controller = Vec::new();
-    for listener in config.controller_listeners() {
-        let sasl = sasl_of(listener)?;
-        let (socket, settings, mapping_rules) = bind_one(config, keys, listener)?;
-        let port = socket.local_addr().port();
-        let name = listener.name.clone();
-        let kind = ListenerKind::Controller;
-        let listener = Arc::new(Listener { name, kind, advertised: None, port, gateway, sasl });
-        controller.push(Binding { listener, socket, settings, mapping_rules });
-    }
-    Ok(Bindings { broker, controller })
-}
-
-fn bind_one(
-    config: &BrokerConfig,
-    keys: &TlsKeys,
-    listener: &ottla_config::Listener,
-) -> Result<(BoundListener, Settings, Option<MappingRules>), StartError> {
-    let mapping_rules = tls::mapping_rules(config, &listener.name)?;
-    let settings =
-        Settings { tls: keys.listener(&listener.name), ..settings(config, &listener.name) };
-    let server = &listener.server;
-    let socket = BoundListener::bind(&server.host, server.port, &settings)
-        .map_err(|error| StartError::Listen { listener: listener.name.clone(), error })?;
-    Ok((socket, settings, mapping_rules))
+        Ok(Binding { listener, socket, settings, mapping_rules })
+    };
+    let bind_all = |listeners: &[ottla_config::Listener], kind| -> Result<_, StartError> {
+        listeners.iter().map(|listener| bind_one(listener, kind)).collect()
+    };
+    Ok(Bindings {
+        broker: bind_all(config.broker_listeners(), ListenerKind::Broker)?,
+        controller: bind_all(config.controller_listeners(), ListenerKind::Controller)?,
+    })
 }
 
 impl Bindings {
