@@ -25,7 +25,7 @@ use serde_json::json;
 use crate::error::StartError;
 use crate::format::host_name;
 use crate::metrics;
-use crate::process::descriptors::DescriptorBudget;
+use crate::process::descriptors::Descriptors;
 use crate::server::NodeStatus;
 
 /// Limits how many console requests inspect the cluster concurrently.
@@ -59,7 +59,7 @@ pub(crate) fn start(
     config: &BrokerConfig,
     status: Arc<NodeStatus>,
     listeners: Vec<Arc<Listener>>,
-    descriptors: DescriptorBudget,
+    descriptors: Descriptors,
 ) -> Result<Option<AdminListener>, StartError> {
     let address = config.get(keys::OTTLA_ADMIN_LISTENER).trim();
     if address.is_empty() {

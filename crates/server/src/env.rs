@@ -62,11 +62,11 @@ impl RealEnv {
     #[must_use]
     pub(crate) fn new(
         clock: Clock,
-        net: NetServer,
-        controller: NetServer,
+        net: &NetServer,
+        controller: &NetServer,
         connections_max: u32,
-        keys: Arc<TlsKeys>,
-        disk: Arc<RealDisk>,
+        keys: &Arc<TlsKeys>,
+        disk: &Arc<RealDisk>,
     ) -> Self {
         Self {
             clock,
@@ -76,12 +76,12 @@ impl RealEnv {
                 Arc::new(Timer::new("ottla-control", Broker::tick_quorum, clock)),
                 Arc::new(Timer::new("ottla-lifecycle", Broker::tick_lifecycle, clock)),
             ],
-            disk,
-            peers: Peers::new(Arc::clone(&keys)),
-            net,
-            controller,
+            disk: Arc::clone(disk),
+            peers: Peers::new(Arc::clone(keys)),
+            net: net.clone(),
+            controller: controller.clone(),
             connections_max,
-            keys,
+            keys: Arc::clone(keys),
             host: OnceLock::new(),
             memory: crate::process::memory::plan(),
             audit: Arc::default(),

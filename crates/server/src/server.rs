@@ -27,7 +27,7 @@ use crate::error::StartError;
 use crate::format::{self, FirstVoters, all_dirs, auto_format, random_uuid};
 use crate::logging::audit::AuditLog;
 use crate::network::acceptor::BrokerAcceptor;
-use crate::process::descriptors::DescriptorBudget;
+use crate::process::descriptors::Descriptors;
 
 use crate::config::{Loaded, Options};
 use crate::env::job_queues::fatal_exit;
@@ -50,14 +50,14 @@ pub struct Node {
     broker: Arc<Broker>,
     env: Arc<RealEnv>,
     net: NetServer,
-    controller: ControllerListeners,
+    controller: ControllerNet,
     addresses: Vec<(String, SocketAddr)>,
     admin: Option<AdminListener>,
 }
 
 /// The controller listeners. They have their own connection limit and thread, so client load on this node
 /// cannot delay broker heartbeats.
-struct ControllerListeners {
+struct ControllerNet {
     net: NetServer,
     runtime: Runtime,
 }
@@ -211,7 +211,7 @@ impl Node {
         let keys = Arc::new(TlsKeys::open(&config)?);
         let plan = loaded.formats.then(|| auto_format::plan(loaded, FirstVoters::Configured));
         let bound = listeners::bind(loaded, &keys)?;
-        let descriptors = DescriptorBudget::allocate(&config);
+        let descriptors = Descriptors::allocate(&config);
         let advertised_controller = bound.advertised_controller(&config);
         if let Some(plan) = plan {
             auto_format::execute(&config, plan?, &advertised_controller)?;
@@ -219,17 +219,9 @@ impl Node {
         let disk = Arc::new(RealDisk::new(&all_dirs(&config)));
         let dirs = open_dirs(&(Arc::clone(&disk) as _), loaded)?;
         let net = NetServer::new();
-        let controller =
-            ControllerListeners { net: NetServer::new(), runtime: controller_runtime()? };
-        let connections = descriptors.connections();
-        let env = Arc::new(RealEnv::new(
-            clock,
-            net.clone(),
-            controller.net.clone(),
-            connections,
-            keys.clone(),
-            disk.clone(),
-        ));
+        let controller = ControllerNet { net: NetServer::new(), runtime: controller_runtime()? };
+        let limit = descriptors.connections();
+        let env = Arc::new(RealEnv::new(clock, &net, &controller.net, limit, &keys, &disk));
         let audit = env.audit.start(config.get(keys::OTTLA_AUDIT_LOG_FILE), config.node_id());
         audit.map_err(StartError::system("open the audit log"))?;
         let start = StartBroker {
@@ -249,12 +241,11 @@ impl Node {
         let admin = admin::start(&config, Arc::clone(&status), listeners, descriptors)?;
         let all = bound.broker.iter().chain(&bound.controller);
         let addresses = all.map(|b| (b.listener.name.clone(), b.socket.local_addr())).collect();
-        let controllers = (bound.controller, listeners::controller_budget(&config));
-        let serve_controllers = |(bound, budget)| {
-            serve(&broker, &controller.net, bound, budget, &controller.runtime, clock)
-        };
+        let budget = listeners::controller_budget(&config);
+        let serve_controllers =
+            |bound| serve(&broker, &controller.net, bound, &budget, &controller.runtime, clock);
         let threads = config.log_dirs().len() * recovery_threads(&config);
-        let mut controllers = Some(controllers);
+        let mut controllers = Some(bound.controller);
         if broker.quorum.is_alone() {
             open_logs(&broker, &tasks, threads, &status.log_loading);
             env.attach(&broker).map_err(StartError::system("start threads"))?;
@@ -280,8 +271,8 @@ impl Node {
         }
         // Set before the first client is accepted: from then on a signal must trigger a graceful shutdown.
         is_ready.store(true, Ordering::Release);
-        let budget = listeners::budget(&config);
-        let mut served = serve(&broker, &net, bound.broker, budget, runtime, clock)?;
+        let client_budget = listeners::budget(&config);
+        let mut served = serve(&broker, &net, bound.broker, &client_budget, runtime, clock)?;
         if let Some(bound) = controllers {
             served.append(&mut serve_controllers(bound)?);
         }
@@ -326,7 +317,7 @@ impl Node {
             }
             self.broker.quorum.resign(&self.broker);
         }
-        let ControllerListeners { net: controller, runtime: controller_runtime } = self.controller;
+        let ControllerNet { net: controller, runtime: controller_runtime } = self.controller;
         let aborted = runtime.block_on(async {
             let (ours, others) =
                 tokio::join!(self.net.shutdown(DRAIN_TIMEOUT), controller.shutdown(DRAIN_TIMEOUT));
@@ -406,7 +397,7 @@ fn serve(
     broker: &Arc<Broker>,
     net: &NetServer,
     bound: Vec<Binding>,
-    budget: MemoryBudget,
+    budget: &MemoryBudget,
     runtime: &Runtime,
     clock: Clock,
 ) -> Result<Vec<(String, Arc<NetMetrics>)>, StartError> {

@@ -9,7 +9,7 @@ const LIMIT_MAX: u64 = 1 << 20;
 
 /// The split of the open file limit between logs and connections.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct DescriptorBudget {
+pub(crate) struct Descriptors {
     /// The process's open file limit.
     pub(crate) limit: u64,
     /// The number of files that the logs may keep open.
@@ -17,7 +17,7 @@ pub(crate) struct DescriptorBudget {
     connections: u64,
 }
 
-impl DescriptorBudget {
+impl Descriptors {
     /// Raises the open file limit and splits it. Also warns if the file size limit is below the segment size.
     pub(crate) fn allocate(config: &BrokerConfig) -> Self {
         let budget = Self::split(raise(), config.get(keys::OTTLA_LOG_OPEN_FILES_MAX));
@@ -88,10 +88,10 @@ mod tests {
             (1024, 100_000, 512, 384),
             (LIMIT_MAX, -1, 393_216, 524_288),
         ] {
-            let budget = DescriptorBudget::split(limit, configured);
+            let budget = Descriptors::split(limit, configured);
             assert_eq!(
                 budget,
-                DescriptorBudget { limit, log_files, connections },
+                Descriptors { limit, log_files, connections },
                 "{limit} {configured}"
             );
             assert!(
