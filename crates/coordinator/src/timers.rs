@@ -115,11 +115,13 @@ impl<T: Clone + Ord> Timers<T> {
     }
 }
 
+/// The backoff before a group retries a write that the log may have rejected.
+pub(crate) const RETRY_MS: i64 = 5_000;
+
 impl Timers<Timer> {
     /// Expires a member's session again later, in case the log rejects its removal. If the removal is
     /// stored, the timer finds no member.
     pub(crate) fn retry_removal(&mut self, group: &ByteString, id: &ByteString, now: Monotonic) {
-        const RETRY_MS: i64 = 5_000;
         let timer = Timer::Session { group: group.clone(), member: id.clone() };
         self.set(timer, now.plus_millis(RETRY_MS));
     }

@@ -9,7 +9,7 @@ use crate::image::Image;
 
 /// The controller's record of one broker's heartbeats.
 #[derive(Debug, Clone, Copy)]
-struct BrokerSession {
+struct Session {
     epoch: i64,
     at: Monotonic,
     offset: Offset,
@@ -21,7 +21,7 @@ struct BrokerSession {
     leaves_at: Option<Offset>,
 }
 
-impl BrokerSession {
+impl Session {
     /// When its session is over.
     fn ends(&self, timeout: Duration) -> Monotonic {
         if self.gone { Monotonic(0) } else { self.at.plus(timeout) }
@@ -30,7 +30,7 @@ impl BrokerSession {
 
 /// One entry per registered broker, so bounded by the registrations.
 #[derive(Debug, Default)]
-pub(crate) struct Heartbeats(BTreeMap<BrokerId, BrokerSession>);
+pub(crate) struct Heartbeats(BTreeMap<BrokerId, Session>);
 
 impl Heartbeats {
     /// Counts from now for every registered broker.
@@ -49,7 +49,7 @@ impl Heartbeats {
         let leaves_at = known.and_then(|session| session.leaves_at);
         // A request that waited for the controller carries the time of its arrival.
         let at = known.map_or(at, |session| session.at.max(at));
-        self.0.insert(id, BrokerSession { epoch, at, offset, heard: true, gone: false, leaves_at });
+        self.0.insert(id, Session { epoch, at, offset, heard: true, gone: false, leaves_at });
     }
 
     /// Ends the session of a broker whose process is gone.
@@ -84,12 +84,11 @@ impl Heartbeats {
 
     /// Whether all active brokers but `id` know what happened when it began to shut down.
     pub(crate) fn may_leave(&self, id: BrokerId, image: &Image) -> bool {
-        let Some(leaves_at) = self.0.get(&id).and_then(|session| session.leaves_at) else {
+        let Some(leaves_at) = self.0.get(&id).and_then(|s| s.leaves_at) else {
             return true;
         };
         let mut others = image.brokers().filter(|broker| broker.id != id && broker.is_active());
-        others
-            .all(|broker| self.0.get(&broker.id).is_some_and(|session| session.offset >= leaves_at))
+        others.all(|broker| self.0.get(&broker.id).is_some_and(|s| s.offset >= leaves_at))
     }
 
     /// Whether the broker was heard from within `timeout`.
@@ -111,9 +110,7 @@ impl Heartbeats {
     /// When the next broker becomes stale unless it is heard from.
     pub(crate) fn next_stale(&self, image: &Image, timeout: Duration) -> Monotonic {
         let unfenced = image.brokers().filter(|broker| !broker.fenced);
-        let due = unfenced
-            .filter_map(|broker| self.0.get(&broker.id))
-            .map(|session| session.ends(timeout));
+        let due = unfenced.filter_map(|broker| self.0.get(&broker.id)).map(|s| s.ends(timeout));
         due.min().unwrap_or(Monotonic::NEVER)
     }
 }

@@ -275,11 +275,8 @@ impl Scan<'_> {
         let position = best.and_then(|best| offline.positions.get(&best));
         let mut winners = ranked;
         winners.retain(|broker| offline.positions.get(broker) == position);
-        winners
-            .iter()
-            .copied()
-            .find(is_active)
-            .ok_or_else(|| OfflineReason::Absent(raw_ids(&winners)))
+        let winner = winners.iter().copied().find(is_active);
+        winner.ok_or_else(|| OfflineReason::Absent(raw_ids(&winners)))
     }
 
     /// Whether the wait is over for a replica that was absent long before the partition went offline. The others have

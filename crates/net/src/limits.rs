@@ -79,7 +79,7 @@ const ALL: usize = usize::MAX;
 
 /// A listener's identity in the connection registry.
 #[derive(Debug, Clone)]
-pub(crate) struct ListenerInfo {
+pub(crate) struct ListenerKey {
     pub(crate) number: usize,
     pub(crate) name: Arc<str>,
     /// Whether the broker-wide limits do not apply, because this is the inter-broker listener.
@@ -131,7 +131,7 @@ impl Registry {
     }
 
     /// Whether a listener may accept one more.
-    pub(crate) fn has_room(&self, listener: &ListenerInfo) -> bool {
+    pub(crate) fn has_room(&self, listener: &ListenerKey) -> bool {
         let state = self.state.lock();
         let of_listener = state.per_listener.get(&listener.number).copied().unwrap_or(0);
         let own_max = state.limits.of_listener(&listener.name).max;
@@ -143,7 +143,7 @@ impl Registry {
     ///
     /// # Errors
     /// It has to wait this long, and then ask again.
-    pub(crate) fn pace(&self, listener: &ListenerInfo, now: Instant) -> Result<(), Duration> {
+    pub(crate) fn pace(&self, listener: &ListenerKey, now: Instant) -> Result<(), Duration> {
         let mut state = self.state.lock();
         let State { limits, came, .. } = &mut *state;
         let own = limits.of_listener(&listener.name).rate.map(|rate| (listener.number, rate));

@@ -13,7 +13,7 @@ use tokio::task::JoinHandle;
 use crate::budget::MemoryBudget;
 use crate::connection::{Acceptor, ConnectionInfo, Refusal};
 use crate::driver::{Driver, STRANGERS_BYTES, Shared};
-use crate::limits::{ConnectionLimits, ListenerInfo, Registry};
+use crate::limits::{ConnectionLimits, ListenerKey, Registry};
 use crate::listener::{BoundListener, Settings};
 use crate::log_limit::LogLimit;
 use crate::metrics::{NetMetrics, add};
@@ -42,7 +42,7 @@ struct Inner {
 
 /// One listener's accept loop.
 struct Accepting {
-    listener_info: ListenerInfo,
+    key: ListenerKey,
     socket: TcpListener,
     /// Connections that wait for their end, because their address connects too fast.
     ending: Arc<AtomicUsize>,
@@ -87,8 +87,7 @@ impl NetServer {
         let mut accepting = self.0.accepting.lock();
         let registry = self.0.registry.clone();
         let number = accepting.len();
-        let listener_info =
-            ListenerInfo { number, name: name.into(), is_exempt: settings.is_exempt };
+        let key = ListenerKey { number, name: name.into(), is_exempt: settings.is_exempt };
         let shared = Shared {
             settings,
             budget,
@@ -99,7 +98,7 @@ impl NetServer {
             log: LogLimit::new(Duration::from_secs(10)),
         };
         let task = Accepting {
-            listener_info,
+            key,
             socket,
             ending: Arc::default(),
             shared: Arc::new(shared),
@@ -150,7 +149,7 @@ impl Accepting {
     }
 
     async fn wait_for_room(&self) {
-        let has_room = || self.registry.has_room(&self.listener_info);
+        let has_room = || self.registry.has_room(&self.key);
         if has_room() {
             return;
         }
@@ -160,7 +159,7 @@ impl Accepting {
 
     /// Waits until a connection that was accepted keeps to `max.connection.creation.rate`.
     async fn pace(&self) {
-        while let Err(pause) = self.registry.pace(&self.listener_info, Instant::now()) {
+        while let Err(pause) = self.registry.pace(&self.key, Instant::now()) {
             self.registry.changed_within(pause).await;
         }
     }
@@ -168,17 +167,15 @@ impl Accepting {
     fn accepted(&self, stream: TcpStream, peer: SocketAddr) {
         let waker = Waker::default();
         let peer = SocketAddr::new(peer.ip().to_canonical(), peer.port());
-        let slot =
-            match self.registry.admit(self.listener_info.number, peer.ip(), &waker, Instant::now())
-            {
-                Ok(slot) => slot,
-                Err(why) => return self.refuse(stream, peer, why),
-            };
+        let slot = match self.registry.admit(self.key.number, peer.ip(), &waker, Instant::now()) {
+            Ok(slot) => slot,
+            Err(why) => return self.refuse(stream, peer, why),
+        };
         // Fails only if the peer is gone already; the first read says so.
         let local = stream.local_addr().unwrap_or(peer);
         let local = SocketAddr::new(local.ip().to_canonical(), local.port());
         let id = slot.id;
-        let listener = self.listener_info.name.clone();
+        let listener = self.key.name.clone();
         let info = ConnectionInfo { id, peer, local, listener, certificate: None };
         let shared = self.shared.clone();
         let task = match &shared.settings.tls {
@@ -192,9 +189,8 @@ impl Accepting {
             Some(tls) => {
                 let config = tls.current();
                 let acceptor = Arc::clone(&self.acceptor);
-                tokio::spawn(
-                    PendingConnection { stream, waker, info, shared, slot, acceptor }.run(config),
-                )
+                let pending = PendingConnection { stream, waker, info, shared, slot, acceptor };
+                tokio::spawn(pending.run(config))
             }
         };
         self.registry.set_abort(id, task.abort_handle());
@@ -202,7 +198,7 @@ impl Accepting {
 
     fn refuse(&self, stream: TcpStream, peer: SocketAddr, why: Refusal) {
         add(&self.shared.metrics.refused, 1);
-        tracing::debug!(listener = &*self.listener_info.name, %peer, ?why, "rejected a connection");
+        tracing::debug!(listener = &*self.key.name, %peer, ?why, "rejected a connection");
         self.acceptor.refused(peer, why);
         let Refusal::TooFast { pause } = why else { return };
         // A client that is closed at once would come again at once.
@@ -225,7 +221,7 @@ impl Accepting {
         if !of_peer.contains(&error.kind()) {
             if let Some(left_out) = self.log.allow(Instant::now()) {
                 tracing::debug!(
-                    listener = &*self.listener_info.name,
+                    listener = &*self.key.name,
                     left_out,
                     "failed to accept a connection: {error}"
                 );

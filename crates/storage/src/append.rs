@@ -319,7 +319,7 @@ impl Log {
         if full || too_far {
             return Ok(true);
         }
-        let first = segment.first_timestamp(&self.location)?;
+        let first = segment.first_timestamp(&self.loc)?;
         let waited = if first >= Timestamp(0) && run.max_timestamp >= Timestamp(0) {
             run.max_timestamp.0.saturating_sub(first.0)
         } else {
@@ -329,11 +329,10 @@ impl Log {
             return Ok(true);
         }
         // Read now, which may fail for lack of descriptors: after the write nothing may.
-        segment.time_index.last(&self.location)?;
+        segment.time_index.last(&self.loc)?;
         // One slot of the time index stays free for the entry at sealing.
-        Ok(segment.index.len(&self.location)?.saturating_add(entries)
-            > config.segment_index_bytes / 8
-            || segment.time_index.len(&self.location)?.saturating_add(entries)
+        Ok(segment.index.len(&self.loc)?.saturating_add(entries) > config.segment_index_bytes / 8
+            || segment.time_index.len(&self.loc)?.saturating_add(entries)
                 >= config.segment_index_bytes / 12)
     }
 
@@ -359,19 +358,19 @@ impl Log {
             if active.base == base {
                 return Ok(());
             }
-            active.seal(&self.location, &self.config)?;
+            active.seal(&self.loc, &self.config)?;
             if self.active.pending_abort != PendingAbortEntry::Nothing {
-                txn_index::cut(&self.location, active.base, active.txn_len)?;
+                txn_index::cut(&self.loc, active.base, active.txn_len)?;
             }
             active.durable = false; // One that was opened again was taken for durable until now.
         }
         if self.unsynced.names.pending() {
             // A segment must not outlive the one before it.
-            self.location.sync_dir()?;
+            self.loc.sync_dir()?;
             self.unsynced.names.synced = self.unsynced.names.made;
         }
         self.write_snapshot(base)?;
-        let segment = Segment::create(&self.location, base, &self.config, now.wall)?;
+        let segment = Segment::create(&self.loc, base, &self.config, now.wall)?;
         self.unsynced.names.change();
         if self.segments.last().is_some_and(|active| active.size == 0) {
             // A segment that never got a record is replaced, not kept.
@@ -388,9 +387,9 @@ impl Log {
     fn write(&mut self, parts: &[IoSlice<'_>], len: usize) -> Result<u32, AppendError> {
         let segment = self.active_segment()?;
         let position = segment.size;
-        let written = segment.file(&self.location).and_then(|file| {
+        let written = segment.file(&self.loc).and_then(|file| {
             file.write_at(parts, u64::from(position))
-                .at("write", || self.location.path(segment.base, ext::LOG))
+                .at("write", || self.loc.path(segment.base, ext::LOG))
         });
         debug_assert_eq!(
             parts.iter().map(|part| part.len()).sum::<usize>(),
@@ -399,7 +398,7 @@ impl Log {
         );
         if written.is_err() {
             // The next append overwrites what was written; without one, it is cut here or at close.
-            self.active.dirty_end = segment.cut_log(&self.location).is_err();
+            self.active.dirty_end = segment.cut_log(&self.loc).is_err();
         }
         self.watch(written)?;
         self.active.tail.written(position, parts);
@@ -436,7 +435,7 @@ impl Log {
         }
         let mut settled = Ok(());
         if let Some(segment) = self.segments.last_mut() {
-            match segment.on_entry(&self.location, position, &entry, indexing) {
+            match segment.on_entry(&self.loc, position, &entry, indexing) {
                 Ok(since) => self.active.since_index = since,
                 Err(error) => settled = Err(error),
             }
@@ -486,7 +485,7 @@ impl Log {
         let aborted = self.aborted(&txn);
         let Some(segment) = self.segments.last() else { return Ok(()) };
         self.active.pending_abort = PendingAbortEntry::Maybe;
-        let written = txn_index::append(&self.location, segment.base, segment.txn_len, &aborted);
+        let written = txn_index::append(&self.loc, segment.base, segment.txn_len, &aborted);
         self.watch(written)?;
         self.active.pending_abort = PendingAbortEntry::Written(aborted);
         Ok(())
@@ -515,7 +514,7 @@ impl Log {
                 self.unsynced.names.change();
             }
             if !is_written {
-                txn_index::append(&self.location, segment.base, segment.txn_len, &aborted)?;
+                txn_index::append(&self.loc, segment.base, segment.txn_len, &aborted)?;
             }
             segment.txn_len += txn_index::ENTRY_LEN;
         }
@@ -528,8 +527,8 @@ impl Log {
         let Some(segment) = self.segments.last_mut() else { return Ok(()) };
         let mut written = Ok(());
         if segment.index.wants_write() {
-            written = segment.time_index.write_gathered(&self.location, bytes);
-            written = written.and_then(|()| segment.index.write_gathered(&self.location, bytes));
+            written = segment.time_index.write_gathered(&self.loc, bytes);
+            written = written.and_then(|()| segment.index.write_gathered(&self.loc, bytes));
         }
         match written {
             Err(error) if !error.is_fatal() => Ok(()),

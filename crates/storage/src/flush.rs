@@ -60,7 +60,7 @@ pub struct SharedFlush {
 
 /// What a flush does by name.
 struct SmallFiles {
-    location: LogLocation,
+    loc: LogLocation,
     /// Segments that the log let go of: found again by a start, they are below those that count as
     /// durable, and may not be on the disk themselves.
     retiring: Option<NamesWork>,
@@ -91,12 +91,12 @@ impl FlushWork {
         for file in &self.files {
             file.sync().map_err(never_full)?;
         }
-        let location = &self.small.location;
+        let loc = &self.small.loc;
         if self.was_closed {
-            location.disk.sync_tree(&location.dir, usize::MAX).map_err(never_full)?;
+            loc.disk.sync_tree(&loc.dir, usize::MAX).map_err(never_full)?;
         }
         self.small.retire()?;
-        let mut directory = location.directory.lock();
+        let mut directory = loc.directory.lock();
         if !directory.ours {
             return Ok(());
         }
@@ -104,7 +104,7 @@ impl FlushWork {
             file.sync().map_err(never_full)?;
         }
         if self.sync_parent {
-            sync_topic_id(location)?;
+            sync_topic_id(loc)?;
         }
         let (snapshot, named) = self.small.name(&mut directory)?;
         if let Some(file) = snapshot {
@@ -112,10 +112,10 @@ impl FlushWork {
         }
         drop(directory);
         if self.sync_names || named {
-            location.disk.sync_dir(&location.dir).map_err(never_full)?;
+            loc.disk.sync_dir(&loc.dir).map_err(never_full)?;
         }
-        match location.dir.parent() {
-            Some(parent) if self.sync_parent => location.disk.sync_dir(parent).map_err(never_full),
+        match loc.dir.parent() {
+            Some(parent) if self.sync_parent => loc.disk.sync_dir(parent).map_err(never_full),
             _ => Ok(()),
         }
     }
@@ -123,8 +123,8 @@ impl FlushWork {
 
 /// Syncs `partition.metadata`, which a new log gets without an fsync. Without it, flushed records could be taken for
 /// those of a later topic with the same name.
-fn sync_topic_id(location: &LogLocation) -> io::Result<()> {
-    match location.disk.open(&location.dir.join(PARTITION_METADATA), OpenMode::Read) {
+fn sync_topic_id(loc: &LogLocation) -> io::Result<()> {
+    match loc.disk.open(&loc.dir.join(PARTITION_METADATA), OpenMode::Read) {
         Ok(file) => file.sync().map_err(never_full),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         Err(error) => Err(error),
@@ -142,7 +142,7 @@ impl SharedFlush {
         let syncs = flushes.len().saturating_mul(SYNCS_OF_A_LOG);
         for SharedFlush { small, .. } in flushes {
             small.retire()?;
-            let directory = small.location.directory.lock();
+            let directory = small.loc.directory.lock();
             if directory.ours {
                 small.write_epochs(&directory)?;
             }
@@ -152,7 +152,7 @@ impl SharedFlush {
         }
         let mut named = false;
         for SharedFlush { small, .. } in flushes {
-            let mut directory = small.location.directory.lock();
+            let mut directory = small.loc.directory.lock();
             if directory.ours {
                 named |= small.name(&mut directory)?.1;
             }
@@ -179,25 +179,25 @@ impl SmallFiles {
     /// Writes the leader epochs under a temporary name, to be synced before [`Self::name`].
     fn write_epochs(&self, directory: &Directory) -> io::Result<Option<Arc<dyn DiskFile>>> {
         let Some((_, text)) = self.newer_epochs(directory) else { return Ok(None) };
-        let path = temporary(&epoch_path(&self.location));
-        write_whole(self.location.disk.as_ref(), &path, text.as_bytes()).map(Some)
+        let path = temporary(&epoch_path(&self.loc));
+        write_whole(self.loc.disk.as_ref(), &path, text.as_bytes()).map(Some)
     }
 
     /// Gives the files their names, once what they rely on is synced: the leader epochs themselves,
     /// and for the producer snapshot the indexes, since it says that they are. Returns the snapshot,
     /// to be synced, and whether there is a new name.
     fn name(&self, directory: &mut Directory) -> io::Result<(Option<Arc<dyn DiskFile>>, bool)> {
-        let disk = self.location.disk.as_ref();
+        let disk = self.loc.disk.as_ref();
         let epochs = self.newer_epochs(directory);
         if let Some((change, _)) = epochs {
-            let path = epoch_path(&self.location);
+            let path = epoch_path(&self.loc);
             disk.rename(&temporary(&path), &path)?;
             directory.epochs = *change;
         }
         let Some((offset, bytes)) = &self.snapshot else {
             return Ok((None, epochs.is_some()));
         };
-        let path = self.location.path(*offset, ext::SNAPSHOT);
+        let path = self.loc.path(*offset, ext::SNAPSHOT);
         let written = write_whole(disk, &path, bytes);
         if written.is_err() {
             let _ = disk.remove_file(&path);
@@ -230,7 +230,7 @@ impl Log {
     /// What the disk says.
     pub fn sync(&mut self, now: Now) -> Result<(), StorageError> {
         let work = self.background_flush_work()?;
-        work.run().context("sync", &self.location.dir)?;
+        work.run().context("sync", &self.loc.dir)?;
         self.flushed(work.covers, now);
         Ok(())
     }
@@ -259,8 +259,8 @@ impl Log {
         let bytes = self.config.segment_index_bytes;
         match self.segments.last_mut().filter(|_| snapshot) {
             Some(active) => {
-                active.time_index.write_gathered(&self.location, bytes)?;
-                active.index.write_gathered(&self.location, bytes)
+                active.time_index.write_gathered(&self.loc, bytes)?;
+                active.index.write_gathered(&self.loc, bytes)
             }
             None => Ok(()),
         }
@@ -280,7 +280,7 @@ impl Log {
         let unsynced = &self.unsynced;
         let end_offset = self.next_offset;
         let small = SmallFiles {
-            location: self.location.clone(),
+            loc: self.loc.clone(),
             retiring: self.retiring.clone(),
             epochs: (unsynced.epochs.pending())
                 .then(|| (unsynced.epochs.made, self.epochs.to_text())),
@@ -309,7 +309,7 @@ impl Log {
             if let Some(offset) =
                 done.snapshot.filter(|at| self.snapshots.binary_search(at).is_err())
             {
-                let _ = self.location.remove(&self.location.path(offset, ext::SNAPSHOT));
+                let _ = self.loc.remove(&self.loc.path(offset, ext::SNAPSHOT));
             }
             return;
         }
@@ -354,7 +354,7 @@ impl Log {
         let small = self.small_files(last.snapshot);
         let work = self.flush_of(self.files_to_sync(last.indexes)?, small);
         if !work.is_empty() {
-            work.run().context("sync", &self.location.dir)?;
+            work.run().context("sync", &self.loc.dir)?;
             self.flushed(work.covers, now);
         }
         self.release_files();
@@ -387,13 +387,13 @@ impl Log {
         let config = Arc::clone(&self.config);
         let mut indexes = false;
         if let Some(active) = self.segments.last_mut() {
-            if active.needs_seal(&self.location)? {
-                active.seal(&self.location, &config)?;
+            if active.needs_seal(&self.loc)? {
+                active.seal(&self.loc, &config)?;
             } else if self.active.dirty_end {
-                active.cut_log(&self.location)?;
+                active.cut_log(&self.loc)?;
             }
             if self.active.pending_abort != PendingAbortEntry::Nothing {
-                txn_index::cut(&self.location, active.base, active.txn_len)?;
+                txn_index::cut(&self.loc, active.base, active.txn_len)?;
                 self.active.pending_abort = PendingAbortEntry::Nothing;
             }
             // Those of a segment without records may be lost.
@@ -409,8 +409,8 @@ impl Log {
         if self.snapshots.last().is_some_and(|&last| last >= offset) {
             return Ok(());
         }
-        let path = self.location.path(offset, ext::SNAPSHOT);
-        write_whole(self.location.disk.as_ref(), &path, &self.producers.to_snapshot())
+        let path = self.loc.path(offset, ext::SNAPSHOT);
+        write_whole(self.loc.disk.as_ref(), &path, &self.producers.to_snapshot())
             .context("write", &path)?;
         self.note_snapshot(offset);
         self.unsynced.names.change();
@@ -447,18 +447,18 @@ impl Log {
         let newest = self.snapshots.last().copied();
         let below = self.snapshots.partition_point(|&at| at <= self.unsynced.checkpointed);
         let usable = below.checked_sub(1).and_then(|at| self.snapshots.get(at)).copied();
-        let (location, segments) = (&self.location, &self.segments);
+        let (loc, segments) = (&self.loc, &self.segments);
         self.snapshots.retain(|&at| {
             let kept = Some(at) == newest
                 || Some(at) == usable
                 || segments.binary_search_by_key(&at, |segment| segment.base).is_ok();
-            kept || location.remove(&location.path(at, ext::SNAPSHOT)).is_err()
+            kept || loc.remove(&loc.path(at, ext::SNAPSHOT)).is_err()
         });
     }
 
     /// The files, and whether one was closed since the last flush.
     fn files_to_sync(&self, indexes: bool) -> Result<(Vec<Arc<dyn DiskFile>>, bool), StorageError> {
-        let location = &self.location;
+        let loc = &self.loc;
         let (mut files, mut was_closed) = (Vec::new(), false);
         let active = self.segments.len().saturating_sub(1);
         for (at, segment) in self.segments.iter().enumerate().rev() {
@@ -467,16 +467,16 @@ impl Log {
                 continue;
             }
             was_closed |= segment.take_closed();
-            let open = |ext| location.open(&location.path(segment.base, ext), OpenMode::ReadWrite);
+            let open = |ext| loc.open(&loc.path(segment.base, ext), OpenMode::ReadWrite);
             if !is_active || self.unsynced.flushed < self.next_offset {
-                files.push(segment.file(location)?);
+                files.push(segment.file(loc)?);
                 if segment.txn_len > 0 {
                     files.push(open(ext::TXN_INDEX)?);
                 }
             }
             if !is_active || indexes {
-                files.push(segment.index.handle(location)?);
-                files.push(segment.time_index.handle(location)?);
+                files.push(segment.index.handle(loc)?);
+                files.push(segment.time_index.handle(loc)?);
             }
             if !segment.snapshot_durable && self.snapshots.binary_search(&segment.base).is_ok() {
                 files.push(open(ext::SNAPSHOT)?);
@@ -488,13 +488,13 @@ impl Log {
     /// Writes the leader epochs if they changed.
     pub(crate) fn write_epochs(&mut self) -> Result<(), StorageError> {
         if self.unsynced.epochs.pending() {
-            let path = self.location.dir.join(EPOCH_FILE);
+            let path = self.loc.dir.join(EPOCH_FILE);
             // Later than what a flush that is under way has captured.
             self.unsynced.epochs.change();
-            let mut directory = self.location.directory.lock();
-            replace(self.location.disk.as_ref(), &path, self.epochs.to_text().as_bytes())
+            let mut directory = self.loc.directory.lock();
+            replace(self.loc.disk.as_ref(), &path, self.epochs.to_text().as_bytes())
                 .context("write", &path)?;
-            self.location.sync_dir()?;
+            self.loc.sync_dir()?;
             directory.epochs = self.unsynced.epochs.made;
             self.unsynced.epochs.synced = self.unsynced.epochs.made;
         }
@@ -503,8 +503,8 @@ impl Log {
 }
 
 /// Path of the leader epochs.
-pub(crate) fn epoch_path(location: &LogLocation) -> PathBuf {
-    location.dir.join(EPOCH_FILE)
+pub(crate) fn epoch_path(loc: &LogLocation) -> PathBuf {
+    loc.dir.join(EPOCH_FILE)
 }
 
 /// Writes a temporary file, syncs it and renames it. The directory is the caller's to sync.

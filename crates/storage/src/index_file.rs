@@ -118,19 +118,19 @@ impl<E: Entry> IndexFile<E> {
 
     /// A new, empty index at full size. What had its name before is emptied.
     pub(crate) fn create(
-        location: &LogLocation,
+        loc: &LogLocation,
         base: Offset,
         bytes: u32,
     ) -> Result<Self, StorageError> {
         let mut index = Self::cold(base);
-        index.reset(location, bytes)?;
+        index.reset(loc, bytes)?;
         Ok(index)
     }
 
     /// Forgets all entries and allocates the file again.
-    pub(crate) fn reset(&mut self, location: &LogLocation, bytes: u32) -> Result<(), StorageError> {
-        let path = location.path(self.base, E::EXT);
-        let file = location.open(&path, OpenMode::Create)?;
+    pub(crate) fn reset(&mut self, loc: &LogLocation, bytes: u32) -> Result<(), StorageError> {
+        let path = loc.path(self.base, E::EXT);
+        let file = loc.open(&path, OpenMode::Create)?;
         if file.len().context("stat", &path)? > 0 {
             file.set_len(0).context("empty", &path)?;
         }
@@ -145,8 +145,8 @@ impl<E: Entry> IndexFile<E> {
     }
 
     /// Number of entries.
-    pub(crate) fn len(&self, location: &LogLocation) -> Result<u32, StorageError> {
-        Ok(self.written(location)? + u32::try_from(self.gathered.len()).unwrap_or(0))
+    pub(crate) fn len(&self, loc: &LogLocation) -> Result<u32, StorageError> {
+        Ok(self.written(loc)? + u32::try_from(self.gathered.len()).unwrap_or(0))
     }
 
     /// Adds an entry to the gathered ones; [`Self::write_gathered`] brings them to the file.
@@ -173,15 +173,15 @@ impl<E: Entry> IndexFile<E> {
     /// Writes the gathered entries; they stay gathered on an error.
     pub(crate) fn write_gathered(
         &mut self,
-        location: &LogLocation,
+        loc: &LogLocation,
         bytes: u32,
     ) -> Result<(), StorageError> {
         if self.gathered.is_empty() {
             return Ok(());
         }
-        let written = self.written(location)?;
-        let path = location.path(self.base, E::EXT);
-        let file = self.handle(location)?;
+        let written = self.written(loc)?;
+        let path = loc.path(self.base, E::EXT);
+        let file = self.handle(loc)?;
         if !self.allocated {
             let used = u64::from(written) * u64::from(E::SIZE);
             file.set_len(u64::from(bytes - bytes % E::SIZE).max(used))
@@ -195,17 +195,17 @@ impl<E: Entry> IndexFile<E> {
         file.write_at(&[IoSlice::new(&encoded)], at).context("write", &path)?;
         self.allocated = true;
         self.changed = true;
-        self.written = OnceLock::from(self.len(location)?);
+        self.written = OnceLock::from(self.len(loc)?);
         self.gathered.clear();
         Ok(())
     }
 
     /// Cuts the file to its entries: the segment is not active any more, or the log closes.
-    pub(crate) fn trim(&mut self, location: &LogLocation, bytes: u32) -> Result<(), StorageError> {
-        self.write_gathered(location, bytes)?;
-        let used = u64::from(self.written(location)?) * u64::from(E::SIZE);
-        let path = location.path(self.base, E::EXT);
-        let file = self.handle(location)?;
+    pub(crate) fn trim(&mut self, loc: &LogLocation, bytes: u32) -> Result<(), StorageError> {
+        self.write_gathered(loc, bytes)?;
+        let used = u64::from(self.written(loc)?) * u64::from(E::SIZE);
+        let path = loc.path(self.base, E::EXT);
+        let file = self.handle(loc)?;
         if file.len().context("stat", &path)? != used {
             file.set_len(used).context("trim", &path)?;
             self.changed = true;
@@ -215,19 +215,15 @@ impl<E: Entry> IndexFile<E> {
     }
 
     /// Keeps the first `keep` entries and zeroes the rest of the file.
-    pub(crate) fn truncate(
-        &mut self,
-        location: &LogLocation,
-        keep: u32,
-    ) -> Result<(), StorageError> {
-        let written = self.written(location)?;
+    pub(crate) fn truncate(&mut self, loc: &LogLocation, keep: u32) -> Result<(), StorageError> {
+        let written = self.written(loc)?;
         self.gathered.truncate(keep.saturating_sub(written) as usize);
         self.newest = OnceLock::new();
         if keep >= written {
             return Ok(());
         }
-        let path = location.path(self.base, E::EXT);
-        let file = self.handle(location)?;
+        let path = loc.path(self.base, E::EXT);
+        let file = self.handle(loc)?;
         file.set_len(u64::from(keep) * u64::from(E::SIZE)).context("truncate", &path)?;
         self.written = OnceLock::from(keep);
         self.allocated = false;
@@ -238,32 +234,32 @@ impl<E: Entry> IndexFile<E> {
     /// Keeps the entries of offsets below `end`.
     pub(crate) fn truncate_to_offset(
         &mut self,
-        location: &LogLocation,
+        loc: &LogLocation,
         end: Offset,
     ) -> Result<(), StorageError> {
-        let keep = self.partition_point(location, |entry| entry.offset() < end)?;
-        self.truncate(location, keep)
+        let keep = self.partition_point(loc, |entry| entry.offset() < end)?;
+        self.truncate(loc, keep)
     }
 
     /// The last entry for which `before` holds, when it holds for a prefix of the entries.
     pub(crate) fn last_where(
         &self,
-        location: &LogLocation,
+        loc: &LogLocation,
         before: impl Fn(E) -> bool,
     ) -> Result<Option<E>, StorageError> {
-        match self.partition_point(location, before)?.checked_sub(1) {
-            Some(slot) => self.get(location, slot),
+        match self.partition_point(loc, before)?.checked_sub(1) {
+            Some(slot) => self.get(loc, slot),
             None => Ok(None),
         }
     }
 
     /// The newest entry.
-    pub(crate) fn last(&self, location: &LogLocation) -> Result<Option<E>, StorageError> {
+    pub(crate) fn last(&self, loc: &LogLocation) -> Result<Option<E>, StorageError> {
         if let Some(newest) = self.newest.get() {
             return Ok(*newest);
         }
-        let newest = match self.len(location)?.checked_sub(1) {
-            Some(slot) => self.get(location, slot)?,
+        let newest = match self.len(loc)?.checked_sub(1) {
+            Some(slot) => self.get(loc, slot)?,
             None => None,
         };
         Ok(*self.newest.get_or_init(|| newest))
@@ -272,10 +268,10 @@ impl<E: Entry> IndexFile<E> {
     /// Number of leading entries for which `before` holds.
     pub(crate) fn partition_point(
         &self,
-        location: &LogLocation,
+        loc: &LogLocation,
         before: impl Fn(E) -> bool,
     ) -> Result<u32, StorageError> {
-        let written = self.written(location)?;
+        let written = self.written(loc)?;
         if self.gathered.first().is_some_and(|&entry| before(entry)) {
             let gathered = self.gathered.partition_point(|&entry| before(entry));
             return Ok(written + u32::try_from(gathered).unwrap_or(0));
@@ -283,7 +279,7 @@ impl<E: Entry> IndexFile<E> {
         let (mut low, mut high) = (0, written);
         while low < high {
             let middle = low + (high - low) / 2;
-            if self.get(location, middle)?.is_some_and(&before) {
+            if self.get(loc, middle)?.is_some_and(&before) {
                 low = middle + 1;
             } else {
                 high = middle;
@@ -293,21 +289,21 @@ impl<E: Entry> IndexFile<E> {
     }
 
     /// The entry in `slot`.
-    pub(crate) fn get(&self, location: &LogLocation, slot: u32) -> Result<Option<E>, StorageError> {
-        let written = self.written(location)?;
+    pub(crate) fn get(&self, loc: &LogLocation, slot: u32) -> Result<Option<E>, StorageError> {
+        let written = self.written(loc)?;
         if let Some(gathered) = slot.checked_sub(written) {
             return Ok(self.gathered.get(gathered as usize).copied());
         }
-        read_slot(self.handle(location)?.as_ref(), self.base, slot)
-            .at("read", || location.path(self.base, E::EXT))
+        read_slot(self.handle(loc)?.as_ref(), self.base, slot)
+            .at("read", || loc.path(self.base, E::EXT))
     }
 
     /// All entries in the file, for the checks of recovery.
-    pub(crate) fn read_all(&self, location: &LogLocation) -> Result<Vec<E>, StorageError> {
-        let len = self.written(location)? as usize * E::SIZE as usize;
-        let path = location.path(self.base, E::EXT);
+    pub(crate) fn read_all(&self, loc: &LogLocation) -> Result<Vec<E>, StorageError> {
+        let len = self.written(loc)? as usize * E::SIZE as usize;
+        let path = loc.path(self.base, E::EXT);
         let mut bytes = vec![0; len];
-        self.handle(location)?.read_at(&mut bytes, 0).context("read", &path)?;
+        self.handle(loc)?.read_at(&mut bytes, 0).context("read", &path)?;
         Ok(bytes
             .chunks_exact(E::SIZE as usize)
             .map_while(|chunk| E::decode(chunk, self.base))
@@ -315,8 +311,8 @@ impl<E: Entry> IndexFile<E> {
     }
 
     /// The open file.
-    pub(crate) fn handle(&self, location: &LogLocation) -> Result<Arc<dyn DiskFile>, StorageError> {
-        location.lazily(&self.file, self.base, E::EXT, OpenMode::Create)
+    pub(crate) fn handle(&self, loc: &LogLocation) -> Result<Arc<dyn DiskFile>, StorageError> {
+        loc.lazily(&self.file, self.base, E::EXT, OpenMode::Create)
     }
 
     /// See [`LazyFile::take_closed`].
@@ -329,12 +325,12 @@ impl<E: Entry> IndexFile<E> {
         self.file = LazyFile::new();
     }
 
-    fn written(&self, location: &LogLocation) -> Result<u32, StorageError> {
+    fn written(&self, loc: &LogLocation) -> Result<u32, StorageError> {
         if let Some(&written) = self.written.get() {
             return Ok(written);
         }
-        let path = location.path(self.base, E::EXT);
-        let file = self.handle(location)?;
+        let path = loc.path(self.base, E::EXT);
+        let file = self.handle(loc)?;
         let slots = file.len().context("stat", &path)? / u64::from(E::SIZE);
         let slots = u32::try_from(slots).unwrap_or(u32::MAX);
         let used = used_slots::<E>(file.as_ref(), self.base, slots).context("read", &path)?;

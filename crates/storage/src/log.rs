@@ -20,7 +20,7 @@ use crate::txn_index::AbortedTxn;
 
 /// The log of one partition. The caller holds the partition's lock around every call.
 pub struct Log {
-    pub(crate) location: LogLocation,
+    pub(crate) loc: LogLocation,
     /// The same location, for reads that must not block on the disk.
     pub(crate) cached: LogLocation,
     pub(crate) config: Arc<LogConfig>,
@@ -278,8 +278,8 @@ impl Log {
     /// The log's directory is called `dir` from now on. The name may not be on the disk: it is synced
     /// with the next flush, and until then nothing at or above `confirmed` counts as synced.
     pub fn moved_to(&mut self, dir: &Path, confirmed: Offset) {
-        self.location.dir = dir.into();
-        self.cached.dir = Arc::clone(&self.location.dir);
+        self.loc.dir = dir.into();
+        self.cached.dir = Arc::clone(&self.loc.dir);
         self.unsynced.cap(confirmed);
         self.unsynced.new_dir = true;
     }
@@ -304,13 +304,13 @@ impl Log {
     /// into what may then have its name, and no names are changed there. Waits while one writes small
     /// files, and while names are changed.
     pub fn leave_directory(&self) {
-        self.location.directory.lock().ours = false;
+        self.loc.directory.lock().ours = false;
     }
 
     /// Refuses changes after an I/O error.
     pub(crate) fn check_online(&self) -> Result<(), StorageError> {
         if self.offline {
-            return Err(StorageError::AlreadyOffline { path: self.location.dir.to_path_buf() });
+            return Err(StorageError::AlreadyOffline { path: self.loc.dir.to_path_buf() });
         }
         Ok(())
     }
@@ -345,7 +345,7 @@ impl Log {
     pub(crate) fn no_segment(&self) -> StorageError {
         debug_assert!(false, "a log always has a segment");
         StorageError::Corrupt {
-            path: self.location.dir.to_path_buf(),
+            path: self.loc.dir.to_path_buf(),
             what: "the log has no segments".to_owned(),
         }
     }

@@ -20,7 +20,7 @@ use crate::location::LogLocation;
 pub struct NamesWork(Arc<Names>);
 
 struct Names {
-    location: LogLocation,
+    loc: LogLocation,
     changes: Vec<Change>,
     progress: Mutex<Progress>,
 }
@@ -46,12 +46,8 @@ pub(crate) enum Change {
 }
 
 impl NamesWork {
-    pub(crate) fn new(location: &LogLocation, changes: Vec<Change>) -> Self {
-        Self(Arc::new(Names {
-            location: location.clone(),
-            changes,
-            progress: Mutex::new(Progress::From(0)),
-        }))
+    pub(crate) fn new(loc: &LogLocation, changes: Vec<Change>) -> Self {
+        Self(Arc::new(Names { loc: loc.clone(), changes, progress: Mutex::new(Progress::From(0)) }))
     }
 
     /// Whether it was done, and succeeded.
@@ -74,9 +70,7 @@ impl NamesWork {
             Progress::From(next) => next,
             Progress::Done => return Ok(()),
             Progress::Failed => {
-                return Err(StorageError::AlreadyOffline {
-                    path: names.location.dir.to_path_buf(),
-                });
+                return Err(StorageError::AlreadyOffline { path: names.loc.dir.to_path_buf() });
             }
         };
         let changed = match names.change(&mut next) {
@@ -111,20 +105,20 @@ impl Names {
 
     /// Makes the changes from `next` on, and leaves it at the one that fails.
     fn change(&self, next: &mut usize) -> Result<(), StorageError> {
-        let location = &self.location;
-        let directory = location.directory.lock();
+        let loc = &self.loc;
+        let directory = loc.directory.lock();
         if !directory.ours {
             return Ok(());
         }
         for change in self.changes.iter().skip(*next) {
             match change {
-                Change::Rename(from, to) => location.rename(from, to)?,
-                Change::Retire(path) => match location.disk.rename(path, &retired(path)) {
+                Change::Rename(from, to) => loc.rename(from, to)?,
+                Change::Retire(path) => match loc.disk.rename(path, &retired(path)) {
                     Err(error) if error.kind() == ErrorKind::NotFound => {}
                     renamed => renamed.context("rename", path)?,
                 },
-                Change::Remove(path) => location.remove(path)?,
-                Change::Sync => location.sync_dir()?,
+                Change::Remove(path) => loc.remove(path)?,
+                Change::Sync => loc.sync_dir()?,
             }
             *next += 1;
         }

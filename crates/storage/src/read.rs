@@ -88,20 +88,20 @@ struct ReadRequest {
 #[derive(Clone, Copy)]
 pub struct LogReader<'l> {
     pub(crate) log: &'l Log,
-    pub(crate) location: &'l LogLocation,
+    pub(crate) loc: &'l LogLocation,
 }
 
 impl Log {
     /// Reads that wait for the disk.
     #[must_use]
     pub const fn reader(&self) -> LogReader<'_> {
-        LogReader { log: self, location: &self.location }
+        LogReader { log: self, loc: &self.loc }
     }
 
     /// Reads that fail with [`StorageError::Cold`] where they would have to wait for the disk.
     #[must_use]
     pub const fn cached_reader(&self) -> LogReader<'_> {
-        LogReader { log: self, location: &self.cached }
+        LogReader { log: self, loc: &self.cached }
     }
 
     /// [`LogReader::read`], waiting for the disk.
@@ -189,7 +189,7 @@ impl LogReader<'_> {
         }
         let from = self.log.segment_at(offset.max(self.log.log_start));
         for segment in self.log.segments.iter().skip(from) {
-            if let Some((_, entry)) = segment.find(self.location, offset)? {
+            if let Some((_, entry)) = segment.find(self.loc, offset)? {
                 return Ok(Some(entry.max_timestamp));
             }
         }
@@ -205,7 +205,7 @@ impl LogReader<'_> {
         let hot = if last { self.log.active.tail.find(want.from, segment.size) } else { None };
         let (position, first_end, base) = match hot {
             Some(hot) => (hot.position, hot.end, hot.base_offset),
-            None => match segment.find(self.location, want.from)? {
+            None => match segment.find(self.loc, want.from)? {
                 Some((position, entry)) => (position, position + entry.size, entry.base_offset),
                 None => return Ok(None),
             },
@@ -222,8 +222,7 @@ impl LogReader<'_> {
         slice.first_batch_incomplete = slice.len < first_len;
         slice.is_last = last && slice.len == end - position;
         if last {
-            slice.tail =
-                self.log.active.tail.bytes(&self.location.tail_cache, segment.size - position);
+            slice.tail = self.log.active.tail.bytes(&self.loc.tail_cache, segment.size - position);
         }
         Ok(Some(slice))
     }
@@ -247,7 +246,7 @@ impl LogReader<'_> {
         if last && let Some(hot) = self.log.active.tail.find(bound, segment.size) {
             return Ok(hot.position);
         }
-        let found = segment.find(self.location, bound)?;
+        let found = segment.find(self.loc, bound)?;
         Ok(found.map_or(segment.size, |(position, _)| position))
     }
 
@@ -259,7 +258,7 @@ impl LogReader<'_> {
         base_offset: Offset,
     ) -> Result<LogSlice, StorageError> {
         Ok(LogSlice {
-            file: segment.file(&self.log.location)?,
+            file: segment.file(&self.log.loc)?,
             position: u64::from(position),
             len,
             base_offset,
@@ -284,13 +283,12 @@ impl LogReader<'_> {
     ) -> Result<Vec<AbortedTxn>, StorageError> {
         let mut found = Vec::new();
         for segment in self.log.segments.iter().skip(self.log.segment_at(from)) {
-            let whole =
-                txn_index::scan(self.location, segment.base, segment.txn_len, from, |txn| {
-                    if txn.first_offset < upper_bound {
-                        found.push(txn);
-                    }
-                    txn.last_stable_offset < upper_bound
-                })?;
+            let whole = txn_index::scan(self.loc, segment.base, segment.txn_len, from, |txn| {
+                if txn.first_offset < upper_bound {
+                    found.push(txn);
+                }
+                txn.last_stable_offset < upper_bound
+            })?;
             if !whole {
                 break;
             }
@@ -324,11 +322,10 @@ impl LogReader<'_> {
     /// An offset that is not below the records of `slice`, from the index of its segment.
     fn end_of(&self, slice: &LogSlice, segment: &Segment) -> Result<Option<Offset>, StorageError> {
         let end = slice.position + u64::from(slice.len);
-        let slot = segment
-            .index
-            .partition_point(self.location, |entry| u64::from(entry.position) < end)?;
-        match segment.index.get(self.location, slot)? {
-            Some(entry) => segment.base_offset_at(self.location, entry),
+        let slot =
+            segment.index.partition_point(self.loc, |entry| u64::from(entry.position) < end)?;
+        match segment.index.get(self.loc, slot)? {
+            Some(entry) => segment.base_offset_at(self.loc, entry),
             None => Ok(None),
         }
     }

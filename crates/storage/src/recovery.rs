@@ -68,10 +68,10 @@ impl Log {
         config: impl Into<Arc<LogConfig>>,
         options: OpenLog,
     ) -> Result<(Self, RecoveryReport), StorageError> {
-        let location = LogLocation::new(disk.into(), dir);
-        let (entries, new_dir) = list_or_create(&location)?;
-        let files = Files::sort(&location, entries, options.clean)?;
-        let mut log = Self::assemble(location, config.into(), &files, options)?;
+        let loc = LogLocation::new(disk.into(), dir);
+        let (entries, new_dir) = list_or_create(&loc)?;
+        let files = Files::sort(&loc, entries, options.clean)?;
+        let mut log = Self::assemble(loc, config.into(), &files, options)?;
         // Names that another process made may not be on the disk: it may have ended before a flush.
         log.unsynced.new_dir = new_dir || !options.clean;
         if !options.clean {
@@ -109,7 +109,7 @@ impl Log {
     }
 
     fn assemble(
-        location: LogLocation,
+        loc: LogLocation,
         config: Arc<LogConfig>,
         files: &Files,
         options: OpenLog,
@@ -117,7 +117,7 @@ impl Log {
         let mut segments = Vec::with_capacity(files.segments.len().max(1));
         for (&base, found) in &files.segments {
             let size = u32::try_from(found.log).map_err(|_| StorageError::Corrupt {
-                path: location.path(base, ext::LOG),
+                path: loc.path(base, ext::LOG),
                 what: format!("{} bytes exceed the maximum segment size", found.log),
             })?;
             let mut segment = Segment::cold(base, size, options.now.wall);
@@ -126,8 +126,8 @@ impl Log {
             segments.push(segment);
         }
         Ok(Self {
-            cached: location.cached(),
-            location,
+            cached: loc.cached(),
+            loc,
             config,
             segments,
             log_start: options.log_start_offset,
@@ -154,7 +154,7 @@ impl Log {
 
     fn create_first(&mut self, options: OpenLog) -> Result<(), StorageError> {
         let start = options.log_start_offset;
-        self.segments.push(Segment::create(&self.location, start, &self.config, options.now.wall)?);
+        self.segments.push(Segment::create(&self.loc, start, &self.config, options.now.wall)?);
         self.unsynced.names.change();
         self.unsynced.flushed = start;
         self.unsynced.cap(start);
@@ -166,8 +166,8 @@ impl Log {
         if !files.has_epochs {
             return Ok(());
         }
-        let path = epoch_path(&self.location);
-        let bytes = self.location.read(&path)?;
+        let path = epoch_path(&self.loc);
+        let bytes = self.loc.read(&path)?;
         let text = String::from_utf8_lossy(&bytes);
         self.epochs =
             EpochCache::parse(&text).map_err(|what| StorageError::Corrupt { path, what })?;
@@ -197,17 +197,13 @@ impl Log {
             let config = Arc::clone(&self.config);
             let active = at + 1 == self.segments.len();
             let Some(segment) = self.segments.get_mut(at) else { continue };
-            segment.index.reset(&self.location, config.segment_index_bytes)?;
-            segment.time_index.reset(&self.location, config.segment_index_bytes)?;
+            segment.index.reset(&self.loc, config.segment_index_bytes)?;
+            segment.time_index.reset(&self.loc, config.segment_index_bytes)?;
             let size = segment.size;
-            let walk = Walk {
-                location: &self.location,
-                interval: config.index_interval_bytes,
-                check: false,
-            };
+            let walk = Walk { loc: &self.loc, interval: config.index_interval_bytes, check: false };
             walk.index(segment, 0, size, &mut ScanSummary::new(segment.base))?;
             if !active {
-                segment.seal(&self.location, &config)?;
+                segment.seal(&self.loc, &config)?;
             }
             segment.size = size;
             segment.durable = false;
@@ -222,13 +218,13 @@ impl Log {
         let Some(segment) = self.segments.last_mut() else { return Ok(false) };
         let mut end = segment.base;
         if segment.size > 0 {
-            let hint = segment.index.last(&self.location)?;
+            let hint = segment.index.last(&self.loc)?;
             let start = hint.as_ref().map_or(0, |hint| hint.position);
             if start >= segment.size {
                 return Ok(false); // An index of other records.
             }
-            let file = segment.file(&self.location)?;
-            let path = self.location.path(segment.base, ext::LOG);
+            let file = segment.file(&self.loc)?;
+            let path = self.loc.path(segment.base, ext::LOG);
             let mut scanner = Scanner::new(file.as_ref(), start, segment.size, SEEK_CHUNK);
             loop {
                 match scanner.step().context("read", &path)? {
@@ -276,10 +272,9 @@ impl Log {
             let file_size = segment.size;
             if segment.txn_len > 0 {
                 // Below the recovery point it was synced with the log; the rest is replayed.
-                segment.txn_len =
-                    txn_index::truncate(&self.location, segment.base, recovery_point)?;
+                segment.txn_len = txn_index::truncate(&self.loc, segment.base, recovery_point)?;
             }
-            let walk = Walk { location: &self.location, interval, check: true };
+            let walk = Walk { loc: &self.loc, interval, check: true };
             let mut seen = ScanSummary::new(segment.base);
             let start = if at == first {
                 walk.trusted_start(segment, indexed_to)?
@@ -301,7 +296,7 @@ impl Log {
             } else if !active {
                 let config = Arc::clone(&self.config);
                 if let Some(segment) = self.segments.get_mut(at) {
-                    segment.seal(&self.location, &config)?;
+                    segment.seal(&self.loc, &config)?;
                 }
             }
             at += 1;
@@ -359,15 +354,15 @@ impl Log {
     ) -> Result<(), StorageError> {
         let later = self.segments.split_off(at + 1);
         let Some(segment) = self.segments.last() else { return Ok(()) };
-        let path = self.location.path(segment.base, ext::LOG);
+        let path = self.loc.path(segment.base, ext::LOG);
         let position = segment.size;
-        let file = segment.file(&self.location)?;
+        let file = segment.file(&self.loc)?;
         let mut tail = vec![0; (file_size - position) as usize];
         let read = file.read_at(&mut tail, u64::from(position)).context("read", &path)?;
         tail.truncate(read);
         let mut valuable = holds_batch(&tail);
         for segment in &later {
-            let file = segment.file(&self.location)?;
+            let file = segment.file(&self.loc)?;
             let mut scanner = Scanner::new(file.as_ref(), 0, segment.size, WALK_CHUNK);
             let step = scanner.step().context("read", &path)?;
             if let Step::Entry { position, entry } = step {
@@ -377,7 +372,7 @@ impl Log {
         let mut kept = Vec::new();
         if valuable {
             let keep = suffixed(&path, &format!(".{position}.corrupt"));
-            let copy = self.location.open(&keep, OpenMode::Create)?;
+            let copy = self.loc.open(&keep, OpenMode::Create)?;
             copy.write_at(&[IoSlice::new(&tail)], 0).context("write", &keep)?;
             copy.set_len(tail.len() as u64).context("write", &keep)?;
             copy.sync().context("sync", &keep)?;
@@ -387,16 +382,16 @@ impl Log {
         for segment in &later {
             removed_bytes += u64::from(segment.size);
             if valuable && segment.size > 0 {
-                let log = self.location.path(segment.base, ext::LOG);
+                let log = self.loc.path(segment.base, ext::LOG);
                 let keep = suffixed(&log, ".corrupt");
-                self.location.rename(&log, &keep)?;
+                self.loc.rename(&log, &keep)?;
                 kept.push(keep);
             }
             self.remove_segment_files(segment)?;
         }
         // What is kept has its name before it is cut off; the cut is synced with all that was
         // recovered, as `must_sync` says.
-        self.location.sync_dir()?;
+        self.loc.sync_dir()?;
         file.set_len(u64::from(position)).context("truncate", &path)?;
         let end_offset = self.next_offset;
         report.cut = Some(Cut { path, position, end_offset, why, removed_bytes, kept });
@@ -416,11 +411,11 @@ impl Log {
         let first = self.segments.first().map_or(self.next_offset, |segment| segment.base);
         let mut start = first.min(self.next_offset);
         while let Some(&snapshot) = self.snapshots.last() {
-            let path = self.location.path(snapshot, ext::SNAPSHOT);
+            let path = self.loc.path(snapshot, ext::SNAPSHOT);
             // One that is older than the first segment lacks what was deleted since.
             if snapshot <= newest_usable
                 && snapshot >= first
-                && let Ok(producers) = Producers::from_snapshot(&self.location.read(&path)?)
+                && let Ok(producers) = Producers::from_snapshot(&self.loc.read(&path)?)
             {
                 self.producers = producers;
                 start = start.max(snapshot);
@@ -448,10 +443,10 @@ impl Log {
         let Some(segment) = self.segments.get(at).filter(|segment| segment.size > 0) else {
             return Ok(());
         };
-        let (size, path) = (segment.size, self.location.path(segment.base, ext::LOG));
-        let Some((position, _)) = segment.find(&self.location, start)? else { return Ok(()) };
+        let (size, path) = (segment.size, self.loc.path(segment.base, ext::LOG));
+        let Some((position, _)) = segment.find(&self.loc, start)? else { return Ok(()) };
         self.active.since_snapshot = size - position;
-        let file = segment.file(&self.location)?;
+        let file = segment.file(&self.loc)?;
         let mut scanner = Scanner::new(file.as_ref(), position, size, WALK_CHUNK);
         while let Step::Entry { position, entry } = scanner.step_headers().context("read", &path)? {
             let Some(header) = entry.header.filter(|header| header.has_producer_id()) else {
@@ -477,7 +472,7 @@ impl Log {
 
 /// Walks a segment and makes its indexes.
 struct Walk<'a> {
-    location: &'a LogLocation,
+    loc: &'a LogLocation,
     interval: u32,
     /// Check CRCs.
     check: bool,
@@ -507,12 +502,12 @@ impl Walk<'_> {
         end: u32,
         seen: &mut ScanSummary,
     ) -> Result<Option<String>, StorageError> {
-        let path = self.location.path(segment.base, ext::LOG);
+        let path = self.loc.path(segment.base, ext::LOG);
         segment.size = start;
         if start >= end {
             return Ok(None);
         }
-        let file = segment.file(self.location)?;
+        let file = segment.file(self.loc)?;
         let mut scanner = Scanner::new(file.as_ref(), start, end, WALK_CHUNK);
         // The batch at a trusted start has an index entry, which was dropped with what follows.
         let mut since = if start > 0 { u32::MAX } else { 0 };
@@ -531,7 +526,7 @@ impl Walk<'_> {
                 return Ok(Some(why));
             }
             let indexing = Indexing { since, interval: self.interval };
-            since = segment.on_entry(self.location, position, &entry, indexing)?;
+            since = segment.on_entry(self.loc, position, &entry, indexing)?;
             seen.since_index = since;
             seen.first.get_or_insert(entry.base_offset);
             seen.next = entry.next_offset();
@@ -569,8 +564,8 @@ impl Walk<'_> {
         if segment.size == 0 {
             return Ok(None);
         }
-        let offsets = segment.index.read_all(self.location)?;
-        let times = segment.time_index.read_all(self.location)?;
+        let offsets = segment.index.read_all(self.loc)?;
+        let times = segment.time_index.read_all(self.loc)?;
         let below = offsets.partition_point(|entry| entry.offset < indexed_to);
         let (offsets, _) = offsets.split_at_checked(below).unwrap_or_default();
         let Some(hint) = offsets.last() else { return Ok(None) };
@@ -579,8 +574,8 @@ impl Walk<'_> {
         if !ordered || hint.position >= segment.size || hint.offset <= segment.base {
             return Ok(None);
         }
-        let path = self.location.path(segment.base, ext::LOG);
-        let file = segment.file(self.location)?;
+        let path = self.loc.path(segment.base, ext::LOG);
+        let file = segment.file(self.loc)?;
         let mut scanner = Scanner::new(file.as_ref(), hint.position, segment.size, SEEK_CHUNK);
         let Step::Entry { position, entry } = scanner.step().context("read", &path)? else {
             return Ok(None);
@@ -598,16 +593,16 @@ impl Walk<'_> {
         if segment.txn_len == 0 {
             return Ok(());
         }
-        let entries = txn_index::read(self.location, segment.base)?;
+        let entries = txn_index::read(self.loc, segment.base)?;
         for (at, txn) in entries.iter().enumerate() {
-            let found = segment.find(self.location, txn.last_offset)?;
+            let found = segment.find(self.loc, txn.last_offset)?;
             let marker = found.and_then(|(_, entry)| entry.header).is_some_and(|header| {
                 header.is_control()
                     && header.base_offset == txn.last_offset
                     && header.producer_id == txn.producer_id
             });
             if !marker {
-                segment.txn_len = txn_index::keep_first(self.location, segment.base, at)?;
+                segment.txn_len = txn_index::keep_first(self.loc, segment.base, at)?;
                 break;
             }
         }
@@ -617,11 +612,11 @@ impl Walk<'_> {
     /// Drops index entries at or above `offset`.
     fn forget_from(&self, segment: &mut Segment, offset: Offset) -> Result<(), StorageError> {
         if offset == segment.base {
-            segment.index.truncate(self.location, 0)?;
-            segment.time_index.truncate(self.location, 0)?;
+            segment.index.truncate(self.loc, 0)?;
+            segment.time_index.truncate(self.loc, 0)?;
         } else {
-            segment.index.truncate_to_offset(self.location, offset)?;
-            segment.time_index.truncate_to_offset(self.location, offset)?;
+            segment.index.truncate_to_offset(self.loc, offset)?;
+            segment.time_index.truncate_to_offset(self.loc, offset)?;
         }
         segment.set_largest(None);
         Ok(())
@@ -654,13 +649,13 @@ fn suffixed(path: &std::path::Path, suffix: &str) -> PathBuf {
     PathBuf::from(name)
 }
 
-fn list_or_create(location: &LogLocation) -> Result<(Vec<DirEntry>, bool), StorageError> {
-    match location.disk.list(&location.dir) {
+fn list_or_create(loc: &LogLocation) -> Result<(Vec<DirEntry>, bool), StorageError> {
+    match loc.disk.list(&loc.dir) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            location.disk.create_dir_all(&location.dir).context("create", &location.dir)?;
+            loc.disk.create_dir_all(&loc.dir).context("create", &loc.dir)?;
             Ok((Vec::new(), true))
         }
-        listed => Ok((listed.context("list", &location.dir)?, false)),
+        listed => Ok((listed.context("list", &loc.dir)?, false)),
     }
 }
 
@@ -683,17 +678,13 @@ struct Files {
 
 impl Files {
     /// Sorts the entries, finishes or undoes what a crash interrupted, and removes leftovers.
-    fn sort(
-        location: &LogLocation,
-        entries: Vec<DirEntry>,
-        clean: bool,
-    ) -> Result<Self, StorageError> {
+    fn sort(loc: &LogLocation, entries: Vec<DirEntry>, clean: bool) -> Result<Self, StorageError> {
         let leftover = |name: &str| {
             [".swap", ".cleaned", ".deleted", ".tmp"].iter().any(|suffix| name.ends_with(suffix))
         };
         let entries = if entries.iter().any(|entry| leftover(&entry.name)) {
-            crate::swap::tidy(location, &entries)?;
-            location.disk.list(&location.dir).context("list", &location.dir)?
+            crate::swap::tidy(loc, &entries)?;
+            loc.disk.list(&loc.dir).context("list", &loc.dir)?
         } else {
             entries
         };
@@ -716,19 +707,15 @@ impl Files {
                 Some(found) if ext == ext::TIME_INDEX => found.time_index = Some(entry.len),
                 Some(found) => found.txn_index = Some(entry.len),
                 // An index without its log describes nothing.
-                None => location.remove(&location.path(base, ext))?,
+                None => loc.remove(&loc.path(base, ext))?,
             }
         }
-        files.drop_stray_snapshots(location, clean)?;
+        files.drop_stray_snapshots(loc, clean)?;
         Ok(files)
     }
 
     /// Keeps the snapshots of segments and the newest one.
-    fn drop_stray_snapshots(
-        &mut self,
-        location: &LogLocation,
-        clean: bool,
-    ) -> Result<(), StorageError> {
+    fn drop_stray_snapshots(&mut self, loc: &LogLocation, clean: bool) -> Result<(), StorageError> {
         let newest = self.snapshots.last().copied();
         let mut kept = Vec::with_capacity(self.snapshots.len());
         for &offset in &self.snapshots {
@@ -736,7 +723,7 @@ impl Files {
             if !clean || self.segments.contains_key(&offset) || Some(offset) == newest {
                 kept.push(offset);
             } else {
-                location.remove(&location.path(offset, ext::SNAPSHOT))?;
+                loc.remove(&loc.path(offset, ext::SNAPSHOT))?;
             }
         }
         self.snapshots = kept;

@@ -33,7 +33,7 @@ impl LogReader<'_> {
         target: Timestamp,
     ) -> Result<Option<FoundTimestamp>, StorageError> {
         for segment in self.log.segments.iter().skip(self.log.segment_at(self.log.log_start)) {
-            if segment.size == 0 || segment.largest(self.location)?.timestamp < target {
+            if segment.size == 0 || segment.largest(self.loc)?.timestamp < target {
                 continue;
             }
             if let Some(found) = self.search_segment(segment, target)? {
@@ -50,7 +50,7 @@ impl LogReader<'_> {
     pub fn max_timestamp(&self) -> Result<Option<FoundTimestamp>, StorageError> {
         let mut best: Option<(Timestamp, usize)> = None;
         for (at, segment) in self.log.segments.iter().enumerate() {
-            let largest = segment.largest(self.location)?.timestamp;
+            let largest = segment.largest(self.loc)?.timestamp;
             if segment.size > 0 && best.is_none_or(|(timestamp, _)| largest > timestamp) {
                 best = Some((largest, at));
             }
@@ -69,13 +69,13 @@ impl LogReader<'_> {
         segment: &Segment,
         target: Timestamp,
     ) -> Result<Option<FoundTimestamp>, StorageError> {
-        let location = self.location;
+        let loc = self.loc;
         // Before this entry's offset no record is later than its timestamp.
-        let before = segment.time_index.last_where(location, |entry| entry.timestamp < target)?;
+        let before = segment.time_index.last_where(loc, |entry| entry.timestamp < target)?;
         let from = before.map_or(segment.base, |entry| entry.offset).max(self.log.log_start);
-        let Some((position, _)) = segment.find(location, from)? else { return Ok(None) };
-        let path = location.path(segment.base, ext::LOG);
-        let file = segment.file(location)?;
+        let Some((position, _)) = segment.find(loc, from)? else { return Ok(None) };
+        let path = loc.path(segment.base, ext::LOG);
+        let file = segment.file(loc)?;
         let mut scanner = Scanner::new(file.as_ref(), position, segment.size, SEEK_CHUNK);
         while let Step::Entry { position, entry } = scanner.step_headers().context("read", &path)? {
             if entry.max_timestamp < target {

@@ -39,22 +39,22 @@ pub(crate) struct Segment {
 impl Segment {
     /// Creates the files of a new segment, replacing what has their names.
     pub(crate) fn create(
-        location: &LogLocation,
+        loc: &LogLocation,
         base: Offset,
         config: &LogConfig,
         created: Timestamp,
     ) -> Result<Self, StorageError> {
         let mut segment = Self::cold(base, 0, created);
-        let path = location.path(base, ext::LOG);
-        let file = location.open(&path, OpenMode::Create)?;
+        let path = loc.path(base, ext::LOG);
+        let file = loc.open(&path, OpenMode::Create)?;
         if file.len().context("stat", &path)? > 0 {
             file.set_len(0).context("empty", &path)?;
         }
         if config.preallocate {
             file.set_len(u64::from(config.segment_bytes)).context("allocate", &path)?;
         }
-        segment.index = IndexFile::create(location, base, config.segment_index_bytes)?;
-        segment.time_index = IndexFile::create(location, base, config.segment_index_bytes)?;
+        segment.index = IndexFile::create(loc, base, config.segment_index_bytes)?;
+        segment.time_index = IndexFile::create(loc, base, config.segment_index_bytes)?;
         (segment.durable, segment.snapshot_durable) = (false, false);
         Ok(segment)
     }
@@ -78,8 +78,8 @@ impl Segment {
     }
 
     /// The open log file.
-    pub(crate) fn file(&self, location: &LogLocation) -> Result<Arc<dyn DiskFile>, StorageError> {
-        location.lazily(&self.log, self.base, ext::LOG, OpenMode::ReadWrite)
+    pub(crate) fn file(&self, loc: &LogLocation) -> Result<Arc<dyn DiskFile>, StorageError> {
+        loc.lazily(&self.log, self.base, ext::LOG, OpenMode::ReadWrite)
     }
 
     /// Whether a file was closed since this was asked last.
@@ -98,38 +98,38 @@ impl Segment {
     /// The first entry that ends at or after `target`, and where it starts.
     pub(crate) fn find(
         &self,
-        location: &LogLocation,
+        loc: &LogLocation,
         target: Offset,
     ) -> Result<Option<(u32, Entry)>, StorageError> {
-        let hint = self.index.last_where(location, |entry| entry.offset <= target)?;
+        let hint = self.index.last_where(loc, |entry| entry.offset <= target)?;
         if let Some(hint) = hint.filter(|hint| hint.position < self.size) {
             // An index entry is a hint: pages of it may be lost or stale after a crash.
-            if let Found::At(position, entry) = self.find_from(location, hint.position, target)?
+            if let Found::At(position, entry) = self.find_from(loc, hint.position, target)?
                 && (position > hint.position || entry.base_offset <= target)
             {
                 return Ok(Some((position, entry)));
             }
         }
-        match self.find_from(location, 0, target)? {
+        match self.find_from(loc, 0, target)? {
             Found::At(position, entry) => Ok(Some((position, entry))),
             Found::End => Ok(None),
             Found::Bad(what) => {
-                Err(StorageError::Corrupt { path: location.path(self.base, ext::LOG), what })
+                Err(StorageError::Corrupt { path: loc.path(self.base, ext::LOG), what })
             }
         }
     }
 
     fn find_from(
         &self,
-        location: &LogLocation,
+        loc: &LogLocation,
         position: u32,
         target: Offset,
     ) -> Result<Found, StorageError> {
-        let file = self.file(location)?;
+        let file = self.file(loc)?;
         let mut scanner = Scanner::new(file.as_ref(), position, self.size, SEEK_CHUNK);
         let mut next = self.base;
         loop {
-            match scanner.step().at("read", || location.path(self.base, ext::LOG))? {
+            match scanner.step().at("read", || loc.path(self.base, ext::LOG))? {
                 Step::Entry { position, entry } => {
                     if let Some(what) = entry.misplaced(self.base, next) {
                         return Ok(Found::Bad(what));
@@ -149,12 +149,12 @@ impl Segment {
     /// pages of the index are stale after a crash.
     pub(crate) fn base_offset_at(
         &self,
-        location: &LogLocation,
+        loc: &LogLocation,
         indexed: OffsetEntry,
     ) -> Result<Option<Offset>, StorageError> {
-        let file = self.file(location)?;
+        let file = self.file(loc)?;
         let mut scanner = Scanner::new(file.as_ref(), indexed.position, self.size, SEEK_CHUNK);
-        Ok(match scanner.step().at("read", || location.path(self.base, ext::LOG))? {
+        Ok(match scanner.step().at("read", || loc.path(self.base, ext::LOG))? {
             Step::Entry { entry, .. } if entry.last_offset == indexed.offset => {
                 Some(entry.base_offset)
             }
@@ -163,12 +163,12 @@ impl Segment {
     }
 
     /// The largest timestamp of the segment and where it is; -1 at the base if there is none.
-    pub(crate) fn largest(&self, location: &LogLocation) -> Result<TimeEntry, StorageError> {
+    pub(crate) fn largest(&self, loc: &LogLocation) -> Result<TimeEntry, StorageError> {
         if let Some(largest) = self.largest.get() {
             return Ok(*largest);
         }
         let none = TimeEntry { timestamp: Timestamp::NONE, offset: self.base };
-        let last = if self.size == 0 { None } else { self.time_index.last(location)? };
+        let last = if self.size == 0 { None } else { self.time_index.last(loc)? };
         let last = last.unwrap_or(none);
         let tail = self.tail_largest.filter(|tail| tail.timestamp > last.timestamp);
         Ok(*self.largest.get_or_init(|| tail.unwrap_or(last)))
@@ -176,13 +176,12 @@ impl Segment {
 
     /// The age of its records counts from here: their largest timestamp, or, where they have none, when
     /// the file was last written.
-    pub(crate) fn newest(&self, location: &LogLocation) -> Result<Timestamp, StorageError> {
-        let largest = self.largest(location)?.timestamp;
+    pub(crate) fn newest(&self, loc: &LogLocation) -> Result<Timestamp, StorageError> {
+        let largest = self.largest(loc)?.timestamp;
         if largest >= Timestamp(0) {
             return Ok(largest);
         }
-        let modified =
-            self.file(location)?.modified().at("stat", || location.path(self.base, ext::LOG))?;
+        let modified = self.file(loc)?.modified().at("stat", || loc.path(self.base, ext::LOG))?;
         let millis = modified.and_then(|at| at.duration_since(UNIX_EPOCH).ok());
         let millis = millis.and_then(|since| i64::try_from(since.as_millis()).ok());
         Ok(millis.map_or(self.created, Timestamp))
@@ -203,26 +202,23 @@ impl Segment {
     }
 
     /// Whether [`Self::seal`] would change anything.
-    pub(crate) fn needs_seal(&self, location: &LogLocation) -> Result<bool, StorageError> {
+    pub(crate) fn needs_seal(&self, loc: &LogLocation) -> Result<bool, StorageError> {
         if self.index.is_open_end() || self.time_index.is_open_end() {
             return Ok(true);
         }
         let Some(largest) = self.largest.get().or(self.tail_largest.as_ref()) else {
             return Ok(false);
         };
-        let indexed = self.time_index.last(location)?;
+        let indexed = self.time_index.last(loc)?;
         Ok(largest.timestamp > indexed.map_or(Timestamp::NONE, |last| last.timestamp))
     }
 
     /// Largest timestamp of the first batch, from which time-based rolling counts.
-    pub(crate) fn first_timestamp(
-        &self,
-        location: &LogLocation,
-    ) -> Result<Timestamp, StorageError> {
+    pub(crate) fn first_timestamp(&self, loc: &LogLocation) -> Result<Timestamp, StorageError> {
         if let Some(first) = self.first_timestamp.get() {
             return Ok(*first);
         }
-        let first = match self.find(location, self.base)? {
+        let first = match self.find(loc, self.base)? {
             Some((_, entry)) => entry.max_timestamp,
             None => return Ok(Timestamp::NONE),
         };
@@ -238,7 +234,7 @@ impl Segment {
     /// more than the interval lies between `since_index` and now. Returns the new `since_index`.
     pub(crate) fn on_entry(
         &mut self,
-        location: &LogLocation,
+        loc: &LogLocation,
         position: u32,
         entry: &Entry,
         indexing: Indexing,
@@ -246,7 +242,7 @@ impl Segment {
         if position == 0 {
             self.first_timestamp = OnceLock::from(entry.max_timestamp);
         }
-        let mut largest = self.largest(location)?;
+        let mut largest = self.largest(loc)?;
         if entry.max_timestamp > largest.timestamp {
             largest = TimeEntry { timestamp: entry.max_timestamp, offset: entry.last_offset };
             self.set_largest(Some(largest));
@@ -255,17 +251,16 @@ impl Segment {
         let mut since = indexing.since;
         if since > indexing.interval && position > 0 {
             self.index.push(OffsetEntry { offset: entry.last_offset, position });
-            self.push_largest(location)?;
+            self.push_largest(loc)?;
             since = 0;
         }
         Ok(since.saturating_add(entry.size))
     }
 
     /// Adds the largest timestamp to the time index unless it is there.
-    pub(crate) fn push_largest(&mut self, location: &LogLocation) -> Result<(), StorageError> {
-        let largest = self.largest(location)?;
-        let indexed =
-            self.time_index.last(location)?.map_or(Timestamp::NONE, |last| last.timestamp);
+    pub(crate) fn push_largest(&mut self, loc: &LogLocation) -> Result<(), StorageError> {
+        let largest = self.largest(loc)?;
+        let indexed = self.time_index.last(loc)?.map_or(Timestamp::NONE, |last| last.timestamp);
         if largest.timestamp > indexed {
             self.time_index.push(largest);
         }
@@ -275,13 +270,13 @@ impl Segment {
     /// Cuts the files to what is used, after the last append or before a close.
     pub(crate) fn seal(
         &mut self,
-        location: &LogLocation,
+        loc: &LogLocation,
         config: &LogConfig,
     ) -> Result<(), StorageError> {
-        self.push_largest(location)?;
-        self.index.trim(location, config.segment_index_bytes)?;
-        self.time_index.trim(location, config.segment_index_bytes)?;
-        self.cut_log(location)
+        self.push_largest(loc)?;
+        self.index.trim(loc, config.segment_index_bytes)?;
+        self.time_index.trim(loc, config.segment_index_bytes)?;
+        self.cut_log(loc)
     }
 
     /// Whether the index files were changed since they were opened.
@@ -290,9 +285,9 @@ impl Segment {
     }
 
     /// Cuts what a failed append or preallocation left behind the valid entries.
-    pub(crate) fn cut_log(&self, location: &LogLocation) -> Result<(), StorageError> {
-        let path = location.path(self.base, ext::LOG);
-        let file = self.file(location)?;
+    pub(crate) fn cut_log(&self, loc: &LogLocation) -> Result<(), StorageError> {
+        let path = loc.path(self.base, ext::LOG);
+        let file = self.file(loc)?;
         if file.len().context("stat", &path)? > u64::from(self.size) {
             file.set_len(u64::from(self.size)).context("truncate", &path)?;
         }

@@ -14,7 +14,7 @@ use crate::scan::{Scanner, Step, WALK_CHUNK};
 /// when it exists under that name, unless `.cleaned` files say that its siblings never were. Without it
 /// they are removed: after a swap that was undone they would not fit the log that is there, and what a
 /// swap that was finished lacks then is made anew.
-pub(crate) fn tidy(location: &LogLocation, entries: &[DirEntry]) -> Result<(), StorageError> {
+pub(crate) fn tidy(loc: &LogLocation, entries: &[DirEntry]) -> Result<(), StorageError> {
     let names = || entries.iter().filter(|entry| !entry.is_dir).map(|entry| entry.name.as_str());
     let first_cleaned = names()
         .filter_map(|name| parse_name(name.strip_suffix(".cleaned")?))
@@ -24,10 +24,10 @@ pub(crate) fn tidy(location: &LogLocation, entries: &[DirEntry]) -> Result<(), S
     for name in names() {
         let leftover = [".deleted", ".cleaned", ".tmp"].iter().any(|end| name.ends_with(end));
         if leftover {
-            location.remove(&location.dir.join(name))?;
+            loc.remove(&loc.dir.join(name))?;
         } else if let Some((base, ext)) = name.strip_suffix(".swap").and_then(parse_name) {
             if first_cleaned.is_some_and(|first| base >= first) {
-                location.remove(&location.dir.join(name))?;
+                loc.remove(&loc.dir.join(name))?;
             } else {
                 swaps.push((base, ext));
             }
@@ -36,45 +36,45 @@ pub(crate) fn tidy(location: &LogLocation, entries: &[DirEntry]) -> Result<(), S
     let logs = swaps.iter().filter(|(_, ext)| *ext == ext::LOG);
     let swapped: BTreeSet<Offset> = logs.map(|(base, _)| *base).collect();
     for base in &swapped {
-        drop_replaced(location, entries, *base, &swapped)?;
+        drop_replaced(loc, entries, *base, &swapped)?;
     }
     for (base, ext) in swaps.into_iter().filter(|(_, ext)| *ext != ext::LOG) {
-        let path = swap_path(location, base, ext);
+        let path = swap_path(loc, base, ext);
         if swapped.contains(&base) {
-            location.rename(&path, &location.path(base, ext))?;
+            loc.rename(&path, &loc.path(base, ext))?;
         } else {
-            location.remove(&path)?;
+            loc.remove(&path)?;
         }
     }
-    location.sync_dir()?;
+    loc.sync_dir()?;
     // The log comes last: while it has the suffix, this is done again after another crash.
     for base in swapped {
-        location.rename(&swap_path(location, base, ext::LOG), &location.path(base, ext::LOG))?;
+        loc.rename(&swap_path(loc, base, ext::LOG), &loc.path(base, ext::LOG))?;
     }
-    location.sync_dir()
+    loc.sync_dir()
 }
 
 /// Removes the segments whose range the swapped one covers.
 fn drop_replaced(
-    location: &LogLocation,
+    loc: &LogLocation,
     entries: &[DirEntry],
     base: Offset,
     swapped: &BTreeSet<Offset>,
 ) -> Result<(), StorageError> {
-    let end = end_of(location, base)?;
+    let end = end_of(loc, base)?;
     for entry in entries {
         let Some((other, ext)) = parse_name(&entry.name) else { continue };
         let replaced = other > base && other < end && !swapped.contains(&other);
         if replaced && ext::SEGMENT.contains(&ext) {
-            location.remove(&location.path(other, ext))?;
+            loc.remove(&loc.path(other, ext))?;
         }
     }
     Ok(())
 }
 
-fn end_of(location: &LogLocation, base: Offset) -> Result<Offset, StorageError> {
-    let path = swap_path(location, base, ext::LOG);
-    let file = location.open(&path, OpenMode::Read)?;
+fn end_of(loc: &LogLocation, base: Offset) -> Result<Offset, StorageError> {
+    let path = swap_path(loc, base, ext::LOG);
+    let file = loc.open(&path, OpenMode::Read)?;
     let size = u32::try_from(file.len().context("stat", &path)?).unwrap_or(u32::MAX);
     let mut scanner = Scanner::new(file.as_ref(), 0, size, WALK_CHUNK);
     let mut end = base;
@@ -84,6 +84,6 @@ fn end_of(location: &LogLocation, base: Offset) -> Result<Offset, StorageError> 
     Ok(end)
 }
 
-fn swap_path(location: &LogLocation, base: Offset, ext: &str) -> PathBuf {
-    location.dir.join(format!("{}.swap", crate::location::file_name(base, ext)))
+fn swap_path(loc: &LogLocation, base: Offset, ext: &str) -> PathBuf {
+    loc.dir.join(format!("{}.swap", crate::location::file_name(base, ext)))
 }

@@ -108,12 +108,12 @@ impl Log {
         }
         let mut end = end;
         if let Some(segment) = self.segments.last_mut() {
-            let found = segment.find(&self.location, end)?;
+            let found = segment.find(&self.loc, end)?;
             let size = found.map_or(segment.size, |(position, _)| position);
             end = found.map_or(end, |(_, entry)| end.min(entry.base_offset));
             // A second try does not find the batch any more.
             self.cut = Some(Truncation::To(end));
-            truncate_segment(segment, &self.location, size, end)?;
+            truncate_segment(segment, &self.loc, size, end)?;
         }
         self.next_offset = end;
         self.log_start = self.log_start.min(end);
@@ -151,7 +151,7 @@ impl Log {
             self.drop_segment(segment)?;
             self.segments.pop();
         }
-        self.segments.push(Segment::create(&self.location, start, &self.config, created)?);
+        self.segments.push(Segment::create(&self.loc, start, &self.config, created)?);
         self.unsynced.names.change();
         self.epochs.clear();
         self.unsynced.epochs.change();
@@ -240,10 +240,10 @@ impl Log {
             // recovery would take all that follows for lost.
             changes.push(Change::Sync);
         }
-        let names = NamesWork::new(&self.location, changes);
+        let names = NamesWork::new(&self.loc, changes);
         self.retiring = Some(names.clone());
         let due = now.monotonic.plus_millis(self.config.file_delete_delay_ms);
-        let (disk, late) = (Arc::clone(&self.location.disk), Some(names.clone()));
+        let (disk, late) = (Arc::clone(&self.loc.disk), Some(names.clone()));
         Ok(Some(Retired { names, files: DeleteWork { disk, names: late, due, files } }))
     }
 
@@ -274,7 +274,7 @@ impl Log {
         if !self.config.cleanup_delete || self.config.retention_ms < 0 {
             return Ok(false);
         }
-        let newest = segment.newest(&self.location)?;
+        let newest = segment.newest(&self.loc)?;
         Ok(now.wall.0.saturating_sub(newest.0) > self.config.retention_ms)
     }
 
@@ -284,7 +284,7 @@ impl Log {
         let mut paths = self.segment_files(segment);
         let old = self.snapshots.partition_point(|&snapshot| snapshot < next);
         let old = self.snapshots.drain(..old);
-        paths.extend(old.map(|snapshot| self.location.path(snapshot, ext::SNAPSHOT)));
+        paths.extend(old.map(|snapshot| self.loc.path(snapshot, ext::SNAPSHOT)));
         paths
     }
 
@@ -292,7 +292,7 @@ impl Log {
         ext::SEGMENT
             .into_iter()
             .filter(|ext| *ext != ext::TXN_INDEX || segment.txn_len > 0)
-            .map(|ext| self.location.path(segment.base, ext))
+            .map(|ext| self.loc.path(segment.base, ext))
             .collect()
     }
 
@@ -300,21 +300,21 @@ impl Log {
     /// the log has grown beyond its offset again, would tell of other records.
     pub(crate) fn remove_snapshot(&mut self, offset: Offset) -> Result<(), StorageError> {
         self.unsynced.names.change();
-        self.location.remove(&self.location.path(offset, ext::SNAPSHOT))
+        self.loc.remove(&self.loc.path(offset, ext::SNAPSHOT))
     }
 
     /// Removes the last segment. Its records are durably gone before its indexes, which recovery
     /// would miss, before the segment before it, which would leave a gap, and before anything is
     /// written where they would continue.
     fn drop_segment(&self, segment: &Segment) -> Result<(), StorageError> {
-        self.location.remove(&self.location.path(segment.base, ext::LOG))?;
-        self.location.sync_dir()?;
+        self.loc.remove(&self.loc.path(segment.base, ext::LOG))?;
+        self.loc.sync_dir()?;
         self.remove_segment_files(segment)
     }
 
     /// Removes a segment's files at once.
     pub(crate) fn remove_segment_files(&self, segment: &Segment) -> Result<(), StorageError> {
-        self.segment_files(segment).iter().try_for_each(|path| self.location.remove(path))
+        self.segment_files(segment).iter().try_for_each(|path| self.loc.remove(path))
     }
 }
 
@@ -322,24 +322,24 @@ impl Log {
 /// start after a crash makes entries above the newest one below the recovery point anew.
 fn truncate_segment(
     segment: &mut Segment,
-    location: &crate::location::LogLocation,
+    loc: &crate::location::LogLocation,
     size: u32,
     end: Offset,
 ) -> Result<(), StorageError> {
-    let path = location.path(segment.base, ext::LOG);
-    let file = segment.file(location)?;
+    let path = loc.path(segment.base, ext::LOG);
+    let file = segment.file(loc)?;
     file.set_len(u64::from(size)).context("truncate", &path)?;
     segment.size = size;
     segment.durable = false;
     file.sync().context("sync", &path)?;
-    segment.index.truncate_to_offset(location, end)?;
-    segment.time_index.truncate_to_offset(location, end)?;
+    segment.index.truncate_to_offset(loc, end)?;
+    segment.time_index.truncate_to_offset(loc, end)?;
     if segment.txn_len > 0 {
-        segment.txn_len = txn_index::truncate(location, segment.base, end)?;
+        segment.txn_len = txn_index::truncate(loc, segment.base, end)?;
     }
     segment.set_largest(None);
     let mut largest: Option<TimeEntry> = None;
-    let start = segment.index.last(location)?.map_or(0, |entry| entry.position);
+    let start = segment.index.last(loc)?.map_or(0, |entry| entry.position);
     let mut scanner = Scanner::new(file.as_ref(), start, size, WALK_CHUNK);
     let mut next = segment.base;
     while let Step::Entry { entry, .. } = scanner.step().context("read", &path)? {
@@ -351,7 +351,7 @@ fn truncate_segment(
             largest = Some(TimeEntry { timestamp: entry.max_timestamp, offset: entry.last_offset });
         }
     }
-    let indexed = segment.time_index.last(location)?;
+    let indexed = segment.time_index.last(loc)?;
     segment.set_largest(match (indexed, largest) {
         (Some(a), Some(b)) if a.timestamp >= b.timestamp => Some(a),
         (a, b) => b.or(a),

@@ -65,20 +65,20 @@ impl AbortedTxn {
 
 /// Adds `txn` after the `len` bytes that segment `base` has already.
 pub(crate) fn append(
-    location: &LogLocation,
+    loc: &LogLocation,
     base: Offset,
     len: u32,
     txn: &AbortedTxn,
 ) -> Result<(), StorageError> {
-    let path = location.path(base, ext::TXN_INDEX);
-    let file = location.open(&path, OpenMode::Create)?;
+    let path = loc.path(base, ext::TXN_INDEX);
+    let file = loc.open(&path, OpenMode::Create)?;
     file.write_at(&[IoSlice::new(&txn.encode())], len.into()).context("write", &path)
 }
 
 /// Cuts what was written behind the `len` bytes of segment `base` and did not come to count.
-pub(crate) fn cut(location: &LogLocation, base: Offset, len: u32) -> Result<(), StorageError> {
-    let path = location.path(base, ext::TXN_INDEX);
-    let file = location.open(&path, OpenMode::Create)?;
+pub(crate) fn cut(loc: &LogLocation, base: Offset, len: u32) -> Result<(), StorageError> {
+    let path = loc.path(base, ext::TXN_INDEX);
+    let file = loc.open(&path, OpenMode::Create)?;
     file.set_len(len.into()).context("truncate", &path)
 }
 
@@ -88,7 +88,7 @@ const SCAN_ENTRIES: usize = 120;
 /// Passes the entries in the first `len` bytes of segment `base`'s index to `each`, in marker order, from the
 /// first marker at or above `from`. Stops and returns false as soon as `each` does.
 pub(crate) fn scan(
-    location: &LogLocation,
+    loc: &LogLocation,
     base: Offset,
     len: u32,
     from: Offset,
@@ -97,8 +97,8 @@ pub(crate) fn scan(
     if len == 0 {
         return Ok(true);
     }
-    let path = location.path(base, ext::TXN_INDEX);
-    let file = location.reader_for(location.open(&path, OpenMode::Read)?, Prefetch::Whole);
+    let path = loc.path(base, ext::TXN_INDEX);
+    let file = loc.reader_for(loc.open(&path, OpenMode::Read)?, Prefetch::Whole);
     let read = |first: usize, count: usize| {
         let mut bytes = vec![0; count * ENTRY_BYTES];
         let read = file.read_at(&mut bytes, (first * ENTRY_BYTES) as u64).context("read", &path)?;
@@ -137,19 +137,15 @@ pub(crate) fn decode_all(bytes: &[u8], path: &Path) -> Result<Vec<AbortedTxn>, S
 }
 
 /// The entries of segment `base`, in the order of their markers.
-pub(crate) fn read(location: &LogLocation, base: Offset) -> Result<Vec<AbortedTxn>, StorageError> {
-    let path = location.path(base, ext::TXN_INDEX);
-    decode_all(&location.read(&path)?, &path)
+pub(crate) fn read(loc: &LogLocation, base: Offset) -> Result<Vec<AbortedTxn>, StorageError> {
+    let path = loc.path(base, ext::TXN_INDEX);
+    decode_all(&loc.read(&path)?, &path)
 }
 
 /// Keeps the entries of markers below `end`, up to the first that is none: what a crash left of an
 /// entry may be zeros. Returns the new length.
-pub(crate) fn truncate(
-    location: &LogLocation,
-    base: Offset,
-    end: Offset,
-) -> Result<u32, StorageError> {
-    let entries = match read(location, base) {
+pub(crate) fn truncate(loc: &LogLocation, base: Offset, end: Offset) -> Result<u32, StorageError> {
+    let entries = match read(loc, base) {
         Ok(entries) => entries,
         Err(StorageError::Corrupt { .. }) => Vec::new(),
         Err(error) => return Err(error),
@@ -160,18 +156,18 @@ pub(crate) fn truncate(
         previous = txn.last_offset;
         follows && txn.last_offset < end
     });
-    keep_first(location, base, keep.count())
+    keep_first(loc, base, keep.count())
 }
 
 /// Keeps the first `keep` entries, durably. Returns the new length.
 pub(crate) fn keep_first(
-    location: &LogLocation,
+    loc: &LogLocation,
     base: Offset,
     keep: usize,
 ) -> Result<u32, StorageError> {
     let len = keep * ENTRY_BYTES;
-    let path = location.path(base, ext::TXN_INDEX);
-    let file = location.open(&path, OpenMode::ReadWrite)?;
+    let path = loc.path(base, ext::TXN_INDEX);
+    let file = loc.open(&path, OpenMode::ReadWrite)?;
     file.set_len(len as u64).context("truncate", &path)?;
     file.sync().context("sync", &path)?;
     Ok(u32::try_from(len).unwrap_or(u32::MAX))

@@ -33,12 +33,12 @@ use ottla_protocol::{ErrorCode, Uuid};
 
 use super::state::ShareKey;
 use crate::command::{GroupAction, Output, Response};
-use crate::consumer::{Partitions, Reader, metadata_hash, share_out};
+use crate::consumer::{MemberSpec, Partitions, metadata_hash, share_out};
 use crate::heartbeat::{FIRST_EPOCH, JOINING};
 use crate::machine::{CommandContext, LogRecord, Ticket, detach, detach_bytes};
 use crate::records::{read_value, record};
 use crate::shard::GroupShard;
-use crate::timers::Timer;
+use crate::timers::{RETRY_MS, Timer};
 
 const VERSION: i16 = 0;
 const LEAVING: i32 = -1;
@@ -780,7 +780,7 @@ impl Step<'_> {
     ) -> Option<Partitions> {
         let group = self.group;
         let ready = |topic: &Uuid| group.initialized.contains_key(topic);
-        let readers: Vec<Reader<'_>> = members
+        let readers: Vec<MemberSpec<'_>> = members
             .iter()
             .map(|(id, member)| {
                 let names = member.subscribed_topic_names.iter();
@@ -789,7 +789,7 @@ impl Step<'_> {
                     .filter(ready)
                     .collect();
                 let topics: Rc<[Uuid]> = topics.into_iter().collect();
-                Reader { id, instance: None, topics, target: group.targets.get(*id) }
+                MemberSpec { id, instance: None, topics, target: group.targets.get(*id) }
             })
             .collect();
         let targets = share_out(&readers, &group.initialized);

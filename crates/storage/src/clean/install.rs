@@ -5,7 +5,8 @@
 //! that is durable. A start after a crash undoes the swap before the first sync and finishes it after
 //! that. Renames and syncs, which wait for the file system's journal, are done without the partition's
 //! lock ([`crate::names`]); meanwhile the log uses the new segment under its `.swap` names
-//! ([`crate::location::LogLocation::path`]). Whatever else removes or replaces segments settles the swap first.
+//! ([`crate::location::LogLocation::path`]). Whatever else removes or replaces segments settles the swap
+//! first.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -132,7 +133,7 @@ impl Log {
                 Stage::Named | Stage::Undoing => return self.undo_swap().map_err(full_is_fatal),
                 Stage::Switched => drop(self.rename_swap()),
                 Stage::Renamed => {
-                    self.location.set_swapping(None);
+                    self.loc.set_swapping(None);
                     self.swap = None;
                 }
             }
@@ -145,11 +146,11 @@ impl Log {
     fn undo_swap(&mut self) -> Result<(), StorageError> {
         let Some(swap) = &mut self.swap else { return Ok(()) };
         swap.stage = Stage::Undoing;
-        let name = |ext| Output::name(&self.location, swap.base, ext, SWAP);
-        self.location.remove(&name(ext::LOG))?;
-        self.location.sync_dir()?;
+        let name = |ext| Output::name(&self.loc, swap.base, ext, SWAP);
+        self.loc.remove(&name(ext::LOG))?;
+        self.loc.sync_dir()?;
         for ext in swap.output.files().filter(|ext| *ext != ext::LOG) {
-            self.location.remove(&name(ext))?;
+            self.loc.remove(&name(ext))?;
         }
         self.swap = None;
         Ok(())
@@ -162,9 +163,9 @@ impl Log {
             return Ok(Installing::Abandoned);
         }
         let base = output.base;
-        let name = |ext, suffix| Output::name(&self.location, base, ext, suffix);
+        let name = |ext, suffix| Output::name(&self.loc, base, ext, suffix);
         let renames = output.files().map(|ext| Change::Rename(name(ext, CLEANED), name(ext, SWAP)));
-        let names = NamesWork::new(&self.location, renames.chain([Change::Sync]).collect());
+        let names = NamesWork::new(&self.loc, renames.chain([Change::Sync]).collect());
         let (stage, replaced) = (Stage::Named, Vec::new());
         let swap = Swap { stage, names: names.clone(), base, sources, output, replaced };
         self.swap = Some(Box::new(swap));
@@ -189,7 +190,7 @@ impl Log {
         let Some(first) = self.still_there(&swap.sources) else { return Installing::Abandoned };
         let created = swap.sources.last().map_or(Timestamp::NONE, |source| source.created);
         let newest = self.segments.get(first + swap.sources.len() - 1);
-        let written = newest.and_then(|last| last.file(&self.location).ok()?.modified().ok()?);
+        let written = newest.and_then(|last| last.file(&self.loc).ok()?.modified().ok()?);
         let size = u32::try_from(swap.output.size()).unwrap_or(0);
         let mut segment = Segment::cold(swap.base, size, created);
         segment.txn_len = swap.output.txn_len();
@@ -198,13 +199,13 @@ impl Log {
         let paths = self.forget_replaced(&replaced);
         swap.replaced = paths.iter().map(|path| retired(path)).collect();
         let renames = paths.into_iter().map(Change::Retire).chain([Change::Sync]);
-        swap.names = NamesWork::new(&self.location, renames.collect());
+        swap.names = NamesWork::new(&self.loc, renames.collect());
         swap.stage = Stage::Switched;
         let names = swap.names.clone();
-        self.location.set_swapping(Some(swap.base));
+        self.loc.set_swapping(Some(swap.base));
         // As Kafka: records without timestamps do not become younger.
         if let (Some(written), Some(segment)) = (written, self.segments.get(first))
-            && let Ok(file) = segment.file(&self.location)
+            && let Ok(file) = segment.file(&self.loc)
         {
             let _ = file.set_modified(written);
         }
@@ -222,7 +223,7 @@ impl Log {
                 && let Ok(snapshot) = self.snapshots.binary_search(&segment.base)
             {
                 self.snapshots.remove(snapshot);
-                all.push(self.location.path(segment.base, ext::SNAPSHOT));
+                all.push(self.loc.path(segment.base, ext::SNAPSHOT));
             }
         }
         all
@@ -233,8 +234,8 @@ impl Log {
     /// lost, since the records of aborted transactions are gone.
     fn rename_swap(&mut self) -> Installing {
         let Some(swap) = &mut self.swap else { return Installing::Abandoned };
-        let swapped = |ext| Output::name(&self.location, swap.base, ext, SWAP);
-        let own = |ext| self.location.dir.join(file_name(swap.base, ext));
+        let swapped = |ext| Output::name(&self.loc, swap.base, ext, SWAP);
+        let own = |ext| self.loc.dir.join(file_name(swap.base, ext));
         let renames = swap.output.files().map(|ext| Change::Rename(swapped(ext), own(ext)));
         let mut changes: Vec<Change> = renames.collect();
         if swap.output.txn_len() == 0 && swap.output.files().any(|ext| ext == ext::TXN_INDEX) {
@@ -242,16 +243,16 @@ impl Log {
             changes.push(Change::Remove(own(ext::TXN_INDEX)));
         }
         changes.push(Change::Sync);
-        swap.names = NamesWork::new(&self.location, changes);
+        swap.names = NamesWork::new(&self.loc, changes);
         swap.stage = Stage::Renamed;
         Installing::Names(swap.names.clone())
     }
 
     fn end_swap(&mut self, now: Now) -> Installing {
-        self.location.set_swapping(None);
+        self.loc.set_swapping(None);
         let files = self.swap.take().map(|swap| swap.replaced).unwrap_or_default();
         let due = now.monotonic.plus_millis(self.config.file_delete_delay_ms);
-        let disk = Arc::clone(&self.location.disk);
+        let disk = Arc::clone(&self.loc.disk);
         Installing::Done(DeleteWork { disk, names: None, due, files })
     }
 }

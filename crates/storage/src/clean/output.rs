@@ -26,8 +26,8 @@ struct Part {
 }
 
 impl Part {
-    fn create(path: PathBuf, location: &LogLocation) -> Result<Self, StorageError> {
-        let file = location.open(&path, OpenMode::Create)?;
+    fn create(path: PathBuf, loc: &LogLocation) -> Result<Self, StorageError> {
+        let file = loc.open(&path, OpenMode::Create)?;
         // One of an earlier attempt may be there.
         file.set_len(0).context("empty", &path)?;
         Ok(Self { path, file, written: 0, gathered: Vec::new() })
@@ -60,7 +60,7 @@ pub(crate) struct Output {
     pub(crate) base: Offset,
     /// A batch was left out or changed.
     pub(crate) changed: bool,
-    location: LogLocation,
+    loc: LogLocation,
     interval: u32,
     index_bytes: u32,
     log: Part,
@@ -79,16 +79,16 @@ impl Output {
     /// Creates the files. `txn_index` creates that one, too, because one that exists is to be
     /// replaced even if no entry stays.
     pub(crate) fn create(
-        location: &LogLocation,
+        loc: &LogLocation,
         base: Offset,
         settings: &Settings,
         txn_index: bool,
     ) -> Result<Self, StorageError> {
-        let part = |ext| Part::create(Self::name(location, base, ext, CLEANED), location);
+        let part = |ext| Part::create(Self::name(loc, base, ext, CLEANED), loc);
         Ok(Self {
             base,
             changed: false,
-            location: location.clone(),
+            loc: loc.clone(),
             interval: settings.index_interval,
             index_bytes: settings.index_bytes,
             log: part(ext::LOG)?,
@@ -102,8 +102,8 @@ impl Output {
     }
 
     /// The path of one of the files while it has `suffix`.
-    pub(crate) fn name(location: &LogLocation, base: Offset, ext: &str, suffix: &str) -> PathBuf {
-        location.dir.join(format!("{}{suffix}", file_name(base, ext)))
+    pub(crate) fn name(loc: &LogLocation, base: Offset, ext: &str, suffix: &str) -> PathBuf {
+        loc.dir.join(format!("{}{suffix}", file_name(base, ext)))
     }
 
     /// The suffixes of the files there are, the log last.
@@ -155,8 +155,8 @@ impl Output {
     /// Adds an entry to the transaction index.
     pub(crate) fn push_aborted(&mut self, txn: &AbortedTxn) -> Result<(), StorageError> {
         if self.txn_index.is_none() {
-            let path = Self::name(&self.location, self.base, ext::TXN_INDEX, CLEANED);
-            self.txn_index = Some(Part::create(path, &self.location)?);
+            let path = Self::name(&self.loc, self.base, ext::TXN_INDEX, CLEANED);
+            self.txn_index = Some(Part::create(path, &self.loc)?);
         }
         if let Some(part) = &mut self.txn_index {
             part.gathered.extend_from_slice(&txn.encode());
@@ -179,7 +179,7 @@ impl Output {
     /// Removes the files. What cannot be removed goes at the next start.
     pub(crate) fn remove(&self) {
         for ext in self.files() {
-            let _ = self.location.remove(&Self::name(&self.location, self.base, ext, CLEANED));
+            let _ = self.loc.remove(&Self::name(&self.loc, self.base, ext, CLEANED));
         }
     }
 

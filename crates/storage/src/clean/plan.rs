@@ -144,7 +144,7 @@ impl Log {
         });
         let config = &self.config;
         Ok(CleanWork::new(
-            self.location.clone(),
+            self.loc.clone(),
             Settings {
                 segment_bytes: config.segment_bytes,
                 index_bytes: config.segment_index_bytes,
@@ -187,7 +187,7 @@ impl Log {
             return Ok(self.next_offset);
         }
         for segment in self.segments.iter().skip(self.segment_at(first_dirty)) {
-            if segment.newest(&self.location)?.0 > now.wall.0.saturating_sub(rules.min_lag_ms) {
+            if segment.newest(&self.loc)?.0 > now.wall.0.saturating_sub(rules.min_lag_ms) {
                 return Ok(segment.base);
             }
         }
@@ -201,7 +201,7 @@ impl Log {
         let until = now.wall.0.saturating_sub(rules.max_lag_ms.max(0));
         let sealed = self.segments.len().saturating_sub(1);
         for segment in self.segments.get(start..sealed).unwrap_or_default() {
-            let first = segment.first_timestamp(&self.location)?;
+            let first = segment.first_timestamp(&self.loc)?;
             if first > Timestamp(0) && first.0 < until {
                 return Ok(true);
             }

@@ -126,7 +126,7 @@ enum Phase {
 
 /// One cleaning of one log.
 pub struct CleanWork {
-    location: LogLocation,
+    loc: LogLocation,
     settings: Settings,
     pub(super) snapshot: Snapshot,
     map: OffsetMap,
@@ -140,7 +140,7 @@ pub struct CleanWork {
 }
 
 impl CleanWork {
-    pub(super) fn new(location: LogLocation, settings: Settings, snapshot: Snapshot) -> Self {
+    pub(super) fn new(loc: LogLocation, settings: Settings, snapshot: Snapshot) -> Self {
         let first_dirty = snapshot.first_dirty;
         let span = u64::try_from(snapshot.upper_bound.0 - first_dirty.0).unwrap_or(0);
         let source =
@@ -153,7 +153,7 @@ impl CleanWork {
             groups: VecDeque::new(),
             moved_bytes: 0,
             file: None,
-            location,
+            loc,
             settings,
             snapshot,
         }
@@ -318,7 +318,7 @@ impl CleanWork {
 
     fn begin_group(&mut self, group: Range<usize>) -> Result<(), CleanError> {
         let Some(first) = self.snapshot.sources.get(group.start) else { return Ok(()) };
-        let output = Output::create(&self.location, first.base, &self.settings, first.txn_len > 0)?;
+        let output = Output::create(&self.loc, first.base, &self.settings, first.txn_len > 0)?;
         let at = Cursor { source: group.start, position: 0 };
         self.phase = Phase::Copy { group, at, output };
         Ok(())
@@ -455,13 +455,13 @@ impl CleanWork {
             return Ok(Arc::clone(file));
         }
         let Some(source) = self.snapshot.sources.get(at) else { return Err(CleanError::Changed) };
-        let file = self.location.open(&self.path(source), OpenMode::Read)?;
+        let file = self.loc.open(&self.path(source), OpenMode::Read)?;
         self.file = Some((at, Arc::clone(&file)));
         Ok(file)
     }
 
     fn path(&self, source: &Source) -> PathBuf {
-        self.location.path(source.base, ext::LOG)
+        self.loc.path(source.base, ext::LOG)
     }
 
     fn unreadable(&self, source: &Source, position: u32, what: String) -> CleanError {
