@@ -18,7 +18,7 @@ use ottla_protocol::messages::{
 use crate::classic::{ClassicGroup, GroupState};
 use crate::command::{Output, Response};
 use crate::machine::{CommandContext, LogRecord, Ticket};
-use crate::offsets::{Committed, PartitionOf, commit_response, txn_commit_response};
+use crate::offsets::{Committed, OffsetKey, commit_response, txn_commit_response};
 use crate::records;
 use crate::shard::GroupShard;
 
@@ -35,8 +35,8 @@ pub(crate) struct Committer<'a> {
     pub(crate) transactional: bool,
 }
 
-/// What is committed for one partition.
-struct Position<'a> {
+/// The offset and metadata that a request commits for one partition.
+struct PartitionCommit<'a> {
     offset: i64,
     leader_epoch: i32,
     metadata: Option<&'a ByteString>,
@@ -66,25 +66,16 @@ impl GroupShard {
         self.renew_committer(&who, ctx.now);
         let mut response = commit_response(request, 0);
         let expire = expire_timestamp(request.retention_time_ms, ctx.now);
-        let consumers = self.consumers.get(&request.group_id);
-        let streams = self.streams.get(&request.group_id);
-        let may = |name: &str, topic, partition| match (consumers, streams) {
-            (Some(group), _) => group.may_commit(&who, topic, partition),
-            (None, Some(group)) => group.may_commit(&who, name, partition),
-            (None, None) => Ok(()),
-        };
         for (topic, answers) in request.topics.iter().zip(&mut response.topics) {
             for (partition, answer) in topic.partitions.iter().zip(&mut answers.partitions) {
-                let position = Position {
+                let commit = PartitionCommit {
                     offset: partition.committed_offset,
                     leader_epoch: partition.committed_leader_epoch,
                     metadata: partition.committed_metadata.as_ref(),
                     topic_id: topic.topic_id,
                 };
                 let key = (&request.group_id, &topic.name, partition.partition_index);
-                let record = may(&topic.name, topic.topic_id, partition.partition_index)
-                    .and_then(|()| self.commit_record(key, &position, (ctx.now, expire)));
-                match record {
+                match self.commit_record(&who, key, &commit, ctx.now, expire) {
                     Ok(record) => out.records.push(record),
                     Err(error) => answer.error_code = error.code(),
                 }
@@ -114,25 +105,16 @@ impl GroupShard {
             return out;
         }
         let mut response = txn_commit_response(request, 0);
-        let consumers = self.consumers.get(&request.group_id);
-        let streams = self.streams.get(&request.group_id);
-        let may = |name: &str, topic, partition| match (consumers, streams) {
-            (Some(group), _) => group.may_commit(&who, topic, partition),
-            (None, Some(group)) => group.may_commit(&who, name, partition),
-            (None, None) => Ok(()),
-        };
         for (topic, answers) in request.topics.iter().zip(&mut response.topics) {
             for (partition, answer) in topic.partitions.iter().zip(&mut answers.partitions) {
-                let position = Position {
+                let commit = PartitionCommit {
                     offset: partition.committed_offset,
                     leader_epoch: partition.committed_leader_epoch,
                     metadata: partition.committed_metadata.as_ref(),
                     topic_id: topic.topic_id,
                 };
                 let key = (&request.group_id, &topic.name, partition.partition_index);
-                let record = may(&topic.name, topic.topic_id, partition.partition_index)
-                    .and_then(|()| self.commit_record(key, &position, (ctx.now, -1)));
-                match record {
+                match self.commit_record(&who, key, &commit, ctx.now, -1) {
                     Ok(record) => out.records.push(record),
                     Err(error) => answer.error_code = error.code(),
                 }
@@ -168,7 +150,7 @@ impl GroupShard {
         let one = |topic: &ByteString, id: Uuid, partition: i32| {
             if require_stable
                 && offsets.is_pending(topic, partition)
-                && self.is_unstable(&PartitionOf::from((&group.group_id, topic, partition)))
+                && self.is_unstable(&OffsetKey::from((&group.group_id, topic, partition)))
             {
                 return unknown_offset(partition, ErrorCode::UnstableOffsetCommit);
             }
@@ -299,26 +281,34 @@ impl GroupShard {
 
     fn commit_record(
         &self,
+        who: &Committer<'_>,
         key: (&ByteString, &ByteString, i32),
-        position: &Position<'_>,
-        (now, expire_timestamp): (Now, i64),
+        commit: &PartitionCommit<'_>,
+        now: Now,
+        expire_timestamp: i64,
     ) -> Result<LogRecord, ErrorCode> {
-        if self.topics.is_deleted(position.topic_id) {
+        let (group, topic, partition) = key;
+        if let Some(group) = self.consumers.get(group) {
+            group.may_commit(who, commit.topic_id, partition)?;
+        } else if let Some(group) = self.streams.get(group) {
+            group.may_commit(who, topic, partition)?;
+        }
+        if self.topics.is_deleted(commit.topic_id) {
             return Err(ErrorCode::UnknownTopicOrPartition); // Since the handler looked.
         }
         let max = self.config.offset_metadata_max;
         // The length in UTF-8 bounds the one in UTF-16, which Kafka compares, from above.
         let too_large = |text: &ByteString| text.len() > max && text.encode_utf16().count() > max;
-        if position.metadata.is_some_and(too_large) {
+        if commit.metadata.is_some_and(too_large) {
             return Err(ErrorCode::OffsetMetadataTooLarge);
         }
         let committed = Committed {
-            offset: position.offset,
-            leader_epoch: position.leader_epoch,
-            metadata: position.metadata.cloned().unwrap_or_default(),
+            offset: commit.offset,
+            leader_epoch: commit.leader_epoch,
+            metadata: commit.metadata.cloned().unwrap_or_default(),
             commit_timestamp: now.wall.0,
             expire_timestamp,
-            topic_id: position.topic_id,
+            topic_id: commit.topic_id,
             at: Offset::NONE,
         };
         Ok(records::offset_commit(key, &committed))

@@ -13,11 +13,11 @@ use tokio::task::JoinHandle;
 use crate::budget::MemoryBudget;
 use crate::connection::{Acceptor, ConnectionInfo, Refusal};
 use crate::driver::{Driver, STRANGERS_BYTES, Shared};
-use crate::greeting::Greeting;
-use crate::limits::{ConnectionLimits, Place, Registry};
+use crate::limits::{ConnectionLimits, ListenerKey, Registry};
 use crate::listener::{BoundListener, Settings};
 use crate::log_limit::LogLimit;
 use crate::metrics::{NetMetrics, add};
+use crate::pending::PendingConnection;
 use crate::transport::Transport;
 use crate::wake::Waker;
 
@@ -42,7 +42,7 @@ struct Inner {
 
 /// One listener's accept loop.
 struct Accepting {
-    place: Place,
+    key: ListenerKey,
     socket: TcpListener,
     /// Connections that wait for their end, because their address connects too fast.
     ending: Arc<AtomicUsize>,
@@ -87,7 +87,7 @@ impl NetServer {
         let mut accepting = self.0.accepting.lock();
         let registry = self.0.registry.clone();
         let number = accepting.len();
-        let place = Place { number, name: name.into(), is_exempt: settings.is_exempt };
+        let key = ListenerKey { number, name: name.into(), is_exempt: settings.is_exempt };
         let shared = Shared {
             settings,
             budget,
@@ -98,7 +98,7 @@ impl NetServer {
             log: LogLimit::new(Duration::from_secs(10)),
         };
         let task = Accepting {
-            place,
+            key,
             socket,
             ending: Arc::default(),
             shared: Arc::new(shared),
@@ -149,7 +149,7 @@ impl Accepting {
     }
 
     async fn wait_for_room(&self) {
-        let has_room = || self.registry.has_room(&self.place);
+        let has_room = || self.registry.has_room(&self.key);
         if has_room() {
             return;
         }
@@ -159,7 +159,7 @@ impl Accepting {
 
     /// Waits until a connection that was accepted keeps to `max.connection.creation.rate`.
     async fn pace(&self) {
-        while let Err(pause) = self.registry.pace(&self.place, Instant::now()) {
+        while let Err(pause) = self.registry.pace(&self.key, Instant::now()) {
             self.registry.changed_within(pause).await;
         }
     }
@@ -167,8 +167,7 @@ impl Accepting {
     fn accepted(&self, stream: TcpStream, peer: SocketAddr) {
         let waker = Waker::default();
         let peer = SocketAddr::new(peer.ip().to_canonical(), peer.port());
-        let from = (self.place.number, peer.ip());
-        let slot = match self.registry.admit(from, &waker, Instant::now()) {
+        let slot = match self.registry.admit(self.key.number, peer.ip(), &waker, Instant::now()) {
             Ok(slot) => slot,
             Err(why) => return self.refuse(stream, peer, why),
         };
@@ -176,7 +175,7 @@ impl Accepting {
         let local = stream.local_addr().unwrap_or(peer);
         let local = SocketAddr::new(local.ip().to_canonical(), local.port());
         let id = slot.id;
-        let listener = self.place.name.clone();
+        let listener = self.key.name.clone();
         let info = ConnectionInfo { id, peer, local, listener, certificate: None };
         let shared = self.shared.clone();
         let task = match &shared.settings.tls {
@@ -184,13 +183,14 @@ impl Accepting {
                 let connection = self.acceptor.accept(&info, waker.clone());
                 add(&self.shared.metrics.accepted, 1);
                 let transport = Transport::new(stream, None);
-                let driver = Driver::new((transport, waker), (connection, info), shared, slot);
+                let driver = Driver::new(transport, waker, connection, info, shared, slot);
                 tokio::spawn(driver.into_task())
             }
             Some(tls) => {
                 let config = tls.current();
                 let acceptor = Arc::clone(&self.acceptor);
-                tokio::spawn(Greeting { stream, waker, info, shared, slot, acceptor }.run(config))
+                let pending = PendingConnection { stream, waker, info, shared, slot, acceptor };
+                tokio::spawn(pending.run(config))
             }
         };
         self.registry.set_abort(id, task.abort_handle());
@@ -198,7 +198,7 @@ impl Accepting {
 
     fn refuse(&self, stream: TcpStream, peer: SocketAddr, why: Refusal) {
         add(&self.shared.metrics.refused, 1);
-        tracing::debug!(listener = &*self.place.name, %peer, ?why, "rejected a connection");
+        tracing::debug!(listener = &*self.key.name, %peer, ?why, "rejected a connection");
         self.acceptor.refused(peer, why);
         let Refusal::TooFast { pause } = why else { return };
         // A client that is closed at once would come again at once.
@@ -221,7 +221,7 @@ impl Accepting {
         if !of_peer.contains(&error.kind()) {
             if let Some(left_out) = self.log.allow(Instant::now()) {
                 tracing::debug!(
-                    listener = &*self.place.name,
+                    listener = &*self.key.name,
                     left_out,
                     "failed to accept a connection: {error}"
                 );

@@ -1,4 +1,11 @@
-//! The broker's environment: real clocks, the system's randomness, threads and a timer.
+//! The broker's [`Env`] on a real node: clocks, randomness, job threads, timers and connections to other
+//! nodes.
+
+pub(crate) mod clock;
+pub(crate) mod disk;
+mod disk_monitor;
+pub(crate) mod job_queues;
+mod timer;
 
 use std::cell::RefCell;
 use std::io::{self, Write};
@@ -18,94 +25,96 @@ use ottla_console::Host;
 use ottla_net::NetServer;
 use ottla_protocol::ids::{Monotonic, Now};
 
-use crate::audit::AuditLog;
-use crate::clock::Clock;
-use crate::disk::RealDisk;
-use crate::lanes::{Lanes, die};
+use self::clock::Clock;
+use self::disk::RealDisk;
+use self::job_queues::{JobQueues, fatal_exit};
+use self::timer::Timer;
+use crate::logging::audit::AuditLog;
 use crate::peers::Peers;
-use crate::timer::Timer;
-use crate::tls::Keys;
+use crate::security::tls::TlsKeys;
 
-/// A write or a tick that takes this long is blocked, not just busy.
+/// A disk operation or a timer tick that takes this long counts as blocked rather than busy.
 const BLOCKED_AFTER: Duration = Duration::from_secs(2);
 
-/// See the module.
+/// The [`Env`] of a real node. It owns the job threads, the timer threads and the connections to other nodes.
 pub struct RealEnv {
     clock: Clock,
-    lanes: Lanes,
+    job_queues: JobQueues,
     timer: Arc<Timer>,
     control_timers: [Arc<Timer>; 2],
     disk: Arc<RealDisk>,
     peers: Peers,
     net: NetServer,
     controller: NetServer,
-    /// Connections that the process has descriptors for.
+    /// The connection limit that the file descriptor budget allows.
     connections_max: u32,
-    keys: Arc<Keys>,
-    /// What the consoles of other nodes are told besides the broker.
+    keys: Arc<TlsKeys>,
+    /// Supplies this node's process and listener status to the consoles of other nodes.
     host: OnceLock<Arc<dyn Host>>,
     memory: MemoryPlan,
     pub(crate) audit: Arc<AuditLog>,
 }
 
 impl RealEnv {
-    /// An environment that does not run anything yet. `net` and `controller`, the listeners of the two
-    /// roles, are told the limits on connections, and never more than `connections_max`. `keys` are told
-    /// of changes, too.
+    /// Creates an environment that is idle until [`Self::attach`]. Configuration changes update `keys` and
+    /// the connection limits of `net` (broker listeners) and `controller`, which never exceed
+    /// `connections_max`.
     #[must_use]
     pub(crate) fn new(
         clock: Clock,
-        (net, controller): (NetServer, NetServer),
+        net: &NetServer,
+        controller: &NetServer,
         connections_max: u32,
-        keys: Arc<Keys>,
-        disk: Arc<RealDisk>,
+        keys: &Arc<TlsKeys>,
+        disk: &Arc<RealDisk>,
     ) -> Self {
         Self {
             clock,
-            lanes: Lanes::new(),
+            job_queues: JobQueues::new(),
             timer: Arc::new(Timer::new("ottla-timer", Broker::tick_data, clock)),
             control_timers: [
                 Arc::new(Timer::new("ottla-control", Broker::tick_quorum, clock)),
                 Arc::new(Timer::new("ottla-lifecycle", Broker::tick_lifecycle, clock)),
             ],
-            disk,
-            peers: Peers::new(Arc::clone(&keys)),
-            net,
-            controller,
+            disk: Arc::clone(disk),
+            peers: Peers::new(Arc::clone(keys)),
+            net: net.clone(),
+            controller: controller.clone(),
             connections_max,
-            keys,
+            keys: Arc::clone(keys),
             host: OnceLock::new(),
-            memory: crate::memory::plan(),
+            memory: crate::process::memory::plan(),
             audit: Arc::default(),
         }
     }
 
-    /// Starts to run `broker`'s jobs and timers.
+    /// Starts running `broker`'s jobs and timers.
     ///
     /// # Errors
     /// A thread cannot be started.
     pub fn attach(&self, broker: &Arc<Broker>) -> io::Result<()> {
-        self.lanes.attach(broker);
+        self.job_queues.attach(broker);
         self.peers.attach(broker);
         self.control_timers.iter().try_for_each(|timer| timer.start(broker))?;
         self.timer.start(broker)
     }
 
-    /// From now on the consoles of other nodes are told of this one.
-    pub(crate) fn tell_consoles(&self, host: Arc<dyn Host>) {
+    /// Enables responses to the status requests of other nodes' consoles.
+    pub(crate) fn set_console_host(&self, host: Arc<dyn Host>) {
         let _ = self.host.set(host);
     }
 
-    /// Ends the timers, runs the jobs that are queued, and ends the threads.
+    /// Closes the connections to other nodes, stops the timers, runs the queued jobs and flushes the audit
+    /// log.
     pub fn stop(&self) {
         self.peers.stop();
         self.control_timers.iter().for_each(|timer| timer.stop());
         self.timer.stop();
-        self.lanes.stop();
+        self.job_queues.stop();
         self.audit.stop();
     }
 
-    /// The clocks.
+    /// The clock that the broker reads.
     #[must_use]
     pub fn clock(&self) -> Clock {
         self.clock
@@ -122,21 +131,21 @@ impl Env for RealEnv {
     }
 
     fn random(&self) -> u64 {
-        /// Asked of the system at once: every command of a group takes some.
+        /// Random numbers per system call. They are batched because every group command needs some.
         const NUMBERS: usize = 32;
-        thread_local!(static LEFT: RefCell<Vec<u64>> = const { RefCell::new(Vec::new()) });
-        LEFT.with_borrow_mut(|left| {
-            left.pop().unwrap_or_else(|| {
+        thread_local!(static BUFFERED: RefCell<Vec<u64>> = const { RefCell::new(Vec::new()) });
+        BUFFERED.with_borrow_mut(|buffered| {
+            buffered.pop().unwrap_or_else(|| {
                 let bytes: [u8; NUMBERS * 8] = random_bytes();
                 let (numbers, _) = bytes.as_chunks();
-                left.extend(numbers.iter().map(|number| u64::from_ne_bytes(*number)));
-                left.pop().unwrap_or_default()
+                buffered.extend(numbers.iter().map(|number| u64::from_ne_bytes(*number)));
+                buffered.pop().unwrap_or_default()
             })
         })
     }
 
     fn submit(&self, job: Job) {
-        self.lanes.submit(job);
+        self.job_queues.submit(job);
     }
 
     fn schedule(&self, at: Monotonic) {
@@ -160,12 +169,12 @@ impl Env for RealEnv {
     }
 
     fn disk_stall(&self, log_dir: &Path) -> Duration {
-        self.disk.watch(log_dir).stall(Instant::now())
+        self.disk.monitor(log_dir).stall(Instant::now())
     }
 
     fn disk_stall_blocks(&self, log_dir: &Path) -> bool {
         // The ISR check takes every partition's lock, so the timer gets stuck behind an fsync that holds one.
-        let stall = self.disk.watch(log_dir).stall_without_syncs(Instant::now());
+        let stall = self.disk.monitor(log_dir).stall_without_syncs(Instant::now());
         stall.max(self.timer.stall()) >= BLOCKED_AFTER
     }
 
@@ -173,21 +182,21 @@ impl Env for RealEnv {
         self.peers.send(call);
     }
 
-    fn report(&self, broker: &Broker, question: &[u8]) -> Option<Bytes> {
-        ottla_console::answer(broker, &**self.host.get()?, question)
+    fn report(&self, broker: &Broker, request: &[u8]) -> Option<Bytes> {
+        ottla_console::answer(broker, &**self.host.get()?, request)
     }
 
     fn limit_connections(&self, config: &BrokerConfig, rates: &IpRates) {
-        use crate::listen::limits;
-        let within = |mut limits: ottla_net::ConnectionLimits| {
+        use crate::network::listeners::limits;
+        let cap = |mut limits: ottla_net::ConnectionLimits| {
             limits.max = limits.max.min(self.connections_max);
             limits
         };
-        self.net.set_limits(within(limits(config, rates, config.broker_listeners())));
-        // Quotas of addresses are for clients.
+        self.net.set_limits(cap(limits(config, rates, config.broker_listeners())));
+        // Per-IP connection quotas apply only to the broker listeners.
         let none = IpRates::default();
         let of_controller = limits(config, &none, config.controller_listeners());
-        self.controller.set_limits(within(of_controller));
+        self.controller.set_limits(cap(of_controller));
         self.keys.apply(config);
     }
 
@@ -195,9 +204,9 @@ impl Env for RealEnv {
         self.keys.check(config, listener)
     }
 
-    fn give_up(&self, why: &str) {
-        tracing::error!("{why}");
-        let _ = writeln!(io::stderr(), "ottla: {why}");
+    fn give_up(&self, reason: &str) {
+        tracing::error!("{reason}");
+        let _ = writeln!(io::stderr(), "ottla: {reason}");
         std::process::exit(1)
     }
 
@@ -206,7 +215,7 @@ impl Env for RealEnv {
     }
 }
 
-/// Unpredictable bytes of the system.
+/// Returns cryptographically secure random bytes from the operating system.
 pub(crate) fn random_bytes<const N: usize>() -> [u8; N] {
     let mut bytes = [0; N];
     let mut filled = 0;
@@ -214,10 +223,10 @@ pub(crate) fn random_bytes<const N: usize>() -> [u8; N] {
         match rustix::rand::getrandom(rest, rustix::rand::GetRandomFlags::empty()) {
             Ok(count) => filled += count,
             Err(rustix::io::Errno::INTR) => {}
-            // Ids that are not unique would mix up directories and producers.
-            Err(error) => {
-                die(&format!("failed to get random bytes from the operating system: {error}"))
-            }
+            // There is no safe fallback: duplicate ids would mix up directories and producers.
+            Err(error) => fatal_exit(&format!(
+                "failed to get random bytes from the operating system: {error}"
+            )),
         }
     }
     bytes

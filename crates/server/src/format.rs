@@ -1,8 +1,8 @@
-//! Formatting a node's directories, as `kafka-storage format` does.
+//! Formats a node's directories, as `kafka-storage format` does.
 
+pub(crate) mod auto_format;
 mod existing_quorum;
 mod first_voters;
-pub(crate) mod founding;
 mod own_address;
 
 use std::path::{Path, PathBuf};
@@ -23,34 +23,35 @@ use ottla_raft::{
 use ottla_storage::Disk;
 use ottla_storage::dirs::{FormatParams, Formatted, MetaProperties, MetadataDir, format_dirs};
 
-use crate::clock::Clock;
+use crate::env::clock::Clock;
 use crate::env::random_bytes;
 use crate::error::StartError;
 
-/// What to format a node with.
+/// The options of [`format()`].
 #[derive(Debug, Clone, Default)]
 pub struct Format {
-    /// The cluster's id; if none is given that of the directories which are formatted, else a random one.
+    /// The cluster id. Defaults to that of the directories already formatted, or else to a random one.
     pub cluster_id: Option<String>,
-    /// Who votes first. All but those that are configured may change later (KIP-853).
+    /// The initial voters. Unless the quorum is static, they can change later (KIP-853).
     pub voters: FirstVoters,
-    /// Leave directories that are formatted as they are.
+    /// Skips directories that are already formatted instead of failing.
     pub ignore_formatted: bool,
-    /// Feature levels other than the default: name and level.
+    /// The features whose initial level differs from the default, as name and level.
     pub levels: Vec<(String, i16)>,
-    /// Users that the cluster begins with.
+    /// The cluster's initial SCRAM credentials.
     pub credentials: Vec<ScramCredentialUpsertion>,
-    /// Where the controller is reached, if it is bound already; else the configuration says so.
+    /// The advertised controller listeners if they are already bound; `None` takes them from the
+    /// configuration.
     pub controller: Option<Vec<ottla_config::Listener>>,
 }
 
-/// A random id, as `kafka-storage random-uuid` prints it.
+/// Generates a random id, like `kafka-storage random-uuid`.
 #[must_use]
 pub fn random_uuid() -> Uuid {
     Uuid::from_random(random_bytes())
 }
 
-/// The directories of a node, each once, the metadata log's among them.
+/// The node's log directories and its metadata log directory, without duplicates.
 #[must_use]
 pub fn all_dirs(config: &BrokerConfig) -> Vec<PathBuf> {
     let mut paths: Vec<PathBuf> = Vec::new();
@@ -64,7 +65,7 @@ pub fn all_dirs(config: &BrokerConfig) -> Vec<PathBuf> {
     paths
 }
 
-/// The cluster's id that a directory of the node names already, if any.
+/// The cluster id in the node's first formatted directory, if there is one.
 pub(crate) fn known_cluster_id(
     disk: &dyn Disk,
     config: &BrokerConfig,
@@ -78,20 +79,20 @@ pub(crate) fn known_cluster_id(
     Ok(None)
 }
 
-/// Refuses a path of `log.dirs` where something else is than a directory.
+/// Rejects a path in `log.dirs` that exists but is not a directory.
 pub(crate) fn check_is_dir(path: &Path) -> Result<(), StartError> {
     if path.is_dir() || !path.exists() {
         return Ok(());
     }
-    let sentence = "which is not a directory; specify a directory";
-    Err(StartError::Format(format!("log.dirs contains {}, {sentence}", path.display())))
+    let message = "which is not a directory; specify a directory";
+    Err(StartError::Format(format!("log.dirs contains {}, {message}", path.display())))
 }
 
-/// The command that formats what is not formatted of a node's directories.
+/// The command to suggest for formatting the node's unformatted directories.
 pub(crate) fn command(disk: &dyn Disk, config: &BrokerConfig, file: Option<&Path>) -> String {
     let mut command = "ottla storage format".to_owned();
     if config.is_controller() && config.quorum_voters().is_empty() {
-        // One of several that lost its disk founds no cluster of its own.
+        // A controller that lost its disk must rejoin the others, not create a new cluster.
         let is_one_of_several = !own_address::other_controllers(config).is_empty();
         command.push_str(match is_one_of_several {
             true => " --no-initial-controllers --cluster-id ID",
@@ -108,10 +109,11 @@ pub(crate) fn command(disk: &dyn Disk, config: &BrokerConfig, file: Option<&Path
     command
 }
 
-/// Formats the directories of a node. Returns the cluster's id and what was done.
+/// Formats the node's directories. Returns the cluster id and the directories that were formatted or skipped.
 ///
 /// # Errors
-/// What the options leave open, a directory that is formatted or not ours, or a disk error.
+/// The options are incomplete or conflict, a directory is already formatted or belongs to another node or
+/// cluster, or a disk operation fails.
 pub fn format(
     disk: &dyn Disk,
     config: &BrokerConfig,
@@ -142,17 +144,17 @@ pub fn format(
     Ok((cluster_id, formatted))
 }
 
-/// The voters that the bootstrap snapshot names: `None` if they are fixed, an empty set if this node does
-/// not know them yet.
+/// The voters for the bootstrap snapshot: `None` for a static quorum, and an empty set if this node has yet
+/// to discover them.
 fn first_voters(
     config: &BrokerConfig,
     format: &Format,
     directory_id: Uuid,
 ) -> Result<Option<VoterSet>, StartError> {
-    let fail = |sentence: &str| Err(StartError::Format(sentence.to_owned()));
-    let is_fixed = !config.quorum_voters().is_empty();
+    let fail = |message: &str| Err(StartError::Format(message.to_owned()));
+    let is_static = !config.quorum_voters().is_empty();
     let voters = match &format.voters {
-        FirstVoters::Standalone | FirstVoters::Initial(_) if is_fixed => {
+        FirstVoters::Standalone | FirstVoters::Initial(_) if is_static => {
             return fail(
                 "--standalone and --initial-controllers require a dynamic quorum, but \
                  controller.quorum.voters is set; remove it and set \
@@ -164,7 +166,7 @@ fn first_voters(
                 "--standalone requires a controller, but process.roles does not include controller",
             );
         }
-        FirstVoters::Configured if !is_fixed && config.is_controller() => {
+        FirstVoters::Configured if !is_static && config.is_controller() => {
             return fail(
                 "this node is a controller and controller.quorum.voters is not set; specify \
                  --standalone if it is the first controller of its cluster, --initial-controllers \
@@ -172,7 +174,7 @@ fn first_voters(
                  quorum",
             );
         }
-        FirstVoters::Configured | FirstVoters::Others => (!is_fixed).then(VoterSet::default),
+        FirstVoters::Configured | FirstVoters::Others => (!is_static).then(VoterSet::default),
         FirstVoters::Standalone => {
             let configured = config.advertised_controller_listeners();
             let listeners = format.controller.as_deref().unwrap_or(configured);
@@ -194,22 +196,22 @@ fn first_voters(
     }
 }
 
-/// The bytes of the bootstrap snapshot of a controller.
+/// Builds a controller's bootstrap snapshot, with the initial feature levels and SCRAM credentials.
 fn bootstrap(format: &Format, voters: Option<&VoterSet>) -> Result<Vec<u8>, StartError> {
     let now = Clock::start().now().wall;
     let levels: Vec<_> = format.levels.iter().map(|(name, level)| (&**name, *level)).collect();
     let version = levels.iter().find(|(name, _)| *name == METADATA_VERSION);
     let version = version.map_or(MetadataVersion::LATEST, |(_, level)| MetadataVersion(*level));
     if !format.credentials.is_empty() && !version.has_scram() {
-        let sentence = "--add-scram requires metadata.version 3.5-IV2 or later";
-        return Err(StartError::Format(sentence.to_owned()));
+        let message = "--add-scram requires metadata.version 3.5-IV2 or later";
+        return Err(StartError::Format(message.to_owned()));
     }
     let mut records = format_records(&levels);
     records.extend(format.credentials.iter().map(credential_record));
     snapshot(voters, &records, now).map_err(StartError::Format)
 }
 
-/// The nodes of `--initial-controllers`, reached by the preferred listener of controllers.
+/// The voter set for `--initial-controllers`. Its endpoints use the first of `controller.listener.names`.
 fn initial_voters(config: &BrokerConfig, controllers: &[InitialController]) -> VoterSet {
     let listener = config.controller_listener_names().first().cloned().unwrap_or_default();
     let voter = |controller: &InitialController| Voter {
@@ -224,7 +226,7 @@ fn initial_voters(config: &BrokerConfig, controllers: &[InitialController]) -> V
     VoterSet::new(controllers.iter().map(voter))
 }
 
-/// This node as the only voter.
+/// The voter set that contains only this node.
 fn standalone_voter(
     config: &BrokerConfig,
     listeners: &[ottla_config::Listener],
@@ -240,14 +242,14 @@ fn standalone_voter(
     });
     let endpoints: Vec<_> = endpoints.collect();
     if endpoints.is_empty() || endpoints.iter().any(|endpoint| endpoint.port == 0) {
-        let sentence = "--standalone requires a controller listener with a fixed port in listeners";
-        return Err(StartError::Format(sentence.to_owned()));
+        let message = "--standalone requires a controller listener with a fixed port in listeners";
+        return Err(StartError::Format(message.to_owned()));
     }
     let key = ReplicaKey { id: BrokerId(config.node_id()), directory_id };
     Ok(VoterSet::new([Voter { key, endpoints, kraft_versions: KRAFT_VERSIONS }]))
 }
 
-/// The snapshot's bytes: header, records, footer.
+/// Encodes a snapshot: the header and voters, then `records`, then the footer.
 fn snapshot(
     voters: Option<&VoterSet>,
     records: &[VersionedRecord],
@@ -272,7 +274,7 @@ fn snapshot(
     Ok(bytes)
 }
 
-/// This machine's name.
+/// This machine's host name, or `localhost` if it has none.
 pub(crate) fn host_name() -> String {
     let name = rustix::system::uname();
     let name = name.nodename().to_string_lossy();
@@ -311,7 +313,7 @@ mod tests {
     }
 
     const DYNAMIC: &str = "controller.quorum.bootstrap.servers=127.0.0.1:19093";
-    const FIXED: &str = "controller.quorum.voters=1@127.0.0.1:19093";
+    const STATIC: &str = "controller.quorum.voters=1@127.0.0.1:19093";
 
     fn voters_of(config: &BrokerConfig, voters: FirstVoters) -> Result<Option<VoterSet>, String> {
         let format = Format { voters, ..Format::default() };
@@ -351,7 +353,7 @@ mod tests {
     }
 
     #[test]
-    fn a_user_to_begin_with_is_stored_as_kafka_does() {
+    fn an_initial_scram_user_is_stored_as_in_kafka() {
         /// Written by Kafka 4.4.0 with `--standalone --add-scram`.
         const KAFKAS: &[u8] =
             include_bytes!("../../metadata/testdata/format-add-scram-4.4.0.checkpoint");
@@ -378,19 +380,19 @@ mod tests {
     }
 
     #[test]
-    fn fixed_voters_and_those_that_can_change_exclude_each_other() {
+    fn static_and_dynamic_quorums_exclude_each_other() {
         let initial = || FirstVoters::initial(CONTROLLERS).unwrap();
         for (text, voters, reason) in [
-            (FIXED, FirstVoters::Standalone, "controller.quorum.voters is set"),
-            (FIXED, initial(), "controller.quorum.voters is set"),
+            (STATIC, FirstVoters::Standalone, "controller.quorum.voters is set"),
+            (STATIC, initial(), "controller.quorum.voters is set"),
             (DYNAMIC, FirstVoters::Configured, "controller.quorum.voters is not set"),
         ] {
             let error = voters_of(&config(text), voters).unwrap_err();
             assert!(error.contains(reason), "{error}");
         }
-        // As in Kafka, a fixed quorum may be formatted so, too.
+        // As in Kafka, a static quorum also accepts `--no-initial-controllers`.
         for voters in [FirstVoters::Configured, FirstVoters::Others] {
-            assert_eq!(voters_of(&config(FIXED), voters), Ok(None));
+            assert_eq!(voters_of(&config(STATIC), voters), Ok(None));
         }
     }
 }

@@ -1,62 +1,40 @@
-//! Wires a node together: the only crate with the real clock, disk, threads and signals.
+//! Runs an Ottla node: supplies the broker with real clocks, disks, threads, sockets and signals.
 //!
-//! - [`run`]: a whole process, from the configuration to the last clean byte.
-//! - [`Node`]: a node inside another program, such as a test.
-//! - [`format`]: what `ottla storage format` does.
+//! - [`run`] runs a node as a process, from loading the configuration to the graceful shutdown.
+//! - [`Node`] runs a node inside another program, such as a test.
+//! - [`format()`] implements `ottla storage format`.
 //!
-//! Start, in order: configuration, refusals, listeners bound (not served), directories identified
-//! and locked, metadata, logs, served. Stop: the reverse.
+//! Startup loads the configuration, rejects unsafe settings, binds the listeners, identifies and locks the
+//! log directories, loads the metadata, opens the logs and then accepts connections. Shutdown reverses that
+//! order.
 #![allow(
     clippy::disallowed_methods,
     reason = "this crate is the edge: it hands clocks, files and threads to the others"
 )]
 
-mod adapter;
 mod admin;
-mod audit;
-mod clock;
-mod descriptors;
-mod disk;
-mod disk_watch;
+mod config;
 mod env;
 mod error;
 mod format;
-mod gauges;
-mod join;
-mod jwks;
-mod lanes;
-mod latency;
-mod listen;
-mod load;
-mod log_fields;
 mod logging;
-mod memory;
 mod metrics;
-mod names;
-mod notify;
-mod opening;
+mod network;
 mod peers;
-mod probe;
 mod process;
-mod replicas;
-mod sasl;
+mod quorum_recovery;
+mod security;
 mod server;
-mod signals;
-mod standalone;
-mod timer;
-mod tls;
-mod tokens;
-mod way;
 
-pub use adapter::BrokerAcceptor;
-pub use clock::Clock;
-pub use descriptors::raise_open_files;
-pub use disk::RealDisk;
+pub use config::{Loaded, Options};
 pub use env::RealEnv;
+pub use env::clock::Clock;
+pub use env::disk::RealDisk;
 pub use error::StartError;
-pub use format::founding::format_for_start;
+pub use format::auto_format::format_for_start;
 pub use format::{FirstVoters, Format, InitialController, all_dirs, format, random_uuid};
-pub use load::{Loaded, Options};
-pub use memory::cgroup_memory_limit;
+pub use network::acceptor::BrokerAcceptor;
+pub use process::descriptors::raise_open_files;
+pub use process::memory::cgroup_memory_limit;
+pub use quorum_recovery::{Standalone, stand_alone};
 pub use server::{Node, run, run_loaded, runtime};
-pub use standalone::{Standalone, stand_alone};

@@ -1,5 +1,9 @@
 //! `/metrics`: Prometheus text under the names that dashboards for Kafka's JMX exporter use.
 
+mod gauges;
+pub(crate) mod latency;
+mod replicas;
+
 use std::collections::BTreeMap;
 use std::fmt::{Display, Write};
 
@@ -10,28 +14,33 @@ use ottla_broker::telemetry::SampleKind;
 use ottla_protocol::ApiKey;
 use ottla_protocol::ids::Timestamp;
 
-use crate::server::Observed;
-use crate::{gauges, latency, process, replicas};
+use crate::process::usage;
+use crate::server::NodeStatus;
 
-/// Text in Prometheus' exposition format.
+/// A response body in Prometheus' text exposition format.
 #[derive(Default)]
-pub(crate) struct Page(String);
+struct Page(String);
 
 impl Page {
-    pub(crate) fn head(&mut self, name: &str, kind: &str, help: &str) {
-        // Writing into a string does not fail.
+    fn head(&mut self, name: &str, kind: &str, help: &str) {
+        // Writing to a `String` cannot fail.
         let _ = writeln!(self.0, "# HELP {name} {help}\n# TYPE {name} {kind}");
     }
 
-    pub(crate) fn one(&mut self, (name, kind, help): (&str, &str, &str), value: impl Display) {
-        self.head(name, kind, help);
+    fn gauge(&mut self, name: &str, help: &str, value: impl Display) {
+        self.head(name, "gauge", help);
         self.sample(name, &[], value);
     }
 
-    pub(crate) fn sample(&mut self, name: &str, labels: &[(&str, &str)], value: impl Display) {
+    fn counter(&mut self, name: &str, help: &str, value: impl Display) {
+        self.head(name, "counter", help);
+        self.sample(name, &[], value);
+    }
+
+    fn sample(&mut self, name: &str, labels: &[(&str, &str)], value: impl Display) {
         self.0.push_str(name);
         for (index, (label, text)) in labels.iter().enumerate() {
-            // Two names must not get the same label, so every escape has the form `\u{..}`.
+            // Distinct names must yield distinct labels, so every escape has the form `\u{..}`.
             let text = text.replace("\\u{", "\\u{5c}u{").replace('\r', "\\u{d}");
             let text = ottla_client::text::escape_lines(&text);
             let text = text.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");
@@ -41,27 +50,27 @@ impl Page {
     }
 }
 
-/// The page now.
-pub(crate) fn render(observed: &Observed) -> String {
+/// Renders all metrics for one scrape.
+pub(crate) fn render(status: &NodeStatus) -> String {
     let mut page = Page::default();
-    requests(&mut page, &observed.broker);
-    latency::render(&mut page, &observed.broker, &mut observed.recent.lock());
-    listeners(&mut page, observed);
-    replicas::render(&mut page, &observed.broker);
-    gauges::render(&mut page, &observed.broker);
-    transactions(&mut page, &observed.broker);
-    quotas(&mut page, &observed.broker);
-    clients(&mut page, &observed.broker);
+    requests(&mut page, &status.broker);
+    latency::render(&mut page, &status.broker, &mut status.quantile_window.lock());
+    listeners(&mut page, status);
+    replicas::render(&mut page, &status.broker);
+    gauges::render(&mut page, &status.broker);
+    transactions(&mut page, &status.broker);
+    quotas(&mut page, &status.broker);
+    clients(&mut page, &status.broker);
     let help = "Events that the audit log dropped.";
-    page.one(("ottla_audit_events_dropped_total", "counter", help), observed.audit.dropped());
+    page.counter("ottla_audit_events_dropped_total", help, status.audit.dropped());
     process(&mut page);
     page.0
 }
 
-/// Most topics whose traffic is shown by name.
+/// The limit on topics with per-topic series.
 const TOPICS_MAX: usize = 2000;
 
-/// Records in, bytes in and bytes out of every topic that had any.
+/// The records in, bytes in and bytes out of every topic that has had traffic.
 fn topics(broker: &Broker) -> BTreeMap<String, [u64; 3]> {
     let mut topics: BTreeMap<String, [u64; 3]> = BTreeMap::new();
     for partition in broker.partitions.all() {
@@ -92,7 +101,7 @@ fn requests(page: &mut Page, broker: &Broker) {
     .enumerate()
     {
         let name = format!("kafka_server_brokertopicmetrics_{name}_total");
-        page.one((&name, "counter", help), counter.get());
+        page.counter(&name, help, counter.get());
         for (topic, counts) in topics.iter().take(TOPICS_MAX) {
             if let Some(count) = counts.get(index) {
                 page.sample(&name, &[("topic", topic)], count);
@@ -117,11 +126,11 @@ fn requests(page: &mut Page, broker: &Broker) {
     {
         let name =
             format!("kafka_server_sharegroupmetrics_deadletterqueue{name}producerequests_total");
-        page.one((&name, "counter", help), counter.get());
+        page.counter(&name, help, counter.get());
     }
-    let left_out = topics.len().saturating_sub(TOPICS_MAX);
+    let omitted = topics.len().saturating_sub(TOPICS_MAX);
     let help = "Topics omitted from per-topic metrics by the series limit.";
-    page.one(("ottla_topics_not_shown", "gauge", help), left_out);
+    page.gauge("ottla_topics_not_shown", help, omitted);
     let (mut produce, mut fetch) = (0, 0);
     let name = "kafka_network_requestmetrics_requests_total";
     page.head(name, "counter", "Requests started.");
@@ -134,84 +143,47 @@ fn requests(page: &mut Page, broker: &Broker) {
         }
     }
     let help = "Produce requests.";
-    page.one(
-        ("kafka_server_brokertopicmetrics_totalproducerequests_total", "counter", help),
-        produce,
-    );
+    page.counter("kafka_server_brokertopicmetrics_totalproducerequests_total", help, produce);
     let help = "Fetch requests.";
-    page.one(("kafka_server_brokertopicmetrics_totalfetchrequests_total", "counter", help), fetch);
+    page.counter("kafka_server_brokertopicmetrics_totalfetchrequests_total", help, fetch);
 }
 
-fn listeners(page: &mut Page, observed: &Observed) {
-    let served = observed.listeners.lock();
+fn listeners(page: &mut Page, status: &NodeStatus) {
+    let served = status.listeners.lock();
     let readings: Vec<_> =
         served.iter().map(|(name, metrics)| (name.as_str(), metrics.read())).collect();
-    type Read = fn(&ottla_net::NetCounters) -> u64;
-    let rows: [(&str, &str, &str, Read); 11] = [
-        ("kafka_server_socketservermetrics_connection_count", "gauge", "Open connections.", |c| {
-            c.open()
-        }),
-        // The same under a name that `promtool check metrics` has no objection to.
-        ("ottla_listener_connections", "gauge", "Open connections.", |c| c.open()),
-        (
-            "kafka_server_socketservermetrics_connection_creation_total",
-            "counter",
-            "Connections accepted.",
-            |c| c.accepted,
-        ),
-        (
-            "kafka_server_socketservermetrics_connection_close_total",
-            "counter",
-            "Connections closed.",
-            |c| c.closed,
-        ),
-        (
-            "kafka_server_socketservermetrics_incoming_byte_total",
-            "counter",
-            "Bytes received.",
-            |c| c.bytes_in,
-        ),
-        ("kafka_server_socketservermetrics_outgoing_byte_total", "counter", "Bytes sent.", |c| {
-            c.bytes_out
-        }),
-        ("kafka_server_socketservermetrics_request_total", "counter", "Requests received.", |c| {
-            c.frames_in
-        }),
-        ("kafka_server_socketservermetrics_response_total", "counter", "Responses sent.", |c| {
-            c.responses_out
-        }),
-        ("ottla_connections_refused_total", "counter", "Connections rejected on accept.", |c| {
-            c.refused
-        }),
-        (
-            "ottla_tls_handshakes_failed_total",
-            "counter",
-            "Connections closed because the TLS handshake failed.",
-            |c| c.handshakes_failed,
-        ),
-        (
-            "ottla_connection_panics_total",
-            "counter",
-            "Connections closed by an internal error.",
-            |c| c.panics,
-        ),
-    ];
-    for (name, kind, help, read) in rows {
+    let mut family = |name: &str, kind, help, read: fn(&ottla_net::NetCounters) -> u64| {
         page.head(name, kind, help);
         for (listener, counters) in &readings {
             page.sample(name, &[("listener", listener)], read(counters));
         }
+    };
+    let kafka = |name| format!("kafka_server_socketservermetrics_{name}");
+    family(&kafka("connection_count"), "gauge", "Open connections.", |c| c.open());
+    // The same gauge under a name that passes `promtool check metrics`.
+    family("ottla_listener_connections", "gauge", "Open connections.", |c| c.open());
+    family(&kafka("connection_creation_total"), "counter", "Connections accepted.", |c| c.accepted);
+    family(&kafka("connection_close_total"), "counter", "Connections closed.", |c| c.closed);
+    family(&kafka("incoming_byte_total"), "counter", "Bytes received.", |c| c.bytes_in);
+    family(&kafka("outgoing_byte_total"), "counter", "Bytes sent.", |c| c.bytes_out);
+    family(&kafka("request_total"), "counter", "Requests received.", |c| c.frames_in);
+    family(&kafka("response_total"), "counter", "Responses sent.", |c| c.responses_out);
+    let help = "Connections rejected on accept.";
+    family("ottla_connections_refused_total", "counter", help, |c| c.refused);
+    let help = "Connections closed because the TLS handshake failed.";
+    family("ottla_tls_handshakes_failed_total", "counter", help, |c| c.handshakes_failed);
+    let help = "Connections closed by an internal error.";
+    family("ottla_connection_panics_total", "counter", help, |c| c.panics);
+    let name = "ottla_certificate_days";
+    page.head(name, "gauge", "Days until the certificate of a listener expires.");
+    for (listener, left) in status.keys.days_to_expiry() {
+        page.sample(name, &[("listener", listener)], left);
     }
-    let days = "ottla_certificate_days";
-    page.head(days, "gauge", "Days until the certificate of a listener expires.");
-    for (listener, left) in observed.keys.days() {
-        page.sample(days, &[("listener", listener)], left);
-    }
-    let open = observed.connections.connections();
-    page.one(("ottla_connections", "gauge", "Open connections on all listeners."), open);
+    let open = status.connections.connections();
+    page.gauge("ottla_connections", "Open connections on all listeners.", open);
 }
 
-/// What the clients that are under a quota use of it, and how they are throttled.
+/// Renders the usage and throttle time of clients that have a quota.
 fn quotas(page: &mut Page, broker: &Broker) {
     let usage = broker.quotas.usage(broker.env().monotonic());
     let of = |one: &Usage| match one.quota {
@@ -219,7 +191,7 @@ fn quotas(page: &mut Page, broker: &Broker) {
         Quota::Request => "kafka_server_quota_request_time",
         Quota::Mutation => "kafka_server_quota_mutation_rate",
     };
-    let mut family = |(name, help): (&str, &str), value: &dyn Fn(&Usage) -> Option<f64>| {
+    let mut family = |name: &str, help: &str, value: &dyn Fn(&Usage) -> Option<f64>| {
         page.head(name, "gauge", help);
         for (one, value) in usage.iter().filter_map(|one| Some((one, value(one)?))) {
             let mut labels = vec![("resource", one.quota.name())];
@@ -239,13 +211,13 @@ fn quotas(page: &mut Page, broker: &Broker) {
             "Partitions created or deleted per second by clients with a quota.",
         ),
     ] {
-        family((name, help), &|one| (of(one) == name).then_some(one.rate));
+        family(name, help, &|one| (of(one) == name).then_some(one.rate));
     }
     let help = "Average throttle time of throttled requests, in milliseconds.";
-    family(("kafka_server_quota_throttle_time", help), &|one| Some(one.throttle_ms));
+    family("kafka_server_quota_throttle_time", help, &|one| Some(one.throttle_ms));
 }
 
-/// How long a transaction may be open beyond the longest timeout before it counts as late.
+/// How long a transaction may stay open beyond `transaction.max.timeout.ms` before it counts as late.
 const LATE_MS: i64 = 5 * 60 * 1000;
 
 fn transactions(page: &mut Page, broker: &Broker) {
@@ -254,28 +226,22 @@ fn transactions(page: &mut Page, broker: &Broker) {
     let before = Timestamp(now.0 - i64::from(timeout) - LATE_MS);
     let (mut producers, mut late) = (0, 0);
     for partition in broker.partitions.all() {
-        let looked = partition
+        let read = partition
             .with_log(None, |log, _| (log.producer_count(), log.has_transaction_since(before)));
-        let (count, is_late) = looked.unwrap_or_default();
+        let (count, is_late) = read.unwrap_or_default();
         producers += count;
         late += usize::from(is_late);
     }
     let help = "Producer ids tracked by the partitions on this broker.";
-    page.one(("kafka_server_replicamanager_produceridcount", "gauge", help), producers);
-    page.one(
-        (
-            "kafka_server_replicamanager_partitionswithlatetransactionscount",
-            "gauge",
-            "Partitions with a transaction open for longer than the maximum timeout.",
-        ),
+    page.gauge("kafka_server_replicamanager_produceridcount", help, producers);
+    page.gauge(
+        "kafka_server_replicamanager_partitionswithlatetransactionscount",
+        "Partitions with a transaction open for longer than the maximum timeout.",
         late,
     );
-    page.one(
-        (
-            "kafka_server_addpartitionstotxnmanager_verificationfailurerate_total",
-            "counter",
-            "Transaction verifications that failed.",
-        ),
+    page.counter(
+        "kafka_server_addpartitionstotxnmanager_verificationfailurerate_total",
+        "Transaction verifications that failed.",
         broker.metrics.failed_verification.get(),
     );
     let name = "ottla_transactional_ids";
@@ -285,8 +251,8 @@ fn transactions(page: &mut Page, broker: &Broker) {
     }
 }
 
-/// What clients push of their own metrics (KIP-714): `org.apache.kafka.producer.record.send.total`
-/// is `kafka_client_producer_record_send_total`.
+/// Renders the metrics that clients push (KIP-714). For example,
+/// `org.apache.kafka.producer.record.send.total` becomes `kafka_client_producer_record_send_total`.
 fn clients(page: &mut Page, broker: &Broker) {
     const OWN: [&str; 5] = [
         "client_instance_id",
@@ -298,7 +264,7 @@ fn clients(page: &mut Page, broker: &Broker) {
     let mut families: BTreeMap<String, (SampleKind, Page)> = BTreeMap::new();
     broker.telemetry.samples(broker.env().monotonic(), &mut |sample| {
         let short = sample.name.strip_prefix("org.apache.kafka.").unwrap_or(sample.name);
-        let name = format!("kafka_client_{}", word(short));
+        let name = format!("kafka_client_{}", sanitize_name(short));
         let (id, facts) = (sample.client.to_string(), sample.facts);
         let address = facts.address.ip().to_string();
         let values =
@@ -309,7 +275,7 @@ fn clients(page: &mut Page, broker: &Broker) {
             .map(|(own, value)| (own.to_owned(), value.as_str()))
             .collect();
         for (attribute, value) in sample.attributes {
-            let attribute = word(attribute);
+            let attribute = sanitize_name(attribute);
             if labels.iter().all(|(label, _)| *label != attribute) {
                 labels.push((attribute, value));
             }
@@ -326,38 +292,36 @@ fn clients(page: &mut Page, broker: &Broker) {
     }
     let (known, series, dropped) = broker.telemetry.counts();
     let help = "Clients that request telemetry subscriptions or push metrics.";
-    page.one(("ottla_telemetry_clients", "gauge", help), known);
-    page.one(("ottla_telemetry_series", "gauge", "Client telemetry series stored."), series);
+    page.gauge("ottla_telemetry_clients", help, known);
+    page.gauge("ottla_telemetry_series", "Client telemetry series stored.", series);
     let help = "Client telemetry samples dropped by the series or name length limit.";
-    page.one(("ottla_telemetry_dropped_total", "counter", help), dropped);
+    page.counter("ottla_telemetry_dropped_total", help, dropped);
 }
 
-/// A name that Prometheus takes.
-fn word(text: &str) -> String {
+/// Converts `text` to a valid Prometheus metric or label name.
+fn sanitize_name(text: &str) -> String {
     let letter = |letter: char| if letter.is_ascii_alphanumeric() { letter } else { '_' };
-    let word: String = text.chars().map(letter).collect();
-    if word.starts_with(|first: char| first.is_ascii_digit()) || word.is_empty() {
-        return format!("_{word}");
+    let name: String = text.chars().map(letter).collect();
+    if name.starts_with(|first: char| first.is_ascii_digit()) || name.is_empty() {
+        return format!("_{name}");
     }
-    word
+    name
 }
 
-/// What Prometheus' client libraries say about a process.
+/// Renders the standard process metrics of Prometheus' client libraries.
 fn process(page: &mut Page) {
-    let process = process::read();
+    let process = usage::read();
     let cpu = process.cpu_seconds;
-    page.one(("process_cpu_seconds_total", "counter", "CPU time used, in seconds."), cpu);
+    page.counter("process_cpu_seconds_total", "CPU time used, in seconds.", cpu);
     let (resident, size) = (process.resident_bytes, process.virtual_bytes);
-    page.one(
-        ("process_resident_memory_bytes", "gauge", "Resident memory size, in bytes."),
-        resident,
-    );
-    page.one(("process_virtual_memory_bytes", "gauge", "Virtual memory size, in bytes."), size);
-    page.one(("process_threads", "gauge", "Threads."), process.threads);
-    page.one(("process_open_fds", "gauge", "Open file descriptors."), process.descriptors);
+    page.gauge("process_resident_memory_bytes", "Resident memory size, in bytes.", resident);
+    page.gauge("process_virtual_memory_bytes", "Virtual memory size, in bytes.", size);
+    page.gauge("process_threads", "Threads.", process.threads);
+    page.gauge("process_open_fds", "Open file descriptors.", process.descriptors);
     let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
-    page.one(
-        ("process_max_fds", "gauge", "Maximum number of open file descriptors."),
+    page.gauge(
+        "process_max_fds",
+        "Maximum number of open file descriptors.",
         limit.unwrap_or(u64::MAX),
     );
 }
@@ -384,7 +348,7 @@ mod tests {
     #[test]
     fn samples_are_prometheus_text() {
         let mut page = Page::default();
-        page.one(("a_total", "counter", "A."), 1);
+        page.counter("a_total", "A.", 1);
         page.sample("b", &[("x", "say \"hi\"\\"), ("y", "2")], 0.5);
         assert_eq!(
             page.0,

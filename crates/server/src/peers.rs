@@ -1,4 +1,10 @@
-//! Connections to other nodes: one task for each line, channel and address, on the thread of its [`Plane`].
+//! The transport for requests to other nodes. Each combination of request class, address and channel has one
+//! connection, served by a task on its [`IoThread`].
+
+mod dns;
+mod oauth;
+mod probe;
+pub(crate) mod security;
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -16,25 +22,26 @@ use parking_lot::Mutex;
 use tokio::runtime::Runtime;
 use tokio::sync::mpsc;
 
-use crate::names::Names;
-use crate::probe::{Prober, is_gone};
-use crate::tls::Keys;
-use crate::way::{CredentialCache, LoginFailure, Way};
+use self::dns::DnsCache;
+use self::probe::{Prober, is_unreachable};
+use self::security::{AuthenticationError, CredentialCache, PeerSecurity};
+use crate::env::job_queues::{enable_inline_replication, fatal_exit};
+use crate::security::tls::TlsKeys;
 
-/// How long a connection without requests is kept.
-const IDLE: Duration = Duration::from_mins(1);
+/// How long an idle connection stays open.
+const IDLE_MAX: Duration = Duration::from_mins(1);
 
-/// How long an append of what a leader sent may take at the end.
-const APPEND: Duration = Duration::from_secs(5);
+/// How long a shutdown waits for the append of a replica fetch response.
+const APPEND_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Most names that are looked up at the same time. A lookup may take as long as name servers are silent.
+/// The limit on concurrent DNS lookups. Each blocks a thread for as long as the name server does not respond.
 const LOOKUPS_MAX: usize = 64;
 
-/// Requests to other nodes. The runtime starts with the first one: a node by itself has none.
+/// The connections to other nodes. Each thread starts with its first request, so a single node runs none.
 pub(crate) struct Peers {
-    keys: Arc<Keys>,
+    keys: Arc<TlsKeys>,
     broker: OnceLock<Weak<Broker>>,
-    names: Arc<Names>,
+    dns: Arc<DnsCache>,
     prober: Arc<Prober>,
     credentials: Arc<CredentialCache>,
     state: Mutex<State>,
@@ -42,23 +49,24 @@ pub(crate) struct Peers {
 
 #[derive(Default)]
 struct State {
-    runtimes: BTreeMap<Plane, Runtime>,
-    links: BTreeMap<(Line, Address, Channel), mpsc::UnboundedSender<Queued>>,
+    runtimes: BTreeMap<IoThread, Runtime>,
+    connections: BTreeMap<(Line, Address, Channel), mpsc::UnboundedSender<Queued>>,
     is_stopped: bool,
 }
 
-/// The thread on which a line's responses are handled.
+/// The thread that drives a connection and handles its responses.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Plane {
+enum IoThread {
     /// Votes, heartbeats and metadata. Nothing here waits for a partition.
     Control,
-    /// Replica fetches. Small responses are appended here, so that a replicated record wakes one thread, not three.
+    /// Replica fetches. Small responses are appended here, so that a replicated record wakes one thread, not
+    /// three.
     Replicas,
-    /// Everything else; these responses may append to logs.
+    /// All other requests. Their responses may append to logs.
     Coordinators,
 }
 
-impl Plane {
+impl IoThread {
     fn of(line: Line) -> Self {
         match line {
             Line::Metadata | Line::Quorum | Line::Controller | Line::Probe => Self::Control,
@@ -68,19 +76,20 @@ impl Plane {
     }
 }
 
-/// A call's timeout includes its time in the queue: a silent peer must not build up a backlog of stale requests.
+/// A queued call. Its timeout includes the time in the queue, so an unresponsive peer cannot build up a
+/// backlog of stale requests.
 struct Queued {
     call: Call,
     since: Instant,
 }
 
 impl Peers {
-    /// Nobody is asked yet. `keys` are those for other nodes.
-    pub(crate) fn new(keys: Arc<Keys>) -> Self {
+    /// Creates the transport without opening a connection. `keys` supplies the TLS client configurations.
+    pub(crate) fn new(keys: Arc<TlsKeys>) -> Self {
         Self {
             keys,
             broker: OnceLock::new(),
-            names: Arc::default(),
+            dns: Arc::default(),
             prober: Arc::default(),
             credentials: Arc::default(),
             state: Mutex::default(),
@@ -91,8 +100,8 @@ impl Peers {
         let _ = self.broker.set(Arc::downgrade(broker));
     }
 
-    /// Queues a request. Each one waits for its answer or its time-out before the next of its line is
-    /// sent, and whoever asks has a bound on what it asks for.
+    /// Queues a request. A connection sends the next request only after the previous one has completed or
+    /// timed out. The queue is unbounded because each caller bounds its outstanding requests.
     pub(crate) fn send(&self, call: Call) {
         let Some(broker) = self.broker.get() else { return };
         let mut state = self.state.lock();
@@ -101,144 +110,151 @@ impl Peers {
         }
         let key = (call.line, call.to.clone(), call.channel);
         let call = Queued { call, since: Instant::now() };
-        let call = match state.links.get(&key) {
-            Some(link) => match link.send(call) {
+        let call = match state.connections.get(&key) {
+            Some(connection) => match connection.send(call) {
                 Ok(()) => return,
-                // It ended, having been idle.
-                Err(refused) => refused.0,
+                // The connection's task has ended after the idle timeout.
+                Err(unsent) => unsent.0,
             },
             None => call,
         };
-        let State { runtimes, links, .. } = &mut *state;
-        let plane = Plane::of(key.0);
+        let State { runtimes, connections, .. } = &mut *state;
+        let thread = IoThread::of(key.0);
         let has_other = !runtimes.is_empty();
-        if let Entry::Vacant(vacant) = runtimes.entry(plane) {
-            match start(plane) {
+        if let Entry::Vacant(vacant) = runtimes.entry(thread) {
+            match start(thread) {
                 Ok(started) => _ = vacant.insert(started),
-                // A runtime needs file descriptors: this connection runs on another plane's thread.
+                // A new runtime needs file descriptors, so run this connection on an existing thread.
                 Err(error) if has_other && ottla_storage::is_out_of_files(&error) => {}
-                Err(error) => crate::lanes::die(&format!("failed to start a thread: {error}")),
+                Err(error) => fatal_exit(&format!("failed to start a thread: {error}")),
             }
         }
-        let Some(runtime) = runtimes.get(&plane).or_else(|| runtimes.values().next()) else {
+        let Some(runtime) = runtimes.get(&thread).or_else(|| runtimes.values().next()) else {
             return;
         };
-        links.retain(|_, link| !link.is_closed());
+        connections.retain(|_, connection| !connection.is_closed());
         let (sender, calls) = mpsc::unbounded_channel();
         let _ = sender.send(call);
-        let link = Link {
+        let connection = PeerConnection {
             line: key.0,
             to: key.1.clone(),
             keys: Arc::clone(&self.keys),
-            names: Arc::clone(&self.names),
+            dns: Arc::clone(&self.dns),
             prober: Arc::clone(&self.prober),
             credentials: Arc::clone(&self.credentials),
             client: None,
-            until: None,
-            told: None,
+            reauthenticate_at: None,
+            logged_error: None,
             failed_connects: 0,
         };
-        runtime.spawn(link.serve(calls, Weak::clone(broker)));
-        links.insert(key, sender);
+        runtime.spawn(connection.serve(calls, Weak::clone(broker)));
+        connections.insert(key, sender);
     }
 
-    /// Ends all connections; what waits for an answer gets none. What a leader sent is appended first: the logs are
-    /// closed next.
+    /// Closes all connections; pending calls never complete. Waits for a replica append in progress, because
+    /// the logs are closed next.
     pub(crate) fn stop(&self) {
         let runtimes = {
             let mut state = self.state.lock();
             state.is_stopped = true;
-            state.links.clear();
+            state.connections.clear();
             std::mem::take(&mut state.runtimes)
         };
-        for (plane, runtime) in runtimes {
-            match plane {
-                Plane::Replicas => runtime.shutdown_timeout(APPEND),
-                Plane::Control | Plane::Coordinators => runtime.shutdown_background(),
+        for (thread, runtime) in runtimes {
+            match thread {
+                IoThread::Replicas => runtime.shutdown_timeout(APPEND_TIMEOUT),
+                IoThread::Control | IoThread::Coordinators => runtime.shutdown_background(),
             }
         }
     }
 }
 
-fn start(plane: Plane) -> std::io::Result<Runtime> {
+fn start(thread: IoThread) -> std::io::Result<Runtime> {
     tokio::runtime::Builder::new_multi_thread()
         .worker_threads(1)
-        .thread_name(match plane {
-            Plane::Control => "ottla-peers-ctl",
-            Plane::Replicas => "ottla-replicas",
-            Plane::Coordinators => "ottla-peers",
+        .thread_name(match thread {
+            IoThread::Control => "ottla-peers-ctl",
+            IoThread::Replicas => "ottla-replicas",
+            IoThread::Coordinators => "ottla-peers",
         })
         .on_thread_start(move || {
-            if plane == Plane::Replicas {
-                crate::lanes::replicate_here();
+            if thread == IoThread::Replicas {
+                enable_inline_replication();
             }
         })
         .thread_stack_size(1 << 20)
-        // One for each name that is looked up.
+        // Each DNS lookup in progress takes one blocking thread.
         .max_blocking_threads(LOOKUPS_MAX)
         .enable_all()
         .build()
 }
 
-/// One connection: made when it is needed, and anew after an error.
-struct Link {
+/// A connection to another node. It connects on demand, and reconnects after an error.
+struct PeerConnection {
     line: Line,
     to: Address,
-    keys: Arc<Keys>,
-    names: Arc<Names>,
+    keys: Arc<TlsKeys>,
+    dns: Arc<DnsCache>,
     prober: Arc<Prober>,
     credentials: Arc<CredentialCache>,
     client: Option<Client>,
-    /// When the log-in is to be renewed, which is done by another connection.
-    until: Option<Instant>,
-    /// Why this node was not let in, as the log has it already.
-    told: Option<String>,
-    /// Consecutive failures; each doubles the connection setup timeout (KIP-601).
+    /// When to replace the connection, ahead of the expiry of its SASL session.
+    reauthenticate_at: Option<Instant>,
+    /// The last authentication error that was logged, to avoid repeating it.
+    logged_error: Option<String>,
+    /// The number of consecutive failed connects. Each doubles the connection setup timeout (KIP-601).
     failed_connects: u32,
 }
 
-impl Link {
+impl PeerConnection {
     async fn serve(mut self, mut calls: mpsc::UnboundedReceiver<Queued>, broker: Weak<Broker>) {
-        while let Some(Queued { call, since }) = next(&mut calls, tokio::time::sleep(IDLE)).await {
-            let mut answer = None;
+        while let Some(Queued { call, since }) =
+            next(&mut calls, tokio::time::sleep(IDLE_MAX)).await
+        {
+            let mut response = None;
             if let Some(left) = call.timeout.checked_sub(since.elapsed()) {
-                answer = tokio::time::timeout(left, self.ask(&broker, &call.frame)).await.ok();
-                if let Some(client) = self.client.take_if(|_| !matches!(answer, Some(Ok(_)))) {
+                response =
+                    tokio::time::timeout(left, self.request(&broker, &call.frame)).await.ok();
+                if let Some(client) = self.client.take_if(|_| !matches!(response, Some(Ok(_)))) {
                     client.abort();
                 }
             }
-            let answer = answer.unwrap_or_else(|| {
+            let response = response.unwrap_or_else(|| {
                 Err(CallError::NoAnswer(format!(
                     "no response from {}:{} within {:?}",
                     self.to.host, self.to.port, call.timeout
                 )))
             });
             let Some(broker) = broker.upgrade() else { return };
-            call.answer(&broker, answer);
+            call.answer(&broker, response);
         }
     }
 
-    /// Sends a request. A connection that was there may have ended with an earlier process of the other node: then
-    /// another one is made at once for what may be asked twice, and nobody waits who tries again later.
-    async fn ask(&mut self, broker: &Weak<Broker>, frame: &Bytes) -> Result<Bytes, CallError> {
+    /// Sends a request. An existing connection may have broken when the other node restarted, so a request
+    /// that is safe to repeat is retried at once on a new connection, which spares the caller its backoff.
+    async fn request(&mut self, broker: &Weak<Broker>, frame: &Bytes) -> Result<Bytes, CallError> {
         if self.line == Line::Probe {
-            return self.prober.probe(&self.names, &self.to).await.map(|()| Bytes::new());
+            return self.prober.probe(&self.dns, &self.to).await.map(|()| Bytes::new());
         }
-        if self.until.is_some_and(|until| until <= Instant::now()) {
+        if self.reauthenticate_at.is_some_and(|at| at <= Instant::now()) {
             self.client = None;
         }
-        let may_repeat = self.client.is_some()
+        let is_retriable = self.client.is_some()
             && matches!(self.line, Line::Metadata | Line::Quorum | Line::Replicas);
-        match self.ask_once(broker, frame).await {
-            Err(CallError::Disconnected(_)) if may_repeat => {
+        match self.request_once(broker, frame).await {
+            Err(CallError::Disconnected(_)) if is_retriable => {
                 self.client = None;
-                self.ask_once(broker, frame).await
+                self.request_once(broker, frame).await
             }
-            answer => answer,
+            response => response,
         }
     }
 
-    async fn ask_once(&mut self, broker: &Weak<Broker>, frame: &Bytes) -> Result<Bytes, CallError> {
+    async fn request_once(
+        &mut self,
+        broker: &Weak<Broker>,
+        frame: &Bytes,
+    ) -> Result<Bytes, CallError> {
         let client = match &mut self.client {
             Some(client) => client,
             None => {
@@ -246,57 +262,60 @@ impl Link {
                 self.client.insert(connected)
             }
         };
-        // The client writes the size itself.
-        client.request(frame.get(4..).unwrap_or_default()).await.map_err(failed)
+        // Skip the size prefix, which the client adds itself.
+        client.request(frame.get(4..).unwrap_or_default()).await.map_err(call_error)
     }
 
-    /// Connects, shakes hands and logs in, as the listener of the other node wants it.
+    /// Connects, and performs the TLS handshake and SASL authentication that the remote listener requires.
     async fn connect(&mut self, broker: &Weak<Broker>) -> Result<Client, CallError> {
         let config = broker.upgrade().map(|broker| broker.config());
         let connect_timeout =
-            config.as_ref().map_or(IDLE, |config| setup_timeout(config, self.failed_connects));
-        let redact = |why: String| config.as_ref().map(|config| config.redact(&why)).unwrap_or(why);
-        let way = config.as_ref().map_or_else(
-            || Ok(Way::default()),
-            |config| Way::of(config, (&self.keys, &self.credentials), self.line),
+            config.as_ref().map_or(IDLE_MAX, |config| setup_timeout(config, self.failed_connects));
+        let redact =
+            |reason: String| config.as_ref().map(|config| config.redact(&reason)).unwrap_or(reason);
+        let security = config.as_ref().map_or_else(
+            || Ok(PeerSecurity::default()),
+            |config| PeerSecurity::of(config, &self.keys, &self.credentials, self.line),
         );
-        let way = way.map_err(|why| self.not_let_in(redact(why)))?;
-        let look_up = self.names.find(&self.to.host, self.to.port);
+        let security = security.map_err(|reason| self.authentication_failed(redact(reason)))?;
+        let lookup = self.dns.resolve(&self.to.host, self.to.port);
         // The call's own timeout bounds the request.
         let options = ClientOptions {
-            tls: way.tls.clone(),
+            tls: security.tls.clone(),
             connect_timeout,
             request_timeout: Duration::MAX,
             ..ClientOptions::default()
         };
-        let connected = Client::connect_by(look_up, &self.to.host, self.to.port, options).await;
+        let connected = Client::connect_by(lookup, &self.to.host, self.to.port, options).await;
         self.failed_connects =
             if connected.is_ok() { 0 } else { self.failed_connects.saturating_add(1) };
         let mut client = connected.map_err(|error| match &error {
-            // What TLS says: one side does not trust the other.
+            // rustls reports a failed handshake, such as an untrusted certificate, as `InvalidData`.
             ClientError::Connect { error: cause, .. } if cause.kind() == ErrorKind::InvalidData => {
-                self.not_let_in(error.to_string())
+                self.authentication_failed(error.to_string())
             }
-            _ => failed(error),
+            _ => call_error(error),
         })?;
-        let holds = way.log_in(&mut client, &self.to.host).await.map_err(|error| match error {
-            LoginFailure::Connection(error) => failed(error),
-            LoginFailure::Refused(why) => self.not_let_in(redact(why)),
+        let authenticated = security.authenticate(&mut client, &self.to.host).await;
+        let lifetime = authenticated.map_err(|error| match error {
+            AuthenticationError::Connection(error) => call_error(error),
+            AuthenticationError::Rejected(reason) => self.authentication_failed(redact(reason)),
         })?;
-        // Once it is over the other side closes the connection at the next request.
-        self.until = holds.map(|holds| Instant::now() + holds / 10 * 8);
-        self.told = None;
+        // Reconnect at 80% of the session lifetime: after it, the peer closes the connection on the next
+        // request.
+        self.reauthenticate_at = lifetime.map(|lifetime| Instant::now() + lifetime / 10 * 8);
+        self.logged_error = None;
         Ok(client)
     }
 
-    /// Says once that this node does not get in at the other one: it tries again for ever.
-    fn not_let_in(&mut self, why: String) -> CallError {
-        if self.told.as_ref() != Some(&why) {
+    /// Logs a TLS or SASL failure unless it repeats the last one, because callers retry forever.
+    fn authentication_failed(&mut self, reason: String) -> CallError {
+        if self.logged_error.as_ref() != Some(&reason) {
             let Address { host, port } = &self.to;
-            tracing::warn!("failed to connect to the node at {host}:{port}: {why}");
-            self.told = Some(why.clone());
+            tracing::warn!("failed to connect to the node at {host}:{port}: {reason}");
+            self.logged_error = Some(reason.clone());
         }
-        CallError::NoAnswer(why)
+        CallError::NoAnswer(reason)
     }
 }
 
@@ -307,9 +326,9 @@ fn setup_timeout(config: &BrokerConfig, failed_connects: u32) -> Duration {
     Duration::from_millis(millis.max(1).unsigned_abs())
 }
 
-fn failed(error: ClientError) -> CallError {
+fn call_error(error: ClientError) -> CallError {
     match &error {
-        ClientError::Connect { error: cause, .. } if is_gone(cause) => {
+        ClientError::Connect { error: cause, .. } if is_unreachable(cause) => {
             CallError::Refused(error.to_string())
         }
         ClientError::Connect { error: cause, .. } if cause.kind() != ErrorKind::TimedOut => {
@@ -320,7 +339,7 @@ fn failed(error: ClientError) -> CallError {
     }
 }
 
-/// The next call, or none once `idle` is over. One that was sent at that moment is not lost.
+/// The next call, or `None` once `idle` completes. A call that races with the timeout is still returned.
 async fn next<T>(
     calls: &mut mpsc::UnboundedReceiver<T>,
     idle: impl Future<Output = ()>,
@@ -346,15 +365,16 @@ mod tests {
             ("socket.connection.setup.timeout.max.ms", "300"),
         ];
         let (config, _) = BrokerConfig::load(None, &settings).unwrap();
-        let timeouts = [0, 1, 2, u32::MAX].map(|failed| setup_timeout(&config, failed).as_millis());
+        let timeouts =
+            [0, 1, 2, u32::MAX].map(|failures| setup_timeout(&config, failures).as_millis());
         assert_eq!(timeouts, [100, 200, 300, 300]);
     }
 
     #[tokio::test]
-    async fn an_old_connection_is_replaced_for_what_may_be_asked_twice() {
+    async fn a_stale_connection_is_replaced_for_retriable_requests() {
         let socket = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = socket.local_addr().unwrap().port();
-        // Each connection is answered once.
+        // The server closes each connection after one response.
         tokio::spawn(async move {
             while let Ok((mut stream, _)) = socket.accept().await {
                 let mut request = [0; 6];
@@ -363,33 +383,33 @@ mod tests {
             }
         });
         let (config, _) = BrokerConfig::load(None, &[]).unwrap();
-        for (line, is_answered) in [(Line::Replicas, true), (Line::Controller, false)] {
-            let mut link = Link {
+        for (line, succeeds) in [(Line::Replicas, true), (Line::Controller, false)] {
+            let mut connection = PeerConnection {
                 line,
                 to: Address { host: "127.0.0.1".to_owned(), port },
-                keys: Arc::new(Keys::open(&config).unwrap()),
-                names: Arc::default(),
+                keys: Arc::new(TlsKeys::open(&config).unwrap()),
+                dns: Arc::default(),
                 prober: Arc::default(),
                 credentials: Arc::default(),
                 client: None,
-                until: None,
-                told: None,
+                reauthenticate_at: None,
+                logged_error: None,
                 failed_connects: 0,
             };
             let frame = Bytes::from_static(&[0, 0, 0, 2, 1, 2]);
-            for is_answered in [true, is_answered] {
-                let answer = link.ask(&Weak::new(), &frame).await;
-                assert_eq!(answer.is_ok(), is_answered, "{line:?}: {answer:?}");
+            for succeeds in [true, succeeds] {
+                let response = connection.request(&Weak::new(), &frame).await;
+                assert_eq!(response.is_ok(), succeeds, "{line:?}: {response:?}");
             }
         }
     }
 
     #[tokio::test]
-    async fn a_call_that_comes_when_its_line_ends_is_answered() {
-        let (link, mut calls) = mpsc::unbounded_channel();
-        let idle = async { link.send("late").unwrap() };
+    async fn a_call_that_races_with_the_idle_timeout_is_not_lost() {
+        let (connection, mut calls) = mpsc::unbounded_channel();
+        let idle = async { connection.send("late").unwrap() };
         assert_eq!(next(&mut calls, idle).await, Some("late"));
-        assert!(link.send("later").is_err(), "whoever sends that makes a new line");
+        assert!(connection.send("later").is_err(), "the sender has to open a new connection");
         assert_eq!(next(&mut calls, std::future::pending()).await, None);
     }
 }

@@ -1,4 +1,7 @@
-//! A node: started in order, served, stopped in order.
+//! Starts a node's components in order, serves clients, and shuts down gracefully.
+
+mod lifecycle;
+mod log_loader;
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -13,89 +16,94 @@ use ottla_protocol::ids::BrokerId;
 use ottla_storage::dirs::{DirsError, LogDirs, OpenDirs};
 use ottla_storage::{Disk, OpenFiles};
 use parking_lot::Mutex;
-use tokio::runtime::Runtime;
+use tokio::runtime::{Builder, Runtime};
 
-use crate::adapter::BrokerAcceptor;
-use crate::admin::{self, Admin};
-use crate::audit::AuditLog;
-use crate::clock::Clock;
-use crate::descriptors::Descriptors;
-use crate::disk::RealDisk;
+use self::log_loader::{LoadProgress, open_logs};
+use crate::admin::{self, AdminListener};
 use crate::env::RealEnv;
+use crate::env::clock::Clock;
+use crate::env::disk::RealDisk;
 use crate::error::StartError;
-use crate::format::{self, FirstVoters, all_dirs, founding, random_uuid};
-use crate::join;
-use crate::lanes::die;
-use crate::latency::Recent;
-use crate::listen::{self, Bound};
-use crate::load::{Loaded, Options};
+use crate::format::{self, FirstVoters, all_dirs, auto_format, random_uuid};
+use crate::logging::audit::AuditLog;
+use crate::network::acceptor::BrokerAcceptor;
+use crate::process::descriptors::Descriptors;
+
+use crate::config::{Loaded, Options};
+use crate::env::job_queues::fatal_exit;
 use crate::logging;
-use crate::notify::Manager;
-use crate::opening::{Progress, open_logs};
-use crate::process;
-use crate::signals::Signals;
-use crate::tls::{self, Keys};
+use crate::metrics::latency::QuantileWindow;
+use crate::network::listeners::{self, Binding};
+use crate::process::signals::Signals;
+use crate::process::systemd::ServiceManager;
+use crate::process::usage;
+use crate::security::tls::{self, TlsKeys};
 
-/// How long connections may take to write their last answers when the node stops.
-const GRACE: Duration = Duration::from_secs(5);
+/// How long a shutdown waits for connections to write their last responses.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Most threads that read cold file ranges for connections.
+/// The limit on threads that read uncached file ranges for connections.
 const BLOCKING_THREADS_MAX: usize = 16;
 
-/// A node that serves clients.
+/// A running node: a broker, a controller or both. Call [`Node::stop`] to shut it down gracefully.
 pub struct Node {
     broker: Arc<Broker>,
     env: Arc<RealEnv>,
     net: NetServer,
-    controller: ControllerSide,
+    controller: ControllerNet,
     addresses: Vec<(String, SocketAddr)>,
-    admin: Option<Admin>,
+    admin: Option<AdminListener>,
 }
 
-/// The controller's listeners, with connections of their own number and on a thread of their own: what
-/// clients do to this node keeps no broker from its heartbeats.
-struct ControllerSide {
+/// The controller listeners. They have their own connection limit and thread, so client load on this node
+/// cannot delay broker heartbeats.
+struct ControllerNet {
     net: NetServer,
     runtime: Runtime,
 }
 
-/// What the admin listener reads.
-pub(crate) struct Observed {
+/// The node's state as the health checks, the metrics and the console read it.
+pub(crate) struct NodeStatus {
     pub(crate) broker: Arc<Broker>,
-    /// Those that are served yet.
+    /// The counters of the listeners that already accept connections, by listener name.
     pub(crate) listeners: Mutex<Vec<(String, Arc<NetMetrics>)>>,
     pub(crate) connections: NetServer,
-    pub(crate) keys: Arc<Keys>,
-    pub(crate) recent: Mutex<Recent>,
+    pub(crate) keys: Arc<TlsKeys>,
+    pub(crate) quantile_window: Mutex<QuantileWindow>,
     pub(crate) is_ready: Arc<AtomicBool>,
-    pub(crate) opening: Progress,
+    pub(crate) log_loading: LoadProgress,
     pub(crate) audit: Arc<AuditLog>,
-    /// When the node began, in milliseconds since 1970.
+    /// The node's start time, in milliseconds since the Unix epoch.
     started: i64,
 }
 
-impl ottla_console::Host for Observed {
+impl ottla_console::Host for NodeStatus {
     fn is_ready(&self) -> bool {
         self.is_ready.load(Ordering::Acquire)
     }
 
     fn process(&self) -> ottla_console::Process {
-        ottla_console::Process { started: self.started, ..process::read() }
+        ottla_console::Process { started: self.started, ..usage::read() }
     }
 
     fn certificates(&self) -> Vec<(String, i64)> {
-        self.keys.days().into_iter().map(|(listener, days)| (listener.to_owned(), days)).collect()
+        self.keys
+            .days_to_expiry()
+            .into_iter()
+            .map(|(listener, days)| (listener.to_owned(), days))
+            .collect()
     }
 
     fn is_own_user(&self, peer: SocketAddr, port: u16) -> bool {
-        admin::peer::is_own_user(peer, port)
+        admin::socket_owner::is_own_user(peer, port)
     }
 }
 
-impl Observed {
+impl NodeStatus {
     fn new(
         broker: &Arc<Broker>,
-        (connections, keys): (&NetServer, &Arc<Keys>),
+        connections: &NetServer,
+        keys: &Arc<TlsKeys>,
         is_ready: &Arc<AtomicBool>,
         env: &RealEnv,
     ) -> Arc<Self> {
@@ -105,15 +113,15 @@ impl Observed {
             broker: Arc::clone(broker),
             listeners: Mutex::default(),
             connections: connections.clone(),
-            recent: Mutex::default(),
+            quantile_window: Mutex::default(),
             is_ready: Arc::clone(is_ready),
-            opening: Progress::default(),
+            log_loading: LoadProgress::default(),
             started: broker.env().now().wall.0,
         })
     }
 }
 
-/// Runs a node until SIGTERM, SIGINT or SIGHUP. `started` is when the process began.
+/// Runs a node until SIGTERM, SIGINT or SIGHUP. `started` is the start time of the process.
 ///
 /// # Errors
 /// The node cannot start; see [`StartError`].
@@ -121,10 +129,10 @@ pub fn run(options: &Options, started: Instant) -> Result<(), StartError> {
     run_loaded(&options.load()?, started, |_| ())
 }
 
-/// The same with a configuration that is read. `ready` is called once clients are served.
+/// Like [`run`], with a configuration that is already loaded. Calls `ready` once the node serves clients.
 ///
 /// # Errors
-/// As [`run`].
+/// The node cannot start; see [`StartError`].
 pub fn run_loaded(
     loaded: &Loaded,
     started: Instant,
@@ -138,8 +146,8 @@ pub fn run_loaded(
     let is_ready = Arc::new(AtomicBool::new(false));
     let stop = runtime
         .block_on(async { Ok::<_, StartError>(Signals::new()?.stop(Arc::clone(&is_ready))) })?;
-    let manager = Manager::of_process();
-    let starting = manager.take_time(&runtime);
+    let manager = ServiceManager::from_env();
+    let starting = manager.extend_timeout(&runtime);
     let node = Node::start(loaded, &runtime, Arc::clone(&is_ready))
         .map_err(|error| error.redacted(&loaded.config))?;
     starting.abort();
@@ -156,44 +164,43 @@ pub fn run_loaded(
     );
     manager.ready(&runtime);
     ready(&node);
-    // An error is the sender's end, which is the process's.
+    // An error means that the signal task is gone, which happens only when the process exits.
     let _ = runtime.block_on(stop);
     manager.stopping();
     node.stop(&runtime);
     Ok(())
 }
 
-/// The runtime of the connections: one thread per core.
+/// Builds the runtime for client connections, with one thread per core.
 ///
 /// # Errors
 /// Threads cannot be started.
 pub fn runtime() -> Result<Runtime, StartError> {
-    tokio::runtime::Builder::new_multi_thread()
-        .thread_name("ottla-net")
-        .thread_stack_size(1 << 20)
-        .max_blocking_threads(BLOCKING_THREADS_MAX)
-        .enable_all()
-        .build()
-        .map_err(StartError::system("start threads"))
+    build_runtime(
+        Builder::new_multi_thread().max_blocking_threads(BLOCKING_THREADS_MAX),
+        "ottla-net",
+    )
 }
 
-/// The runtime of the controller's connections: one thread.
+/// Builds the single-threaded runtime for the controller listeners.
 fn controller_runtime() -> Result<Runtime, StartError> {
-    tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(1)
-        .thread_name("ottla-ctl")
-        .thread_stack_size(1 << 20)
-        .max_blocking_threads(1)
-        .enable_all()
-        .build()
-        .map_err(StartError::system("start threads"))
+    build_runtime(
+        Builder::new_multi_thread().worker_threads(1).max_blocking_threads(1),
+        "ottla-ctl",
+    )
+}
+
+fn build_runtime(builder: &mut Builder, name: &str) -> Result<Runtime, StartError> {
+    let builder = builder.thread_name(name).thread_stack_size(1 << 20).enable_all();
+    builder.build().map_err(StartError::system("start threads"))
 }
 
 impl Node {
-    /// Starts a node whose connections run on `runtime`; `is_ready` is set when it lets clients in.
+    /// Starts a node whose client connections run on `runtime`. Sets `is_ready` just before it accepts
+    /// clients.
     ///
     /// # Errors
-    /// See [`StartError`].
+    /// The node cannot start; see [`StartError`].
     pub fn start(
         loaded: &Loaded,
         runtime: &Runtime,
@@ -201,21 +208,20 @@ impl Node {
     ) -> Result<Self, StartError> {
         let config = Arc::new(loaded.config.clone());
         let clock = Clock::start();
-        let keys = Arc::new(Keys::open(&config)?);
-        let plan = loaded.formats.then(|| founding::plan(loaded, FirstVoters::Configured));
-        let bound = listen::bind(loaded, &keys)?;
-        let descriptors = Descriptors::claim(&config);
+        let keys = Arc::new(TlsKeys::open(&config)?);
+        let plan = loaded.formats.then(|| auto_format::plan(loaded, FirstVoters::Configured));
+        let bound = listeners::bind(loaded, &keys)?;
+        let descriptors = Descriptors::allocate(&config);
         let advertised_controller = bound.advertised_controller(&config);
         if let Some(plan) = plan {
-            founding::execute(&config, plan?, &advertised_controller)?;
+            auto_format::execute(&config, plan?, &advertised_controller)?;
         }
         let disk = Arc::new(RealDisk::new(&all_dirs(&config)));
         let dirs = open_dirs(&(Arc::clone(&disk) as _), loaded)?;
         let net = NetServer::new();
-        let controller = ControllerSide { net: NetServer::new(), runtime: controller_runtime()? };
-        let listeners = (net.clone(), controller.net.clone());
-        let connections = descriptors.connections();
-        let env = Arc::new(RealEnv::new(clock, listeners, connections, keys.clone(), disk.clone()));
+        let controller = ControllerNet { net: NetServer::new(), runtime: controller_runtime()? };
+        let limit = descriptors.connections();
+        let env = Arc::new(RealEnv::new(clock, &net, &controller.net, limit, &keys, &disk));
         let audit = env.audit.start(config.get(keys::OTTLA_AUDIT_LOG_FILE), config.node_id());
         audit.map_err(StartError::system("open the audit log"))?;
         let start = StartBroker {
@@ -228,60 +234,60 @@ impl Node {
             advertised_controller,
         };
         let (broker, mut tasks) = Broker::open(start)?;
-        let observed = Observed::new(&broker, (&net, &keys), &is_ready, &env);
-        env.tell_consoles(Arc::clone(&observed) as _);
-        // Also while it waits for others and opens logs somebody asks whether it lives.
+        let status = NodeStatus::new(&broker, &net, &keys, &is_ready, &env);
+        env.set_console_host(Arc::clone(&status) as _);
+        // Start the admin listener early: liveness checks arrive during registration and log recovery.
         let listeners = bound.broker.iter().map(|bound| Arc::clone(&bound.listener)).collect();
-        let admin = admin::start(&config, Arc::clone(&observed), listeners, descriptors)?;
+        let admin = admin::start(&config, Arc::clone(&status), listeners, descriptors)?;
         let all = bound.broker.iter().chain(&bound.controller);
         let addresses = all.map(|b| (b.listener.name.clone(), b.socket.local_addr())).collect();
-        let controllers = (bound.controller, listen::controller_budget(&config));
+        let budget = listeners::controller_budget(&config);
         let serve_controllers =
-            |bound| serve(&broker, &controller.net, bound, (&controller.runtime, clock));
+            |bound| serve(&broker, &controller.net, bound, &budget, &controller.runtime, clock);
         let threads = config.log_dirs().len() * recovery_threads(&config);
-        let mut controllers = Some(controllers);
+        let mut controllers = Some(bound.controller);
         if broker.quorum.is_alone() {
-            open_logs(&broker, (&tasks, threads), &observed.opening);
+            open_logs(&broker, &tasks, threads, &status.log_loading);
             env.attach(&broker).map_err(StartError::system("start threads"))?;
         } else {
             env.attach(&broker).map_err(StartError::system("start threads"))?;
-            // Other nodes are answered at once: by that a quorum comes about.
+            // Serve the controller listeners at once, because the quorum needs them to elect a leader.
             let served = controllers.take().map(serve_controllers).transpose()?;
-            observed.listeners.lock().extend(served.unwrap_or_default());
+            status.listeners.lock().extend(served.unwrap_or_default());
             env.schedule_control(env.monotonic());
             if config.is_broker() {
                 tracing::info!("waiting for the controllers to register this node");
-                join::wait_for(&broker, Stage::Registered)?;
+                lifecycle::wait_for_stage(&broker, Stage::Registered)?;
                 tasks = broker.take_over_metadata();
             }
-            open_logs(&broker, (&tasks, threads), &observed.opening);
+            open_logs(&broker, &tasks, threads, &status.log_loading);
         }
         broker.serve()?;
-        join::wait_for(&broker, Stage::Serving)?;
-        // Only now are the dynamic settings known.
+        lifecycle::wait_for_stage(&broker, Stage::Serving)?;
+        // The dynamic settings are known only now.
         refuse_unsafe(&broker.config()).map_err(|error| StartError::config(None, error))?;
         if config.is_broker() && broker.quorum.is_alone() {
-            warn_of_replication(&broker);
+            warn_of_replication_factors(&broker);
         }
-        // Before the first client is let in: from then on a signal has to stop the node in order.
+        // Set before the first client is accepted: from then on a signal must trigger a graceful shutdown.
         is_ready.store(true, Ordering::Release);
-        let clients = (bound.broker, listen::budget(&config));
-        let mut served = serve(&broker, &net, clients, (runtime, clock))?;
+        let client_budget = listeners::budget(&config);
+        let mut served = serve(&broker, &net, bound.broker, &client_budget, runtime, clock)?;
         if let Some(bound) = controllers {
             served.append(&mut serve_controllers(bound)?);
         }
-        observed.listeners.lock().append(&mut served);
+        status.listeners.lock().append(&mut served);
         runtime.spawn(watch_keys(keys, Arc::downgrade(&broker)));
         Ok(Self { broker, env, net, controller, addresses, admin })
     }
 
-    /// The listeners by name, with the addresses they are bound to.
+    /// The name and bound address of each Kafka listener.
     #[must_use]
     pub fn addresses(&self) -> &[(String, SocketAddr)] {
         &self.addresses
     }
 
-    /// The broker.
+    /// The node's broker, which also hosts the controller role.
     #[must_use]
     pub fn broker(&self) -> &Arc<Broker> {
         &self.broker
@@ -293,66 +299,68 @@ impl Node {
         self.admin.as_ref().map(|admin| admin.address)
     }
 
-    /// The address of its console, with what lets the reader of it change things where there are no users.
+    /// The console's URL, if the admin listener runs. On a cluster without users it includes the token that
+    /// permits changes.
     #[must_use]
     pub fn console(&self) -> Option<String> {
-        self.admin.as_ref().map(Admin::link)
+        self.admin.as_ref().map(AdminListener::console_url)
     }
 
-    /// Stops: accepts nothing more, lets connections write what is answered, closes the logs and
-    /// marks them clean.
+    /// Shuts down gracefully: hands over leaderships, stops accepting connections, writes the completed
+    /// responses, closes the logs and records the clean shutdown.
     pub fn stop(self, runtime: &Runtime) {
         tracing::info!("stopping");
         let begun = Instant::now();
         if !self.broker.quorum.is_alone() {
             if self.broker.stage() == Stage::Serving && self.broker.epoch() >= 0 {
-                join::leave(&self.broker);
+                lifecycle::controlled_shutdown(&self.broker);
             }
             self.broker.quorum.step_down();
         }
-        let ControllerSide { net: controller, runtime: controller_runtime } = self.controller;
+        let ControllerNet { net: controller, runtime: controller_runtime } = self.controller;
         let aborted = runtime.block_on(async {
-            let (ours, others) = tokio::join!(self.net.shutdown(GRACE), controller.shutdown(GRACE));
+            let (ours, others) =
+                tokio::join!(self.net.shutdown(DRAIN_TIMEOUT), controller.shutdown(DRAIN_TIMEOUT));
             ours + others
         });
         controller_runtime.shutdown_background();
         if aborted > 0 {
             tracing::warn!("aborted {aborted} connections that did not close in time");
         }
-        // Timers and jobs first: none may touch a log that is closed.
+        // Stop timers and jobs first, because none may touch a closed log.
         self.env.stop();
         let broker = &self.broker;
         let closed = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| broker.shut_down()));
         if closed.is_err() {
-            die("internal error during shutdown; the next start recovers the logs");
+            fatal_exit("internal error during shutdown; the next start recovers the logs");
         }
         tracing::info!("stopped in {} ms", begun.elapsed().as_millis());
     }
 }
 
-/// Has new keys read while the node runs.
-async fn watch_keys(keys: Arc<Keys>, broker: Weak<Broker>) {
+/// Polls for changed TLS keys until the node stops.
+async fn watch_keys(keys: Arc<TlsKeys>, broker: Weak<Broker>) {
     loop {
         let (keys, broker) = (Arc::clone(&keys), Weak::clone(&broker));
-        let look = move || broker.upgrade().map(|broker| keys.look(&broker));
-        // None: the node is gone. An error: the runtime ends.
-        if !matches!(tokio::task::spawn_blocking(look).await, Ok(Some(()))) {
+        let poll = move || broker.upgrade().map(|broker| keys.poll(&broker));
+        // `None` means that the broker was dropped, and an error that the runtime is shutting down.
+        if !matches!(tokio::task::spawn_blocking(poll).await, Ok(Some(()))) {
             return;
         }
-        tokio::time::sleep(tls::LOOK_EVERY).await;
+        tokio::time::sleep(tls::POLL_INTERVAL).await;
     }
 }
 
-/// Threads that open the logs of one directory.
+/// The number of log recovery threads per log directory.
 fn recovery_threads(config: &BrokerConfig) -> usize {
     usize::try_from(config.get(keys::NUM_RECOVERY_THREADS_PER_DATA_DIR)).unwrap_or(1)
 }
 
-/// Opens the node's directories.
+/// Validates and locks the node's directories.
 fn open_dirs(disk: &Arc<dyn Disk>, loaded: &Loaded) -> Result<LogDirs, StartError> {
     let config = &loaded.config;
     let paths = all_dirs(config);
-    // Another directory would go offline alone.
+    // Only the metadata directory is fatal here; any other just goes offline.
     format::check_is_dir(Path::new(config.metadata_log_dir()))?;
     let plan = OpenDirs {
         paths: &paths,
@@ -374,8 +382,8 @@ fn open_dirs(disk: &Arc<dyn Disk>, loaded: &Loaded) -> Result<LogDirs, StartErro
     Ok(dirs)
 }
 
-/// Tells of topics that this cluster has too few brokers for, before a client waits for them.
-fn warn_of_replication(broker: &Broker) {
+/// Warns of replication settings that need more brokers than the cluster has, before a client waits on them.
+fn warn_of_replication_factors(broker: &Broker) {
     let image = broker.image();
     let brokers = image.brokers().count().max(1);
     let exists = |topic: &str| image.topic(topic).is_some();
@@ -384,19 +392,25 @@ fn warn_of_replication(broker: &Broker) {
     }
 }
 
-/// Lets clients in.
+/// Starts accepting connections on `bound`. Returns each listener's name and counters.
 fn serve(
     broker: &Arc<Broker>,
     net: &NetServer,
-    (bound, budget): (Vec<Bound>, MemoryBudget),
-    (runtime, clock): (&Runtime, Clock),
+    bound: Vec<Binding>,
+    budget: &MemoryBudget,
+    runtime: &Runtime,
+    clock: Clock,
 ) -> Result<Vec<(String, Arc<NetMetrics>)>, StartError> {
     let _in_runtime = runtime.enter();
     let mut metrics = Vec::new();
-    for Bound { listener, socket, settings, users } in bound {
+    for Binding { listener, socket, settings, mapping_rules } in bound {
         let name = listener.name.clone();
-        let acceptor =
-            Arc::new(BrokerAcceptor { broker: Arc::clone(broker), listener, clock, users });
+        let acceptor = Arc::new(BrokerAcceptor {
+            broker: Arc::clone(broker),
+            listener,
+            clock,
+            users: mapping_rules,
+        });
         let counters = net
             .serve(&name, socket, (settings, budget.clone()), acceptor)
             .map_err(|error| StartError::Listen { listener: name.clone(), error })?;

@@ -7,7 +7,7 @@
 mod assignor;
 mod describe;
 mod heartbeat;
-mod mixed;
+mod migration;
 mod reconcile;
 mod records;
 mod subscription;
@@ -20,13 +20,14 @@ use ottla_protocol::messages::ConsumerGroupMemberMetadataValue;
 use ottla_protocol::{ErrorCode, Uuid};
 
 pub use assignor::Assignor;
-pub(crate) use assignor::{Reader, share_out};
+pub(crate) use assignor::{MemberSpec, share_out};
 pub(crate) use describe::undescribed;
 pub(crate) use records::{Change, change, group_gone};
 pub use subscription::TopicFilter;
 pub(crate) use subscription::metadata_hash;
 
 use crate::commit::Committer;
+use crate::heartbeat::{AWAY, FIRST_EPOCH};
 
 /// Partitions by topic.
 pub(crate) type Partitions = BTreeMap<Uuid, BTreeSet<i32>>;
@@ -35,10 +36,6 @@ pub(crate) type Assigned = BTreeMap<Uuid, BTreeMap<i32, i32>>;
 /// The topics that each regular expression of a group matches.
 pub(crate) type Expressions = BTreeMap<ByteString, Vec<ByteString>>;
 
-/// The epoch of a group before its first member.
-const FIRST_EPOCH: i32 = 1;
-/// The epoch of a static member that is away and may come back.
-const AWAY: i32 = -2;
 /// From this version on OffsetCommit has the epoch of a member (KIP-848).
 const COMMIT_WITH_EPOCH_FROM: i16 = 9;
 
@@ -55,7 +52,7 @@ pub(crate) struct ConsumerGroup {
     assigned_at: i64,
     members: BTreeMap<ByteString, ConsumerGroupMemberMetadataValue>,
     targets: BTreeMap<ByteString, Partitions>,
-    current: BTreeMap<ByteString, Current>,
+    current: BTreeMap<ByteString, MemberAssignment>,
     expressions: Expressions,
     /// The member that has a partition, and perhaps has yet to give it back.
     owners: BTreeMap<(Uuid, i32), ByteString>,
@@ -67,9 +64,9 @@ pub(crate) struct ConsumerGroup {
     resolved: Monotonic,
 }
 
-/// How far a member has got towards its target.
+/// A member's progress in reconciling with its target assignment (KIP-848).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) enum Progress {
+pub(crate) enum MemberState {
     #[default]
     Stable = 0,
     /// It has to give partitions back.
@@ -78,7 +75,7 @@ pub(crate) enum Progress {
     Unreleased = 2,
 }
 
-impl Progress {
+impl MemberState {
     fn from_number(number: i8) -> Self {
         match number {
             1 => Self::Unrevoked,
@@ -88,14 +85,14 @@ impl Progress {
     }
 }
 
-/// What a member has.
+/// A member's current assignment, with its epochs and reconciliation state.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(crate) struct Current {
+pub(crate) struct MemberAssignment {
     /// The assignment epoch that it has reached; 0: none yet.
     epoch: i32,
     /// Its epoch before that, in which it asks again if an answer was lost.
     previous: i32,
-    progress: Progress,
+    progress: MemberState,
     assigned: Assigned,
     /// What it has to give back.
     revoking: Assigned,
@@ -163,8 +160,8 @@ impl ConsumerGroup {
         }
     }
 
-    fn apply_current(&mut self, id: ByteString, current: Option<Current>) {
-        let partitions = |current: &Current| -> Vec<(Uuid, i32)> {
+    fn apply_current(&mut self, id: ByteString, current: Option<MemberAssignment>) {
+        let partitions = |current: &MemberAssignment| -> Vec<(Uuid, i32)> {
             let topics = current.assigned.iter().chain(&current.revoking);
             topics.flat_map(|(topic, p)| p.keys().map(|partition| (*topic, *partition))).collect()
         };
@@ -191,7 +188,7 @@ impl ConsumerGroup {
     pub(crate) fn state(&self) -> &'static str {
         let is_stable = |id: &ByteString| {
             self.current.get(id).is_some_and(|current| {
-                current.progress == Progress::Stable && current.epoch == self.assignment_epoch
+                current.progress == MemberState::Stable && current.epoch == self.assignment_epoch
             })
         };
         if self.members.is_empty() {

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use bytestring::ByteString;
 use ottla_protocol::codec::{DecodeError, LogRecord as _, decode_exact};
-use ottla_protocol::log_record::{encode_key, encode_value};
+use ottla_protocol::ids::{Offset, Timestamp};
 use ottla_protocol::messages::consumer_group_current_member_assignment_value::TopicPartitions;
 use ottla_protocol::messages::consumer_group_target_assignment_member_value::TopicPartition;
 use ottla_protocol::messages::{
@@ -15,9 +15,9 @@ use ottla_protocol::messages::{
     ConsumerGroupTargetAssignmentMetadataValue,
 };
 
-use super::{Assigned, Current, Partitions, Progress};
+use super::{Assigned, MemberAssignment, MemberState, Partitions};
 use crate::machine::{LogRecord, detach_bytes};
-use crate::records::{read_value, written};
+use crate::records::{read_value, record, tombstone};
 
 const VERSION: i16 = 0;
 
@@ -28,7 +28,7 @@ pub(crate) enum Change {
     Member(ByteString, Option<Box<ConsumerGroupMemberMetadataValue>>),
     Assignment(Option<ConsumerGroupTargetAssignmentMetadataValue>),
     Target(ByteString, Option<Partitions>),
-    Current(ByteString, Option<Current>),
+    Current(ByteString, Option<MemberAssignment>),
     Expression(ByteString, Option<Vec<ByteString>>),
 }
 
@@ -98,7 +98,7 @@ pub(crate) fn change(
 /// The group's epoch, and the hash of what it reads.
 pub(crate) fn group(id: &ByteString, epoch: i32, metadata_hash: i64) -> LogRecord {
     let value = ConsumerGroupMetadataValue { epoch, metadata_hash, ..Default::default() };
-    put(&group_key(id), &value)
+    record(&group_key(id), Some(&value))
 }
 
 /// A member as it described itself.
@@ -107,7 +107,7 @@ pub(crate) fn member(
     id: &ByteString,
     value: &ConsumerGroupMemberMetadataValue,
 ) -> LogRecord {
-    put(&member_key(group, id), value)
+    record(&member_key(group, id), Some(value))
 }
 
 /// For which epoch the targets were computed, and when.
@@ -117,7 +117,7 @@ pub(crate) fn assignment(id: &ByteString, assignment_epoch: i32, at: i64) -> Log
         assignment_timestamp: at,
         ..Default::default()
     };
-    put(&assignment_key(id), &value)
+    record(&assignment_key(id), Some(&value))
 }
 
 /// What a member is to have.
@@ -131,11 +131,15 @@ pub(crate) fn target(group: &ByteString, id: &ByteString, partitions: &Partition
         topic_partitions: topics.collect(),
         ..Default::default()
     };
-    put(&target_key(group, id), &value)
+    record(&target_key(group, id), Some(&value))
 }
 
 /// What a member has.
-pub(crate) fn current(group: &ByteString, id: &ByteString, current: &Current) -> LogRecord {
+pub(crate) fn current(
+    group: &ByteString,
+    id: &ByteString,
+    current: &MemberAssignment,
+) -> LogRecord {
     let value = ConsumerGroupCurrentMemberAssignmentValue {
         member_epoch: current.epoch,
         previous_member_epoch: current.previous,
@@ -144,7 +148,7 @@ pub(crate) fn current(group: &ByteString, id: &ByteString, current: &Current) ->
         partitions_pending_revocation: from_assigned(&current.revoking),
         ..Default::default()
     };
-    put(&current_key(group, id), &value)
+    record(&current_key(group, id), Some(&value))
 }
 
 /// Which topics an expression matches.
@@ -152,15 +156,16 @@ pub(crate) fn expression(
     group: &ByteString,
     text: &ByteString,
     topics: &[ByteString],
-    (version, timestamp): (i64, i64),
+    version: Offset,
+    timestamp: Timestamp,
 ) -> LogRecord {
     let value = ConsumerGroupRegularExpressionValue {
         topics: topics.to_vec(),
-        version,
-        timestamp,
+        version: version.0,
+        timestamp: timestamp.0,
         ..Default::default()
     };
-    put(&expression_key(group, text), &value)
+    record(&expression_key(group, text), Some(&value))
 }
 
 /// An expression that no member uses any more.
@@ -206,29 +211,16 @@ fn expression_key(group: &ByteString, text: &ByteString) -> ConsumerGroupRegular
     ConsumerGroupRegularExpressionKey { group_id: group.clone(), regular_expression: text.clone() }
 }
 
-fn put<K, V>(key: &K, value: &V) -> LogRecord
-where
-    K: ottla_protocol::codec::LogRecord,
-    V: ottla_protocol::codec::LogRecord,
-{
-    let value = written(encode_value(value, VERSION));
-    LogRecord { key: written(encode_key(key)), value: Some(value) }
-}
-
-fn tombstone<K: ottla_protocol::codec::LogRecord>(key: &K) -> LogRecord {
-    LogRecord { key: written(encode_key(key)), value: None }
-}
-
 fn to_target(value: ConsumerGroupTargetAssignmentMemberValue) -> Partitions {
     let topics = value.topic_partitions.into_iter();
     topics.map(|topic| (topic.topic_id, topic.partitions.into_iter().collect())).collect()
 }
 
-fn to_current(value: &ConsumerGroupCurrentMemberAssignmentValue) -> Current {
-    Current {
+fn to_current(value: &ConsumerGroupCurrentMemberAssignmentValue) -> MemberAssignment {
+    MemberAssignment {
         epoch: value.member_epoch,
         previous: value.previous_member_epoch,
-        progress: Progress::from_number(value.state),
+        progress: MemberState::from_number(value.state),
         assigned: to_assigned(&value.assigned_partitions, value.member_epoch),
         revoking: to_assigned(&value.partitions_pending_revocation, value.member_epoch),
     }

@@ -12,7 +12,6 @@ use bytestring::ByteString;
 use ottla_metadata::Image;
 use ottla_protocol::codec::{DecodeError, LogRecord as _, decode_exact};
 use ottla_protocol::ids::Now;
-use ottla_protocol::log_record::{encode_key, encode_value};
 use ottla_protocol::messages::share_group_current_member_assignment_value::TopicPartitions as Current;
 use ottla_protocol::messages::share_group_describe_response::{
     Assignment as DescribedAssignment, DescribedGroup, Member as DescribedMember,
@@ -34,23 +33,19 @@ use ottla_protocol::{ErrorCode, Uuid};
 
 use super::state::ShareKey;
 use crate::command::{GroupAction, Output, Response};
-use crate::consumer::{Partitions, Reader, metadata_hash, share_out};
+use crate::consumer::{MemberSpec, Partitions, metadata_hash, share_out};
+use crate::heartbeat::{FIRST_EPOCH, JOINING};
 use crate::machine::{CommandContext, LogRecord, Ticket, detach, detach_bytes};
-use crate::records::{read_value, written};
+use crate::records::{read_value, record};
 use crate::shard::GroupShard;
-use crate::timers::Timer;
+use crate::timers::{RETRY_MS, Timer};
 
 const VERSION: i16 = 0;
-const JOINING: i32 = 0;
 const LEAVING: i32 = -1;
-/// The epoch of a group before its first member.
-const FIRST_EPOCH: i32 = 1;
 /// The one assignor of share groups.
 const ASSIGNOR: ByteString = ByteString::from_static("simple");
 /// After how long a share coordinator is asked again that has not answered for good.
 const ASK_AGAIN_MS: i64 = 500;
-/// After how long a member is put out again whose removal the log refused.
-const RETRY_MS: i64 = 5_000;
 
 /// How far the group epoch jumps to overtake the state of an earlier group with the same id.
 const EPOCH_JUMP: i32 = 1_000;
@@ -65,7 +60,7 @@ pub(crate) struct ShareGroup {
     assigned_at: i64,
     members: BTreeMap<ByteString, Member>,
     targets: BTreeMap<ByteString, Partitions>,
-    current: BTreeMap<ByteString, Standing>,
+    current: BTreeMap<ByteString, MemberAssignment>,
     /// Partitions whose state exists.
     initialized: Partitions,
     /// Partitions whose state is being made.
@@ -94,9 +89,9 @@ struct Epochs {
     before: i32,
 }
 
-/// Where a member stands.
+/// A share group member's epochs and current assignment.
 #[derive(Debug, Clone, Default)]
-struct Standing {
+struct MemberAssignment {
     epochs: Epochs,
     /// What it was told to read.
     assigned: Partitions,
@@ -167,15 +162,6 @@ pub(crate) fn share_group_change(
         }
         _ => return Ok(None),
     }))
-}
-
-fn record<K, V>(key: &K, value: Option<&V>) -> LogRecord
-where
-    K: ottla_protocol::codec::LogRecord,
-    V: ottla_protocol::codec::LogRecord,
-{
-    let value = value.map(|value| written(encode_value(value, VERSION)));
-    LogRecord { key: written(encode_key(key)), value }
 }
 
 /// The records of one group.
@@ -350,7 +336,7 @@ impl ShareGroup {
                 let topics = value.assigned_partitions.into_iter();
                 let assigned =
                     topics.map(|topic| (topic.topic_id, topic.partitions.into_iter().collect()));
-                self.current.insert(id, Standing { epochs, assigned: assigned.collect() });
+                self.current.insert(id, MemberAssignment { epochs, assigned: assigned.collect() });
             }
             Change::Current(id, None) => drop(self.current.remove(&id)),
         }
@@ -404,9 +390,9 @@ impl GroupShard {
         ctx: &CommandContext,
     ) -> Output {
         let mut out = Output::default();
-        let response = self.share_beat(request, ctx, &mut out).unwrap_or_else(|refusal| {
+        let response = self.share_beat(request, ctx, &mut out).unwrap_or_else(|rejection| {
             out.records.clear();
-            refusal
+            rejection
         });
         out.complete(ticket, Response::ShareGroupHeartbeat(response));
         out
@@ -468,7 +454,7 @@ impl GroupShard {
         let changes = self.topics.changes();
         let step = Step { group, image: &image, now: ctx.now, is_seen: group.seen == changes };
         let mut records = Records { group: group_id, to: &mut out.records };
-        let outcome = step.carry_out(&mut records, (request, ctx), times.assignment_ms);
+        let outcome = step.carry_out(&mut records, request, ctx, times.assignment_ms);
         let response = ShareGroupHeartbeatResponse {
             member_id: Some(member_id.clone()),
             member_epoch: outcome.epoch,
@@ -561,8 +547,7 @@ impl GroupShard {
         if known.members.contains_key(member) {
             let mut records = Records { group, to: &mut out.records };
             known.remove(&mut records, member, &self.topics.image());
-            let again = Timer::Session { group: group.clone(), member: member.clone() };
-            self.timers.set(again, now.monotonic.plus_millis(RETRY_MS));
+            self.timers.retry_removal(group, member, now.monotonic);
         }
         true
     }
@@ -630,7 +615,8 @@ impl GroupShard {
     pub(crate) fn change_share_group(
         &self,
         id: &ByteString,
-        (begun, ended): (&[ShareKey], &[ShareKey]),
+        begun: &[ShareKey],
+        ended: &[ShareKey],
         out: &mut Output,
     ) -> Result<(), ErrorCode> {
         let fresh = ShareGroup::default();
@@ -691,7 +677,8 @@ impl Step<'_> {
     fn carry_out(
         &self,
         records: &mut Records<'_>,
-        (request, ctx): (&Request, &CommandContext),
+        request: &Request,
+        ctx: &CommandContext,
         assignment_ms: i32,
     ) -> Outcome {
         let Self { group, image, .. } = self;
@@ -793,7 +780,7 @@ impl Step<'_> {
     ) -> Option<Partitions> {
         let group = self.group;
         let ready = |topic: &Uuid| group.initialized.contains_key(topic);
-        let readers: Vec<Reader<'_>> = members
+        let readers: Vec<MemberSpec<'_>> = members
             .iter()
             .map(|(id, member)| {
                 let names = member.subscribed_topic_names.iter();
@@ -802,7 +789,7 @@ impl Step<'_> {
                     .filter(ready)
                     .collect();
                 let topics: Rc<[Uuid]> = topics.into_iter().collect();
-                Reader { id, instance: None, topics, target: group.targets.get(*id) }
+                MemberSpec { id, instance: None, topics, target: group.targets.get(*id) }
             })
             .collect();
         let targets = share_out(&readers, &group.initialized);

@@ -18,24 +18,22 @@ use ottla_protocol::messages::{
     StreamsGroupMemberMetadataValue as Member, StreamsGroupTopologyValue,
 };
 
-use super::assignor::{Worker, assign};
-use super::topology::{self, Fitted};
-use super::{AWAY, Assignment, Current, Progress, StreamsGroup, Tasks, records};
+use super::assignor::{MemberSpec, assign};
+use super::topology::{self, ConfiguredTopology};
+use super::{AWAY, Assignment, MemberAssignment, MemberState, StreamsGroup, Tasks, records};
 use crate::classic::GroupState;
 use crate::command::{Output, Response};
 use crate::config::StreamsSettings;
 use crate::consumer::metadata_hash;
+use crate::heartbeat::{JOINING, Rejection};
 use crate::machine::{CommandContext, LogRecord, Ticket, detach};
 use crate::shard::GroupShard;
 use crate::timers::Timer;
 
-const JOINING: i32 = 0;
 /// How often members are to tell their offsets.
 const TASK_OFFSET_INTERVAL_MS: i32 = 60_000;
 /// How far behind a copy may be and still count as caught up.
 const ACCEPTABLE_RECOVERY_LAG: i64 = 10_000;
-/// After how long a member is put out again whose removal the log refused.
-const RETRY_MS: i64 = 5_000;
 
 /// What a member has to be told beside its tasks.
 const STATUS_MISSING_SOURCES: i8 = 1;
@@ -43,13 +41,6 @@ const STATUS_MISMATCH: i8 = 2;
 const STATUS_MISSING_INTERNAL: i8 = 3;
 const STATUS_SHUTDOWN: i8 = 4;
 const STATUS_DELAYED: i8 = 5;
-
-/// Why a heartbeat is refused.
-struct Refusal(ErrorCode, String);
-
-fn invalid(message: &str) -> Refusal {
-    Refusal(ErrorCode::InvalidRequest, message.to_owned())
-}
 
 /// A member's step, and what follows for the timers.
 struct Step {
@@ -78,7 +69,7 @@ impl GroupShard {
                 self.after_streams_beat(request, &step, ctx.now);
                 (step.response, step.to_create)
             }
-            Err(Refusal(error, message)) => {
+            Err(Rejection(error, message)) => {
                 let response = StreamsGroupHeartbeatResponse {
                     error_code: error.code(),
                     error_message: Some(message.into()),
@@ -107,13 +98,13 @@ impl GroupShard {
         }
         if let Some(known) = self.streams.get_mut(&group) {
             if step.is_settled {
-                known.passing.seen = self.topics.changes();
+                known.transient.seen = self.topics.changes();
             }
-            known.passing.standbys = step.standbys.or(known.passing.standbys);
-            known.passing.shuts_down |= request.shutdown_application;
+            known.transient.standbys = step.standbys.or(known.transient.standbys);
+            known.transient.shuts_down |= request.shutdown_application;
             if let Some(offsets) = &request.task_offsets {
                 let ends = detach_offsets(request.task_end_offsets.as_deref().unwrap_or_default());
-                known.passing.offsets.insert(member.clone(), (detach_offsets(offsets), ends));
+                known.transient.offsets.insert(member.clone(), (detach_offsets(offsets), ends));
             }
         }
         let revocation = Timer::Revocation { group, member };
@@ -129,7 +120,7 @@ impl GroupShard {
         request: &Request,
         ctx: &CommandContext,
         records: &mut Vec<LogRecord>,
-    ) -> Result<Step, Refusal> {
+    ) -> Result<Step, Rejection> {
         check(request)?;
         let (group_id, member_id) = (&request.group_id, &request.member_id);
         if request.member_epoch < JOINING {
@@ -143,7 +134,7 @@ impl GroupShard {
                 &fresh
             }
         };
-        let known_as = group.seat(request, self.config.streams.size_max)?;
+        let known_as = group.resolve_member_id(request, self.config.streams.size_max)?;
         let before = known_as.and_then(|id| group.members.get(id));
         let given = request.topology.as_ref().map(topology::stored);
         if let (Some(given), Some(known)) = (&given, &group.topology)
@@ -151,10 +142,10 @@ impl GroupShard {
         {
             let sentence = "The topology differs from the group's topology. Topology updates are not \
                  supported: delete the group first.";
-            return Err(invalid(sentence));
+            return Err(Rejection::invalid(sentence));
         }
         let topology = group.topology.as_ref().or(given.as_ref());
-        let topology = topology.ok_or_else(|| invalid("The group has no topology."))?;
+        let topology = topology.ok_or_else(|| Rejection::invalid("The group has no topology."))?;
         check_tasks(request, topology)?;
         let member = described_by(request, before, ctx, topology.epoch);
         if let Some(old) = known_as.filter(|old| *old != member_id) {
@@ -167,7 +158,7 @@ impl GroupShard {
             records.push(records::topology(group_id, topology));
         }
         let image = self.topics.image();
-        let visit = Visit {
+        let heartbeat = Heartbeat {
             group,
             request,
             member: &member,
@@ -175,22 +166,22 @@ impl GroupShard {
             topology,
             image: &image,
             settings: self.config.streams.of(&image, group_id),
-            is_seen: group.passing.seen == self.topics.changes(),
+            is_seen: group.transient.seen == self.topics.changes(),
             is_delayed: self.timers.is_set(&Timer::FirstTasks(group_id.clone())),
             now: ctx.now,
         };
-        Ok(visit.carry_out(records))
+        Ok(heartbeat.carry_out(records))
     }
 
     fn admit_streams_group(
         &self,
         request: &Request,
         records: &mut Vec<LogRecord>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejection> {
         let id = &request.group_id;
         let no_group = || {
             let message = format!("Group {id} not found, or it is not a streams group.");
-            Refusal(ErrorCode::GroupIdNotFound, message)
+            Rejection(ErrorCode::GroupIdNotFound, message)
         };
         let is_other = self.consumers.contains_key(id) || self.shares.contains_key(id);
         if request.member_epoch != JOINING || is_other {
@@ -204,7 +195,7 @@ impl GroupShard {
             Some(_) => Err(no_group()),
             None if self.groups_count() >= self.config.groups_max => {
                 let message = "The coordinator has reached its group limit.".to_owned();
-                Err(Refusal(ErrorCode::CoordinatorNotAvailable, message))
+                Err(Rejection(ErrorCode::CoordinatorNotAvailable, message))
             }
             None => Ok(()),
         }
@@ -214,17 +205,15 @@ impl GroupShard {
         &self,
         request: &Request,
         records: &mut Vec<LogRecord>,
-    ) -> Result<Step, Refusal> {
+    ) -> Result<Step, Rejection> {
         let (group_id, member_id) = (&request.group_id, &request.member_id);
-        let no_group =
-            || Refusal(ErrorCode::GroupIdNotFound, format!("Group {group_id} not found."));
-        let group = self.streams.get(group_id).ok_or_else(no_group)?;
+        let group = self.streams.get(group_id).ok_or_else(|| Rejection::no_group(group_id))?;
         group.check_instance(request)?;
         let current =
             group.current.get(member_id).filter(|_| group.members.contains_key(member_id));
         let current = current.ok_or_else(|| no_member(request))?;
         if request.member_epoch == AWAY {
-            let away = Current { epoch: AWAY, previous: current.epoch, ..current.clone() };
+            let away = MemberAssignment { epoch: AWAY, previous: current.epoch, ..current.clone() };
             records.push(records::current(group_id, member_id, &away));
         } else {
             group.remove(group_id, member_id, records);
@@ -255,7 +244,7 @@ impl GroupShard {
         let settings = self.config.streams.of(&image, id);
         if group.epoch > group.assignment_epoch && !group.members.is_empty() {
             let members = group.members.iter().collect();
-            let targets = group.targets_of(&members, (topology, &fitted), settings.standbys, None);
+            let targets = group.targets_of(&members, topology, &fitted, settings.standbys, None);
             for (member, target) in &targets {
                 if group.targets.get(*member) != Some(target) {
                     out.records.push(records::target(id, member, target));
@@ -264,7 +253,7 @@ impl GroupShard {
             out.records.push(records::targets(id, group.epoch, now.wall.0));
         }
         if let Some(group) = self.streams.get_mut(id) {
-            group.passing.standbys = Some(settings.standbys);
+            group.transient.standbys = Some(settings.standbys);
         }
     }
 
@@ -280,8 +269,7 @@ impl GroupShard {
         let Some(known) = self.streams.get(group) else { return false };
         if known.members.contains_key(member) {
             known.remove(group, member, &mut out.records);
-            let again = Timer::Session { group: group.clone(), member: member.clone() };
-            self.timers.set(again, now.monotonic.plus_millis(RETRY_MS));
+            self.timers.retry_removal(group, member, now.monotonic);
         }
         true
     }
@@ -294,7 +282,7 @@ impl GroupShard {
             for (member_id, member) in &group.members {
                 let (group_id, id) = (id.clone(), member_id.clone());
                 let current = group.current.get(member_id);
-                if current.is_some_and(|current| current.progress == Progress::Unrevoked) {
+                if current.is_some_and(|current| current.progress == MemberState::Unrevoked) {
                     let timer = Timer::Revocation { group: group_id.clone(), member: id.clone() };
                     let millis = member.rebalance_timeout_ms.into();
                     self.timers.set(timer, now.monotonic.plus_millis(millis));
@@ -309,42 +297,41 @@ impl GroupShard {
     }
 }
 
-fn check(request: &Request) -> Result<(), Refusal> {
+fn check(request: &Request) -> Result<(), Rejection> {
+    let invalid = |message| Err(Rejection::invalid(message));
     let is_empty = |text: &Option<ByteString>| text.as_ref().is_some_and(|text| text.is_empty());
     if request.group_id.is_empty() {
-        return Err(invalid("GroupId can't be empty."));
+        return invalid("GroupId can't be empty.");
     } else if request.member_id.is_empty() {
-        return Err(invalid("MemberId can't be empty."));
+        return invalid("MemberId can't be empty.");
     } else if is_empty(&request.instance_id) {
-        return Err(invalid("InstanceId can't be empty."));
+        return invalid("InstanceId can't be empty.");
     }
     match request.member_epoch {
         JOINING => {
             let none = |tasks: &Option<Vec<OwnedTasks>>| tasks.as_ref().is_some_and(Vec::is_empty);
             if request.rebalance_timeout_ms == -1 {
-                return Err(invalid("RebalanceTimeoutMs must be provided in first request."));
+                return invalid("RebalanceTimeoutMs must be provided in first request.");
             } else if ![&request.active_tasks, &request.standby_tasks, &request.warmup_tasks]
                 .into_iter()
                 .all(none)
             {
-                return Err(invalid(
+                return invalid(
                     "ActiveTasks, StandbyTasks and WarmupTasks must be empty when \
                                     (re-)joining.",
-                ));
+                );
             }
             let Some(topology) = &request.topology else {
-                return Err(invalid("Topology must be non-null when (re-)joining."));
+                return invalid("Topology must be non-null when (re-)joining.");
             };
             if topology.subtopologies.iter().any(|sub| !sub.source_topic_regex.is_empty()) {
-                return Err(invalid(
-                    "Regular expressions for source topics are not supported yet.",
-                ));
+                return invalid("Regular expressions for source topics are not supported yet.");
             }
         }
-        AWAY if request.instance_id.is_none() => return Err(invalid("InstanceId can't be null.")),
-        epoch if epoch < AWAY => return Err(invalid("MemberEpoch is invalid.")),
+        AWAY if request.instance_id.is_none() => return invalid("InstanceId can't be null."),
+        epoch if epoch < AWAY => return invalid("MemberEpoch is invalid."),
         _ if request.topology.is_some() => {
-            return Err(invalid("Topology can only be provided when (re-)joining."));
+            return invalid("Topology can only be provided when (re-)joining.");
         }
         _ => {}
     }
@@ -352,21 +339,23 @@ fn check(request: &Request) -> Result<(), Refusal> {
 }
 
 /// Tasks that a member owns have to be of the topology.
-fn check_tasks(request: &Request, topology: &StreamsGroupTopologyValue) -> Result<(), Refusal> {
+fn check_tasks(request: &Request, topology: &StreamsGroupTopologyValue) -> Result<(), Rejection> {
     let lists = [&request.active_tasks, &request.standby_tasks, &request.warmup_tasks];
     for task in lists.into_iter().flatten().flatten() {
         if !topology.subtopologies.iter().any(|sub| sub.subtopology_id == task.subtopology_id) {
             let id = &task.subtopology_id;
-            return Err(invalid(&format!("Subtopology {id} does not exist in the topology.")));
+            return Err(Rejection::invalid(&format!(
+                "Subtopology {id} does not exist in the topology."
+            )));
         }
     }
     Ok(())
 }
 
-fn no_member(request: &Request) -> Refusal {
+fn no_member(request: &Request) -> Rejection {
     let (group, member) = (&request.group_id, &request.member_id);
     let message = format!("Member {member} is not a member of group {group}.");
-    Refusal(ErrorCode::UnknownMemberId, message)
+    Rejection(ErrorCode::UnknownMemberId, message)
 }
 
 /// The member as it describes itself; what it leaves out is as before.
@@ -419,24 +408,28 @@ impl StreamsGroup {
     }
 
     /// Whether the instance id, if there is one, is the member's.
-    fn check_instance(&self, request: &Request) -> Result<(), Refusal> {
+    fn check_instance(&self, request: &Request) -> Result<(), Rejection> {
         match self.known_instance(request) {
             Some(known) if *known != request.member_id => {
                 let message = format!("The static member was fenced by member {known}.");
-                Err(Refusal(ErrorCode::FencedInstanceId, message))
+                Err(Rejection(ErrorCode::FencedInstanceId, message))
             }
             _ => Ok(()),
         }
     }
 
-    /// Under which id the member that asks is known; `None`: it is new.
-    fn seat(&self, request: &Request, size_max: usize) -> Result<Option<&ByteString>, Refusal> {
+    /// The id under which the group knows the requesting member; `None` for a new member.
+    fn resolve_member_id(
+        &self,
+        request: &Request,
+        size_max: usize,
+    ) -> Result<Option<&ByteString>, Rejection> {
         let joins = request.member_epoch == JOINING;
         if joins && let Some(known) = self.known_instance(request) {
             let epoch = self.current.get(known).map_or(AWAY, |current| current.epoch);
             if *known != request.member_id && epoch != AWAY {
                 let message = format!("The instance id is owned by member {known}.");
-                return Err(Refusal(ErrorCode::UnreleasedInstanceId, message));
+                return Err(Rejection(ErrorCode::UnreleasedInstanceId, message));
             }
             return Ok(Some(known));
         }
@@ -447,7 +440,7 @@ impl StreamsGroup {
             } else if self.members.len() >= size_max {
                 let message =
                     format!("The group has reached its maximum size of {size_max} members.");
-                return Err(Refusal(ErrorCode::GroupMaxSizeReached, message));
+                return Err(Rejection(ErrorCode::GroupMaxSizeReached, message));
             }
             return Ok(None);
         };
@@ -464,7 +457,7 @@ impl StreamsGroup {
              abandon its tasks and rejoin.",
             current.epoch
         );
-        Err(Refusal(ErrorCode::FencedMemberEpoch, message))
+        Err(Rejection(ErrorCode::FencedMemberEpoch, message))
     }
 
     /// The records that take a member away.
@@ -481,7 +474,8 @@ impl StreamsGroup {
     fn targets_of<'a>(
         &self,
         members: &BTreeMap<&'a ByteString, &Member>,
-        (topology, fitted): (&StreamsGroupTopologyValue, &Fitted),
+        topology: &StreamsGroupTopologyValue,
+        fitted: &ConfiguredTopology,
         standbys: usize,
         renamed: Option<(&ByteString, Option<&ByteString>)>,
     ) -> Vec<(&'a ByteString, Assignment)> {
@@ -493,9 +487,9 @@ impl StreamsGroup {
             Some((new, old)) if new == id => old.and_then(|old| self.targets.get(old)),
             _ => self.targets.get(id),
         };
-        let workers: Vec<Worker<'_>> = members
+        let workers: Vec<MemberSpec<'_>> = members
             .iter()
-            .map(|(id, member)| Worker { process: &member.process_id, target: target_of(id) })
+            .map(|(id, member)| MemberSpec { process: &member.process_id, target: target_of(id) })
             .collect();
         let stateful =
             topology.subtopologies.iter().filter(|s| !s.state_changelog_topics.is_empty());
@@ -511,8 +505,8 @@ fn owned(request: &Request) -> Option<Vec<(&ByteString, i32)>> {
     Some(lists.flat_map(|t| t.partitions.iter().map(|p| (&t.subtopology_id, *p))).collect())
 }
 
-/// A heartbeat of a member that joins or stays.
-struct Visit<'a> {
+/// The heartbeat of a member that joins or stays, with the group state that handling it needs.
+struct Heartbeat<'a> {
     group: &'a StreamsGroup,
     request: &'a Request,
     member: &'a Member,
@@ -526,7 +520,7 @@ struct Visit<'a> {
     now: Now,
 }
 
-impl Visit<'_> {
+impl Heartbeat<'_> {
     fn carry_out(&self, to: &mut Vec<LogRecord>) -> Step {
         let Self { group, request, member, settings, .. } = self;
         let (group_id, member_id) = (&request.group_id, &request.member_id);
@@ -538,7 +532,7 @@ impl Visit<'_> {
             (&before.rack_id, &before.process_id, &before.client_tags)
                 != (&member.rack_id, &member.process_id, &member.client_tags)
         });
-        let is_resized = group.passing.standbys.is_some_and(|known| known != settings.standbys);
+        let is_resized = group.transient.standbys.is_some_and(|known| known != settings.standbys);
         let mut epoch = group.epoch;
         if is_changed || is_resized || (!self.is_seen && hash != group.metadata_hash) {
             epoch = epoch.saturating_add(1);
@@ -574,7 +568,7 @@ impl Visit<'_> {
         }
         let tells = request.member_epoch == JOINING || current.assigned != from.assigned;
         let response = self.answer(&fitted, &current, tells, epoch > assignment_epoch);
-        let revokes = current.progress == Progress::Unrevoked;
+        let revokes = current.progress == MemberState::Unrevoked;
         Step {
             response,
             to_create: fitted.to_create,
@@ -588,15 +582,15 @@ impl Visit<'_> {
 
     fn answer(
         &self,
-        fitted: &Fitted,
-        current: &Current,
+        fitted: &ConfiguredTopology,
+        current: &MemberAssignment,
         tells: bool,
         is_late: bool,
     ) -> StreamsGroupHeartbeatResponse {
         let Self { group, request, settings, .. } = self;
         let member_id = &request.member_id;
         let tasks = |tasks: &Tasks| tells.then(|| told(tasks));
-        let endpoint_epoch = group.passing.endpoint_epoch;
+        let endpoint_epoch = group.transient.endpoint_epoch;
         let serves = request.endpoint_information_epoch != endpoint_epoch;
         let serves = serves && group.members.values().any(|member| member.user_endpoint.is_some());
         StreamsGroupHeartbeatResponse {
@@ -615,7 +609,7 @@ impl Visit<'_> {
         }
     }
 
-    fn status(&self, fitted: &Fitted, is_late: bool) -> Vec<Status> {
+    fn status(&self, fitted: &ConfiguredTopology, is_late: bool) -> Vec<Status> {
         let mut all = Vec::new();
         let mut say = |status_code: i8, detail: String| {
             let status_detail = detail.into();
@@ -624,7 +618,7 @@ impl Visit<'_> {
         let names = |names: &mut dyn Iterator<Item = &ByteString>| {
             names.map(|name| &**name).collect::<Vec<&str>>().join(", ")
         };
-        if self.group.passing.shuts_down || self.request.shutdown_application {
+        if self.group.transient.shuts_down || self.request.shutdown_application {
             say(STATUS_SHUTDOWN, "A member requested the shutdown of the application.".to_owned());
         }
         if is_late {
@@ -648,7 +642,7 @@ impl Visit<'_> {
     }
 
     /// Computes all targets. Returns the one of this member.
-    fn assign(&self, fitted: &Fitted, to: &mut Vec<LogRecord>) -> Option<Assignment> {
+    fn assign(&self, fitted: &ConfiguredTopology, to: &mut Vec<LogRecord>) -> Option<Assignment> {
         let member_id = &self.request.member_id;
         let mut members: BTreeMap<&ByteString, &Member> = self.group.members.iter().collect();
         if let Some(known_as) = self.known_as {
@@ -657,7 +651,7 @@ impl Visit<'_> {
         members.insert(member_id, self.member);
         let renamed = Some((member_id, self.known_as));
         let standbys = self.settings.standbys;
-        let targets = self.group.targets_of(&members, (self.topology, fitted), standbys, renamed);
+        let targets = self.group.targets_of(&members, self.topology, fitted, standbys, renamed);
         let mut own = None;
         for (id, target) in targets {
             let is_own = id == member_id;
@@ -673,14 +667,19 @@ impl Visit<'_> {
     }
 
     /// One step of the member towards its target.
-    fn reconcile(&self, from: &Current, target: &Assignment, epoch: i32) -> Current {
+    fn reconcile(
+        &self,
+        from: &MemberAssignment,
+        target: &Assignment,
+        epoch: i32,
+    ) -> MemberAssignment {
         let owned = owned(self.request);
         let gave_back = |tasks: &Assignment| {
             owned.as_ref().is_some_and(|owned| owned.iter().all(|(id, p)| !tasks.has(id, *p)))
         };
         match from.progress {
-            Progress::Unrevoked if !gave_back(&from.revoking) => return from.clone(),
-            Progress::Stable if from.epoch == epoch => return from.clone(),
+            MemberState::Unrevoked if !gave_back(&from.revoking) => return from.clone(),
+            MemberState::Stable if from.epoch == epoch => return from.clone(),
             _ => {}
         }
         let (active, lost_active) = split(&from.assigned.active, &target.active);
@@ -688,9 +687,14 @@ impl Visit<'_> {
         let mut assigned = Assignment { active, standby };
         let revoking = Assignment { active: lost_active, standby: lost_standby };
         if !revoking.is_empty() && !gave_back(&revoking) {
-            return Current { progress: Progress::Unrevoked, assigned, revoking, ..*from };
+            return MemberAssignment {
+                progress: MemberState::Unrevoked,
+                assigned,
+                revoking,
+                ..*from
+            };
         }
-        let mut progress = Progress::Stable;
+        let mut progress = MemberState::Stable;
         let (wanted_active, wanted_standby) = (target.active.iter(), target.standby.iter());
         for (tasks, wanted) in
             [(&mut assigned.active, wanted_active), (&mut assigned.standby, wanted_standby)]
@@ -703,12 +707,12 @@ impl Visit<'_> {
                     if self.is_free(id, *partition, target) {
                         tasks.entry(id.clone()).or_default().insert(*partition);
                     } else {
-                        progress = Progress::Unreleased;
+                        progress = MemberState::Unreleased;
                     }
                 }
             }
         }
-        Current { epoch, progress, assigned, revoking: Assignment::default(), ..*from }
+        MemberAssignment { epoch, progress, assigned, revoking: Assignment::default(), ..*from }
     }
 
     /// Whether nobody else runs a task, and no other member of the same process has a copy.
@@ -728,7 +732,7 @@ impl Visit<'_> {
     }
 
     /// Which partitions can be asked for at the endpoints of members.
-    fn endpoints(&self, fitted: &Fitted) -> Vec<EndpointToPartitions> {
+    fn endpoints(&self, fitted: &ConfiguredTopology) -> Vec<EndpointToPartitions> {
         let partitions = |tasks: &Tasks| -> Vec<TopicPartition> {
             let mut topics: BTreeMap<&ByteString, Vec<i32>> = BTreeMap::new();
             for sub in &self.topology.subtopologies {

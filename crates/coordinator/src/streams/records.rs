@@ -3,7 +3,6 @@
 use bytes::Bytes;
 use bytestring::ByteString;
 use ottla_protocol::codec::{DecodeError, LogRecord as _, decode_exact};
-use ottla_protocol::log_record::{encode_key, encode_value};
 use ottla_protocol::messages::{
     StreamsGroupCurrentMemberAssignmentKey, StreamsGroupCurrentMemberAssignmentValue,
     StreamsGroupMemberMetadataKey, StreamsGroupMemberMetadataValue, StreamsGroupMetadataKey,
@@ -13,9 +12,9 @@ use ottla_protocol::messages::{
     streams_group_current_member_assignment_value, streams_group_target_assignment_member_value,
 };
 
-use super::{Assignment, Current, Progress, Tasks};
+use super::{Assignment, MemberAssignment, MemberState, Tasks};
 use crate::machine::{LogRecord, detach_bytes};
-use crate::records::{read_value, written};
+use crate::records::{read_value, record};
 
 const VERSION: i16 = 0;
 
@@ -27,7 +26,7 @@ pub(crate) enum Change {
     Member(ByteString, Option<StreamsGroupMemberMetadataValue>),
     Targets(Option<StreamsGroupTargetAssignmentMetadataValue>),
     Target(ByteString, Option<Assignment>),
-    Current(ByteString, Option<Current>),
+    Current(ByteString, Option<MemberAssignment>),
 }
 
 impl Change {
@@ -83,15 +82,6 @@ pub(crate) fn change(
         }
         _ => return Ok(None),
     }))
-}
-
-fn record<K, V>(key: &K, value: Option<&V>) -> LogRecord
-where
-    K: ottla_protocol::codec::LogRecord,
-    V: ottla_protocol::codec::LogRecord,
-{
-    let value = value.map(|value| written(encode_value(value, VERSION)));
-    LogRecord { key: written(encode_key(key)), value }
 }
 
 /// The group's epoch, the hash of its topics, and which topology they fit.
@@ -153,7 +143,11 @@ pub(crate) fn target(group: &ByteString, id: &ByteString, target: &Assignment) -
     record(&StreamsGroupTargetAssignmentMemberKey { group_id, member_id }, Some(&value))
 }
 
-pub(crate) fn current(group: &ByteString, id: &ByteString, current: &Current) -> LogRecord {
+pub(crate) fn current(
+    group: &ByteString,
+    id: &ByteString,
+    current: &MemberAssignment,
+) -> LogRecord {
     use streams_group_current_member_assignment_value::TaskIds;
     let tasks = |tasks: &Tasks| -> Vec<TaskIds> {
         let tasks = tasks.iter().map(|(subtopology, partitions)| TaskIds {
@@ -216,16 +210,16 @@ fn to_target(value: StreamsGroupTargetAssignmentMemberValue) -> Assignment {
     Assignment { active: tasks(value.active_tasks), standby: tasks(value.standby_tasks) }
 }
 
-fn to_current(value: StreamsGroupCurrentMemberAssignmentValue) -> Current {
+fn to_current(value: StreamsGroupCurrentMemberAssignmentValue) -> MemberAssignment {
     use streams_group_current_member_assignment_value::TaskIds;
     let tasks = |tasks: Vec<TaskIds>| -> Tasks {
         let tasks = tasks.into_iter();
         tasks.map(|task| (task.subtopology_id, task.partitions.into_iter().collect())).collect()
     };
-    Current {
+    MemberAssignment {
         epoch: value.member_epoch,
         previous: value.previous_member_epoch,
-        progress: Progress::from_number(value.state),
+        progress: MemberState::from_number(value.state),
         assigned: Assignment {
             active: tasks(value.active_tasks),
             standby: tasks(value.standby_tasks),

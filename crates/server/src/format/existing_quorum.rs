@@ -1,4 +1,4 @@
-//! Looks for a running quorum before an empty directory is formatted as a voter.
+//! Detects a running quorum before an empty directory is formatted as a voter.
 //!
 //! A voter that lost its log must not vote under its old directory id (KIP-853): alone, or together with
 //! other empty voters, it would elect a leader without the cluster's metadata.
@@ -22,10 +22,10 @@ use tokio::time::{Instant, sleep, timeout};
 use super::FirstVoters;
 use super::own_address::other_controllers;
 use crate::error::StartError;
-use crate::tls::Keys;
-use crate::way::Way;
+use crate::peers::security::PeerSecurity;
+use crate::security::tls::TlsKeys;
 
-/// How long one controller has to respond, including the lookup and the login.
+/// The timeout for querying one controller, including the DNS lookup and authentication.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long the first election of a new cluster may take.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(5);
@@ -38,7 +38,7 @@ const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_millis(200);
 const CONTROLLERS: i8 = 2;
 
 /// One controller's view of its quorum.
-struct View {
+struct QuorumView {
     server: Server,
     cluster_id: String,
     has_leader: bool,
@@ -46,8 +46,8 @@ struct View {
     registered: Vec<BrokerId>,
 }
 
-/// Returns a controller of `cluster_id` that shows that this node must not become one of `voters`.
-/// An initial controller that merely starts later than the others has never registered, and may.
+/// Returns a running controller of `cluster_id` if this node must not be formatted as one of `voters`. An
+/// initial controller that merely starts later than the others has never registered, so it may be.
 pub(super) fn find(
     config: &BrokerConfig,
     cluster_id: &str,
@@ -57,15 +57,16 @@ pub(super) fn find(
     if servers.is_empty() {
         return Ok(None);
     }
-    // Storage may be formatted before the keys are installed; the start reports what is missing.
-    let keys = Keys::open(config).ok();
-    let way = keys.and_then(|keys| Way::of(config, (&keys, &Arc::default()), Line::Quorum).ok());
-    let Some(way) = way.map(Arc::new) else { return Ok(None) };
+    // Storage may be formatted before the TLS keys are installed; startup reports missing keys later.
+    let keys = TlsKeys::open(config).ok();
+    let security =
+        keys.and_then(|keys| PeerSecurity::of(config, &keys, &Arc::default(), Line::Quorum).ok());
+    let Some(security) = security.map(Arc::new) else { return Ok(None) };
     let node = BrokerId(config.node_id());
     block_on(async {
         let deadline = Instant::now() + ELECTION_TIMEOUT;
         loop {
-            let mut views = describe_all(&way, &servers).await;
+            let mut views = describe_all(&security, &servers).await;
             views.retain(|view| {
                 view.cluster_id == cluster_id
                     && (view.has_leader || view.epoch > 0 || !view.registered.is_empty())
@@ -86,8 +87,8 @@ pub(super) fn find(
     })
 }
 
-/// Whether a node of `cluster_id` treats this node's address as a voter's. This is the only trace of
-/// a quorum that the configuration does not name, and only a PLAINTEXT listener shows it.
+/// Listens briefly for a node of `cluster_id` that treats this node's address as a voter's. That is the only
+/// evidence of a quorum that the configuration does not name, and it works only on a PLAINTEXT listener.
 pub(super) fn is_contacted_as_voter(
     config: &BrokerConfig,
     cluster_id: &str,
@@ -96,7 +97,7 @@ pub(super) fn is_contacted_as_voter(
     let Server { host, port } = &listener.server;
     let host = if host.is_empty() { "0.0.0.0" } else { host };
     let listen = async {
-        // The start reports an address that cannot be bound.
+        // Startup reports an address that cannot be bound later.
         let Ok(socket) = TcpListener::bind((host, *port)).await else { return false };
         while let Ok((stream, _)) = socket.accept().await {
             let request = is_request_to_voter(&stream, cluster_id);
@@ -127,18 +128,18 @@ async fn is_request_to_voter(stream: &TcpStream, cluster_id: &str) -> bool {
     is_about_a_log && String::from_utf8_lossy(received).contains(cluster_id)
 }
 
-async fn describe_all(way: &Arc<Way>, servers: &[Server]) -> Vec<View> {
+async fn describe_all(security: &Arc<PeerSecurity>, servers: &[Server]) -> Vec<QuorumView> {
     let mut requests = JoinSet::new();
     for server in servers {
-        requests.spawn(timeout(REQUEST_TIMEOUT, describe(Arc::clone(way), server.clone())));
+        requests.spawn(timeout(REQUEST_TIMEOUT, describe(Arc::clone(security), server.clone())));
     }
     requests.join_all().await.into_iter().flatten().flatten().collect()
 }
 
-async fn describe(way: Arc<Way>, server: Server) -> Option<View> {
-    let options = ClientOptions { tls: way.tls.clone(), ..ClientOptions::default() };
+async fn describe(security: Arc<PeerSecurity>, server: Server) -> Option<QuorumView> {
+    let options = ClientOptions { tls: security.tls.clone(), ..ClientOptions::default() };
     let mut client = Client::connect(&server.host, server.port, options).await.ok()?;
-    way.log_in(&mut client, &server.host).await.ok()?;
+    security.authenticate(&mut client, &server.host).await.ok()?;
     let request = DescribeClusterRequest { endpoint_type: CONTROLLERS, ..Default::default() };
     let cluster = send(&mut client, 1, &request).await?;
     let topic = TopicData {
@@ -149,7 +150,7 @@ async fn describe(way: Arc<Way>, server: Server) -> Option<View> {
     let request = DescribeQuorumRequest { topics: vec![topic], ..Default::default() };
     let quorum = send(&mut client, 0, &request).await?;
     let partition = quorum.topics.first().and_then(|topic| topic.partitions.first());
-    Some(View {
+    Some(QuorumView {
         server,
         cluster_id: cluster.cluster_id.to_string(),
         has_leader: partition.is_some_and(|partition| partition.error_code == 0)
@@ -161,7 +162,7 @@ async fn describe(way: Arc<Way>, server: Server) -> Option<View> {
 
 async fn send<R: Request>(client: &mut Client, version: i16, request: &R) -> Option<R::Response> {
     let frame = encode_request(version, 0, None, request).ok()?.bytes;
-    // The client writes the size itself.
+    // Skip the size prefix, which the client adds itself.
     let response = client.request(frame.get(4..)?).await.ok()?;
     decode_response::<R>(response, version).ok().map(|(_, body)| body)
 }
@@ -170,7 +171,7 @@ fn block_on<T>(future: impl Future<Output = T>) -> Result<T, StartError> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(StartError::system("contact the other controllers"))?;
     let output = runtime.block_on(future);
-    // Dropping the runtime would wait for silent name servers.
+    // Dropping the runtime would block on DNS lookups that get no response.
     runtime.shutdown_background();
     Ok(output)
 }

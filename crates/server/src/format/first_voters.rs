@@ -1,33 +1,33 @@
-//! Who votes first in the quorum that a controller is formatted for.
+//! The initial voters of the metadata quorum, as chosen when a controller is formatted.
 
 use std::str::FromStr;
 
 use ottla_protocol::Uuid;
 use ottla_protocol::ids::BrokerId;
 
-/// Who votes first.
+/// The source of the metadata quorum's initial voters.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub enum FirstVoters {
-    /// The nodes of `controller.quorum.voters`, for ever.
+    /// The static quorum in `controller.quorum.voters`.
     #[default]
     Configured,
-    /// This node alone (`--standalone`).
+    /// This node is the only voter (`--standalone`).
     Standalone,
-    /// These nodes (`--initial-controllers`). Each is formatted with the same list.
+    /// The listed controllers (`--initial-controllers`). Each must be formatted with the same list.
     Initial(Vec<InitialController>),
-    /// Others: this node finds them through `controller.quorum.bootstrap.servers`
+    /// This node discovers the voters through `controller.quorum.bootstrap.servers`
     /// (`--no-initial-controllers`).
     Others,
 }
 
-/// One of `--initial-controllers`: `ID@HOST:PORT:DIRECTORY_ID`.
+/// An entry of `--initial-controllers`: `ID@HOST:PORT:DIRECTORY_ID`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct InitialController {
-    /// The node.
+    /// The controller's node id.
     pub id: BrokerId,
-    /// Where its controller is reached, without the brackets of IPv6.
+    /// The host of its controller listener. An IPv6 address has no brackets.
     pub host: String,
-    /// The port there.
+    /// The port of its controller listener.
     pub port: u16,
     /// The id of its metadata directory.
     pub directory_id: Uuid,
@@ -37,50 +37,50 @@ impl FromStr for InitialController {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let wrong = |what: &str| {
+        let invalid = |what: &str| {
             format!(
                 "invalid initial controller '{text}': {what}; expected ID@HOST:PORT:DIRECTORY_ID"
             )
         };
-        let (id, rest) = text.split_once('@').ok_or_else(|| wrong("the @ is missing"))?;
+        let (id, rest) = text.split_once('@').ok_or_else(|| invalid("the @ is missing"))?;
         let id = id.parse().ok().filter(|id| *id >= 0);
-        let id = id.ok_or_else(|| wrong("the node id is not a number from 0 to 2147483647"))?;
+        let id = id.ok_or_else(|| invalid("the node id is not a number from 0 to 2147483647"))?;
         let mut parts = rest.rsplitn(3, ':');
         let (Some(directory_id), Some(port), Some(host)) =
             (parts.next(), parts.next(), parts.next())
         else {
-            return Err(wrong("the host, the port or the directory id is missing"));
+            return Err(invalid("the host, the port or the directory id is missing"));
         };
         let directory_id = directory_id
             .parse()
-            .map_err(|_| wrong("the directory id is not a UUID as printed by `random-uuid`"))?;
+            .map_err(|_| invalid("the directory id is not a UUID as printed by `random-uuid`"))?;
         let port = port.parse().ok().filter(|port| *port > 0);
-        let port = port.ok_or_else(|| wrong("the port is not a number from 1 to 65535"))?;
+        let port = port.ok_or_else(|| invalid("the port is not a number from 1 to 65535"))?;
         let address = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
         let host = address.unwrap_or(host).to_owned();
         if host.is_empty() {
-            return Err(wrong("the host is missing"));
+            return Err(invalid("the host is missing"));
         }
         Ok(Self { id: BrokerId(id), host, port, directory_id })
     }
 }
 
 impl FirstVoters {
-    /// Reads the list of `--initial-controllers`.
+    /// Parses the value of `--initial-controllers`.
     ///
     /// # Errors
-    /// An empty list, one that cannot be read, or a node or directory that is named twice.
+    /// The list is empty or malformed, or repeats a node id or a directory id.
     pub fn initial(list: &str) -> Result<Self, String> {
         let texts = list.split(',').map(str::trim).filter(|text| !text.is_empty());
         let mut controllers: Vec<InitialController> = Vec::new();
         for text in texts {
             let new: InitialController = text.parse()?;
-            let has_twin = |known: &InitialController| {
+            let is_duplicate = |known: &InitialController| {
                 known.id == new.id || known.directory_id == new.directory_id
             };
-            if controllers.iter().any(has_twin) {
-                let sentence = "duplicate node id or directory id";
-                return Err(format!("invalid initial controller '{text}': {sentence}"));
+            if controllers.iter().any(is_duplicate) {
+                let message = "duplicate node id or directory id";
+                return Err(format!("invalid initial controller '{text}': {message}"));
             }
             controllers.push(new);
         }
@@ -90,7 +90,7 @@ impl FirstVoters {
         Ok(Self::Initial(controllers))
     }
 
-    /// Whether the node that is formatted, `id`, is the only voter.
+    /// Whether node `id`, which is being formatted, is the only voter.
     pub(super) fn is_only(&self, id: BrokerId) -> bool {
         match self {
             Self::Standalone => true,
@@ -99,7 +99,7 @@ impl FirstVoters {
         }
     }
 
-    /// What the list says of a node, if it is in one.
+    /// The entry of `--initial-controllers` for node `id`, if there is one.
     #[must_use]
     pub fn named(&self, id: BrokerId) -> Option<&InitialController> {
         match self {
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn a_list_that_cannot_be_read_is_refused_with_the_reason() {
+    fn an_invalid_list_is_rejected_with_the_reason() {
         let [first, second] = IDS;
         for (list, reason) in [
             (String::new(), "is empty"),

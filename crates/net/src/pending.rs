@@ -1,0 +1,98 @@
+//! Accepted TLS connections whose handshake is in progress. The protocol layer sees them only afterwards.
+
+use std::future::poll_fn;
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::task::Poll;
+use std::time::{Duration, Instant};
+
+use rustls::ServerConfig;
+use tokio::net::TcpStream;
+
+use crate::connection::{Acceptor, ConnectionInfo};
+use crate::driver::{Driver, Shared};
+use crate::limits::Slot;
+use crate::metrics::add;
+use crate::task::Task;
+use crate::tls::{HandshakeError, Session, handshake};
+use crate::transport::Transport;
+use crate::wake::Waker;
+
+/// Time for the handshake.
+pub const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
+
+/// An accepted connection before its TLS handshake completes. It already counts against the connection
+/// limits.
+pub(crate) struct PendingConnection {
+    pub(crate) stream: TcpStream,
+    pub(crate) waker: Waker,
+    pub(crate) info: ConnectionInfo,
+    pub(crate) shared: Arc<Shared>,
+    pub(crate) slot: Slot,
+    pub(crate) acceptor: Arc<dyn Acceptor>,
+}
+
+impl PendingConnection {
+    /// Performs the handshake, then serves the connection until it closes.
+    pub(crate) async fn run(self, config: Arc<ServerConfig>) {
+        // What the handshake needs is freed when it is done: only the connection itself is kept.
+        if let Some(task) = Box::pin(self.establish(config)).await {
+            task.await;
+        }
+    }
+
+    async fn establish(mut self, config: Arc<ServerConfig>) -> Option<Task> {
+        let (session, certificate) = match self.handshake(config).await {
+            Ok(established) => established,
+            Err(error) => {
+                self.failed(&error);
+                return None;
+            }
+        };
+        let Self { stream, waker, mut info, shared, slot, acceptor } = self;
+        info.certificate = certificate.map(Arc::from);
+        let connection = acceptor.accept(&info, waker.clone());
+        info.certificate = None;
+        add(&shared.metrics.accepted, 1);
+        let transport = Transport::new(stream, Some(Box::new(session)));
+        Some(Driver::new(transport, waker, connection, info, shared, slot).into_task())
+    }
+
+    async fn handshake(
+        &mut self,
+        config: Arc<ServerConfig>,
+    ) -> Result<(Session, Option<Vec<u8>>), HandshakeError> {
+        let mut future = std::pin::pin!(handshake(&mut self.stream, config));
+        let until_stop = poll_fn(|cx| {
+            self.waker.register(cx.waker());
+            if self.shared.stopping.load(Ordering::Acquire) {
+                let stopping =
+                    io::Error::new(io::ErrorKind::Interrupted, "the server is shutting down");
+                return Poll::Ready(Err(stopping.into()));
+            }
+            future.as_mut().poll(cx)
+        });
+        tokio::time::timeout(HANDSHAKE_MAX, until_stop).await.unwrap_or_else(|_| {
+            let late =
+                format!("the client did not complete the handshake within {HANDSHAKE_MAX:?}");
+            Err(io::Error::new(io::ErrorKind::TimedOut, late).into())
+        })
+    }
+
+    fn failed(self, error: &HandshakeError) {
+        add(&self.shared.metrics.handshakes_failed, 1);
+        let (peer, listener) = (self.info.peer, &*self.info.listener);
+        // Who goes away, as monitors that try the port do, is not worth a line.
+        let line = matches!(error, HandshakeError::Tls(_));
+        match line.then(|| self.shared.log.allow(Instant::now())).flatten() {
+            Some(left_out) => {
+                tracing::warn!(%peer, listener, left_out, "TLS handshake failed: {error}")
+            }
+            None => tracing::debug!(%peer, listener, "TLS handshake failed: {error}"),
+        }
+        if line {
+            self.acceptor.handshake_failed(peer, &error.to_string());
+        }
+    }
+}

@@ -1,0 +1,284 @@
+//! Loads the node's configuration from a file, command-line overrides and built-in defaults.
+
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+
+use ottla_client::providers::LocalHost;
+use ottla_config::properties::{self, Decoded};
+use ottla_config::{BrokerConfig, ConfigError, PACKAGED, Warning, refuse_unsafe};
+use ottla_protocol::messages::alter_user_scram_credentials_request::ScramCredentialUpsertion;
+use ottla_storage::dirs::META_PROPERTIES;
+
+use crate::error::StartError;
+
+/// The configuration sources given on the command line.
+#[derive(Debug, Clone, Default)]
+pub struct Options {
+    /// The path of `server.properties`. Without it, the node runs as a single-node cluster on port 9092.
+    pub config: Option<PathBuf>,
+    /// Settings that override the file, as key and value.
+    pub overrides: Vec<(String, String)>,
+    /// Replaces `log.dirs`, even if `overrides` sets it.
+    pub data_dir: Option<PathBuf>,
+    /// Formats unformatted directories at startup even if there is a configuration file.
+    pub format: bool,
+}
+
+/// A validated configuration and the startup options derived from it.
+#[derive(Debug, Clone)]
+pub struct Loaded {
+    /// The node's static configuration.
+    pub config: BrokerConfig,
+    /// The configuration file, if there is one.
+    pub file: Option<PathBuf>,
+    /// Configuration warnings, to be logged once logging is initialized.
+    pub warnings: Vec<Warning>,
+    /// Whether startup formats unformatted directories: on request, or if there is no configuration file that
+    /// could name the wrong disk.
+    pub formats: bool,
+    /// Whether the node advertises the address that each client connected to, because `advertised.listeners`
+    /// is not set.
+    pub advertises_reached: bool,
+    /// In a container, the source address of clients that connect through a published port of the host. The
+    /// node advertises `localhost` to them instead of the address that they connected to.
+    pub gateway: Option<IpAddr>,
+    /// The cluster id for automatic formatting; `None` generates a random one.
+    pub cluster_id: Option<String>,
+    /// The initial SCRAM credentials of a cluster that automatic formatting creates.
+    pub credentials: Vec<ScramCredentialUpsertion>,
+}
+
+impl Options {
+    /// Reads and validates the configuration.
+    ///
+    /// # Errors
+    /// The file cannot be read, or a setting is invalid or would be less safe in Ottla than in Kafka.
+    pub fn load(&self) -> Result<Loaded, StartError> {
+        let mut overrides = self.overrides.clone();
+        if let Some(dir) = &self.data_dir {
+            overrides.push(("log.dirs".to_owned(), path_to_string(dir)?));
+        }
+        let fail = |error| StartError::config(self.config.as_deref(), error);
+        let mut decoded_paths = Vec::new();
+        let text = match &self.config {
+            Some(path) => {
+                let decoded = properties::decode(&read(path)?).map_err(fail)?;
+                decoded_paths = resolve_path_encodings(&decoded).map_err(fail)?;
+                Some(decoded.text)
+            }
+            None => {
+                packaged_overrides(&mut overrides)?;
+                None
+            }
+        };
+        let chosen = decoded_paths.iter().map(|(key, paths, _)| (key.as_str(), paths.as_str()));
+        let given = overrides.iter().map(|(k, v)| (k.as_str(), v.as_str()));
+        let pairs: Vec<_> = chosen.chain(given).collect();
+        let (config, mut warnings) =
+            BrokerConfig::load_with_providers(text.as_deref(), &pairs, &LocalHost).map_err(fail)?;
+        warnings.extend(decoded_paths.into_iter().map(|(_, _, warning)| warning));
+        refuse_unsafe(&config).map_err(fail)?;
+        let is_named = |name: &str| self.overrides.iter().any(|(key, _)| key == name);
+        Ok(Loaded {
+            advertises_reached: match self.config {
+                Some(_) => !config.is_set("advertised.listeners"),
+                None => !is_named("advertised.listeners"),
+            },
+            config,
+            file: self.config.clone(),
+            warnings,
+            formats: self.format || self.config.is_none(),
+            gateway: None,
+            cluster_id: None,
+            credentials: Vec::new(),
+        })
+    }
+}
+
+/// The listeners without a configuration file. They match Kafka's packaged file, except that the controller
+/// binds to loopback: any client that reaches it controls the cluster.
+const LISTENERS: &str = "PLAINTEXT://:9092,CONTROLLER://localhost:9093";
+
+/// Differs from Kafka's default because a node without a configuration file is for development, where a
+/// group's first member is often its only one.
+const REBALANCE_DELAY: (&str, &str) = ("group.initial.rebalance.delay.ms", "0");
+
+/// Adds the defaults of a node without a configuration file: a data directory, listeners and the rebalance
+/// delay. Listeners from the command line get advertised addresses and a controller listener. Its port is
+/// ephemeral, because a custom broker port suggests several nodes on this machine.
+fn packaged_overrides(overrides: &mut Vec<(String, String)>) -> Result<(), StartError> {
+    let find = |name: &str| overrides.iter().rev().find(|(key, _)| key == name);
+    let dirs = find("log.dirs").or_else(|| find("log.dir"));
+    let dirs = dirs.map_or_else(
+        || default_data_dir().and_then(|dir| path_to_string(&dir)),
+        |_| Ok(String::new()),
+    )?;
+    let names_delay = find(REBALANCE_DELAY.0).is_some();
+    let listeners = find("listeners").map(|(_, listeners)| listeners.clone());
+    let names_controller = find("controller.listener.names").is_some();
+    let has_advertised = find("advertised.listeners").is_some();
+    if let Some(mut listeners) = listeners {
+        if !names_controller && !listeners.to_ascii_uppercase().contains("CONTROLLER://") {
+            listeners.push_str(",CONTROLLER://localhost:0");
+            overrides.push(("listeners".to_owned(), listeners.clone()));
+        }
+        if !has_advertised {
+            overrides.push(("advertised.listeners".to_owned(), advertise_localhost(&listeners)));
+        }
+    } else {
+        overrides.push(("listeners".to_owned(), LISTENERS.to_owned()));
+    }
+    if !names_delay {
+        overrides.push((REBALANCE_DELAY.0.to_owned(), REBALANCE_DELAY.1.to_owned()));
+    }
+    if !dirs.is_empty() {
+        overrides.push(("log.dirs".to_owned(), dirs));
+    }
+    debug_assert!(PACKAGED.iter().all(|(name, _)| *name != "log.dirs"));
+    Ok(())
+}
+
+/// Derives `advertised.listeners` from `listeners` by replacing wildcard hosts with `localhost`.
+fn advertise_localhost(listeners: &str) -> String {
+    let one = |listener: &str| {
+        let listener = listener.trim();
+        for wildcard in ["://:", "://0.0.0.0:", "://[::]:"] {
+            if let Some((name, port)) = listener.split_once(wildcard) {
+                return format!("{name}://localhost:{port}");
+            }
+        }
+        listener.to_owned()
+    };
+    listeners.split(',').map(one).collect::<Vec<_>>().join(",")
+}
+
+/// `$XDG_DATA_HOME/ottla`, or else `~/.local/share/ottla`.
+fn default_data_dir() -> Result<PathBuf, StartError> {
+    let dir_of = |name: &str| {
+        let path = PathBuf::from(std::env::var_os(name)?);
+        path.is_absolute().then_some(path)
+    };
+    let data = dir_of("XDG_DATA_HOME").or_else(|| Some(dir_of("HOME")?.join(".local/share")));
+    data.map(|data| data.join("ottla")).ok_or(StartError::NoDataDir)
+}
+
+fn read(path: &Path) -> Result<Vec<u8>, StartError> {
+    std::fs::read(path).map_err(|error| StartError::ConfigFile { path: path.to_path_buf(), error })
+}
+
+/// Resolves directory settings that are UTF-8 in the file. Java decodes them as ISO 8859-1, so a node
+/// migrated from Kafka has its data under that other name. Returns the key, the chosen paths and a warning
+/// for each setting whose two decodings differ.
+fn resolve_path_encodings(file: &Decoded) -> Result<Vec<(String, String, Warning)>, ConfigError> {
+    let Some(in_java) = &file.in_java else { return Ok(Vec::new()) };
+    let (ours, javas) = (properties::parse(&file.text)?, properties::parse(in_java)?);
+    let mut decoded_paths = Vec::new();
+    for (ours, javas) in ours.into_iter().zip(javas) {
+        let is_path = ["log.dirs", "log.dir", "metadata.log.dir"].contains(&ours.key.as_str());
+        if !is_path || ours.value == javas.value {
+            continue;
+        }
+        let pairs = ours.value.split(',').map(str::trim).zip(javas.value.split(',').map(str::trim));
+        let used = |(ours, javas)| if has_more_data(javas, ours) { javas } else { ours };
+        let used = pairs.map(used).collect::<Vec<_>>().join(",");
+        let warning = format!(
+            "{}={} is UTF-8, which Kafka reads as {}; using {used}",
+            ours.key, ours.value, javas.value
+        );
+        decoded_paths.push((ours.key, used, Warning(warning)));
+    }
+    Ok(decoded_paths)
+}
+
+/// Whether `one` ranks above `other`: a formatted directory, then any directory, then a missing one.
+fn has_more_data(one: &str, other: &str) -> bool {
+    let rank = |path: &str| {
+        let path = Path::new(path);
+        (path.join(META_PROPERTIES).exists(), path.is_dir())
+    };
+    rank(one) > rank(other)
+}
+
+fn path_to_string(path: &Path) -> Result<String, StartError> {
+    let text = path.to_str().map(str::to_owned);
+    text.ok_or_else(|| StartError::PathNotText(path.to_path_buf()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn listeners_of_the_command_line_are_advertised_on_their_port() {
+        for (listeners, want) in [
+            ("PLAINTEXT://:1", "PLAINTEXT://localhost:1"),
+            ("A://0.0.0.0:1, B://h:2", "A://localhost:1,B://h:2"),
+            ("A://[::]:1,B://[::1]:2", "A://localhost:1,B://[::1]:2"),
+        ] {
+            assert_eq!(advertise_localhost(listeners), want);
+        }
+    }
+
+    #[test]
+    fn the_command_line_need_not_name_a_controller_listener() {
+        let pair = ("listeners".to_owned(), "PLAINTEXT://:1".to_owned());
+        let data_dir = Some(PathBuf::from("/d"));
+        let options = Options { overrides: vec![pair], data_dir, ..Options::default() };
+        let config = options.load().unwrap().config;
+        let texts = |all: &[ottla_config::Listener]| {
+            all.iter().map(ToString::to_string).collect::<Vec<_>>().join(",")
+        };
+        assert_eq!(texts(config.broker_listeners()), "PLAINTEXT://:1");
+        assert_eq!(texts(config.advertised_listeners()), "PLAINTEXT://localhost:1");
+        assert_eq!(texts(config.controller_listeners()), "CONTROLLER://localhost:0");
+        let config = Options { data_dir: Some(PathBuf::from("/d")), ..Options::default() };
+        let config = config.load().unwrap().config;
+        assert_eq!(texts(config.controller_listeners()), "CONTROLLER://localhost:9093");
+    }
+
+    #[test]
+    fn without_a_file_a_node_formats_and_with_one_only_on_demand() {
+        let dir = std::env::temp_dir().join(format!("ottla-load-{}", std::process::id()));
+        std::fs::create_dir_all(&dir).unwrap();
+        let file = dir.join("server.properties");
+        let text: String = PACKAGED.iter().map(|(key, value)| format!("{key}={value}\n")).collect();
+        std::fs::write(&file, text).unwrap();
+        let options = Options { data_dir: Some(dir.join("data")), ..Options::default() };
+        let loaded = options.load().unwrap();
+        assert!(loaded.formats && loaded.advertises_reached);
+        assert_eq!(loaded.config.log_dirs(), [dir.join("data").to_str().unwrap()]);
+        let options = Options { config: Some(file), ..options };
+        let loaded = options.load().unwrap();
+        assert!(!loaded.formats && !loaded.advertises_reached);
+        assert!(Options { format: true, ..options }.load().unwrap().formats);
+        std::fs::remove_dir_all(dir).unwrap();
+    }
+
+    #[test]
+    fn of_two_decodings_of_a_path_the_one_with_data_is_used() {
+        let dir = std::env::temp_dir().join(format!("ottla-readings-{}", std::process::id()));
+        let (ours, javas) = (dir.join("gr\u{f6}\u{df}e"), dir.join("gr\u{c3}\u{b6}\u{c3}\u{9f}e"));
+        std::fs::create_dir_all(&dir).unwrap();
+        let file = dir.join("server.properties");
+        let mut text: String =
+            PACKAGED.iter().map(|(key, value)| format!("{key}={value}\n")).collect();
+        text.push_str(&format!("log.dirs={}\n", ours.display()));
+        std::fs::write(&file, text).unwrap();
+        let options = Options { config: Some(file), ..Options::default() };
+        let used = || {
+            let loaded = options.load().unwrap();
+            assert!(loaded.warnings.iter().any(|w| w.0.contains("which Kafka reads as")));
+            PathBuf::from(loaded.config.log_dirs().join(","))
+        };
+        assert_eq!(used(), ours);
+        std::fs::create_dir(&javas).unwrap();
+        assert_eq!(used(), javas);
+        std::fs::create_dir(&ours).unwrap();
+        assert_eq!(used(), ours);
+        std::fs::write(javas.join(META_PROPERTIES), "").unwrap();
+        assert_eq!(used(), javas);
+        let named = Options { data_dir: Some(dir.join("d")), ..options.clone() };
+        assert_eq!(named.load().unwrap().config.log_dirs(), [dir.join("d").to_str().unwrap()]);
+        std::fs::remove_dir_all(dir).unwrap();
+    }
+}

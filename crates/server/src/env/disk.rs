@@ -1,0 +1,475 @@
+//! Implements [`Disk`] on the operating system's file systems.
+
+use std::collections::VecDeque;
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, IoSlice, IoSliceMut};
+use std::ops::Range;
+use std::os::fd::AsRawFd;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::{Instant, SystemTime};
+
+use ottla_storage::{DirEntry, Disk, DiskFile, OpenMode, Space};
+use parking_lot::Mutex;
+use rustix::fs::FlockOperation;
+use rustix::io::{Errno, ReadWriteFlags};
+
+use crate::env::disk_monitor::DiskMonitor;
+
+/// The maximum number of buffers in one `pwritev` (`IOV_MAX` on Linux).
+const PARTS_MAX: usize = 1024;
+
+/// A low estimate of the bytes that a disk writes in the time of one fsync. On ext4 on an SSD, closing a log
+/// takes 12 ms, in which the disk writes 6 MB.
+const BYTES_PER_SYNC: u64 = 1 << 20;
+
+/// Above this amount of other programs' dirty data, individual fsyncs are always preferred to `syncfs`.
+const BYTES_OF_OTHERS_MAX: u64 = 1 << 30;
+
+/// The size of each read that loads a range into the page cache.
+const FETCH_STEP: usize = 128 << 10;
+
+/// How long a fetched range is assumed to stay in the page cache, on file systems that cannot report it.
+const FETCHED_MS: u128 = 2000;
+
+/// The number of fetched ranges remembered per file. One search may need several at a time.
+const FETCHED_MAX: usize = 16;
+
+/// The [`Disk`] of a real node. It tracks the operations in each data directory to detect stalls.
+#[derive(Debug, Default)]
+pub struct RealDisk {
+    data_dirs: Vec<DataDir>,
+    /// The monitor for paths outside the data directories.
+    default_monitor: Arc<DiskMonitor>,
+    /// Bytes that this process has written since the last `syncfs`.
+    written: Arc<AtomicU64>,
+}
+
+#[derive(Debug)]
+struct DataDir {
+    path: PathBuf,
+    /// The descriptor for `syncfs`, which reports the write errors since the descriptor was opened. `None` if
+    /// the kernel or the file system does not report them.
+    handle: Option<File>,
+    /// Held open so that renames of logs can be synced when no file descriptor is left.
+    spare: Option<File>,
+    monitor: Arc<DiskMonitor>,
+}
+
+impl RealDisk {
+    /// Creates a disk with a fast [`Disk::sync_tree`] for `data_dirs`, which must exist.
+    #[must_use]
+    pub fn new(data_dirs: &[PathBuf]) -> Self {
+        let data_dir = |path: &PathBuf| DataDir {
+            path: path.clone(),
+            handle: File::open(path).ok().filter(syncfs_reports_errors),
+            spare: File::open(path).ok(),
+            monitor: Arc::default(),
+        };
+        Self { data_dirs: data_dirs.iter().map(data_dir).collect(), ..Self::default() }
+    }
+
+    /// The innermost data directory that contains `path`.
+    fn data_dir(&self, path: &Path) -> Option<&DataDir> {
+        let dirs = self.data_dirs.iter().filter(|dir| path.starts_with(&dir.path));
+        dirs.max_by_key(|dir| dir.path.as_os_str().len())
+    }
+
+    pub(crate) fn monitor(&self, path: &Path) -> &Arc<DiskMonitor> {
+        self.data_dir(path).map_or(&self.default_monitor, |dir| &dir.monitor)
+    }
+
+    /// Estimates the dirty page cache bytes that belong to other programs.
+    fn unsynced_of_others(&self) -> u64 {
+        let memory = fs::read_to_string("/proc/meminfo").unwrap_or_default();
+        let kilobytes = |name: &str| {
+            let line = memory.lines().find_map(|line| line.strip_prefix(name));
+            line.and_then(|rest| rest.split_whitespace().next()?.parse().ok()).unwrap_or(0_u64)
+        };
+        let all = (kilobytes("Dirty:") + kilobytes("Writeback:")) << 10;
+        all.saturating_sub(self.written.load(Ordering::Relaxed))
+    }
+}
+
+/// Whether `syncfs` reports write errors on this directory's file system.
+fn syncfs_reports_errors(directory: &File) -> bool {
+    const EXT4: u64 = 0xEF53;
+    const XFS: u64 = 0x5846_5342;
+    const BTRFS: u64 = 0x9123_683E;
+    const F2FS: u64 = 0xF2F5_2010;
+    let kernel = rustix::system::uname();
+    let mut version = kernel.release().to_str().unwrap_or_default().split(['.', '-']);
+    let mut number = || version.next().and_then(|part| part.parse().ok()).unwrap_or(0_u32);
+    let recent = (number(), number()) >= (5, 8);
+    recent && [EXT4, XFS, BTRFS, F2FS, TMPFS].contains(&file_system(directory))
+}
+
+const TMPFS: u64 = 0x0102_1994;
+const RAMFS: u64 = 0x8584_58F6;
+
+/// The magic number of the file's file system; 0 if `fstatfs` fails.
+fn file_system(file: &File) -> u64 {
+    rustix::fs::fstatfs(file).map_or(0, |found| found.f_type as u64)
+}
+
+/// Whether the kernel or the file system lacks the operation. Such an error does not indicate a disk failure.
+fn is_unsupported(error: Errno) -> bool {
+    matches!(error, Errno::INVAL | Errno::NOSYS | Errno::OPNOTSUPP)
+}
+
+/// An open file of a [`RealDisk`].
+#[derive(Debug)]
+struct RealFile {
+    file: File,
+    monitor: Arc<DiskMonitor>,
+    /// Bytes written since the last sync of this file.
+    dirty: AtomicU64,
+    written: Arc<AtomicU64>,
+    /// The ranges that `fetch` recently loaded into the page cache, and when.
+    fetched: Mutex<VecDeque<(Range<u64>, Instant)>>,
+    /// Whether the file is on tmpfs or ramfs, where reads never block.
+    is_memory: OnceLock<bool>,
+}
+
+impl Disk for RealDisk {
+    fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
+        // The standard library sets O_CLOEXEC.
+        let mut options = OpenOptions::new();
+        options.read(true);
+        match mode {
+            OpenMode::Read => &mut options,
+            OpenMode::ReadWrite => options.write(true),
+            OpenMode::Create => options.write(true).create(true).truncate(false),
+            OpenMode::CreateNew => options.write(true).create_new(true),
+        };
+        let _operation = self.monitor(path).begin();
+        let (file, written) = (options.open(path)?, Arc::clone(&self.written));
+        let (dirty, fetched, is_memory) = <_>::default();
+        let monitor = Arc::clone(self.monitor(path));
+        Ok(Arc::new(RealFile { file, monitor, dirty, written, fetched, is_memory }))
+    }
+
+    fn create_dir_all(&self, path: &Path) -> io::Result<()> {
+        let _operation = self.monitor(path).begin();
+        fs::create_dir_all(path)
+    }
+
+    fn list(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
+        let mut entries = Vec::new();
+        for entry in fs::read_dir(path)? {
+            let entry = entry?;
+            let Ok(name) = entry.file_name().into_string() else { continue };
+            let is_dir = entry.file_type()?.is_dir();
+            let len = match entry.metadata() {
+                Ok(_) if is_dir => 0,
+                Ok(metadata) => metadata.len(),
+                // The file was removed after the directory was read.
+                Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+                Err(error) => return Err(error),
+            };
+            entries.push(DirEntry { name, is_dir, len });
+        }
+        entries.sort_unstable();
+        Ok(entries)
+    }
+
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        let _operation = self.monitor(from).begin();
+        fs::rename(from, to)
+    }
+
+    fn remove_file(&self, path: &Path) -> io::Result<()> {
+        let _operation = self.monitor(path).begin();
+        fs::remove_file(path)
+    }
+
+    fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
+        fs::remove_dir_all(path)
+    }
+
+    /// Succeeds without syncing where that is impossible: the process may lack read permission on the parent
+    /// of a data directory, and some file systems (9p, CIFS, some FUSE ones) cannot sync directories.
+    fn sync_dir(&self, path: &Path) -> io::Result<()> {
+        let _operation = self.monitor(path).begin_sync(0);
+        let synced = match File::open(path) {
+            Ok(directory) => rustix::fs::fsync(&directory),
+            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => return Ok(()),
+            Err(error) if ottla_storage::is_out_of_files(&error) => {
+                let data_dir = self.data_dir(path).filter(|dir| dir.path == path);
+                rustix::fs::fsync(data_dir.and_then(|dir| dir.spare.as_ref()).ok_or(error)?)
+            }
+            Err(error) => return Err(error),
+        };
+        match synced {
+            Err(error) if !is_unsupported(error) => Err(error.into()),
+            _ => Ok(()),
+        }
+    }
+
+    /// Uses `syncfs` if the kernel (Linux 5.8 or later) and the file system report its errors. It also
+    /// flushes other programs' dirty data, so this returns false if `syncs` individual fsyncs would be
+    /// faster.
+    fn sync_tree(&self, path: &Path, syncs: usize) -> io::Result<bool> {
+        let data_dir = self.data_dir(path);
+        let Some(handle) = data_dir.and_then(|dir| dir.handle.as_ref()) else {
+            return Ok(false);
+        };
+        let threshold = (syncs as u64).saturating_mul(BYTES_PER_SYNC).min(BYTES_OF_OTHERS_MAX);
+        // `usize::MAX` means that the caller cannot fall back to individual fsyncs.
+        let of_others = self.unsynced_of_others();
+        if syncs < usize::MAX && of_others > threshold {
+            return Ok(false);
+        }
+        let before = self.written.load(Ordering::Relaxed);
+        let _operation = self.monitor(path).begin_sync(before.saturating_add(of_others));
+        match rustix::fs::syncfs(handle) {
+            Err(error) if is_unsupported(error) => return Ok(false),
+            done => done?,
+        }
+        self.written.fetch_sub(before, Ordering::Relaxed);
+        Ok(true)
+    }
+
+    fn exists(&self, path: &Path) -> io::Result<bool> {
+        let _operation = self.monitor(path).begin();
+        path.try_exists()
+    }
+
+    /// Takes a POSIX record lock on the whole file, as Java's `FileChannel.lock` does, so Kafka and Ottla
+    /// exclude each other. Do not open the file again while it is locked: closing any of its descriptors
+    /// releases the lock.
+    fn lock(&self, path: &Path) -> io::Result<Box<dyn Send + Sync>> {
+        let file =
+            OpenOptions::new().read(true).write(true).create(true).truncate(false).open(path)?;
+        match rustix::fs::fcntl_lock(&file, FlockOperation::NonBlockingLockExclusive) {
+            Ok(()) => Ok(Box::new(file)),
+            // The file system does not support locks, so no other process can hold one.
+            Err(error) if is_unsupported(error) => {
+                let path = path.display();
+                tracing::warn!(
+                    "failed to lock {path}: {error}; make sure that no other node uses this \
+                     directory"
+                );
+                Ok(Box::new(file))
+            }
+            // POSIX allows either error for a lock that another process holds.
+            Err(Errno::ACCESS | Errno::AGAIN) => Err(io::ErrorKind::WouldBlock.into()),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    fn space(&self, path: &Path) -> io::Result<Space> {
+        let _operation = self.monitor(path).begin();
+        let found = rustix::fs::statvfs(path)?;
+        Ok(Space {
+            total: found.f_blocks.saturating_mul(found.f_frsize),
+            available: found.f_bavail.saturating_mul(found.f_frsize),
+        })
+    }
+}
+
+impl DiskFile for RealFile {
+    fn len(&self) -> io::Result<u64> {
+        Ok(self.file.metadata()?.len())
+    }
+
+    fn read_at(&self, buf: &mut [u8], position: u64) -> io::Result<usize> {
+        let _operation = self.monitor.begin();
+        read_all(buf, position, |buf, position| self.file.read_at(buf, position))
+    }
+
+    fn read_cached(&self, buf: &mut [u8], position: u64) -> io::Result<usize> {
+        let end = position.saturating_add(buf.len() as u64);
+        let read = read_all(buf, position, |buf, position| {
+            let buf = &mut [IoSliceMut::new(buf)];
+            Ok(rustix::io::preadv2(&self.file, buf, position, ReadWriteFlags::NOWAIT)?)
+        });
+        match read {
+            Err(error) if Errno::from_io_error(&error).is_some_and(is_unsupported) => {
+                if self.is_fetched(position..end) {
+                    return self.read_at(buf, position);
+                }
+                Err(io::ErrorKind::WouldBlock.into())
+            }
+            read => read,
+        }
+    }
+
+    fn fetch(&self, position: u64, len: u64) -> io::Result<()> {
+        let end = position.saturating_add(len);
+        let (mut buf, mut at) = (vec![0; FETCH_STEP], position);
+        while at < end {
+            let step = usize::try_from(end - at).unwrap_or(FETCH_STEP).min(FETCH_STEP);
+            match self.read_at(buf.get_mut(..step).unwrap_or_default(), at)? {
+                0 => break,
+                read => at += read as u64,
+            }
+        }
+        let mut fetched = self.fetched.lock();
+        if fetched.len() >= FETCHED_MAX {
+            fetched.pop_front();
+        }
+        fetched.push_back((position..end, Instant::now()));
+        Ok(())
+    }
+
+    fn write_at(&self, parts: &[IoSlice<'_>], position: u64) -> io::Result<()> {
+        let total: usize = parts.iter().map(|part| part.len()).sum();
+        self.written.fetch_add(total as u64, Ordering::Relaxed);
+        self.dirty.fetch_add(total as u64, Ordering::Relaxed);
+        let _operation = self.monitor.begin();
+        let written = write_some(&self.file, parts, position)?;
+        if written < total { write_rest(&self.file, parts, written, position) } else { Ok(()) }
+    }
+
+    fn modified(&self) -> io::Result<Option<SystemTime>> {
+        self.file.metadata()?.modified().map(Some)
+    }
+
+    fn set_modified(&self, at: SystemTime) -> io::Result<()> {
+        self.file.set_modified(at)
+    }
+
+    fn set_len(&self, len: u64) -> io::Result<()> {
+        let _operation = self.monitor.begin();
+        self.file.set_len(len)
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        let _operation = self.monitor.begin_sync(self.dirty.swap(0, Ordering::Relaxed));
+        self.file.sync_data()
+    }
+
+    fn raw_fd(&self) -> Option<i32> {
+        Some(self.file.as_raw_fd())
+    }
+}
+
+impl RealFile {
+    /// Guesses whether a range is in the page cache, for file systems without `RWF_NOWAIT` (overlayfs).
+    fn is_fetched(&self, range: Range<u64>) -> bool {
+        let in_memory = || [TMPFS, RAMFS].contains(&file_system(&self.file));
+        *self.is_memory.get_or_init(in_memory)
+            || self.fetched.lock().iter().any(|(fetched, at)| {
+                fetched.start <= range.start
+                    && range.end <= fetched.end
+                    && at.elapsed().as_millis() < FETCHED_MS
+            })
+    }
+}
+
+/// Calls `read` until `buf` is full or the file ends.
+fn read_all(
+    mut buf: &mut [u8],
+    mut position: u64,
+    read: impl Fn(&mut [u8], u64) -> io::Result<usize>,
+) -> io::Result<usize> {
+    let mut done = 0;
+    while !buf.is_empty() {
+        match read(buf, position) {
+            Ok(0) => break,
+            Ok(read) => {
+                done += read;
+                position += read as u64;
+                buf = buf.get_mut(read..).unwrap_or_default();
+            }
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(done)
+}
+
+/// Completes a short write. `written` bytes of `parts` are already in the file at `position`.
+fn write_rest(
+    file: &File,
+    parts: &[IoSlice<'_>],
+    mut written: usize,
+    mut position: u64,
+) -> io::Result<()> {
+    let mut parts = parts.to_vec();
+    let mut rest = parts.as_mut_slice();
+    loop {
+        position += written as u64;
+        IoSlice::advance_slices(&mut rest, written);
+        if rest.iter().all(|part| part.is_empty()) {
+            return Ok(());
+        }
+        written = write_some(file, rest, position)?;
+        if written == 0 {
+            return Err(io::ErrorKind::WriteZero.into());
+        }
+    }
+}
+
+/// Issues one `pwritev`, and retries it if a signal interrupts it.
+fn write_some(file: &File, parts: &[IoSlice<'_>], position: u64) -> io::Result<usize> {
+    let parts = parts.get(..parts.len().min(PARTS_MAX)).unwrap_or(parts);
+    loop {
+        match rustix::io::pwritev(file, parts, position) {
+            Ok(written) => return Ok(written),
+            Err(Errno::INTR) => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_testkit::scratch;
+
+    use super::*;
+
+    #[test]
+    fn parts_beyond_the_systems_limit_are_all_written() {
+        let dir = scratch("parts");
+        let file = RealDisk::default().open(&dir.join("f"), OpenMode::CreateNew).unwrap();
+        let bytes: Vec<u8> = (0..3 * PARTS_MAX + 7).map(|i| i as u8).collect();
+        let parts: Vec<_> = bytes.chunks(1).map(IoSlice::new).collect();
+        file.write_at(&parts, 5).unwrap();
+        let mut read = vec![0; bytes.len() + 9];
+        assert_eq!(file.read_at(&mut read, 5).unwrap(), bytes.len(), "short only at the end");
+        assert_eq!(read[..bytes.len()], bytes);
+        assert_eq!(file.len().unwrap(), 5 + bytes.len() as u64);
+        file.write_at(&[], 0).unwrap();
+    }
+
+    #[test]
+    fn the_open_mode_decides_whether_the_file_must_exist() {
+        let dir = scratch("modes");
+        let path = dir.join("f");
+        let kind = |mode| RealDisk::default().open(&path, mode).err().map(|error| error.kind());
+        assert_eq!(kind(OpenMode::Read), Some(io::ErrorKind::NotFound));
+        assert_eq!(kind(OpenMode::ReadWrite), Some(io::ErrorKind::NotFound));
+        assert_eq!(kind(OpenMode::Create), None);
+        assert_eq!(kind(OpenMode::CreateNew), Some(io::ErrorKind::AlreadyExists));
+        assert_eq!(kind(OpenMode::Read), None);
+        fs::create_dir(dir.join("d")).unwrap();
+        let names: Vec<_> = RealDisk::default()
+            .list(&dir)
+            .unwrap()
+            .into_iter()
+            .map(|e| (e.name, e.is_dir))
+            .collect();
+        assert_eq!(names, [("d".to_owned(), true), ("f".to_owned(), false)]);
+        assert!(RealDisk::default().space(&dir).unwrap().available > 0);
+    }
+
+    #[test]
+    fn several_fetched_ranges_of_a_file_are_known_at_the_same_time() {
+        let dir = scratch("fetched");
+        let path = dir.join("f");
+        fs::write(&path, [7; 100]).unwrap();
+        let (file, is_memory) = (File::open(&path).unwrap(), OnceLock::from(false));
+        let (monitor, dirty, written, fetched) = <_>::default();
+        let file = RealFile { file, monitor, dirty, written, fetched, is_memory };
+        file.fetch(0, 10).unwrap();
+        file.fetch(50, 10).unwrap();
+        let known = [(0, 10), (2, 5), (50, 60), (5, 15), (20, 21)];
+        let known = known.map(|(from, to)| file.is_fetched(from..to));
+        assert_eq!(known, [true, true, true, false, false]);
+        fs::remove_dir_all(dir).unwrap();
+    }
+}

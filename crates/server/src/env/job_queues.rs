@@ -1,0 +1,239 @@
+//! The queues and threads that run the broker's blocking jobs.
+//!
+//! The metadata quorum, metadata changes, background work and console reports have one thread each. Partition
+//! jobs, cold reads and coordinator loads each have a pool, in which a partition always maps to the same
+//! thread: its jobs run in order, and a slow disk delays only the partitions that share that thread. A thread
+//! starts with its first job.
+//!
+//! The queues need no bound because their producers have one. At most one flush and one read per partition,
+//! one flush and one snapshot of the metadata log, one load per coordinator partition and one run of each
+//! periodic job are queued or running. There is one removal per deleted segment or directory, and a node that
+//! requests a report waits for it before it requests the next.
+
+use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::sync::{Arc, OnceLock, Weak};
+use std::thread;
+
+use ottla_broker::Broker;
+use ottla_broker::groups::OFFSETS_TOPIC;
+use ottla_broker::jobs::{Job, Lane};
+use parking_lot::{Condvar, Mutex};
+
+/// The number of threads per pool: enough that one stalled disk call does not block all others.
+const DATA_THREADS: usize = 4;
+
+/// The stack size of a job thread. Untouched pages cost no memory.
+const STACK_BYTES: usize = 1 << 20;
+
+/// The largest fetch response that the replica fetcher thread appends itself. A larger one would delay the
+/// responses of other leaders.
+const INLINE_BYTES: usize = 64 << 10;
+
+thread_local! {
+    /// Whether this thread appends small replica fetch responses itself instead of queueing them.
+    static REPLICATES_INLINE: Cell<bool> = const { Cell::new(false) };
+    /// The jobs that this thread runs after the request that it is handling; `None` outside a request.
+    static AFTER_REQUEST: RefCell<Option<Vec<Job>>> = const { RefCell::new(None) };
+}
+
+/// Makes the calling thread append small replica fetch responses itself, which saves waking a job thread.
+pub(crate) fn enable_inline_replication() {
+    REPLICATES_INLINE.set(true);
+}
+
+/// Runs `handle`, a request handler. If a follower's fetch commits records of `__consumer_offsets`, this
+/// thread then sends the waiting group responses itself, which saves waking a job thread. It does so only
+/// after the handler returns, because the handler may hold a shard's lock.
+pub(crate) fn with_inline_commits(broker: &Broker, handle: impl FnOnce()) {
+    AFTER_REQUEST.set(Some(Vec::new()));
+    let handled = catch_unwind(AssertUnwindSafe(handle));
+    AFTER_REQUEST.take().into_iter().flatten().for_each(|job| run(broker, job));
+    handled.unwrap_or_else(|panic| resume_unwind(panic));
+}
+
+/// All job queues, each with its own thread.
+pub(crate) struct JobQueues {
+    broker: OnceLock<Weak<Broker>>,
+    quorum: Worker,
+    metadata: Worker,
+    data: [Worker; DATA_THREADS],
+    reads: [Worker; DATA_THREADS],
+    /// Coordinator loads, which may take minutes: replication and flushes must not wait behind them.
+    loads: [Worker; DATA_THREADS],
+    background: Worker,
+    reports: Worker,
+}
+
+/// One job queue and its thread.
+struct Worker {
+    name: &'static str,
+    shared: Arc<Shared>,
+}
+
+#[derive(Default)]
+struct Shared {
+    state: Mutex<State>,
+    changed: Condvar,
+}
+
+#[derive(Default)]
+struct State {
+    queue: VecDeque<Job>,
+    is_started: bool,
+    is_stopped: bool,
+    thread: Option<thread::JoinHandle<()>>,
+}
+
+impl JobQueues {
+    pub(crate) fn new() -> Self {
+        Self {
+            broker: OnceLock::new(),
+            quorum: Worker::new("ottla-quorum"),
+            metadata: Worker::new("ottla-metadata"),
+            data: std::array::from_fn(|_| Worker::new("ottla-data")),
+            reads: std::array::from_fn(|_| Worker::new("ottla-read")),
+            loads: std::array::from_fn(|_| Worker::new("ottla-load")),
+            background: Worker::new("ottla-back"),
+            reports: Worker::new("ottla-report"),
+        }
+    }
+
+    /// Starts running jobs, including those submitted before this call.
+    pub(crate) fn attach(&self, broker: &Arc<Broker>) {
+        if self.broker.set(Arc::downgrade(broker)).is_ok() {
+            self.all().for_each(|worker| worker.start_if_needed(&self.broker));
+        }
+    }
+
+    /// Queues a job, or runs it on the calling thread where that is cheaper.
+    pub(crate) fn submit(&self, job: Job) {
+        if REPLICATES_INLINE.get()
+            && let Job::Replicate(fetched) = &job
+            && fetched.bytes().is_some_and(|bytes| bytes <= INLINE_BYTES)
+            && let Some(broker) = self.broker.get().and_then(Weak::upgrade)
+        {
+            return run(&broker, job);
+        }
+        // Commits of `__transaction_state` are always queued: they write markers to any number of partitions.
+        if matches!(&job, Job::Committed(partition) if partition.name.topic == OFFSETS_TOPIC)
+            && AFTER_REQUEST.with_borrow(Option::is_some)
+        {
+            return AFTER_REQUEST.with_borrow_mut(|jobs| jobs.get_or_insert_default().push(job));
+        }
+        let worker = match job.lane() {
+            Lane::Quorum => &self.quorum,
+            Lane::Metadata => &self.metadata,
+            Lane::Background => &self.background,
+            Lane::Reports => &self.reports,
+            Lane::Data if matches!(job, Job::LoadShard(_)) => worker_of(&self.loads, &job),
+            Lane::Data => worker_of(&self.data, &job),
+            Lane::Reads => worker_of(&self.reads, &job),
+        };
+        worker.shared.state.lock().queue.push_back(job);
+        worker.shared.changed.notify_one();
+        worker.start_if_needed(&self.broker);
+    }
+
+    /// Runs the queued jobs and joins the threads. Jobs submitted later are not run.
+    pub(crate) fn stop(&self) {
+        for worker in self.all() {
+            worker.shared.state.lock().is_stopped = true;
+            worker.shared.changed.notify_all();
+        }
+        for worker in self.all() {
+            let thread = worker.shared.state.lock().thread.take();
+            if let Some(thread) = thread {
+                // The thread cannot have panicked, because a panic exits the process.
+                let _ = thread.join();
+            }
+        }
+    }
+
+    fn all(&self) -> impl Iterator<Item = &Worker> {
+        [&self.quorum, &self.metadata, &self.background, &self.reports]
+            .into_iter()
+            .chain(&self.data)
+            .chain(&self.reads)
+            .chain(&self.loads)
+    }
+}
+
+/// Picks the pool's worker by the job's partition, so that the jobs of a partition run in order.
+fn worker_of<'w>(workers: &'w [Worker; DATA_THREADS], job: &Job) -> &'w Worker {
+    let mut hasher = DefaultHasher::new();
+    match job {
+        Job::Flush(partition)
+        | Job::LoadShard(partition)
+        | Job::Committed(partition)
+        | Job::Fetch(partition, _) => {
+            (partition.name.topic_id, partition.name.index).hash(&mut hasher);
+        }
+        // The fetch responses of one leader are appended in order.
+        Job::Replicate(fetched) => fetched.leader().hash(&mut hasher),
+        _ => {}
+    }
+    let [first, ..] = workers;
+    let index = usize::try_from(hasher.finish() % DATA_THREADS as u64).unwrap_or(0);
+    workers.get(index).unwrap_or(first)
+}
+
+impl Worker {
+    fn new(name: &'static str) -> Self {
+        Self { name, shared: Arc::default() }
+    }
+
+    fn start_if_needed(&self, broker: &OnceLock<Weak<Broker>>) {
+        let Some(broker) = broker.get() else { return };
+        let mut state = self.shared.state.lock();
+        if state.is_started || state.is_stopped || state.queue.is_empty() {
+            return;
+        }
+        state.is_started = true;
+        let (shared, broker) = (Arc::clone(&self.shared), Weak::clone(broker));
+        let builder = thread::Builder::new().name(self.name.to_owned()).stack_size(STACK_BYTES);
+        match builder.spawn(move || shared.run(&broker)) {
+            Ok(thread) => state.thread = Some(thread),
+            // Without the thread, acknowledgements would wait forever.
+            Err(error) => fatal_exit(&format!("failed to start a thread: {error}")),
+        }
+    }
+}
+
+impl Shared {
+    fn run(&self, broker: &Weak<Broker>) {
+        while let Some(job) = self.next() {
+            let Some(broker) = broker.upgrade() else { return };
+            run(&broker, job);
+        }
+    }
+
+    fn next(&self) -> Option<Job> {
+        let mut state = self.state.lock();
+        loop {
+            if let Some(job) = state.queue.pop_front() {
+                return Some(job);
+            }
+            if state.is_stopped {
+                return None;
+            }
+            self.changed.wait(&mut state);
+        }
+    }
+}
+
+fn run(broker: &Broker, job: Job) {
+    let description = format!("{job:?}");
+    if catch_unwind(AssertUnwindSafe(|| broker.run(job))).is_err() {
+        fatal_exit(&format!("internal error in the job \"{description}\""));
+    }
+}
+
+/// Exits the process after an internal error. The in-memory state may no longer match the disk, so continuing
+/// could acknowledge lost records. The next start recovers from the disk.
+pub(crate) fn fatal_exit(reason: &str) -> ! {
+    tracing::error!("{reason}; exiting because the in-memory state may be inconsistent");
+    std::process::exit(70)
+}

@@ -1,0 +1,106 @@
+//! A thread that calls one part of [`Broker::tick`] when its next deadline is due.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::{Arc, Weak};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use ottla_broker::Broker;
+use ottla_protocol::ids::Monotonic;
+use parking_lot::{Condvar, Mutex};
+
+use crate::env::clock::Clock;
+use crate::env::job_queues::fatal_exit;
+
+/// A timer thread and its next deadline, which other threads can move earlier.
+pub(crate) struct Timer {
+    name: &'static str,
+    tick: fn(&Broker) -> Monotonic,
+    clock: Clock,
+    state: Mutex<State>,
+    changed: Condvar,
+}
+
+struct State {
+    next: Monotonic,
+    /// When the tick in progress began.
+    ticking_since: Option<Instant>,
+    is_stopped: bool,
+    thread: Option<thread::JoinHandle<()>>,
+}
+
+impl Timer {
+    pub(crate) fn new(name: &'static str, tick: fn(&Broker) -> Monotonic, clock: Clock) -> Self {
+        let state =
+            State { next: Monotonic::NEVER, ticking_since: None, is_stopped: false, thread: None };
+        Self { name, tick, clock, state: Mutex::new(state), changed: Condvar::new() }
+    }
+
+    /// Requests a tick no later than `at`.
+    pub(crate) fn schedule(&self, at: Monotonic) {
+        let mut state = self.state.lock();
+        if at < state.next {
+            state.next = at;
+            self.changed.notify_one();
+        }
+    }
+
+    /// How long the tick in progress has been running.
+    pub(crate) fn stall(&self) -> Duration {
+        self.state.lock().ticking_since.map_or(Duration::ZERO, |since| since.elapsed())
+    }
+
+    pub(crate) fn start(self: &Arc<Self>, broker: &Arc<Broker>) -> std::io::Result<()> {
+        let (timer, broker) = (Arc::clone(self), Arc::downgrade(broker));
+        let builder = thread::Builder::new().name(self.name.to_owned()).stack_size(1 << 20);
+        let thread = builder.spawn(move || timer.run(&broker))?;
+        self.state.lock().thread = Some(thread);
+        Ok(())
+    }
+
+    /// Stops the thread after the tick in progress.
+    pub(crate) fn stop(&self) {
+        let thread = {
+            let mut state = self.state.lock();
+            state.is_stopped = true;
+            state.thread.take()
+        };
+        self.changed.notify_all();
+        if let Some(thread) = thread {
+            // The thread cannot have panicked, because a panic exits the process.
+            let _ = thread.join();
+        }
+    }
+
+    fn run(&self, broker: &Weak<Broker>) {
+        while self.wait() {
+            let Some(broker) = broker.upgrade() else { return };
+            match catch_unwind(AssertUnwindSafe(|| (self.tick)(&broker))) {
+                Ok(next) => self.schedule(next),
+                Err(_) => fatal_exit("internal error in the timer thread"),
+            }
+        }
+    }
+
+    /// Blocks until a tick is due. Returns false once the timer is stopped.
+    fn wait(&self) -> bool {
+        let mut state = self.state.lock();
+        state.ticking_since = None;
+        loop {
+            if state.is_stopped {
+                return false;
+            }
+            if state.next <= self.clock.now().monotonic {
+                state.next = Monotonic::NEVER;
+                state.ticking_since = Some(Instant::now());
+                return true;
+            }
+            match self.clock.instant(state.next) {
+                Some(instant) => {
+                    self.changed.wait_until(&mut state, instant);
+                }
+                None => self.changed.wait(&mut state),
+            }
+        }
+    }
+}

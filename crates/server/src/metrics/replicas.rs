@@ -1,0 +1,188 @@
+//! Metrics for replicas, partition leaders, brokers and the metadata quorum.
+
+use ottla_broker::Broker;
+use ottla_broker::partition::Partition;
+use ottla_metadata::{Image, PartitionImage};
+
+use crate::metrics::Page;
+
+/// Partition counts by replication state.
+#[derive(Debug, Default)]
+struct Counts {
+    all: usize,
+    leaderless: usize,
+    not_preferred: usize,
+    /// The partitions that this broker leads. The next three counts are subsets of them.
+    led: usize,
+    under_replicated: usize,
+    under_min_isr: usize,
+    at_min_isr: usize,
+    /// The replicas assigned to this broker that are not open or whose log directory is offline.
+    offline: usize,
+}
+
+pub(super) fn render(page: &mut Page, broker: &Broker) {
+    let image = broker.image();
+    let counts = count(broker, &image);
+    let directories = broker.directories().iter();
+    let failed = directories.filter(|directory| directory.offline().is_some()).count();
+    let fenced = image.brokers().filter(|broker| broker.fenced).count();
+    let local = broker.partitions.all().len();
+    for (name, help, value) in [
+        ("server_replicamanager_partitioncount", "Partitions on this broker.", local),
+        ("server_replicamanager_leadercount", "Partitions that this broker leads.", counts.led),
+        (
+            "server_replicamanager_underreplicatedpartitions",
+            "Under-replicated partitions that this broker leads.",
+            counts.under_replicated,
+        ),
+        (
+            "server_replicamanager_underminisrpartitioncount",
+            "Partitions that this broker leads with an ISR below min.insync.replicas.",
+            counts.under_min_isr,
+        ),
+        (
+            "server_replicamanager_atminisrpartitioncount",
+            "Partitions that this broker leads with an ISR at min.insync.replicas.",
+            counts.at_min_isr,
+        ),
+        (
+            "server_replicamanager_offlinereplicacount",
+            "Offline replicas on this broker.",
+            counts.offline,
+        ),
+        ("log_logmanager_offlinelogdirectorycount", "Offline log directories.", failed),
+        ("controller_kafkacontroller_globaltopiccount", "Topics.", image.topics().count()),
+        ("controller_kafkacontroller_globalpartitioncount", "Partitions.", counts.all),
+        (
+            "controller_kafkacontroller_offlinepartitionscount",
+            "Partitions without an available leader.",
+            counts.leaderless,
+        ),
+        (
+            "controller_kafkacontroller_preferredreplicaimbalancecount",
+            "Partitions whose leader is not the preferred replica.",
+            counts.not_preferred,
+        ),
+        (
+            "controller_kafkacontroller_activebrokercount",
+            "Registered brokers that are unfenced.",
+            image.broker_count() - fenced,
+        ),
+        (
+            "controller_kafkacontroller_fencedbrokercount",
+            "Registered brokers that are fenced.",
+            fenced,
+        ),
+    ] {
+        page.gauge(&format!("kafka_{name}"), help, value);
+    }
+    changes(page, broker);
+    quorum(page, broker);
+}
+
+/// Counts the partitions in the metadata image. One that this broker leads from an offline log directory
+/// counts as leaderless.
+fn count(broker: &Broker, image: &Image) -> Counts {
+    let me = broker.node_id();
+    let is_offline = |partition: &Partition| partition.directory().offline().is_some();
+    let mut counts = Counts::default();
+    for topic in image.topics() {
+        for (index, partition) in topic.partitions() {
+            counts.all += 1;
+            counts.not_preferred += usize::from(partition.leader != partition.preferred_leader());
+            let is_alive = image.is_alive(partition.leader);
+            if !partition.replicas.contains(&me) {
+                counts.leaderless += usize::from(!is_alive);
+                continue;
+            }
+            let local = broker.partitions.get(topic.id, index.0);
+            let local = local.as_deref().filter(|local| !is_offline(local));
+            counts.offline += usize::from(local.is_none());
+            let leads = partition.leader == me;
+            counts.leaderless += usize::from(!is_alive || (leads && local.is_none()));
+            if let Some(local) = local.filter(|_| leads) {
+                counts.add_led(partition, local.topic_config().min_insync_replicas);
+            }
+        }
+    }
+    counts
+}
+
+impl Counts {
+    fn add_led(&mut self, partition: &PartitionImage, min_isr: i32) {
+        let (in_sync, all) = (partition.isr.len(), partition.replicas.len());
+        let min_isr = usize::try_from(min_isr).unwrap_or(1).min(all);
+        self.led += 1;
+        // Replicas that a reassignment is adding do not make the partition under-replicated.
+        self.under_replicated += usize::from(in_sync < all - partition.adding.len());
+        self.under_min_isr += usize::from(in_sync < min_isr);
+        self.at_min_isr += usize::from(in_sync == min_isr);
+    }
+}
+
+/// Renders the ISR change and leader election counters, and the maximum follower lag.
+fn changes(page: &mut Page, broker: &Broker) {
+    let metrics = &broker.metrics;
+    for (name, help, counter) in [
+        (
+            "server_replicamanager_isrshrinks",
+            "ISR shrinks of partitions that this broker leads.",
+            &metrics.isr_shrinks,
+        ),
+        (
+            "server_replicamanager_isrexpands",
+            "ISR expansions of partitions that this broker leads.",
+            &metrics.isr_expands,
+        ),
+        (
+            "controller_controllerstats_uncleanleaderelections",
+            "Unclean leader elections in the cluster.",
+            &metrics.unclean_elections,
+        ),
+    ] {
+        page.counter(&format!("kafka_{name}_total"), help, counter.get());
+    }
+    // Kafka's metric is a timer. Ottla elects within a controller command, so it reports only the count.
+    let name = "kafka_controller_controllerstats_leaderelectionrateandtimems";
+    page.head(name, "summary", "Partition leader elections in the cluster.");
+    page.sample(&format!("{name}_count"), &[], metrics.leader_elections.get());
+    let name = "kafka_server_replicafetchermanager_maxlag";
+    page.head(
+        name,
+        "gauge",
+        "Maximum lag of a follower replica on this broker, in committed records.",
+    );
+    page.sample(name, &[("clientId", "Replica")], broker.replica_lag());
+}
+
+/// Renders this node's view of the metadata quorum.
+fn quorum(page: &mut Page, broker: &Broker) {
+    // The leader's address is not needed, so the listener name is empty.
+    let leader = broker.quorum.leader("");
+    let high_watermark = broker.quorum.describe(broker.env().now()).high_watermark;
+    for (name, help, value) in [
+        (
+            "controller_kafkacontroller_activecontrollercount",
+            "1 on the active controller, otherwise 0.",
+            i64::from(leader.id == broker.node_id()),
+        ),
+        (
+            "server_raftmetrics_current_leader",
+            "Node id of the metadata quorum leader; -1 if unknown.",
+            i64::from(leader.id.0),
+        ),
+        (
+            "server_raftmetrics_current_epoch",
+            "Current epoch of the metadata quorum.",
+            i64::from(leader.epoch.0),
+        ),
+        (
+            "server_raftmetrics_high_watermark",
+            "High watermark of the metadata log; -1 if unknown.",
+            high_watermark.0,
+        ),
+    ] {
+        page.gauge(&format!("kafka_{name}"), help, value);
+    }
+}

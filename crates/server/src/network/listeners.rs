@@ -1,0 +1,247 @@
+//! Binds and configures the Kafka listeners. They are bound early, so a port in use fails the startup at
+//! once, and clients that connect before the node is ready wait in the kernel's backlog.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ottla_broker::quotas::IpRates;
+use ottla_broker::{Endpoint, Listener, ListenerKind};
+use ottla_config::{BrokerConfig, keys};
+use ottla_net::{
+    BoundListener, ConnectionLimits, ConnectionRate, ListenerLimits, MemoryBudget, Settings,
+};
+use ottla_security::tls::MappingRules;
+
+use crate::config::Loaded;
+use crate::error::StartError;
+use crate::format::host_name;
+use crate::process::memory;
+use crate::security::sasl;
+use crate::security::tls::{self, TlsKeys};
+
+/// The controller listeners' request memory budget unless `queued.max.request.bytes` is set. Requests from
+/// brokers and tools are small.
+const CONTROLLER_BYTES_MAX: usize = 64 << 20;
+
+/// A listener that is bound but does not accept connections yet.
+pub(crate) struct Binding {
+    pub(crate) listener: Arc<Listener>,
+    pub(crate) socket: BoundListener,
+    pub(crate) settings: Settings,
+    /// The rules that map client certificates to principals; `None` unless the listener's protocol is SSL.
+    pub(crate) mapping_rules: Option<MappingRules>,
+}
+
+/// The bound listeners of a node, by role.
+pub(crate) struct Bindings {
+    pub(crate) broker: Vec<Binding>,
+    pub(crate) controller: Vec<Binding>,
+}
+
+/// Binds the broker and controller listeners, and loads their SASL keys.
+pub(crate) fn bind(loaded: &Loaded, keys: &TlsKeys) -> Result<Bindings, StartError> {
+    let (config, gateway) = (&loaded.config, loaded.gateway);
+    let advertised_for = |name: &str| {
+        let entry = config.advertised_listeners().iter().find(|entry| entry.name == *name);
+        // A host in `listeners` is advertised as written, except in a container: its names do not resolve
+        // outside.
+        let is_literal = |entry: &ottla_config::Listener| {
+            let is_wildcard = entry.server.host.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified());
+            let mut bound = config.broker_listeners().iter();
+            gateway.is_none()
+                && !is_wildcard
+                && bound.any(|bound| bound.name == *name && bound.server == entry.server)
+        };
+        entry.filter(|entry| {
+            (!loaded.advertises_reached || is_literal(entry)) && !entry.server.host.is_empty()
+        })
+    };
+    sasl::check_login_modules(config)?;
+    let login_file = sasl::login_file()?;
+    let bind_one = |listener: &ottla_config::Listener, kind: ListenerKind| {
+        let (name, server) = (listener.name.clone(), &listener.server);
+        let sasl = sasl::of_listener(config, listener, login_file.as_deref())?;
+        let mapping_rules = tls::mapping_rules(config, &name)?;
+        let settings = Settings { tls: keys.listener(&name), ..settings(config, &name) };
+        let socket = BoundListener::bind(&server.host, server.port, &settings)
+            .map_err(|error| StartError::Listen { listener: name.clone(), error })?;
+        let port = socket.local_addr().port();
+        let advertised = advertised_for(&name).filter(|_| matches!(kind, ListenerKind::Broker));
+        let advertised = advertised.map(|entry| Endpoint {
+            host: entry.server.host.clone(),
+            port: if entry.server.port == 0 { port } else { entry.server.port },
+        });
+        let listener = Arc::new(Listener { name, kind, advertised, port, gateway, sasl });
+        Ok(Binding { listener, socket, settings, mapping_rules })
+    };
+    let bind_all = |listeners: &[ottla_config::Listener], kind| -> Result<_, StartError> {
+        listeners.iter().map(|listener| bind_one(listener, kind)).collect()
+    };
+    Ok(Bindings {
+        broker: bind_all(config.broker_listeners(), ListenerKind::Broker)?,
+        controller: bind_all(config.controller_listeners(), ListenerKind::Controller)?,
+    })
+}
+
+impl Bindings {
+    /// The advertised broker listeners, with empty hosts and zero ports filled in.
+    pub(crate) fn advertised(&self, config: &BrokerConfig) -> Vec<ottla_config::Listener> {
+        fill_in_defaults(config.advertised_listeners(), &self.broker)
+    }
+
+    /// The advertised controller listeners, with empty hosts and zero ports filled in.
+    pub(crate) fn advertised_controller(
+        &self,
+        config: &BrokerConfig,
+    ) -> Vec<ottla_config::Listener> {
+        fill_in_defaults(config.advertised_controller_listeners(), &self.controller)
+    }
+}
+
+fn fill_in_defaults(
+    configured: &[ottla_config::Listener],
+    bound: &[Binding],
+) -> Vec<ottla_config::Listener> {
+    let mut configured = configured.to_vec();
+    for listener in &mut configured {
+        let bound = bound.iter().find(|bound| bound.listener.name == listener.name);
+        match bound.map(|bound| bound.listener.port) {
+            Some(port) if listener.server.port == 0 => listener.server.port = port,
+            _ => {}
+        }
+        if listener.server.host.is_empty() {
+            listener.server.host = host_name();
+        }
+    }
+    configured
+}
+
+/// The broker listeners' memory budget for received requests.
+pub(crate) fn budget(config: &BrokerConfig) -> MemoryBudget {
+    match usize::try_from(config.get(keys::QUEUED_MAX_REQUEST_BYTES)) {
+        Ok(bytes) if bytes > 0 => MemoryBudget::for_clients(bytes),
+        _ => MemoryBudget::for_clients(memory::plan().request_bytes()),
+    }
+}
+
+/// The controller listeners' memory budget for received requests. It is separate so that clients that exhaust
+/// the broker's budget cannot block broker heartbeats.
+pub(crate) fn controller_budget(config: &BrokerConfig) -> MemoryBudget {
+    match usize::try_from(config.get(keys::QUEUED_MAX_REQUEST_BYTES)) {
+        Ok(bytes) if bytes > 0 => MemoryBudget::new(bytes),
+        _ => MemoryBudget::new(CONTROLLER_BYTES_MAX),
+    }
+}
+
+/// The connection limits for the `listeners` of one role, including dynamic settings and per-IP quotas.
+pub(crate) fn limits(
+    config: &BrokerConfig,
+    ip_rates: &IpRates,
+    listeners: &[ottla_config::Listener],
+) -> ConnectionLimits {
+    let windows = config.get(keys::QUOTA_WINDOW_NUM) - 1;
+    let seconds = config.get(keys::QUOTA_WINDOW_SIZE_SECONDS);
+    let rate = |per_second: f64| ConnectionRate {
+        // As in Kafka, a rate of 0 admits no connection.
+        per_second: per_second.max(1e-9),
+        burst_seconds: f64::from(windows) * f64::from(seconds),
+    };
+    // `i32::MAX`, the default, means unlimited.
+    let limited = |per_second: &i32| *per_second != i32::MAX;
+    let creation = |per_second: i32| Some(per_second).filter(limited).map(f64::from).map(rate);
+    let own = |listener: &str, key: &str| -> Option<i32> {
+        config.listener_number(listener, key).and_then(|number| i32::try_from(number).ok())
+    };
+    let of_listener = |listener: &ottla_config::Listener| {
+        let max = own(&listener.name, "max.connections");
+        let rate = own(&listener.name, "max.connection.creation.rate").and_then(creation);
+        let limits = ListenerLimits { max: max.and_then(|max| u32::try_from(max).ok()), rate };
+        (listener.name.clone(), limits)
+    };
+    let count = |value: i32| u32::try_from(value).unwrap_or(u32::MAX);
+    ConnectionLimits {
+        max: count(config.get(keys::MAX_CONNECTIONS)),
+        per_ip: count(config.get(keys::MAX_CONNECTIONS_PER_IP)),
+        per_ip_overrides: per_ip_overrides(config),
+        rate: creation(config.get(keys::MAX_CONNECTION_CREATION_RATE)),
+        ip_rate: ip_rates.default.map(rate),
+        ip_rates: ip_rates.by_ip.iter().map(|(ip, per_second)| (*ip, rate(*per_second))).collect(),
+        listeners: listeners.iter().map(of_listener).collect(),
+    }
+}
+
+fn per_ip_overrides(config: &BrokerConfig) -> BTreeMap<IpAddr, u32> {
+    let overrides = config.get(keys::MAX_CONNECTIONS_PER_IP_OVERRIDES);
+    let mut per_ip_overrides = BTreeMap::new();
+    for pair in overrides.split(',').filter(|pair| !pair.trim().is_empty()) {
+        let Some((host, count)) = pair.rsplit_once(':') else { continue };
+        let host = host.trim().trim_start_matches('[').trim_end_matches(']');
+        match (host.parse::<IpAddr>(), count.trim().parse()) {
+            (Ok(ip), Ok(count)) => {
+                per_ip_overrides.insert(ip, count);
+            }
+            _ => tracing::warn!(
+                "ignoring {pair} in max.connections.per.ip.overrides; specify the host as an IP \
+                 address"
+            ),
+        }
+    }
+    per_ip_overrides
+}
+
+fn settings(config: &BrokerConfig, listener: &str) -> Settings {
+    let own = |key: &str| config.listener_number(listener, key);
+    // The kernel sizes a socket buffer that is unset or -1. With Kafka's default of 100 KiB, a 1 MB batch
+    // would take ten round trips.
+    let buffer = |key: &str, general: i32| {
+        let bytes = own(key).or_else(|| config.is_set(key).then_some(general.into()))?;
+        u32::try_from(bytes).ok()
+    };
+    let idle =
+        own("connections.max.idle.ms").unwrap_or_else(|| config.get(keys::CONNECTIONS_MAX_IDLE_MS));
+    let defaults = Settings::default();
+    Settings {
+        frame_bytes_max: u32::try_from(config.get(keys::SOCKET_REQUEST_MAX_BYTES))
+            .unwrap_or(defaults.frame_bytes_max),
+        idle: u64::try_from(idle).ok().map(Duration::from_millis),
+        send_buffer_bytes: buffer(
+            "socket.send.buffer.bytes",
+            config.get(keys::SOCKET_SEND_BUFFER_BYTES),
+        ),
+        receive_buffer_bytes: buffer(
+            "socket.receive.buffer.bytes",
+            config.get(keys::SOCKET_RECEIVE_BUFFER_BYTES),
+        ),
+        backlog: u32::try_from(config.get(keys::SOCKET_LISTEN_BACKLOG_SIZE))
+            .unwrap_or(defaults.backlog),
+        // Slow readers are closed before they fill the budget that expensive requests wait for.
+        unread_bytes_max: memory::plan().response_bytes()
+            / (2 * config.broker_listeners().len().max(1)),
+        is_exempt: listener == config.inter_broker_listener()
+            && config.broker_listeners().len() > 1,
+        ..defaults
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn socket_buffers_are_the_kernels_unless_they_are_set() {
+        for (set, want) in [
+            (("socket.send.buffer.bytes", "102400"), (Some(102_400), None)),
+            (("socket.receive.buffer.bytes", "4096"), (None, Some(4096))),
+            (("socket.receive.buffer.bytes", "-1"), (None, None)),
+        ] {
+            let settings = settings(&BrokerConfig::load(None, &[set]).unwrap().0, "PLAINTEXT");
+            assert_eq!(
+                (settings.send_buffer_bytes, settings.receive_buffer_bytes),
+                want,
+                "{set:?}"
+            );
+        }
+    }
+}

@@ -1,0 +1,399 @@
+//! Loads the node's TLS keys and certificates at startup, and reloads them when a file or a setting changes.
+
+use std::cell::RefCell;
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::os::unix::fs::MetadataExt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ottla_broker::Broker;
+use ottla_client::java;
+use ottla_config::{BrokerConfig, SecurityProtocol};
+use ottla_net::ListenerTls;
+use ottla_security::tls::{Files, Lifetime, MappingRules, Names, Server, Settings, TlsError};
+use parking_lot::Mutex;
+use rustls::ClientConfig;
+use rustls::pki_types::UnixTime;
+
+use crate::error::StartError;
+
+/// How often the key files are checked. A change takes effect once two checks agree, so that a file is not
+/// read while it is being written.
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_secs(2);
+
+/// A certificate that expires within this many days is a health issue, once it is in the last quarter of its
+/// lifetime.
+const EXPIRY_WARNING_DAYS: i64 = 30;
+
+/// The keys of every TLS listener that this node serves or connects to on other nodes.
+#[derive(Default)]
+pub(crate) struct TlsKeys(Vec<ListenerKeys>);
+
+struct ListenerKeys {
+    listener: String,
+    /// The server configuration; `None` if this node does not serve the listener.
+    server: Option<ListenerTls>,
+    /// Whether this node connects to this listener on other nodes.
+    connects: bool,
+    state: Mutex<State>,
+}
+
+struct State {
+    /// The fingerprint of the settings and files that the keys in use came from.
+    fingerprint: u64,
+    /// The fingerprint at the last check.
+    seen: u64,
+    /// The fingerprint at the last attempt to load the keys.
+    tried: u64,
+    names: Option<Names>,
+    lifetime: Option<Lifetime>,
+    client: Result<Arc<ClientConfig>, String>,
+    /// The error that keeps the current settings and files from being used.
+    problem: Option<String>,
+}
+
+/// The TLS configurations built from one listener's settings and files.
+struct LoadedKeys {
+    server: Option<Server>,
+    lifetime: Option<Lifetime>,
+    client: Result<Arc<ClientConfig>, TlsError>,
+    settings: Settings,
+}
+
+impl TlsKeys {
+    /// Loads the keys of all TLS listeners.
+    ///
+    /// # Errors
+    /// A key is unusable, or nodes with these keys would reject each other.
+    pub(crate) fn open(config: &BrokerConfig) -> Result<Self, StartError> {
+        let bound = config.broker_listeners().iter().chain(config.controller_listeners());
+        let mut names: Vec<&str> = bound.map(|listener| listener.name.as_str()).collect();
+        let own = names.len();
+        let peers = peer_listeners(config);
+        names.extend(peers.iter().filter(|name| !names.contains(name)).collect::<Vec<_>>());
+        let mut all = Vec::new();
+        for (index, name) in names.into_iter().enumerate() {
+            if has_tls(config, name) {
+                let entry = ListenerKeys::open(config, name, index < own, peers.contains(&name));
+                all.push(
+                    entry.map_err(|error| StartError::Tls(describe_error(config, name, &error)))?,
+                );
+            }
+        }
+        if !all.is_empty() {
+            check_system_properties(&java::property).map_err(StartError::Tls)?;
+        }
+        Ok(Self(all))
+    }
+
+    /// The server configuration of a listener, if this node serves it with TLS.
+    pub(crate) fn listener(&self, name: &str) -> Option<ListenerTls> {
+        self.0.iter().find(|entry| entry.listener == name)?.server.clone()
+    }
+
+    /// The client configuration for connecting to the listener `name` on other nodes.
+    ///
+    /// # Errors
+    /// The listener did not use TLS at startup, or its settings yield no usable trust store.
+    pub(crate) fn client(&self, name: &str) -> Result<Arc<ClientConfig>, String> {
+        let entry = self.0.iter().find(|entry| entry.listener == name);
+        let entry = entry.ok_or_else(|| format!("listener {name} did not use TLS at startup"))?;
+        entry.state.lock().client.clone()
+    }
+
+    /// Validates a listener's keys under a proposed configuration, without applying it.
+    ///
+    /// # Errors
+    /// The new keys are unusable or may not replace the current ones.
+    pub(crate) fn check(&self, config: &BrokerConfig, listener: &str) -> Result<(), String> {
+        let is_match = |entry: &&ListenerKeys| entry.listener.eq_ignore_ascii_case(listener);
+        let Some(entry) = self.0.iter().find(is_match) else { return Ok(()) };
+        if fingerprint(config, &entry.listener) == entry.state.lock().fingerprint {
+            return Ok(());
+        }
+        let loaded = entry.load_replacement(config).map(drop);
+        loaded.map_err(|error| describe_error(config, &entry.listener, &error))
+    }
+
+    /// Reloads the keys at once after a dynamic configuration change.
+    pub(crate) fn apply(&self, config: &BrokerConfig) {
+        self.0.iter().for_each(|entry| entry.reload(config, true));
+    }
+
+    /// Reloads changed key files, and reports reload failures and expiring certificates as health issues.
+    pub(crate) fn poll(&self, broker: &Broker) {
+        let config = broker.config();
+        for entry in &self.0 {
+            entry.reload(&config, false);
+            let listener = &entry.listener;
+            let problem = entry.state.lock().problem.clone();
+            let message = problem.map(|problem| {
+                format!(
+                    "failed to reload the TLS keys of listener {listener}: {problem}; the previous \
+                     keys remain in use"
+                )
+            });
+            broker.certificate_trouble(listener, message);
+            broker.certificate_trouble(&format!("{listener} (expiry)"), entry.expiry_warning());
+        }
+    }
+
+    /// The days until the certificate of each served listener expires.
+    pub(crate) fn days_to_expiry(&self) -> Vec<(&str, i64)> {
+        let served = self.0.iter().filter(|entry| entry.server.is_some());
+        served
+            .filter_map(|entry| Some((entry.listener.as_str(), entry.days_to_expiry()?)))
+            .collect()
+    }
+}
+
+/// Rejects or reports the properties of `KAFKA_OPTS` with which an operator has restricted Java's TLS.
+fn check_system_properties(property: &dyn Fn(&str) -> Option<String>) -> Result<(), String> {
+    const REVOCATION: &str = "com.sun.net.ssl.checkRevocation";
+    if property(REVOCATION).is_some_and(|value| value.eq_ignore_ascii_case("true")) {
+        return Err(format!(
+            "KAFKA_OPTS has -D{REVOCATION}=true, but Ottla does not check revocation and would \
+             accept revoked certificates. Deny their principals with ACLs, then remove the property"
+        ));
+    }
+    let ignored = ["java.security.properties", "jdk.tls.namedGroups", "jdk.tls.server.protocols"];
+    for name in ignored.into_iter().filter(|name| property(name).is_some()) {
+        tracing::warn!(
+            "-D{name} in KAFKA_OPTS has no effect; restrict TLS with ssl.enabled.protocols and \
+             ssl.cipher.suites"
+        );
+    }
+    Ok(())
+}
+
+impl ListenerKeys {
+    fn open(
+        config: &BrokerConfig,
+        listener: &str,
+        serves: bool,
+        connects: bool,
+    ) -> Result<Self, TlsError> {
+        let fingerprint = fingerprint(config, listener);
+        let loaded = load(config, listener, serves)?;
+        for warning in &loaded.settings.warnings {
+            tracing::warn!(listener, "{warning}");
+        }
+        // A single combined node connects to no other node, so it need not trust its own certificate.
+        let is_alone =
+            config.is_broker() && config.is_controller() && config.quorum_voters().len() < 2;
+        if connects {
+            let files = files(&loaded.settings)?;
+            loaded.settings.trust_each_other(&files, UnixTime::now())?;
+            if !is_alone && let Err(error) = &loaded.client {
+                return Err(error.clone());
+            }
+        }
+        let state = State {
+            fingerprint,
+            seen: fingerprint,
+            tried: fingerprint,
+            names: loaded.server.as_ref().map(|server| server.names.clone()),
+            lifetime: loaded.lifetime,
+            client: loaded.client.map_err(|error| describe_error(config, listener, &error)),
+            problem: None,
+        };
+        let server = loaded.server.map(|server| ListenerTls::new(server.config));
+        Ok(Self { listener: listener.to_owned(), server, connects, state: Mutex::new(state) })
+    }
+
+    /// Loads the keys from the current settings and files, and checks that they may replace those in use.
+    fn load_replacement(&self, config: &BrokerConfig) -> Result<LoadedKeys, TlsError> {
+        let loaded = load(config, &self.listener, self.server.is_some())?;
+        if let (Some(old), Some(new)) = (&self.state.lock().names, &loaded.server) {
+            let allowed = old.may_become(&new.names, loaded.settings.changes);
+            let setting = "the new certificate".to_owned();
+            allowed.map_err(|problem| TlsError { setting, problem })?;
+        }
+        if self.connects {
+            loaded.settings.trust_each_other(&files(&loaded.settings)?, UnixTime::now())?;
+        }
+        Ok(loaded)
+    }
+
+    /// Reloads the keys if their fingerprint has changed: `immediately`, or once two checks agree on it.
+    fn reload(&self, config: &BrokerConfig, immediately: bool) {
+        let now = fingerprint(config, &self.listener);
+        {
+            let mut state = self.state.lock();
+            if now == state.fingerprint {
+                // This also clears the error of a change that was reverted.
+                (state.tried, state.problem) = (now, None);
+            }
+            let was_seen = std::mem::replace(&mut state.seen, now) == now;
+            if now == state.tried || !(was_seen || immediately) {
+                return;
+            }
+            state.tried = now;
+        }
+        let loaded = self.load_replacement(config);
+        let mut state = self.state.lock();
+        let listener = &*self.listener;
+        match loaded {
+            Ok(loaded) => {
+                if let (Some(tls), Some(new)) = (&self.server, loaded.server) {
+                    let days = days_until(new.names.not_after);
+                    tracing::info!(
+                        listener,
+                        days,
+                        "reloaded the certificate; new connections use it"
+                    );
+                    tls.replace(new.config);
+                    (state.names, state.lifetime) = (Some(new.names), loaded.lifetime);
+                }
+                state.client =
+                    loaded.client.map_err(|error| describe_error(config, listener, &error));
+                (state.fingerprint, state.problem) = (now, None);
+            }
+            Err(error) => state.problem = Some(describe_error(config, listener, &error)),
+        }
+    }
+
+    fn days_to_expiry(&self) -> Option<i64> {
+        self.state.lock().names.as_ref().map(|names| days_until(names.not_after))
+    }
+
+    fn expiry_warning(&self) -> Option<String> {
+        let is_overdue = self.state.lock().lifetime?.is_renewal_overdue(now_seconds());
+        let days =
+            self.days_to_expiry().filter(|days| is_overdue && *days < EXPIRY_WARNING_DAYS)?;
+        let listener = &self.listener;
+        let when = match days {
+            ..0 => "has expired, and clients reject it".to_owned(),
+            0 => "expires within a day".to_owned(),
+            1 => "expires in a day".to_owned(),
+            _ => format!("expires in {days} days"),
+        };
+        Some(format!(
+            "the certificate of listener {listener} {when}; replace it, and Ottla reloads it \
+             without a restart"
+        ))
+    }
+}
+
+fn now_seconds() -> i64 {
+    i64::try_from(UnixTime::now().as_secs()).unwrap_or(i64::MAX)
+}
+
+fn days_until(seconds: i64) -> i64 {
+    (seconds - now_seconds()).div_euclid(24 * 60 * 60)
+}
+
+/// The listeners on other nodes that this node connects to: the controller and inter-broker listeners.
+fn peer_listeners(config: &BrokerConfig) -> Vec<&str> {
+    let controllers = config.controller_listener_names().first().map(String::as_str);
+    controllers.into_iter().chain([config.inter_broker_listener()]).collect()
+}
+
+fn has_tls(config: &BrokerConfig, listener: &str) -> bool {
+    use SecurityProtocol::{SaslSsl, Ssl};
+    matches!(config.protocol(listener), Some(Ssl | SaslSsl))
+}
+
+/// Reads a listener's TLS settings, and hashes each key and value that it reads into `seen`.
+fn settings(
+    config: &BrokerConfig,
+    listener: &str,
+    seen: &mut DefaultHasher,
+) -> Result<Settings, TlsError> {
+    let seen = RefCell::new(seen);
+    let get = |key: &str| {
+        // Without a listener prefix, `ssl.client.auth` applies only to SSL listeners, not to SASL_SSL.
+        let is_general =
+            key != "ssl.client.auth" || config.protocol(listener) == Some(SecurityProtocol::Ssl);
+        let value = match is_general {
+            true => config.listener_text(listener, key),
+            false => config.text(&prefixed(listener, key)),
+        };
+        (key, value).hash(&mut *seen.borrow_mut());
+        value
+    };
+    let algorithm = get("ssl.endpoint.identification.algorithm");
+    Settings::read(get).map(|settings| settings.checking_names(algorithm))
+}
+
+fn prefixed(listener: &str, key: &str) -> String {
+    format!("listener.name.{}.{key}", listener.to_ascii_lowercase())
+}
+
+/// Hashes a listener's TLS settings and the modification time and size of the files that they name.
+fn fingerprint(config: &BrokerConfig, listener: &str) -> u64 {
+    let mut seen = DefaultHasher::new();
+    if let Ok(settings) = settings(config, listener, &mut seen) {
+        for location in settings.locations().into_iter().flatten() {
+            let file = std::fs::metadata(location).ok();
+            file.map(|file| (file.mtime(), file.mtime_nsec(), file.size())).hash(&mut seen);
+        }
+    }
+    seen.finish()
+}
+
+fn files(settings: &Settings) -> Result<Files, TlsError> {
+    let [keys, trusted] = settings.locations();
+    let read = |key: &str, location: Option<&str>| {
+        let read = location.map(std::fs::read).transpose();
+        read.map_err(|error| TlsError {
+            setting: format!("{key}={}", location.unwrap_or_default()),
+            problem: format!("failed to read the file: {error}"),
+        })
+    };
+    Ok(Files {
+        keys: read("ssl.keystore.location", keys)?,
+        trusted: read("ssl.truststore.location", trusted)?,
+    })
+}
+
+fn load(config: &BrokerConfig, listener: &str, serves: bool) -> Result<LoadedKeys, TlsError> {
+    let settings = settings(config, listener, &mut DefaultHasher::new())?;
+    let files = files(&settings)?;
+    let served = serves.then(|| settings.server_with_lifetime(&files)).transpose()?;
+    let (server, lifetime) = served.unzip();
+    Ok(LoadedKeys { server, lifetime, client: settings.client(&files), settings })
+}
+
+/// Formats an error with the listener's name, and with the setting's listener prefix if it was set with one.
+fn describe_error(config: &BrokerConfig, listener: &str, error: &TlsError) -> String {
+    let key = error.setting.split('=').next().unwrap_or_default();
+    let own = prefixed(listener, key);
+    let is_own = config.is_set(&own);
+    let error = if is_own { error.to_string().replacen(key, &own, 1) } else { error.to_string() };
+    format!("listener {listener}: {error}")
+}
+
+/// The rules that map client certificates to principals. `None` unless the listener's protocol is SSL,
+/// because SASL determines the principal on SASL_SSL.
+///
+/// # Errors
+/// A rule is malformed.
+pub(crate) fn mapping_rules(
+    config: &BrokerConfig,
+    listener: &str,
+) -> Result<Option<MappingRules>, StartError> {
+    const KEY: &str = "ssl.principal.mapping.rules";
+    if config.protocol(listener) != Some(SecurityProtocol::Ssl) {
+        return Ok(None);
+    }
+    let rules = config.listener_text(listener, KEY).map_or(Ok(MappingRules::default()), |rules| {
+        MappingRules::parse(rules).map_err(|error| {
+            let error = TlsError { setting: KEY.to_owned(), problem: error.to_string() };
+            StartError::Tls(describe_error(config, listener, &error))
+        })
+    });
+    rules.map(Some)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_request_for_revocation_checks_prevents_startup() {
+        let with = |value: &str| check_system_properties(&|_| Some(value.to_owned()));
+        assert!(with("TRUE").unwrap_err().contains("does not check revocation"));
+        assert_eq!(with("false"), Ok(()));
+    }
+}

@@ -1,0 +1,47 @@
+//! Blocks startup and shutdown on the broker's lifecycle: registration, unfencing and controlled shutdown.
+
+use std::sync::Arc;
+use std::thread::{self, Thread};
+use std::time::Duration;
+
+use ottla_broker::wait::{Waiter, Wake};
+use ottla_broker::{Broker, Stage};
+
+use crate::error::StartError;
+
+/// How long the controller may take to move this broker's leaderships. A container has ten seconds for the
+/// whole shutdown.
+const CONTROLLED_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
+
+struct Unpark(Thread);
+
+impl Wake for Unpark {
+    fn wake(&self) {
+        self.0.unpark();
+    }
+}
+
+/// Blocks until the broker reaches `stage`. A node without the broker role does not wait.
+///
+/// # Errors
+/// The controller rejects the broker.
+pub(crate) fn wait_for_stage(broker: &Broker, stage: Stage) -> Result<(), StartError> {
+    loop {
+        let waiter = Waiter::new(Arc::new(Unpark(thread::current())));
+        broker.on_stage(&waiter);
+        match broker.stage() {
+            Stage::Refused(error) => {
+                return Err(StartError::Broker(ottla_broker::StartError::Refused(error)));
+            }
+            now if now == stage => return Ok(()),
+            _ => thread::park(),
+        }
+    }
+}
+
+/// Requests a controlled shutdown and waits for it. The broker serves clients while its leaderships move.
+pub(crate) fn controlled_shutdown(broker: &Broker) {
+    broker.begin_leaving(CONTROLLED_SHUTDOWN_TIMEOUT);
+    // A rejected broker has no leaderships to move.
+    let _ = wait_for_stage(broker, Stage::Gone);
+}
