@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::sync::OnceLock;
 
 use bytes::Bytes;
-use ottla_broker::api::TABLE;
+use ottla_broker::request::api::TABLE;
 use ottla_protocol::codec::{Message, Request, encode_to_bytes};
 use ottla_protocol::messages::*;
 use ottla_protocol::{ApiKey, ByteString, Records};

@@ -14,7 +14,7 @@ mod support;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use ottla_broker::partition::Partition;
+use ottla_broker::Partition;
 use ottla_config::{Kind, Support, TopicConfig, UpdateMode};
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages as m;

@@ -131,7 +131,7 @@ fn numbers(node: &Node, client: &mut Client) -> Vec<u32> {
     }
 }
 
-fn partition(node: &Node) -> std::sync::Arc<ottla_broker::partition::Partition> {
+fn partition(node: &Node) -> std::sync::Arc<ottla_broker::Partition> {
     let topic = node.broker.image().topic("t").unwrap().id;
     node.broker.partitions.get(topic, 0).unwrap()
 }

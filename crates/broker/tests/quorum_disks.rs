@@ -7,7 +7,7 @@ mod support;
 use std::sync::{Arc, OnceLock};
 
 use ottla_broker::jobs::JobQueue;
-use ottla_broker::peers::{Call, TrafficClass};
+use ottla_broker::{Call, TrafficClass};
 use ottla_protocol::frame::encode_request;
 use ottla_protocol::{ErrorCode, messages as m};
 use ottla_testkit::{Errno, Fault, MemDisk, OpKind};
@@ -130,7 +130,8 @@ fn a_leader_whose_sync_hangs_resigns_and_requests_to_it_do_not_pile_up() {
     controllers.run(7);
     assert_ne!(controllers.leader_known_to((hung + 1) % 3), hung);
     controllers.run(15);
-    let waiting = controllers.in_flight.iter().filter(|sent| sent.call.line == TrafficClass::Quorum);
+    let waiting =
+        controllers.in_flight.iter().filter(|sent| sent.call.line == TrafficClass::Quorum);
     assert!(waiting.count() <= 5);
 }
 

@@ -8,7 +8,7 @@ mod support;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ottla_broker::api::{Rule, TABLE, row};
+use ottla_broker::request::api::{Rule, TABLE, row};
 use ottla_broker::security::{Machine, Sasl};
 use ottla_broker::{Listener, ListenerKind};
 use ottla_config::BrokerConfig;

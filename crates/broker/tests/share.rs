@@ -10,7 +10,7 @@
 #[allow(dead_code, reason = "shared with other tests and the fuzz targets")]
 mod support;
 
-use ottla_broker::troubles::Cause;
+use ottla_broker::observability::health::Cause;
 use ottla_protocol::codec::Request;
 use ottla_protocol::messages as m;
 use ottla_protocol::records::{BatchBuilder, BatchOptions, WalkLimits, batches, records};

@@ -11,7 +11,7 @@
 mod support;
 
 use bytes::Bytes;
-use ottla_broker::troubles::Cause;
+use ottla_broker::observability::health::Cause;
 use ottla_protocol::ids::Timestamp;
 use ottla_protocol::messages::create_topics_request::CreatableTopic;
 use ottla_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};

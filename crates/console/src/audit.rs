@@ -2,9 +2,8 @@
 
 use std::fmt;
 
-use ottla_broker::Broker;
-use ottla_broker::audit::{AuditActor, AuditEvent, AuditKind, AuditOutcome};
-use ottla_broker::peers::Person;
+use ottla_broker::observability::audit::{AuditActor, AuditEvent, AuditKind, AuditOutcome};
+use ottla_broker::{Broker, ForwardedClient};
 use ottla_client::text::escape;
 
 /// An authentication result, or the end of a session.
@@ -33,7 +32,7 @@ pub(crate) enum Outcome<'a> {
 }
 
 /// Reports a login, a rejected login or the end of a session.
-pub(crate) fn session(broker: &Broker, person: &Person, event: SessionEvent) {
+pub(crate) fn session(broker: &Broker, person: &ForwardedClient, event: SessionEvent) {
     let authenticated = |outcome, principal, detail| {
         broker.env().audit(&AuditEvent {
             kind: AuditKind::Authentication,
@@ -63,7 +62,12 @@ pub(crate) fn session(broker: &Broker, person: &Person, event: SessionEvent) {
 }
 
 /// Reports an action once its outcome is known.
-pub(crate) fn action(broker: &Broker, person: &Person, action: Action<'_>, outcome: Outcome<'_>) {
+pub(crate) fn action(
+    broker: &Broker,
+    person: &ForwardedClient,
+    action: Action<'_>,
+    outcome: Outcome<'_>,
+) {
     broker.env().audit(&audit_event(person, action, outcome));
     let who = Who(person);
     let (verb, done, object) = match action {
@@ -100,7 +104,7 @@ fn audit_event<'a>(person: &'a Person, action: Action<'a>, outcome: Outcome<'a>)
     AuditEvent { kind, outcome, actor, action, resource: Some(resource), detail }
 }
 
-fn actor<'a>(person: &Person, principal: Option<&'a str>) -> AuditActor<'a> {
+fn actor<'a>(person: &ForwardedClient, principal: Option<&'a str>) -> AuditActor<'a> {
     AuditActor { principal, address: person.address, listener: "console", client_id: "" }
 }
 

@@ -7,10 +7,8 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use bytes::Bytes;
-use ottla_broker::Broker;
-use ottla_broker::api::envelope::QUESTION;
-use ottla_broker::peers::{CallError, Person};
-use ottla_broker::{ANONYMOUS, peers};
+use ottla_broker::request::api::envelope::QUESTION;
+use ottla_broker::{ANONYMOUS, Broker, CallError, ForwardedClient, peers};
 use ottla_protocol::ids::{BrokerId, Monotonic};
 use parking_lot::Mutex;
 use serde::Serialize;
@@ -278,9 +276,10 @@ impl Cluster {
         }
         let frame = Bytes::from([&QUESTION[..], &question].concat());
         let here = std::net::Ipv4Addr::LOCALHOST.into();
-        let nobody = Person { principal: ANONYMOUS.into(), is_by_token: false, address: here };
+        let nobody =
+            ForwardedClient { principal: ANONYMOUS.into(), is_by_token: false, address: here };
         let (sender, answer) = oneshot::channel();
-        self.broker.ask_for((node, &nobody), frame, PATIENCE, |answer| {
+        self.broker.forward_to_broker(node, &nobody, frame, PATIENCE, |answer| {
             let _ = sender.send(answer);
         });
         Asked::Sent(answer, Arc::clone(&self.strangers), Arc::clone(&self.broker))

@@ -8,10 +8,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use ottla_broker::peers::{CallError, Person};
 use ottla_broker::wait::Wake;
 use ottla_broker::{
-    Broker, Connection, ConnectionInfo, Endpoint, INSIDE, Listener, ListenerKind, Part, Response,
+    Broker, CallError, Connection, ConnectionInfo, Endpoint, ForwardedClient, INSIDE, Listener,
+    ListenerKind, Part, Response,
 };
 use ottla_client::Address;
 use ottla_client::carrier::{Answer, Carrier, Dial};
@@ -34,7 +34,7 @@ const SELF: &str = "this-node";
 #[derive(Clone)]
 pub(crate) struct Way {
     pub(crate) broker: Arc<Broker>,
-    pub(crate) person: Person,
+    pub(crate) person: ForwardedClient,
     pub(crate) strangers: Arc<Strangers>,
     /// Nodes of Apache Kafka do not take a person's name. They are asked in the name of this node, which only
     /// those may have done who may do everything.
@@ -104,7 +104,7 @@ impl Wake for Woken {
 }
 
 impl Inside {
-    pub(crate) fn new(broker: &Arc<Broker>, person: &Person, listener: Listener) -> Self {
+    pub(crate) fn new(broker: &Arc<Broker>, person: &ForwardedClient, listener: Listener) -> Self {
         let info = ConnectionInfo {
             id: INSIDE,
             peer: SocketAddr::new(person.address, 0),
@@ -197,7 +197,7 @@ impl Other {
         let node = self.node;
         if !strangers.has(broker, node) {
             let (sender, answer) = oneshot::channel();
-            broker.ask_for((node, person), frame.clone(), PATIENCE, |answer| {
+            broker.forward_to_broker(node, person, frame.clone(), PATIENCE, |answer| {
                 let _ = sender.send(answer);
             });
             match answer.await.unwrap_or_else(|_| Err(CallError::NoAnswer(gone(node)))) {
@@ -220,7 +220,7 @@ impl Other {
         let mut sized = BytesMut::with_capacity(frame.len() + 4);
         sized.put_u32(u32::try_from(frame.len()).unwrap_or(u32::MAX));
         sized.extend_from_slice(&frame);
-        broker.ask_node(node, sized.freeze(), PATIENCE, |answer| {
+        broker.send_to_node(node, sized.freeze(), PATIENCE, |answer| {
             let _ = sender.send(answer);
         });
         let answer = answer.await.unwrap_or_else(|_| Err(CallError::NoAnswer(gone(node))));

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ottla_broker::peers::Person;
+use ottla_broker::ForwardedClient;
 use ottla_metadata::{Image, ScramCredential};
 use ottla_protocol::ids::Monotonic;
 use ottla_security::sasl::Hash;
@@ -18,7 +18,7 @@ const LIFETIME_MS: i64 = 12 * 3600 * 1000;
 pub(crate) type Key = [u8; 32];
 
 /// A session that has ended, and why.
-pub(crate) type Ended = (Person, &'static str);
+pub(crate) type Ended = (ForwardedClient, &'static str);
 
 /// What a user's password was checked against. The users of PLAIN change only with a restart.
 #[derive(Clone, PartialEq, Eq)]
@@ -29,7 +29,7 @@ pub(crate) struct Password {
 
 #[derive(Clone)]
 pub(crate) struct Session {
-    pub(crate) person: Person,
+    pub(crate) person: ForwardedClient,
     /// `None` after a login with the node's token.
     pub(crate) password: Option<Password>,
     used: Monotonic,
@@ -49,7 +49,7 @@ impl Password {
 impl Session {
     /// `reauth_ms` is the listener's `connections.max.reauth.ms`.
     pub(crate) fn new(
-        person: Person,
+        person: ForwardedClient,
         password: Option<Password>,
         now: Monotonic,
         reauth_ms: Option<i64>,
@@ -104,7 +104,7 @@ impl Sessions {
         }
     }
 
-    pub(crate) fn close(&mut self, cookie: &str) -> Option<Person> {
+    pub(crate) fn close(&mut self, cookie: &str) -> Option<ForwardedClient> {
         self.0.remove(&key(cookie)).map(|session| session.person)
     }
 }
@@ -121,7 +121,8 @@ mod tests {
     fn use_does_not_extend_a_session() {
         let (image, start) = (Image::default(), Monotonic(0));
         let address = [127, 0, 0, 1].into();
-        let person = Person { principal: "User:alice".into(), is_by_token: false, address };
+        let person =
+            ForwardedClient { principal: "User:alice".into(), is_by_token: false, address };
         for (reauth_ms, lifetime_ms) in
             [(None, LIFETIME_MS), (Some(2000), 2000), (Some(i64::MAX), LIFETIME_MS)]
         {

@@ -12,8 +12,7 @@ use std::sync::Arc;
 
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, Method, StatusCode, Version, header};
-use ottla_broker::peers::Person;
-use ottla_broker::{ANONYMOUS, Broker, Listener};
+use ottla_broker::{ANONYMOUS, Broker, ForwardedClient, Listener};
 use ottla_config::{BrokerConfig, SecurityProtocol, keys};
 use ottla_security::login::{LoginRequests, Next};
 use ottla_security::sasl::Mechanism;
@@ -38,7 +37,7 @@ const USER_CHARS_MAX: usize = 256;
 /// Somebody who looks at the console.
 #[derive(Debug, Clone)]
 pub(crate) struct Visitor {
-    pub(crate) person: Person,
+    pub(crate) person: ForwardedClient,
     /// With a log-in or the token; without, nothing may be changed.
     pub(crate) is_known: bool,
     /// Logged in with the node's token.
@@ -124,7 +123,7 @@ impl Door {
         }
         let address = peer.ip().to_canonical();
         if let Some(Session { person, password, .. }) = self.session(headers) {
-            let person = Person { address, ..person };
+            let person = ForwardedClient { address, ..person };
             return Ok(Visitor { person, is_known: true, has_token: password.is_none() });
         }
         // nginx adds no header by default, but forwards in HTTP/1.0, which browsers do not speak.
@@ -235,7 +234,7 @@ impl Door {
         }
     }
 
-    fn reject(&self, person: &Person, why: &'static str) -> Problem {
+    fn reject(&self, person: &ForwardedClient, why: &'static str) -> Problem {
         audit::session(&self.broker, person, SessionEvent::Rejected(why));
         Problem::new(StatusCode::UNAUTHORIZED, why)
     }
@@ -315,8 +314,8 @@ impl Visitor {
     }
 }
 
-fn person(principal: &str, address: IpAddr) -> Person {
-    Person { principal: principal.into(), is_by_token: false, address }
+fn person(principal: &str, address: IpAddr) -> ForwardedClient {
+    ForwardedClient { principal: principal.into(), is_by_token: false, address }
 }
 
 fn password_mechanisms(listener: &Listener) -> impl Iterator<Item = Mechanism> {

@@ -3,16 +3,21 @@
 use crate::partition::{Partition, RemovalReason};
 
 impl Partition {
-#[doc(hidden)]
-#[deprecated(note = "use `is_leader`")]
-pub fn is_led(&self) -> bool { self.is_leader() }
+    #[doc(hidden)]
+    #[deprecated(note = "use `is_leader`")]
+    pub fn is_led(&self) -> bool {
+        self.is_leader()
+    }
 
-#[doc(hidden)]
-#[deprecated(note = "use `is_removed`")]
-pub fn is_given_up(&self) -> bool { self.is_removed() }
+    #[doc(hidden)]
+    #[deprecated(note = "use `is_removed`")]
+    pub fn is_given_up(&self) -> bool {
+        self.is_removed()
+    }
 
-#[doc(hidden)]
-#[deprecated(note = "use `mark_removed`")]
-pub fn give_up(&self, why: RemovalReason) { self.mark_removed(why) }
-
+    #[doc(hidden)]
+    #[deprecated(note = "use `mark_removed`")]
+    pub fn give_up(&self, why: RemovalReason) {
+        self.mark_removed(why)
+    }
 }

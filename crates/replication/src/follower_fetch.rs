@@ -17,7 +17,7 @@ use ottla_protocol::messages::fetch_response::PartitionData;
 use ottla_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use ottla_protocol::messages::{FetchRequest, FetchResponse, ListOffsetsRequest};
 use ottla_protocol::{ErrorCode, Records, Uuid};
-use ottla_rpc::{TrafficClass, Sender};
+use ottla_rpc::{Sender, TrafficClass};
 use ottla_runtime::LogLimit;
 use parking_lot::Mutex;
 

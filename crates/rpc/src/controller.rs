@@ -15,7 +15,7 @@ use ottla_runtime::wait::Promise;
 use ottla_runtime::{MetadataCache, Runtime};
 use parking_lot::Mutex;
 
-use crate::{CallError, Channel, TrafficClass, Route, Transport};
+use crate::{CallError, Channel, Route, TrafficClass, Transport};
 
 /// How long a request is tried: as long as a client waits at the most for what its broker forwards.
 pub const FORWARD_TIMEOUT: Duration = Duration::from_secs(30);
@@ -186,7 +186,8 @@ impl ControllerChannel {
         tried.attempt += 1;
         let socket_timeout = millis(self.cache.config().get(keys::CONTROLLER_SOCKET_TIMEOUT_MS));
         let (attempt, timeout) = (tried.attempt, tried.ask.until.since(now).min(socket_timeout));
-        let route = Route { line: TrafficClass::Controller, channel: Channel(tried.ask.traffic as u8) };
+        let route =
+            Route { line: TrafficClass::Controller, channel: Channel(tried.ask.traffic as u8) };
         let frame = tried.ask.frame.clone();
         drop(asks);
         let then = move |this: &Self, answer| this.answered(number, attempt, answer);

@@ -11,8 +11,8 @@ mod liveness;
 mod probe;
 
 pub use client::{
-    CallError, Channel, TrafficClass, OnResponse, PeerClient, Route, Sender, Transport, broker_address,
-    encode,
+    CallError, Channel, OnResponse, PeerClient, Route, Sender, TrafficClass, Transport,
+    broker_address, encode,
 };
 pub use controller::{CommandResult, ControllerChannel, ControllerClient, FORWARD_TIMEOUT};
 pub use envelope::ForwardedClient;

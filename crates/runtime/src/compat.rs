@@ -5,12 +5,15 @@ use std::sync::Arc;
 use crate::wait::Promise;
 
 impl<T> Promise<T> {
-#[doc(hidden)]
-#[deprecated(note = "use `completed`")]
-pub fn kept(value: T) -> Arc<Self> { Self::completed(value) }
+    #[doc(hidden)]
+    #[deprecated(note = "use `completed`")]
+    pub fn kept(value: T) -> Arc<Self> {
+        Self::completed(value)
+    }
 
-#[doc(hidden)]
-#[deprecated(note = "use `complete`")]
-pub fn keep(&self, value: T) { self.complete(value) }
-
+    #[doc(hidden)]
+    #[deprecated(note = "use `complete`")]
+    pub fn keep(&self, value: T) {
+        self.complete(value)
+    }
 }

@@ -17,7 +17,7 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use ottla_broker::Listener;
-use ottla_broker::troubles::{Cause, Trouble};
+use ottla_broker::observability::health::{Cause, HealthIssue};
 use ottla_config::{BrokerConfig, keys};
 use ottla_console::Console;
 use serde_json::json;
@@ -140,12 +140,12 @@ fn routes(state: AdminState) -> Router {
 impl AdminState {
     /// The active health issues, redacted unless the requester may see their details, and whether any were
     /// redacted.
-    fn health_issues(&self, peer: SocketAddr, head: &Parts) -> (Vec<Trouble>, bool) {
+    fn health_issues(&self, peer: SocketAddr, head: &Parts) -> (Vec<HealthIssue>, bool) {
         // These causes describe the node's own setup. Any other may name a user, an address, a group or a
         // topic.
         const PUBLIC: [Cause; 3] = [Cause::DiskLow, Cause::Certificate, Cause::CoordinatorTopic];
-        let mut issues = self.status.broker.current_troubles();
-        let is_private = |issue: &Trouble| !PUBLIC.contains(&issue.cause);
+        let mut issues = self.status.broker.health_issues();
+        let is_private = |issue: &HealthIssue| !PUBLIC.contains(&issue.cause);
         let is_redacted =
             issues.iter().any(is_private) && !self.console.may_see_troubles(peer, head);
         for issue in issues.iter_mut().filter(|issue| is_redacted && is_private(issue)) {
@@ -195,11 +195,11 @@ async fn show_health_issues(
 ) -> Response {
     let (status, (issues, is_redacted)) = (&state.status, state.health_issues(peer, &head));
     let broker = &status.broker;
-    let to_json = |issue: &Trouble| {
+    let to_json = |issue: &HealthIssue| {
         json!({
             "cause": issue.cause.name(),
             "subject": issue.subject,
-            "grave": issue.is_grave(),
+            "grave": issue.is_critical(),
             "since": issue.since.0,
             "count": issue.count,
             "sentence": issue.sentence,

@@ -14,12 +14,10 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use ottla_broker::MemoryPlan;
-use ottla_broker::audit::AuditEvent;
+use ottla_broker::clients::quotas::IpRates;
 use ottla_broker::jobs::Job;
-use ottla_broker::peers::Call;
-use ottla_broker::quotas::IpRates;
-use ottla_broker::{Broker, Env};
+use ottla_broker::observability::audit::AuditEvent;
+use ottla_broker::{Broker, Call, Env, MemoryPlan};
 use ottla_config::BrokerConfig;
 use ottla_console::Host;
 use ottla_net::NetServer;

@@ -8,9 +8,9 @@ use std::collections::BTreeMap;
 use std::fmt::{Display, Write};
 
 use ottla_broker::Broker;
-use ottla_broker::metrics::Counter;
-use ottla_broker::quotas::{Quota, Usage};
-use ottla_broker::telemetry::SampleKind;
+use ottla_broker::clients::quotas::{Quota, Usage};
+use ottla_broker::clients::telemetry::SampleKind;
+use ottla_broker::observability::metrics::Counter;
 use ottla_protocol::ApiKey;
 use ottla_protocol::ids::Timestamp;
 

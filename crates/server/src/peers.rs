@@ -13,8 +13,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use ottla_broker::Broker;
-use ottla_broker::peers::{Call, CallError, Channel, Line};
+use ottla_broker::{Broker, Call, CallError, Channel, TrafficClass};
 use ottla_config::{BrokerConfig, keys};
 use ottla_net::client::{Client, ClientError, ClientOptions};
 use ottla_raft::Address;
@@ -50,7 +49,7 @@ pub(crate) struct Peers {
 #[derive(Default)]
 struct State {
     runtimes: BTreeMap<IoThread, Runtime>,
-    connections: BTreeMap<(Line, Address, Channel), mpsc::UnboundedSender<Queued>>,
+    connections: BTreeMap<(TrafficClass, Address, Channel), mpsc::UnboundedSender<Queued>>,
     is_stopped: bool,
 }
 
@@ -67,11 +66,16 @@ enum IoThread {
 }
 
 impl IoThread {
-    fn of(line: Line) -> Self {
+    fn of(line: TrafficClass) -> Self {
         match line {
-            Line::Metadata | Line::Quorum | Line::Controller | Line::Probe => Self::Control,
-            Line::Replicas => Self::Replicas,
-            Line::Transactions | Line::Console | Line::DeadLetters => Self::Coordinators,
+            TrafficClass::Metadata
+            | TrafficClass::Quorum
+            | TrafficClass::Controller
+            | TrafficClass::Probe => Self::Control,
+            TrafficClass::Replicas => Self::Replicas,
+            TrafficClass::Transactions | TrafficClass::Console | TrafficClass::DeadLetters => {
+                Self::Coordinators
+            }
         }
     }
 }
@@ -191,7 +195,7 @@ fn start(thread: IoThread) -> std::io::Result<Runtime> {
 
 /// A connection to another node. It connects on demand, and reconnects after an error.
 struct PeerConnection {
-    line: Line,
+    line: TrafficClass,
     to: Address,
     keys: Arc<TlsKeys>,
     dns: Arc<DnsCache>,
@@ -226,21 +230,24 @@ impl PeerConnection {
                 )))
             });
             let Some(broker) = broker.upgrade() else { return };
-            call.answer(&broker, response);
+            call.complete(&broker, response);
         }
     }
 
     /// Sends a request. An existing connection may have broken when the other node restarted, so a request
     /// that is safe to repeat is retried at once on a new connection, which spares the caller its backoff.
     async fn request(&mut self, broker: &Weak<Broker>, frame: &Bytes) -> Result<Bytes, CallError> {
-        if self.line == Line::Probe {
+        if self.line == TrafficClass::Probe {
             return self.prober.probe(&self.dns, &self.to).await.map(|()| Bytes::new());
         }
         if self.reauthenticate_at.is_some_and(|at| at <= Instant::now()) {
             self.client = None;
         }
         let is_retriable = self.client.is_some()
-            && matches!(self.line, Line::Metadata | Line::Quorum | Line::Replicas);
+            && matches!(
+                self.line,
+                TrafficClass::Metadata | TrafficClass::Quorum | TrafficClass::Replicas
+            );
         match self.request_once(broker, frame).await {
             Err(CallError::Disconnected(_)) if is_retriable => {
                 self.client = None;
@@ -383,7 +390,8 @@ mod tests {
             }
         });
         let (config, _) = BrokerConfig::load(None, &[]).unwrap();
-        for (line, succeeds) in [(Line::Replicas, true), (Line::Controller, false)] {
+        for (line, succeeds) in [(TrafficClass::Replicas, true), (TrafficClass::Controller, false)]
+        {
             let mut connection = PeerConnection {
                 line,
                 to: Address { host: "127.0.0.1".to_owned(), port },

@@ -1,10 +1,9 @@
 //! The broker's environment on a virtual clock: what it asks for is collected here and becomes
 //! events of the simulation.
 
-use ottla_broker::Env;
 use ottla_broker::jobs::Job;
-use ottla_broker::peers::Call;
 use ottla_broker::wait::Wake;
+use ottla_broker::{Call, Env};
 use ottla_protocol::ids::{Monotonic, Now, Timestamp};
 use ottla_testkit::Rng;
 use parking_lot::Mutex;

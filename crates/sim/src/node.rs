@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use ottla_broker::jobs::{Job, Lane};
+use ottla_broker::jobs::{Job, JobQueue};
 use ottla_broker::{Broker, OpenTask, StartBroker};
 use ottla_config::BrokerConfig;
 use ottla_metadata::batch::{BATCH_BYTES_MAX, BatchPlace, encode_batches};
@@ -33,7 +33,7 @@ const DATA_LANES: u64 = 3;
 
 /// Which queue a job waits in.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct LaneKey(pub(crate) Lane, pub(crate) u64);
+pub(crate) struct LaneKey(pub(crate) JobQueue, pub(crate) u64);
 
 impl LaneKey {
     pub(crate) fn of(job: &Job) -> Self {
@@ -49,7 +49,7 @@ impl LaneKey {
             }
             _ => 0,
         };
-        Self(job.lane(), number % DATA_LANES)
+        Self(job.queue(), number % DATA_LANES)
     }
 }
 

@@ -9,8 +9,8 @@ use ottla_protocol::ids::{Monotonic, Now};
 use ottla_raft::Address;
 use ottla_replication::ReplicaManager;
 use ottla_rpc::{
-    BrokerLiveness, CallError, Channel, ControllerChannel, TrafficClass, OnResponse, PeerClient, Route,
-    Transport,
+    BrokerLiveness, CallError, Channel, ControllerChannel, OnResponse, PeerClient, Route,
+    TrafficClass, Transport,
 };
 use ottla_runtime::{MemoryPlan, MetadataCache, Runtime, Scheduler};
 

@@ -10,7 +10,7 @@ use ottla_metadata::Image;
 use ottla_protocol::ids::BrokerId;
 use ottla_replication::LocalLogs;
 use ottla_replication::partition::Directory;
-use ottla_rpc::{CallError, TrafficClass, ForwardedClient, Transport, broker_address};
+use ottla_rpc::{CallError, ForwardedClient, TrafficClass, Transport, broker_address};
 use ottla_runtime::wait::Waiter;
 use ottla_security::{Ask, Operation, Resource};
 use ottla_storage::Disk;
@@ -126,11 +126,7 @@ impl Broker {
 
     /// Records that a listener has no file descriptor left to accept a connection.
     pub fn accept_failed(&self, error: &std::io::Error) {
-        self.observability.health.out_of_files(
-            "connections",
-            &error.to_string(),
-            self.env().now(),
-        );
+        self.observability.health.out_of_files("connections", &error.to_string(), self.env().now());
     }
 
     /// Whether ACLs are enforced.
@@ -141,7 +137,12 @@ impl Broker {
 
     /// Whether the ACLs allow a console user's operation.
     #[must_use]
-    pub fn may(&self, person: &ForwardedClient, operation: Operation, resource: Resource<'_>) -> bool {
+    pub fn may(
+        &self,
+        person: &ForwardedClient,
+        operation: Operation,
+        resource: Resource<'_>,
+    ) -> bool {
         let host = person.address.to_canonical();
         let ask = Ask { principal: &person.principal, host, operation, resource };
         self.client_state.security.decide(&self.quorum, &self.image(), &ask).is_ok()
@@ -151,7 +152,8 @@ impl Broker {
     /// Kafka's brokers close the connection.
     pub fn forward_to_broker(
         &self,
-        to: BrokerId, person: &ForwardedClient,
+        to: BrokerId,
+        person: &ForwardedClient,
         frame: Bytes,
         timeout: Duration,
         then: impl FnOnce(Result<Bytes, CallError>) + Send + 'static,

@@ -16,9 +16,9 @@ use ottla_runtime::wait::Promise;
 use ottla_storage::{ColdRead, DeleteWork};
 
 use crate::Broker;
-use crate::coordinator::CoordinatorJob;
 #[doc(hidden)]
 pub use crate::compat::renamed::Lane;
+use crate::coordinator::CoordinatorJob;
 pub use crate::log::FLUSH_CHECK_MS;
 use crate::log::LogJob;
 use crate::observability::health::HEALTH_CHECK_INTERVAL_MS;
@@ -116,7 +116,9 @@ impl Job {
             | Self::ProbeBroker(_)
             | Self::FollowMetadata(_) => JobQueue::Quorum,
             // On the lane that publishes images: nobody else opens partitions.
-            Self::PublishMetadata | Self::SnapshotMetadata | Self::OpenPartitions => JobQueue::Metadata,
+            Self::PublishMetadata | Self::SnapshotMetadata | Self::OpenPartitions => {
+                JobQueue::Metadata
+            }
             Self::Flush(_)
             | Self::LoadShard(_)
             | Self::Committed(_)

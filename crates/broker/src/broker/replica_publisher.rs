@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use ottla_metadata::{Difference, Image, TopicImage};
 use ottla_protocol::Uuid;
-use ottla_replication::partition::{RemovalReason, Partition};
+use ottla_replication::partition::{Partition, RemovalReason};
 use ottla_replication::{Partitions, ReplicaManager};
 use ottla_runtime::{MetadataCache, Runtime};
 use parking_lot::Mutex;

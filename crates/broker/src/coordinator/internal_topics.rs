@@ -9,7 +9,7 @@ use ottla_runtime::MetadataCache;
 use super::share::SHARE_STATE_TOPIC;
 use crate::coordinator::group::OFFSETS_TOPIC;
 use crate::coordinator::transaction::TRANSACTIONS_TOPIC;
-use crate::observability::health::{Cause, HealthIssues, HEALTH_CHECK_INTERVAL_MS};
+use crate::observability::health::{Cause, HEALTH_CHECK_INTERVAL_MS, HealthIssues};
 
 /// The smallest `segment.bytes` of a topic. The keys of the internal topics allow less, with which these
 /// could not be made.

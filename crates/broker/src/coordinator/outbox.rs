@@ -10,7 +10,7 @@ use ottla_coordinator::TopicPartition;
 use ottla_metadata::Image;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::{BrokerId, PartitionIndex};
-use ottla_rpc::{Channel, TrafficClass, Route};
+use ottla_rpc::{Channel, Route, TrafficClass};
 use parking_lot::Mutex;
 
 use crate::coordinator::Coordinators;

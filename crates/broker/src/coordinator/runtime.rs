@@ -291,7 +291,11 @@ impl<M: Coordinator> Shards<M> {
                 *state = State::Unloaded(ErrorCode::NotCoordinator);
                 drop(state);
                 if let Err(error) = replayed {
-                    coordinators.health.on_coordinator_load_failure(partition, &error.to_string(), now);
+                    coordinators.health.on_coordinator_load_failure(
+                        partition,
+                        &error.to_string(),
+                        now,
+                    );
                 }
                 return 0;
             }

@@ -73,8 +73,9 @@ impl NodeLifecycle {
         let config = self.cache.config();
         let registration = self.registration(advertised, previous_epoch);
         self.broker = config.is_broker().then(|| BrokerLifecycle::new(registration));
-        self.controller_registration =
-            config.is_controller().then(|| ControllerRegistration::new(self.controller_registration(advertised_controller)));
+        self.controller_registration = config.is_controller().then(|| {
+            ControllerRegistration::new(self.controller_registration(advertised_controller))
+        });
         self
     }
 
@@ -82,7 +83,11 @@ impl NodeLifecycle {
     pub(crate) fn tick(&self, now: Now) -> Monotonic {
         let broker = self.broker.as_ref().map_or(Monotonic::NEVER, |broker| broker.tick(self, now));
         broker.min(
-            self.controller_registration.as_ref().map_or(Monotonic::NEVER, |controller_registration| controller_registration.tick(self, now)),
+            self.controller_registration
+                .as_ref()
+                .map_or(Monotonic::NEVER, |controller_registration| {
+                    controller_registration.tick(self, now)
+                }),
         )
     }
 

@@ -16,7 +16,10 @@ impl NodeLifecycle {
         self.command_now(Command::Activate, settle)?;
         // Its records are synced with those of the broker's registration, which follows.
         let now = self.runtime.now();
-        let enrolled = self.controller_registration.as_ref().and_then(|controller_registration| controller_registration.ask(self, now));
+        let enrolled = self
+            .controller_registration
+            .as_ref()
+            .and_then(|controller_registration| controller_registration.ask(self, now));
         if let Some(broker) = &self.broker {
             let Response::BrokerRegistration(response) =
                 self.command_now(Command::BrokerRegistration(broker.registration()), settle)?

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use ottla_protocol::ids::PartitionIndex;
-use ottla_replication::partition::{Directory, RemovalReason, Partition};
+use ottla_replication::partition::{Directory, Partition, RemovalReason};
 use ottla_storage::{DeleteWork, dirs, is_out_of_files, is_temporary};
 
 use super::LogManager;

@@ -7,7 +7,7 @@ use ottla_replication::partition::Directory;
 use parking_lot::Mutex;
 
 use super::LogManager;
-use crate::observability::health::{Cause, HealthIssue, HEALTH_CHECK_INTERVAL_MS};
+use crate::observability::health::{Cause, HEALTH_CHECK_INTERVAL_MS, HealthIssue};
 /// A disk is low on room below this part of a hundred and these bytes, and no more above a hundredth
 /// more.
 const LOW_PERCENT: u64 = 5;

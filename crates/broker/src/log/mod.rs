@@ -41,7 +41,7 @@ use self::assignments::Assignments;
 use self::cleaner::Cleaner;
 use self::disk_usage::LastUsage;
 use self::flusher::Flusher;
-use self::moves::{Moves, FutureReplica};
+use self::moves::{FutureReplica, Moves};
 use self::open::Postponed;
 use self::recovery::RecoveryState;
 use crate::observability::health::HealthIssues;

@@ -110,8 +110,7 @@ impl LogManager {
         }
         let path = directory.path.join(dirs::log_dir_name(&topic.name, index));
         let is_new = !self.disk().exists(&path).unwrap_or(false);
-        let replica =
-            Replica { topic, index, state: partition, directory, recovery, path, is_new };
+        let replica = Replica { topic, index, state: partition, directory, recovery, path, is_new };
         match self.open_in(&replica, config) {
             Ok(OpenedLog { log, must_sync, high_watermark }) => {
                 let name = PartitionName {

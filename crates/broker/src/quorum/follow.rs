@@ -17,7 +17,7 @@ use ottla_protocol::messages::{
 };
 use ottla_protocol::{ErrorCode, Uuid};
 use ottla_raft::{Address, FetchFailure, FetchOrder, FetchPlace, Fetched, Follow, SnapshotKey};
-use ottla_rpc::{CallError, TrafficClass, Sender};
+use ottla_rpc::{CallError, Sender, TrafficClass};
 
 use super::drive::Todo;
 use super::{MetadataQuorum, QuorumError, State, files, open};
@@ -78,16 +78,23 @@ impl MetadataQuorum {
         let timeout = timeout.max(super::requests::timeout(self));
         let latest = self.cache.image().metadata_version().request_version::<FetchRequest>();
         let version = if votes { latest } else { OBSERVER_VERSION };
-        self.send_request(TrafficClass::Metadata, to, version, &request, timeout, move |quorum, answer| {
-            let answer = match answer {
-                Ok(answer) => Answer::Fetch(Box::new(answer)),
-                Err(CallError::Refused(_) | CallError::Disconnected(_)) => {
-                    Answer::Failed(FetchFailure::Disconnected)
-                }
-                Err(CallError::NoAnswer(_)) => Answer::Failed(FetchFailure::Other),
-            };
-            quorum.runtime.submit(QuorumJob::FollowMetadata(Followed { number, answer }));
-        });
+        self.send_request(
+            TrafficClass::Metadata,
+            to,
+            version,
+            &request,
+            timeout,
+            move |quorum, answer| {
+                let answer = match answer {
+                    Ok(answer) => Answer::Fetch(Box::new(answer)),
+                    Err(CallError::Refused(_) | CallError::Disconnected(_)) => {
+                        Answer::Failed(FetchFailure::Disconnected)
+                    }
+                    Err(CallError::NoAnswer(_)) => Answer::Failed(FetchFailure::Other),
+                };
+                quorum.runtime.submit(QuorumJob::FollowMetadata(Followed { number, answer }));
+            },
+        );
     }
 
     /// Takes in an answer.

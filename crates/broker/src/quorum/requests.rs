@@ -16,7 +16,7 @@ use ottla_raft::{
     Address, Answer, Ask, Claim, EndOfEpoch, Endpoint, Input, Order, Refusal, ReplicaKey, Said,
     VoteAnswer, Voter,
 };
-use ottla_rpc::{CallError, TrafficClass, Sender};
+use ottla_rpc::{CallError, Sender, TrafficClass};
 use ottla_runtime::wait::Promise;
 
 use super::MetadataQuorum;

@@ -14,7 +14,7 @@ use ottla_storage::VerificationGuard;
 
 use crate::clients::listener::ListenerKind;
 use crate::coordinator::runtime::{Coordinator, Shards, Submission};
-use crate::observability::audit::{RequestedChanges, AuditActor, AuditContext};
+use crate::observability::audit::{AuditActor, AuditContext, RequestedChanges};
 use crate::request::context::Context;
 
 impl Context<'_> {

@@ -312,7 +312,11 @@ impl Connection {
         match error {
             RouteError::Header(_) => {}
             RouteError::UnknownApi { key, client_id, .. } => {
-                self.broker.components().health.on_unsupported_api(&self.info, (*key, client_id), now);
+                self.broker.components().health.on_unsupported_api(
+                    &self.info,
+                    (*key, client_id),
+                    now,
+                );
             }
             RouteError::UnsupportedVersion { row, version, client_id, .. } => {
                 self.broker.components().health.on_unsupported_version(

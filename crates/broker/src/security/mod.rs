@@ -49,7 +49,8 @@ impl Security {
         let has_authorizer = !config.get(keys::AUTHORIZER_CLASS_NAME).trim().is_empty();
         let super_users = config.text("super.users").unwrap_or_default();
         let is_open = config.text("allow.everyone.if.no.acl.found").map(str::trim) == Some("true");
-        let authorizer = has_authorizer.then(|| Authorizer::new(super_users, is_open)).transpose()?;
+        let authorizer =
+            has_authorizer.then(|| Authorizer::new(super_users, is_open)).transpose()?;
         let authorizer = authorizer.map(Arc::new);
         let decoy: Vec<u8> = (0..4).flat_map(|_| env.random().to_be_bytes()).collect();
         Ok(Self {

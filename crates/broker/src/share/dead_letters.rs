@@ -21,7 +21,7 @@ use ottla_protocol::records::{
 };
 use ottla_protocol::{ErrorCode, Records};
 use ottla_replication::partition::{Isolation, Partition, Read};
-use ottla_rpc::{TrafficClass, Sender};
+use ottla_rpc::{Sender, TrafficClass};
 
 use super::{SharedPartition, settings};
 use crate::log::append::BatchValidator;

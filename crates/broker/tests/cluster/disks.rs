@@ -228,7 +228,8 @@ fn a_move_between_directories_drops_what_the_follower_truncated() {
     assert_eq!(cluster.produce(2, "t", "committed"), Some((0, 0)));
     // The copy takes an uncommitted record, and then waits for its assignment.
     cluster.holds = |from, call| {
-        is_api(call, ApiKey::AssignReplicasToDirs) || (from, call.line) == (1, TrafficClass::Replicas)
+        is_api(call, ApiKey::AssignReplicasToDirs)
+            || (from, call.line) == (1, TrafficClass::Replicas)
     };
     cluster.run_for(1000);
     assert_eq!(cluster.produce(2, "t", "truncated"), None);

@@ -21,8 +21,7 @@ mod replication;
 
 use std::path::Path;
 
-use ottla_broker::peers::{Call, CallError, TrafficClass};
-use ottla_broker::{ListenerKind, Stage};
+use ottla_broker::{Call, CallError, ListenerKind, Stage, TrafficClass};
 use ottla_protocol::codec::Request;
 use ottla_protocol::ids::{BrokerId, Offset, PartitionIndex};
 use ottla_protocol::messages::alter_partition_reassignments_request::{
@@ -219,7 +218,7 @@ impl Cluster {
         self.node(1).broker.image().broker(BrokerId(id)).unwrap().fenced
     }
 
-    fn replica(&self, id: i32, topic: &str) -> std::sync::Arc<ottla_broker::partition::Partition> {
+    fn replica(&self, id: i32, topic: &str) -> std::sync::Arc<ottla_broker::Partition> {
         let broker = &self.node(id).broker;
         broker.partitions.get(broker.image().topic(topic).unwrap().id, 0).unwrap()
     }
@@ -349,11 +348,11 @@ impl Cluster {
             carried.client.settle(target);
             if let Some(response) = carried.client.response() {
                 let broker = &self.nodes[carried.from].as_ref().unwrap().broker;
-                carried.call.take().unwrap().answer(broker, Ok(response.slice(4..)));
+                carried.call.take().unwrap().complete(broker, Ok(response.slice(4..)));
             } else if let Some(reason) = carried.client.connection.should_close() {
                 let error = CallError::NoAnswer(reason.to_owned());
                 let broker = &self.nodes[carried.from].as_ref().unwrap().broker;
-                carried.call.take().unwrap().answer(broker, Err(error));
+                carried.call.take().unwrap().complete(broker, Err(error));
             }
         }
         let done = |carried: &mut Carried| carried.call.is_none();

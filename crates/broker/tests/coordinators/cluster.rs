@@ -2,8 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use ottla_broker::peers::{Call, CallError, Channel, TrafficClass};
-use ottla_broker::{ListenerKind, Stage};
+use ottla_broker::{Call, CallError, Channel, ListenerKind, Stage, TrafficClass};
 use ottla_protocol::codec::Request;
 use ottla_protocol::ids::Timestamp;
 use ottla_protocol::messages as m;
@@ -143,7 +142,7 @@ impl Cluster {
                 response = Ok(frame.slice(4..));
             }
             *client = None;
-            calls.pop_front().unwrap().answer(&self.nodes[&link.from].broker, response);
+            calls.pop_front().unwrap().complete(&self.nodes[&link.from].broker, response);
         }
     }
 

@@ -1,7 +1,7 @@
 //! Offsets whose coordinator is node 2.
 
-use ottla_broker::groups::OFFSETS_TOPIC;
-use ottla_broker::peers::TrafficClass;
+use ottla_broker::TrafficClass;
+use ottla_broker::coordinator::group::OFFSETS_TOPIC;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages as m;
 

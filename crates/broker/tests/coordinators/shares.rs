@@ -1,8 +1,8 @@
 //! A share partition on node 1 whose share coordinator is node 2.
 
-use ottla_broker::groups::OFFSETS_TOPIC;
+use ottla_broker::TrafficClass;
+use ottla_broker::coordinator::group::OFFSETS_TOPIC;
 use ottla_broker::jobs::Job;
-use ottla_broker::peers::TrafficClass;
 use ottla_coordinator::ShareKey;
 use ottla_protocol::messages as m;
 use ottla_protocol::records::BatchOptions;

@@ -1,8 +1,8 @@
 //! Transactions whose coordinator is node 2 and whose partitions are led by node 3.
 
-use ottla_broker::groups::OFFSETS_TOPIC;
-use ottla_broker::peers::TrafficClass;
-use ottla_broker::transactions::TRANSACTIONS_TOPIC;
+use ottla_broker::TrafficClass;
+use ottla_broker::coordinator::group::OFFSETS_TOPIC;
+use ottla_broker::coordinator::transaction::TRANSACTIONS_TOPIC;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::{ProducerEpoch, ProducerId};
 use ottla_protocol::messages as m;

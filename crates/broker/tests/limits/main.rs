@@ -20,7 +20,7 @@ use std::cell::Cell;
 
 use bytes::Bytes;
 use ottla_broker::ListenerKind;
-use ottla_broker::api::TABLE;
+use ottla_broker::request::api::TABLE;
 use ottla_protocol::frame::encode_request;
 use ottla_protocol::messages as m;
 use ottla_protocol::{ErrorCode, Records};

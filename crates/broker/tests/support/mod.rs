@@ -15,13 +15,12 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use ottla_broker::clients::quotas::IpRates;
 use ottla_broker::jobs::{Job, JobQueue};
-use ottla_broker::peers::Call;
-use ottla_broker::quotas::IpRates;
 use ottla_broker::wait::Wake;
 use ottla_broker::{
-    Broker, Connection, ConnectionInfo, Env, Listener, ListenerKind, OpenTask, Part, Response,
-    StartBroker, StartError,
+    Broker, Call, Connection, ConnectionInfo, Env, Listener, ListenerKind, OpenTask, Part,
+    Response, StartBroker, StartError,
 };
 use ottla_config::BrokerConfig;
 use ottla_metadata::batch::{BATCH_BYTES_MAX, BatchPlace, encode_batches};

@@ -64,14 +64,14 @@ pub struct Process {
 
 /// Looks at this node.
 pub(crate) fn look(broker: &Broker, host: &dyn Host) -> Node {
-    let troubles = broker.current_troubles().into_iter().map(|trouble| Trouble {
+    let troubles = broker.health_issues().into_iter().map(|trouble| Trouble {
         cause: trouble.cause.name().to_owned(),
-        grave: trouble.is_grave(),
+        grave: trouble.is_critical(),
         since: trouble.since.0,
         count: trouble.count,
         sentence: trouble.sentence,
     });
-    let spaces = broker.spaces();
+    let spaces = broker.disk_usage();
     let directories = broker.directories().iter().map(|directory| {
         let space = spaces.iter().find(|space| space.path == directory.path);
         Directory {

@@ -119,7 +119,7 @@ pub(super) async fn list(look: Look<'_>) -> Answered {
     let broker = &look.console.cluster.broker;
     let (image, config) = (broker.image(), broker.config());
     look.page(rows, |row| {
-        let settings = ottla_broker::topics::config(&image, &config, &row.name);
+        let settings = ottla_broker::log::topic_config::config(&image, &config, &row.name);
         let mut shown = row.show();
         if let Some(members) = shown.as_object_mut() {
             members.insert("retention_ms".into(), settings.retention_ms.into());

@@ -17,7 +17,7 @@ pub use append::AppendOutcome;
 use arc_swap::ArcSwap;
 use bytestring::ByteString;
 pub use directory::{Changed, Directory, NodeDirs, PartitionId, Purpose, is_directory_id};
-pub use error::{RemovalReason, PartitionError};
+pub use error::{PartitionError, RemovalReason};
 use flush::Flush;
 pub use flush::Unsynced;
 use ottla_config::{CompressionType, TimestampType as TopicTimestampType, TopicConfig};

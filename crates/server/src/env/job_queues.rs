@@ -18,8 +18,8 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::thread;
 
 use ottla_broker::Broker;
-use ottla_broker::groups::OFFSETS_TOPIC;
-use ottla_broker::jobs::{Job, Lane};
+use ottla_broker::coordinator::group::OFFSETS_TOPIC;
+use ottla_broker::jobs::{Job, JobQueue};
 use parking_lot::{Condvar, Mutex};
 
 /// The number of threads per pool: enough that one stalled disk call does not block all others.
@@ -123,14 +123,14 @@ impl JobQueues {
         {
             return AFTER_REQUEST.with_borrow_mut(|jobs| jobs.get_or_insert_default().push(job));
         }
-        let worker = match job.lane() {
-            Lane::Quorum => &self.quorum,
-            Lane::Metadata => &self.metadata,
-            Lane::Background => &self.background,
-            Lane::Reports => &self.reports,
-            Lane::Data if matches!(job, Job::LoadShard(_)) => worker_of(&self.loads, &job),
-            Lane::Data => worker_of(&self.data, &job),
-            Lane::Reads => worker_of(&self.reads, &job),
+        let worker = match job.queue() {
+            JobQueue::Quorum => &self.quorum,
+            JobQueue::Metadata => &self.metadata,
+            JobQueue::Background => &self.background,
+            JobQueue::Reports => &self.reports,
+            JobQueue::Data if matches!(job, Job::LoadShard(_)) => worker_of(&self.loads, &job),
+            JobQueue::Data => worker_of(&self.data, &job),
+            JobQueue::Reads => worker_of(&self.reads, &job),
         };
         worker.shared.state.lock().queue.push_back(job);
         worker.shared.changed.notify_one();

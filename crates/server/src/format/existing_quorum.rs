@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_broker::peers::Line;
+use ottla_broker::TrafficClass;
 use ottla_config::{BrokerConfig, Server};
 use ottla_net::client::{Client, ClientOptions};
 use ottla_protocol::ApiKey;
@@ -59,8 +59,9 @@ pub(super) fn find(
     }
     // Storage may be formatted before the TLS keys are installed; startup reports missing keys later.
     let keys = TlsKeys::open(config).ok();
-    let security =
-        keys.and_then(|keys| PeerSecurity::of(config, &keys, &Arc::default(), Line::Quorum).ok());
+    let security = keys.and_then(|keys| {
+        PeerSecurity::of(config, &keys, &Arc::default(), TrafficClass::Quorum).ok()
+    });
     let Some(security) = security.map(Arc::new) else { return Ok(None) };
     let node = BrokerId(config.node_id());
     block_on(async {

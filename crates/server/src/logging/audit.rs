@@ -11,7 +11,7 @@ use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use ottla_broker::audit::{AuditEvent, AuditKind, AuditOutcome};
+use ottla_broker::observability::audit::{AuditEvent, AuditKind, AuditOutcome};
 use parking_lot::{Condvar, Mutex};
 use serde_json::json;
 
@@ -242,7 +242,7 @@ fn now_millis() -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use ottla_broker::audit::AuditActor;
+    use ottla_broker::observability::audit::AuditActor;
     use serde_json::Value;
 
     use super::*;

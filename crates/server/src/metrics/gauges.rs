@@ -3,8 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytestring::ByteString;
-use ottla_broker::Broker;
-use ottla_broker::partition::Partition;
+use ottla_broker::{Broker, Partition};
 use ottla_protocol::ids::{Offset, PartitionIndex};
 
 use crate::metrics::Page;
@@ -28,7 +27,7 @@ fn build(page: &mut Page) {
 
 fn health_issues(page: &mut Page, broker: &Broker) {
     let mut causes: BTreeMap<&str, (usize, u64)> = BTreeMap::new();
-    for issue in broker.current_troubles() {
+    for issue in broker.health_issues() {
         let (subjects, cases) = causes.entry(issue.cause.name()).or_default();
         *subjects += 1;
         *cases += issue.count;
@@ -45,7 +44,7 @@ fn health_issues(page: &mut Page, broker: &Broker) {
 }
 
 fn disks(page: &mut Page, broker: &Broker) {
-    let spaces = broker.spaces();
+    let spaces = broker.disk_usage();
     let (free, size) = ("ottla_log_directory_free_bytes", "ottla_log_directory_size_bytes");
     page.head(free, "gauge", "Available disk space of a log directory, in bytes.");
     for space in &spaces {

@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 
 use ottla_broker::Broker;
-use ottla_broker::histogram::Times;
-use ottla_broker::metrics::Latencies;
+use ottla_broker::observability::histogram::Times;
+use ottla_broker::observability::metrics::Latencies;
 use ottla_protocol::ids::Monotonic;
 
 use crate::metrics::Page;
@@ -116,7 +116,7 @@ fn histogram(page: &mut Page, request: &str, times: &Times) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ottla_broker::histogram::Histogram;
+    use ottla_broker::observability::histogram::Histogram;
 
     #[test]
     fn quantiles_are_of_the_last_minutes_and_counts_of_all_time() {

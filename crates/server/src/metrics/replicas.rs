@@ -1,7 +1,6 @@
 //! Metrics for replicas, partition leaders, brokers and the metadata quorum.
 
-use ottla_broker::Broker;
-use ottla_broker::partition::Partition;
+use ottla_broker::{Broker, Partition};
 use ottla_metadata::{Image, PartitionImage};
 
 use crate::metrics::Page;

@@ -10,7 +10,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use bytestring::ByteString;
-use ottla_broker::audit::{AuditActor, AuditEvent, AuditKind, AuditOutcome};
+use ottla_broker::observability::audit::{AuditActor, AuditEvent, AuditKind, AuditOutcome};
 use ottla_broker::wait::Wake;
 use ottla_broker::{Broker, Connection, ConnectionInfo, Listener, Part};
 use ottla_net::{Acceptor, CloseReason, FileSlice, FileSource, Refusal, Waker};
@@ -92,7 +92,7 @@ impl Acceptor for BrokerAcceptor {
             ),
             Refusal::Stopping => return,
         };
-        self.broker.connections_refused(&ip.to_string(), &reason);
+        self.broker.report_rejected_connections(&ip.to_string(), &reason);
     }
 
     fn handshake_failed(&self, peer: SocketAddr, reason: &str) {
@@ -105,7 +105,7 @@ impl Acceptor for BrokerAcceptor {
             "listener {listener} accepts no new connections until one closes: open connections \
              have reached max.connections or half of the open file limit (`ulimit -n`)"
         );
-        self.broker.connections_refused(listener, &reason);
+        self.broker.report_rejected_connections(listener, &reason);
     }
 
     fn failed(&self, error: &io::Error) {
@@ -198,7 +198,7 @@ impl ottla_net::Connection for BrokerConnection {
     }
 
     fn defers_read(&self) -> bool {
-        self.connection.rests()
+        self.connection.defers_read()
     }
 
     fn deadline(&self) -> Option<Instant> {

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_broker::quotas::IpRates;
+use ottla_broker::clients::quotas::IpRates;
 use ottla_broker::{Endpoint, Listener, ListenerKind};
 use ottla_config::{BrokerConfig, keys};
 use ottla_net::{

@@ -5,7 +5,7 @@ use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use ottla_broker::peers::CallError;
+use ottla_broker::CallError;
 use ottla_raft::Address;
 use parking_lot::Mutex;
 use tokio::net::TcpStream;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use ottla_broker::peers::Line;
+use ottla_broker::TrafficClass;
 use ottla_broker::security::login_modules;
 use ottla_client::java;
 use ottla_client::kerberos::{self, Tickets};
@@ -62,19 +62,19 @@ impl PeerSecurity {
         config: &BrokerConfig,
         keys: &TlsKeys,
         cache: &CredentialCache,
-        line: Line,
+        line: TrafficClass,
     ) -> Result<Self, String> {
         use SecurityProtocol::{SaslPlaintext, SaslSsl, Ssl};
         let (listener, key) = match line {
-            Line::Metadata | Line::Quorum | Line::Controller => {
+            TrafficClass::Metadata | TrafficClass::Quorum | TrafficClass::Controller => {
                 let name = config.controller_listener_names().first();
                 (name.map_or("", String::as_str), "sasl.mechanism.controller.protocol")
             }
-            Line::Replicas
-            | Line::Transactions
-            | Line::Probe
-            | Line::Console
-            | Line::DeadLetters => {
+            TrafficClass::Replicas
+            | TrafficClass::Transactions
+            | TrafficClass::Probe
+            | TrafficClass::Console
+            | TrafficClass::DeadLetters => {
                 (config.inter_broker_listener(), "sasl.mechanism.inter.broker.protocol")
             }
         };

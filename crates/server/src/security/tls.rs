@@ -133,8 +133,8 @@ impl TlsKeys {
                      keys remain in use"
                 )
             });
-            broker.certificate_trouble(listener, message);
-            broker.certificate_trouble(&format!("{listener} (expiry)"), entry.expiry_warning());
+            broker.report_certificate(listener, message);
+            broker.report_certificate(&format!("{listener} (expiry)"), entry.expiry_warning());
         }
     }
 

@@ -41,7 +41,7 @@ pub(crate) fn wait_for_stage(broker: &Broker, stage: Stage) -> Result<(), StartE
 
 /// Requests a controlled shutdown and waits for it. The broker serves clients while its leaderships move.
 pub(crate) fn controlled_shutdown(broker: &Broker) {
-    broker.begin_leaving(CONTROLLED_SHUTDOWN_TIMEOUT);
+    broker.begin_controlled_shutdown(CONTROLLED_SHUTDOWN_TIMEOUT);
     // A rejected broker has no leaderships to move.
     let _ = wait_for_stage(broker, Stage::Gone);
 }

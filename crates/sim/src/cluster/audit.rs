@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use ottla_broker::partition::Partition;
+use ottla_broker::Partition;
 use ottla_metadata::{Image, PartitionImage};
 use ottla_protocol::ids::{BrokerId, Offset, PartitionIndex};
 use ottla_protocol::records::{BatchView, batches};

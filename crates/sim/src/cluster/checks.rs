@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 
-use ottla_broker::partition::Partition;
+use ottla_broker::Partition;
 use ottla_metadata::{Image, LeaderRecovery, PartitionImage};
 use ottla_protocol::ids::{BrokerId, PartitionIndex};
 
@@ -55,7 +55,7 @@ impl Checks {
     fn is_deposed(&self, replica: &Partition) -> bool {
         let place = (replica.name.topic_id, replica.name.index.0);
         let later = (place, replica.leader_epoch().0 + 1)..(place, i32::MAX);
-        replica.is_led() && self.leaders.range(later).next().is_some()
+        replica.is_leader() && self.leaders.range(later).next().is_some()
     }
 
     /// Checks that an epoch has one leader and that high watermarks only grow within it.
@@ -63,7 +63,7 @@ impl Checks {
         let name = &partition.name;
         let place = (name.topic_id, name.index.0);
         let epoch = partition.leader_epoch().0;
-        if partition.is_led() {
+        if partition.is_leader() {
             let seen = if self.mutation == Mutation::ConfusedEpochs { epoch / 2 } else { epoch };
             let leader = *self.leaders.entry((place, seen)).or_insert(machine);
             if leader != machine {
@@ -91,7 +91,7 @@ impl Checks {
         (seen.leader_epoch, seen.high_watermark) = (epoch, high_watermark);
         if goes_on
             && high_watermark < before
-            && (partition.is_led() || !self.lossy.contains(&place))
+            && (partition.is_leader() || !self.lossy.contains(&place))
         {
             let is_truncated = partition.log_end_offset().0 < before;
             let kind = if is_truncated {

@@ -223,7 +223,7 @@ impl Cluster<'_> {
         let process = self.machines[id].running();
         process.phase = Phase::Leaving;
         if !process.broker.quorum.is_alone() {
-            process.broker.begin_leaving(LEAVE_WITHIN);
+            process.broker.begin_controlled_shutdown(LEAVE_WITHIN);
         }
         self.update_health();
     }

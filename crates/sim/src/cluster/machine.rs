@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ottla_broker::jobs::{Job, Lane};
+use ottla_broker::jobs::{Job, JobQueue};
 use ottla_broker::{Broker, Connection, ListenerKind, OpenTask, Stage};
 use ottla_config::BrokerConfig;
 use ottla_protocol::ApiKey;
@@ -228,7 +228,7 @@ impl Machine {
             ) => partition.directory().path == dir,
             Some(Job::PublishMetadata) if !self.hang_holds_locks => false,
             Some(Job::SnapshotMetadata) => dir == metadata_dir,
-            Some(job) if job.lane() == Lane::Quorum => dir == metadata_dir,
+            Some(job) if job.queue() == JobQueue::Quorum => dir == metadata_dir,
             Some(_) => self.has_replica_in(dir),
         })
     }

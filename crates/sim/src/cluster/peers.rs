@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use ottla_broker::peers::{Call, CallError, Channel, Line};
+use ottla_broker::{Call, CallError, Channel, TrafficClass};
 use ottla_protocol::ApiKey;
 
 use super::lifecycle::Task;
@@ -16,7 +16,7 @@ const IDLE: u64 = 60 * SECOND;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Link {
-    line: Line,
+    line: TrafficClass,
     channel: Channel,
     port: u16,
 }
@@ -41,7 +41,7 @@ pub(super) struct PeerConnection {
 impl Link {
     /// A probe only opens a connection.
     pub(super) fn is_probe(self) -> bool {
-        self.line == Line::Probe
+        self.line == TrafficClass::Probe
     }
 }
 
@@ -75,7 +75,10 @@ impl Cluster<'_> {
             .connection
             .take_if(|connection| link.is_probe() || now > connection.last_used + IDLE);
         queue.may_repeat = queue.connection.is_some()
-            && matches!(link.line, Line::Metadata | Line::Quorum | Line::Replicas);
+            && matches!(
+                link.line,
+                TrafficClass::Metadata | TrafficClass::Quorum | TrafficClass::Replicas
+            );
         self.abandon_peer(idle);
         self.schedule(deadline, id, timeout);
         if now < deadline {
@@ -146,7 +149,7 @@ impl Cluster<'_> {
             self.trace.note(self.now, format_args!("node {id}: {api:?} to {}: {error}", link.port));
             self.abandon_peer(failed);
         }
-        call.answer(&self.machines[id].running().broker, result);
+        call.complete(&self.machines[id].running().broker, result);
         self.begin_call(id, link);
     }
 }

@@ -17,7 +17,7 @@ use ottla_rpc::CommandResult;
 use ottla_security::Acl;
 use ottla_security::acl::CLUSTER_NAME;
 
-use super::{BROKER, CONTROLLER, TOPIC, AuditContext, results};
+use super::{AuditContext, BROKER, CONTROLLER, TOPIC, results};
 use crate::observability::health::{printable, quoted};
 
 /// The changes that a command requests.
@@ -272,7 +272,9 @@ mod tests {
             resource(4, "", vec![config("ssl.keystore.password", "hunter2")]),
         ];
         let request = IncrementalAlterConfigsRequest { resources, ..Default::default() };
-        let Some(RequestedChanges(parts)) = RequestedChanges::of(&request.into()) else { panic!("no parts") };
+        let Some(RequestedChanges(parts)) = RequestedChanges::of(&request.into()) else {
+            panic!("no parts")
+        };
         let sentences: Vec<_> = parts.iter().map(|part| part.done.as_str()).collect();
         let want = [
             r#"configuration of topic "a\nb" altered (retention.ms=5, unknown=[hidden])"#,

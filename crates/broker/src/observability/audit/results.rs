@@ -11,7 +11,7 @@ use ottla_protocol::messages::{
 use ottla_security::{Acl, ResourceType};
 
 use super::requested::{entity_key, resource_key};
-use super::{TOPIC, AuditContext};
+use super::{AuditContext, TOPIC};
 use crate::observability::health::quoted;
 
 /// The error codes of a response, by the key of each part. The empty key holds the code of the whole response.

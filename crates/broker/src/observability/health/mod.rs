@@ -49,7 +49,10 @@ pub struct HealthIssues {
 
 impl HealthIssues {
     /// Notes that something did not work. `sentence` is asked for if it is new, and logged then.
-    pub(crate) fn record(&self, cause: Cause, subject: &str,
+    pub(crate) fn record(
+        &self,
+        cause: Cause,
+        subject: &str,
         now: Now,
         sentence: impl FnOnce() -> String,
     ) {
@@ -57,7 +60,13 @@ impl HealthIssues {
     }
 
     /// Notes that something does not work though no client met it just now.
-    pub(crate) fn raise(&self, cause: Cause, subject: &str, now: Now, sentence: impl FnOnce() -> String) {
+    pub(crate) fn raise(
+        &self,
+        cause: Cause,
+        subject: &str,
+        now: Now,
+        sentence: impl FnOnce() -> String,
+    ) {
         self.note((cause, subject), (0, now), sentence);
     }
 

@@ -45,7 +45,12 @@ impl HealthIssues {
     }
 
     /// A partition of a coordinator's topic could not be replayed.
-    pub(crate) fn on_coordinator_load_failure(&self, partition: &Partition, reason: &str, now: Now) {
+    pub(crate) fn on_coordinator_load_failure(
+        &self,
+        partition: &Partition,
+        reason: &str,
+        now: Now,
+    ) {
         let name = partition.name.to_string();
         self.raise(Cause::CoordinatorLoad, &name, now, || {
             format!(

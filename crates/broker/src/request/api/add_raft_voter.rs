@@ -92,7 +92,8 @@ impl Wait<AddRaftVoterResponse> for Joining {
         let said = self.asked.as_ref().and_then(|asked| asked.take(ctx.waiter));
         match said {
             Some(Ok(_)) => {
-                ctx.audit_context().tell((CONTROLLER, &id.to_string()), format_args!("voter {id} added"));
+                ctx.audit_context()
+                    .tell((CONTROLLER, &id.to_string()), format_args!("voter {id} added"));
                 Some(AddRaftVoterResponse::default())
             }
             Some(Err(error)) => {

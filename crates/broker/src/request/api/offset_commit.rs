@@ -33,12 +33,14 @@ impl Handler for OffsetCommit {
     fn handle(ctx: &Context<'_>, mut request: OffsetCommitRequest) -> Reply<OffsetCommitResponse> {
         if let Err(error) = ctx.check(Operation::Read, Resource::Group(&request.group_id)) {
             let refused = Command::OffsetCommit(request).refuse(error);
-            return group::gather(ctx, vec![Promise::completed(refused)], |responses| {
-                match responses.into_iter().next() {
+            return group::gather(
+                ctx,
+                vec![Promise::completed(refused)],
+                |responses| match responses.into_iter().next() {
                     Some(Response::OffsetCommit(response)) => response,
                     _ => OffsetCommitResponse::default(),
-                }
-            });
+                },
+            );
         }
         let mut answers = Answers { by_id: ctx.version() >= BY_ID, ..Answers::default() };
         for topic in &mut request.topics {

@@ -364,7 +364,11 @@ impl Parts {
         if answer.error_code != 0 {
             self.failed = true;
             ctx.metrics.failed_produce.add(1);
-            ctx.record_partition_error(&topic.name, topic.topic_id, (data.index, answer.error_code));
+            ctx.record_partition_error(
+                &topic.name,
+                topic.topic_id,
+                (data.index, answer.error_code),
+            );
         }
         answer
     }

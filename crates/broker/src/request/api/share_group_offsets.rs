@@ -44,7 +44,9 @@ fn ask(ctx: &Context<'_>, key: ShareKey, ask: ShareStateAsk) -> Arc<Promise<Shar
     let promise = Promise::new();
     let kept = Arc::clone(&promise);
     let command = ShareStateCommand { key, ask };
-    ctx.coordinators.persister().submit(ctx.coordinators, command, move |state| kept.complete(state));
+    ctx.coordinators
+        .persister()
+        .submit(ctx.coordinators, command, move |state| kept.complete(state));
     promise
 }
 
@@ -290,7 +292,9 @@ fn alter(
             let exists = known.filter(|topic| topic.partition(index).is_some());
             promises.push(match (refused, exists) {
                 (Some(error), _) => Promise::completed(ShareState::none(error)),
-                (None, None) => Promise::completed(ShareState::none(ErrorCode::UnknownTopicOrPartition)),
+                (None, None) => {
+                    Promise::completed(ShareState::none(ErrorCode::UnknownTopicOrPartition))
+                }
                 (None, Some(topic)) => {
                     let (group, topic_id) = (group.clone(), topic.id);
                     let key = ShareKey { group, topic_id, partition: index.0 };

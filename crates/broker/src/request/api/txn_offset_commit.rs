@@ -85,7 +85,9 @@ enum Step {
 /// Begins with the verification of the transaction, if it is not open in the group's partition.
 fn begin(ctx: &Context<'_>, request: &TxnOffsetCommitRequest) -> Step {
     let refuse = |error| {
-        Step::Committing(Promise::completed(Command::TxnOffsetCommit(request.clone()).refuse(error)))
+        Step::Committing(Promise::completed(
+            Command::TxnOffsetCommit(request.clone()).refuse(error),
+        ))
     };
     if request.group_id.is_empty() {
         return refuse(ErrorCode::InvalidGroupId);
