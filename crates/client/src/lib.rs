@@ -6,37 +6,24 @@
 #![allow(clippy::disallowed_methods, reason = "a client reads clocks and files")]
 
 mod aborted;
-mod access;
-pub mod acls;
+pub mod admin;
+pub mod auth;
 pub mod backoff;
-pub mod carrier;
 mod connection;
 pub mod consume;
 pub mod failure;
-pub mod group;
 pub mod http;
 mod https;
 pub mod java;
-pub mod kerberos;
-pub mod lag;
-mod login;
 pub mod member;
 mod murmur2;
-mod newer_groups;
-pub mod offsets;
 pub mod pattern;
 pub mod produce;
 pub mod properties;
 pub mod providers;
-pub mod quotas;
-pub mod reassignments;
-pub mod reset;
 pub mod text;
 pub mod time;
-pub mod tls;
-pub mod token;
-pub mod transactions;
-pub mod users;
+pub mod transport;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -54,7 +41,11 @@ use ottla_protocol::messages::{
 use ottla_protocol::{ErrorCode, Uuid};
 use ring::rand;
 
-pub use access::Access;
+pub use admin::{acls, groups as group, lag, offsets, quotas, reassignments, reset, transactions, users};
+pub use auth::access::Access;
+use auth::{access, sasl as login};
+pub use auth::{kerberos, tls, token};
+pub use transport as carrier;
 pub use connection::{Address, CLIENT_ID, Connection};
 
 use crate::failure::{Failure, Outcome, Refusal, check};

@@ -73,7 +73,7 @@ impl Provider {
     }
 
     /// The identity of the client, for messages.
-    pub(super) fn client(&self) -> &str {
+    pub(crate) fn client(&self) -> &str {
         match &self.0 {
             Source::File(_) => "the token's principal",
             Source::Endpoint(grant) => &grant.id,

@@ -19,17 +19,17 @@ use crate::{java, kerberos};
 /// How a client is let in. The default is as anybody, in the clear.
 #[derive(Debug, Default)]
 pub struct Access {
-    pub(super) login: Option<Login>,
+    pub(crate) login: Option<Login>,
     /// Whom to trust, and what to show.
-    pub(super) tls: Option<Arc<ClientConfig>>,
+    pub(crate) tls: Option<Arc<ClientConfig>>,
     /// Another way to the brokers than sockets.
-    pub(super) dial: Option<Arc<dyn Dial>>,
+    pub(crate) dial: Option<Arc<dyn Dial>>,
 }
 
 /// With what a client logs in.
 #[derive(Debug)]
-pub(super) struct Login {
-    pub(super) mechanism: Mechanism,
+pub(crate) struct Login {
+    pub(crate) mechanism: Mechanism,
     source: Source,
 }
 
@@ -72,7 +72,7 @@ impl Access {
     }
 
     /// The same without a log-in.
-    pub(super) fn as_nobody(&self) -> Self {
+    pub(crate) fn as_nobody(&self) -> Self {
         Self { login: None, tls: self.tls.clone(), dial: self.dial.clone() }
     }
 
@@ -108,7 +108,7 @@ impl Login {
     ///
     /// # Errors
     /// [`Failure::Access`]: there is no token or ticket.
-    pub(super) async fn credentials(&self, host: &str) -> Outcome<Credentials> {
+    pub(crate) async fn credentials(&self, host: &str) -> Outcome<Credentials> {
         let token = match &self.source {
             Source::Known(credentials) => return Ok(credentials.clone()),
             Source::Provider(provider) => provider.token().await,
@@ -120,7 +120,7 @@ impl Login {
     }
 
     /// A server did not let the client in.
-    pub(super) fn refused(&self) {
+    pub(crate) fn refused(&self) {
         match &self.source {
             Source::Kerberos(user) => user.refused(),
             Source::Provider(provider) => provider.rejected(),
@@ -129,7 +129,7 @@ impl Login {
     }
 
     /// As whom, for messages.
-    pub(super) fn who(&self) -> &str {
+    pub(crate) fn who(&self) -> &str {
         match &self.source {
             Source::Known(Credentials::Password { user, .. } | Credentials::Unsecured(user)) => {
                 user

@@ -16,7 +16,7 @@ use crate::{Address, Connection, Target, now_millis, random_text};
 const HANDSHAKE: i16 = 1;
 
 /// Logs in. Returns when that has to be done again, if the server sets a time.
-pub(super) async fn log_in(
+pub(crate) async fn log_in(
     client: &mut Client,
     address: &Address,
     login: &Login,
@@ -48,7 +48,7 @@ pub(super) async fn log_in(
 
 /// The failure for a client without a log-in at a server that wants one: it answers the first request, and
 /// closes the connection at the next. `None` if that is not why.
-pub(super) async fn missing(address: &Address, target: &Target) -> Option<Failure> {
+pub(crate) async fn missing(address: &Address, target: &Target) -> Option<Failure> {
     if target.access.login.is_some() {
         return None;
     }
@@ -72,7 +72,7 @@ pub(super) async fn missing(address: &Address, target: &Target) -> Option<Failur
 
 /// The failure for a client with TLS at a server without, which closes such connections. `None` if that is not
 /// why.
-pub(super) async fn in_the_clear(address: &Address, target: &Target) -> Option<Failure> {
+pub(crate) async fn in_the_clear(address: &Address, target: &Target) -> Option<Failure> {
     if !target.access.has_tls() {
         return None;
     }

@@ -23,7 +23,7 @@ const VALUES: [(&str, &str, &str); 3] = [
 ///
 /// # Errors
 /// A setting or its file, what is wrong with it, and what to do.
-pub(super) fn config(settings: &Properties) -> Result<Arc<ClientConfig>, String> {
+pub(crate) fn config(settings: &Properties) -> Result<Arc<ClientConfig>, String> {
     let verifies = settings.first(&["enable.ssl.certificate.verification"]);
     if verifies.is_some_and(|text| text.eq_ignore_ascii_case("false")) {
         return Err(
@@ -49,7 +49,7 @@ fn read(path: &str) -> Result<Vec<u8>, String> {
 }
 
 /// The file of the authorities that this system trusts.
-pub(super) fn system_authorities() -> Option<&'static str> {
+pub(crate) fn system_authorities() -> Option<&'static str> {
     SYSTEM.into_iter().find(|path| std::path::Path::new(path).exists())
 }
 
