@@ -13,10 +13,10 @@ use ottla_protocol::frame::{decode_response, encode_request};
 use ottla_protocol::messages::ApiVersionsRequest;
 use ottla_protocol::{ApiKey, ByteString};
 
-use crate::access::Access;
-use crate::carrier::Link;
+use crate::auth::access::Access;
+use crate::auth::sasl::authenticate;
 use crate::failure::{Failure, Outcome, check};
-use crate::login::log_in;
+use crate::transport::Link;
 
 /// The port of an address that names none.
 const DEFAULT_PORT: u16 = 9092;
@@ -72,29 +72,29 @@ pub struct Connection {
     client_id: ByteString,
     access: Arc<Access>,
     /// When to log in again.
-    renewal: Option<Instant>,
+    reauthenticate_at: Option<Instant>,
     /// Requests whose answers are not there yet.
-    unanswered: u32,
+    in_flight_count: u32,
 }
 
 /// A request on its way: how to read the answer.
 #[derive(Debug, Clone, Copy)]
-pub struct Sent {
+pub struct InFlight {
     version: i16,
     id: i32,
 }
 
 impl Connection {
     /// Connects, asks for versions (v0 of ApiVersions, which every broker answers), and logs in.
-    pub async fn open(address: &Address, within: Duration, access: &Arc<Access>) -> Outcome<Self> {
+    pub async fn open(address: &Address, timeout: Duration, access: &Arc<Access>) -> Outcome<Self> {
         let options = ClientOptions {
-            connect_timeout: within,
-            request_timeout: within,
+            connect_timeout: timeout,
+            request_timeout: timeout,
             tls: access.tls.clone(),
             ..ClientOptions::default()
         };
         let link = match &access.dial {
-            Some(dial) => Link::Carried(dial.dial(address), VecDeque::new()),
+            Some(dial) => Link::Custom(dial.dial(address), VecDeque::new()),
             None => Link::Socket(Client::connect(&address.host, address.port, options).await?),
         };
         let mut connection = Self {
@@ -104,21 +104,21 @@ impl Connection {
             next_id: 0,
             client_id: CLIENT_ID.into(),
             access: Arc::clone(access),
-            renewal: None,
-            unanswered: 0,
+            reauthenticate_at: None,
+            in_flight_count: 0,
         };
-        let answer = connection.call(&ApiVersionsRequest::default(), i16::MAX).await?;
-        check(format_args!("ApiVersions request to {address} failed"), answer.error_code, None)?;
+        let response = connection.call(&ApiVersionsRequest::default(), i16::MAX).await?;
+        check(format_args!("ApiVersions request to {address} failed"), response.error_code, None)?;
         let ranges =
-            answer.api_keys.iter().map(|api| (api.api_key, (api.min_version, api.max_version)));
+            response.api_keys.iter().map(|api| (api.api_key, (api.min_version, api.max_version)));
         connection.versions = ranges.collect();
-        connection.log_in().await?;
+        connection.authenticate().await?;
         Ok(connection)
     }
 
-    async fn log_in(&mut self) -> Outcome {
+    async fn authenticate(&mut self) -> Outcome {
         if let (Some(login), Link::Socket(client)) = (&self.access.login, &mut self.link) {
-            self.renewal = log_in(client, &self.address, login).await?;
+            self.reauthenticate_at = authenticate(client, &self.address, login).await?;
         }
         Ok(())
     }
@@ -126,19 +126,21 @@ impl Connection {
     /// Sends a frame, after a new log-in if it is time for one: a server closes the connection at the
     /// first request after that.
     async fn send_frame(&mut self, frame: &[u8]) -> Outcome {
-        let is_due = self.renewal.is_some_and(|renewal| Instant::now() >= renewal);
-        if is_due && self.unanswered == 0 {
-            self.log_in().await?;
+        let is_due = self
+            .reauthenticate_at
+            .is_some_and(|reauthenticate_at| Instant::now() >= reauthenticate_at);
+        if is_due && self.in_flight_count == 0 {
+            self.authenticate().await?;
         }
         self.link.send(frame).await?;
-        self.unanswered += 1;
+        self.in_flight_count += 1;
         Ok(())
     }
 
     async fn receive_frame(&mut self) -> Outcome<Bytes> {
-        let answer = self.link.receive().await?;
-        self.unanswered = self.unanswered.saturating_sub(1);
-        Ok(answer)
+        let response = self.link.receive().await?;
+        self.in_flight_count = self.in_flight_count.saturating_sub(1);
+        Ok(response)
     }
 
     /// The version of `R` to speak: the newest of both, at most `max`.
@@ -170,28 +172,28 @@ impl Connection {
     }
 
     /// Whether the broker serves `R` at all.
-    pub fn serves<R: Request>(&self) -> bool {
+    pub fn supports<R: Request>(&self) -> bool {
         self.version::<R>(i16::MAX).is_ok()
     }
 
     /// Sends and waits for the answer.
     pub async fn call<R: Request>(&mut self, request: &R, max: i16) -> Outcome<R::Response> {
         let (sent, frame) = self.encode(request, max)?;
-        let answer = self.exchange(&frame).await?;
-        self.decode::<R>(sent, answer)
+        let response = self.exchange(&frame).await?;
+        self.decode::<R>(sent, response)
     }
 
     /// Sends without waiting. Answers come in the order of the requests.
-    pub async fn send<R: Request>(&mut self, request: &R, max: i16) -> Outcome<Sent> {
+    pub async fn send<R: Request>(&mut self, request: &R, max: i16) -> Outcome<InFlight> {
         let (sent, frame) = self.encode(request, max)?;
         self.send_frame(&frame).await?;
         Ok(sent)
     }
 
     /// The answer to the oldest request that has none yet.
-    pub async fn receive<R: Request>(&mut self, sent: Sent) -> Outcome<R::Response> {
-        let answer = self.receive_frame().await?;
-        self.decode::<R>(sent, answer)
+    pub async fn receive<R: Request>(&mut self, sent: InFlight) -> Outcome<R::Response> {
+        let response = self.receive_frame().await?;
+        self.decode::<R>(sent, response)
     }
 
     /// The same code for every request: what is generic is compiled for each.
@@ -201,27 +203,27 @@ impl Connection {
     }
 
     /// The frame without its size, which the client writes itself.
-    fn encode<R: Request>(&mut self, request: &R, max: i16) -> Outcome<(Sent, Bytes)> {
+    fn encode<R: Request>(&mut self, request: &R, max: i16) -> Outcome<(InFlight, Bytes)> {
         let version = self.version::<R>(max)?;
         let id = self.next_id;
         self.next_id = self.next_id.wrapping_add(1);
         let encoded = encode_request(version, id, Some(&self.client_id), request)
             .map_err(|error| Failure::Failed(error.to_string()))?;
         let frame = encoded.bytes.get(4..).unwrap_or_default();
-        Ok((Sent { version, id }, encoded.bytes.slice_ref(frame)))
+        Ok((InFlight { version, id }, encoded.bytes.slice_ref(frame)))
     }
 
-    fn decode<R: Request>(&self, sent: Sent, frame: Bytes) -> Outcome<R::Response> {
-        let (id, answer) = decode_response::<R>(frame, sent.version)
-            .map_err(|error| self.broken(R::KEY, &error))?;
+    fn decode<R: Request>(&self, sent: InFlight, frame: Bytes) -> Outcome<R::Response> {
+        let (id, response) = decode_response::<R>(frame, sent.version)
+            .map_err(|error| self.invalid_response(R::KEY, &error))?;
         if id != sent.id {
             let why = format_args!("received correlation id {id}, expected {}", sent.id);
-            return Err(self.broken(R::KEY, &why));
+            return Err(self.invalid_response(R::KEY, &why));
         }
-        Ok(answer)
+        Ok(response)
     }
 
-    fn broken(&self, key: ApiKey, why: &dyn fmt::Display) -> Failure {
+    fn invalid_response(&self, key: ApiKey, why: &dyn fmt::Display) -> Failure {
         let address = &self.address;
         Failure::Failed(format!(
             "invalid {key} response from {address}: {why}; check that it is a Kafka broker"

@@ -13,14 +13,14 @@ use ottla_protocol::records::{
 use ottla_protocol::{ErrorCode, Uuid};
 
 use crate::aborted::Aborted;
+use crate::admin::offsets::{IsolationLevel, OffsetSpec};
 use crate::failure::{Failure, Outcome, check};
-use crate::offsets::{At, Isolation, by_topic};
-use crate::{Cluster, RETRY_PAUSE, TopicPartition, is_passing, is_passing_code};
+use crate::{Cluster, RETRY_PAUSE, TopicPartition, by_topic, is_retriable, is_retriable_code};
 
 /// The last version that names topics instead of ids.
 const FETCH_MAX: i16 = 12;
 /// What one answer of a broker, and one partition in it, should hold at most.
-const ANSWER_BYTES: i32 = 50 << 20;
+const RESPONSE_BYTES: i32 = 50 << 20;
 const PARTITION_BYTES: i32 = 1 << 20;
 /// What one batch may inflate to.
 pub const LIMITS: WalkLimits = WalkLimits { inflated_bytes_max: 1 << 30 };
@@ -72,7 +72,7 @@ pub trait Sink {
 pub struct Fetcher {
     /// The next offset of each partition.
     pub positions: BTreeMap<TopicPartition, i64>,
-    isolation: Isolation,
+    isolation: IsolationLevel,
     leaders: BTreeMap<i32, Vec<TopicPartition>>,
     /// Since when no broker has answered properly.
     failing_since: Option<Instant>,
@@ -80,12 +80,12 @@ pub struct Fetcher {
 
 impl Fetcher {
     /// Begins at these offsets.
-    pub fn new(positions: BTreeMap<TopicPartition, i64>, isolation: Isolation) -> Self {
+    pub fn new(positions: BTreeMap<TopicPartition, i64>, isolation: IsolationLevel) -> Self {
         Self { positions, isolation, leaders: BTreeMap::new(), failing_since: None }
     }
 
     /// Reads no more of the partitions for which that is true of their position.
-    pub fn forget(&mut self, is_done: impl Fn(&TopicPartition, i64) -> bool) {
+    pub fn remove_finished(&mut self, is_done: impl Fn(&TopicPartition, i64) -> bool) {
         let before = self.positions.len();
         self.positions.retain(|partition, offset| !is_done(partition, *offset));
         if self.positions.len() < before {
@@ -101,9 +101,9 @@ impl Fetcher {
         sink: &mut impl Sink,
     ) -> Outcome<Next> {
         match self.fetch(cluster, wait).await {
-            Ok(answers) => self.hand_on(cluster, answers, sink).await,
-            Err(failure) if is_passing(&failure) => {
-                self.failed(cluster, failure)?;
+            Ok(responses) => self.deliver(cluster, responses, sink).await,
+            Err(failure) if is_retriable(&failure) => {
+                self.record_failure(cluster, failure)?;
                 tokio::time::sleep(RETRY_PAUSE).await;
                 Ok(Next::More)
             }
@@ -112,7 +112,7 @@ impl Fetcher {
     }
 
     /// Notes a failure; gives up when there was nothing else for the whole timeout.
-    fn failed(&mut self, cluster: &Cluster, failure: Failure) -> Outcome {
+    fn record_failure(&mut self, cluster: &Cluster, failure: Failure) -> Outcome {
         self.leaders.clear();
         let since = *self.failing_since.get_or_insert_with(Instant::now);
         if since.elapsed() < cluster.target.timeout { Ok(()) } else { Err(failure) }
@@ -131,27 +131,27 @@ impl Fetcher {
         for (&leader, partitions) in &self.leaders {
             let request = self.request(partitions, wait);
             match cluster.node(leader).await?.send(&request, FETCH_MAX).await {
-                Ok(how) => sent.push((leader, how)),
+                Ok(in_flight) => sent.push((leader, in_flight)),
                 Err(failure) => {
                     // Answers are under way: begin with new connections.
-                    sent.iter().for_each(|(id, _)| cluster.forget(*id));
-                    cluster.forget(leader);
+                    sent.iter().for_each(|(id, _)| cluster.disconnect_broker(*id));
+                    cluster.disconnect_broker(leader);
                     return Err(failure);
                 }
             }
         }
-        let mut answers = Vec::new();
-        let mut problem = None;
-        for (leader, how) in sent {
-            match cluster.node(leader).await?.receive::<FetchRequest>(how).await {
-                Ok(answer) => answers.push(answer),
+        let mut responses = Vec::new();
+        let mut error = None;
+        for (leader, in_flight) in sent {
+            match cluster.node(leader).await?.receive::<FetchRequest>(in_flight).await {
+                Ok(response) => responses.push(response),
                 Err(failure) => {
-                    cluster.forget(leader);
-                    problem = Some(failure);
+                    cluster.disconnect_broker(leader);
+                    error = Some(failure);
                 }
             }
         }
-        problem.map_or(Ok(answers), Err)
+        error.map_or(Ok(responses), Err)
     }
 
     fn request(&self, partitions: &[TopicPartition], wait: Duration) -> FetchRequest {
@@ -174,25 +174,27 @@ impl Fetcher {
             replica_id: -1,
             max_wait_ms: i32::try_from(wait.as_millis()).unwrap_or(i32::MAX),
             min_bytes: 1,
-            max_bytes: ANSWER_BYTES,
+            max_bytes: RESPONSE_BYTES,
             isolation_level: self.isolation as i8,
             topics: topics.collect(),
             ..Default::default()
         }
     }
 
-    async fn hand_on(
+    async fn deliver(
         &mut self,
         cluster: &mut Cluster,
-        answers: Vec<FetchResponse>,
+        responses: Vec<FetchResponse>,
         sink: &mut impl Sink,
     ) -> Outcome<Next> {
-        for answer in answers {
-            check("Fetch", answer.error_code, None)?;
-            for topic in answer.responses {
+        for response in responses {
+            check("Fetch", response.error_code, None)?;
+            for topic in response.responses {
                 for part in topic.partitions {
                     let partition = TopicPartition::new(&*topic.topic, part.partition_index);
-                    if self.partition(cluster, &partition, part, sink).await? == Next::Enough {
+                    if self.deliver_partition(cluster, &partition, part, sink).await?
+                        == Next::Enough
+                    {
                         return Ok(Next::Enough);
                     }
                 }
@@ -201,7 +203,7 @@ impl Fetcher {
         Ok(Next::More)
     }
 
-    async fn partition(
+    async fn deliver_partition(
         &mut self,
         cluster: &mut Cluster,
         partition: &TopicPartition,
@@ -211,11 +213,12 @@ impl Fetcher {
         match ErrorCode::from_code(part.error_code) {
             Some(ErrorCode::None) => {
                 self.failing_since = None;
-                self.records(partition, &part, sink)
+                self.deliver_records(partition, &part, sink)
             }
             Some(ErrorCode::OffsetOutOfRange) => {
                 let position = self.positions.get(partition).copied().unwrap_or(-1);
-                let starts = cluster.offsets_at(std::slice::from_ref(partition), At::Earliest);
+                let starts =
+                    cluster.list_offsets_at(std::slice::from_ref(partition), OffsetSpec::Earliest);
                 let start = starts.await?.get(partition).copied().unwrap_or(0);
                 eprintln!(
                     "ottla: {partition}: offset {position} is out of range; resetting to offset \
@@ -227,10 +230,10 @@ impl Fetcher {
             code => {
                 let failure =
                     check(format_args!("failed to fetch from {partition}"), part.error_code, None);
-                let moving = code == Some(ErrorCode::UnknownTopicOrPartition);
+                let is_unknown = code == Some(ErrorCode::UnknownTopicOrPartition);
                 match failure {
-                    Err(failure) if moving || is_passing_code(part.error_code) => {
-                        self.failed(cluster, failure)?;
+                    Err(failure) if is_unknown || is_retriable_code(part.error_code) => {
+                        self.record_failure(cluster, failure)?;
                         tokio::time::sleep(RETRY_PAUSE).await;
                         Ok(Next::More)
                     }
@@ -240,7 +243,7 @@ impl Fetcher {
         }
     }
 
-    fn records(
+    fn deliver_records(
         &mut self,
         partition: &TopicPartition,
         part: &PartitionData,
@@ -250,16 +253,16 @@ impl Fetcher {
         let Some(bytes) = bytes else { return Ok(Next::More) };
         let Some(position) = self.positions.get_mut(partition) else { return Ok(Next::More) };
         let mut aborted = Aborted::new(part.aborted_transactions.as_deref());
-        let broken = |why: &dyn std::fmt::Display| Failure::Failed(format!("{partition}: {why}"));
+        let corrupt = |why: &dyn std::fmt::Display| Failure::Failed(format!("{partition}: {why}"));
         for batch in batches(bytes) {
             // An answer may end inside a batch: that ends the iteration, too.
-            let batch = batch.map_err(|error| broken(&error))?;
-            batch.verify_crc().map_err(|error| broken(&error))?;
+            let batch = batch.map_err(|error| corrupt(&error))?;
+            batch.verify_crc().map_err(|error| corrupt(&error))?;
             let skips = match self.isolation {
-                Isolation::ReadCommitted => aborted.skips(&batch, &LIMITS),
-                Isolation::ReadUncommitted => batch.header().is_control(),
+                IsolationLevel::ReadCommitted => aborted.skips(&batch, &LIMITS),
+                IsolationLevel::ReadUncommitted => batch.header().is_control(),
             };
-            if !skips && each(partition, &batch, position, sink)? == Next::Enough {
+            if !skips && deliver_batch(partition, &batch, position, sink)? == Next::Enough {
                 return Ok(Next::Enough);
             }
             *position = (*position).max(batch.header().next_offset().0);
@@ -268,23 +271,23 @@ impl Fetcher {
     }
 }
 
-fn each(
+fn deliver_batch(
     partition: &TopicPartition,
     batch: &BatchView<'_>,
     position: &mut i64,
     sink: &mut impl Sink,
 ) -> Outcome<Next> {
     let kind = batch.header().timestamp_type();
-    let broken = |error| Failure::Failed(format!("{partition}: {error}"));
+    let corrupt = |error| Failure::Failed(format!("{partition}: {error}"));
     let inflated_bytes_max = sink.inflated_bytes_max().max(batch.size() as u64);
-    for record in records(batch, &WalkLimits { inflated_bytes_max }).map_err(broken)? {
+    for record in records(batch, &WalkLimits { inflated_bytes_max }).map_err(corrupt)? {
         let offset = batch.header().base_offset.0.max(*position);
         if matches!(record, Err(RecordError::InflatedTooLarge { .. }))
             && sink.skips_large_batch(partition, offset, batch)
         {
             break;
         }
-        let record = record.map_err(broken)?;
+        let record = record.map_err(corrupt)?;
         if record.offset.0 < *position {
             continue;
         }

@@ -6,7 +6,9 @@ use std::io;
 use ottla_net::client::ClientError;
 use ottla_protocol::ErrorCode;
 
-use crate::tls;
+use crate::auth::tls;
+#[allow(deprecated, reason = "a released name")]
+pub use crate::compat::Refusal;
 
 /// The outcome of a command.
 pub type Outcome<T = ()> = Result<T, Failure>;
@@ -26,7 +28,7 @@ pub enum Failure {
     /// The topic, group, broker or file that was named does not exist. Exit code 4.
     NotFound(String),
     /// A broker answered with an error code. Exit code 1, or 4 where the code says "not there".
-    Refused(Refusal),
+    Refused(ApiError),
     /// Whoever read the output has seen enough. Exit code 0.
     OutputClosed,
     /// A signal, by its number: 128 and the number.
@@ -35,7 +37,7 @@ pub enum Failure {
 
 /// An error code that a broker answered with.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Refusal {
+pub struct ApiError {
     /// The request or the thing it is about.
     pub what: String,
     /// The code on the wire.
@@ -45,60 +47,50 @@ pub struct Refusal {
 }
 
 impl Failure {
-    /// The exit code.
-    pub fn exit_code(&self) -> u8 {
-        match self {
-            Self::Failed(_) | Self::Access(_) => 1,
-            Self::Usage(_) => 2,
-            Self::Unreachable(_) => 3,
-            Self::NotFound(_) => 4,
-            Self::Refused(refusal) => refusal.exit_code(),
-            Self::OutputClosed => 0,
-            Self::Signal(number) => 128 + number,
-        }
+    /// Whether the failure means that a resource does not exist.
+    pub fn is_not_found(&self) -> bool {
+        use ErrorCode::{
+            BrokerIdNotRegistered, GroupIdNotFound, ResourceNotFound, TransactionalIdNotFound,
+            UnknownTopicId, UnknownTopicOrPartition,
+        };
+        let codes = [
+            UnknownTopicOrPartition,
+            UnknownTopicId,
+            GroupIdNotFound,
+            TransactionalIdNotFound,
+            ResourceNotFound,
+            BrokerIdNotRegistered,
+        ];
+        matches!(self, Self::NotFound(_)) || self.code().is_some_and(|code| codes.contains(&code))
     }
 
     /// The broker's error code, if that is what it is.
     pub fn code(&self) -> Option<ErrorCode> {
         match self {
-            Self::Refused(refusal) => refusal.known(),
+            Self::Refused(error) => error.error_code(),
             _ => None,
         }
     }
 }
 
-impl Refusal {
+impl ApiError {
     /// The code, if this release knows it.
-    pub fn known(&self) -> Option<ErrorCode> {
+    pub fn error_code(&self) -> Option<ErrorCode> {
         ErrorCode::from_code(self.code)
     }
 
     /// The broker's words, else what Kafka's clients say for the code.
-    pub fn words(&self) -> String {
-        match (&self.message, self.known()) {
+    pub fn message_with_fallback(&self) -> String {
+        match (&self.message, self.error_code()) {
             (Some(message), _) if !message.is_empty() => message.clone(),
             (_, Some(code)) => code.name().to_owned(),
             (_, None) => format!("error {}", self.code),
         }
     }
 
-    fn exit_code(&self) -> u8 {
-        match self.known() {
-            Some(
-                ErrorCode::UnknownTopicOrPartition
-                | ErrorCode::UnknownTopicId
-                | ErrorCode::GroupIdNotFound
-                | ErrorCode::TransactionalIdNotFound
-                | ErrorCode::ResourceNotFound
-                | ErrorCode::BrokerIdNotRegistered,
-            ) => 4,
-            _ => 1,
-        }
-    }
-
     /// What to do about it, where that is known.
     fn advice(&self) -> Option<&'static str> {
-        Some(match self.known()? {
+        Some(match self.error_code()? {
             ErrorCode::UnknownTopicOrPartition => "run `ottla topic list` to see the topics",
             ErrorCode::GroupIdNotFound => "run `ottla group list` to see the groups",
             ErrorCode::TransactionalIdNotFound => "run `ottla txn list` to see the transactions",
@@ -134,7 +126,7 @@ pub fn check(what: impl fmt::Display, code: i16, message: Option<&str>) -> Outco
         return Ok(());
     }
     let message = message.map(str::to_owned);
-    Err(Failure::Refused(Refusal { what: what.to_string(), code, message }))
+    Err(Failure::Refused(ApiError { what: what.to_string(), code, message }))
 }
 
 impl fmt::Display for Failure {
@@ -145,21 +137,21 @@ impl fmt::Display for Failure {
             | Self::Access(text)
             | Self::Unreachable(text)
             | Self::NotFound(text) => f.write_str(text),
-            Self::Refused(refusal) => refusal.fmt(f),
+            Self::Refused(error) => error.fmt(f),
             Self::OutputClosed => f.write_str("the output was closed"),
             Self::Signal(number) => write!(f, "interrupted by signal {number}"),
         }
     }
 }
 
-impl fmt::Display for Refusal {
+impl fmt::Display for ApiError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: ", self.what)?;
-        match (self.known(), &self.message) {
+        match (self.error_code(), &self.message) {
             (Some(code), Some(message)) if !message.is_empty() => {
                 write!(f, "{} ({})", message.trim_end_matches('.'), code.name())?;
             }
-            _ => f.write_str(&self.words())?,
+            _ => f.write_str(&self.message_with_fallback())?,
         }
         match self.advice() {
             Some(advice) => write!(f, "; {advice}"),
@@ -183,7 +175,7 @@ impl From<ClientError> for Failure {
                 _ => Self::Unreachable(error.to_string()),
             },
             ClientError::Connect { address, error: why }
-            | ClientError::Io { address, error: why } => match tls::problem(why) {
+            | ClientError::Io { address, error: why } => match tls::describe_error(why) {
                 Some(what) => Self::Access(format!("{address}: {what}")),
                 None => Self::Unreachable(error.to_string()),
             },
@@ -211,20 +203,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn exit_codes_are_what_the_documentation_says() {
-        let refused = |code: ErrorCode| check("x", code as i16, None).unwrap_err().exit_code();
-        assert_eq!(refused(ErrorCode::UnknownTopicOrPartition), 4);
-        assert_eq!(refused(ErrorCode::GroupIdNotFound), 4);
-        assert_eq!(refused(ErrorCode::InvalidConfig), 1);
-        assert_eq!(Failure::Usage(String::new()).exit_code(), 2);
-        assert_eq!(Failure::Unreachable(String::new()).exit_code(), 3);
-        assert_eq!(Failure::Signal(2).exit_code(), 130);
-        assert!(check("x", 0, Some("fine")).is_ok());
-        assert_eq!(Failure::Access(String::new()).exit_code(), 1);
-    }
-
-    #[test]
-    fn a_server_that_speaks_something_else_is_told_as_that() {
+    fn a_server_with_another_protocol_is_diagnosed() {
         let of = |bytes: [u8; 4]| {
             let (address, size) = ("h:1".to_owned(), i32::from_be_bytes(bytes).into());
             Failure::from(ClientError::FrameSize { address, size, max: 1 << 20 })
@@ -243,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_says_what_why_and_what_to_do() {
+    fn an_api_error_has_context_cause_and_advice() {
         let error = check("topic t", 3, None).unwrap_err();
         let want = "topic t: UNKNOWN_TOPIC_OR_PARTITION; run `ottla topic list` to see the topics";
         assert_eq!(error.to_string(), want);

@@ -10,16 +10,17 @@ use ureq::config::ConfigBuilder;
 use ureq::tls::{PemItem, RootCerts, TlsConfig, parse_pem};
 use ureq::typestate::AgentScope;
 
+use crate::auth::tls;
 use crate::properties::Properties;
-use crate::{https, java, tls};
+use crate::{https, java};
 
 /// How long an identity provider may take to respond.
 const ENDPOINT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Makes requests that are answered within this time, and whose answers may be refusals.
 #[must_use]
-pub fn agent(within: Duration) -> Agent {
-    with_system_trust(builder(within))
+pub fn agent(timeout: Duration) -> Agent {
+    with_system_trust(builder(timeout))
 }
 
 /// Reads the body of an answer, at most `bytes_max`.
@@ -136,8 +137,8 @@ fn is_loopback(url: &str) -> bool {
     host == "localhost" || host.parse().is_ok_and(|ip: std::net::IpAddr| ip.is_loopback())
 }
 
-fn builder(within: Duration) -> ConfigBuilder<AgentScope> {
-    Agent::config_builder().timeout_global(Some(within)).http_status_as_error(false)
+fn builder(timeout: Duration) -> ConfigBuilder<AgentScope> {
+    Agent::config_builder().timeout_global(Some(timeout)).http_status_as_error(false)
 }
 
 /// Trusts the authorities in `SSL_CERT_FILE`, else those of the system, else Mozilla's.
@@ -146,7 +147,7 @@ fn with_system_trust(builder: ConfigBuilder<AgentScope>) -> Agent {
     let provider = Arc::new(ring::default_provider());
     let mut tls = TlsConfig::builder().unversioned_rustls_crypto_provider(provider);
     let named = std::env::var_os("SSL_CERT_FILE").filter(|path| !path.is_empty());
-    if let Some(path) = named.or_else(|| tls::system_authorities().map(Into::into)) {
+    if let Some(path) = named.or_else(|| tls::system_ca_file().map(Into::into)) {
         // If the file cannot be read, nobody is trusted.
         let file = std::fs::read(path).unwrap_or_default();
         let certificates = parse_pem(&file).filter_map(|item| match item {

@@ -15,14 +15,16 @@ use ottla_protocol::messages::{
 };
 use ottla_protocol::{ByteString, ErrorCode};
 
+#[allow(deprecated, reason = "a released name")]
+pub use crate::compat::read_blob;
 use crate::failure::{Failure, Outcome, check};
-use crate::offsets::by_topic;
-use crate::{Cluster, Connection, Coordinator, RETRY_PAUSE, TopicPartition, is_passing_code};
+use crate::partition::indexes_by_topic;
+use crate::{Cluster, Connection, Coordinator, RETRY_PAUSE, TopicPartition, is_retriable_code};
 
 /// Kafka's defaults: `session.timeout.ms`, `heartbeat.interval.ms`, `max.poll.interval.ms`.
-const SESSION: Duration = Duration::from_secs(45);
-const HEARTBEAT: Duration = Duration::from_secs(3);
-const REBALANCE: Duration = Duration::from_secs(300);
+const SESSION_TIMEOUT: Duration = Duration::from_secs(45);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(3);
+const REBALANCE_TIMEOUT: Duration = Duration::from_secs(300);
 const PROTOCOL_TYPE: &str = "consumer";
 /// The only assignor offered: every client has it.
 const ASSIGNOR: &str = "range";
@@ -30,7 +32,7 @@ const ASSIGNOR: &str = "range";
 const JOIN_MAX: i16 = 5;
 const SYNC_MAX: i16 = 3;
 /// The version of the subscription and assignment written here.
-const BLOB_VERSION: i16 = 0;
+const EMBEDDED_VERSION: i16 = 0;
 
 /// A member of a group.
 #[derive(Debug)]
@@ -43,7 +45,7 @@ pub struct Member {
     pub assignment: Vec<TopicPartition>,
     /// Its own connection: a join waits for the other members.
     connection: Option<Connection>,
-    heartbeat: Instant,
+    last_heartbeat: Instant,
 }
 
 impl Member {
@@ -56,7 +58,7 @@ impl Member {
             generation: -1,
             assignment: Vec::new(),
             connection: None,
-            heartbeat: Instant::now(),
+            last_heartbeat: Instant::now(),
         };
         member.rejoin(cluster).await?;
         Ok(member)
@@ -74,7 +76,7 @@ impl Member {
             match self.try_join(cluster).await {
                 Ok(true) => return Ok(()),
                 Ok(false) => {}
-                Err(failure) if crate::is_passing(&failure) && Instant::now() < deadline => {
+                Err(failure) if crate::is_retriable(&failure) && Instant::now() < deadline => {
                     self.connection = None;
                     tokio::time::sleep(RETRY_PAUSE).await;
                 }
@@ -91,19 +93,19 @@ impl Member {
         };
         let request = JoinGroupRequest {
             group_id: self.group.clone(),
-            session_timeout_ms: SESSION.as_millis() as i32,
-            rebalance_timeout_ms: REBALANCE.as_millis() as i32,
+            session_timeout_ms: SESSION_TIMEOUT.as_millis() as i32,
+            rebalance_timeout_ms: REBALANCE_TIMEOUT.as_millis() as i32,
             member_id: self.id.clone(),
             protocol_type: PROTOCOL_TYPE.into(),
             protocols: vec![JoinGroupRequestProtocol {
                 name: ASSIGNOR.into(),
-                metadata: blob(&subscription)?,
+                metadata: encode_embedded(&subscription)?,
                 ..Default::default()
             }],
             ..Default::default()
         };
         let joined = self.call(cluster, &request, JOIN_MAX).await?;
-        if self.again(joined.error_code, &joined.member_id) {
+        if self.should_rejoin(joined.error_code, &joined.member_id) {
             return Ok(false);
         }
         check(format_args!("failed to join group {}", self.group), joined.error_code, None)?;
@@ -122,20 +124,20 @@ impl Member {
             ..Default::default()
         };
         let synced = self.call(cluster, &request, SYNC_MAX).await?;
-        if self.again(synced.error_code, &ByteString::new()) {
+        if self.should_rejoin(synced.error_code, &ByteString::new()) {
             return Ok(false);
         }
         check(format_args!("failed to join group {}", self.group), synced.error_code, None)?;
         self.assignment = read_assignment(&synced.assignment)?;
-        self.heartbeat = Instant::now();
+        self.last_heartbeat = Instant::now();
         Ok(true)
     }
 
     /// Whether an error only means to join once more; `given` is the id the coordinator gave.
-    fn again(&mut self, code: i16, given: &ByteString) -> bool {
+    fn should_rejoin(&mut self, code: i16, assigned_id: &ByteString) -> bool {
         match ErrorCode::from_code(code) {
             Some(ErrorCode::MemberIdRequired) => {
-                self.id = given.clone();
+                self.id = assigned_id.clone();
                 true
             }
             Some(ErrorCode::UnknownMemberId | ErrorCode::IllegalGeneration) => {
@@ -155,7 +157,7 @@ impl Member {
     ) -> Outcome<Vec<SyncGroupRequestAssignment>> {
         let mut subscribers: BTreeMap<String, Vec<&str>> = BTreeMap::new();
         for member in &joined.members {
-            let subscription: ConsumerProtocolSubscription = read_blob(&member.metadata)?;
+            let subscription: ConsumerProtocolSubscription = decode_embedded(&member.metadata)?;
             for topic in &subscription.topics {
                 subscribers.entry(topic.to_string()).or_default().push(&member.member_id);
             }
@@ -168,12 +170,10 @@ impl Member {
         let assigned = range(&subscribers, &counts);
         let of = |member: &str| {
             let own = assigned.get(member).map_or(&[][..], Vec::as_slice);
-            let topics = by_topic(own.iter().map(|partition| (partition, ())));
-            let topics = topics.into_iter().map(|(topic, parts)| AssignedTopic {
-                topic: topic.into(),
-                partitions: parts.into_iter().map(|(index, ())| index).collect(),
-            });
-            blob(&ConsumerProtocolAssignment {
+            let topics = indexes_by_topic(own).into_iter();
+            let topics =
+                topics.map(|(topic, partitions)| AssignedTopic { topic: topic.into(), partitions });
+            encode_embedded(&ConsumerProtocolAssignment {
                 assigned_partitions: topics.collect(),
                 ..Default::default()
             })
@@ -189,8 +189,8 @@ impl Member {
     }
 
     /// Says that the member lives, when it is time to. Returns whether it must join again.
-    pub async fn beat(&mut self, cluster: &mut Cluster) -> Outcome<bool> {
-        if self.heartbeat.elapsed() < HEARTBEAT {
+    pub async fn poll_heartbeat(&mut self, cluster: &mut Cluster) -> Outcome<bool> {
+        if self.last_heartbeat.elapsed() < HEARTBEAT_INTERVAL {
             return Ok(false);
         }
         let request = HeartbeatRequest {
@@ -200,19 +200,19 @@ impl Member {
             ..Default::default()
         };
         let code = match self.call(cluster, &request, 3).await {
-            Ok(answer) => answer.error_code,
+            Ok(response) => response.error_code,
             Err(Failure::Unreachable(_)) => {
                 self.connection = None;
                 return Ok(true);
             }
             Err(failure) => return Err(failure),
         };
-        self.heartbeat = Instant::now();
-        if is_passing_code(code) {
+        self.last_heartbeat = Instant::now();
+        if is_retriable_code(code) {
             self.connection = None;
             return Ok(true);
         }
-        if self.again(code, &ByteString::new()) {
+        if self.should_rejoin(code, &ByteString::new()) {
             return Ok(true);
         }
         check(format_args!("heartbeat to group {} failed", self.group), code, None).map(|()| false)
@@ -240,35 +240,35 @@ impl Member {
             let id = cluster.coordinator(Coordinator::Group, &self.group).await?;
             let address = match cluster.nodes.get(&id) {
                 Some(address) => address.clone(),
-                None => return Err(cluster.no_broker(id)),
+                None => return Err(cluster.broker_not_found(id)),
             };
             self.connection =
-                Some(Connection::open(&address, REBALANCE, &cluster.target.access).await?);
+                Some(Connection::open(&address, REBALANCE_TIMEOUT, &cluster.target.access).await?);
         }
         let Some(connection) = &mut self.connection else {
             return Err(Failure::Unreachable("no connection to the group coordinator".into()));
         };
-        let answer = connection.call(request, max).await;
-        if answer.is_err() {
+        let response = connection.call(request, max).await;
+        if response.is_err() {
             self.connection = None;
-            cluster.forget_coordinator(Coordinator::Group, &self.group);
+            cluster.invalidate_coordinator(Coordinator::Group, &self.group);
         }
-        answer
+        response
     }
 }
 
 /// A consumer protocol blob: version, then the message.
-fn blob<M: Message>(message: &M) -> Outcome<Bytes> {
-    let body = encode_to_bytes(message, BLOB_VERSION)
+fn encode_embedded<M: Message>(message: &M) -> Outcome<Bytes> {
+    let body = encode_to_bytes(message, EMBEDDED_VERSION)
         .map_err(|error| Failure::Failed(error.to_string()))?;
     let mut bytes = BytesMut::with_capacity(2 + body.len());
-    bytes.put_i16(BLOB_VERSION);
+    bytes.put_i16(EMBEDDED_VERSION);
     bytes.put_slice(&body);
     Ok(bytes.freeze())
 }
 
 /// Reads a blob of any version: later ones only append fields.
-pub fn read_blob<M: Message>(bytes: &Bytes) -> Outcome<M> {
+pub fn decode_embedded<M: Message>(bytes: &Bytes) -> Outcome<M> {
     let wrong = |why: &dyn std::fmt::Display| {
         Failure::Failed(format!("failed to decode a member's {}: {why}", M::NAME))
     };
@@ -284,7 +284,7 @@ pub fn read_assignment(bytes: &Bytes) -> Outcome<Vec<TopicPartition>> {
     if bytes.is_empty() {
         return Ok(Vec::new());
     }
-    let assignment: ConsumerProtocolAssignment = read_blob(bytes)?;
+    let assignment: ConsumerProtocolAssignment = decode_embedded(bytes)?;
     let parts = assignment.assigned_partitions.iter().flat_map(|topic| {
         topic.partitions.iter().map(|&index| TopicPartition::new(&*topic.topic, index))
     });
@@ -303,8 +303,8 @@ fn range<'a>(
         let count = counts.get(topic).copied().unwrap_or(0);
         let (each, more) = (count / members.len().max(1), count % members.len().max(1));
         let mut next = 0;
-        for (place, member) in members.into_iter().enumerate() {
-            let end = next + each + usize::from(place < more);
+        for (position, member) in members.into_iter().enumerate() {
+            let end = next + each + usize::from(position < more);
             let indexes = (next..end).filter_map(|index| i32::try_from(index).ok());
             let own = assigned.entry(member).or_default();
             own.extend(indexes.map(|index| TopicPartition::new(topic, index)));
@@ -334,16 +334,19 @@ mod tests {
     }
 
     #[test]
-    fn a_blob_of_a_later_version_is_read() {
-        let mut bytes =
-            blob(&ConsumerProtocolSubscription { topics: vec!["t".into()], ..Default::default() })
-                .unwrap()
-                .to_vec();
-        let again: ConsumerProtocolSubscription = read_blob(&bytes.clone().into()).unwrap();
-        assert_eq!(again.topics, ["t"]);
-        assert!(read_blob::<ConsumerProtocolSubscription>(&Bytes::new()).is_err());
+    fn embedded_messages_are_decoded_and_truncated_ones_rejected() {
+        let mut bytes = encode_embedded(&ConsumerProtocolSubscription {
+            topics: vec!["t".into()],
+            ..Default::default()
+        })
+        .unwrap()
+        .to_vec();
+        let should_rejoin: ConsumerProtocolSubscription =
+            decode_embedded(&bytes.clone().into()).unwrap();
+        assert_eq!(should_rejoin.topics, ["t"]);
+        assert!(decode_embedded::<ConsumerProtocolSubscription>(&Bytes::new()).is_err());
         bytes.truncate(5);
-        assert!(read_blob::<ConsumerProtocolSubscription>(&bytes.into()).is_err());
+        assert!(decode_embedded::<ConsumerProtocolSubscription>(&bytes.into()).is_err());
         assert_eq!(read_assignment(&Bytes::new()).unwrap(), []);
     }
 }

@@ -11,10 +11,12 @@ use ottla_protocol::messages::produce_response::PartitionProduceResponse;
 use ottla_protocol::messages::{InitProducerIdRequest, ProduceRequest, ProduceResponse};
 use ottla_protocol::records::{BatchBuilder, BatchOptions, Compression, Record, sequence_plus};
 
-use crate::failure::{Failure, Outcome, Refusal, check};
+#[allow(deprecated, reason = "a released name")]
+pub use crate::compat::Produce;
+use crate::failure::{ApiError, Failure, Outcome, check};
 use crate::murmur2::partition_of;
-use crate::offsets::by_topic;
-use crate::{Cluster, RETRY_PAUSE, TopicPartition, is_passing, is_passing_code};
+
+use crate::{Cluster, RETRY_PAUSE, TopicPartition, by_topic, is_retriable, is_retriable_code};
 
 /// The last version that names topics instead of ids.
 const PRODUCE_MAX: i16 = 12;
@@ -26,7 +28,7 @@ const OPEN_BYTES: usize = 16 << 20;
 
 /// How to produce.
 #[derive(Debug, Clone, Copy)]
-pub struct Produce {
+pub struct ProducerConfig {
     /// The codec of the batches.
     pub compression: Compression,
     /// 0, 1 or -1 for all.
@@ -37,10 +39,10 @@ pub struct Produce {
 /// producer: what is sent again after a lost answer is not there twice.
 #[derive(Debug)]
 pub struct Producer {
-    how: Produce,
+    config: ProducerConfig,
     id: Option<(ProducerId, ProducerEpoch)>,
     sequences: BTreeMap<TopicPartition, i32>,
-    counts: BTreeMap<String, usize>,
+    partition_counts: BTreeMap<String, usize>,
     /// The partition that records without a key go to, until it was sent a batch.
     sticky: BTreeMap<String, usize>,
     open: BTreeMap<TopicPartition, BatchBuilder>,
@@ -58,17 +60,17 @@ struct Batch {
 
 impl Producer {
     /// A producer without records.
-    pub async fn new(cluster: &mut Cluster, how: Produce) -> Outcome<Self> {
-        let id = if how.acks == -1 && cluster.serves::<InitProducerIdRequest>().await {
+    pub async fn new(cluster: &mut Cluster, config: ProducerConfig) -> Outcome<Self> {
+        let id = if config.acks == -1 && cluster.supports::<InitProducerIdRequest>().await {
             Some(producer_id(cluster).await?)
         } else {
             None
         };
         Ok(Self {
-            how,
+            config,
             id,
             sequences: BTreeMap::new(),
-            counts: BTreeMap::new(),
+            partition_counts: BTreeMap::new(),
             sticky: BTreeMap::new(),
             open: BTreeMap::new(),
             open_bytes: 0,
@@ -77,13 +79,15 @@ impl Producer {
     }
 
     /// Adds a record; its offset is ignored. Sends when a batch is full.
-    pub async fn add(
+    pub async fn append(
         &mut self,
         cluster: &mut Cluster,
-        (topic, partition): (&str, Option<i32>),
+        topic: &str,
+        partition: Option<i32>,
         mut record: Record<'_>,
     ) -> Outcome {
-        let partition = self.choose(cluster, topic, (partition, record.key.as_deref())).await?;
+        let partition =
+            self.choose_partition(cluster, topic, partition, record.key.as_deref()).await?;
         let target = TopicPartition::new(topic, partition);
         let options = self.options(&target);
         let builder = self.open.entry(target).or_insert_with(|| BatchBuilder::new(options));
@@ -100,23 +104,23 @@ impl Producer {
 
     /// Sends everything that was added and waits until it is acknowledged.
     pub async fn flush(&mut self, cluster: &mut Cluster) -> Outcome {
-        let mut waiting = BTreeMap::new();
+        let mut pending = BTreeMap::new();
         self.open_bytes = 0;
         for (partition, builder) in std::mem::take(&mut self.open) {
             let count = builder.count();
             let bytes = self.close(&partition, builder)?;
-            waiting.insert(partition, Batch { bytes, count });
+            pending.insert(partition, Batch { bytes, count });
         }
         for (topic, at) in &mut self.sticky {
-            *at = (*at + 1) % self.counts.get(topic).copied().unwrap_or(1);
+            *at = (*at + 1) % self.partition_counts.get(topic).copied().unwrap_or(1);
         }
         let deadline = cluster.deadline();
-        while !waiting.is_empty() {
-            let problem = self.send(cluster, &mut waiting).await;
-            match problem {
+        while !pending.is_empty() {
+            let error = self.send(cluster, &mut pending).await;
+            match error {
                 Ok(None) => {}
                 Ok(Some(failure)) | Err(failure) => {
-                    if !is_passing(&failure) || Instant::now() >= deadline {
+                    if !is_retriable(&failure) || Instant::now() >= deadline {
                         return Err(failure);
                     }
                     tokio::time::sleep(RETRY_PAUSE).await;
@@ -127,17 +131,18 @@ impl Producer {
     }
 
     /// The partition of a record: the one it names, that of its key's hash, or any.
-    async fn choose(
+    async fn choose_partition(
         &mut self,
         cluster: &mut Cluster,
         topic: &str,
-        (named, key): (Option<i32>, Option<&[u8]>),
+        named: Option<i32>,
+        key: Option<&[u8]>,
     ) -> Outcome<i32> {
-        let count = match self.counts.get(topic) {
+        let count = match self.partition_counts.get(topic) {
             Some(&count) => count,
             None => {
                 let count = cluster.topic(topic).await?.partitions.len();
-                self.counts.insert(topic.to_owned(), count);
+                self.partition_counts.insert(topic.to_owned(), count);
                 // Several short runs should not all write to the first partition.
                 let start = usize::from(std::process::id() as u16) % count.max(1);
                 self.sticky.insert(topic.to_owned(), start);
@@ -145,8 +150,8 @@ impl Producer {
             }
         };
         if let Some(named) = named {
-            let there = usize::try_from(named).is_ok_and(|index| index < count);
-            return there.then_some(named).ok_or_else(|| {
+            let exists = usize::try_from(named).is_ok_and(|index| index < count);
+            return exists.then_some(named).ok_or_else(|| {
                 Failure::NotFound(format!(
                     "topic {topic} has no partition {named}; its partition count is {count}"
                 ))
@@ -161,7 +166,8 @@ impl Producer {
 
     /// What a new batch of this partition is.
     fn options(&self, partition: &TopicPartition) -> BatchOptions {
-        let plain = BatchOptions { compression: self.how.compression, ..BatchOptions::default() };
+        let plain =
+            BatchOptions { compression: self.config.compression, ..BatchOptions::default() };
         match self.id {
             None => plain,
             Some((producer_id, producer_epoch)) => BatchOptions {
@@ -190,40 +196,40 @@ impl Producer {
     async fn send(
         &mut self,
         cluster: &mut Cluster,
-        waiting: &mut BTreeMap<TopicPartition, Batch>,
+        pending: &mut BTreeMap<TopicPartition, Batch>,
     ) -> Outcome<Option<Failure>> {
-        let partitions: Vec<_> = waiting.keys().cloned().collect();
-        let mut problem = None;
+        let partitions: Vec<_> = pending.keys().cloned().collect();
+        let mut error = None;
         for (leader, partitions) in cluster.leaders(&partitions).await? {
-            let batches = partitions.iter().filter_map(|p| Some((p, waiting.get(p)?)));
+            let batches = partitions.iter().filter_map(|p| Some((p, pending.get(p)?)));
             let request = self.request(cluster, batches);
-            if self.how.acks == 0 {
+            if self.config.acks == 0 {
                 // Nothing is answered.
                 cluster.node(leader).await?.send(&request, PRODUCE_MAX).await?;
                 for partition in &partitions {
-                    self.sent += waiting.remove(partition).map_or(0, |batch| batch.count as u64);
+                    self.sent += pending.remove(partition).map_or(0, |batch| batch.count as u64);
                 }
                 continue;
             }
-            let answer = match cluster.broker(leader, &request, PRODUCE_MAX).await {
-                Ok(answer) => answer,
+            let response = match cluster.call_broker(leader, &request, PRODUCE_MAX).await {
+                Ok(response) => response,
                 Err(failure) => {
-                    problem = Some(failure);
+                    error = Some(failure);
                     continue;
                 }
             };
-            for (partition, part) in parts(&answer) {
-                match acknowledged(&partition, part) {
+            for (partition, part) in partition_responses(&response) {
+                match check_acknowledged(&partition, part) {
                     Ok(()) => {
-                        let done = waiting.remove(&partition);
+                        let done = pending.remove(&partition);
                         self.sent += done.map_or(0, |batch| batch.count as u64);
                     }
-                    Err(failure) if is_passing_code(part.error_code) => problem = Some(failure),
+                    Err(failure) if is_retriable_code(part.error_code) => error = Some(failure),
                     Err(failure) => return Err(failure),
                 }
             }
         }
-        Ok(problem)
+        Ok(error)
     }
 
     fn request<'a>(
@@ -244,7 +250,7 @@ impl Producer {
             ..Default::default()
         });
         ProduceRequest {
-            acks: self.how.acks,
+            acks: self.config.acks,
             timeout_ms: cluster.timeout_ms(),
             topic_data: topics.collect(),
             ..Default::default()
@@ -259,19 +265,19 @@ async fn producer_id(cluster: &mut Cluster) -> Outcome<(ProducerId, ProducerEpoc
         ..Default::default()
     };
     let deadline = cluster.deadline();
-    let answer = crate::until(deadline, async || {
-        let answer = cluster.any(&request).await?;
-        check("InitProducerId", answer.error_code, None)?;
-        Ok(answer)
+    let response = crate::retry_until(deadline, async || {
+        let response = cluster.call_any(&request).await?;
+        check("InitProducerId", response.error_code, None)?;
+        Ok(response)
     });
-    let answer = answer.await?;
-    Ok((ProducerId(answer.producer_id), ProducerEpoch(answer.producer_epoch)))
+    let response = response.await?;
+    Ok((ProducerId(response.producer_id), ProducerEpoch(response.producer_epoch)))
 }
 
-fn parts(
-    answer: &ProduceResponse,
+fn partition_responses(
+    response: &ProduceResponse,
 ) -> impl Iterator<Item = (TopicPartition, &PartitionProduceResponse)> {
-    answer.responses.iter().flat_map(|topic| {
+    response.responses.iter().flat_map(|topic| {
         topic
             .partition_responses
             .iter()
@@ -279,7 +285,7 @@ fn parts(
     })
 }
 
-fn acknowledged(partition: &TopicPartition, part: &PartitionProduceResponse) -> Outcome {
+fn check_acknowledged(partition: &TopicPartition, part: &PartitionProduceResponse) -> Outcome {
     // A batch that is there already: its first answer was lost.
     let done = [ErrorCode::None, ErrorCode::DuplicateSequenceNumber];
     if ErrorCode::from_code(part.error_code).is_some_and(|code| done.contains(&code)) {
@@ -289,5 +295,5 @@ fn acknowledged(partition: &TopicPartition, part: &PartitionProduceResponse) -> 
     let detail = record.and_then(|error| error.batch_index_error_message.as_deref());
     let message = part.error_message.as_deref().or(detail).map(str::to_owned);
     let what = format!("failed to produce to {partition}");
-    Err(Failure::Refused(Refusal { what, code: part.error_code, message }))
+    Err(Failure::Refused(ApiError { what, code: part.error_code, message }))
 }

@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use regex::Regex;
 
+#[allow(deprecated, reason = "a released name")]
+pub use crate::compat::patience;
 pub use crate::now_millis;
 
 const DAY_MS: i64 = 86_400_000;
@@ -189,7 +191,7 @@ pub fn parse_duration(text: &str) -> Result<i64, String> {
 }
 
 /// Reads how long something may take, for an option.
-pub fn patience(text: &str) -> Result<Duration, String> {
+pub fn parse_timeout(text: &str) -> Result<Duration, String> {
     let millis = parse_duration(text)?;
     u64::try_from(millis).map(Duration::from_millis).map_err(|_| format!("{text} is in the past"))
 }
@@ -292,8 +294,8 @@ mod tests {
         ] {
             assert_eq!(parse_duration(text).ok(), want, "{text}");
         }
-        assert_eq!(patience("2m"), Ok(Duration::from_secs(120)));
-        assert!(patience("-PT2M").is_err());
+        assert_eq!(parse_timeout("2m"), Ok(Duration::from_secs(120)));
+        assert!(parse_timeout("-PT2M").is_err());
         assert!(parse_iso_duration("1h").is_err());
         assert!(parse_iso_duration("P1M").unwrap_err().contains("months"));
         assert_eq!(show_duration(26 * 3_600_000 + 5), "1d 2h");

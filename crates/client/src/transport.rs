@@ -11,18 +11,18 @@ use crate::Address;
 use crate::failure::{Failure, Outcome};
 
 /// The answer to a request, without its size.
-pub type Answer<'a> = Pin<Box<dyn Future<Output = Outcome<Bytes>> + Send + 'a>>;
+pub type ResponseFuture<'a> = Pin<Box<dyn Future<Output = Outcome<Bytes>> + Send + 'a>>;
 
 /// Takes requests to one broker and brings the answers.
-pub trait Carrier: Debug + Send {
+pub trait Transport: Debug + Send {
     /// Has a frame, given without its size, answered.
-    fn request(&mut self, frame: Bytes) -> Answer<'_>;
+    fn request(&mut self, frame: Bytes) -> ResponseFuture<'_>;
 }
 
 /// Finds the way to a broker.
-pub trait Dial: Debug + Send + Sync {
+pub trait Connector: Debug + Send + Sync {
     /// The way to the broker that is told to clients by this address.
-    fn dial(&self, address: &Address) -> Box<dyn Carrier>;
+    fn dial(&self, address: &Address) -> Box<dyn Transport>;
 }
 
 /// What a connection is made of.
@@ -30,14 +30,14 @@ pub trait Dial: Debug + Send + Sync {
 pub(crate) enum Link {
     Socket(Client),
     /// With the requests that were sent and whose answers nobody wanted yet.
-    Carried(Box<dyn Carrier>, VecDeque<Bytes>),
+    Custom(Box<dyn Transport>, VecDeque<Bytes>),
 }
 
 impl Link {
     pub(crate) async fn send(&mut self, frame: &[u8]) -> Result<(), ClientError> {
         match self {
             Self::Socket(client) => client.send(frame).await,
-            Self::Carried(_, sent) => {
+            Self::Custom(_, sent) => {
                 sent.push_back(Bytes::copy_from_slice(frame));
                 Ok(())
             }
@@ -47,8 +47,8 @@ impl Link {
     pub(crate) async fn receive(&mut self) -> Outcome<Bytes> {
         match self {
             Self::Socket(client) => Ok(client.receive().await?),
-            Self::Carried(carrier, sent) => match sent.pop_front() {
-                Some(frame) => carrier.request(frame).await,
+            Self::Custom(transport, sent) => match sent.pop_front() {
+                Some(frame) => transport.request(frame).await,
                 None => Err(Failure::Failed("no request is in flight".to_owned())),
             },
         }

@@ -11,7 +11,7 @@ use crate::Cluster;
 use crate::failure::{Outcome, check};
 
 /// Every rule.
-pub const EVERY: Filter<'static> = Filter {
+pub const ANY_FILTER: Filter<'static> = Filter {
     resource_type: ANY,
     resource_name: None,
     pattern_type: ANY,
@@ -22,7 +22,7 @@ pub const EVERY: Filter<'static> = Filter {
 };
 
 /// Exactly this rule.
-pub fn exactly(acl: &Acl) -> Filter<'_> {
+pub fn exact_filter(acl: &Acl) -> Filter<'_> {
     Filter {
         resource_type: acl.resource_type,
         resource_name: Some(&acl.resource_name),
@@ -35,7 +35,7 @@ pub fn exactly(acl: &Acl) -> Filter<'_> {
 }
 
 /// What a rule may be about for a resource of this type, besides everything.
-pub const fn operations(kind: ResourceType) -> &'static [Operation] {
+pub const fn supported_operations(kind: ResourceType) -> &'static [Operation] {
     use Operation::{
         Alter, AlterConfigs, ClusterAction, Create, CreateTokens, Delete, Describe,
         DescribeConfigs, DescribeTokens, IdempotentWrite, Read, TwoPhaseCommit, Write,
@@ -63,7 +63,7 @@ pub const fn operations(kind: ResourceType) -> &'static [Operation] {
 impl Cluster {
     /// The rules that a filter is for, in the order of their resources. Their ids are numbers from 1: brokers
     /// do not tell the real ones.
-    pub async fn acls(&mut self, filter: &Filter<'_>) -> Outcome<Vec<Acl>> {
+    pub async fn describe_acls(&mut self, filter: &Filter<'_>) -> Outcome<Vec<Acl>> {
         let text = |text: Option<&str>| text.map(Into::into);
         let request = DescribeAclsRequest {
             resource_type_filter: filter.resource_type,
@@ -75,10 +75,10 @@ impl Cluster {
             permission_type: filter.permission,
             ..Default::default()
         };
-        let answer = self.any(&request).await?;
-        check("failed to describe ACLs", answer.error_code, answer.error_message.as_deref())?;
+        let response = self.call_any(&request).await?;
+        check("failed to describe ACLs", response.error_code, response.error_message.as_deref())?;
         let mut found = Vec::new();
-        for resource in &answer.resources {
+        for resource in &response.resources {
             found.extend(resource.acls.iter().map(|acl| Acl {
                 id: Uuid::ZERO,
                 resource_type: resource.resource_type,
@@ -90,7 +90,7 @@ impl Cluster {
                 permission: acl.permission_type,
             }));
         }
-        found.sort_by(|one, other| key(one).cmp(&key(other)));
+        found.sort_by(|one, other| sort_key(one).cmp(&sort_key(other)));
         for (acl, number) in found.iter_mut().zip(1u128..) {
             acl.id = Uuid(number.to_be_bytes());
         }
@@ -111,8 +111,8 @@ impl Cluster {
         };
         let creations = acls.iter().map(creation).collect();
         let request = CreateAclsRequest { creations, ..Default::default() };
-        let answer = self.controller(&request, i16::MAX).await?;
-        for (acl, result) in acls.iter().zip(&answer.results) {
+        let response = self.call_controller(&request, i16::MAX).await?;
+        for (acl, result) in acls.iter().zip(&response.results) {
             let message = result.error_message.as_deref();
             check(format_args!("failed to create ACL {acl}"), result.error_code, message)?;
         }
@@ -134,24 +134,24 @@ impl Cluster {
         };
         let filters = filters.iter().map(filter).collect();
         let request = DeleteAclsRequest { filters, ..Default::default() };
-        let answer = self.controller(&request, i16::MAX).await?;
-        let mut gone = Vec::new();
-        for result in &answer.filter_results {
+        let response = self.call_controller(&request, i16::MAX).await?;
+        let mut deleted = Vec::new();
+        for result in &response.filter_results {
             check("failed to delete ACLs", result.error_code, result.error_message.as_deref())?;
             for acl in &result.matching_acls {
-                let found = removed(acl);
+                let found = deleted_acl(acl);
                 let message = acl.error_message.as_deref();
                 check(format_args!("failed to delete ACL {found}"), acl.error_code, message)?;
-                gone.push(found);
+                deleted.push(found);
             }
         }
-        gone.sort_by(|one, other| key(one).cmp(&key(other)));
-        gone.dedup();
-        Ok(gone)
+        deleted.sort_by(|one, other| sort_key(one).cmp(&sort_key(other)));
+        deleted.dedup();
+        Ok(deleted)
     }
 }
 
-fn removed(acl: &DeleteAclsMatchingAcl) -> Acl {
+fn deleted_acl(acl: &DeleteAclsMatchingAcl) -> Acl {
     Acl {
         id: Uuid::ZERO,
         resource_type: acl.resource_type,
@@ -165,7 +165,7 @@ fn removed(acl: &DeleteAclsMatchingAcl) -> Acl {
 }
 
 /// By resource, then by whom it is for; what is denied comes first.
-pub fn key(acl: &Acl) -> (i8, &str, i8, &str, i8, &str, i8) {
+pub fn sort_key(acl: &Acl) -> (i8, &str, i8, &str, i8, &str, i8) {
     let Acl {
         resource_type,
         resource_name,

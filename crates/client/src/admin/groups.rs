@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use ottla_protocol::messages::consumer_group_describe_response::Assignment;
 use ottla_protocol::messages::list_groups_response::ListedGroup;
 use ottla_protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
@@ -10,14 +11,15 @@ use ottla_protocol::messages::offset_delete_request::{
     OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
 };
 use ottla_protocol::messages::{
-    ConsumerGroupDescribeRequest, DeleteGroupsRequest, DescribeGroupsRequest, ListGroupsRequest,
-    OffsetCommitRequest, OffsetDeleteRequest, OffsetFetchRequest,
+    ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, DeleteGroupsRequest,
+    DeleteGroupsResponse, DescribeGroupsRequest, DescribeGroupsResponse, ListGroupsRequest,
+    OffsetCommitRequest, OffsetCommitResponse, OffsetDeleteRequest, OffsetFetchRequest,
 };
 use ottla_protocol::{ByteString, ErrorCode};
 
 use crate::failure::{Outcome, check};
 use crate::member::read_assignment;
-use crate::offsets::by_topic;
+use crate::partition::{by_topic, indexes_by_topic};
 use crate::{Cluster, Coordinator, TopicPartition};
 
 /// The last versions for one group, and that name topics instead of ids.
@@ -64,7 +66,7 @@ pub struct GroupMember {
 
 /// A committed offset.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Committed {
+pub struct CommittedOffset {
     /// The next record to read.
     pub offset: i64,
     /// The epoch of the last record that was read.
@@ -73,12 +75,6 @@ pub struct Committed {
     pub metadata: String,
 }
 
-/// Who commits: an administrator, or a member in its generation.
-pub type Committer = (i32, ByteString);
-
-/// An administrator; only an empty group takes his offsets.
-pub const ADMINISTRATOR: fn() -> Committer = || (-1, ByteString::new());
-
 impl Cluster {
     /// The groups of every broker.
     pub async fn list_groups(&mut self) -> Outcome<Vec<ListedGroup>> {
@@ -86,16 +82,17 @@ impl Cluster {
         let mut groups = Vec::new();
         for id in ids {
             let deadline = self.deadline();
-            let answer = crate::until(deadline, async || {
-                let answer = self.broker(id, &ListGroupsRequest::default(), i16::MAX).await?;
+            let response = crate::retry_until(deadline, async || {
+                let response =
+                    self.call_broker(id, &ListGroupsRequest::default(), i16::MAX).await?;
                 check(
                     format_args!("failed to list the groups of broker {id}"),
-                    answer.error_code,
+                    response.error_code,
                     None,
                 )?;
-                Ok(answer)
+                Ok(response)
             });
-            groups.extend(answer.await?.groups);
+            groups.extend(response.await?.groups);
         }
         groups.sort_by(|a, b| a.group_id.cmp(&b.group_id));
         groups.dedup_by(|a, b| a.group_id == b.group_id);
@@ -112,18 +109,18 @@ impl Cluster {
 
     /// A group with its members; one that nobody knows has the state Dead.
     pub async fn describe_group(&mut self, id: &str) -> Outcome<Group> {
-        if self.serves::<ConsumerGroupDescribeRequest>().await
+        if self.supports::<ConsumerGroupDescribeRequest>().await
             && let Some(group) = self.describe_consumer_group(id).await?
         {
             return Ok(group);
         }
         let request =
             DescribeGroupsRequest { groups: vec![id.into()], ..DescribeGroupsRequest::default() };
-        let place = (Coordinator::Group, id);
-        let code = |groups: &ottla_protocol::messages::DescribeGroupsResponse| {
+        let code = |groups: &DescribeGroupsResponse| {
             groups.groups.first().map_or(0, |group| group.error_code)
         };
-        let answer = self.coordinated(place, &request, i16::MAX, code).await?;
+        let response =
+            self.call_coordinator(Coordinator::Group, id, &request, i16::MAX, code).await?;
         let coordinator = self.coordinator(Coordinator::Group, id).await?;
         let mut group = Group {
             id: id.to_owned(),
@@ -134,7 +131,7 @@ impl Cluster {
             epochs: None,
             members: Vec::new(),
         };
-        if let Some(found) = answer.groups.first() {
+        if let Some(found) = response.groups.first() {
             check(format_args!("group {id}"), found.error_code, found.error_message.as_deref())?;
             group.state = found.group_state.to_string();
             group.assignor = found.protocol_data.to_string();
@@ -163,15 +160,16 @@ impl Cluster {
             group_ids: vec![id.into()],
             ..ConsumerGroupDescribeRequest::default()
         };
-        let code = |groups: &ottla_protocol::messages::ConsumerGroupDescribeResponse| {
+        let code = |groups: &ConsumerGroupDescribeResponse| {
             groups.groups.first().map_or(0, |group| group.error_code)
         };
-        let answer = self.coordinated((Coordinator::Group, id), &request, i16::MAX, code).await?;
+        let response =
+            self.call_coordinator(Coordinator::Group, id, &request, i16::MAX, code).await?;
         let coordinator = self.coordinator(Coordinator::Group, id).await?;
-        let Some(found) = answer.groups.first().filter(|group| group.error_code == 0) else {
+        let Some(found) = response.groups.first().filter(|group| group.error_code == 0) else {
             return Ok(None);
         };
-        use ottla_protocol::messages::consumer_group_describe_response::Assignment;
+
         let partitions = |assignment: &Assignment| {
             let topics = assignment.topic_partitions.iter();
             let parts = topics.flat_map(|topic| {
@@ -200,20 +198,26 @@ impl Cluster {
     }
 
     /// What a group has committed.
-    pub async fn committed(&mut self, group: &str) -> Outcome<BTreeMap<TopicPartition, Committed>> {
+    pub async fn list_consumer_group_offsets(
+        &mut self,
+        group: &str,
+    ) -> Outcome<BTreeMap<TopicPartition, CommittedOffset>> {
         let request = OffsetFetchRequest {
             group_id: group.into(),
             topics: None,
             ..OffsetFetchRequest::default()
         };
-        let place = (Coordinator::Group, group);
-        let answer = self.coordinated(place, &request, OFFSET_FETCH_MAX, |a| a.error_code).await?;
-        check(format_args!("offsets of group {group}"), answer.error_code, None)?;
+        let response = self
+            .call_coordinator(Coordinator::Group, group, &request, OFFSET_FETCH_MAX, |r| {
+                r.error_code
+            })
+            .await?;
+        check(format_args!("offsets of group {group}"), response.error_code, None)?;
         let mut found = BTreeMap::new();
-        for topic in &answer.topics {
+        for topic in &response.topics {
             for part in topic.partitions.iter().filter(|part| part.committed_offset >= 0) {
                 let partition = TopicPartition::new(&*topic.name, part.partition_index);
-                let committed = Committed {
+                let committed = CommittedOffset {
                     offset: part.committed_offset,
                     leader_epoch: Some(part.committed_leader_epoch).filter(|epoch| *epoch >= 0),
                     metadata: part.metadata.as_deref().unwrap_or_default().to_owned(),
@@ -224,11 +228,22 @@ impl Cluster {
         Ok(found)
     }
 
-    /// Commits offsets.
-    pub async fn commit(
+    /// Sets the committed offsets of a group from outside it. The coordinator accepts this only for an empty
+    /// group.
+    pub async fn alter_consumer_group_offsets(
         &mut self,
         group: &str,
-        (generation, member): Committer,
+        offsets: &BTreeMap<TopicPartition, i64>,
+    ) -> Outcome {
+        self.commit_offsets(group, -1, ByteString::new(), offsets).await
+    }
+
+    /// Commits offsets as a member of the group in the given generation.
+    pub async fn commit_offsets(
+        &mut self,
+        group: &str,
+        generation: i32,
+        member: ByteString,
         offsets: &BTreeMap<TopicPartition, i64>,
     ) -> Outcome {
         if offsets.is_empty() {
@@ -256,13 +271,14 @@ impl Cluster {
             topics: topics.collect(),
             ..Default::default()
         };
-        let first = |answer: &ottla_protocol::messages::OffsetCommitResponse| {
-            let mut parts = answer.topics.iter().flat_map(|topic| &topic.partitions);
+        let first = |response: &OffsetCommitResponse| {
+            let mut parts = response.topics.iter().flat_map(|topic| &topic.partitions);
             parts.find(|part| part.error_code != 0).map_or(0, |part| part.error_code)
         };
-        let place = (Coordinator::Group, group);
-        let answer = self.coordinated(place, &request, OFFSET_COMMIT_MAX, first).await?;
-        for topic in &answer.topics {
+        let response = self
+            .call_coordinator(Coordinator::Group, group, &request, OFFSET_COMMIT_MAX, first)
+            .await?;
+        for topic in &response.topics {
             for part in &topic.partitions {
                 let what = format_args!(
                     "failed to commit the offset of {}-{} for group {group}",
@@ -278,36 +294,35 @@ impl Cluster {
     pub async fn delete_group(&mut self, group: &str) -> Outcome {
         let request =
             DeleteGroupsRequest { groups_names: vec![group.into()], ..Default::default() };
-        let code = |answer: &ottla_protocol::messages::DeleteGroupsResponse| {
-            answer.results.first().map_or(0, |result| result.error_code)
+        let code = |response: &DeleteGroupsResponse| {
+            response.results.first().map_or(0, |result| result.error_code)
         };
-        let place = (Coordinator::Group, group);
-        let answer = self.coordinated(place, &request, i16::MAX, code).await?;
-        let result = answer.results.first();
+        let response =
+            self.call_coordinator(Coordinator::Group, group, &request, i16::MAX, code).await?;
+        let result = response.results.first();
         let message = result.and_then(|result| result.error_message.as_deref());
-        check(format_args!("group {group}"), code(&answer), message)
+        check(format_args!("group {group}"), code(&response), message)
     }
 
     /// Deletes the committed offsets of partitions; the error code of each.
-    pub async fn delete_offsets(
+    pub async fn delete_consumer_group_offsets(
         &mut self,
         group: &str,
         partitions: &[TopicPartition],
     ) -> Outcome<BTreeMap<TopicPartition, i16>> {
-        let topics = by_topic(partitions.iter().map(|partition| (partition, ()))).into_iter().map(
-            |(name, parts)| OffsetDeleteRequestTopic {
+        let partition = |partition_index| OffsetDeleteRequestPartition { partition_index };
+        let topics = indexes_by_topic(partitions).into_iter().map(|(name, indexes)| {
+            OffsetDeleteRequestTopic {
                 name: name.into(),
-                partitions: parts
-                    .into_iter()
-                    .map(|(partition_index, ())| OffsetDeleteRequestPartition { partition_index })
-                    .collect(),
-            },
-        );
+                partitions: indexes.into_iter().map(partition).collect(),
+            }
+        });
         let request = OffsetDeleteRequest { group_id: group.into(), topics: topics.collect() };
-        let place = (Coordinator::Group, group);
-        let answer = self.coordinated(place, &request, i16::MAX, |a| a.error_code).await?;
-        check(format_args!("offsets of group {group}"), answer.error_code, None)?;
-        let codes = answer.topics.iter().flat_map(|topic| {
+        let response = self
+            .call_coordinator(Coordinator::Group, group, &request, i16::MAX, |r| r.error_code)
+            .await?;
+        check(format_args!("offsets of group {group}"), response.error_code, None)?;
+        let codes = response.topics.iter().flat_map(|topic| {
             topic.partitions.iter().map(|part| {
                 (TopicPartition::new(&*topic.name, part.partition_index), part.error_code)
             })

@@ -2,18 +2,18 @@
 
 use std::collections::BTreeMap;
 
+use crate::admin::groups::{CommittedOffset, Group, GroupMember};
+use crate::admin::offsets::{IsolationLevel, OffsetSpec};
 use crate::failure::Outcome;
-use crate::group::{Committed, Group, GroupMember};
-use crate::offsets::{At, Isolation};
 use crate::{Cluster, TopicPartition};
 
 /// One partition of a group.
 #[derive(Debug, Clone)]
-pub struct Row {
+pub struct PartitionLag {
     /// Which one.
     pub partition: TopicPartition,
     /// How far the group has got.
-    pub committed: Option<Committed>,
+    pub committed: Option<CommittedOffset>,
     /// `None` where no leader tells.
     pub end: Option<i64>,
     /// Who reads it.
@@ -22,7 +22,7 @@ pub struct Row {
     pub told_lag: Option<i64>,
 }
 
-impl Row {
+impl PartitionLag {
     /// Records between what is committed and the end.
     pub fn lag(&self) -> Option<i64> {
         if self.told_lag.is_some() {
@@ -32,52 +32,55 @@ impl Row {
     }
 }
 
-/// What a group has committed and what its members read, with the ends.
-pub async fn rows(cluster: &mut Cluster, group: &Group) -> Outcome<Vec<Row>> {
-    let committed = cluster.committed(&group.id).await?;
-    let mut rows: BTreeMap<TopicPartition, Row> = BTreeMap::new();
-    let empty = |partition: &TopicPartition| Row {
-        partition: partition.clone(),
-        committed: None,
-        end: None,
-        member: None,
-        told_lag: None,
-    };
-    for (partition, committed) in committed {
-        let row = rows.entry(partition.clone()).or_insert_with(|| empty(&partition));
-        row.committed = Some(committed);
-    }
-    if group.kind == "share" {
-        for (partition, shared) in cluster.shared_offsets(&group.id).await? {
+impl Cluster {
+    /// What a group has committed and what its members read, with the ends.
+    pub async fn describe_group_lag(&mut self, group: &Group) -> Outcome<Vec<PartitionLag>> {
+        let committed = self.list_consumer_group_offsets(&group.id).await?;
+        let mut rows: BTreeMap<TopicPartition, PartitionLag> = BTreeMap::new();
+        let empty = |partition: &TopicPartition| PartitionLag {
+            partition: partition.clone(),
+            committed: None,
+            end: None,
+            member: None,
+            told_lag: None,
+        };
+        for (partition, committed) in committed {
             let row = rows.entry(partition.clone()).or_insert_with(|| empty(&partition));
-            let (offset, metadata) = (shared.start, String::new());
-            row.committed = Some(Committed { offset, leader_epoch: None, metadata });
-            row.told_lag = shared.lag;
+            row.committed = Some(committed);
         }
-    }
-    for member in &group.members {
-        for partition in &member.partitions {
-            let row = rows.entry(partition.clone()).or_insert_with(|| empty(partition));
-            row.member = Some(member.clone());
+        if group.kind == "share" {
+            for (partition, shared) in self.list_share_group_offsets(&group.id).await? {
+                let row = rows.entry(partition.clone()).or_insert_with(|| empty(&partition));
+                let (offset, metadata) = (shared.start, String::new());
+                row.committed = Some(CommittedOffset { offset, leader_epoch: None, metadata });
+                row.told_lag = shared.lag;
+            }
         }
-    }
-    // A topic may be gone while its offsets are still there.
-    let mut names: Vec<String> = rows.keys().map(|partition| partition.topic.clone()).collect();
-    names.dedup();
-    let topics = cluster.metadata(Some(&names)).await?.topics;
-    let there = |partition: &TopicPartition| {
-        let topic = topics.iter().find(|t| t.name.as_deref() == Some(&partition.topic));
-        topic.is_some_and(|topic| {
-            topic.partitions.iter().any(|part| part.partition_index == partition.partition)
-        })
-    };
-    let wanted = rows.keys().filter(|partition| there(partition));
-    let wanted: Vec<_> = wanted.map(|partition| (partition.clone(), At::Latest)).collect();
-    let (ends, _) = cluster.offsets_each(&wanted, Isolation::default()).await?;
-    for (partition, end) in ends {
-        if let Some(row) = rows.get_mut(&partition) {
-            row.end = end;
+        for member in &group.members {
+            for partition in &member.partitions {
+                let row = rows.entry(partition.clone()).or_insert_with(|| empty(partition));
+                row.member = Some(member.clone());
+            }
         }
+        // A topic may be gone while its offsets are still there.
+        let mut names: Vec<String> = rows.keys().map(|partition| partition.topic.clone()).collect();
+        names.dedup();
+        let topics = self.metadata(Some(&names)).await?.topics;
+        let exists = |partition: &TopicPartition| {
+            let topic = topics.iter().find(|t| t.name.as_deref() == Some(&partition.topic));
+            topic.is_some_and(|topic| {
+                topic.partitions.iter().any(|part| part.partition_index == partition.partition)
+            })
+        };
+        let wanted = rows.keys().filter(|partition| exists(partition));
+        let wanted: Vec<_> =
+            wanted.map(|partition| (partition.clone(), OffsetSpec::Latest)).collect();
+        let (ends, _) = self.list_offsets_partial(&wanted, IsolationLevel::default()).await?;
+        for (partition, end) in ends {
+            if let Some(row) = rows.get_mut(&partition) {
+                row.end = end;
+            }
+        }
+        Ok(rows.into_values().collect())
     }
-    Ok(rows.into_values().collect())
 }

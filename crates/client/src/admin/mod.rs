@@ -1,12 +1,27 @@
-//! The admin client.
+//! The admin client: Kafka's Admin API as methods of [`Cluster`](crate::Cluster).
+//!
+//! The native commands, the `kafka-*` tools and the console all use it, and each admin request is built in
+//! one place here. Methods are named as in Kafka's `Admin`; one that takes a single topic, group or
+//! transaction has the singular name.
+//!
+//! An error code in a response becomes [`Failure::Refused`](crate::failure::Failure::Refused), unless the
+//! method's documentation leaves it to the caller.
 
 pub mod acls;
+pub mod cluster;
+pub mod configs;
+pub mod delegation_tokens;
 pub mod groups;
 pub mod lag;
+pub mod log_dirs;
 pub mod offsets;
+pub mod partitions;
+pub mod quorum;
 pub mod quotas;
 pub mod reassignments;
 pub mod reset;
-mod share_and_streams;
+pub mod share_and_streams;
+pub mod throttles;
+pub mod topics;
 pub mod transactions;
 pub mod users;

@@ -6,15 +6,16 @@ use std::time::Instant;
 use ottla_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use ottla_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
 
-use crate::failure::{Failure, Outcome, Refusal};
-use crate::{Cluster, RETRY_PAUSE, TopicPartition, is_passing, is_passing_code};
+use crate::failure::{ApiError, Failure, Outcome};
+use crate::{Cluster, RETRY_PAUSE, TopicPartition, by_topic, is_retriable, is_retriable_code};
 
 /// The replica id of those who ask followers, too, and for all records (Kafka's "debugging consumer").
-const DEBUGGER: i32 = -2;
+const DEBUGGING_REPLICA_ID: i32 = -2;
+const NO_LEADER: i16 = ottla_protocol::ErrorCode::LeaderNotAvailable as i16;
 
 /// Which offset of a partition is meant.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum At {
+pub enum OffsetSpec {
     /// The log's first.
     Earliest,
     /// One past the last that consumers may read: the high watermark, or the last stable offset.
@@ -23,8 +24,8 @@ pub enum At {
     Time(i64),
 }
 
-impl At {
-    const fn wire(self) -> i64 {
+impl OffsetSpec {
+    const fn timestamp(self) -> i64 {
         match self {
             Self::Latest => -1,
             Self::Earliest => -2,
@@ -35,7 +36,7 @@ impl At {
 
 /// Whether records of open and aborted transactions count.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum Isolation {
+pub enum IsolationLevel {
     /// Every record below the high watermark.
     #[default]
     ReadUncommitted = 0,
@@ -44,158 +45,105 @@ pub enum Isolation {
 }
 
 /// What a leader says of one partition.
-type Found = (TopicPartition, Result<Option<i64>, i16>);
+type PartitionResult = (TopicPartition, Result<Option<i64>, i16>);
 
 impl Cluster {
-    /// The leaders of partitions, as the metadata has them.
-    ///
-    /// # Errors
-    /// A topic or partition does not exist.
-    pub async fn leaders(
-        &mut self,
-        partitions: &[TopicPartition],
-    ) -> Outcome<BTreeMap<i32, Vec<TopicPartition>>> {
-        let mut names: Vec<String> = partitions.iter().map(|p| p.topic.clone()).collect();
-        names.sort_unstable();
-        names.dedup();
-        let topics = self.topics(&names).await?;
-        let mut by_leader: BTreeMap<i32, Vec<TopicPartition>> = BTreeMap::new();
-        for wanted in partitions {
-            let topic = topics.iter().find(|t| t.name.as_deref() == Some(&wanted.topic));
-            let parts = topic.map_or(&[][..], |topic| &topic.partitions);
-            let part = parts.iter().find(|part| part.partition_index == wanted.partition);
-            let Some(part) = part else {
-                return Err(Failure::NotFound(format!(
-                    "topic {} has no partition {}; its partition count is {}",
-                    wanted.topic,
-                    wanted.partition,
-                    parts.len()
-                )));
-            };
-            by_leader.entry(part.leader_id).or_default().push(wanted.clone());
-        }
-        Ok(by_leader)
-    }
-
     /// Offsets of partitions. `None` for a time after the last record. Partitions without a leader
     /// are waited for until the deadline.
-    pub async fn offsets(
+    pub async fn list_offsets(
         &mut self,
-        wanted: &[(TopicPartition, At)],
-        isolation: Isolation,
+        wanted: &[(TopicPartition, OffsetSpec)],
+        isolation: IsolationLevel,
     ) -> Outcome<BTreeMap<TopicPartition, Option<i64>>> {
-        let (found, refused) = self.offsets_each(wanted, isolation).await?;
-        match refused.into_iter().next() {
+        let (found, errors) = self.list_offsets_partial(wanted, isolation).await?;
+        match errors.into_iter().next() {
             None => Ok(found),
             Some((partition, code)) => {
                 let what = format!("failed to list the offsets of {partition}");
-                Err(Failure::Refused(Refusal { what, code, message: None }))
+                Err(Failure::Refused(ApiError { what, code, message: None }))
             }
         }
     }
 
-    /// As [`Self::offsets`], but a partition that cannot be asked keeps its error code.
-    pub async fn offsets_each(
+    /// As [`Self::list_offsets`], but a partition that cannot be asked keeps its error code.
+    pub async fn list_offsets_partial(
         &mut self,
-        wanted: &[(TopicPartition, At)],
-        isolation: Isolation,
+        wanted: &[(TopicPartition, OffsetSpec)],
+        isolation: IsolationLevel,
     ) -> Outcome<(BTreeMap<TopicPartition, Option<i64>>, BTreeMap<TopicPartition, i16>)> {
         let deadline = self.deadline();
-        let mut open: BTreeMap<TopicPartition, At> = wanted.iter().cloned().collect();
+        let mut pending: BTreeMap<TopicPartition, OffsetSpec> = wanted.iter().cloned().collect();
         let mut found = BTreeMap::new();
         loop {
-            let mut refused = BTreeMap::new();
-            let partitions: Vec<_> = open.keys().cloned().collect();
+            let mut errors = BTreeMap::new();
+            let partitions: Vec<_> = pending.keys().cloned().collect();
             for (leader, partitions) in self.leaders(&partitions).await? {
-                let ask = partitions.iter().filter_map(|p| Some((p, *open.get(p)?)));
-                let request = list_offsets(ask, isolation);
+                let specs = partitions.iter().filter_map(|p| Some((p, *pending.get(p)?)));
+                let request = build_request(specs, isolation);
                 if leader < 0 {
-                    // LEADER_NOT_AVAILABLE.
-                    refused.extend(partitions.into_iter().map(|p| (p, 5)));
+                    errors.extend(partitions.into_iter().map(|p| (p, NO_LEADER)));
                     continue;
                 }
-                match self.broker(leader, &request, i16::MAX).await {
-                    Ok(answer) => {
-                        for (partition, offset) in read(&answer) {
+                match self.call_broker(leader, &request, i16::MAX).await {
+                    Ok(response) => {
+                        for (partition, offset) in partition_results(&response) {
                             match offset {
                                 Ok(offset) => {
-                                    open.remove(&partition);
+                                    pending.remove(&partition);
                                     found.insert(partition, offset);
                                 }
                                 Err(code) => {
-                                    refused.insert(partition, code);
+                                    errors.insert(partition, code);
                                 }
                             }
                         }
                     }
-                    Err(failure) if is_passing(&failure) && Instant::now() < deadline => {
-                        refused.extend(partitions.into_iter().map(|p| (p, 5)));
+                    Err(failure) if is_retriable(&failure) && Instant::now() < deadline => {
+                        errors.extend(partitions.into_iter().map(|p| (p, NO_LEADER)));
                     }
                     Err(failure) => return Err(failure),
                 }
             }
-            let again = refused.values().any(|code| is_passing_code(*code));
-            if !again || Instant::now() >= deadline {
-                return Ok((found, refused));
+            let should_retry = errors.values().any(|code| is_retriable_code(*code));
+            if !should_retry || Instant::now() >= deadline {
+                return Ok((found, errors));
             }
             tokio::time::sleep(RETRY_PAUSE).await;
         }
     }
 
     /// The same offset of every partition.
-    pub async fn offsets_at(
+    pub async fn list_offsets_at(
         &mut self,
         partitions: &[TopicPartition],
-        at: At,
+        at: OffsetSpec,
     ) -> Outcome<BTreeMap<TopicPartition, i64>> {
         let wanted: Vec<_> = partitions.iter().map(|p| (p.clone(), at)).collect();
-        let found = self.offsets(&wanted, Isolation::default()).await?;
+        let found = self.list_offsets(&wanted, IsolationLevel::default()).await?;
         Ok(found.into_iter().filter_map(|(p, offset)| Some((p, offset?))).collect())
     }
 
     /// Where the logs of replicas end on one broker, whether it leads them or follows. Those that it does
     /// not have are left out.
-    pub async fn log_ends(
+    pub async fn list_log_end_offsets(
         &mut self,
         broker: i32,
         partitions: &[TopicPartition],
     ) -> Outcome<BTreeMap<TopicPartition, i64>> {
-        let wanted = partitions.iter().map(|partition| (partition, At::Latest));
+        let wanted = partitions.iter().map(|partition| (partition, OffsetSpec::Latest));
         let request = ListOffsetsRequest {
-            replica_id: DEBUGGER,
-            ..list_offsets(wanted, Isolation::default())
+            replica_id: DEBUGGING_REPLICA_ID,
+            ..build_request(wanted, IsolationLevel::default())
         };
-        let answer = self.broker(broker, &request, i16::MAX).await?;
-        let found = read(&answer).into_iter();
+        let response = self.call_broker(broker, &request, i16::MAX).await?;
+        let found = partition_results(&response).into_iter();
         Ok(found.filter_map(|(partition, end)| Some((partition, end.ok()??))).collect())
     }
-
-    /// Every partition of the topics.
-    pub async fn partitions_of(&mut self, topics: &[String]) -> Outcome<Vec<TopicPartition>> {
-        let mut all = Vec::new();
-        for topic in self.topics(topics).await? {
-            let name = topic.name.as_deref().unwrap_or_default();
-            let indexes = topic.partitions.iter().map(|part| part.partition_index);
-            all.extend(indexes.map(|index| TopicPartition::new(name, index)));
-        }
-        Ok(all)
-    }
 }
 
-/// Partitions with something each, grouped by their topics.
-pub fn by_topic<'a, T>(
-    items: impl Iterator<Item = (&'a TopicPartition, T)>,
-) -> BTreeMap<&'a str, Vec<(i32, T)>> {
-    let mut topics: BTreeMap<&str, Vec<(i32, T)>> = BTreeMap::new();
-    for (partition, item) in items {
-        topics.entry(&partition.topic).or_default().push((partition.partition, item));
-    }
-    topics
-}
-
-fn list_offsets<'a>(
-    wanted: impl Iterator<Item = (&'a TopicPartition, At)>,
-    isolation: Isolation,
+fn build_request<'a>(
+    wanted: impl Iterator<Item = (&'a TopicPartition, OffsetSpec)>,
+    isolation: IsolationLevel,
 ) -> ListOffsetsRequest {
     let topics = by_topic(wanted).into_iter().map(|(name, parts)| ListOffsetsTopic {
         name: name.into(),
@@ -203,7 +151,7 @@ fn list_offsets<'a>(
             .into_iter()
             .map(|(partition_index, at)| ListOffsetsPartition {
                 partition_index,
-                timestamp: at.wire(),
+                timestamp: at.timestamp(),
                 ..Default::default()
             })
             .collect(),
@@ -217,8 +165,8 @@ fn list_offsets<'a>(
     }
 }
 
-fn read(answer: &ListOffsetsResponse) -> Vec<Found> {
-    let parts = answer.topics.iter().flat_map(|topic| {
+fn partition_results(response: &ListOffsetsResponse) -> Vec<PartitionResult> {
+    let parts = response.topics.iter().flat_map(|topic| {
         topic.partitions.iter().map(|part| {
             let partition = TopicPartition::new(&*topic.name, part.partition_index);
             let offset = match part.error_code {

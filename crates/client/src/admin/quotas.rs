@@ -2,7 +2,9 @@
 
 use ottla_protocol::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
 use ottla_protocol::messages::describe_client_quotas_request::ComponentData;
-use ottla_protocol::messages::{AlterClientQuotasRequest, DescribeClientQuotasRequest};
+use ottla_protocol::messages::{
+    AlterClientQuotasRequest, DescribeClientQuotasRequest, describe_client_quotas_response,
+};
 
 use crate::Cluster;
 use crate::failure::{Outcome, check};
@@ -24,74 +26,75 @@ pub struct Quotas {
     pub values: Vec<(String, f64)>,
 }
 
-/// Quotas that match: a name, `Some(None)` for the default, `None` for any.
-pub async fn describe(
-    cluster: &mut Cluster,
-    filter: &[(&str, Option<Option<String>>)],
-    strict: bool,
-) -> Outcome<Vec<Quotas>> {
-    let component = |(kind, name): &(&str, Option<Option<String>>)| ComponentData {
-        entity_type: (*kind).into(),
-        match_type: match name {
-            Some(Some(_)) => EXACT,
-            Some(None) => DEFAULT,
-            None => ANY,
-        },
-        match_: name.as_ref().and_then(|name| Some(name.as_deref()?.into())),
-        ..Default::default()
-    };
-    let request = DescribeClientQuotasRequest {
-        components: filter.iter().map(component).collect(),
-        strict,
-        ..Default::default()
-    };
-    let answer = cluster.any(&request).await?;
-    check("DescribeClientQuotas", answer.error_code, answer.error_message.as_deref())?;
-    let entries = answer.entries.unwrap_or_default().into_iter().map(|entry| {
-        let part =
-            |part: &ottla_protocol::messages::describe_client_quotas_response::EntityData| {
+impl Cluster {
+    /// Quotas that match: a name, `Some(None)` for the default, `None` for any.
+    pub async fn describe_client_quotas(
+        &mut self,
+        filter: &[(&str, Option<Option<String>>)],
+        strict: bool,
+    ) -> Outcome<Vec<Quotas>> {
+        let component = |(kind, name): &(&str, Option<Option<String>>)| ComponentData {
+            entity_type: (*kind).into(),
+            match_type: match name {
+                Some(Some(_)) => EXACT,
+                Some(None) => DEFAULT,
+                None => ANY,
+            },
+            match_: name.as_ref().and_then(|name| Some(name.as_deref()?.into())),
+            ..Default::default()
+        };
+        let request = DescribeClientQuotasRequest {
+            components: filter.iter().map(component).collect(),
+            strict,
+            ..Default::default()
+        };
+        let response = self.call_any(&request).await?;
+        check("DescribeClientQuotas", response.error_code, response.error_message.as_deref())?;
+        let entries = response.entries.unwrap_or_default().into_iter().map(|entry| {
+            let part = |part: &describe_client_quotas_response::EntityData| {
                 let name = part.entity_name.as_ref().map(ToString::to_string);
                 (part.entity_type.to_string(), name)
             };
-        let mut values: Vec<_> =
-            entry.values.iter().map(|value| (value.key.to_string(), value.value)).collect();
-        values.sort_by(|a, b| a.0.cmp(&b.0));
-        Quotas { entity: entry.entity.iter().map(part).collect(), values }
-    });
-    let mut all: Vec<_> = entries.collect();
-    all.sort_by(|a, b| a.entity.cmp(&b.entity));
-    Ok(all)
-}
-
-/// Sets quotas, or removes them with `None`.
-pub async fn alter(
-    cluster: &mut Cluster,
-    entity: &[Component],
-    changes: &[(String, Option<f64>)],
-) -> Outcome {
-    let part = |(kind, name): &Component| EntityData {
-        entity_type: (*kind).into(),
-        entity_name: name.as_deref().map(Into::into),
-        ..Default::default()
-    };
-    let op = |(key, value): &(String, Option<f64>)| OpData {
-        key: key.as_str().into(),
-        value: value.unwrap_or(0.0),
-        remove: value.is_none(),
-        ..Default::default()
-    };
-    let request = AlterClientQuotasRequest {
-        entries: vec![EntryData {
-            entity: entity.iter().map(part).collect(),
-            ops: changes.iter().map(op).collect(),
-            ..Default::default()
-        }],
-        validate_only: false,
-        ..Default::default()
-    };
-    let answer = cluster.controller(&request, i16::MAX).await?;
-    for entry in &answer.entries {
-        check("client quotas", entry.error_code, entry.error_message.as_deref())?;
+            let mut values: Vec<_> =
+                entry.values.iter().map(|value| (value.key.to_string(), value.value)).collect();
+            values.sort_by(|a, b| a.0.cmp(&b.0));
+            Quotas { entity: entry.entity.iter().map(part).collect(), values }
+        });
+        let mut all: Vec<_> = entries.collect();
+        all.sort_by(|a, b| a.entity.cmp(&b.entity));
+        Ok(all)
     }
-    Ok(())
+
+    /// Sets quotas, or removes them with `None`.
+    pub async fn alter_client_quotas(
+        &mut self,
+        entity: &[Component],
+        changes: &[(String, Option<f64>)],
+    ) -> Outcome {
+        let part = |(kind, name): &Component| EntityData {
+            entity_type: (*kind).into(),
+            entity_name: name.as_deref().map(Into::into),
+            ..Default::default()
+        };
+        let op = |(key, value): &(String, Option<f64>)| OpData {
+            key: key.as_str().into(),
+            value: value.unwrap_or(0.0),
+            remove: value.is_none(),
+            ..Default::default()
+        };
+        let request = AlterClientQuotasRequest {
+            entries: vec![EntryData {
+                entity: entity.iter().map(part).collect(),
+                ops: changes.iter().map(op).collect(),
+                ..Default::default()
+            }],
+            validate_only: false,
+            ..Default::default()
+        };
+        let response = self.call_controller(&request, i16::MAX).await?;
+        for entry in &response.entries {
+            check("client quotas", entry.error_code, entry.error_message.as_deref())?;
+        }
+        Ok(())
+    }
 }

@@ -10,12 +10,15 @@ use ottla_protocol::messages::{
 };
 
 use crate::failure::{Failure, Outcome, check};
-use crate::offsets::by_topic;
-use crate::{Cluster, TopicPartition};
+
+use crate::{Cluster, TopicPartition, by_topic};
+
+/// The replica assignment of each partition.
+pub type Assignment = BTreeMap<TopicPartition, Vec<i32>>;
 
 /// A partition that is being moved between brokers.
 #[derive(Debug, Default)]
-pub struct Ongoing {
+pub struct PartitionReassignment {
     /// All replicas, in the order of preference.
     pub replicas: Vec<i32>,
     /// Those that are on their way.
@@ -24,7 +27,7 @@ pub struct Ongoing {
     pub removing: Vec<i32>,
 }
 
-impl Ongoing {
+impl PartitionReassignment {
     /// The replicas that were there before.
     pub fn sources(&self) -> Vec<i32> {
         self.replicas.iter().copied().filter(|id| !self.adding.contains(id)).collect()
@@ -33,18 +36,24 @@ impl Ongoing {
 
 impl Cluster {
     /// Everything that is being moved between brokers.
-    pub async fn reassignments(&mut self) -> Outcome<BTreeMap<TopicPartition, Ongoing>> {
+    pub async fn list_partition_reassignments(
+        &mut self,
+    ) -> Outcome<BTreeMap<TopicPartition, PartitionReassignment>> {
         let request = ListPartitionReassignmentsRequest {
             timeout_ms: self.timeout_ms(),
             ..Default::default()
         };
-        let answer = self.controller(&request, i16::MAX).await?;
-        check("ListPartitionReassignments", answer.error_code, answer.error_message.as_deref())?;
-        let partitions = answer.topics.into_iter().flat_map(|topic| {
+        let response = self.call_controller(&request, i16::MAX).await?;
+        check(
+            "ListPartitionReassignments",
+            response.error_code,
+            response.error_message.as_deref(),
+        )?;
+        let partitions = response.topics.into_iter().flat_map(|topic| {
             let name = topic.name.to_string();
             topic.partitions.into_iter().map(move |part| {
                 let (adding, removing) = (part.adding_replicas, part.removing_replicas);
-                let one = Ongoing { replicas: part.replicas, adding, removing };
+                let one = PartitionReassignment { replicas: part.replicas, adding, removing };
                 (TopicPartition::new(name.clone(), part.partition_index), one)
             })
         });
@@ -52,10 +61,10 @@ impl Cluster {
     }
 
     /// Moves partitions to other brokers, or, without any, back. Returns those that were refused.
-    pub async fn reassign(
+    pub async fn alter_partition_reassignments(
         &mut self,
         wanted: &BTreeMap<TopicPartition, Option<Vec<i32>>>,
-        may_change_factor: bool,
+        allow_replication_factor_change: bool,
     ) -> Outcome<Vec<(TopicPartition, Failure)>> {
         let partition = |(index, replicas): (i32, &Option<Vec<i32>>)| ReassignablePartition {
             partition_index: index,
@@ -69,22 +78,26 @@ impl Cluster {
         });
         let request = AlterPartitionReassignmentsRequest {
             timeout_ms: self.timeout_ms(),
-            allow_replication_factor_change: may_change_factor,
+            allow_replication_factor_change,
             topics: topics.collect(),
             ..Default::default()
         };
-        let answer = self.controller(&request, i16::MAX).await?;
-        check("AlterPartitionReassignments", answer.error_code, answer.error_message.as_deref())?;
-        let mut refused = Vec::new();
-        for topic in &answer.responses {
+        let response = self.call_controller(&request, i16::MAX).await?;
+        check(
+            "AlterPartitionReassignments",
+            response.error_code,
+            response.error_message.as_deref(),
+        )?;
+        let mut rejected = Vec::new();
+        for topic in &response.responses {
             for part in &topic.partitions {
                 let partition = TopicPartition::new(&*topic.name, part.partition_index);
                 let message = part.error_message.as_deref();
                 if let Err(failure) = check(&partition, part.error_code, message) {
-                    refused.push((partition, failure));
+                    rejected.push((partition, failure));
                 }
             }
         }
-        Ok(refused)
+        Ok(rejected)
     }
 }

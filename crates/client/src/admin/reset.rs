@@ -5,14 +5,14 @@ use std::path::PathBuf;
 use std::str::FromStr;
 
 use crate::failure::{Failure, Outcome};
-use crate::group::ADMINISTRATOR;
-use crate::offsets::At;
+
+use crate::admin::offsets::OffsetSpec;
 use crate::time::{now_millis, parse_duration, parse_time};
 use crate::{Cluster, TopicPartition};
 
 /// Where to move to.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum To {
+pub enum ResetTarget {
     /// The start of each partition.
     Earliest,
     /// The end of each partition.
@@ -33,7 +33,7 @@ pub enum To {
 
 /// A topic, or some of its partitions.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Scope {
+pub struct TopicScope {
     /// The topic.
     pub topic: String,
     /// All of them if empty.
@@ -42,7 +42,7 @@ pub struct Scope {
 
 /// One partition's move.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Move {
+pub struct OffsetReset {
     /// Which one.
     pub partition: TopicPartition,
     /// What is committed now.
@@ -55,7 +55,7 @@ pub struct Move {
     pub nothing_since: bool,
 }
 
-impl FromStr for To {
+impl FromStr for ResetTarget {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
@@ -78,15 +78,15 @@ impl FromStr for To {
     }
 }
 
-impl Scope {
+impl TopicScope {
     /// All of a topic.
     #[must_use]
-    pub fn of(topic: String) -> Self {
+    pub fn whole_topic(topic: String) -> Self {
         Self { topic, partitions: Vec::new() }
     }
 
     /// The partition, if it is exactly one.
-    pub fn one(&self) -> Option<TopicPartition> {
+    pub fn single_partition(&self) -> Option<TopicPartition> {
         match *self.partitions {
             [index] => Some(TopicPartition::new(&self.topic, index)),
             _ => None,
@@ -94,7 +94,7 @@ impl Scope {
     }
 }
 
-impl FromStr for Scope {
+impl FromStr for TopicScope {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
@@ -109,97 +109,100 @@ impl FromStr for Scope {
     }
 }
 
-impl Move {
+impl OffsetReset {
     /// Why it is not where it was asked for.
     pub fn note(&self) -> Option<String> {
         match (self.outside, self.nothing_since) {
-            (Some(asked), _) => Some(format!("offset {asked} is out of range")),
+            (Some(requested), _) => Some(format!("offset {requested} is out of range")),
             (None, true) => Some("no records since that time".to_owned()),
             (None, false) => None,
         }
     }
 }
 
-/// Commits the moves.
-pub async fn apply(cluster: &mut Cluster, group: &str, moves: &[Move]) -> Outcome {
-    let offsets = moves.iter().map(|one| (one.partition.clone(), one.to)).collect();
-    let (_, is_shared) = cluster.standing(group).await?;
-    if is_shared {
-        return cluster.move_share_group(group, &offsets).await;
-    }
-    cluster.commit(group, ADMINISTRATOR(), &offsets).await
-}
-
-/// The partitions that scopes name; of no scope, those that a group has committed.
-pub async fn partitions(
-    cluster: &mut Cluster,
-    group: &str,
-    scopes: &[Scope],
-) -> Outcome<Vec<TopicPartition>> {
-    if scopes.is_empty() {
-        return Ok(cluster.standing(group).await?.0.into_keys().collect());
-    }
-    let mut all = Vec::new();
-    for scope in scopes {
-        if scope.partitions.is_empty() {
-            all.extend(cluster.partitions_of(std::slice::from_ref(&scope.topic)).await?);
-        } else {
-            let some = scope.partitions.iter();
-            all.extend(some.map(|index| TopicPartition::new(&scope.topic, *index)));
-        }
-    }
-    Ok(all)
-}
-
-/// What would be moved where; `from_file` is what the file of the place has of the group.
-pub async fn plan(
-    cluster: &mut Cluster,
-    group: &str,
-    (scopes, to): (&[Scope], &To),
-    from_file: Option<&BTreeMap<TopicPartition, i64>>,
-) -> Outcome<Vec<Move>> {
-    let (standing, _) = cluster.standing(group).await?;
-    let partitions = match from_file {
-        Some(offsets) => offsets.keys().cloned().collect(),
-        None => partitions(cluster, group, scopes).await?,
-    };
-    let starts = cluster.offsets_at(&partitions, At::Earliest).await?;
-    let ends = cluster.offsets_at(&partitions, At::Latest).await?;
-    let since = match to {
-        To::Time(millis) => Some(*millis),
-        To::Duration(length) => Some(now_millis().saturating_sub(*length)),
-        _ => None,
-    };
-    let found = match since {
-        Some(millis) => cluster.offsets_at(&partitions, At::Time(millis)).await?,
-        None => BTreeMap::new(),
-    };
-    let mut moves = Vec::new();
-    for partition in partitions {
-        let of = |map: &BTreeMap<TopicPartition, i64>| map.get(&partition).copied();
-        let (start, end) = (of(&starts).unwrap_or(0), of(&ends).unwrap_or(0));
-        let from = of(&standing);
-        let asked = match to {
-            To::Earliest => start,
-            To::Latest => end,
-            To::Current => from.unwrap_or(end),
-            To::Offset(offset) => *offset,
-            To::Time(_) | To::Duration(_) => of(&found).unwrap_or(end),
-            To::Shift(by) => match from {
-                Some(from) => from.saturating_add(*by),
-                None => return Err(nothing_to_shift(group, &partition)),
-            },
-            To::File(_) => from_file.and_then(of).unwrap_or(end),
+impl Cluster {
+    /// What would be moved where; `from_file` is what the file of the place has of the group.
+    pub async fn plan_offset_reset(
+        &mut self,
+        group: &str,
+        scopes: &[TopicScope],
+        to: &ResetTarget,
+        from_file: Option<&BTreeMap<TopicPartition, i64>>,
+    ) -> Outcome<Vec<OffsetReset>> {
+        let (current, _) = self.current_group_offsets(group).await?;
+        let partitions = match from_file {
+            Some(offsets) => offsets.keys().cloned().collect(),
+            None => self.resolve_scopes(group, scopes).await?,
         };
-        moves.push(Move {
-            from,
-            to: asked.min(end).max(start),
-            outside: (asked < start || asked > end).then_some(asked),
-            nothing_since: since.is_some() && of(&found).is_none(),
-            partition,
-        });
+        let starts = self.list_offsets_at(&partitions, OffsetSpec::Earliest).await?;
+        let ends = self.list_offsets_at(&partitions, OffsetSpec::Latest).await?;
+        let since = match to {
+            ResetTarget::Time(millis) => Some(*millis),
+            ResetTarget::Duration(length) => Some(now_millis().saturating_sub(*length)),
+            _ => None,
+        };
+        let found = match since {
+            Some(millis) => self.list_offsets_at(&partitions, OffsetSpec::Time(millis)).await?,
+            None => BTreeMap::new(),
+        };
+        let mut resets = Vec::new();
+        for partition in partitions {
+            let of = |map: &BTreeMap<TopicPartition, i64>| map.get(&partition).copied();
+            let (start, end) = (of(&starts).unwrap_or(0), of(&ends).unwrap_or(0));
+            let from = of(&current);
+            let requested = match to {
+                ResetTarget::Earliest => start,
+                ResetTarget::Latest => end,
+                ResetTarget::Current => from.unwrap_or(end),
+                ResetTarget::Offset(offset) => *offset,
+                ResetTarget::Time(_) | ResetTarget::Duration(_) => of(&found).unwrap_or(end),
+                ResetTarget::Shift(by) => match from {
+                    Some(from) => from.saturating_add(*by),
+                    None => return Err(nothing_to_shift(group, &partition)),
+                },
+                ResetTarget::File(_) => from_file.and_then(of).unwrap_or(end),
+            };
+            resets.push(OffsetReset {
+                from,
+                to: requested.min(end).max(start),
+                outside: (requested < start || requested > end).then_some(requested),
+                nothing_since: since.is_some() && of(&found).is_none(),
+                partition,
+            });
+        }
+        Ok(resets)
     }
-    Ok(moves)
+
+    /// Commits the moves.
+    pub async fn apply_offset_reset(&mut self, group: &str, resets: &[OffsetReset]) -> Outcome {
+        let offsets = resets.iter().map(|one| (one.partition.clone(), one.to)).collect();
+        let (_, is_shared) = self.current_group_offsets(group).await?;
+        if is_shared {
+            return self.alter_share_group_offsets(group, &offsets).await;
+        }
+        self.alter_consumer_group_offsets(group, &offsets).await
+    }
+
+    /// The partitions that scopes name; of no scope, those that a group has committed.
+    pub async fn resolve_scopes(
+        &mut self,
+        group: &str,
+        scopes: &[TopicScope],
+    ) -> Outcome<Vec<TopicPartition>> {
+        if scopes.is_empty() {
+            return Ok(self.current_group_offsets(group).await?.0.into_keys().collect());
+        }
+        let mut all = Vec::new();
+        for scope in scopes {
+            if scope.partitions.is_empty() {
+                all.extend(self.partitions_of(std::slice::from_ref(&scope.topic)).await?);
+            } else {
+                let some = scope.partitions.iter();
+                all.extend(some.map(|index| TopicPartition::new(&scope.topic, *index)));
+            }
+        }
+        Ok(all)
+    }
 }
 
 fn nothing_to_shift(group: &str, partition: &TopicPartition) -> Failure {
@@ -211,22 +214,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_place_is_read_from_its_word() {
+    fn targets_and_scopes_are_parsed() {
         for (text, want) in [
-            ("earliest", Some(To::Earliest)),
-            ("offset:5", Some(To::Offset(5))),
-            ("shift:-5", Some(To::Shift(-5))),
-            ("datetime:2020-01-01T00:00", Some(To::Time(1_577_836_800_000))),
-            ("duration:PT1H", Some(To::Duration(3_600_000))),
-            ("file:a:b", Some(To::File("a:b".into()))),
+            ("earliest", Some(ResetTarget::Earliest)),
+            ("offset:5", Some(ResetTarget::Offset(5))),
+            ("shift:-5", Some(ResetTarget::Shift(-5))),
+            ("datetime:2020-01-01T00:00", Some(ResetTarget::Time(1_577_836_800_000))),
+            ("duration:PT1H", Some(ResetTarget::Duration(3_600_000))),
+            ("file:a:b", Some(ResetTarget::File("a:b".into()))),
             ("offset", None),
             ("file", None),
             ("earliest:1", None),
         ] {
-            assert_eq!(text.parse::<To>().ok(), want, "{text}");
+            assert_eq!(text.parse::<ResetTarget>().ok(), want, "{text}");
         }
-        let scope: Scope = "t:0,2".parse().unwrap();
-        assert_eq!(scope, Scope { topic: "t".into(), partitions: vec![0, 2] });
-        assert!("t:x".parse::<Scope>().is_err());
+        let scope: TopicScope = "t:0,2".parse().unwrap();
+        assert_eq!(scope, TopicScope { topic: "t".into(), partitions: vec![0, 2] });
+        assert!("t:x".parse::<TopicScope>().is_err());
     }
 }

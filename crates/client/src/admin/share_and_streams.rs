@@ -13,14 +13,14 @@ use ottla_protocol::messages::{
     StreamsGroupDescribeRequest,
 };
 
+use crate::admin::groups::{Group, GroupMember};
 use crate::failure::{Outcome, check};
-use crate::group::{Group, GroupMember};
-use crate::offsets::by_topic;
-use crate::{Cluster, Coordinator, TopicPartition};
+
+use crate::{Cluster, Coordinator, TopicPartition, by_topic};
 
 /// Where a share group stands in a partition.
 #[derive(Debug, Clone, Copy)]
-pub struct Shared {
+pub struct SharePartitionOffset {
     /// The first record that is not done with.
     pub start: i64,
     /// Records that are not done with, if the broker knows.
@@ -41,22 +41,22 @@ impl Cluster {
     }
 
     /// Where a group of any kind stands, and whether it is a share group.
-    pub(crate) async fn standing(
+    pub(crate) async fn current_group_offsets(
         &mut self,
         group: &str,
     ) -> Outcome<(BTreeMap<TopicPartition, i64>, bool)> {
         if self.describe_share_group(group).await?.is_some() {
-            let shared = self.shared_offsets(group).await?;
+            let shared = self.list_share_group_offsets(group).await?;
             let starts = shared.into_iter().map(|(partition, shared)| (partition, shared.start));
             return Ok((starts.collect(), true));
         }
-        let committed = self.committed(group).await?;
+        let committed = self.list_consumer_group_offsets(group).await?;
         let offsets = committed.into_iter().map(|(partition, one)| (partition, one.offset));
         Ok((offsets.collect(), false))
     }
 
     /// Has a share group without members go on from other offsets.
-    pub(crate) async fn move_share_group(
+    pub(crate) async fn alter_share_group_offsets(
         &mut self,
         group: &str,
         offsets: &BTreeMap<TopicPartition, i64>,
@@ -81,11 +81,12 @@ impl Cluster {
             topics: topics.collect(),
             ..Default::default()
         };
-        let place = (Coordinator::Group, group);
-        let answer = self.coordinated(place, &request, i16::MAX, |a| a.error_code).await?;
+        let response = self
+            .call_coordinator(Coordinator::Group, group, &request, i16::MAX, |r| r.error_code)
+            .await?;
         let what = format_args!("failed to reset the offsets of share group {group}");
-        check(what, answer.error_code, answer.error_message.as_deref())?;
-        for topic in &answer.responses {
+        check(what, response.error_code, response.error_message.as_deref())?;
+        for topic in &response.responses {
             for part in &topic.partitions {
                 let what = format_args!(
                     "failed to reset the offset of share group {group} in {}-{}",
@@ -99,19 +100,18 @@ impl Cluster {
 
     /// A share group; `None` if this is none.
     async fn describe_share_group(&mut self, id: &str) -> Outcome<Option<Group>> {
-        if !self.serves::<ShareGroupDescribeRequest>().await {
+        if !self.supports::<ShareGroupDescribeRequest>().await {
             return Ok(None);
         }
         let request =
             ShareGroupDescribeRequest { group_ids: vec![id.into()], ..Default::default() };
-        let place = (Coordinator::Group, id);
-        let answer = self
-            .coordinated(place, &request, i16::MAX, |a| {
-                a.groups.first().map_or(0, |g| g.error_code)
+        let response = self
+            .call_coordinator(Coordinator::Group, id, &request, i16::MAX, |r| {
+                r.groups.first().map_or(0, |g| g.error_code)
             })
             .await?;
         let coordinator = self.coordinator(Coordinator::Group, id).await?;
-        let found = answer.groups.into_iter().find(|group| group.error_code == 0);
+        let found = response.groups.into_iter().find(|group| group.error_code == 0);
         Ok(found.map(|found| Group {
             id: id.to_owned(),
             state: found.group_state.to_string(),
@@ -148,19 +148,18 @@ impl Cluster {
 
     /// A streams group; `None` if this is none.
     async fn describe_streams_group(&mut self, id: &str) -> Outcome<Option<Group>> {
-        if !self.serves::<StreamsGroupDescribeRequest>().await {
+        if !self.supports::<StreamsGroupDescribeRequest>().await {
             return Ok(None);
         }
         let request =
             StreamsGroupDescribeRequest { group_ids: vec![id.into()], ..Default::default() };
-        let place = (Coordinator::Group, id);
-        let answer = self
-            .coordinated(place, &request, i16::MAX, |a| {
-                a.groups.first().map_or(0, |g| g.error_code)
+        let response = self
+            .call_coordinator(Coordinator::Group, id, &request, i16::MAX, |r| {
+                r.groups.first().map_or(0, |g| g.error_code)
             })
             .await?;
         let coordinator = self.coordinator(Coordinator::Group, id).await?;
-        let found = answer.groups.into_iter().find(|group| group.error_code == 0);
+        let found = response.groups.into_iter().find(|group| group.error_code == 0);
         Ok(found.map(|found| {
             let topology = found.topology.unwrap_or_default();
             Group {
@@ -178,7 +177,7 @@ impl Cluster {
                         instance: member.instance_id.as_ref().map(ToString::to_string),
                         client_id: member.client_id.to_string(),
                         host: member.client_host.to_string(),
-                        partitions: read_by(&topology, member),
+                        partitions: input_partitions(&topology, member),
                         target: None,
                         epoch: Some(member.member_epoch),
                     })
@@ -188,10 +187,10 @@ impl Cluster {
     }
 
     /// Where a share group stands.
-    pub async fn shared_offsets(
+    pub async fn list_share_group_offsets(
         &mut self,
         group: &str,
-    ) -> Outcome<BTreeMap<TopicPartition, Shared>> {
+    ) -> Outcome<BTreeMap<TopicPartition, SharePartitionOffset>> {
         let wanted = DescribeShareGroupOffsetsRequestGroup {
             group_id: group.into(),
             topics: None,
@@ -199,20 +198,19 @@ impl Cluster {
         };
         let request =
             DescribeShareGroupOffsetsRequest { groups: vec![wanted], ..Default::default() };
-        let place = (Coordinator::Group, group);
-        let answer = self
-            .coordinated(place, &request, i16::MAX, |a| {
-                a.groups.first().map_or(0, |g| g.error_code)
+        let response = self
+            .call_coordinator(Coordinator::Group, group, &request, i16::MAX, |r| {
+                r.groups.first().map_or(0, |g| g.error_code)
             })
             .await?;
         let mut found = BTreeMap::new();
-        for group in &answer.groups {
+        for group in &response.groups {
             check(format_args!("offsets of group {}", group.group_id), group.error_code, None)?;
             for topic in &group.topics {
                 for part in topic.partitions.iter().filter(|part| part.start_offset >= 0) {
                     let lag = Some(part.lag).filter(|lag| *lag >= 0);
                     let partition = TopicPartition::new(&*topic.topic_name, part.partition_index);
-                    found.insert(partition, Shared { start: part.start_offset, lag });
+                    found.insert(partition, SharePartitionOffset { start: part.start_offset, lag });
                 }
             }
         }
@@ -221,7 +219,7 @@ impl Cluster {
 }
 
 /// The partitions that a member's active tasks read.
-fn read_by(topology: &Topology, member: &Member) -> Vec<TopicPartition> {
+fn input_partitions(topology: &Topology, member: &Member) -> Vec<TopicPartition> {
     let mut partitions = Vec::new();
     for sub in topology.subtopologies.iter().flatten() {
         let repartitioned = sub.repartition_source_topics.iter().map(|topic| &topic.name);

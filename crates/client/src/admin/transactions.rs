@@ -11,17 +11,17 @@ use ottla_protocol::messages::write_txn_markers_request::{
     WritableTxnMarker, WritableTxnMarkerTopic,
 };
 use ottla_protocol::messages::{
-    DescribeProducersRequest, DescribeTransactionsRequest, ListTransactionsRequest,
-    WriteTxnMarkersRequest,
+    DescribeProducersRequest, DescribeTransactionsRequest, DescribeTransactionsResponse,
+    InitProducerIdRequest, ListTransactionsRequest, WriteTxnMarkersRequest,
 };
 
 use crate::failure::{Failure, Outcome, check};
-use crate::offsets::by_topic;
+use crate::partition::indexes_by_topic;
 use crate::{Cluster, Coordinator, TopicPartition};
 
 /// A producer of a partition, with the transaction that it belongs to.
 #[derive(Debug)]
-pub struct Found {
+pub struct ActiveProducer {
     /// Where it writes.
     pub partition: TopicPartition,
     /// What the partition's leader knows of it.
@@ -30,184 +30,205 @@ pub struct Found {
     pub transaction: Option<TransactionState>,
 }
 
-/// What every coordinator knows, with the coordinator's id.
-pub async fn list_all(
-    cluster: &mut Cluster,
-    state: Option<String>,
-    producers: Vec<i64>,
-) -> Outcome<Vec<(i32, ListedTransaction)>> {
-    let ids: Vec<i32> = cluster.nodes.keys().copied().collect();
-    let request = ListTransactionsRequest {
-        state_filters: state.iter().map(|state| state.as_str().into()).collect(),
-        producer_id_filters: producers,
-        ..Default::default()
-    };
-    let mut all = Vec::new();
-    for id in ids {
-        let deadline = cluster.deadline();
-        let answer = crate::until(deadline, async || {
-            let answer = cluster.broker(id, &request, i16::MAX).await?;
-            check(
-                format_args!("failed to list the transactions of broker {id}"),
-                answer.error_code,
-                None,
-            )?;
-            Ok(answer)
+impl ActiveProducer {
+    /// Whether no coordinator will end an open transaction: none knows its producer, or the one that does
+    /// has no transaction with this partition open.
+    pub fn is_hanging(&self) -> bool {
+        let Some(transaction) = &self.transaction else { return true };
+        let epoch = i32::from(transaction.producer_epoch);
+        let has_partition = transaction.topics.iter().any(|topic| {
+            *topic.topic == *self.partition.topic
+                && topic.partitions.contains(&self.partition.partition)
         });
-        let answer = answer.await?;
-        if let (Some(state), false) = (&state, answer.unknown_state_filters.is_empty()) {
-            return Err(Failure::Usage(format!(
-                "unknown transaction state {state}: expected Empty, Ongoing, PrepareCommit, \
-                 PrepareAbort, CompleteCommit or CompleteAbort"
-            )));
-        }
-        all.extend(answer.transaction_states.into_iter().map(|found| (id, found)));
+        let ending = matches!(&*transaction.transaction_state, "PrepareCommit" | "PrepareAbort");
+        let ongoing =
+            &*transaction.transaction_state == "Ongoing" && epoch >= self.producer.producer_epoch;
+        !(has_partition && (ongoing || ending))
     }
-    all.sort_by(|a, b| a.1.transactional_id.cmp(&b.1.transactional_id));
-    Ok(all)
 }
 
-/// What the coordinator of a transactional id knows.
-pub async fn describe_one(cluster: &mut Cluster, id: &str) -> Outcome<TransactionState> {
-    let request =
-        DescribeTransactionsRequest { transactional_ids: vec![id.into()], ..Default::default() };
-    let place = (Coordinator::Transaction, id);
-    let code = |answer: &ottla_protocol::messages::DescribeTransactionsResponse| {
-        answer.transaction_states.first().map_or(0, |state| state.error_code)
-    };
-    let answer = cluster.coordinated(place, &request, i16::MAX, code).await?;
-    let found = answer.transaction_states.into_iter().next();
-    let found =
-        found.ok_or_else(|| Failure::NotFound(format!("transactional id {id} does not exist")))?;
-    check(format_args!("transactional id {id}"), found.error_code, None)?;
-    Ok(found)
-}
-
-/// The producers of partitions, as their leaders know them or `replica` does; with `open`, only those inside a
-/// transaction.
-pub async fn find(
-    cluster: &mut Cluster,
-    partitions: &[TopicPartition],
-    (replica, open): (Option<i32>, bool),
-) -> Outcome<Vec<Found>> {
-    let mut found = Vec::new();
-    let asked = match replica {
-        Some(replica) => BTreeMap::from([(replica, partitions.to_vec())]),
-        None => cluster.leaders(partitions).await?,
-    };
-    for (broker, partitions) in asked {
-        let topics = by_topic(partitions.iter().map(|partition| (partition, ())));
-        let topic = |(name, parts): (&str, Vec<(i32, ())>)| TopicRequest {
-            name: name.into(),
-            partition_indexes: parts.into_iter().map(|(index, ())| index).collect(),
+impl Cluster {
+    /// What every coordinator knows, with the coordinator's id.
+    pub async fn list_transactions(
+        &mut self,
+        state: Option<String>,
+        producers: Vec<i64>,
+    ) -> Outcome<Vec<(i32, ListedTransaction)>> {
+        let ids: Vec<i32> = self.nodes.keys().copied().collect();
+        let request = ListTransactionsRequest {
+            state_filters: state.iter().map(|state| state.as_str().into()).collect(),
+            producer_id_filters: producers,
             ..Default::default()
         };
-        let request = DescribeProducersRequest {
-            topics: topics.into_iter().map(topic).collect(),
-            ..Default::default()
-        };
-        let answer = cluster.broker(broker, &request, i16::MAX).await?;
-        for topic in answer.topics {
-            for part in topic.partitions {
-                let partition = TopicPartition::new(&*topic.name, part.partition_index);
-                let message = part.error_message.as_deref();
+        let mut all = Vec::new();
+        for id in ids {
+            let deadline = self.deadline();
+            let response = crate::retry_until(deadline, async || {
+                let response = self.call_broker(id, &request, i16::MAX).await?;
                 check(
-                    format_args!("failed to describe the producers of {partition}"),
-                    part.error_code,
-                    message,
+                    format_args!("failed to list the transactions of broker {id}"),
+                    response.error_code,
+                    None,
                 )?;
-                for producer in part.active_producers {
-                    if open && producer.current_txn_start_offset < 0 {
-                        continue;
+                Ok(response)
+            });
+            let response = response.await?;
+            if let (Some(state), false) = (&state, response.unknown_state_filters.is_empty()) {
+                return Err(Failure::Usage(format!(
+                    "unknown transaction state {state}: expected Empty, Ongoing, PrepareCommit, \
+                 PrepareAbort, CompleteCommit or CompleteAbort"
+                )));
+            }
+            all.extend(response.transaction_states.into_iter().map(|found| (id, found)));
+        }
+        all.sort_by(|a, b| a.1.transactional_id.cmp(&b.1.transactional_id));
+        Ok(all)
+    }
+
+    /// What the coordinator of a transactional id knows.
+    pub async fn describe_transaction(&mut self, id: &str) -> Outcome<TransactionState> {
+        let request = DescribeTransactionsRequest {
+            transactional_ids: vec![id.into()],
+            ..Default::default()
+        };
+
+        let code = |response: &DescribeTransactionsResponse| {
+            response.transaction_states.first().map_or(0, |state| state.error_code)
+        };
+        let response =
+            self.call_coordinator(Coordinator::Transaction, id, &request, i16::MAX, code).await?;
+        let found = response.transaction_states.into_iter().next();
+        let found = found
+            .ok_or_else(|| Failure::NotFound(format!("transactional id {id} does not exist")))?;
+        check(format_args!("transactional id {id}"), found.error_code, None)?;
+        Ok(found)
+    }
+
+    /// The producers of partitions, as their leaders know them or `replica` does; with `open`, only those inside a
+    /// transaction.
+    pub async fn describe_producers(
+        &mut self,
+        partitions: &[TopicPartition],
+        replica: Option<i32>,
+        only_open: bool,
+    ) -> Outcome<Vec<ActiveProducer>> {
+        let mut found = Vec::new();
+        let by_broker = match replica {
+            Some(replica) => BTreeMap::from([(replica, partitions.to_vec())]),
+            None => self.leaders(partitions).await?,
+        };
+        for (broker, partitions) in by_broker {
+            let topic = |(name, partition_indexes): (&str, _)| TopicRequest {
+                name: name.into(),
+                partition_indexes,
+                ..Default::default()
+            };
+            let request = DescribeProducersRequest {
+                topics: indexes_by_topic(&partitions).into_iter().map(topic).collect(),
+                ..Default::default()
+            };
+            let response = self.call_broker(broker, &request, i16::MAX).await?;
+            for topic in response.topics {
+                for part in topic.partitions {
+                    let partition = TopicPartition::new(&*topic.name, part.partition_index);
+                    let message = part.error_message.as_deref();
+                    check(
+                        format_args!("failed to describe the producers of {partition}"),
+                        part.error_code,
+                        message,
+                    )?;
+                    for producer in part.active_producers {
+                        if only_open && producer.current_txn_start_offset < 0 {
+                            continue;
+                        }
+                        let partition = partition.clone();
+                        found.push(ActiveProducer { partition, producer, transaction: None });
                     }
-                    let partition = partition.clone();
-                    found.push(Found { partition, producer, transaction: None });
                 }
             }
         }
+        self.resolve_transactions(&mut found).await?;
+        found.sort_by(|a, b| {
+            (&a.partition, a.producer.producer_id).cmp(&(&b.partition, b.producer.producer_id))
+        });
+        Ok(found)
     }
-    name_transactions(cluster, &mut found).await?;
-    found.sort_by(|a, b| {
-        (&a.partition, a.producer.producer_id).cmp(&(&b.partition, b.producer.producer_id))
-    });
-    Ok(found)
-}
 
-/// Finds out which transactional ids the open transactions belong to.
-async fn name_transactions(cluster: &mut Cluster, found: &mut [Found]) -> Outcome {
-    let open = |found: &Found| found.producer.current_txn_start_offset >= 0;
-    let mut ids: Vec<i64> =
-        found.iter().filter(|f| open(f)).map(|f| f.producer.producer_id).collect();
-    ids.sort_unstable();
-    ids.dedup();
-    if ids.is_empty() {
-        return Ok(());
-    }
-    let mut transactions = BTreeMap::new();
-    for (_, listed) in list_all(cluster, None, ids).await? {
-        match describe_one(cluster, &listed.transactional_id).await {
-            Ok(state) => {
-                transactions.insert(listed.producer_id, state);
-            }
-            // It ended in the meantime.
-            Err(failure) if failure.code() == Some(ErrorCode::TransactionalIdNotFound) => {}
-            Err(failure) => return Err(failure),
+    /// Finds out which transactional ids the open transactions belong to.
+    async fn resolve_transactions(&mut self, found: &mut [ActiveProducer]) -> Outcome {
+        let open = |found: &ActiveProducer| found.producer.current_txn_start_offset >= 0;
+        let mut ids: Vec<i64> =
+            found.iter().filter(|f| open(f)).map(|f| f.producer.producer_id).collect();
+        ids.sort_unstable();
+        ids.dedup();
+        if ids.is_empty() {
+            return Ok(());
         }
+        let mut transactions = BTreeMap::new();
+        for (_, listed) in self.list_transactions(None, ids).await? {
+            match self.describe_transaction(&listed.transactional_id).await {
+                Ok(state) => {
+                    transactions.insert(listed.producer_id, state);
+                }
+                // It ended in the meantime.
+                Err(failure) if failure.code() == Some(ErrorCode::TransactionalIdNotFound) => {}
+                Err(failure) => return Err(failure),
+            }
+        }
+        for one in found.iter_mut().filter(|found| open(found)) {
+            one.transaction = transactions.get(&one.producer.producer_id).cloned();
+        }
+        Ok(())
     }
-    for one in found.iter_mut().filter(|found| open(found)) {
-        one.transaction = transactions.get(&one.producer.producer_id).cloned();
-    }
-    Ok(())
-}
 
-/// Whether no coordinator will end an open transaction: none knows its producer, or the one that does
-/// has no transaction with this partition open.
-pub fn hangs(found: &Found) -> bool {
-    let Some(transaction) = &found.transaction else { return true };
-    let epoch = i32::from(transaction.producer_epoch);
-    let here = transaction.topics.iter().any(|topic| {
-        *topic.topic == *found.partition.topic
-            && topic.partitions.contains(&found.partition.partition)
-    });
-    let ending = matches!(&*transaction.transaction_state, "PrepareCommit" | "PrepareAbort");
-    let ongoing =
-        &*transaction.transaction_state == "Ongoing" && epoch >= found.producer.producer_epoch;
-    !(here && (ongoing || ending))
-}
-
-/// Writes the marker that the coordinator did not.
-pub async fn write_abort(cluster: &mut Cluster, found: &Found) -> Outcome {
-    let (partition, producer) = (&found.partition, &found.producer);
-    let epoch = i16::try_from(producer.producer_epoch).map_err(|_| {
-        Failure::Failed(format!("invalid producer epoch {}", producer.producer_epoch))
-    })?;
-    let request = WriteTxnMarkersRequest {
-        markers: vec![WritableTxnMarker {
-            producer_id: producer.producer_id,
-            producer_epoch: epoch,
-            transaction_result: false,
-            topics: vec![WritableTxnMarkerTopic {
-                name: partition.topic.as_str().into(),
-                partition_indexes: vec![partition.partition],
+    /// Writes the marker that the coordinator did not.
+    pub async fn abort_transaction(&mut self, found: &ActiveProducer) -> Outcome {
+        let (partition, producer) = (&found.partition, &found.producer);
+        let epoch = i16::try_from(producer.producer_epoch).map_err(|_| {
+            Failure::Failed(format!("invalid producer epoch {}", producer.producer_epoch))
+        })?;
+        let request = WriteTxnMarkersRequest {
+            markers: vec![WritableTxnMarker {
+                producer_id: producer.producer_id,
+                producer_epoch: epoch,
+                transaction_result: false,
+                topics: vec![WritableTxnMarkerTopic {
+                    name: partition.topic.as_str().into(),
+                    partition_indexes: vec![partition.partition],
+                    ..Default::default()
+                }],
+                coordinator_epoch: producer.coordinator_epoch.max(0),
                 ..Default::default()
             }],
-            coordinator_epoch: producer.coordinator_epoch.max(0),
             ..Default::default()
-        }],
-        ..Default::default()
-    };
-    let leaders = cluster.leaders(std::slice::from_ref(partition)).await?;
-    for leader in leaders.into_keys() {
-        let answer = cluster.broker(leader, &request, i16::MAX).await?;
-        for marker in &answer.markers {
-            for part in marker.topics.iter().flat_map(|topic| &topic.partitions) {
-                check(
-                    format_args!("failed to abort the transaction in {partition}"),
-                    part.error_code,
-                    None,
-                )?;
+        };
+        let leaders = self.leaders(std::slice::from_ref(partition)).await?;
+        for leader in leaders.into_keys() {
+            let response = self.call_broker(leader, &request, i16::MAX).await?;
+            for marker in &response.markers {
+                for part in marker.topics.iter().flat_map(|topic| &topic.partitions) {
+                    check(
+                        format_args!("failed to abort the transaction in {partition}"),
+                        part.error_code,
+                        None,
+                    )?;
+                }
             }
         }
+        Ok(())
     }
-    Ok(())
+
+    /// Fences the producer of a transactional id by initializing a new one, which makes the coordinator abort
+    /// the open transaction.
+    pub async fn force_terminate_transaction(&mut self, id: &str) -> Outcome {
+        let request = InitProducerIdRequest {
+            transactional_id: Some(id.into()),
+            transaction_timeout_ms: self.timeout_ms(),
+            ..Default::default()
+        };
+        let response = self
+            .call_coordinator(Coordinator::Transaction, id, &request, i16::MAX, |r| r.error_code)
+            .await?;
+        check(format_args!("transactional id {id}"), response.error_code, None)
+    }
 }

@@ -1,8 +1,13 @@
 //! Users with SCRAM credentials.
 
 use ottla_protocol::ErrorCode;
-use ottla_protocol::messages::DescribeUserScramCredentialsRequest;
+use ottla_protocol::messages::alter_user_scram_credentials_request::{
+    ScramCredentialDeletion, ScramCredentialUpsertion,
+};
 use ottla_protocol::messages::describe_user_scram_credentials_request::UserName;
+use ottla_protocol::messages::{
+    AlterUserScramCredentialsRequest, DescribeUserScramCredentialsRequest,
+};
 use ottla_security::sasl::{Hash, Mechanism};
 
 use crate::Cluster;
@@ -24,29 +29,54 @@ impl Credential {
     }
 }
 
-/// Users with their credentials; all users without a name.
-pub async fn describe(
-    cluster: &mut Cluster,
-    user: Option<&str>,
-) -> Outcome<Vec<(String, Vec<Credential>)>> {
-    let one = |name: &str| vec![UserName { name: name.into(), ..Default::default() }];
-    let request =
-        DescribeUserScramCredentialsRequest { users: user.map(one), ..Default::default() };
-    let answer = cluster.any(&request).await?;
-    let message = answer.error_message.as_deref();
-    check("DescribeUserScramCredentials", answer.error_code, message)?;
-    let mut found = Vec::new();
-    for result in &answer.results {
-        if result.error_code == ErrorCode::ResourceNotFound as i16 {
-            continue;
+impl Cluster {
+    /// Users with their credentials; all users without a name.
+    pub async fn describe_user_scram_credentials(
+        &mut self,
+        user: Option<&str>,
+    ) -> Outcome<Vec<(String, Vec<Credential>)>> {
+        let one = |name: &str| vec![UserName { name: name.into(), ..Default::default() }];
+        let request =
+            DescribeUserScramCredentialsRequest { users: user.map(one), ..Default::default() };
+        let response = self.call_any(&request).await?;
+        let message = response.error_message.as_deref();
+        check("DescribeUserScramCredentials", response.error_code, message)?;
+        let mut found = Vec::new();
+        for result in &response.results {
+            if result.error_code == ErrorCode::ResourceNotFound as i16 {
+                continue;
+            }
+            let message = result.error_message.as_deref();
+            check(format_args!("user {}", result.user), result.error_code, message)?;
+            let credentials = result.credential_infos.iter().map(|info| Credential {
+                hash: Hash::from_code(info.mechanism),
+                iterations: info.iterations,
+            });
+            found.push((result.user.to_string(), credentials.collect()));
         }
-        let message = result.error_message.as_deref();
-        check(format_args!("user {}", result.user), result.error_code, message)?;
-        let credentials = result.credential_infos.iter().map(|info| Credential {
-            hash: Hash::from_code(info.mechanism),
-            iterations: info.iterations,
-        });
-        found.push((result.user.to_string(), credentials.collect()));
+        Ok(found)
     }
-    Ok(found)
+
+    /// Sets and deletes SCRAM credentials of a user. Brokers reject a request that names a user twice.
+    pub async fn alter_user_scram_credentials(
+        &mut self,
+        user: &str,
+        upsertions: Vec<ScramCredentialUpsertion>,
+        deletions: Vec<Hash>,
+    ) -> Outcome {
+        let deletion = |hash: Hash| ScramCredentialDeletion {
+            name: user.into(),
+            mechanism: hash.code(),
+            ..Default::default()
+        };
+        let request = AlterUserScramCredentialsRequest {
+            deletions: deletions.into_iter().map(deletion).collect(),
+            upsertions,
+            ..Default::default()
+        };
+        for result in self.call_controller(&request, i16::MAX).await?.results {
+            check(format_args!("user {user}"), result.error_code, result.error_message.as_deref())?;
+        }
+        Ok(())
+    }
 }

@@ -9,12 +9,12 @@ use ottla_security::sasl::Mechanism;
 use ottla_security::sasl::client::Credentials;
 use rustls::ClientConfig;
 
-use crate::carrier::Dial;
+use crate::auth::token::Provider;
+use crate::auth::{kerberos, tls};
 use crate::failure::{Failure, Outcome};
+use crate::java;
 use crate::properties::Properties;
-use crate::tls;
-use crate::token::Provider;
-use crate::{java, kerberos};
+use crate::transport::Connector;
 
 /// How a client is let in. The default is as anybody, in the clear.
 #[derive(Debug, Default)]
@@ -23,7 +23,7 @@ pub struct Access {
     /// Whom to trust, and what to show.
     pub(crate) tls: Option<Arc<ClientConfig>>,
     /// Another way to the brokers than sockets.
-    pub(crate) dial: Option<Arc<dyn Dial>>,
+    pub(crate) dial: Option<Arc<dyn Connector>>,
 }
 
 /// With what a client logs in.
@@ -35,7 +35,7 @@ pub(crate) struct Login {
 
 #[derive(Debug)]
 enum Source {
-    Known(Credentials),
+    Static(Credentials),
     /// Who gives bearer tokens.
     Provider(Provider),
     /// Who has tickets.
@@ -45,7 +45,7 @@ enum Source {
 impl Access {
     /// Goes another way, where others see to the log-in.
     #[must_use]
-    pub fn by(dial: Arc<dyn Dial>) -> Self {
+    pub fn with_connector(dial: Arc<dyn Connector>) -> Self {
         Self { dial: Some(dial), ..Self::default() }
     }
 
@@ -72,7 +72,7 @@ impl Access {
     }
 
     /// The same without a log-in.
-    pub(crate) fn as_nobody(&self) -> Self {
+    pub(crate) fn without_sasl(&self) -> Self {
         Self { login: None, tls: self.tls.clone(), dial: self.dial.clone() }
     }
 
@@ -82,8 +82,8 @@ impl Access {
     }
 
     /// As whom the client logs in, and how.
-    pub fn who(&self) -> Option<String> {
-        self.login.as_ref().map(|login| format!("{} with {}", login.who(), login.mechanism))
+    pub fn describe_login(&self) -> Option<String> {
+        self.login.as_ref().map(|login| format!("{} with {}", login.principal(), login.mechanism))
     }
 }
 
@@ -98,8 +98,8 @@ impl Login {
             .ok_or_else(|| format!("unsupported sasl.mechanism={name}: expected one of {names}"))?;
         let source = match mechanism {
             Mechanism::OauthBearer => bearer(settings)?,
-            Mechanism::Gssapi => Source::Kerberos(ticket_holder(settings)?),
-            _ => Source::Known(password(mechanism, settings)?),
+            Mechanism::Gssapi => Source::Kerberos(kerberos_user(settings)?),
+            _ => Source::Static(password(mechanism, settings)?),
         };
         Ok(Self { mechanism, source })
     }
@@ -110,7 +110,7 @@ impl Login {
     /// [`Failure::Access`]: there is no token or ticket.
     pub(crate) async fn credentials(&self, host: &str) -> Outcome<Credentials> {
         let token = match &self.source {
-            Source::Known(credentials) => return Ok(credentials.clone()),
+            Source::Static(credentials) => return Ok(credentials.clone()),
             Source::Provider(provider) => provider.token().await,
             Source::Kerberos(user) => {
                 return user.credentials(host).await.map_err(Failure::Access);
@@ -120,18 +120,18 @@ impl Login {
     }
 
     /// A server did not let the client in.
-    pub(crate) fn refused(&self) {
+    pub(crate) fn rejected(&self) {
         match &self.source {
-            Source::Kerberos(user) => user.refused(),
+            Source::Kerberos(user) => user.clear_tickets(),
             Source::Provider(provider) => provider.rejected(),
-            Source::Known(_) => {}
+            Source::Static(_) => {}
         }
     }
 
     /// As whom, for messages.
-    pub(crate) fn who(&self) -> &str {
+    pub(crate) fn principal(&self) -> &str {
         match &self.source {
-            Source::Known(Credentials::Password { user, .. } | Credentials::Unsecured(user)) => {
+            Source::Static(Credentials::Password { user, .. } | Credentials::Unsecured(user)) => {
                 user
             }
             Source::Provider(provider) => provider.client(),
@@ -170,18 +170,18 @@ fn bearer(settings: &Properties) -> Result<Source, String> {
     }
     if let Some(module) = module(Mechanism::OauthBearer, settings)? {
         let credentials = Credentials::from_module(Mechanism::OauthBearer, &module);
-        return credentials.map(Source::Known).map_err(|_| NO_TOKEN.to_owned());
+        return credentials.map(Source::Static).map_err(|_| NO_TOKEN.to_owned());
     }
     let unsecured = settings.first(&["sasl.oauthbearer.config"]).and_then(|config| {
         let mut words = config.split_whitespace();
         words.find_map(|word| word.strip_prefix("principal="))
     });
     let user = unsecured.ok_or(NO_TOKEN)?;
-    Ok(Source::Known(Credentials::Unsecured(user.to_owned())))
+    Ok(Source::Static(Credentials::Unsecured(user.to_owned())))
 }
 
 /// Somebody with a keytab or with tickets, from the settings of Java's clients or of librdkafka.
-fn ticket_holder(settings: &Properties) -> Result<kerberos::User, String> {
+fn kerberos_user(settings: &Properties) -> Result<kerberos::User, String> {
     let service = settings.first(&["sasl.kerberos.service.name"]);
     let tickets = Arc::default();
     if let Some(module) = module(Mechanism::Gssapi, settings)? {
@@ -190,12 +190,12 @@ fn ticket_holder(settings: &Properties) -> Result<kerberos::User, String> {
     }
     match (settings.get("sasl.kerberos.keytab"), settings.get("sasl.kerberos.principal")) {
         (Some(keytab), Some(principal)) => {
-            Ok(kerberos::User::of_keytab(Some(keytab), principal, service, tickets))
+            Ok(kerberos::User::from_keytab(Some(keytab), principal, service, tickets))
         }
         (Some(_), None) => {
             Err("sasl.kerberos.principal is missing; a keytab requires it".to_owned())
         }
-        _ => kerberos::User::of_cache(None, service, tickets),
+        _ => kerberos::User::from_cache(None, service, tickets),
     }
 }
 
@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn settings_of_java_and_of_librdkafka_log_in() {
+    async fn java_and_librdkafka_settings_authenticate() {
         let module = "org.apache.kafka.common.security.plain.PlainLoginModule";
         for text in [
             format!("{PLAIN}sasl.jaas.config={module} required username=\"alice\" password=\"p\";\n"),
@@ -242,7 +242,7 @@ mod tests {
                 .to_owned(),
         ] {
             let login = access(&text).unwrap().login.unwrap();
-            assert_eq!(login.who(), "alice", "{text}");
+            assert_eq!(login.principal(), "alice", "{text}");
             assert!(login.credentials("host").await.is_ok(), "{text}");
         }
         for text in ["", "security.protocol=PLAINTEXT\nsasl.mechanism=X\n"] {
@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_or_missing_is_named_and_what_to_do() {
+    fn invalid_settings_are_named_with_a_remedy() {
         let oauth = "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=OAUTHBEARER\n";
         for (text, want) in [
             ("security.protocol=TLS\n".to_owned(), "PLAINTEXT, SSL"),

@@ -15,11 +15,11 @@ use ottla_security::sasl::client::Credentials;
 use crate::{java, now_millis, random_text};
 
 /// How long a KDC may take before the next one is asked.
-const CONNECT_WITHIN: Duration = Duration::from_secs(3);
-const ANSWER_WITHIN: Duration = Duration::from_secs(10);
-const ANSWER_BYTES_MAX: u32 = 1 << 20;
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
+const RESPONSE_BYTES_MAX: u32 = 1 << 20;
 /// A ticket that ends sooner is not used again.
-const LEFT_S: i64 = 60;
+const MIN_LIFETIME_S: i64 = 60;
 /// Files may include others so many levels deep.
 const INCLUDES_MAX: usize = 4;
 
@@ -57,16 +57,16 @@ impl User {
         };
         let own = module.option("serviceName");
         if !is_on("useKeyTab") {
-            return Self::of_cache(module.option("ticketCache"), service.or(own), tickets);
+            return Self::from_cache(module.option("ticketCache"), service.or(own), tickets);
         }
         let principal =
             module.option("principal").ok_or("the login module requires the option principal")?;
-        Ok(Self::of_keytab(module.option("keyTab"), principal, service.or(own), tickets))
+        Ok(Self::from_keytab(module.option("keyTab"), principal, service.or(own), tickets))
     }
 
     /// Somebody whose key is in a file.
     #[must_use]
-    pub fn of_keytab(
+    pub fn from_keytab(
         path: Option<&str>,
         principal: &str,
         service: Option<&str>,
@@ -80,7 +80,7 @@ impl User {
     ///
     /// # Errors
     /// The tickets are kept in another way than in a file.
-    pub fn of_cache(
+    pub fn from_cache(
         path: Option<&str>,
         service: Option<&str>,
         tickets: Arc<Tickets>,
@@ -114,7 +114,7 @@ impl User {
     }
 
     /// A server refused the user: new tickets are had from now on, for its key may be another one.
-    pub fn refused(&self) {
+    pub fn clear_tickets(&self) {
         if let Ok(mut tickets) = self.tickets.0.lock() {
             tickets.clear();
         }
@@ -129,12 +129,12 @@ impl User {
         let now_s = now_millis() / 1000;
         let default = realms.default.clone().unwrap_or_default();
         let granting = match &self.source {
-            Source::Keytab { path, principal } => Granting::Keytab(
+            Source::Keytab { path, principal } => TicketSource::Keytab(
                 Box::new(read(path, Keytab::parse)?),
                 Principal::parse(principal, &default),
             ),
             Source::Cache(path) => {
-                Granting::Cache(read(path, Cache::parse).map_err(|error| {
+                TicketSource::Cache(read(path, Cache::parse).map_err(|error| {
                     format!("{error}; run kinit, or authenticate with a keytab")
                 })?)
             }
@@ -144,7 +144,9 @@ impl User {
         let service = Principal::service(&self.service, host, realm);
         let key = (client, service);
         let known = |tickets: &Tickets| tickets.0.lock().ok()?.get(&key).cloned();
-        if let Some(ticket) = known(&self.tickets).filter(|ticket| ticket.ends_s > now_s + LEFT_S) {
+        if let Some(ticket) =
+            known(&self.tickets).filter(|ticket| ticket.ends_s > now_s + MIN_LIFETIME_S)
+        {
             return Ok(Credentials::Ticket(Box::new(ticket)));
         }
         let ticket = granting.ticket(&realms, &key.1, now_s).await?;
@@ -157,12 +159,12 @@ impl User {
 }
 
 /// By what tickets are had.
-enum Granting {
+enum TicketSource {
     Keytab(Box<Keytab>, Principal),
     Cache(Cache),
 }
 
-impl Granting {
+impl TicketSource {
     fn client(&self) -> &Principal {
         match self {
             Self::Keytab(_, client) => client,
@@ -180,7 +182,8 @@ impl Granting {
         let granting = match self {
             Self::Keytab(keytab, client) => {
                 let seed = random_text()?;
-                ask(realms, Ask::log_in(client, keytab, (now_s, &seed)).map_err(failed)?).await?
+                call_kdc(realms, Ask::log_in(client, keytab, (now_s, &seed)).map_err(failed)?)
+                    .await?
             }
             Self::Cache(cache) => {
                 if let Some(ticket) = cache.ticket(service, now_s) {
@@ -195,7 +198,7 @@ impl Granting {
         let mut route = Route::new(granting, service.clone());
         loop {
             let request = route.request((now_s, &random_text()?)).map_err(failed)?;
-            if let Some(ticket) = route.advance(ask(realms, request).await?).map_err(failed)? {
+            if let Some(ticket) = route.advance(call_kdc(realms, request).await?).map_err(failed)? {
                 return Ok(ticket);
             }
         }
@@ -203,26 +206,26 @@ impl Granting {
 }
 
 /// Asks one KDC after the other.
-async fn ask(realms: &Realms, ask: Ask) -> Result<Ticket, String> {
+async fn call_kdc(realms: &Realms, request: Ask) -> Result<Ticket, String> {
     let mut failure = None;
-    for (host, port) in realms.kdcs(&ask.realm) {
+    for (host, port) in realms.kdcs(&request.realm) {
         let options = ClientOptions {
-            connect_timeout: CONNECT_WITHIN,
-            request_timeout: ANSWER_WITHIN,
-            response_bytes_max: ANSWER_BYTES_MAX,
+            connect_timeout: CONNECT_TIMEOUT,
+            request_timeout: RESPONSE_TIMEOUT,
+            response_bytes_max: RESPONSE_BYTES_MAX,
             tls: None,
         };
-        let answer = match Client::connect(&host, port, options).await {
-            Ok(mut client) => client.request(&ask.request).await,
+        let response = match Client::connect(&host, port, options).await {
+            Ok(mut client) => client.request(&request.request).await,
             Err(error) => Err(error),
         };
-        match answer {
-            Ok(answer) => return ask.read(&answer).map_err(|error| error.to_string()),
+        match response {
+            Ok(response) => return request.read(&response).map_err(|error| error.to_string()),
             Err(error) => failure = Some(error.to_string()),
         }
     }
     let why = failure.unwrap_or_else(|| "krb5.conf lists no KDC for this realm".to_owned());
-    Err(format!("failed to reach a KDC of {}: {why}", ask.realm))
+    Err(format!("failed to reach a KDC of {}: {why}", request.realm))
 }
 
 fn read<T>(path: &Path, parse: fn(&[u8]) -> Result<T, KerberosError>) -> Result<T, String> {

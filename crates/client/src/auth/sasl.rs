@@ -8,60 +8,60 @@ use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::SaslHandshakeRequest;
 use ottla_security::login::{LoginError, LoginRequests, Next};
 
-use crate::access::Login;
+use crate::auth::access::Login;
 use crate::failure::{Failure, Outcome};
 use crate::{Address, Connection, Target, now_millis, random_text};
 
 /// The version of SaslHandshake after which the log-in goes on in requests.
-const HANDSHAKE: i16 = 1;
+const HANDSHAKE_VERSION: i16 = 1;
 
 /// Logs in. Returns when that has to be done again, if the server sets a time.
-pub(crate) async fn log_in(
+pub(crate) async fn authenticate(
     client: &mut Client,
     address: &Address,
     login: &Login,
 ) -> Outcome<Option<Instant>> {
-    let refused = |error: LoginError| {
-        let (who, mechanism) = (login.who(), login.mechanism);
-        login.refused();
+    let rejected = |error: LoginError| {
+        let (principal, mechanism) = (login.principal(), login.mechanism);
+        login.rejected();
         Failure::Access(format!(
-            "failed to authenticate to {address} as {who} with {mechanism}: {error}"
+            "failed to authenticate to {address} as {principal} with {mechanism}: {error}"
         ))
     };
     let nonce = random_text().map_err(Failure::Failed)?;
-    let begun = Instant::now();
+    let started = Instant::now();
     let credentials = login.credentials(&address.host).await?;
     let (mut requests, mut frame) =
         LoginRequests::new(login.mechanism, &credentials, (nonce, now_millis()))
-            .map_err(refused)?;
+            .map_err(rejected)?;
     loop {
-        let answer = client.request(&frame).await?;
-        match requests.step(answer).map_err(refused)? {
+        let response = client.request(&frame).await?;
+        match requests.step(response).map_err(rejected)? {
             Next::Send(next) => frame = next,
             Next::Done => break,
         }
     }
     // A part of the time is left for the log-in itself.
     let lifetime = requests.lifetime_ms().and_then(|millis| u64::try_from(millis).ok());
-    Ok(lifetime.map(|millis| begun + Duration::from_millis(millis) * 4 / 5))
+    Ok(lifetime.map(|millis| started + Duration::from_millis(millis) * 4 / 5))
 }
 
 /// The failure for a client without a log-in at a server that wants one: it answers the first request, and
 /// closes the connection at the next. `None` if that is not why.
-pub(crate) async fn missing(address: &Address, target: &Target) -> Option<Failure> {
+pub(crate) async fn diagnose_missing_sasl(address: &Address, target: &Target) -> Option<Failure> {
     if target.access.login.is_some() {
         return None;
     }
-    let access = Arc::new(target.access.as_nobody());
+    let access = Arc::new(target.access.without_sasl());
     let mut connection = Connection::open(address, target.timeout, &access).await.ok()?;
     // No mechanism has this name: the server lists those that it takes.
-    let asked = SaslHandshakeRequest { mechanism: "?".into() };
-    let answer = connection.call(&asked, HANDSHAKE).await.ok()?;
-    if answer.error_code != ErrorCode::UnsupportedSaslMechanism.code() {
+    let request = SaslHandshakeRequest { mechanism: "?".into() };
+    let response = connection.call(&request, HANDSHAKE_VERSION).await.ok()?;
+    if response.error_code != ErrorCode::UnsupportedSaslMechanism.code() {
         return None;
     }
     let protocol = if target.access.has_tls() { "SASL_SSL" } else { "SASL_PLAINTEXT" };
-    let names: Vec<_> = answer.mechanisms.iter().map(|name| &**name).collect();
+    let names: Vec<_> = response.mechanisms.iter().map(|name| &**name).collect();
     Some(Failure::Access(format!(
         "{address} requires SASL authentication with one of {}; set security.protocol={protocol}, \
          sasl.mechanism, sasl.username and sasl.password in a file and pass it with \
@@ -72,7 +72,10 @@ pub(crate) async fn missing(address: &Address, target: &Target) -> Option<Failur
 
 /// The failure for a client with TLS at a server without, which closes such connections. `None` if that is not
 /// why.
-pub(crate) async fn in_the_clear(address: &Address, target: &Target) -> Option<Failure> {
+pub(crate) async fn diagnose_plaintext_server(
+    address: &Address,
+    target: &Target,
+) -> Option<Failure> {
     if !target.access.has_tls() {
         return None;
     }

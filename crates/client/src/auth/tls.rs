@@ -9,11 +9,11 @@ use rustls::{AlertDescription, CertificateError, ClientConfig, Error};
 use crate::properties::Properties;
 
 /// Where systems keep the authorities that they trust.
-const SYSTEM: [&str; 3] =
+const SYSTEM_CA_FILES: [&str; 3] =
     ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/cert.pem"];
 
 /// What librdkafka's settings are for Java's clients, which then have PEM in their settings.
-const VALUES: [(&str, &str, &str); 3] = [
+const PEM_SETTINGS: [(&str, &str, &str); 3] = [
     ("ssl.ca.pem", "ssl.ca.location", "ssl.truststore.certificates"),
     ("ssl.certificate.pem", "ssl.certificate.location", "ssl.keystore.certificate.chain"),
     ("ssl.key.pem", "ssl.key.location", "ssl.keystore.key"),
@@ -33,7 +33,7 @@ pub(crate) fn config(settings: &Properties) -> Result<Arc<ClientConfig>, String>
                 .to_owned(),
         );
     }
-    let java = in_java(settings)?;
+    let java = to_java_settings(settings)?;
     // `none` is what librdkafka calls it.
     let algorithm = settings.get("ssl.endpoint.identification.algorithm");
     let algorithm = algorithm.map(|name| if name == "none" { "" } else { name });
@@ -49,14 +49,14 @@ fn read(path: &str) -> Result<Vec<u8>, String> {
 }
 
 /// The file of the authorities that this system trusts.
-pub(crate) fn system_authorities() -> Option<&'static str> {
-    SYSTEM.into_iter().find(|path| std::path::Path::new(path).exists())
+pub(crate) fn system_ca_file() -> Option<&'static str> {
+    SYSTEM_CA_FILES.into_iter().find(|path| std::path::Path::new(path).exists())
 }
 
 /// The settings by the names of Java's clients. Without any authority those of the system are trusted.
-fn in_java(settings: &Properties) -> Result<Properties, String> {
+fn to_java_settings(settings: &Properties) -> Result<Properties, String> {
     let mut java = settings.clone();
-    for (value, file, name) in VALUES {
+    for (value, file, name) in PEM_SETTINGS {
         let text = match (settings.first(&[value]), settings.first(&[file])) {
             (Some(text), _) => text.to_owned(),
             // "probe" is to look for what the system has.
@@ -69,7 +69,7 @@ fn in_java(settings: &Properties) -> Result<Properties, String> {
         java.extend([(name.to_owned(), text), (format!("{store}.type"), "PEM".to_owned())]);
     }
     let has_trust = ["ssl.truststore.location", "ssl.truststore.certificates"];
-    if let (None, Some(system)) = (java.first(&has_trust), system_authorities()) {
+    if let (None, Some(system)) = (java.first(&has_trust), system_ca_file()) {
         let pair = |name: &str, value: &str| (format!("ssl.truststore.{name}"), value.to_owned());
         java.extend([pair("type", "PEM"), pair("location", system)]);
     }
@@ -77,7 +77,7 @@ fn in_java(settings: &Properties) -> Result<Properties, String> {
 }
 
 /// Why there is no TLS connection, if that is the error, and what to do.
-pub fn problem(error: &io::Error) -> Option<String> {
+pub fn describe_error(error: &io::Error) -> Option<String> {
     let error = error.get_ref()?.downcast_ref::<Error>()?;
     Some(match error {
         Error::InvalidCertificate(why) => match why {
@@ -113,7 +113,7 @@ pub fn problem(error: &io::Error) -> Option<String> {
                 "the server certificate is not valid for {}, only for {}; connect with one of \
                  those names, or reissue it with this one",
                 expected.to_str(),
-                presented.iter().map(|name| bare(name)).collect::<Vec<_>>().join(", ")
+                presented.iter().map(|name| strip_san_type(name)).collect::<Vec<_>>().join(", ")
             ),
             CertificateError::Other(reason) => format!("invalid server certificate: {reason}"),
             other => format!("invalid server certificate: {other}"),
@@ -141,7 +141,7 @@ pub fn problem(error: &io::Error) -> Option<String> {
 }
 
 /// `DNS:localhost` as `localhost`.
-fn bare(name: &str) -> &str {
+fn strip_san_type(name: &str) -> &str {
     name.strip_prefix("DNS:").or_else(|| name.strip_prefix("IP:")).unwrap_or(name)
 }
 
@@ -152,9 +152,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_bare() {
+    fn san_types_are_stripped() {
         for (name, want) in [("DNS:a", "a"), ("IP:::1", "::1"), ("a", "a")] {
-            assert_eq!(bare(name), want);
+            assert_eq!(strip_san_type(name), want);
         }
     }
 

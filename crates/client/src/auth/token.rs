@@ -96,7 +96,7 @@ impl Provider {
                     let grant = Arc::clone(grant);
                     tokio::task::spawn_blocking(move || grant.renew())
                 };
-                let (valid, is_due) = grant.cache().look(Instant::now());
+                let (valid, is_due) = grant.cache().status(Instant::now());
                 if let Some(token) = valid {
                     if is_due && grant.fetching.try_lock().is_ok() {
                         renew();
@@ -122,7 +122,7 @@ impl Provider {
 
 impl Cache {
     /// The token if it is valid, and whether a request is due.
-    fn look(&self, now: Instant) -> (Option<Secret>, bool) {
+    fn status(&self, now: Instant) -> (Option<Secret>, bool) {
         let valid = self.token.as_ref().filter(|(_, _, until)| now < *until);
         (valid.map(|(token, ..)| token.clone()), self.next_fetch.is_none_or(|next| next <= now))
     }
@@ -184,7 +184,7 @@ impl Grant {
     fn renew(&self) -> Result<Secret, String> {
         let _fetching = self.fetching.lock().unwrap_or_else(PoisonError::into_inner);
         let started = Instant::now();
-        let (valid, is_due) = self.cache().look(started);
+        let (valid, is_due) = self.cache().status(started);
         if !is_due {
             return valid.ok_or_else(|| self.cache().error.clone());
         }
@@ -261,11 +261,11 @@ mod tests {
     use super::*;
 
     /// Answers one request with `answer`; returns the address and what was asked.
-    fn provider(answer: &'static str) -> (String, std::thread::JoinHandle<String>) {
+    fn provider(response: &'static str) -> (String, std::thread::JoinHandle<String>) {
         let mut ports = 20_100..32_000;
         let listener = ports.find_map(|port| TcpListener::bind(("127.0.0.1", port)).ok()).unwrap();
         let url = format!("http://{}/token", listener.local_addr().unwrap());
-        let asked = std::thread::spawn(move || {
+        let server = std::thread::spawn(move || {
             let (mut stream, _) = listener.accept().unwrap();
             let mut request = String::new();
             while !request.contains("client_credentials") {
@@ -273,36 +273,36 @@ mod tests {
                 let read = stream.read(&mut part).unwrap();
                 request.push_str(std::str::from_utf8(&part[..read]).unwrap());
             }
-            let length = answer.split_once(' ').unwrap().1.len();
-            let (status, body) = answer.split_once(' ').unwrap();
+            let length = response.split_once(' ').unwrap().1.len();
+            let (status, body) = response.split_once(' ').unwrap();
             write!(stream, "HTTP/1.1 {status} X\r\nContent-Length: {length}\r\n\r\n{body}")
                 .unwrap();
             request
         });
-        (url, asked)
+        (url, server)
     }
 
-    fn fetched(answer: &'static str, more: &str) -> (Result<(Secret, Duration), String>, String) {
-        let (url, asked) = provider(answer);
+    fn fetched(response: &'static str, more: &str) -> (Result<(Secret, Duration), String>, String) {
+        let (url, server) = provider(response);
         let settings = "sasl.oauthbearer.client.id=me\nsasl.oauthbearer.client.secret=s:1\n\
                         sasl.oauthbearer.scope=a b\n";
         let settings = Properties::from(format!("{settings}{more}").as_str());
         let provider = Grant::new(&url, &settings, None).unwrap();
         let agent: Agent =
             Agent::config_builder().proxy(None).http_status_as_error(false).build().into();
-        (provider.fetch(&agent), asked.join().unwrap())
+        (provider.fetch(&agent), server.join().unwrap())
     }
 
     #[test]
-    fn a_provider_gives_a_token_or_says_why_not() {
+    fn a_provider_issues_a_token_or_reports_the_reason() {
         let (token, request) = fetched(r#"200 {"access_token":"abc","expires_in":60}"#, "");
         let (token, lifetime) = token.unwrap();
         assert!(token.is(b"abc") && lifetime == Duration::from_secs(60));
         let basic = format!("Basic {}", base64("me:s:1"));
         assert!(request.contains(&basic) && request.contains("scope=a+b"), "{request}");
-        let (refused, _) = fetched(r#"401 {"error":"invalid_client"}"#, "");
-        let refused = refused.unwrap_err();
-        assert!(refused.contains("not issue a token to me: invalid_client (401"), "{refused}");
+        let (error, _) = fetched(r#"401 {"error":"invalid_client"}"#, "");
+        let error = error.unwrap_err();
+        assert!(error.contains("not issue a token to me: invalid_client (401"), "{error}");
         assert!(Provider::new("http://h/", &Properties::default(), None).is_err());
     }
 

@@ -1,0 +1,177 @@
+//! Partition counts, leader elections, eligible leader replicas and record deletion.
+
+use std::collections::BTreeMap;
+
+use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::create_partitions_request::{
+    CreatePartitionsAssignment, CreatePartitionsTopic,
+};
+use ottla_protocol::messages::delete_records_request::{
+    DeleteRecordsPartition, DeleteRecordsTopic,
+};
+use ottla_protocol::messages::describe_topic_partitions_request::{Cursor, TopicRequest};
+use ottla_protocol::messages::elect_leaders_request::TopicPartitions;
+use ottla_protocol::messages::{
+    CreatePartitionsRequest, DeleteRecordsRequest, DescribeTopicPartitionsRequest,
+    ElectLeadersRequest,
+};
+
+use crate::failure::{Failure, Outcome, check};
+use crate::partition::indexes_by_topic;
+use crate::{Cluster, TopicPartition, by_topic};
+
+/// The most partitions in one DescribeTopicPartitions response; Kafka's default.
+const PARTITIONS_PER_RESPONSE: i32 = 2000;
+
+/// The eligible leader replicas and the last known ELR of each partition (KIP-966).
+pub type Elr = BTreeMap<TopicPartition, (Vec<i32>, Vec<i32>)>;
+
+/// The kind of a leader election (KIP-460).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ElectionType {
+    /// Elects the first replica of the assignment.
+    Preferred = 0,
+    /// Elects any live replica of a leaderless partition, which may lose records.
+    Unclean = 1,
+}
+
+impl Cluster {
+    /// Raises a topic's partition count. `assignment` lists the replicas of the new partitions.
+    pub async fn create_partitions(
+        &mut self,
+        topic: &str,
+        count: i32,
+        assignment: Option<&[Vec<i32>]>,
+    ) -> Outcome {
+        let replicas = |broker_ids| CreatePartitionsAssignment { broker_ids, ..Default::default() };
+        let request = CreatePartitionsRequest {
+            topics: vec![CreatePartitionsTopic {
+                name: topic.into(),
+                count,
+                assignments: assignment.map(|list| list.iter().cloned().map(replicas).collect()),
+                ..Default::default()
+            }],
+            timeout_ms: self.timeout_ms(),
+            ..Default::default()
+        };
+        for result in self.call_controller(&request, i16::MAX).await?.results {
+            check(
+                format_args!("topic {topic}"),
+                result.error_code,
+                result.error_message.as_deref(),
+            )?;
+        }
+        Ok(())
+    }
+
+    /// Returns the eligible leader replicas of topics; `None` if the broker lacks DescribeTopicPartitions.
+    pub async fn describe_elr(&mut self, topics: &[String]) -> Outcome<Option<Elr>> {
+        if !self.supports::<DescribeTopicPartitionsRequest>().await {
+            return Ok(None);
+        }
+        let topic =
+            |name: &String| TopicRequest { name: name.as_str().into(), ..Default::default() };
+        let mut request = DescribeTopicPartitionsRequest {
+            topics: topics.iter().map(topic).collect(),
+            response_partition_limit: PARTITIONS_PER_RESPONSE,
+            cursor: None,
+            ..Default::default()
+        };
+        let mut found = Elr::new();
+        loop {
+            let response = self.call_any(&request).await?;
+            for topic in response.topics {
+                let name = topic.name.as_deref().unwrap_or_default();
+                check(format_args!("topic {name}"), topic.error_code, None)?;
+                for part in topic.partitions {
+                    let eligible = part.eligible_leader_replicas.unwrap_or_default();
+                    let both = (eligible, part.last_known_elr.unwrap_or_default());
+                    found.insert(TopicPartition::new(name, part.partition_index), both);
+                }
+            }
+            let Some(next) = response.next_cursor else { return Ok(Some(found)) };
+            let (topic_name, partition_index) = (next.topic_name, next.partition_index);
+            request.cursor = Some(Cursor { topic_name, partition_index, ..Default::default() });
+        }
+    }
+
+    /// Elects leaders for the given partitions, or for all. Returns the result for each partition.
+    pub async fn elect_leaders(
+        &mut self,
+        election_type: ElectionType,
+        partitions: Option<&[TopicPartition]>,
+    ) -> Outcome<Vec<(TopicPartition, Outcome)>> {
+        let topic = |(name, partitions): (&str, _)| TopicPartitions {
+            topic: name.into(),
+            partitions,
+            ..Default::default()
+        };
+        let topics = partitions.map(indexes_by_topic);
+        let request = ElectLeadersRequest {
+            election_type: election_type as i8,
+            topic_partitions: topics.map(|topics| topics.into_iter().map(topic).collect()),
+            timeout_ms: self.timeout_ms(),
+            ..Default::default()
+        };
+        let response = self.call_controller(&request, i16::MAX).await?;
+        check("ElectLeaders", response.error_code, None)?;
+        let results = response.replica_election_results.iter().flat_map(|topic| {
+            topic.partition_result.iter().map(|part| {
+                let partition = TopicPartition::new(&*topic.topic, part.partition_id);
+                let result = check(&partition, part.error_code, part.error_message.as_deref());
+                (partition, result)
+            })
+        });
+        Ok(results.collect())
+    }
+
+    /// Deletes the records before an offset in each partition. Returns each one's new log start offset.
+    pub async fn delete_records(
+        &mut self,
+        offsets: &BTreeMap<TopicPartition, i64>,
+    ) -> Outcome<BTreeMap<TopicPartition, Outcome<i64>>> {
+        let mut results = BTreeMap::new();
+        let mut record = |partition: TopicPartition, code, low_watermark| {
+            let result = check(&partition, code, None).map(|()| low_watermark);
+            results.insert(partition, result);
+        };
+        let mut by_leader: BTreeMap<i32, Vec<_>> = BTreeMap::new();
+        for (partition, offset) in offsets {
+            match self.leaders(std::slice::from_ref(partition)).await {
+                Ok(leaders) => leaders.into_keys().for_each(|leader| {
+                    by_leader.entry(leader).or_default().push((partition, *offset));
+                }),
+                // Fails at once, where Kafka's client retries for a minute.
+                Err(Failure::NotFound(_)) => {
+                    record(partition.clone(), ErrorCode::UnknownTopicOrPartition.code(), 0);
+                }
+                Err(failure) => return Err(failure),
+            }
+        }
+        for (leader, offsets) in by_leader {
+            let partition = |(partition_index, offset)| DeleteRecordsPartition {
+                partition_index,
+                offset,
+                ..Default::default()
+            };
+            let topic = |(name, parts): (&str, Vec<_>)| DeleteRecordsTopic {
+                name: name.into(),
+                partitions: parts.into_iter().map(partition).collect(),
+                ..Default::default()
+            };
+            let topics = by_topic(offsets.into_iter()).into_iter().map(topic).collect();
+            let request = DeleteRecordsRequest {
+                topics,
+                timeout_ms: self.timeout_ms(),
+                ..Default::default()
+            };
+            for topic in self.call_broker(leader, &request, i16::MAX).await?.topics {
+                for part in &topic.partitions {
+                    let partition = TopicPartition::new(&*topic.name, part.partition_index);
+                    record(partition, part.error_code, part.low_watermark);
+                }
+            }
+        }
+        Ok(results)
+    }
+}

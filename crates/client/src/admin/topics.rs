@@ -1,0 +1,82 @@
+//! Topic creation and deletion.
+
+use ottla_protocol::messages::create_topics_request::{
+    CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig,
+};
+use ottla_protocol::messages::create_topics_response::CreatableTopicResult;
+use ottla_protocol::messages::{CreateTopicsRequest, DeleteTopicsRequest};
+
+use crate::Cluster;
+use crate::failure::{Failure, Outcome, check};
+
+/// The last version of DeleteTopics that takes a list of names.
+const DELETE_TOPICS_MAX: i16 = 5;
+
+/// A topic to create.
+#[derive(Debug, Default)]
+pub struct NewTopic<'a> {
+    /// The topic name.
+    pub name: &'a str,
+    /// The partition count; `None` for the broker's default.
+    pub partitions: Option<i32>,
+    /// The replication factor; `None` for the broker's default.
+    pub replicas: Option<i16>,
+    /// The replicas of each partition, as an alternative to the two counts.
+    pub assignment: Vec<Vec<i32>>,
+    /// Configuration overrides.
+    pub configs: &'a [(String, String)],
+    /// Whether to validate the request without creating the topic.
+    pub validate_only: bool,
+}
+
+impl NewTopic<'_> {
+    /// Builds the request, also for callers that send it on a bare [`Connection`](crate::Connection).
+    pub fn request(&self, timeout_ms: i32) -> CreateTopicsRequest {
+        let config = |(name, value): &(String, String)| CreatableTopicConfig {
+            name: name.as_str().into(),
+            value: Some(value.as_str().into()),
+            ..Default::default()
+        };
+        let assignment = |(broker_ids, partition_index)| CreatableReplicaAssignment {
+            partition_index,
+            broker_ids,
+            ..Default::default()
+        };
+        let topic = CreatableTopic {
+            name: self.name.into(),
+            num_partitions: self.partitions.unwrap_or(-1),
+            replication_factor: self.replicas.unwrap_or(-1),
+            assignments: self.assignment.iter().cloned().zip(0..).map(assignment).collect(),
+            configs: self.configs.iter().map(config).collect(),
+            ..Default::default()
+        };
+        let validate_only = self.validate_only;
+        CreateTopicsRequest { topics: vec![topic], timeout_ms, validate_only, ..Default::default() }
+    }
+}
+
+impl Cluster {
+    /// Creates a topic. The caller checks the result's error code.
+    pub async fn create_topic(&mut self, topic: &NewTopic<'_>) -> Outcome<CreatableTopicResult> {
+        let response = self.call_controller(&topic.request(self.timeout_ms()), i16::MAX).await?;
+        let missing =
+            || Failure::Failed(format!("the broker returned no result for {}", topic.name));
+        response.topics.into_iter().next().ok_or_else(missing)
+    }
+
+    /// Deletes topics, and returns the result for each.
+    pub async fn delete_topics(&mut self, topics: &[String]) -> Outcome<Vec<(String, Outcome)>> {
+        let request = DeleteTopicsRequest {
+            topic_names: topics.iter().map(|topic| topic.as_str().into()).collect(),
+            timeout_ms: self.timeout_ms(),
+            ..Default::default()
+        };
+        let response = self.call_controller(&request, DELETE_TOPICS_MAX).await?;
+        let results = response.responses.iter().map(|result| {
+            let name = result.name.as_deref().unwrap_or_default();
+            let what = format_args!("topic {name}");
+            (name.to_owned(), check(what, result.error_code, result.error_message.as_deref()))
+        });
+        Ok(results.collect())
+    }
+}

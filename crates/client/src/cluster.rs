@@ -1,0 +1,508 @@
+//! The connections to a cluster: bootstrap, metadata, coordinator discovery and request routing.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use ottla_protocol::codec::Request;
+use ottla_protocol::messages::metadata_request::MetadataRequestTopic;
+use ottla_protocol::messages::metadata_response::MetadataResponseTopic;
+use ottla_protocol::messages::{FindCoordinatorRequest, MetadataRequest, MetadataResponse};
+use ottla_protocol::{ErrorCode, Uuid};
+
+use crate::admin::cluster::EndpointType;
+use crate::auth::sasl;
+use crate::failure::{Failure, Outcome, check};
+use crate::pattern::Pattern;
+use crate::retry::{RETRY_PAUSE, is_retriable, is_retriable_code};
+use crate::{Access, Address, Connection, TopicPartition, text};
+
+/// FindCoordinator with one key and without batches; every broker still serves it.
+const FIND_COORDINATOR_MAX: i16 = 3;
+
+/// Who coordinates what.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Coordinator {
+    /// A group.
+    Group = 0,
+    /// A transactional id.
+    Transaction = 1,
+}
+
+/// Where to begin and how long to wait.
+#[derive(Debug, Clone)]
+pub struct Target {
+    /// Addresses to begin with; the first that answers is used.
+    pub brokers: Vec<Address>,
+    /// For one command's request, retries included.
+    pub timeout: Duration,
+    /// How the brokers let this client in.
+    pub access: Arc<Access>,
+    /// The addresses are those of controllers (KIP-919).
+    pub are_controllers: bool,
+}
+
+impl Target {
+    /// From a list as `--brokers` and Kafka's `--bootstrap-server` take it.
+    pub fn parse(list: &str, timeout: Duration) -> Result<Self, String> {
+        let parts = list.split(',').map(str::trim).filter(|part| !part.is_empty());
+        let brokers: Vec<Address> = parts.map(str::parse).collect::<Result<_, _>>()?;
+        if brokers.is_empty() {
+            return Err("no bootstrap server given: expected HOST:PORT".to_owned());
+        }
+        Ok(Self { brokers, timeout, access: Arc::default(), are_controllers: false })
+    }
+
+    /// The same, let in this way.
+    pub fn with_access(self, access: Access) -> Self {
+        Self { access: Arc::new(access), ..self }
+    }
+
+    fn list(&self) -> String {
+        let list: Vec<_> = self.brokers.iter().map(ToString::to_string).collect();
+        list.join(",")
+    }
+}
+
+/// A cluster, reached through one of its brokers.
+#[derive(Debug)]
+pub struct Cluster {
+    /// What it was reached by.
+    pub target: Target,
+    /// The broker that answered first.
+    bootstrap: Address,
+    /// Brokers by id, as the latest metadata has them.
+    pub nodes: BTreeMap<i32, Address>,
+    /// The broker that is named as the controller.
+    pub controller: i32,
+    /// The cluster's id, if it has one.
+    pub id: Option<String>,
+    connections: BTreeMap<Address, Connection>,
+    coordinators: BTreeMap<(Coordinator, String), i32>,
+}
+
+impl Cluster {
+    /// Connects to the first bootstrap broker that answers and learns the others.
+    pub async fn connect(target: Target) -> Outcome<Self> {
+        let mut errors = Vec::new();
+        for address in &target.brokers {
+            match Connection::open(address, target.timeout, &target.access).await {
+                Ok(connection) => {
+                    let mut cluster = Self {
+                        bootstrap: address.clone(),
+                        nodes: BTreeMap::new(),
+                        controller: -1,
+                        id: None,
+                        connections: BTreeMap::from([(address.clone(), connection)]),
+                        coordinators: BTreeMap::new(),
+                        target: target.clone(),
+                    };
+                    let discovered = match target.are_controllers {
+                        true => cluster.find_active_controller().await,
+                        false => cluster.metadata(Some(&[])).await.map(drop),
+                    };
+                    return match discovered {
+                        Ok(()) => Ok(cluster),
+                        Err(failure) => Err(sasl::diagnose_missing_sasl(address, &target)
+                            .await
+                            .unwrap_or(failure)),
+                    };
+                }
+                // The others know the same users.
+                Err(failure @ Failure::Access(_)) => return Err(failure),
+                Err(failure) => match sasl::diagnose_plaintext_server(address, &target).await {
+                    Some(failure) => return Err(failure),
+                    None => errors.push(failure.to_string()),
+                },
+            }
+        }
+        let list = target.list();
+        Err(Failure::Unreachable(format!(
+            "failed to connect to {list}: {}; check that the broker is running at this address, \
+             or run `ottla doctor -b {}`",
+            errors.join("; "),
+            text::shell_word(&list)
+        )))
+    }
+
+    /// Learns of the controllers. The active one answers everything from then on.
+    async fn find_active_controller(&mut self) -> Outcome {
+        let response = self.describe_cluster(EndpointType::Controller, false).await?;
+        self.id = Some(response.cluster_id.to_string());
+        self.controller = response.controller_id;
+        let nodes = response.brokers.iter();
+        self.nodes = nodes.filter_map(|n| node_address(n.broker_id, &n.host, n.port)).collect();
+        if let Some(active) = self.nodes.get(&self.controller) {
+            self.bootstrap = active.clone();
+        }
+        Ok(())
+    }
+
+    /// The deadline of something that begins now.
+    pub fn deadline(&self) -> Instant {
+        Instant::now() + self.target.timeout
+    }
+
+    /// The timeout for requests that carry one.
+    pub fn timeout_ms(&self) -> i32 {
+        i32::try_from(self.target.timeout.as_millis()).unwrap_or(i32::MAX)
+    }
+
+    /// A connection to an address, made if there is none.
+    async fn connection(&mut self, address: &Address) -> Outcome<&mut Connection> {
+        if !self.connections.contains_key(address) {
+            let Target { timeout, access, .. } = &self.target;
+            let connection = Connection::open(address, *timeout, access).await?;
+            self.connections.insert(address.clone(), connection);
+        }
+        let lost = || Failure::Unreachable(format!("no connection to {address}"));
+        self.connections.get_mut(address).ok_or_else(lost)
+    }
+
+    /// The connection to a broker by its id.
+    pub async fn node(&mut self, id: i32) -> Outcome<&mut Connection> {
+        let address = match self.nodes.get(&id) {
+            Some(address) => address.clone(),
+            None => return Err(self.broker_not_found(id)),
+        };
+        self.connection(&address).await.map_err(|failure| match failure {
+            Failure::Unreachable(why) => Failure::Unreachable(format!(
+                "failed to connect to broker {id} at its advertised address {address}: {why}; run \
+                 `ottla doctor` to diagnose"
+            )),
+            other => other,
+        })
+    }
+
+    /// The failure for a broker id that the cluster does not have.
+    pub fn broker_not_found(&self, id: i32) -> Failure {
+        let known: Vec<_> = self.nodes.keys().map(ToString::to_string).collect();
+        Failure::NotFound(format!(
+            "broker {id} does not exist; known brokers: {}",
+            known.join(", ")
+        ))
+    }
+
+    /// Asks any broker.
+    pub async fn call_any<R: Request>(&mut self, request: &R) -> Outcome<R::Response> {
+        self.call_any_max(request, i16::MAX).await
+    }
+
+    /// Asks any broker, in no newer version than `max`.
+    pub async fn call_any_max<R: Request>(
+        &mut self,
+        request: &R,
+        max: i16,
+    ) -> Outcome<R::Response> {
+        let bootstrap = self.bootstrap.clone();
+        self.call_address(&bootstrap, request, max).await
+    }
+
+    /// Asks the broker that forwards to the controller, or is it.
+    pub async fn call_controller<R: Request>(
+        &mut self,
+        request: &R,
+        max: i16,
+    ) -> Outcome<R::Response> {
+        let address = self.nodes.get(&self.controller).unwrap_or(&self.bootstrap).clone();
+        self.call_address(&address, request, max).await
+    }
+
+    /// Asks the broker with this id.
+    pub async fn call_broker<R: Request>(
+        &mut self,
+        id: i32,
+        request: &R,
+        max: i16,
+    ) -> Outcome<R::Response> {
+        let address = self.node(id).await?.address.clone();
+        self.call_address(&address, request, max).await
+    }
+
+    /// Whether the broker at home serves `R`.
+    pub async fn supports<R: Request>(&mut self) -> bool {
+        let bootstrap = self.bootstrap.clone();
+        self.connection(&bootstrap).await.is_ok_and(|connection| connection.supports::<R>())
+    }
+
+    /// The version of `R` that the broker at home speaks, as this client would.
+    pub async fn connection_version<R: Request>(&mut self) -> Outcome<i16> {
+        let bootstrap = self.bootstrap.clone();
+        self.connection(&bootstrap).await?.version::<R>(i16::MAX)
+    }
+
+    /// Asks; a connection that an idle broker closed is made anew once.
+    async fn call_address<R: Request>(
+        &mut self,
+        address: &Address,
+        request: &R,
+        max: i16,
+    ) -> Outcome<R::Response> {
+        let reused = self.connections.contains_key(address);
+        let first = self.connection(address).await?.call(request, max).await;
+        match first {
+            Err(Failure::Unreachable(_)) => {
+                self.connections.remove(address);
+                if !reused {
+                    return first;
+                }
+                self.connection(address).await?.call(request, max).await
+            }
+            response => response,
+        }
+    }
+
+    /// Every address to begin with another time: of the broker that answers, of the others, and what
+    /// was named.
+    pub fn addresses(&self) -> Vec<Address> {
+        let mut all = vec![self.bootstrap.clone()];
+        for address in self.nodes.values().chain(&self.target.brokers) {
+            if !all.contains(address) {
+                all.push(address.clone());
+            }
+        }
+        all
+    }
+
+    /// Forgets the connection to a broker, after an error on it.
+    pub fn disconnect_broker(&mut self, id: i32) {
+        if let Some(address) = self.nodes.get(&id) {
+            self.connections.remove(address);
+        }
+    }
+
+    /// Forgets every connection, after work that was broken off.
+    pub fn disconnect(&mut self) {
+        self.connections.clear();
+    }
+
+    /// Asks for metadata: of the named topics, or of all.
+    pub async fn metadata(&mut self, topics: Option<&[String]>) -> Outcome<MetadataResponse> {
+        let named = |name: &String| MetadataRequestTopic {
+            name: Some(name.as_str().into()),
+            ..MetadataRequestTopic::default()
+        };
+        self.metadata_of(topics.map(|names| names.iter().map(named).collect())).await
+    }
+
+    /// Asks for the metadata of the topic with this id.
+    pub async fn metadata_by_id(&mut self, id: Uuid) -> Outcome<MetadataResponse> {
+        let topic = MetadataRequestTopic { topic_id: id, name: None, ..Default::default() };
+        self.metadata_of(Some(vec![topic])).await
+    }
+
+    async fn metadata_of(
+        &mut self,
+        topics: Option<Vec<MetadataRequestTopic>>,
+    ) -> Outcome<MetadataResponse> {
+        let request =
+            MetadataRequest { topics, allow_auto_topic_creation: false, ..Default::default() };
+        let response = self.call_any(&request).await?;
+        check("Metadata", response.error_code, None)?;
+        self.controller = response.controller_id;
+        self.id = response.cluster_id.as_ref().map(ToString::to_string);
+        let brokers = response.brokers.iter();
+        self.nodes = brokers.filter_map(|b| node_address(b.node_id, &b.host, b.port)).collect();
+        Ok(response)
+    }
+
+    /// A topic's metadata, with every partition's leader known.
+    pub async fn topic(&mut self, name: &str) -> Outcome<MetadataResponseTopic> {
+        let mut topics = self.topics(&[name.to_owned()]).await?;
+        topics.pop().ok_or_else(|| topic_not_found(name))
+    }
+
+    /// A topic that producers and consumers may create by naming it, where the broker allows it.
+    pub async fn topic_or_create(&mut self, name: &str) -> Outcome<MetadataResponseTopic> {
+        let topic = MetadataRequestTopic { name: Some(name.into()), ..Default::default() };
+        let request = MetadataRequest {
+            topics: Some(vec![topic]),
+            allow_auto_topic_creation: true,
+            ..Default::default()
+        };
+        self.call_any(&request).await?;
+        let deadline = self.deadline();
+        loop {
+            match self.topic(name).await {
+                Err(Failure::NotFound(_)) if Instant::now() + RETRY_PAUSE < deadline => {
+                    tokio::time::sleep(RETRY_PAUSE).await;
+                }
+                result => return result,
+            }
+        }
+    }
+
+    /// The metadata of several topics, in their order.
+    pub async fn topics(&mut self, names: &[String]) -> Outcome<Vec<MetadataResponseTopic>> {
+        let deadline = self.deadline();
+        loop {
+            let mut found = self.metadata(Some(names)).await?.topics;
+            let is_leaderless = found.iter().any(|topic| {
+                topic.error_code == ErrorCode::LeaderNotAvailable as i16
+                    || topic.partitions.iter().any(|part| part.leader_id < 0)
+            });
+            if is_leaderless && Instant::now() < deadline {
+                tokio::time::sleep(RETRY_PAUSE).await;
+                continue;
+            }
+            for topic in &mut found {
+                topic.partitions.sort_by_key(|part| part.partition_index);
+                let name = topic.name.as_deref().unwrap_or_default();
+                if topic.error_code == ErrorCode::UnknownTopicOrPartition as i16 {
+                    return Err(topic_not_found(name));
+                }
+                check(format_args!("topic {name}"), topic.error_code, None)?;
+            }
+            let position = |topic: &MetadataResponseTopic| {
+                names.iter().position(|name| topic.name.as_deref() == Some(name))
+            };
+            found.sort_by_key(position);
+            return Ok(found);
+        }
+    }
+
+    /// All topics, by name.
+    pub async fn all_topics(&mut self) -> Outcome<Vec<MetadataResponseTopic>> {
+        let mut topics = self.metadata(None).await?.topics;
+        topics.sort_by(|a, b| a.name.cmp(&b.name));
+        for topic in &mut topics {
+            topic.partitions.sort_by_key(|part| part.partition_index);
+        }
+        Ok(topics)
+    }
+
+    /// The names of the topics that match, but for internal ones: at least one.
+    pub async fn matching_topics(&mut self, pattern: &Pattern) -> Outcome<Vec<String>> {
+        let mut found = Vec::new();
+        for topic in self.all_topics().await? {
+            let name = topic.name.as_deref().unwrap_or_default();
+            if !topic.is_internal && pattern.is_match(name)? {
+                found.push(name.to_owned());
+            }
+        }
+        match found.is_empty() {
+            true => Err(Failure::NotFound(format!("no topic matches {pattern}"))),
+            false => Ok(found),
+        }
+    }
+
+    /// The leaders of partitions, as the metadata has them.
+    ///
+    /// # Errors
+    /// A topic or partition does not exist.
+    pub async fn leaders(
+        &mut self,
+        partitions: &[TopicPartition],
+    ) -> Outcome<BTreeMap<i32, Vec<TopicPartition>>> {
+        let mut names: Vec<String> = partitions.iter().map(|p| p.topic.clone()).collect();
+        names.sort_unstable();
+        names.dedup();
+        let topics = self.topics(&names).await?;
+        let mut by_leader: BTreeMap<i32, Vec<TopicPartition>> = BTreeMap::new();
+        for wanted in partitions {
+            let topic = topics.iter().find(|t| t.name.as_deref() == Some(&wanted.topic));
+            let parts = topic.map_or(&[][..], |topic| &topic.partitions);
+            let part = parts.iter().find(|part| part.partition_index == wanted.partition);
+            let Some(part) = part else {
+                return Err(Failure::NotFound(format!(
+                    "topic {} has no partition {}; its partition count is {}",
+                    wanted.topic,
+                    wanted.partition,
+                    parts.len()
+                )));
+            };
+            by_leader.entry(part.leader_id).or_default().push(wanted.clone());
+        }
+        Ok(by_leader)
+    }
+
+    /// Every partition of the topics.
+    pub async fn partitions_of(&mut self, topics: &[String]) -> Outcome<Vec<TopicPartition>> {
+        let mut all = Vec::new();
+        for topic in self.topics(topics).await? {
+            let name = topic.name.as_deref().unwrap_or_default();
+            let indexes = topic.partitions.iter().map(|part| part.partition_index);
+            all.extend(indexes.map(|index| TopicPartition::new(name, index)));
+        }
+        Ok(all)
+    }
+
+    /// The id of a coordinator; asked for until there is one.
+    pub async fn coordinator(&mut self, kind: Coordinator, key: &str) -> Outcome<i32> {
+        if let Some(&id) = self.coordinators.get(&(kind, key.to_owned())) {
+            return Ok(id);
+        }
+        let deadline = self.deadline();
+        let request = FindCoordinatorRequest {
+            key: key.into(),
+            key_type: kind as i8,
+            ..FindCoordinatorRequest::default()
+        };
+        loop {
+            let response = self.call_any_max(&request, FIND_COORDINATOR_MAX).await?;
+            let message = response.error_message.as_deref();
+            match check(
+                format_args!("failed to find the coordinator of {key}"),
+                response.error_code,
+                message,
+            ) {
+                Ok(()) => {
+                    if let Some((id, address)) =
+                        node_address(response.node_id, &response.host, response.port)
+                    {
+                        self.nodes.entry(id).or_insert(address);
+                    }
+                    self.coordinators.insert((kind, key.to_owned()), response.node_id);
+                    return Ok(response.node_id);
+                }
+                Err(failure) if is_retriable(&failure) && Instant::now() < deadline => {
+                    tokio::time::sleep(RETRY_PAUSE).await;
+                }
+                Err(failure) => return Err(failure),
+            }
+        }
+    }
+
+    /// Forgets who coordinates, after an error.
+    pub fn invalidate_coordinator(&mut self, kind: Coordinator, key: &str) {
+        self.coordinators.remove(&(kind, key.to_owned()));
+    }
+
+    /// Asks a coordinator until `refused` finds no passing error in the answer. `refused` returns the
+    /// error code of an answer.
+    pub async fn call_coordinator<R: Request>(
+        &mut self,
+        kind: Coordinator,
+        key: &str,
+        request: &R,
+        max: i16,
+        error_code: impl Fn(&R::Response) -> i16,
+    ) -> Outcome<R::Response> {
+        let deadline = self.deadline();
+        loop {
+            let id = self.coordinator(kind, key).await?;
+            let response = self.call_broker(id, request, max).await;
+            let should_retry = match &response {
+                Ok(response) => is_retriable_code(error_code(response)),
+                Err(Failure::Unreachable(_)) => true,
+                Err(_) => false,
+            };
+            if !should_retry || Instant::now() >= deadline {
+                return response;
+            }
+            self.invalidate_coordinator(kind, key);
+            tokio::time::sleep(RETRY_PAUSE).await;
+        }
+    }
+}
+
+fn node_address(id: i32, host: &str, port: i32) -> Option<(i32, Address)> {
+    Some((id, Address { host: host.to_owned(), port: u16::try_from(port).ok()? }))
+}
+
+/// The failure for a topic that is not there.
+pub fn topic_not_found(name: &str) -> Failure {
+    Failure::NotFound(format!(
+        "topic {name} does not exist; run `ottla topic list` to see the topics"
+    ))
+}

@@ -1,0 +1,57 @@
+//! Retries of requests that fail with a retriable error.
+
+use std::time::{Duration, Instant};
+
+use ottla_protocol::ErrorCode;
+
+use crate::failure::{ApiError, Failure, Outcome};
+
+/// Pause before something is asked again.
+pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(100);
+
+/// Whether asking again may help.
+pub fn is_retriable(failure: &Failure) -> bool {
+    match failure {
+        Failure::Refused(ApiError { code, .. }) => is_retriable_code(*code),
+        Failure::Unreachable(_) => true,
+        _ => false,
+    }
+}
+
+/// Whether asking again may help after this error code.
+pub fn is_retriable_code(code: i16) -> bool {
+    matches!(
+        ErrorCode::from_code(code),
+        Some(
+            ErrorCode::LeaderNotAvailable
+                | ErrorCode::NotLeaderOrFollower
+                | ErrorCode::FencedLeaderEpoch
+                | ErrorCode::UnknownLeaderEpoch
+                | ErrorCode::CoordinatorLoadInProgress
+                | ErrorCode::CoordinatorNotAvailable
+                | ErrorCode::NotCoordinator
+                | ErrorCode::NotController
+                | ErrorCode::NotEnoughReplicas
+                | ErrorCode::NotEnoughReplicasAfterAppend
+                | ErrorCode::OffsetNotAvailable
+                | ErrorCode::KafkaStorageError
+                | ErrorCode::UnstableOffsetCommit
+                | ErrorCode::ConcurrentTransactions
+        )
+    )
+}
+
+/// Runs `ask` until it succeeds, fails for good, or the deadline has passed.
+pub async fn retry_until<T>(
+    deadline: Instant,
+    mut call: impl AsyncFnMut() -> Outcome<T>,
+) -> Outcome<T> {
+    loop {
+        match call().await {
+            Err(failure) if is_retriable(&failure) && Instant::now() + RETRY_PAUSE < deadline => {
+                tokio::time::sleep(RETRY_PAUSE).await;
+            }
+            done => return done,
+        }
+    }
+}
