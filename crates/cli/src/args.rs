@@ -1,6 +1,6 @@
 //! The command line.
 
-mod advice;
+mod parse;
 #[cfg(test)]
 mod reference;
 
@@ -10,27 +10,27 @@ use clap::{Args as ClapArgs, Parser, Subcommand};
 use clap_complete::Shell;
 use ottla_server::Options;
 
+use crate::commands::Servers;
+use crate::commands::acl::AclArgs;
+use crate::commands::cluster::ClusterArgs;
+use crate::commands::config::ConfigArgs as ConfigurationArgs;
+use crate::commands::debug::DebugArgs;
+use crate::commands::doctor::{self, DoctorArgs};
+use crate::commands::group::GroupArgs;
+use crate::commands::log::LogArgs;
+use crate::commands::migrate::MigrateArgs;
+use crate::commands::quota::QuotaArgs;
+use crate::commands::secure;
+use crate::commands::storage::backup::{self, BackupArgs, RestoreArgs};
+use crate::commands::top::{self, TopArgs};
+use crate::commands::topic::TopicArgs;
+use crate::commands::txn::TxnArgs;
+use crate::commands::user::UserArgs;
 use crate::container;
 use crate::failure::Outcome;
-use crate::output::Format;
-use crate::secure;
-use crate::storage::backup::{self, BackupArgs, RestoreArgs};
-use crate::tool::Servers;
-use crate::tool::acl::AclArgs;
-use crate::tool::cluster::ClusterArgs;
-use crate::tool::config::ConfigArgs as ConfigurationArgs;
-use crate::tool::debug::DebugArgs;
-use crate::tool::doctor::{self, DoctorArgs};
-use crate::tool::group::GroupArgs;
-use crate::tool::log::LogArgs;
-use crate::tool::migrate::MigrateArgs;
-use crate::tool::quota::QuotaArgs;
-use crate::tool::top::{self, TopArgs};
-use crate::tool::topic::TopicArgs;
-use crate::tool::txn::TxnArgs;
-use crate::tool::user::UserArgs;
+use crate::io::output::Format;
 
-pub(crate) use advice::{parse, started_with};
+pub(crate) use parse::{parse, started_with};
 
 /// The help of the whole command, by what people come for. A test compares it with the commands.
 const HELP: &str = "\
@@ -398,7 +398,7 @@ mod tests {
         }
         let words = HELP.split([' ', ',', '\n']);
         let named = words.filter(|word| word.starts_with("kafka-") && !word.ends_with("..."));
-        let tools = crate::kafka::TOOLS.iter().map(|(tool, ..)| *tool);
+        let tools = crate::kafka_tools::TOOLS.iter().map(|(tool, ..)| *tool);
         assert_eq!(named.collect::<Vec<_>>(), tools.collect::<Vec<_>>());
     }
 

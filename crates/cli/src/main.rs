@@ -5,21 +5,17 @@
 #![allow(clippy::disallowed_methods, reason = "a command reads clocks and files")]
 
 mod args;
+mod commands;
 mod container;
 mod failure;
-mod health;
-mod input;
-mod kafka;
-mod manual;
+mod io;
+mod kafka_tools;
+mod logdump;
 #[cfg(all(target_env = "gnu", target_feature = "crt-static"))]
-mod names;
-mod output;
-mod progress;
-mod record;
+mod nss;
+mod runtime;
+mod scram;
 mod secrets;
-mod secure;
-mod storage;
-mod tool;
 
 pub(crate) use ottla_client as client;
 pub(crate) use ottla_client::{pattern, properties, time};
@@ -34,11 +30,11 @@ use crate::failure::{Failure, Outcome};
 fn main() -> ExitCode {
     let started = Instant::now();
     #[cfg(all(target_env = "gnu", target_feature = "crt-static"))]
-    names::without_libraries();
+    nss::without_libraries();
     failure::end_with_closed_output();
     let arguments: Vec<_> = std::env::args_os().collect();
     let words: Vec<_> = arguments.iter().map(|word| word.to_string_lossy().into_owned()).collect();
-    if let Some(code) = kafka::run(&words) {
+    if let Some(code) = kafka_tools::run(&words) {
         return ExitCode::from(code);
     }
     match run(args::parse(arguments).command, started) {
@@ -62,26 +58,26 @@ fn run(command: Command, started: Instant) -> Outcome {
             failure::forget_closed_output();
             container::run(command, started)
         }
-        Command::Storage(args) => storage::run(args),
-        Command::Health(args) => health::run(&args),
-        Command::Doctor(args) => tool::doctor::run(&args),
-        Command::Top(args) => tool::top::run(&args),
-        Command::Topic(args) => tool::topic::run(args),
-        Command::Group(args) => tool::group::run(args),
-        Command::Config(args) => tool::config::run(args),
-        Command::Quota(args) => tool::quota::run(args),
-        Command::User(args) => tool::user::run(&args),
-        Command::Acl(args) => tool::acl::run(&args),
-        Command::Txn(args) => tool::txn::run(args),
-        Command::Cluster(args) => tool::cluster::run(args),
-        Command::Migrate(args) => tool::migrate::run(&args),
-        Command::Debug(args) => tool::debug::run(&args),
-        Command::Log(args) => tool::log::run(args),
-        Command::Manual { folder } => manual::write(&folder),
+        Command::Storage(args) => commands::storage::run(args),
+        Command::Health(args) => commands::health::run(&args),
+        Command::Doctor(args) => commands::doctor::run(&args),
+        Command::Top(args) => commands::top::run(&args),
+        Command::Topic(args) => commands::topic::run(args),
+        Command::Group(args) => commands::group::run(args),
+        Command::Config(args) => commands::config::run(args),
+        Command::Quota(args) => commands::quota::run(args),
+        Command::User(args) => commands::user::run(&args),
+        Command::Acl(args) => commands::acl::run(&args),
+        Command::Txn(args) => commands::txn::run(args),
+        Command::Cluster(args) => commands::cluster::run(args),
+        Command::Migrate(args) => commands::migrate::run(&args),
+        Command::Debug(args) => commands::debug::run(&args),
+        Command::Log(args) => commands::log::run(args),
+        Command::Manual { folder } => commands::manual::write(&folder),
         Command::Completions { shell } => {
             let mut script = Vec::new();
             clap_complete::generate(shell, &mut Args::command(), "ottla", &mut script);
-            let mut out = output::Out::new(output::Format::Table);
+            let mut out = io::output::Out::new(io::output::Format::Table);
             out.raw(&script)?;
             out.flush()
         }

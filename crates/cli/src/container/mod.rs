@@ -3,12 +3,12 @@
 //! `run` does everything in one process. The start scripts of Kafka's images do it in two steps, between
 //! which other people's scripts put theirs: `configure` writes [`PROPERTIES`], `launch` starts with that.
 
-mod complete;
+mod defaults;
 mod environment;
+mod host;
 mod quorum;
 mod ready;
 mod security;
-mod surroundings;
 mod topics;
 
 use std::collections::BTreeSet;
@@ -20,7 +20,7 @@ use ottla_client::providers::LocalHost;
 use ottla_config::{BrokerConfig, Warning, properties, providers, refuse_unsafe, settings_of_file};
 use ottla_server::{FirstVoters, Loaded};
 
-use self::complete::{NEVER_EMPTY, Place, Settings, complete};
+use self::defaults::{NEVER_EMPTY, Place, Settings, complete};
 use self::environment::Environment;
 use self::security::Folders;
 use crate::failure::{Failure, Outcome, file_error};
@@ -50,7 +50,7 @@ pub(crate) enum Command {
     /// Start a broker configured from environment variables
     Run {
         /// Variables that override the environment
-        #[arg(value_name = "NAME=VALUE", value_parser = crate::tool::pair)]
+        #[arg(value_name = "NAME=VALUE", value_parser = crate::commands::pair)]
         variables: Vec<(String, String)>,
     },
     /// Write the configuration from the environment to /etc/kafka/kafka.properties
@@ -130,7 +130,7 @@ fn make_secrets(dir: &Path, hosts: &[String], servers: &str) -> Outcome {
 /// under both. Prints what is not used as it was set.
 fn configuration(environment: &Environment) -> Outcome<String> {
     let mut settings = Settings::new();
-    if let Some((path, bytes)) = surroundings::mounted_properties() {
+    if let Some((path, bytes)) = host::mounted_properties() {
         let (mounted, warning) = properties::decode(&bytes)
             .and_then(|decoded| settings_of_file(&decoded.text))
             .map_err(|error| Failure::Failed(format!("{path}: {error}")))?;
@@ -144,15 +144,11 @@ fn configuration(environment: &Environment) -> Outcome<String> {
     settings.extend(set.map(|(key, (value, _))| (key.clone(), value.clone())));
     resolve_addresses(&mut settings)?;
     quorum::complete(&mut settings, &quorum::first_voters(&environment.quorum)?)?;
-    let data_dir = surroundings::data_dir();
+    let data_dir = host::data_dir();
     let dirs = ["log.dirs", "log.dir"].map(|key| settings.get(key).cloned());
     let dirs = dirs.into_iter().flatten().find(|dirs| !dirs.trim().is_empty());
     let first = dirs.as_deref().and_then(|dirs| dirs.split(',').next()).unwrap_or(data_dir);
-    let place = Place {
-        data_dir,
-        node_id: surroundings::node_id(first.trim()),
-        is_here: &surroundings::is_here,
-    };
+    let place = Place { data_dir, node_id: host::node_id(first.trim()), is_here: &host::is_here };
     let (mut settings, notes) = complete(settings, &place);
     check_id(&settings)
         .map_err(|sentence| Failure::Failed(with_variables(&sentence, environment)))?;
@@ -202,7 +198,7 @@ fn check_id(settings: &Settings) -> Result<(), String> {
 fn launch(text: &str, environment: &Environment, started: Instant) -> Outcome {
     let (config, warnings) = load(text, environment)?;
     let told = config.advertised_listeners();
-    let gateway = surroundings::gateway();
+    let gateway = host::gateway();
     if let (Some(open), Some(_)) = (told.iter().find(|told| told.server.host.is_empty()), gateway) {
         println!(
             "ottla: advertising localhost:{0} to clients on the container's host; other \
@@ -211,7 +207,7 @@ fn launch(text: &str, environment: &Environment, started: Instant) -> Outcome {
             open.server.port
         );
     }
-    let is_new = surroundings::node_id(config.metadata_log_dir()).is_none();
+    let is_new = host::node_id(config.metadata_log_dir()).is_none();
     let users = || security::first_users(&config, &environment.security);
     let credentials = if is_new { users()? } else { Vec::new() };
     let loaded = Loaded {

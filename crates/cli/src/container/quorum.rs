@@ -3,7 +3,7 @@
 use ottla_config::Server;
 use ottla_server::FirstVoters;
 
-use super::complete::{Settings, list};
+use super::defaults::{Settings, list};
 use super::security::Variables;
 use crate::failure::{Failure, Outcome};
 

@@ -9,9 +9,9 @@ use ottla_protocol::messages::alter_user_scram_credentials_request::ScramCredent
 use ottla_security::Secret;
 use ottla_security::sasl::Mechanism;
 
-use super::complete::{Settings, list, protocols};
+use super::defaults::{Settings, list, protocols};
+use crate::commands::user::{ITERATIONS, credential};
 use crate::failure::{Failure, Outcome};
-use crate::tool::user::{ITERATIONS, credential};
 
 /// Variables for listeners with TLS. A star stands for any end of a name.
 const TLS: [&str; 7] = [

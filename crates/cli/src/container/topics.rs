@@ -10,9 +10,9 @@ use ottla_protocol::ErrorCode;
 use ottla_server::Node;
 
 use crate::client::{Address, Connection};
+use crate::commands::block_on;
+use crate::commands::topic::{NewTopic, creation};
 use crate::failure::{Failure, Outcome, check};
-use crate::tool::block_on;
-use crate::tool::topic::{NewTopic, creation};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// Pause before a topic is asked for again that lacks brokers.

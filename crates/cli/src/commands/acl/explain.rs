@@ -1,0 +1,203 @@
+//! `ottla acl why`: the rule that decides, or the one that is missing.
+
+use std::net::{IpAddr, Ipv4Addr};
+
+use clap::Args as ClapArgs;
+use ottla_security::{
+    Acl, Ask, Authorizer, Decision, Filter, MATCH, Operation, Reason, Resource, Rules,
+};
+use serde_json::json;
+
+use super::syntax::{self, Subject, parse_operations, principal};
+use crate::client::Cluster;
+use crate::client::acls::EVERY;
+use crate::client::text::{escape, shell_word};
+use crate::failure::Outcome;
+use crate::io::output::Out;
+
+#[derive(Debug, ClapArgs)]
+pub(super) struct Args {
+    /// User or principal
+    #[arg(value_name = "USER", value_parser = principal)]
+    user: String,
+    /// Operations, such as read or read,write
+    #[arg(value_name = "OPERATION,...")]
+    operations: String,
+    #[command(flatten)]
+    subject: Subject,
+    /// Client IP address; required to evaluate host-specific ACLs
+    #[arg(long, value_name = "ADDRESS")]
+    host: Option<IpAddr>,
+}
+
+pub(super) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Outcome {
+    let name = args.subject.name()?;
+    let filter = Filter {
+        resource_type: args.subject.kind.code(),
+        resource_name: Some(name),
+        pattern_type: MATCH,
+        ..EVERY
+    };
+    let found = cluster.acls(&filter).await?;
+    let mut rules = Rules::default();
+    found.iter().for_each(|acl| rules.insert(acl.clone()));
+    // An address that no connection has.
+    let host = args.host.unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED)).to_canonical();
+    let resource = Resource::new(args.subject.kind, name);
+    let authorizer = Authorizer::default();
+    let mut answers = Vec::new();
+    for operation in parse_operations(&args.operations, args.subject.kind)? {
+        let ask = Ask { principal: &args.user, host, operation, resource };
+        let decision = authorizer.decide(&rules, &ask);
+        let elsewhere = args.host.is_none().then(|| other_hosts(&found, &ask)).flatten();
+        answers.push((operation, decision, explain(&ask, decision, elsewhere)));
+    }
+    let value = |(operation, decision, text): &(Operation, Decision<'_>, String)| {
+        let rule = match decision.reason {
+            Reason::Rule(acl) => Some(syntax::sentence(acl)),
+            _ => None,
+        };
+        json!({
+            "operation": syntax::operation(operation.code()),
+            "allowed": decision.allowed,
+            "rule": rule,
+            "why": text,
+        })
+    };
+    out.report(&json!(answers.iter().map(value).collect::<Vec<_>>()), || {
+        answers.iter().map(|(_, _, text)| format!("{}\n", escape(text))).collect()
+    })
+}
+
+/// A rule of the user for certain addresses, which may decide otherwise for them.
+fn other_hosts<'a>(found: &'a [Acl], ask: &Ask<'_>) -> Option<&'a Acl> {
+    found.iter().find(|acl| {
+        acl.host != "*"
+            && (acl.principal == ask.principal || syntax::user(&acl.principal) == "*")
+            && [Operation::All.code(), ask.operation.code()].contains(&acl.operation)
+    })
+}
+
+fn explain(ask: &Ask<'_>, decision: Decision<'_>, elsewhere: Option<&Acl>) -> String {
+    let (user, operation) = (syntax::user(ask.principal), syntax::operation(ask.operation.code()));
+    let kind = syntax::word(ask.resource.kind());
+    let (what, line) = match ask.resource {
+        Resource::Cluster => ("the cluster".to_owned(), kind.to_owned()),
+        other => {
+            (format!("{kind} {}", other.name()), format!("{kind} {}", shell_word(other.name())))
+        }
+    };
+    let asked = format!("{} {operation} {line}", shell_word(user));
+    let may = if decision.allowed { "may" } else { "may not" };
+    let mut text = format!("{user} {may} {operation} {what}: ");
+    text.push_str(&match decision.reason {
+        Reason::Rule(acl) if decision.allowed => {
+            format!("allowed by the ACL \"{}\"", syntax::sentence(acl))
+        }
+        Reason::Rule(acl) => {
+            let name = syntax::name(acl).map(|name| format!(" {}", shell_word(&name)));
+            let who = shell_word(syntax::user(&acl.principal));
+            let denied = syntax::operation(acl.operation);
+            let host = if acl.host == "*" {
+                String::new()
+            } else {
+                format!(" --host {}", shell_word(&acl.host))
+            };
+            format!(
+                "denied by the ACL \"{}\", which takes precedence over allow ACLs. To remove it, \
+                 run `ottla acl remove {who} {denied} {kind}{}{host} --deny`",
+                syntax::sentence(acl),
+                name.unwrap_or_default()
+            )
+        }
+        Reason::SuperUser | Reason::NoMatch => {
+            format!("no ACL allows it. To add one, run `ottla acl add {asked}`")
+        }
+        Reason::NoRule => format!(
+            "no ACL matches {what}, so access is denied unless the broker has \
+             allow.everyone.if.no.acl.found=true. To add one, run `ottla acl add {asked}`"
+        ),
+    });
+    if let Some(acl) = elsewhere {
+        text.push_str(&format!(
+            ". The result may differ by client address because of the ACL \"{}\"; check an \
+             address with --host ADDRESS",
+            syntax::sentence(acl)
+        ));
+    }
+    text.push('.');
+    if !decision.allowed {
+        text.push_str(
+            " Principals in super.users bypass ACLs; the broker does not report that list.",
+        );
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_protocol::Uuid;
+    use ottla_security::Permission;
+
+    use super::*;
+
+    /// Asks with rules such as `alice read topic orders`; those that begin with `!` deny.
+    fn why(lines: &[&str], operation: Operation, topic: &str) -> String {
+        let (mut rules, mut all) = (Rules::default(), Vec::new());
+        for (number, line) in lines.iter().enumerate() {
+            let permission =
+                if line.starts_with('!') { Permission::Deny } else { Permission::Allow };
+            let words: Vec<_> = line.trim_start_matches('!').split(' ').collect();
+            let [user, operation, kind, name, host] = words[..] else { panic!("{line}") };
+            let subject = Subject::new(kind, Some(name)).unwrap();
+            let user = principal(user).unwrap();
+            for acl in syntax::acls(&user, operation, &subject, (host, permission)).unwrap() {
+                let acl = Acl { id: Uuid((number as u128 + 1).to_be_bytes()), ..acl };
+                rules.insert(acl.clone());
+                all.push(acl);
+            }
+        }
+        let host = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
+        let resource = Resource::Topic(topic);
+        let ask = Ask { principal: "User:alice", host, operation, resource };
+        let decision = Authorizer::default().decide(&rules, &ask);
+        explain(&ask, decision, other_hosts(&all, &ask))
+    }
+
+    #[test]
+    fn the_rule_that_decides_is_named_or_the_one_that_is_missing() {
+        let rules =
+            ["alice read topic o-* *", "!* read topic o-1 *", "alice write topic t 10.0.0.1"];
+        for (operation, topic, want) in [
+            (
+                Operation::Read,
+                "o-2",
+                "alice may read topic o-2: allowed by the ACL \"alice may read topic o-*\".",
+            ),
+            (
+                Operation::Read,
+                "o-1",
+                "denied by the ACL \"everybody may not read topic o-1\", which takes precedence over \
+                 allow ACLs. To remove it, run `ottla acl remove '*' read topic o-1 --deny`",
+            ),
+            (
+                Operation::Write,
+                "o-2",
+                "no ACL allows it. To add one, run `ottla acl add alice write topic o-2`",
+            ),
+            (
+                Operation::Write,
+                "t",
+                "the ACL \"alice may write topic t from 10.0.0.1\"; check an address with --host ADDRESS",
+            ),
+            (
+                Operation::Read,
+                "x y",
+                "allow.everyone.if.no.acl.found=true. To add one, run `ottla acl add alice read topic 'x y'`",
+            ),
+        ] {
+            let text = why(&rules, operation, topic);
+            assert!(text.contains(want), "{text}");
+        }
+    }
+}

@@ -1,0 +1,206 @@
+//! `ottla acl`: who may do what, in plain words.
+
+mod explain;
+mod syntax;
+
+use clap::{Args as ClapArgs, Subcommand};
+use ottla_security::{Acl, Filter, MATCH, Permission};
+use serde_json::{Value, json};
+
+use self::syntax::{Rule, Subject, principal};
+use super::{Common, run as with_cluster};
+use crate::client::Cluster;
+use crate::client::acls::{EVERY, exactly};
+use crate::failure::{Failure, Outcome};
+use crate::io::output::Out;
+
+const EXAMPLES: &str = "\
+An ACL has the form USER OPERATION TYPE NAME. The resource types are topic, group, txn
+(transactional ID), cluster (no name), token and user. Operations include read, write, create,
+delete, alter, describe, describe-configs, alter-configs and all; separate several with commas.
+A trailing * in the name matches a prefix.
+
+Examples:
+  ottla acl add alice write topic orders
+  ottla acl add billing read topic 'orders-*'
+  ottla acl add billing read group billing        # a consumer needs topic and group ACLs
+  ottla acl add bob all topic '*' --host 10.1.0.0/16
+  ottla acl add mallory all topic '*' --deny      # deny takes precedence over allow
+  ottla acl list alice
+  ottla acl list --about topic orders
+  ottla acl why alice read topic orders
+  ottla acl remove alice write topic orders
+  ottla acl remove alice                          # all ACLs of alice; a dry run without --execute";
+
+#[derive(Debug, ClapArgs)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct AclArgs {
+    #[command(flatten)]
+    common: Common,
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Debug, Subcommand)]
+enum Command {
+    /// List ACLs, optionally for one user or resource
+    List {
+        /// Show only the ACLs of this user; * is the wildcard principal
+        #[arg(value_name = "USER", value_parser = principal)]
+        user: Option<String>,
+        /// Show only the ACLs whose pattern matches this resource
+        #[arg(long, value_names = ["TYPE", "NAME"], num_args = 1..=2)]
+        about: Option<Vec<String>>,
+    },
+    /// Add an allow or deny ACL
+    Add(RuleArgs),
+    /// Remove an ACL, or all ACLs of a user
+    Remove {
+        #[command(flatten)]
+        rule: SomeRuleArgs,
+        /// Remove all ACLs of the user instead of only listing them
+        #[arg(long, conflicts_with = "operations")]
+        execute: bool,
+    },
+    /// Explain which ACL allows or denies an operation, or which ACL is missing
+    Why(explain::Args),
+}
+
+/// A rule in words.
+#[derive(Debug, ClapArgs)]
+struct RuleArgs {
+    /// User or principal; * matches all users
+    #[arg(value_name = "USER", value_parser = principal)]
+    user: String,
+    /// Operations, such as read or read,write
+    #[arg(value_name = "OPERATION,...")]
+    operations: String,
+    #[command(flatten)]
+    subject: Subject,
+    #[command(flatten)]
+    how: How,
+}
+
+#[derive(Debug, ClapArgs)]
+struct How {
+    /// Apply only to this IP address or CIDR block
+    #[arg(long, value_name = "ADDRESS", default_value = "*")]
+    host: String,
+    /// Deny the operations instead of allowing them
+    #[arg(long)]
+    deny: bool,
+}
+
+/// A user, or a rule.
+#[derive(Debug, ClapArgs)]
+struct SomeRuleArgs {
+    /// User or principal; * is the wildcard principal
+    #[arg(value_name = "USER", value_parser = principal)]
+    user: String,
+    /// Operations, such as read or read,write
+    #[arg(value_name = "OPERATION,...", requires = "kind")]
+    operations: Option<String>,
+    #[command(flatten)]
+    subject: syntax::SomeSubject,
+    #[command(flatten)]
+    how: How,
+}
+
+impl How {
+    fn permission(&self) -> Permission {
+        if self.deny { Permission::Deny } else { Permission::Allow }
+    }
+}
+
+pub(crate) fn run(args: &AclArgs) -> Outcome {
+    with_cluster(&args.common, async |cluster, out| match &args.command {
+        Command::List { user, about } => {
+            list(user.as_deref(), about.as_deref(), cluster, out).await
+        }
+        Command::Add(rule) => add(rule, cluster, out).await,
+        Command::Remove { rule, execute } => match (&rule.operations, rule.subject.known()) {
+            (Some(operations), Some(subject)) => {
+                let host = (rule.how.host.as_str(), rule.how.permission());
+                let acls = syntax::acls(&rule.user, operations, &subject, host)?;
+                remove(&acls, cluster, out).await
+            }
+            _ => remove_all(&rule.user, *execute, cluster, out).await,
+        },
+        Command::Why(args) => explain::run(args, cluster, out).await,
+    })
+}
+
+async fn list(
+    user: Option<&str>,
+    about: Option<&[String]>,
+    cluster: &mut Cluster,
+    out: &mut Out,
+) -> Outcome {
+    let subject = match about {
+        Some([kind, rest @ ..]) => Some(Subject::new(kind, rest.first().map(String::as_str))?),
+        _ => None,
+    };
+    let mut filter = Filter { principal: user, ..EVERY };
+    if let Some(subject) = &subject {
+        filter.resource_type = subject.kind.code();
+        filter.resource_name = Some(subject.name()?);
+        filter.pattern_type = MATCH;
+    }
+    show(&cluster.acls(&filter).await?, out)
+}
+
+/// A row for each rule; those that differ only in what may be done are one.
+fn show(acls: &[Acl], out: &mut Out) -> Outcome {
+    let mut rules: Vec<Rule> = Vec::new();
+    for acl in acls {
+        match rules.last_mut().filter(|last| last.takes(acl)) {
+            Some(last) => last.operations.push(syntax::operation(acl.operation)),
+            None => rules.push(Rule::of(acl)),
+        }
+    }
+    let rows: Vec<Value> = rules.iter().map(Rule::value).collect();
+    out.rows(&["user", "rule", "operations", "kind", "name", "host"], rows)
+}
+
+async fn add(rule: &RuleArgs, cluster: &mut Cluster, out: &mut Out) -> Outcome {
+    let host = (rule.how.host.as_str(), rule.how.permission());
+    let acls = syntax::acls(&rule.user, &rule.operations, &rule.subject, host)?;
+    cluster.create_acls(&acls).await?;
+    let sentences: Vec<_> = acls.iter().map(syntax::sentence).collect();
+    out.report(&json!(sentences), || sentences.join("\n"))
+}
+
+async fn remove(acls: &[Acl], cluster: &mut Cluster, out: &mut Out) -> Outcome {
+    let filters: Vec<_> = acls.iter().map(exactly).collect();
+    let gone = cluster.delete_acls(&filters).await?;
+    if gone.is_empty() {
+        let rules: Vec<_> = acls.iter().map(syntax::sentence).collect();
+        return Err(Failure::NotFound(format!(
+            "no matching ACL: {}; run `ottla acl list` to list ACLs",
+            rules.join("; ")
+        )));
+    }
+    let sentences: Vec<_> = gone.iter().map(syntax::sentence).collect();
+    out.report(&json!(sentences), || format!("Removed: {}", sentences.join("\nRemoved: ")))
+}
+
+async fn remove_all(user: &str, execute: bool, cluster: &mut Cluster, out: &mut Out) -> Outcome {
+    let filter = Filter { principal: Some(user), ..EVERY };
+    let found = cluster.acls(&filter).await?;
+    if found.is_empty() {
+        let text = format!("no ACLs found for {user}; run `ottla acl list` to list ACLs");
+        return Err(Failure::NotFound(text));
+    }
+    if execute {
+        cluster.delete_acls(&[filter]).await?;
+    }
+    show(&found, out)?;
+    if out.format != crate::io::output::Format::Table {
+        return Ok(());
+    }
+    out.line(if execute {
+        "\nRemoved."
+    } else {
+        "\nNothing was removed: add --execute to remove these ACLs."
+    })
+}

@@ -1,0 +1,408 @@
+//! What was found, for people and for programs.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::{Value, json};
+
+use super::snapshot::{Broker, Look, Missing, Partition, Quorum, Why};
+use super::stop_impact::{Controllers, Harm, harm};
+use crate::client::TopicPartition;
+use crate::failure::{Failure, Outcome};
+use crate::io::output::{Out, show_bytes, table};
+
+/// How many lines about partitions people are shown.
+const LINES_MAX: usize = 20;
+/// How many topics, or ranges of partitions, are named in a line.
+const NAMED_MAX: usize = 3;
+
+/// What is wrong with a partition; the worst first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum State {
+    Offline,
+    UnderMinIsr,
+    UnderReplicated,
+}
+
+impl State {
+    fn of(part: &Partition) -> Option<Self> {
+        if part.leader < 0 {
+            Some(Self::Offline)
+        } else if part.isr.len() < part.min_isr {
+            Some(Self::UnderMinIsr)
+        } else {
+            (!part.missing.is_empty()).then_some(Self::UnderReplicated)
+        }
+    }
+
+    const fn name(self) -> &'static str {
+        match self {
+            Self::Offline => "offline",
+            Self::UnderMinIsr => "under-min-isr",
+            Self::UnderReplicated => "under-replicated",
+        }
+    }
+}
+
+/// Whether all is as it should be: of a node that it is safe to stop, else everywhere.
+pub(super) fn is_well(node: Option<i32>, look: &Look) -> bool {
+    match node {
+        // A node that does not exist is not waited for.
+        Some(node) => harm(look).get(&node).is_none_or(Harm::is_none),
+        None => problems(look).is_empty() && faults(look).next().is_none(),
+    }
+}
+
+/// Prints the findings.
+///
+/// # Errors
+/// [`Failure::Failed`] if not all is well.
+pub(super) fn show(node: Option<i32>, look: &Look, out: &mut Out) -> Outcome {
+    match node {
+        Some(node) => show_node(node, look, out),
+        None => show_all(look, out),
+    }
+}
+
+fn show_node(node: i32, look: &Look, out: &mut Out) -> Outcome {
+    let all = harm(look);
+    let Some(harm) = all.get(&node) else {
+        let known: Vec<_> = all.keys().map(ToString::to_string).collect();
+        let known = known.join(", ");
+        return Err(Failure::NotFound(format!("node {node} does not exist; known nodes: {known}")));
+    };
+    out.report(&node_value(node, harm, look), || match harm.is_none() {
+        true if look.is_down(node) => format!("Node {node} is down."),
+        true => format!("Node {node} is safe to stop."),
+        false => String::new(),
+    })?;
+    match harm.is_none() {
+        true => Ok(()),
+        false => {
+            Err(Failure::Failed(format!("node {node} is not safe to stop: {}", sentence(harm))))
+        }
+    }
+}
+
+fn show_all(look: &Look, out: &mut Out) -> Outcome {
+    let problems = problems(look);
+    let harms = harm(look);
+    let brokers = look.nodes.values().filter(|node| node.broker.is_some()).count();
+    let found = problems.len() + faults(look).count();
+    let nodes = harms.iter().map(|(node, harm)| node_value(*node, harm, look));
+    let value = json!({
+        "healthy": found == 0,
+        "brokers": brokers,
+        "topics": look.topics,
+        "partitions": look.partitions.len(),
+        "problems": problems.iter().cloned().chain(faults(look).map(line)).collect::<Vec<_>>(),
+        "faults": faults(look).map(fault_value).collect::<Vec<_>>(),
+        "nodes": nodes.collect::<Vec<_>>(),
+    });
+    out.report(&value, || {
+        let (topics, partitions) = (look.topics, look.partitions.len());
+        let mut text =
+            format!("{brokers} broker(s), {topics} topic(s), {partitions} partition(s)\n");
+        for problem in &problems {
+            text.push_str(problem);
+            text.push('\n');
+        }
+        text.push_str(&match faults(look).next() {
+            None if problems.is_empty() => "The cluster is healthy.\n".to_owned(),
+            None => String::new(),
+            Some(_) => faults_text(look),
+        });
+        text + "\n" + &nodes_text(look, &harms)
+    })?;
+    match found {
+        0 => Ok(()),
+        count => Err(Failure::Failed(format!("{count} health issue(s)"))),
+    }
+}
+
+/// What is wrong with nodes, a sentence each.
+fn problems(look: &Look) -> Vec<String> {
+    let mut problems = Vec::new();
+    for (id, node) in &look.nodes {
+        match &node.broker {
+            None => {}
+            Some(Broker::Down) => problems.push(format!("broker {id} is down")),
+            Some(Broker::Silent(why)) => {
+                problems.push(format!("broker {id} is not responding: {why}"))
+            }
+            Some(Broker::Up(failed)) => problems.extend(
+                failed.iter().map(|path| format!("log directory {path} of broker {id} has failed")),
+            ),
+        }
+    }
+    match &look.quorum {
+        Quorum::Untold => {}
+        Quorum::Leaderless(why) => {
+            problems.push(format!("the controller quorum has no leader: {why}"))
+        }
+        Quorum::Voters(voters) => problems.extend(voters.iter().filter_map(|(id, fault)| {
+            Some(format!("controller {id} is not in sync: {}", fault.as_ref()?))
+        })),
+    }
+    problems
+}
+
+/// The partitions that something is wrong with.
+fn faults(look: &Look) -> impl Iterator<Item = (&Partition, State)> {
+    look.partitions.iter().filter_map(|part| Some((part, State::of(part)?)))
+}
+
+fn line((part, state): (&Partition, State)) -> String {
+    let (name, isr, all, min) = (&part.name, part.isr.len(), part.replicas.len(), part.min_isr);
+    let what = match state {
+        State::Offline => format!("{name} has no leader"),
+        State::UnderMinIsr => {
+            format!("{name} has {isr} of {all} replicas in sync, but min.insync.replicas is {min}")
+        }
+        State::UnderReplicated => format!("{name} has {isr} of {all} replicas in sync"),
+    };
+    let why = |one: &Missing| format!("node {}: {}", one.node, reason(one, one.behind));
+    let why: Vec<_> = part.missing.iter().map(why).collect();
+    if why.is_empty() { what } else { format!("{what} ({})", why.join("; ")) }
+}
+
+/// Why a replica, or the slowest of several, is missing.
+fn reason(one: &Missing, behind: Option<i64>) -> String {
+    let why = match &one.why {
+        Why::NodeDown => "down".to_owned(),
+        Why::NoAnswer => "no response".to_owned(),
+        Why::Directory(failed) => format!("{} has failed", failed.join(" or ")),
+        Why::NoReplica if one.is_moving => "replica not created yet".to_owned(),
+        Why::NoReplica => "replica missing".to_owned(),
+        Why::Throttled(rate) => {
+            format!("throttled to {}/s", show_bytes(u64::try_from(*rate).unwrap_or(0)))
+        }
+        Why::Lag if behind.is_some() => String::new(),
+        Why::Lag => "behind".to_owned(),
+    };
+    let moving = if one.is_moving { "being reassigned" } else { "" };
+    let behind = match behind.filter(|_| matches!(one.why, Why::Throttled(_) | Why::Lag)) {
+        Some(0) => "just caught up".to_owned(),
+        Some(records) => format!("lagging by {records} record(s)"),
+        None => String::new(),
+    };
+    let parts = [moving, &why, &behind];
+    parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(", ")
+}
+
+fn fault_value((part, state): (&Partition, State)) -> Value {
+    let missing = part.missing.iter().map(|one| {
+        let (word, directories, rate) = match &one.why {
+            Why::NodeDown => ("node-down", None, None),
+            Why::NoAnswer => ("no-answer", None, None),
+            Why::Directory(failed) => ("directory", Some(failed), None),
+            Why::Throttled(rate) => ("throttled", None, Some(rate)),
+            Why::NoReplica | Why::Lag if one.is_moving => ("reassigned", None, None),
+            Why::NoReplica => ("no-replica", None, None),
+            Why::Lag => ("lag", None, None),
+        };
+        json!({
+            "node": one.node,
+            "reason": word,
+            "reassigned": one.is_moving,
+            "records_behind": one.behind,
+            "bytes_per_second": rate,
+            "directories": directories,
+        })
+    });
+    json!({
+        "topic": part.name.topic,
+        "partition": part.name.partition,
+        "state": state.name(),
+        "leader": (part.leader >= 0).then_some(part.leader),
+        "replicas": part.replicas,
+        "isr": part.isr,
+        "min_isr": part.min_isr,
+        "missing": missing.collect::<Vec<_>>(),
+    })
+}
+
+/// Partitions of one topic that lack the same for the same reason.
+#[derive(Debug, Default)]
+struct Group<'a> {
+    partitions: Vec<i32>,
+    missing: Option<&'a Missing>,
+    behind: Option<i64>,
+}
+
+/// How many partitions there are in each state, then a table of them by topic and reason.
+fn faults_text(look: &Look) -> String {
+    let mut counts: BTreeMap<State, usize> = BTreeMap::new();
+    let mut groups: BTreeMap<_, Group<'_>> = BTreeMap::new();
+    for (part, state) in faults(look) {
+        *counts.entry(state).or_default() += 1;
+        let missing = part.missing.iter().map(Some);
+        for one in missing.chain(part.missing.is_empty().then_some(None)) {
+            let key = one.map(|one| (one.node, &one.why, one.is_moving));
+            let group = groups.entry((state, &part.name.topic, key)).or_default();
+            group.partitions.push(part.name.partition);
+            group.behind = group.behind.max(one.and_then(|one| one.behind));
+            group.missing = one;
+        }
+    }
+    let counts = counts.iter().map(|(state, count)| format!("{count} {}", state.name()));
+    let counts = counts.collect::<Vec<_>>().join(", ");
+    let hidden = groups.len().saturating_sub(LINES_MAX);
+    let mut groups: Vec<_> = groups.into_iter().collect();
+    groups.sort_by_key(|((state, ..), group)| (*state, std::cmp::Reverse(group.partitions.len())));
+    let rows = groups.iter().take(LINES_MAX).map(|((state, topic, _), group)| {
+        json!({
+            "topic": topic,
+            "partitions": ranges(&group.partitions),
+            "state": state.name(),
+            "node": group.missing.map(|one| one.node),
+            "why": group.missing.map_or("no leader elected".to_owned(), |one| reason(one, group.behind)),
+        })
+    });
+    let rows: Vec<_> = rows.collect();
+    let table = table(&["topic", "partitions", "state", "node", "why"], &rows);
+    let more = match hidden {
+        0 => String::new(),
+        _ => format!("and {hidden} more; use --output json to list all\n"),
+    };
+    format!("Partitions: {counts}\n\n{table}{more}")
+}
+
+/// Partitions, which are in order, as in `0-5,7`; of many ranges the first.
+fn ranges(partitions: &[i32]) -> String {
+    let mut ranges: Vec<(i32, i32)> = Vec::new();
+    for &one in partitions {
+        match ranges.last_mut() {
+            Some((_, last)) if *last + 1 == one => *last = one,
+            _ => ranges.push((one, one)),
+        }
+    }
+    let shown = ranges.iter().take(NAMED_MAX);
+    let shown_count: i32 = shown.clone().map(|(first, last)| last - first + 1).sum();
+    let text = shown.map(|(first, last)| match first == last {
+        true => first.to_string(),
+        false => format!("{first}-{last}"),
+    });
+    let text = text.collect::<Vec<_>>().join(",");
+    match partitions.len() - usize::try_from(shown_count).unwrap_or(0) {
+        0 => text,
+        more => format!("{text} and {more} more"),
+    }
+}
+
+fn nodes_text(look: &Look, harms: &BTreeMap<i32, Harm>) -> String {
+    let rows = harms.iter().map(|(node, harm)| {
+        json!({
+            "node": node,
+            "state": state_of(*node, look),
+            "safe_to_stop": harm.is_none(),
+            "why_not": sentence(harm),
+        })
+    });
+    table(&["node", "state", "safe_to_stop", "why_not"], &rows.collect::<Vec<_>>())
+}
+
+fn state_of(node: i32, look: &Look) -> &'static str {
+    match look.nodes.get(&node).and_then(|node| node.broker.as_ref()) {
+        Some(Broker::Up(_)) => "up",
+        Some(Broker::Down) => "down",
+        Some(Broker::Silent(_)) => "no answer",
+        None => "controller",
+    }
+}
+
+fn node_value(node: i32, harm: &Harm, look: &Look) -> Value {
+    let names = |all: &[TopicPartition]| all.iter().map(ToString::to_string).collect::<Vec<_>>();
+    let left = match harm.controllers {
+        None => None,
+        Some(Controllers::Leaderless) => Some(0),
+        Some(Controllers::Minority { left, .. }) => Some(left),
+    };
+    json!({
+        "node": node,
+        "state": state_of(node, look),
+        "controller": match &look.quorum {
+            Quorum::Voters(voters) => Some(voters.contains_key(&node)),
+            _ => None,
+        },
+        "safe_to_stop": harm.is_none(),
+        "only_replica": names(&harm.only_here),
+        "no_leader": names(&harm.leaderless),
+        "under_min_isr": names(&harm.below_min_isr),
+        "controllers_left": left,
+    })
+}
+
+/// What stopping a node would do.
+fn sentence(harm: &Harm) -> String {
+    let partitions = [
+        (&harm.only_here, "have their only replica here"),
+        (&harm.leaderless, "would have no leader"),
+        (&harm.below_min_isr, "would fall below min.insync.replicas"),
+    ];
+    let partitions = partitions.into_iter().filter(|(all, _)| !all.is_empty());
+    let mut parts: Vec<_> = partitions
+        .map(|(all, what)| format!("{} partition(s) {what} ({})", all.len(), topics(all)))
+        .collect();
+    parts.extend(harm.controllers.map(|controllers| match controllers {
+        Controllers::Leaderless => "the controller quorum has no leader".to_owned(),
+        Controllers::Minority { left, all } => {
+            format!("the quorum would lose its majority ({left} of {all} controllers left)")
+        }
+    }));
+    parts.join("; ")
+}
+
+/// The topics of partitions, or the first of them.
+fn topics(partitions: &[TopicPartition]) -> String {
+    let all: BTreeSet<_> = partitions.iter().map(|partition| partition.topic.as_str()).collect();
+    let shown = all.iter().take(NAMED_MAX).copied().collect::<Vec<_>>().join(", ");
+    match all.len().saturating_sub(NAMED_MAX) {
+        0 => shown,
+        more => format!("{shown} and {more} more"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn thousands_of_partitions_take_few_lines() {
+        let missing = |behind| Missing { node: 2, why: Why::Lag, is_moving: false, behind };
+        let partition = |topic: &str, index: i32, missing: Vec<Missing>| Partition {
+            name: TopicPartition::new(topic, index),
+            leader: 1,
+            replicas: vec![1, 2],
+            isr: vec![1],
+            min_isr: 1,
+            missing,
+        };
+        let mut partitions: Vec<_> = (0..5000)
+            .map(|index| partition("big", index, vec![missing(Some(index.into()))]))
+            .collect();
+        for topic in 10..40 {
+            partitions.push(partition(&format!("t{topic}"), 0, vec![missing(Some(0))]));
+        }
+        partitions[1].missing.clear();
+        let text = faults_text(&Look { partitions, ..Look::default() });
+        let lines: Vec<_> = text.lines().collect();
+        assert_eq!(lines[0], "Partitions: 5029 under-replicated");
+        assert_eq!(
+            lines[3],
+            "big    0,2-4999    under-replicated     2  lagging by 4999 record(s)"
+        );
+        assert_eq!(
+            (lines.len(), lines[lines.len() - 1]),
+            (24, "and 11 more; use --output json to list all")
+        );
+    }
+
+    #[test]
+    fn ranges_are_short() {
+        for (partitions, want) in
+            [(&[0, 1, 2, 5][..], "0-2,5"), (&[7], "7"), (&[0, 2, 4, 6, 8, 9], "0,2,4 and 3 more")]
+        {
+            assert_eq!(ranges(partitions), want);
+        }
+    }
+}

@@ -1,0 +1,229 @@
+//! What brokers and controllers say at one moment.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use ottla_protocol::codec::Request;
+use ottla_protocol::messages::DescribeClusterRequest;
+use ottla_protocol::messages::describe_quorum_response::{PartitionData, ReplicaState};
+
+use super::diagnose::explain;
+use crate::client::{Cluster, TopicPartition};
+use crate::commands::cluster::describe_quorum;
+use crate::commands::config::topic_values;
+use crate::failure::{Failure, Outcome, check};
+
+/// How long one node is waited for, unless `--timeout-ms` is less.
+const PATIENCE: Duration = Duration::from_secs(5);
+/// A voter that has not fetched the metadata log, or not had all of it, for so long does not count. After
+/// this time without a majority a leader of Kafka's gives up (1.5 `controller.quorum.fetch.timeout.ms`).
+const SILENCE_MS: i64 = 3000;
+
+const MIN_ISR: &str = "min.insync.replicas";
+
+/// The cluster at one moment.
+#[derive(Debug, Default)]
+pub(super) struct Look {
+    /// Every broker, running or not, and every controller.
+    pub(super) nodes: BTreeMap<i32, Node>,
+    pub(super) quorum: Quorum,
+    pub(super) topics: usize,
+    pub(super) partitions: Vec<Partition>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Node {
+    /// `None` for a controller alone.
+    pub(super) broker: Option<Broker>,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Broker {
+    /// With the log directories that have failed.
+    Up(Vec<String>),
+    /// The controller has fenced it, or has never heard of it.
+    Down,
+    /// The controller hears of it, and here it does not answer. Why.
+    Silent(String),
+}
+
+/// The controllers, as their leader sees them.
+#[derive(Debug, Default)]
+pub(super) enum Quorum {
+    /// The brokers do not tell.
+    #[default]
+    Untold,
+    /// Why nobody leads.
+    Leaderless(String),
+    /// Those that vote, and why one does not follow.
+    Voters(BTreeMap<i32, Option<String>>),
+}
+
+#[derive(Debug)]
+pub(super) struct Partition {
+    pub(super) name: TopicPartition,
+    pub(super) leader: i32,
+    pub(super) replicas: Vec<i32>,
+    pub(super) isr: Vec<i32>,
+    /// `min.insync.replicas`, which counts up to the number of replicas.
+    pub(super) min_isr: usize,
+    /// Replicas that are not in sync, or whose node is down.
+    pub(super) missing: Vec<Missing>,
+}
+
+/// A replica that is missing.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Missing {
+    pub(super) node: i32,
+    pub(super) why: Why,
+    /// It is on its way to this node.
+    pub(super) is_moving: bool,
+    /// How many records it lacks.
+    pub(super) behind: Option<i64>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Why {
+    NodeDown,
+    NoAnswer,
+    /// The node's directories that have failed; the replica is in none of the others.
+    Directory(Vec<String>),
+    NoReplica,
+    /// Bytes per second.
+    Throttled(i64),
+    Lag,
+}
+
+impl Look {
+    /// Whether a node runs, its replicas are in sync, and its vote counts.
+    pub(super) fn has_all(&self, node: i32) -> bool {
+        let has_vote = match &self.quorum {
+            Quorum::Untold => true,
+            Quorum::Leaderless(_) => false,
+            Quorum::Voters(voters) => voters.get(&node).is_none_or(|fault| fault.is_none()),
+        };
+        let lacks = |part: &Partition| part.missing.iter().any(|missing| missing.node == node);
+        let is_broker = self.nodes.get(&node).is_some_and(|node| node.broker.is_some());
+        has_vote && (self.is_up(node) || !is_broker) && !self.partitions.iter().any(lacks)
+    }
+
+    /// Whether the broker runs and answers.
+    pub(super) fn is_up(&self, node: i32) -> bool {
+        let broker = self.nodes.get(&node).and_then(|node| node.broker.as_ref());
+        matches!(broker, Some(Broker::Up(_)))
+    }
+
+    /// Whether the controller takes the broker for dead.
+    pub(super) fn is_down(&self, node: i32) -> bool {
+        match self.nodes.get(&node) {
+            Some(node) => node.broker == Some(Broker::Down),
+            None => true,
+        }
+    }
+}
+
+/// Asks everybody.
+pub(super) async fn look(cluster: &mut Cluster) -> Outcome<Look> {
+    let topics = cluster.all_topics().await?;
+    let names: Vec<String> =
+        topics.iter().filter_map(|t| Some(t.name.as_ref()?.to_string())).collect();
+    let settings = topic_values(cluster, &names, &[MIN_ISR]).await?;
+    let mut look = Look { topics: topics.len(), ..Look::default() };
+    let running: BTreeSet<i32> = cluster.nodes.keys().copied().collect();
+    for topic in topics {
+        let name = topic.name.as_deref().unwrap_or_default();
+        let min_isr =
+            settings.get(name).and_then(|found| found.get(MIN_ISR)?.parse().ok()).unwrap_or(1);
+        look.partitions.extend(topic.partitions.into_iter().map(|part| Partition {
+            name: TopicPartition::new(name, part.partition_index),
+            leader: part.leader_id,
+            min_isr: part.replica_nodes.len().min(min_isr),
+            replicas: part.replica_nodes,
+            isr: part.isr_nodes,
+            missing: Vec::new(),
+        }));
+    }
+    let assigned = look.partitions.iter().flat_map(|part| &part.replicas).copied();
+    let known: BTreeSet<i32> = fenced(cluster).await?.into_iter().chain(assigned).collect();
+    for id in running.iter().chain(&known).copied() {
+        look.nodes.entry(id).or_default().broker = Some(match running.contains(&id) {
+            true => Broker::Up(Vec::new()),
+            false => Broker::Down,
+        });
+    }
+    look.quorum = quorum(cluster).await?;
+    if let Quorum::Voters(voters) = &look.quorum {
+        for voter in voters.keys() {
+            look.nodes.entry(*voter).or_default();
+        }
+    }
+    explain(cluster, &mut look).await?;
+    Ok(look)
+}
+
+/// Brokers that are registered and do not run. Older brokers do not tell.
+async fn fenced(cluster: &mut Cluster) -> Outcome<Vec<i32>> {
+    if cluster.connection_version::<DescribeClusterRequest>().await? < 2 {
+        return Ok(Vec::new());
+    }
+    let request = DescribeClusterRequest { include_fenced_brokers: true, ..Default::default() };
+    let answer = cluster.any(&request).await?;
+    check("DescribeCluster", answer.error_code, answer.error_message.as_deref())?;
+    let fenced = answer.brokers.iter().filter(|broker| broker.is_fenced);
+    Ok(fenced.map(|broker| broker.broker_id).collect())
+}
+
+/// Without a leader the controllers answer late or never, which is what has to be told.
+async fn quorum(cluster: &mut Cluster) -> Outcome<Quorum> {
+    let patience = PATIENCE.min(cluster.target.timeout);
+    let found = tokio::time::timeout(patience, describe_quorum(cluster)).await;
+    let why = match found {
+        Ok(Ok(None)) => return Ok(Quorum::Untold),
+        Ok(Ok(Some(found))) => return Ok(Quorum::Voters(voters(&found))),
+        Ok(Err(failure)) if super::may_pass(&failure) => failure.to_string(),
+        Ok(Err(failure)) => return Err(failure),
+        Err(_) => format!("no response within {} ms", patience.as_millis()),
+    };
+    cluster.disconnect();
+    Ok(Quorum::Leaderless(why))
+}
+
+/// The leader's own times are the present.
+fn voters(found: &PartitionData) -> BTreeMap<i32, Option<String>> {
+    let leader = found.current_voters.iter().find(|voter| voter.replica_id == found.leader_id);
+    let now = leader.map_or(-1, |leader| leader.last_fetch_timestamp);
+    let fault = |voter: &ReplicaState| {
+        // Older controllers tell no times.
+        if now < 0 || voter.replica_id == found.leader_id {
+            return None;
+        }
+        let silence = |since: i64| (now - since).max(0);
+        if voter.last_fetch_timestamp < 0 {
+            Some("it has not fetched the metadata log".to_owned())
+        } else if silence(voter.last_fetch_timestamp) > SILENCE_MS {
+            let ms = silence(voter.last_fetch_timestamp);
+            Some(format!("it has not fetched the metadata log for {ms} ms"))
+        } else if silence(voter.last_caught_up_timestamp) > SILENCE_MS {
+            let end = leader.map_or(0, |leader| leader.log_end_offset);
+            let behind = (end - voter.log_end_offset).max(0);
+            Some(format!("its metadata log lags by {behind} record(s)"))
+        } else {
+            None
+        }
+    };
+    found.current_voters.iter().map(|voter| (voter.replica_id, fault(voter))).collect()
+}
+
+/// Asks one node, which may be about to stop.
+pub(super) async fn ask<R: Request>(
+    cluster: &mut Cluster,
+    node: i32,
+    request: &R,
+) -> Outcome<R::Response> {
+    let patience = PATIENCE.min(cluster.target.timeout);
+    let asked = tokio::time::timeout(patience, cluster.broker(node, request, i16::MAX)).await;
+    asked.unwrap_or_else(|_| {
+        cluster.forget(node);
+        Err(Failure::Unreachable(format!("no response within {} ms", patience.as_millis())))
+    })
+}

@@ -1,0 +1,116 @@
+//! `ottla cluster info`.
+
+use std::collections::BTreeMap;
+
+use ottla_protocol::messages::{ApiVersionsRequest, DescribeLogDirsRequest};
+use serde_json::{Value, json};
+
+use super::describe_quorum;
+use crate::client::Cluster;
+use crate::failure::{Outcome, check};
+use crate::io::output::{Out, cell, show_bytes, table};
+
+pub(super) async fn run(cluster: &mut Cluster, out: &mut Out) -> Outcome {
+    let metadata = cluster.metadata(Some(&[])).await?;
+    let features = features(cluster).await?;
+    let quorum = quorum(cluster).await?;
+    let controller = quorum.as_ref().and_then(|quorum| quorum.get("leader").cloned());
+    let mut brokers = Vec::new();
+    for broker in &metadata.brokers {
+        let (dirs, used) = match stored(cluster, broker.node_id).await {
+            Ok((dirs, bytes)) => (dirs, Some(bytes)),
+            Err(failure) => {
+                crate::failure::tell(format_args!("ottla: broker {}: {failure}", broker.node_id));
+                (0, None)
+            }
+        };
+        brokers.push(json!({
+            "broker": broker.node_id,
+            "host": &*broker.host,
+            "port": broker.port,
+            "rack": broker.rack.as_deref(),
+            "directories": dirs,
+            "bytes": used,
+        }));
+    }
+    let value = json!({
+        "cluster_id": metadata.cluster_id.as_deref(),
+        "controller": controller.unwrap_or_else(|| metadata.controller_id.into()),
+        "brokers": brokers,
+        "quorum": quorum,
+        "features": features,
+    });
+    out.report(&value, || text(&value))
+}
+
+fn text(value: &Value) -> String {
+    let none = Vec::new();
+    let mut brokers = value.get("brokers").and_then(Value::as_array).unwrap_or(&none).clone();
+    for broker in &mut brokers {
+        let bytes = broker.get("bytes").and_then(Value::as_u64);
+        if let (Some(bytes), Some(members)) = (bytes, broker.as_object_mut()) {
+            members.insert("data".into(), show_bytes(bytes).into());
+        }
+    }
+    let mut text = format!(
+        "Cluster:     {}\nController:  {}\n\n{}",
+        cell(value.get("cluster_id")),
+        cell(value.get("controller")),
+        table(&["broker", "host", "port", "rack", "directories", "data"], &brokers)
+    );
+    if let Some(members) = value.pointer("/quorum/members").and_then(Value::as_array) {
+        text.push('\n');
+        text.push_str(&table(&["node", "role", "log_end", "behind"], members));
+    }
+    if let Some(features) = value.get("features").and_then(Value::as_object) {
+        let rows: Vec<_> =
+            features.iter().map(|(name, level)| json!({"feature": name, "level": level})).collect();
+        text.push('\n');
+        text.push_str(&table(&["feature", "level"], &rows));
+    }
+    text
+}
+
+/// The finalized level of each feature; empty for a broker that has none.
+pub(in crate::commands) async fn features(cluster: &mut Cluster) -> Outcome<BTreeMap<String, i16>> {
+    let request = ApiVersionsRequest {
+        client_software_name: crate::client::CLIENT_ID.into(),
+        client_software_version: env!("CARGO_PKG_VERSION").into(),
+        ..Default::default()
+    };
+    let answer = cluster.any(&request).await?;
+    check("ApiVersions", answer.error_code, None)?;
+    let levels = answer.finalized_features.iter();
+    Ok(levels.map(|level| (level.name.to_string(), level.max_version_level)).collect())
+}
+
+async fn quorum(cluster: &mut Cluster) -> Outcome<Option<Value>> {
+    let Some(part) = describe_quorum(cluster).await? else { return Ok(None) };
+    let voters = part.current_voters.iter().map(|state| (state, "voter"));
+    let observers = part.observers.iter().map(|state| (state, "observer"));
+    let end = part.current_voters.iter().map(|state| state.log_end_offset).max().unwrap_or(0);
+    let members = voters.chain(observers).map(|(state, role)| {
+        json!({
+            "node": state.replica_id,
+            "role": if state.replica_id == part.leader_id { "leader" } else { role },
+            "log_end": state.log_end_offset,
+            "behind": (end - state.log_end_offset).max(0),
+        })
+    });
+    Ok(Some(json!({
+        "leader": part.leader_id,
+        "epoch": part.leader_epoch,
+        "high_watermark": part.high_watermark,
+        "members": members.collect::<Vec<_>>(),
+    })))
+}
+
+/// How many log directories a broker has, and what is in them.
+async fn stored(cluster: &mut Cluster, broker: i32) -> Outcome<(usize, i64)> {
+    let request = DescribeLogDirsRequest { topics: None, ..Default::default() };
+    let answer = cluster.broker(broker, &request, i16::MAX).await?;
+    check("DescribeLogDirs", answer.error_code, None)?;
+    let topics = answer.results.iter().flat_map(|directory| &directory.topics);
+    let partitions = topics.flat_map(|topic| &topic.partitions);
+    Ok((answer.results.len(), partitions.map(|part| part.partition_size).sum()))
+}

@@ -1,0 +1,209 @@
+//! `ottla cluster drain` and `ottla cluster balance`: replicas move to other brokers, a few at a time.
+//!
+//! Before each step the cluster is looked at anew, and the next moves are planned of what is there. So the
+//! command can be stopped and run again, and goes on when a broker dies on the way. Kafka's
+//! `kafka-reassign-partitions --list` shows the same moves.
+
+mod plan;
+mod throttle;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use ottla_protocol::messages::{DescribeClusterRequest, DescribeLogDirsRequest};
+use serde_json::json;
+
+use self::plan::{Layout, Move, Placed};
+use self::throttle::Pace;
+use crate::client::{Cluster, TopicPartition};
+use crate::failure::{Failure, Outcome, check};
+use crate::io::output::{Format, Out, show_bytes};
+use crate::kafka_tools::reassign::{clear_throttles, limit_brokers, slow_down};
+use crate::runtime::until_signal;
+
+pub(super) const EXAMPLES: &str = "\
+Without --execute, the command only shows the plan. With --execute, it reassigns a few partitions
+at a time and returns when all are complete. If it is interrupted or fails, run it again to resume.
+`ottla cluster balance` also moves replicas back to a drained broker.
+
+Examples:
+  ottla cluster drain 3 --execute --rate 50000000
+  ottla cluster balance";
+
+/// Time between two looks at what is moving.
+const PAUSE: Duration = Duration::from_secs(1);
+
+#[derive(Debug, clap::Args)]
+pub(super) struct Args {
+    /// Run the reassignment instead of only showing the plan
+    #[arg(long)]
+    execute: bool,
+    /// Number of partitions to reassign concurrently
+    #[arg(long, value_name = "NUMBER", default_value_t = 5)]
+    at_a_time: usize,
+    /// Replication throttle per broker in bytes per second; by default, the rate adapts to keep the
+    /// brokers responsive
+    #[arg(long, value_name = "BYTES", requires = "execute")]
+    rate: Option<i64>,
+}
+
+/// What is to be reached.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Goal {
+    /// This broker has nothing.
+    Drained(i32),
+    /// All have alike.
+    Balanced,
+}
+
+pub(super) async fn run(goal: Goal, args: &Args, cluster: &mut Cluster, out: &mut Out) -> Outcome {
+    let moves = plan(goal, &look(cluster).await?)?;
+    show(&moves, out)?;
+    if moves.is_empty() || !args.execute {
+        let hint = if moves.is_empty() {
+            "No partitions need to be reassigned."
+        } else {
+            "\nNothing was reassigned: add --execute to apply this plan."
+        };
+        return if out.format == Format::Table { out.line(hint) } else { Ok(()) };
+    }
+    let mut topics = BTreeSet::new();
+    let moved = until_signal(carry_out(goal, args, (cluster, out), &mut topics)).await;
+    if moved.is_err() {
+        // An answer may have been cut off in the middle.
+        cluster.disconnect();
+    }
+    if !topics.is_empty() {
+        clear_throttles(cluster, &topics.into_iter().collect::<Vec<_>>(), |_| Ok(())).await?;
+    }
+    moved?;
+    if out.format == Format::Table { out.line("Done.") } else { Ok(()) }
+}
+
+/// Moves a few partitions after the other until there is nothing left to move.
+async fn carry_out(
+    goal: Goal,
+    args: &Args,
+    (cluster, out): (&mut Cluster, &mut Out),
+    topics: &mut BTreeSet<String>,
+) -> Outcome {
+    let mut pace: Option<Pace> = None;
+    loop {
+        let layout = look(cluster).await?;
+        let ongoing = cluster.reassignments().await?;
+        // What is on its way to a broker that died goes back, and is planned anew.
+        let is_lost = |id: &i32| !layout.brokers.contains_key(id);
+        let lost = ongoing.iter().filter(|(_, one)| one.adding.iter().any(is_lost));
+        let lost: BTreeMap<_, _> = lost.map(|(partition, _)| (partition.clone(), None)).collect();
+        if !lost.is_empty() {
+            refused(cluster.reassign(&lost, true).await?)?;
+            continue;
+        }
+        if !ongoing.is_empty() {
+            tokio::time::sleep(PAUSE).await;
+            let moving: Vec<_> = ongoing.into_keys().collect();
+            if let Some(pace) = &mut pace
+                && let Some(rate) = pace.next(cluster, &moving).await?
+            {
+                limit_brokers(cluster, layout.brokers.into_keys(), rate).await?;
+            }
+            continue;
+        }
+        let moves = plan(goal, &layout)?;
+        if moves.is_empty() {
+            return Ok(());
+        }
+        let mut wanted: BTreeMap<TopicPartition, Vec<i32>> = BTreeMap::new();
+        for one in &moves {
+            let now = layout.partitions.get(&one.partition).map(|placed| placed.replicas.clone());
+            if wanted.len() >= args.at_a_time.max(1) && !wanted.contains_key(&one.partition) {
+                break;
+            }
+            let replicas = wanted.entry(one.partition.clone()).or_insert(now.unwrap_or_default());
+            for id in replicas.iter_mut().filter(|id| **id == one.from) {
+                *id = one.to;
+            }
+        }
+        if out.format == Format::Table {
+            out.line(&format!("Reassigning {} of {} partitions.", wanted.len(), moves.len()))?;
+        }
+        let moving: Vec<_> = wanted.keys().cloned().collect();
+        let rate = match (args.rate, &pace) {
+            (Some(rate), _) => rate,
+            (None, Some(pace)) => pace.rate,
+            (None, None) => pace.insert(Pace::new(cluster, &moving).await?).rate,
+        };
+        let current = wanted.keys().filter_map(|partition| {
+            let placed = layout.partitions.get(partition)?;
+            Some((partition.clone(), placed.replicas.clone()))
+        });
+        topics.extend(wanted.keys().map(|partition| partition.topic.clone()));
+        slow_down(cluster, (&ongoing, &wanted, &current.collect()), rate).await?;
+        let wanted = wanted.into_iter().map(|(partition, ids)| (partition, Some(ids))).collect();
+        refused(cluster.reassign(&wanted, false).await?)?;
+    }
+}
+
+fn refused(all: Vec<(TopicPartition, Failure)>) -> Outcome {
+    all.into_iter().next().map_or(Ok(()), |(_, failure)| Err(failure))
+}
+
+fn plan(goal: Goal, layout: &Layout) -> Outcome<Vec<Move>> {
+    match goal {
+        Goal::Balanced => Ok(layout.clone().balance()),
+        Goal::Drained(node) => layout.clone().drain(node).map_err(|partition| {
+            let replicas = layout.partitions.get(&partition).map_or(0, |p| p.replicas.len());
+            Failure::Failed(format!(
+                "{partition} has {replicas} replicas, and too few brokers would remain without \
+                 node {node}; add a broker first, or lower the replication factor with `ottla \
+                 kafka-reassign-partitions`"
+            ))
+        }),
+    }
+}
+
+fn show(moves: &[Move], out: &mut Out) -> Outcome {
+    if moves.is_empty() && out.format == Format::Table {
+        return Ok(());
+    }
+    let is_table = out.format == Format::Table;
+    let rows = moves.iter().map(|one| {
+        let bytes = if is_table { json!(show_bytes(one.bytes)) } else { json!(one.bytes) };
+        json!({
+            "topic": one.partition.topic, "partition": one.partition.partition,
+            "from": one.from, "to": one.to, "bytes": bytes,
+        })
+    });
+    out.rows(&["topic", "partition", "from", "to", "bytes"], rows.collect())
+}
+
+/// Where everything is now.
+async fn look(cluster: &mut Cluster) -> Outcome<Layout> {
+    let topics = cluster.all_topics().await?;
+    let answer = cluster.any(&DescribeClusterRequest::default()).await?;
+    check("DescribeCluster", answer.error_code, answer.error_message.as_deref())?;
+    let mut layout = Layout::default();
+    let mut sizes: BTreeMap<TopicPartition, u64> = BTreeMap::new();
+    for broker in answer.brokers.iter().filter(|broker| !broker.is_fenced) {
+        let request = DescribeLogDirsRequest { topics: None, ..Default::default() };
+        // One that does not answer takes nothing.
+        let Ok(told) = cluster.broker(broker.broker_id, &request, i16::MAX).await else { continue };
+        layout.brokers.insert(broker.broker_id, broker.rack.as_ref().map(ToString::to_string));
+        for topic in told.results.iter().flat_map(|directory| &directory.topics) {
+            for part in topic.partitions.iter().filter(|part| !part.is_future_key) {
+                let size = sizes.entry(TopicPartition::new(&*topic.name, part.partition_index));
+                let size = size.or_default();
+                *size = (*size).max(u64::try_from(part.partition_size).unwrap_or(0));
+            }
+        }
+    }
+    for topic in topics {
+        let name = topic.name.as_deref().unwrap_or_default();
+        for part in topic.partitions {
+            let partition = TopicPartition::new(name, part.partition_index);
+            let bytes = sizes.get(&partition).copied().unwrap_or(0);
+            layout.partitions.insert(partition, Placed { replicas: part.replica_nodes, bytes });
+        }
+    }
+    Ok(layout)
+}

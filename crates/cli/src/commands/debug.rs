@@ -1,0 +1,201 @@
+//! `ottla debug bundle`: what somebody needs who looks for a fault, in one file.
+
+use std::fs::{File, OpenOptions};
+use std::io::{Read, Seek, SeekFrom};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+use std::process::{Command as Process, Stdio};
+use std::time::SystemTime;
+
+use clap::{Args as ClapArgs, Subcommand};
+use flate2::Compression;
+use flate2::write::GzEncoder;
+use serde_json::Value;
+
+use super::Servers;
+use super::admin_listener::Admin;
+use crate::failure::{Failure, Outcome};
+
+pub(crate) const EXAMPLES: &str = "\
+The bundle contains the names of topics, groups, users and hosts. It contains no passwords or keys,
+because brokers do not return them. An item that cannot be collected is replaced by the error.
+
+Examples:
+  ottla debug bundle
+  journalctl -u ottla --since today > ottla.log; ottla debug bundle --log ottla.log fault.tar.gz";
+
+/// The most that is taken of a log, from its end.
+const LOG_BYTES: u64 = 50 << 20;
+
+/// Commands whose output is kept, by the name of the file.
+const PARTS: [(&str, &str); 7] = [
+    ("version.txt", "--version"),
+    ("doctor.json", "doctor -o json"),
+    ("cluster.json", "cluster info -o json"),
+    ("health.json", "cluster health -o json"),
+    ("topics.json", "topic list -o json"),
+    ("groups.json", "group list -o json"),
+    ("transactions.json", "txn list -o json"),
+];
+
+/// Pages of the node, by the name of the file.
+const PAGES: [(&str, &str); 3] =
+    [("metrics.txt", "metrics"), ("troubles.json", "troubles"), ("ready.txt", "readyz")];
+
+#[derive(Debug, ClapArgs)]
+pub(crate) struct DebugArgs {
+    #[command(flatten)]
+    servers: Servers,
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Debug, Subcommand)]
+enum Command {
+    /// Collect state, configuration, metrics and logs in one archive for troubleshooting
+    #[command(after_help = EXAMPLES)]
+    Bundle(Bundle),
+}
+
+#[derive(Debug, ClapArgs)]
+struct Bundle {
+    /// Output file
+    #[arg(value_name = "FILE", default_value = "ottla-debug.tar.gz")]
+    file: PathBuf,
+    /// Log file to include (only the end of a large file); may be repeated
+    #[arg(long = "log", value_name = "FILE")]
+    logs: Vec<PathBuf>,
+    /// Admin listener of the node (ottla.admin.listener)
+    #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:9644")]
+    admin: String,
+}
+
+pub(crate) fn run(args: &DebugArgs) -> Outcome {
+    let Command::Bundle(bundle) = &args.command;
+    // A log that is not there leaves no file behind.
+    let logs: Vec<Vec<u8>> = bundle.logs.iter().map(|log| end_of(log)).collect::<Outcome<_>>()?;
+    let path = &bundle.file;
+    let cannot = |error: std::io::Error| {
+        Failure::Failed(format!("failed to write {}: {error}", path.display()))
+    };
+    // Only for its owner: it names users and hosts.
+    let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path);
+    let mut archive =
+        tar::Builder::new(GzEncoder::new(file.map_err(cannot)?, Compression::default()));
+    let mut count = 0;
+    let mut put = |name: &str, bytes: &[u8]| {
+        count += 1;
+        let mut header = tar::Header::new_gnu();
+        header.set_size(bytes.len() as u64);
+        header.set_mode(0o600);
+        let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
+        header.set_mtime(now.map_or(0, |now| now.as_secs()));
+        archive.append_data(&mut header, format!("ottla-debug/{name}"), bytes).map_err(cannot)
+    };
+    let mut brokers = Vec::new();
+    for (name, words) in PARTS {
+        let told = ask(&args.servers, &bundle.admin, words);
+        if name == "cluster.json" {
+            brokers = ids(&told);
+        }
+        put(name, &told)?;
+    }
+    for id in brokers {
+        let told = ask(&args.servers, &bundle.admin, &format!("config list broker {id} -o json"));
+        put(&format!("broker-{id}.json"), &told)?;
+    }
+    for (name, page) in pages(&bundle.admin, &args.servers) {
+        put(name, page.unwrap_or_else(|failure| format!("{failure}\n")).as_bytes())?;
+    }
+    for (index, (log, bytes)) in bundle.logs.iter().zip(&logs).enumerate() {
+        let name = log.file_name().map_or("log".into(), |name| name.to_string_lossy());
+        put(&format!("log-{}-{name}", index + 1), &without_tokens(bytes))?;
+    }
+    archive.into_inner().and_then(GzEncoder::finish).map_err(cannot)?;
+    let mut out = crate::io::output::Out::new(crate::io::output::Format::Table);
+    out.line(&format!("Wrote {count} files to {}.", path.display()))?;
+    out.flush()
+}
+
+/// What a command of this program prints, or why it prints nothing.
+fn ask(servers: &Servers, admin: &str, words: &str) -> Vec<u8> {
+    let failed = |error: std::io::Error| format!("{words}: {error}\n").into_bytes();
+    let program = match std::env::current_exe() {
+        Ok(program) => program,
+        Err(error) => return failed(error),
+    };
+    let mut command = Process::new(program);
+    command.args(words.split(' ')).stdin(Stdio::null());
+    if words.starts_with("doctor") {
+        command.args(["--admin", admin]);
+    }
+    if let Some(brokers) = &servers.brokers {
+        command.env("OTTLA_BROKERS", brokers);
+    }
+    if let Some(config) = &servers.client_config {
+        command.env("OTTLA_CLIENT_CONFIG", config);
+    }
+    match command.output() {
+        Ok(done) if done.stdout.is_empty() => done.stderr,
+        Ok(done) => done.stdout,
+        Err(error) => failed(error),
+    }
+}
+
+/// The brokers that `cluster info` names.
+fn ids(told: &[u8]) -> Vec<i64> {
+    let info: Value = serde_json::from_slice(told).unwrap_or_default();
+    let brokers = info.get("brokers").and_then(Value::as_array).cloned().unwrap_or_default();
+    brokers.iter().filter_map(|broker| broker.get("broker")?.as_i64()).collect()
+}
+
+/// The node's pages by the name of their file, with the details that a login adds.
+fn pages(address: &str, servers: &Servers) -> Vec<(&'static str, Outcome<String>)> {
+    // Settings that cannot be read are reported in the other files.
+    let admin = Admin::new(address, servers.settings_path()).or_else(|_| Admin::new(address, None));
+    let Ok(mut admin) = admin else { return Vec::new() };
+    let troubles = admin.page("troubles").unwrap_or_default();
+    admin.log_in_for_details(&serde_json::from_str(&troubles).unwrap_or_default());
+    PAGES.map(|(name, page)| (name, admin.page(page))).into()
+}
+
+fn end_of(path: &Path) -> Outcome<Vec<u8>> {
+    let cannot = |error: std::io::Error| {
+        Failure::NotFound(format!("failed to read {}: {error}", path.display()))
+    };
+    let mut file = File::open(path).map_err(cannot)?;
+    let length = file.metadata().map_err(cannot)?.len();
+    file.seek(SeekFrom::Start(length.saturating_sub(LOG_BYTES))).map_err(cannot)?;
+    let mut bytes = Vec::new();
+    file.take(LOG_BYTES).read_to_end(&mut bytes).map_err(cannot)?;
+    Ok(bytes)
+}
+
+/// A node without users writes into its log what lets people change things on its page.
+fn without_tokens(log: &[u8]) -> Vec<u8> {
+    const MARK: &[u8] = b"#token=";
+    let mut clean = Vec::with_capacity(log.len());
+    let mut rest = log;
+    while let Some(at) = rest.windows(MARK.len()).position(|window| window == MARK) {
+        let (before, after) = rest.split_at(at + MARK.len());
+        clean.extend_from_slice(before);
+        clean.extend_from_slice(b"[hidden]");
+        let token = after.iter().take_while(|byte| byte.is_ascii_alphanumeric()).count();
+        rest = after.get(token..).unwrap_or_default();
+    }
+    clean.extend_from_slice(rest);
+    clean
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tokens_are_taken_out_of_logs() {
+        let log = b"a http://h/#token=0a9f\nb #token=\nc";
+        let clean = b"a http://h/#token=[hidden]\nb #token=[hidden]\nc";
+        assert_eq!(without_tokens(log), clean);
+        assert_eq!(without_tokens(b"nothing"), b"nothing");
+    }
+}

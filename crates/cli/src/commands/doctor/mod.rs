@@ -1,0 +1,167 @@
+//! `ottla doctor`: looks for what keeps clients, disks or limits from working.
+
+mod certificate;
+mod local;
+mod network;
+mod node;
+
+use std::path::PathBuf;
+
+use clap::Args as ClapArgs;
+use ottla_config::{BrokerConfig, keys};
+use serde_json::{Value, json};
+
+use super::{Common, block_on};
+use crate::args::ConfigArgs;
+use crate::failure::{Failure, Outcome};
+use crate::io::output::{Format, Out, table};
+
+pub(crate) const EXAMPLES: &str = "\
+Connects to the brokers and to every advertised address. On the local machine, checks memory, the
+open file limit, the clock and the log directories (from --config, --data-dir or the default):
+write access, free disk space and fsync latency, for which it writes and removes a few small files.
+Also requests the node's health issues from its admin listener (--admin or ottla.admin.listener).
+
+The exit code is 1 if a check fails. Warnings do not affect it.
+
+Examples:
+  ottla doctor
+  ottla doctor -b broker-1:9092
+  ottla doctor --config /etc/kafka/server.properties";
+
+#[derive(Debug, ClapArgs)]
+pub(crate) struct DoctorArgs {
+    #[command(flatten)]
+    common: Common,
+    #[command(flatten)]
+    config: ConfigArgs,
+    /// Check only the local machine; do not connect to a broker
+    #[arg(long)]
+    local: bool,
+    /// Admin listener of the node; empty to skip this check [default: ottla.admin.listener,
+    /// 127.0.0.1:9644]
+    #[arg(long, value_name = "HOST:PORT")]
+    admin: Option<String>,
+}
+
+/// How a check went.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Verdict {
+    Ok,
+    Warning,
+    Failed,
+}
+
+impl Verdict {
+    const fn word(self) -> &'static str {
+        match self {
+            Self::Ok => "ok",
+            Self::Warning => "WARNING",
+            Self::Failed => "FAILED",
+        }
+    }
+}
+
+/// One check.
+#[derive(Debug)]
+pub(super) struct Finding {
+    pub(super) verdict: Verdict,
+    check: &'static str,
+    /// What was found.
+    found: String,
+    /// What to do about it.
+    advice: Option<&'static str>,
+}
+
+impl Finding {
+    pub(super) fn ok(check: &'static str, found: impl Into<String>) -> Self {
+        Self { verdict: Verdict::Ok, check, found: found.into(), advice: None }
+    }
+
+    pub(super) fn warning(
+        check: &'static str,
+        found: impl Into<String>,
+        advice: &'static str,
+    ) -> Self {
+        Self { verdict: Verdict::Warning, check, found: found.into(), advice: Some(advice) }
+    }
+
+    pub(super) fn failed(
+        check: &'static str,
+        found: impl Into<String>,
+        advice: &'static str,
+    ) -> Self {
+        Self { verdict: Verdict::Failed, check, found: found.into(), advice: Some(advice) }
+    }
+
+    /// What the node says, with its own advice.
+    pub(super) fn told(check: &'static str, found: String, is_grave: bool) -> Self {
+        let verdict = if is_grave { Verdict::Failed } else { Verdict::Warning };
+        Self { verdict, check, found, advice: None }
+    }
+
+    fn value(&self) -> Value {
+        json!({
+            "result": self.verdict.word(),
+            "check": self.check,
+            "found": self.found,
+            "advice": self.advice,
+        })
+    }
+}
+
+pub(crate) fn run(args: &DoctorArgs) -> Outcome {
+    let mut out = Out::new(args.common.output);
+    let mut findings = Vec::new();
+    let loaded = args.config.options().load();
+    let config = loaded.map_err(|error| Failure::Failed(error.to_string()))?.config;
+    if !args.local {
+        let target = args.common.target()?;
+        let is_here = target.brokers.iter().any(network::is_loopback);
+        findings.extend(block_on(network::look(target))?);
+        let configured = config.get(keys::OTTLA_ADMIN_LISTENER).trim();
+        let is_named = args.admin.is_some() || config.is_set("ottla.admin.listener");
+        let admin = args.admin.as_deref().unwrap_or(configured);
+        // The default is an address of this machine: it knows nothing of a broker elsewhere.
+        if !admin.is_empty() && (is_named || is_here) {
+            findings.extend(node::look(admin, is_named, args.common.servers.settings_path()));
+        }
+    }
+    findings.extend(local::look(&directories(&args.config, &config)));
+    show(&findings, &mut out)?;
+    out.flush()?;
+    match findings.iter().filter(|finding| finding.verdict == Verdict::Failed).count() {
+        0 => Ok(()),
+        count => Err(Failure::Failed(format!("{count} check(s) failed"))),
+    }
+}
+
+/// The data directories of the node that the configuration describes. A machine without one has none.
+fn directories(args: &ConfigArgs, config: &BrokerConfig) -> Vec<PathBuf> {
+    let dirs = config.log_dirs().iter().map(PathBuf::from);
+    let named = args.names_directory();
+    dirs.filter(|dir| named || dir.exists()).collect()
+}
+
+pub(super) fn show(findings: &[Finding], out: &mut Out) -> Outcome {
+    let mut rows: Vec<_> = findings.iter().map(Finding::value).collect();
+    if out.format != Format::Table {
+        return out.report(&Value::Array(rows), String::new);
+    }
+    // The JSON value "log-in" is released; the table shows the conventional term.
+    for check in rows.iter_mut().filter_map(|row| row.get_mut("check")) {
+        if check.as_str() == Some("log-in") {
+            *check = Value::from("authentication");
+        }
+    }
+    out.text(&table(&["result", "check", "found"], &rows))?;
+    let advised: Vec<_> = findings
+        .iter()
+        .filter_map(|finding| Some(format!("{}: {}", finding.check, finding.advice?)))
+        .collect();
+    if findings.iter().all(|finding| finding.verdict == Verdict::Ok) {
+        return out.line("\nAll checks passed.");
+    }
+    out.line("")?;
+    advised.iter().try_for_each(|line| out.line(line))
+}

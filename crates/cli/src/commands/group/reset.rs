@@ -1,0 +1,94 @@
+//! `ottla group reset`.
+
+use serde_json::json;
+
+use crate::client::Cluster;
+use crate::client::reset::{Scope, To, apply, plan};
+use crate::failure::{Failure, Outcome};
+use crate::io::offsets_file::{Offsets, OffsetsFile};
+use crate::io::output::{Format, Out};
+
+pub(crate) const EXAMPLES: &str = "\
+Positions:
+  earliest, latest         the start or the end of each partition
+  current                  the committed offset
+  offset:N                 offset N
+  datetime:TIME            the first record at or after TIME, such as datetime:2026-01-31T12:00
+  duration:LENGTH          the same, relative to now: duration:PT1H, duration:7d
+  shift:N                  N records forward, or backward if N is negative
+  file:PATH                one [group,]topic,partition,offset per line, or the output of `-o json`
+
+An offset that is out of range is clamped to the start or the end of the partition. The group must
+have no active members.
+
+Examples:
+  ottla group reset audit --to earliest
+  ottla group reset audit --to shift:-100 --topic orders:0,1 --execute";
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Args {
+    /// Group ID
+    group: String,
+    /// Position to reset the offsets to
+    #[arg(long, value_name = "POSITION")]
+    to: To,
+    /// Topic or partitions to reset; may be repeated; by default, all with committed offsets
+    #[arg(short, long = "topic", value_name = "TOPIC[:0,1]")]
+    topics: Vec<Scope>,
+    /// Only show the new offsets; the default without --execute
+    #[arg(long, conflicts_with = "execute")]
+    dry_run: bool,
+    /// Commit the new offsets
+    #[arg(long)]
+    execute: bool,
+}
+
+pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Outcome {
+    let file = file(&args.to)?;
+    let offsets = offsets_of(file.as_ref(), &args.group)?;
+    let moves = plan(cluster, &args.group, (&args.topics, &args.to), offsets).await?;
+    if moves.is_empty() {
+        return Err(Failure::NotFound(format!(
+            "group {} has no committed offsets; specify topics with --topic",
+            args.group
+        )));
+    }
+    if args.execute {
+        apply(cluster, &args.group, &moves).await?;
+    }
+    let rows = moves.iter().map(|one| {
+        json!({
+            "topic": one.partition.topic,
+            "partition": one.partition.partition,
+            "from": one.from,
+            "to": one.to,
+            "note": one.note(),
+        })
+    });
+    out.rows(&["topic", "partition", "from", "to", "note"], rows.collect())?;
+    match (out.format, args.execute) {
+        (Format::Table, true) => out.line("\nOffsets were reset."),
+        (Format::Table, false) => out.line("\nNo offsets were reset: add --execute to reset them."),
+        _ => Ok(()),
+    }
+}
+
+/// What the file holds, if a file says where to move to.
+pub(crate) fn file(to: &To) -> Outcome<Option<OffsetsFile>> {
+    match to {
+        To::File(path) => OffsetsFile::read(path).map(Some),
+        _ => Ok(None),
+    }
+}
+
+/// The offsets of a group in that file.
+///
+/// # Errors
+/// [`Failure::NotFound`] if there are none.
+pub(crate) fn offsets_of<'f>(
+    file: Option<&'f OffsetsFile>,
+    group: &str,
+) -> Outcome<Option<&'f Offsets>> {
+    let none = || Failure::NotFound(format!("the file has no offsets for group {group}"));
+    file.map(|file| file.of(group).ok_or_else(none)).transpose()
+}

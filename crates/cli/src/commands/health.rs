@@ -1,0 +1,45 @@
+//! `ottla health`: what a client does first, as a check.
+
+use std::time::Duration;
+
+use serde_json::json;
+
+use crate::args::HealthArgs;
+use crate::client::Cluster;
+use crate::commands::block_on;
+use crate::failure::{Failure, Outcome};
+use crate::io::output::Out;
+
+pub(crate) fn run(args: &HealthArgs) -> Outcome {
+    let within = Duration::from_millis(args.timeout_ms);
+    let target = args.servers.target(within)?;
+    let asked = async {
+        let late = |_| Failure::Unreachable(format!("no response within {within:?}"));
+        tokio::time::timeout(within, Cluster::connect(target)).await.map_err(late)?
+    };
+    let mut out = Out::new(args.output);
+    let cluster = match block_on(asked)? {
+        // It serves those who get in, and a health check need not be one of them.
+        Err(Failure::Access(why)) if !args.servers.has_settings() => {
+            let value = json!({"serving": true, "brokers": null, "controller": null});
+            out.report(&value, || format!("serving authenticated clients: {why}"))?;
+            return out.flush();
+        }
+        // The exit code says no more than that it does not serve.
+        cluster => cluster.map_err(|failure| Failure::Failed(failure.to_string()))?,
+    };
+    match cluster.nodes.len() {
+        0 => {
+            let text = "the node responds, but the cluster has no active broker";
+            Err(Failure::Failed(text.to_owned()))
+        }
+        count => {
+            let value =
+                json!({"serving": true, "brokers": count, "controller": cluster.controller});
+            out.report(&value, || {
+                format!("serving: {count} broker(s), controller {}", cluster.controller)
+            })?;
+            out.flush()
+        }
+    }
+}

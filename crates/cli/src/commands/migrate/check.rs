@@ -1,0 +1,142 @@
+//! `ottla migrate check`.
+
+use ottla_config::BrokerConfig;
+use ottla_metadata::features::{self, MetadataVersion};
+use ottla_protocol::messages::describe_quorum_response::PartitionData;
+
+use crate::client::Cluster;
+use crate::commands::cluster::info::features as features_of;
+use crate::commands::cluster::{describe_quorum, health};
+use crate::commands::config::{Kind, Resource, describe, topic_values};
+use crate::commands::doctor::{Finding, Verdict, show};
+use crate::commands::{Common, run as with_cluster};
+use crate::failure::{Failure, Outcome};
+use crate::io::output::{Format, Out};
+
+pub(super) const EXAMPLES: &str =
+    "The check is read-only. It cannot see sensitive settings such as passwords; to check those, run
+`ottla doctor --local --config server.properties` on each node.
+
+Examples:
+  ottla migrate check -b kafka-1:9092
+  ottla migrate check -b kafka-1:9092 -C admin.properties";
+
+const VERSION: &str = "upgrade Ottla, or move the cluster to a version that Ottla supports";
+const QUORUM: &str = "migrate the metadata from ZooKeeper to KRaft with Kafka 3.9 first";
+const SETTINGS: &str = "change the setting and restart the node while it still runs Kafka";
+const TIERED: &str = "Ottla does not support tiered storage; move the topic's data back to local storage first \
+     (remote.log.delete.on.disable=false keeps it readable until then)";
+const HEALTH: &str =
+    "run `ottla cluster health` for details; the migration stops a node only when that is safe";
+
+pub(super) fn run(common: &Common) -> Outcome {
+    with_cluster(common, async |cluster, out| {
+        let quorum = describe_quorum(cluster).await?;
+        let mut findings = vec![versions(cluster, quorum.as_ref()).await?];
+        let ids: Vec<i32> = cluster.nodes.keys().copied().collect();
+        for id in &ids {
+            findings.extend(settings(cluster, *id).await?);
+        }
+        findings.push(topics(cluster).await?);
+        findings.push(match health::problems(cluster).await? {
+            0 => Finding::ok("replicas", "all replicas are in sync"),
+            count => Finding::warning(
+                "replicas",
+                format!("{count} partitions are offline or under-replicated"),
+                HEALTH,
+            ),
+        });
+        show(&findings, out)?;
+        if findings.iter().any(|finding| finding.verdict == Verdict::Failed) {
+            return Err(Failure::Failed("the cluster is not ready to migrate".to_owned()));
+        }
+        plan(&ids, quorum.as_ref(), out)
+    })
+}
+
+/// The levels that are in force must be among those that this program has.
+async fn versions(cluster: &mut Cluster, quorum: Option<&PartitionData>) -> Outcome<Finding> {
+    if quorum.is_none() {
+        let found = "the cluster keeps its metadata in ZooKeeper, or is older than Kafka 3.3";
+        return Ok(Finding::failed("version", found, QUORUM));
+    }
+    let levels = features_of(cluster).await?;
+    for (name, level) in &levels {
+        let range = features::find(name).map(|feature| feature.min..=feature.max);
+        if !range.as_ref().is_some_and(|range| range.contains(level)) {
+            let known =
+                range.map_or("none".to_owned(), |r| format!("{} to {}", r.start(), r.end()));
+            let found = format!("{name} is at level {level}; Ottla supports {known}");
+            return Ok(Finding::failed("version", found, VERSION));
+        }
+    }
+    let levels = levels.iter().map(|(name, level)| match name.as_str() {
+        features::METADATA_VERSION => format!("{name} {}", MetadataVersion(*level).name()),
+        _ => format!("{name} {level}"),
+    });
+    Ok(Finding::ok("version", levels.collect::<Vec<_>>().join(", ")))
+}
+
+/// What a node would say to the settings that this one has, if it were started with them.
+async fn settings(cluster: &mut Cluster, id: i32) -> Outcome<Vec<Finding>> {
+    let resource = Resource { kind: Kind::Broker, name: id.to_string() };
+    let entries = describe(cluster, &resource, false).await?.entries;
+    let given = entries.iter().filter(|entry| !entry.is_default() && !entry.sensitive);
+    let given = given.filter_map(|entry| Some((entry.name.as_str(), entry.value.as_deref()?)));
+    let given: Vec<(&str, &str)> = given.collect();
+    let node = format!("node {id}");
+    if given.contains(&("remote.log.storage.system.enable", "true")) {
+        let found = format!("{node}: remote.log.storage.system.enable=true");
+        return Ok(vec![Finding::failed("settings", found, TIERED)]);
+    }
+    Ok(match BrokerConfig::load(None, &given) {
+        Err(error) => vec![Finding::failed("settings", format!("{node}: {error}"), SETTINGS)],
+        Ok((_, warnings)) if warnings.is_empty() => {
+            vec![Finding::ok(
+                "settings",
+                format!("{node}: {} settings are recognized", given.len()),
+            )]
+        }
+        Ok((_, warnings)) => warnings
+            .iter()
+            .map(|warning| Finding::told("settings", format!("{node}: {warning}"), false))
+            .collect(),
+    })
+}
+
+async fn topics(cluster: &mut Cluster) -> Outcome<Finding> {
+    const REMOTE: &str = "remote.storage.enable";
+    let topics = cluster.all_topics().await?;
+    let names: Vec<String> =
+        topics.iter().filter_map(|topic| Some(topic.name.as_ref()?.to_string())).collect();
+    let values = topic_values(cluster, &names, &[REMOTE]).await?;
+    let mut remote =
+        values.iter().filter(|(_, found)| found.get(REMOTE).is_some_and(|v| v == "true"));
+    Ok(match remote.next() {
+        Some((name, _)) => {
+            Finding::failed("topics", format!("topic {name} has {REMOTE}=true"), TIERED)
+        }
+        None => Finding::ok("topics", format!("{} topics, none with remote storage", names.len())),
+    })
+}
+
+/// What to run, for people: the leader of the quorum comes last, so that it moves once.
+fn plan(ids: &[i32], quorum: Option<&PartitionData>, out: &mut Out) -> Outcome {
+    if out.format != Format::Table {
+        return Ok(());
+    }
+    let leader = quorum.map(|quorum| quorum.leader_id);
+    let mut order = ids.to_vec();
+    order.sort_by_key(|id| (Some(*id) == leader, *id));
+    out.line("\nRun these commands one at a time, each on the machine of its node:")?;
+    for id in order {
+        out.line(&format!(
+            "  ottla migrate node {id} --stop 'systemctl stop kafka' --start 'systemctl start ottla'"
+        ))?;
+    }
+    out.line(
+        "\nThe ottla service must run `ottla start --config /etc/kafka/server.properties` with \
+         Kafka's configuration\nfile, log directories and user. To roll back, swap the --stop \
+         and --start commands.",
+    )
+}

@@ -1,0 +1,168 @@
+//! The commands for people: one file each.
+
+pub(crate) mod acl;
+mod admin_listener;
+pub(crate) mod cluster;
+pub(crate) mod config;
+pub(crate) mod debug;
+pub(crate) mod doctor;
+pub(crate) mod group;
+pub(crate) mod health;
+pub(crate) mod log;
+pub(crate) mod manual;
+pub(crate) mod migrate;
+pub(crate) mod quota;
+pub(crate) mod secure;
+pub(crate) mod storage;
+pub(crate) mod top;
+pub(crate) mod topic;
+pub(crate) mod txn;
+pub(crate) mod user;
+
+use std::path::PathBuf;
+use std::pin::Pin;
+use std::time::Duration;
+
+use clap::Args as ClapArgs;
+use clap::builder::{OsStringValueParser, TypedValueParser};
+
+use crate::client::{Access, Cluster, Target};
+use crate::failure::{Failure, Outcome};
+use crate::io::output::{Format, Out};
+use crate::properties::Properties;
+
+/// What every command for people takes.
+#[derive(Debug, Clone, ClapArgs)]
+pub(crate) struct Common {
+    #[command(flatten)]
+    servers: Servers,
+    /// Output format
+    #[arg(
+        short,
+        long,
+        global = true,
+        value_enum,
+        default_value_t,
+        value_name = "FORMAT",
+        help_heading = "Global options"
+    )]
+    pub(crate) output: Format,
+    /// Timeout for each operation in milliseconds, including retries
+    #[arg(
+        long,
+        global = true,
+        default_value_t = 30_000,
+        value_name = "MS",
+        help_heading = "Global options"
+    )]
+    pub(crate) timeout_ms: u64,
+}
+
+/// Which cluster, and how it lets this command in.
+#[derive(Debug, Clone, ClapArgs)]
+pub(crate) struct Servers {
+    /// Bootstrap servers [default: localhost:9092, or bootstrap.servers from --client-config]
+    #[arg(
+        short,
+        long,
+        global = true,
+        env = "OTTLA_BROKERS",
+        alias = "bootstrap-server",
+        value_name = "HOST:PORT,...",
+        help_heading = "Global options"
+    )]
+    brokers: Option<String>,
+    /// Client configuration file with authentication and TLS settings, in Java or librdkafka format
+    #[arg(
+        short = 'C',
+        long,
+        global = true,
+        env = "OTTLA_CLIENT_CONFIG",
+        alias = "command-config",
+        value_name = "FILE",
+        value_parser = OsStringValueParser::new().map(PathBuf::from),
+        help_heading = "Global options"
+    )]
+    client_config: Option<PathBuf>,
+}
+
+impl Common {
+    /// Where to connect.
+    pub(crate) fn target(&self) -> Outcome<Target> {
+        self.servers.target(Duration::from_millis(self.timeout_ms))
+    }
+}
+
+impl Servers {
+    /// Whether there are settings to get in with.
+    pub(crate) fn has_settings(&self) -> bool {
+        self.client_config.as_ref().is_some_and(|path| !path.as_os_str().is_empty())
+    }
+
+    /// The file of `--client-config`.
+    fn settings_path(&self) -> Option<&std::path::Path> {
+        self.client_config.as_deref().filter(|path| !path.as_os_str().is_empty())
+    }
+
+    /// Where to connect, and how.
+    pub(crate) fn target(&self, timeout: Duration) -> Outcome<Target> {
+        let path = self.settings_path();
+        let settings = path.map(Properties::read).transpose()?.unwrap_or_default().resolved()?;
+        let named = settings.first(&["bootstrap.servers", "metadata.broker.list"]);
+        let brokers = self.brokers.as_deref().or(named).unwrap_or("localhost:9092");
+        let target = Target::parse(brokers, timeout).map_err(Failure::Usage)?;
+        let access = Access::new(&settings).map_err(|error| match path {
+            Some(path) => Failure::Failed(format!("{}: {error}", path.display())),
+            None => Failure::Failed(error),
+        })?;
+        Ok(target.with(access))
+    }
+}
+
+/// Works to the end, on a runtime of one thread. The work is boxed: each kind would bring its own copy
+/// of the runtime's loop with it.
+pub(crate) fn block_on<T>(work: impl Future<Output = T>) -> Outcome<T> {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .map_err(|error| Failure::Failed(format!("failed to start the async runtime: {error}")))?;
+    let work: Pin<Box<dyn Future<Output = T> + '_>> = Box::pin(work);
+    Ok(runtime.block_on(work))
+}
+
+/// Connects, works, and hands out what was printed, also after a failure.
+pub(crate) fn run(
+    common: &Common,
+    work: impl AsyncFnOnce(&mut Cluster, &mut Out) -> Outcome,
+) -> Outcome {
+    let target = common.target()?;
+    let mut out = Out::new(common.output);
+    block_on(async {
+        let mut cluster = Cluster::connect(target).await?;
+        let done = work(&mut cluster, &mut out).await;
+        out.flush()?;
+        done
+    })?
+}
+
+/// Reads `KEY=VALUE`.
+pub(crate) fn pair(text: &str) -> Result<(String, String), String> {
+    let (key, value) = text.split_once('=').ok_or("expected KEY=VALUE")?;
+    if key.trim().is_empty() {
+        return Err("expected KEY=VALUE with a non-empty key".to_owned());
+    }
+    Ok((key.trim().to_owned(), value.to_owned()))
+}
+
+/// The first failure, after all were told on standard error where there are several.
+pub(crate) fn first_of(failures: Vec<Failure>) -> Outcome {
+    let several = failures.len() > 1;
+    let mut failures = failures.into_iter();
+    let Some(first) = failures.next() else { return Ok(()) };
+    if several {
+        for failure in failures {
+            crate::failure::tell(format_args!("ottla: {failure}"));
+        }
+    }
+    Err(first)
+}

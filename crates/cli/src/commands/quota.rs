@@ -1,0 +1,137 @@
+//! `ottla quota`, and quotas for `kafka-configs`.
+
+use clap::{Args as ClapArgs, Subcommand};
+use serde_json::{Map, Value, json};
+
+use super::{Common, pair, run as with_cluster};
+use crate::client::Cluster;
+use crate::client::quotas::{Component, alter, describe};
+use crate::failure::{Failure, Outcome};
+use crate::io::output::Out;
+
+const EXAMPLES: &str =
+    "Quotas for users and client IDs: producer_byte_rate and consumer_byte_rate (bytes per second),
+request_percentage (of one thread) and controller_mutation_rate. For IP addresses:
+connection_creation_rate.
+
+The name \"default\" applies to every entity that has no quota of its own.
+
+Examples:
+  ottla quota list
+  ottla quota list --user alice
+  ottla quota set --user alice producer_byte_rate=1048576
+  ottla quota set --user default --client-id batch request_percentage=50
+  ottla quota unset --user alice producer_byte_rate";
+
+#[derive(Debug, ClapArgs)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct QuotaArgs {
+    #[command(flatten)]
+    common: Common,
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Debug, Subcommand)]
+enum Command {
+    /// List quotas
+    List(EntityArgs),
+    /// Set quotas for a user, a client ID, a user and client ID pair, or an IP address
+    Set {
+        #[command(flatten)]
+        entity: EntityArgs,
+        /// Quotas to set
+        #[arg(required = true, value_name = "KEY=VALUE", value_parser = pair)]
+        quotas: Vec<(String, String)>,
+    },
+    /// Remove quotas
+    Unset {
+        #[command(flatten)]
+        entity: EntityArgs,
+        /// Quota names
+        #[arg(required = true, value_name = "KEY")]
+        keys: Vec<String>,
+    },
+}
+
+#[derive(Debug, ClapArgs)]
+struct EntityArgs {
+    /// User name
+    #[arg(short, long, value_name = "NAME")]
+    user: Option<String>,
+    /// Client ID
+    #[arg(short, long, value_name = "ID")]
+    client_id: Option<String>,
+    /// IP address
+    #[arg(short, long, value_name = "ADDRESS", conflicts_with_all = ["user", "client_id"])]
+    ip: Option<String>,
+}
+
+impl EntityArgs {
+    fn components(&self) -> Vec<Component> {
+        let parts = [("user", &self.user), ("client-id", &self.client_id), ("ip", &self.ip)];
+        let part = |(kind, name): (&'static str, &Option<String>)| {
+            let name = name.as_ref()?;
+            Some((kind, (name != "default").then(|| name.clone())))
+        };
+        parts.into_iter().filter_map(part).collect()
+    }
+
+    fn required(&self) -> Outcome<Vec<Component>> {
+        let components = self.components();
+        if components.is_empty() {
+            return Err(Failure::Usage(
+                "specify an entity with --user, --client-id or --ip".to_owned(),
+            ));
+        }
+        Ok(components)
+    }
+}
+
+pub(crate) fn run(args: QuotaArgs) -> Outcome {
+    with_cluster(&args.common, async |cluster, out| match args.command {
+        Command::List(entity) => list(&entity.components(), cluster, out).await,
+        Command::Set { entity, quotas } => {
+            let entity = entity.required()?;
+            let mut changes = Vec::new();
+            for (key, value) in quotas {
+                let number = value.parse().map_err(|_| {
+                    Failure::Usage(format!("{key}={value}: the value must be a number"))
+                })?;
+                changes.push((key, Some(number)));
+            }
+            alter(cluster, &entity, &changes).await?;
+            done(changes.len(), out)
+        }
+        Command::Unset { entity, keys } => {
+            let entity = entity.required()?;
+            let changes: Vec<_> = keys.into_iter().map(|key| (key, None)).collect();
+            alter(cluster, &entity, &changes).await?;
+            done(changes.len(), out)
+        }
+    })
+}
+
+fn done(count: usize, out: &mut Out) -> Outcome {
+    out.report(&json!({"quotas": count}), || format!("Updated {count} quota(s)."))
+}
+
+async fn list(entity: &[Component], cluster: &mut Cluster, out: &mut Out) -> Outcome {
+    let mut rows = Vec::new();
+    let filter = entity.iter().map(|(kind, name)| (*kind, Some(name.clone()))).collect::<Vec<_>>();
+    for quotas in describe(cluster, &filter, false).await? {
+        let name = |kind: &str| {
+            let found = quotas.entity.iter().find(|(found, _)| found == kind);
+            found.map(|(_, name)| name.clone().unwrap_or_else(|| "default".to_owned()))
+        };
+        let values: Map<String, Value> =
+            quotas.values.iter().map(|(key, value)| (key.clone(), json!(value))).collect();
+        rows.push(json!({
+            "user": name("user"),
+            "client_id": name("client-id"),
+            "ip": name("ip"),
+            "quotas": values,
+        }));
+    }
+    out.rows(&["user", "client_id", "ip", "quotas"], rows)
+}

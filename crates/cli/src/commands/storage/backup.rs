@@ -1,0 +1,302 @@
+//! `ottla storage backup` and `ottla storage restore`: the data directories of a node, and the way back.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File, Permissions};
+use std::io::{self, Read};
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::path::{Path, PathBuf};
+
+use ottla_server::{RealDisk, all_dirs};
+use ottla_storage::dirs::{META_PROPERTIES, MetaProperties, parse_dir_name};
+use ottla_storage::{Disk, checkpoint};
+use serde_json::{Value, json};
+
+use super::capture::{self, Log};
+use crate::args::ConfigArgs;
+use crate::failed;
+use crate::failure::{Failure, Outcome, file_error};
+use crate::io::input::read_manifest;
+use crate::io::output::{Out, show_bytes};
+use crate::io::progress::Progress;
+use crate::time::{now_millis, show_millis};
+
+pub(crate) const EXAMPLES: &str = "\
+The node can be running, and can be an Apache Kafka node. The backup is crash-consistent: it holds
+all logs as of one point in time, and its transactions are consistent with their coordinators. Run
+the command as the user that owns the files. For a multi-node cluster, use `ottla topic backup`.
+
+Examples:
+  ottla storage backup --to /backup/monday
+  ottla storage backup --to /backup/monday --config /etc/kafka/server.properties
+  ottla start --port 19092 --data-dir /backup/monday/1    # inspect the backup; this modifies it";
+
+pub(crate) const RESTORE_EXAMPLES: &str =
+    "The log directories must be empty or absent. Existing data is never overwritten.
+
+Examples:
+  ottla storage restore --from /backup/monday
+  ottla storage restore --from /backup/monday --config /etc/kafka/server.properties";
+
+/// Written last: a copy without it is not whole.
+const MANIFEST: &str = "backup.json";
+/// Files of a data directory, besides its logs, that are not built anew.
+const OF_DIRECTORY: [&str; 2] = [META_PROPERTIES, "log-start-offset-checkpoint"];
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct BackupArgs {
+    /// Backup directory; must be new or empty
+    #[arg(long, value_name = "DIR")]
+    to: PathBuf,
+    #[command(flatten)]
+    config: ConfigArgs,
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct RestoreArgs {
+    /// Backup directory written by `ottla storage backup`
+    #[arg(long, value_name = "DIR")]
+    from: PathBuf,
+    #[command(flatten)]
+    config: ConfigArgs,
+}
+
+/// Copies the files of a node.
+pub(super) fn backup(args: &BackupArgs, out: &mut Out) -> Outcome {
+    let dirs = directories(&args.config)?;
+    let identity = MetaProperties::read(&RealDisk::default(), first(&dirs)).map_err(failed)?;
+    let identity = identity.ok_or_else(|| {
+        let dir = first(&dirs).display();
+        Failure::NotFound(format!("{dir} is not a log directory: {META_PROPERTIES} is missing"))
+    })?;
+    make_empty(&args.to)?;
+    // Each segment is held open until it is copied.
+    ottla_server::raise_open_files();
+    // It holds what everybody wrote, and credentials.
+    let only_owner = Permissions::from_mode(0o700);
+    fs::set_permissions(&args.to, only_owner).map_err(|error| file_error(&args.to, &error))?;
+    let disk = RealDisk::new(std::slice::from_ref(&args.to));
+    let mut files = Vec::new();
+    for (place, dir) in dirs.iter().enumerate() {
+        for name in OF_DIRECTORY {
+            match fs::read(dir.join(name)) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                read => {
+                    let bytes = read.map_err(|error| file_error(&dir.join(name), &error))?;
+                    files.push((part(&args.to, place).join(name), bytes));
+                }
+            }
+        }
+    }
+    let logs = capture::capture(&dirs)?;
+    let made = now_millis();
+    let bytes = logs.iter().flat_map(|log| &log.files).map(|piece| piece.len).sum();
+    check_space(&args.to, bytes)?;
+    let mut progress = Progress::of_bytes(bytes);
+    for (place, _) in dirs.iter().enumerate() {
+        make(&part(&args.to, place))?;
+    }
+    for (path, bytes) in files {
+        write(&path, &bytes)?;
+    }
+    for log in &logs {
+        copy(log, &part(&args.to, log.dir), &mut progress)?;
+    }
+    for (place, _) in dirs.iter().enumerate() {
+        let points = logs.iter().filter(|log| log.dir == place).filter_map(|log| {
+            let found = parse_dir_name(&log.name)?;
+            Some((found.topic, found.partition, log.recovery_point()?))
+        });
+        let points: Vec<_> = points.collect();
+        let points = points.iter().map(|(topic, index, at)| (topic.as_str(), *index, *at));
+        write(
+            &part(&args.to, place).join(checkpoint::RECOVERY_POINT),
+            checkpoint::render(points).as_bytes(),
+        )?;
+    }
+    progress.finish();
+    sync(&disk, &args.to)?;
+    let manifest = json!({
+        "made": show_millis(made),
+        "cluster": identity.cluster_id,
+        "node": identity.node_id.0,
+        "directories": dirs.iter().map(|dir| dir.display().to_string()).collect::<Vec<_>>(),
+        "logs": logs.len(),
+        "bytes": bytes,
+    });
+    write(&args.to.join(MANIFEST), format!("{manifest:#}\n").as_bytes())?;
+    sync(&disk, &args.to)?;
+    out.report(&manifest, || {
+        let (logs, bytes, to) = (logs.len(), show_bytes(bytes), args.to.display());
+        let from = crate::client::text::shell_word(&to.to_string()).into_owned();
+        format!(
+            "Backed up {logs} logs ({bytes}) to {to}. To restore them, run `ottla storage \
+             restore --from {from}`.\n"
+        )
+    })
+}
+
+/// Puts the files of a node back.
+pub(super) fn restore(args: &RestoreArgs, out: &mut Out) -> Outcome {
+    let manifest = read_manifest(&args.from, MANIFEST)?;
+    let count = manifest.get("directories").and_then(Value::as_array).map_or(0, Vec::len);
+    if count == 0 {
+        let path = args.from.join(MANIFEST).display().to_string();
+        return Err(Failure::Failed(format!("{path} lists no log directories")));
+    }
+    let dirs = directories(&args.config)?;
+    if dirs.len() != count {
+        return Err(Failure::Failed(format!(
+            "the backup has {count} log directories, but the configuration has {}; list the same \
+             number in log.dirs, in the same order",
+            dirs.len()
+        )));
+    }
+    let parts: Vec<_> = (0..count).map(|place| part(&args.from, place)).collect();
+    let bytes = manifest.get("bytes").and_then(Value::as_u64).unwrap_or(0);
+    let mut progress = Progress::of_bytes(bytes);
+    dirs.iter().try_for_each(|dir| make_empty(dir))?;
+    let mut needed: BTreeMap<u64, (&Path, u64)> = BTreeMap::new();
+    for (part, dir) in parts.iter().zip(&dirs) {
+        let of = fs::metadata(dir).map_err(|error| file_error(dir, &error))?.dev();
+        needed.entry(of).or_insert((dir, 0)).1 += size(part)?;
+    }
+    needed.values().try_for_each(|(dir, bytes)| check_space(dir, *bytes))?;
+    let disk = RealDisk::new(&dirs);
+    for (part, dir) in parts.iter().zip(&dirs) {
+        // The identity last: without it no node starts on half of the files.
+        copy_tree(part, dir, &mut progress)?;
+        sync(&disk, dir)?;
+        let identity = fs::read(part.join(META_PROPERTIES));
+        let identity = identity.map_err(|error| file_error(&part.join(META_PROPERTIES), &error))?;
+        write(&dir.join(META_PROPERTIES), &identity)?;
+        sync(&disk, dir)?;
+    }
+    progress.finish();
+    let names: Vec<_> = dirs.iter().map(|dir| dir.display().to_string()).collect();
+    let node = manifest.get("node").and_then(Value::as_i64).unwrap_or(0);
+    let made = manifest.get("made").and_then(Value::as_str).unwrap_or_default();
+    out.report(&json!({"node": node, "made": made, "directories": names}), || {
+        format!("Restored node {node} as of {made} to {}. Start the node.\n", names.join(", "))
+    })
+}
+
+/// The directories of the node that the options mean.
+fn directories(config: &ConfigArgs) -> Outcome<Vec<PathBuf>> {
+    let loaded = config.options().load().map_err(failed)?;
+    Ok(all_dirs(&loaded.config))
+}
+
+fn first(dirs: &[PathBuf]) -> &Path {
+    dirs.first().map_or(Path::new(""), PathBuf::as_path)
+}
+
+/// Where the copy of a data directory is, by its place in the configuration.
+fn part(backup: &Path, place: usize) -> PathBuf {
+    backup.join((place + 1).to_string())
+}
+
+/// Copies what a log held at its moment.
+fn copy(log: &Log, to: &Path, progress: &mut Progress) -> Outcome {
+    let dir = to.join(&log.name);
+    make(&dir)?;
+    for (name, bytes) in &log.small {
+        write(&dir.join(name), bytes)?;
+    }
+    for piece in &log.files {
+        let path = dir.join(&piece.name);
+        let copied = File::create_new(&path)
+            .and_then(|mut to| io::copy(&mut (&piece.file).take(piece.len), &mut to));
+        let copied = copied.map_err(|error| file_error(&path, &error))?;
+        if copied < piece.len {
+            return Err(Failure::Failed(format!(
+                "{}/{} was truncated from {} to {copied} bytes during the backup, which can \
+                 happen on a follower after a leader change; try again",
+                log.name, piece.name, piece.len
+            )));
+        }
+        progress.add(copied);
+    }
+    Ok(())
+}
+
+/// Copies a directory with all it holds, but for the identity of a data directory.
+fn copy_tree(from: &Path, to: &Path, progress: &mut Progress) -> Outcome {
+    for entry in fs::read_dir(from).map_err(|error| file_error(from, &error))? {
+        let entry = entry.map_err(|error| file_error(from, &error))?;
+        let (path, target) = (entry.path(), to.join(entry.file_name()));
+        let kind = entry.file_type().map_err(|error| file_error(&path, &error))?;
+        if kind.is_dir() {
+            make(&target)?;
+            copy_tree(&path, &target, progress)?;
+        } else if entry.file_name() != META_PROPERTIES {
+            progress.add(fs::copy(&path, &target).map_err(|error| file_error(&target, &error))?);
+        }
+    }
+    Ok(())
+}
+
+/// The bytes of all files below a directory.
+fn size(path: &Path) -> Outcome<u64> {
+    let failed = |error: io::Error| file_error(path, &error);
+    let mut bytes = 0;
+    for entry in fs::read_dir(path).map_err(failed)? {
+        let entry = entry.map_err(failed)?;
+        let meta = entry.metadata().map_err(failed)?;
+        bytes += if meta.is_dir() { size(&entry.path())? } else { meta.len() };
+    }
+    Ok(bytes)
+}
+
+fn make(dir: &Path) -> Outcome {
+    fs::create_dir_all(dir).map_err(|error| file_error(dir, &error))
+}
+
+/// Makes a directory; one that is there must hold nothing but what a fresh file system has.
+fn make_empty(dir: &Path) -> Outcome {
+    make(dir)?;
+    let mut entries = fs::read_dir(dir).map_err(|error| file_error(dir, &error))?;
+    match entries.find(|entry| entry.as_ref().map_or(true, |one| one.file_name() != "lost+found")) {
+        None => Ok(()),
+        Some(_) => Err(Failure::Failed(format!(
+            "{} is not empty; existing data is never overwritten",
+            dir.display()
+        ))),
+    }
+}
+
+fn write(path: &Path, bytes: &[u8]) -> Outcome {
+    fs::write(path, bytes).map_err(|error| file_error(path, &error))
+}
+
+fn check_space(dir: &Path, bytes: u64) -> Outcome {
+    let space = RealDisk::default().space(dir).map_err(|error| file_error(dir, &error))?;
+    if space.available < bytes {
+        return Err(Failure::Failed(format!(
+            "not enough disk space: {} required, {} free at {}",
+            show_bytes(bytes),
+            show_bytes(space.available),
+            dir.display()
+        )));
+    }
+    Ok(())
+}
+
+/// Makes everything below a directory durable.
+pub(crate) fn sync(disk: &RealDisk, dir: &Path) -> Outcome {
+    match disk.sync_tree(dir, usize::MAX) {
+        Ok(true) => Ok(()),
+        Ok(false) => sync_each(dir),
+        Err(error) => Err(file_error(dir, &error)),
+    }
+}
+
+fn sync_each(path: &Path) -> Outcome {
+    let failed = |error: io::Error| file_error(path, &error);
+    let file = File::open(path).map_err(failed)?;
+    if file.metadata().map_err(failed)?.is_dir() {
+        for entry in fs::read_dir(path).map_err(failed)? {
+            sync_each(&entry.map_err(failed)?.path())?;
+        }
+    }
+    file.sync_all().map_err(failed)
+}

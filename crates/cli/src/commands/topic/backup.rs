@@ -1,0 +1,273 @@
+//! `ottla topic backup`: records, settings and how far groups have read, in a directory.
+//!
+//! Each partition is a segment as brokers have them, so that `ottla log dump` and Kafka's tools read it.
+
+use std::collections::BTreeMap;
+use std::fs::{self, OpenOptions};
+use std::io::Write;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+
+use ottla_metadata::names::validate_topic_name;
+use ottla_protocol::records::{BatchBuilder, BatchOptions, Compression, Record, TimestampType};
+use ottla_server::RealDisk;
+use serde_json::{Value, json};
+
+use super::{Reading, Start, Stop, read_topics};
+use crate::client::consume::{Next, Sink};
+use crate::client::offsets::{At, Isolation};
+use crate::client::{Cluster, TopicPartition};
+use crate::commands::config::{Kind, Resource, describe};
+use crate::commands::storage::backup::sync;
+use crate::failure::{Outcome, file_error};
+use crate::io::input::read_manifest;
+use crate::io::output::{Out, show_bytes};
+use crate::io::progress::Progress;
+use crate::time::{now_millis, show_millis};
+
+pub(super) const EXAMPLES: &str =
+    "Backs up each partition up to its end offset at the start of the backup. Of transactional records,
+only committed ones are included; a transaction that commits just as the backup starts may appear
+in only some of its partitions. The backup includes topic settings and committed group offsets.
+
+Examples:
+  ottla topic backup orders payments --to /backup/monday
+  ottla topic backup --all --to /backup/monday";
+
+/// Written last: a copy without it is not whole.
+pub(super) const MANIFEST: &str = "topics.json";
+/// A batch is written at this size before compression; restored, it is below any broker's default limit.
+const BATCH_BYTES: usize = 512 << 10;
+/// Offsets in a batch are 32 bits wide; compaction may leave larger gaps.
+const GAP_MAX: i64 = 1 << 30;
+/// What waits to be written in all.
+const OPEN_BYTES: usize = 64 << 20;
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Args {
+    /// Topic names
+    #[arg(value_name = "TOPIC", required_unless_present = "all")]
+    topics: Vec<String>,
+    /// Back up all topics except internal ones
+    #[arg(long, conflicts_with = "topics")]
+    all: bool,
+    /// Backup directory; must be new
+    #[arg(long, value_name = "DIR")]
+    to: PathBuf,
+}
+
+pub(super) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Outcome {
+    let mut topics: Vec<String> = match args.all {
+        false => args.topics.clone(),
+        true => {
+            let all = cluster.all_topics().await?;
+            let own = all.into_iter().filter(|topic| !topic.is_internal);
+            own.filter_map(|topic| Some(topic.name?.to_string())).collect()
+        }
+    };
+    topics.sort_unstable();
+    topics.dedup();
+    let mut described = Vec::new();
+    for name in &topics {
+        described.push(describe_topic(cluster, name).await?);
+    }
+    // Only for its owner: it holds what everybody wrote.
+    let made = fs::DirBuilder::new().mode(0o700).create(&args.to);
+    made.map_err(|error| file_error(&args.to, &error))?;
+    let time = now_millis();
+    // Before the records, which then reach at least as far.
+    let groups = committed(cluster, &topics).await?;
+    let ends = cluster.partitions_of(&topics).await?.into_iter().map(|part| (part, At::Latest));
+    let ends = cluster.offsets(&ends.collect::<Vec<_>>(), Isolation::ReadCommitted).await?;
+    let ends = ends.into_iter().filter_map(|(partition, end)| Some((partition, end?))).collect();
+    let mut writer = Writer::new(&args.to, ends);
+    let reading = Reading {
+        topics: topics.clone(),
+        partitions: Vec::new(),
+        start: Start::Earliest,
+        stop: Stop::AtEnds,
+        isolation: Isolation::ReadCommitted,
+        group: None,
+    };
+    if !topics.is_empty() {
+        read_topics(cluster, &reading, &mut writer).await?;
+    }
+    let (counts, bytes) = writer.finish()?;
+    let records: u64 = counts.values().sum();
+    for (name, topic) in topics.iter().zip(&mut described) {
+        let counts = counts.iter().filter(|(partition, _)| partition.topic == *name);
+        let counts =
+            counts.map(|(partition, count)| (partition.partition.to_string(), json!(count)));
+        // By partition; those without records are left out.
+        topic["records"] = Value::Object(counts.collect());
+    }
+    let manifest = json!({
+        "made": show_millis(time),
+        "topics": described,
+        "groups": groups,
+        "records": records,
+        "bytes": bytes,
+    });
+    let disk = RealDisk::new(std::slice::from_ref(&args.to));
+    sync(&disk, &args.to)?;
+    let path = args.to.join(MANIFEST);
+    fs::write(&path, format!("{manifest:#}\n")).map_err(|error| file_error(&path, &error))?;
+    sync(&disk, &args.to)?;
+    let told =
+        json!({"topics": topics, "records": records, "bytes": bytes, "groups": groups.len()});
+    out.report(&told, || {
+        let (count, bytes, to) = (topics.len(), show_bytes(bytes), args.to.display());
+        format!(
+            "Backed up {count} topic(s) with {records} record(s) ({bytes}) and the offsets of {} \
+             group(s) to {to}.\n",
+            groups.len()
+        )
+    })
+}
+
+/// What a topic is besides its records.
+async fn describe_topic(cluster: &mut Cluster, name: &str) -> Outcome<Value> {
+    let topic = cluster.topic(name).await?;
+    let replicas = topic.partitions.iter().map(|part| part.replica_nodes.len()).max();
+    let resource = Resource { kind: Kind::Topic, name: name.to_owned() };
+    let entries = describe(cluster, &resource, false).await?.entries;
+    let set = entries.into_iter().filter(|entry| entry.is_set(Kind::Topic));
+    let settings: BTreeMap<_, _> = set.map(|entry| (entry.name, entry.value)).collect();
+    Ok(json!({
+        "topic": name,
+        "partitions": topic.partitions.len(),
+        "replicas": replicas,
+        "settings": settings,
+    }))
+}
+
+/// What each group has committed in these topics.
+async fn committed(cluster: &mut Cluster, topics: &[String]) -> Outcome<Vec<Value>> {
+    let mut groups = Vec::new();
+    for group in cluster.list_groups().await? {
+        let id = group.group_id.to_string();
+        if &*group.group_type == "share" {
+            continue;
+        }
+        let offsets = cluster.committed(&id).await?;
+        let ours = offsets.iter().filter(|(partition, _)| topics.contains(&partition.topic));
+        let rows = ours.map(|(partition, committed)| {
+            json!({
+                "topic": partition.topic,
+                "partition": partition.partition,
+                "offset": committed.offset,
+            })
+        });
+        let rows: Vec<_> = rows.collect();
+        if !rows.is_empty() {
+            groups.push(json!({"group": id, "offsets": rows}));
+        }
+    }
+    Ok(groups)
+}
+
+/// The file of a partition.
+pub(super) fn segment(dir: &Path, partition: &TopicPartition) -> PathBuf {
+    dir.join(partition.to_string()).join("00000000000000000000.log")
+}
+
+/// Writes records as they come, each partition into its segment.
+struct Writer<'a> {
+    to: &'a Path,
+    /// Where each partition ended at the start: what came later is left out.
+    ends: BTreeMap<TopicPartition, i64>,
+    /// Batches with the offsets that they begin at.
+    open: BTreeMap<TopicPartition, (i64, BatchBuilder)>,
+    open_bytes: usize,
+    /// Records of each partition.
+    counts: BTreeMap<TopicPartition, u64>,
+    bytes: u64,
+    progress: Progress,
+}
+
+impl<'a> Writer<'a> {
+    fn new(to: &'a Path, ends: BTreeMap<TopicPartition, i64>) -> Self {
+        let (open, counts, progress) = (BTreeMap::new(), BTreeMap::new(), Progress::of_count(0));
+        Self { to, ends, open, open_bytes: 0, counts, bytes: 0, progress }
+    }
+
+    fn write(&mut self, partition: &TopicPartition) -> Outcome {
+        let Some((_, builder)) = self.open.remove(partition) else { return Ok(()) };
+        self.open_bytes = self.open_bytes.saturating_sub(builder.uncompressed_size());
+        let batch = builder.build().map_err(crate::failed)?;
+        let path = segment(self.to, partition);
+        let written = fs::create_dir_all(path.parent().unwrap_or(self.to))
+            .and_then(|()| OpenOptions::new().create(true).append(true).open(&path))
+            .and_then(|mut file| file.write_all(&batch));
+        self.bytes += batch.len() as u64;
+        written.map_err(|error| file_error(&path, &error))
+    }
+
+    fn write_all(&mut self) -> Outcome {
+        let partitions: Vec<_> = self.open.keys().cloned().collect();
+        partitions.iter().try_for_each(|partition| self.write(partition))
+    }
+
+    /// Writes the rest. Returns the records of each partition, and the bytes.
+    fn finish(mut self) -> Outcome<(BTreeMap<TopicPartition, u64>, u64)> {
+        self.write_all()?;
+        self.progress.finish();
+        Ok((self.counts, self.bytes))
+    }
+}
+
+impl Sink for Writer<'_> {
+    fn record(
+        &mut self,
+        partition: &TopicPartition,
+        record: &Record<'_>,
+        _: TimestampType,
+    ) -> Outcome<Next> {
+        let offset = record.offset.0;
+        if self.ends.get(partition).is_some_and(|end| offset >= *end) {
+            return Ok(Next::More);
+        }
+        if self.open.get(partition).is_some_and(|(base, _)| offset - base >= GAP_MAX) {
+            self.write(partition)?;
+        }
+        let options = BatchOptions {
+            base_offset: record.offset,
+            compression: Compression::Zstd,
+            ..BatchOptions::default()
+        };
+        let begin = || (offset, BatchBuilder::new(options));
+        let (_, builder) = self.open.entry(partition.clone()).or_insert_with(begin);
+        let before = builder.uncompressed_size();
+        builder.append_record(record).map_err(crate::failed)?;
+        let size = builder.uncompressed_size();
+        self.open_bytes += size - before;
+        *self.counts.entry(partition.clone()).or_default() += 1;
+        self.progress.add(1);
+        if size >= BATCH_BYTES {
+            self.write(partition)?;
+        } else if self.open_bytes >= OPEN_BYTES {
+            self.write_all()?;
+        }
+        Ok(Next::More)
+    }
+
+    fn flush(&mut self) -> Outcome {
+        Ok(())
+    }
+
+    fn expect(&mut self, records: u64) {
+        self.progress = Progress::of_count(records);
+    }
+}
+
+/// Reads the manifest of a copy.
+pub(super) fn manifest(from: &Path) -> Outcome<Value> {
+    let manifest = read_manifest(from, MANIFEST)?;
+    let topics = manifest.get("topics").and_then(Value::as_array).into_iter().flatten();
+    for topic in topics {
+        // Names become paths.
+        let name = topic.get("topic").and_then(Value::as_str).unwrap_or_default();
+        validate_topic_name(name).map_err(crate::failed)?;
+    }
+    Ok(manifest)
+}

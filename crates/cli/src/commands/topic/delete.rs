@@ -1,0 +1,121 @@
+//! `ottla topic delete`.
+
+use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::DeleteTopicsRequest;
+use serde_json::json;
+
+use crate::client::offsets::At;
+use crate::client::{Cluster, no_topic};
+use crate::commands::first_of;
+use crate::failure::{Failure, Outcome, check};
+use crate::io::output::{Format, Out};
+use crate::pattern::Pattern;
+
+/// The last version with a list of names.
+const DELETE_MAX: i16 = 5;
+
+pub(super) const EXAMPLES: &str = "Examples:
+  ottla topic delete orders
+  ottla topic delete orders --dry-run             # show what would be deleted
+  ottla topic delete --matching 'tmp-.*'          # also a dry run
+  ottla topic delete --matching 'tmp-.*' --execute";
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Args {
+    /// Topic names
+    #[arg(required_unless_present = "matching", value_name = "TOPIC")]
+    topics: Vec<String>,
+    /// Select all non-internal topics whose whole name matches this regular expression; a dry run
+    /// without --execute
+    #[arg(short, long, value_name = "PATTERN", conflicts_with = "topics")]
+    matching: Option<String>,
+    /// Only show what would be deleted
+    #[arg(long, conflicts_with = "execute")]
+    dry_run: bool,
+    /// Delete the topics that --matching selects
+    #[arg(long, requires = "matching")]
+    execute: bool,
+    /// Succeed if a topic does not exist
+    #[arg(long)]
+    if_exists: bool,
+}
+
+pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Outcome {
+    let topics = match &args.matching {
+        Some(pattern) => cluster.matching_topics(&Pattern::new(pattern)?).await?,
+        None => args.topics.clone(),
+    };
+    if args.dry_run || (args.matching.is_some() && !args.execute) {
+        return preview(args, &topics, cluster, out).await;
+    }
+    let mut rows = Vec::new();
+    let mut failures = Vec::new();
+    for (topic, done) in delete(cluster, &topics).await? {
+        let missing = done
+            .as_ref()
+            .is_err_and(|error| error.code() == Some(ErrorCode::UnknownTopicOrPartition));
+        match done {
+            Ok(()) => rows.push(json!({"topic": topic, "state": "deleted"})),
+            Err(_) if missing && args.if_exists => {
+                rows.push(json!({"topic": topic, "state": "not there"}));
+            }
+            Err(_) if missing => failures.push(no_topic(&topic)),
+            Err(failure) => failures.push(failure),
+        }
+    }
+    if !rows.is_empty() {
+        out.rows(&["topic", "state"], rows)?;
+    }
+    first_of(failures)
+}
+
+/// Shows the topics with how much they hold.
+async fn preview(args: &Args, topics: &[String], cluster: &mut Cluster, out: &mut Out) -> Outcome {
+    let mut rows = Vec::new();
+    for topic in topics {
+        let parts = match cluster.partitions_of(std::slice::from_ref(topic)).await {
+            Err(Failure::NotFound(_)) if args.if_exists => {
+                rows.push(json!({"topic": topic, "state": "not there"}));
+                continue;
+            }
+            found => found?,
+        };
+        let starts = cluster.offsets_at(&parts, At::Earliest).await?;
+        let ends = cluster.offsets_at(&parts, At::Latest).await?;
+        let records = ends.values().sum::<i64>() - starts.values().sum::<i64>();
+        rows.push(json!({
+            "topic": topic,
+            "partitions": parts.len(),
+            "offsets": records,
+            "state": "kept",
+        }));
+    }
+    out.rows(&["topic", "partitions", "offsets", "state"], rows)?;
+    if out.format == Format::Table {
+        out.line("")?;
+        out.line(match args.dry_run {
+            true => "Nothing was deleted.",
+            false => "Nothing was deleted: add --execute to delete these topics.",
+        })?;
+    }
+    Ok(())
+}
+
+/// Deletes topics; what became of each.
+pub(crate) async fn delete(
+    cluster: &mut Cluster,
+    topics: &[String],
+) -> Outcome<Vec<(String, Outcome)>> {
+    let request = DeleteTopicsRequest {
+        topic_names: topics.iter().map(|topic| topic.as_str().into()).collect(),
+        timeout_ms: cluster.timeout_ms(),
+        ..Default::default()
+    };
+    let answer = cluster.controller(&request, DELETE_MAX).await?;
+    let each = answer.responses.iter().map(|result| {
+        let name = result.name.as_deref().unwrap_or_default();
+        let what = format_args!("topic {name}");
+        (name.to_owned(), check(what, result.error_code, result.error_message.as_deref()))
+    });
+    Ok(each.collect())
+}

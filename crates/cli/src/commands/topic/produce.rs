@@ -1,0 +1,227 @@
+//! `ottla topic produce`.
+
+use std::borrow::Cow;
+use std::io::IsTerminal;
+
+use clap::ValueEnum;
+use ottla_protocol::ids::{Offset, Timestamp};
+use ottla_protocol::records::{Compression, Record, RecordHeader};
+use serde_json::json;
+
+use crate::client::Cluster;
+use crate::client::produce::{Produce, Producer};
+use crate::commands::pair;
+use crate::failure::{Failure, Outcome};
+use crate::io::input::Lines;
+use crate::io::output::Out;
+use crate::io::progress::Progress;
+use crate::io::record::{Line, from_json};
+use crate::time::now_millis;
+
+pub(crate) const EXAMPLES: &str = "Examples:
+  ottla topic produce orders hello world          # two records
+  ottla topic produce orders -k 42 -H kind=new '{\"id\":42}'
+  ottla topic produce orders < lines.txt          # one record per line
+  ottla topic produce orders -s : < pairs.txt     # one KEY:VALUE per line
+  ottla topic consume a -o json | ottla topic produce b -i json
+
+Each JSON line is an object with the optional fields key, value, headers, timestamp and partition.
+Write binary data as {\"base64\": \"...\"}.";
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Args {
+    /// Topic name
+    topic: String,
+    /// Record values; read from standard input if omitted
+    #[arg(value_name = "VALUE")]
+    values: Vec<String>,
+    /// Format of standard input
+    #[arg(short, long, value_enum, default_value_t, value_name = "FORMAT")]
+    input: Input,
+    /// Key for every record
+    #[arg(short, long)]
+    key: Option<String>,
+    /// Separator between key and value in text input
+    #[arg(short = 's', long, value_name = "TEXT", conflicts_with = "key")]
+    key_separator: Option<String>,
+    /// Header to add to every record; may be repeated
+    #[arg(short = 'H', long = "header", value_name = "NAME=VALUE", value_parser = pair)]
+    headers: Vec<(String, String)>,
+    /// Target partition; by default, chosen by key hash, or per batch for records without a key
+    #[arg(short, long, value_name = "NUMBER")]
+    partition: Option<i32>,
+    /// Compression codec
+    #[arg(short = 'z', long, value_enum, default_value_t, value_name = "CODEC")]
+    compression: Codec,
+    /// Required acknowledgements: all in-sync replicas, the leader only, or none
+    #[arg(long, value_enum, default_value_t, value_name = "ACKS")]
+    acks: Acks,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum)]
+enum Input {
+    /// One value per line
+    #[default]
+    Text,
+    /// One JSON object per line
+    Json,
+}
+
+/// A codec by its name.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum)]
+pub(crate) enum Codec {
+    #[default]
+    None,
+    Gzip,
+    Snappy,
+    Lz4,
+    Zstd,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum)]
+enum Acks {
+    #[default]
+    All,
+    #[value(name = "1")]
+    Leader,
+    #[value(name = "0")]
+    Nobody,
+}
+
+impl From<Codec> for Compression {
+    fn from(codec: Codec) -> Self {
+        match codec {
+            Codec::None => Self::None,
+            Codec::Gzip => Self::Gzip,
+            Codec::Snappy => Self::Snappy,
+            Codec::Lz4 => Self::Lz4,
+            Codec::Zstd => Self::Zstd,
+        }
+    }
+}
+
+pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Outcome {
+    cluster.topic(&args.topic).await.map_err(|failure| match failure {
+        Failure::NotFound(_) => Failure::NotFound(format!(
+            "topic {0} does not exist; create it with `ottla topic create {1}`, or run `ottla \
+             topic list` to list topics",
+            args.topic,
+            crate::client::text::shell_word(&args.topic)
+        )),
+        other => other,
+    })?;
+    let acks = match args.acks {
+        Acks::All => -1,
+        Acks::Leader => 1,
+        Acks::Nobody => 0,
+    };
+    let how = Produce { compression: args.compression.into(), acks };
+    let mut producer = Producer::new(cluster, how).await?;
+    let added = read(args, cluster, &mut producer).await;
+    // What stands before a wrong line is written all the same.
+    producer.flush(cluster).await.and(added)?;
+    let sent = producer.sent;
+    let value = json!({"topic": args.topic, "records": sent});
+    out.report(&value, || format!("{sent} record(s) written to {}.", args.topic))
+}
+
+/// Adds what the command line or standard input holds.
+async fn read(args: &Args, cluster: &mut Cluster, producer: &mut Producer) -> Outcome {
+    if args.values.is_empty() {
+        return lines(args, cluster, producer).await;
+    }
+    for value in &args.values {
+        add(args, cluster, producer, args.text(value.as_bytes())?).await?;
+    }
+    Ok(())
+}
+
+/// Reads standard input. What is there is sent before more is waited for.
+async fn lines(args: &Args, cluster: &mut Cluster, producer: &mut Producer) -> Outcome {
+    let stdin = std::io::stdin();
+    if stdin.is_terminal() {
+        eprintln!("ottla: enter one record per line; press Ctrl-D to finish");
+    }
+    let mut input = Lines::new(stdin.lock());
+    let mut progress = Progress::of_input();
+    while let Some(line) = input.next()? {
+        let (number, taken) = (line.number, line.taken);
+        let parsed = match args.input {
+            Input::Text => args.text(line.text)?,
+            Input::Json if line.text.trim_ascii().is_empty() => continue,
+            Input::Json => {
+                let text = std::str::from_utf8(line.text).map_err(|error| error.to_string());
+                let wrong = |why| Failure::Failed(format!("line {number}: {why}"));
+                args.json(text.and_then(from_json).map_err(wrong)?)
+            }
+        };
+        add(args, cluster, producer, parsed).await?;
+        if input.has_to_wait() {
+            producer.flush(cluster).await?;
+        }
+        progress.add(taken);
+    }
+    progress.finish();
+    Ok(())
+}
+
+async fn add(args: &Args, cluster: &mut Cluster, producer: &mut Producer, line: Line) -> Outcome {
+    producer.add(cluster, (&args.topic, line.partition), line.record).await
+}
+
+impl Args {
+    /// A record from a line of text.
+    fn text(&self, line: &[u8]) -> Outcome<Line> {
+        let (key, value) = match &self.key_separator {
+            None => (self.key.as_ref().map(|key| key.as_bytes()), line),
+            Some(separator) => {
+                let at = find(line, separator.as_bytes()).ok_or_else(|| {
+                    let line = String::from_utf8_lossy(line);
+                    Failure::Failed(format!(
+                        "key separator {separator:?} not found in line {line:?}"
+                    ))
+                })?;
+                let (key, rest) = line.split_at(at);
+                (Some(key), rest.get(separator.len()..).unwrap_or_default())
+            }
+        };
+        let owned = |bytes: &[u8]| Cow::Owned(bytes.to_vec());
+        let record = Record {
+            offset: Offset::ZERO,
+            timestamp: Timestamp(now_millis()),
+            key: key.map(owned),
+            value: Some(owned(value)),
+            headers: self.headers(),
+        };
+        Ok(Line { partition: self.partition, record, timed: true })
+    }
+
+    /// A record from a line of JSON, with what the command line adds.
+    fn json(&self, mut line: Line) -> Line {
+        if !line.timed {
+            line.record.timestamp = Timestamp(now_millis());
+        }
+        if let Some(key) = &self.key {
+            line.record.key = Some(Cow::Owned(key.clone().into_bytes()));
+        }
+        line.partition = self.partition.or(line.partition);
+        line.record.headers.extend(self.headers());
+        line
+    }
+
+    fn headers(&self) -> Vec<RecordHeader<'static>> {
+        let header = |(name, value): &(String, String)| RecordHeader {
+            key: Cow::Owned(name.clone().into_bytes()),
+            value: Some(Cow::Owned(value.clone().into_bytes())),
+        };
+        self.headers.iter().map(header).collect()
+    }
+}
+
+/// Where `part` begins in `whole`.
+pub(crate) fn find(whole: &[u8], part: &[u8]) -> Option<usize> {
+    if part.is_empty() {
+        return None;
+    }
+    whole.windows(part.len()).position(|window| window == part)
+}

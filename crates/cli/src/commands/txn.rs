@@ -1,0 +1,236 @@
+//! `ottla txn`: transactions, and what holds a partition back.
+
+use clap::{Args as ClapArgs, Subcommand};
+use ottla_protocol::messages::describe_transactions_response::TransactionState;
+use serde_json::{Value, json};
+
+use super::{Common, run as with_cluster};
+use crate::client::Cluster;
+use crate::client::reset::{Scope, partitions};
+use crate::client::transactions::{Found, describe_one, find, hangs, list_all, write_abort};
+use crate::failure::{Failure, Outcome};
+use crate::io::output::Out;
+use crate::time::{now_millis, show_duration, show_millis};
+
+const EXAMPLES: &str = "A consumer with isolation.level=read_committed reads only up to the first open transaction of a
+partition. `producers` shows the producer of that transaction, when it started and when the
+coordinator will abort it. A hanging transaction is unknown to its coordinator; only `abort` ends it.
+
+Examples:
+  ottla txn list
+  ottla txn list --hanging
+  ottla txn producers orders:0
+  ottla txn describe orders-writer-1
+  ottla txn abort orders:0 --start-offset 4711";
+
+#[derive(Debug, ClapArgs)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct TxnArgs {
+    #[command(flatten)]
+    common: Common,
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Debug, Subcommand)]
+enum Command {
+    /// List transactional IDs or hanging transactions
+    List {
+        /// Only transactions in this state, such as Ongoing
+        #[arg(short, long, conflicts_with = "hanging")]
+        state: Option<String>,
+        /// List hanging transactions: open in a partition, but no coordinator will complete them
+        #[arg(long)]
+        hanging: bool,
+        /// With --hanging: topics to check; all by default
+        #[arg(short, long = "topic", value_name = "TOPIC", requires = "hanging")]
+        topics: Vec<String>,
+    },
+    /// Describe transactions by transactional ID
+    Describe {
+        /// Transactional IDs
+        #[arg(required = true, value_name = "ID")]
+        ids: Vec<String>,
+    },
+    /// Show the active producers of partitions and their open transactions
+    Producers {
+        /// Topic, optionally with partitions
+        #[arg(required = true, value_name = "TOPIC[:0,1]")]
+        topics: Vec<Scope>,
+    },
+    /// Abort a hanging transaction in a partition
+    ///
+    /// Writes an abort marker to that partition only, as the coordinator would.
+    Abort {
+        /// Topic and partition
+        #[arg(value_name = "TOPIC:PARTITION")]
+        partition: Scope,
+        /// First offset of the transaction, as shown by `ottla txn list --hanging`
+        #[arg(long, value_name = "OFFSET")]
+        start_offset: i64,
+    },
+}
+
+pub(crate) fn run(args: TxnArgs) -> Outcome {
+    with_cluster(&args.common, async |cluster, out| match args.command {
+        Command::List { hanging: true, topics, .. } => hanging(&topics, cluster, out).await,
+        Command::List { state, .. } => list(state, cluster, out).await,
+        Command::Describe { ids } => describe(&ids, cluster, out).await,
+        Command::Producers { topics } => producers(&topics, cluster, out).await,
+        Command::Abort { partition, start_offset } => {
+            abort(&partition, start_offset, cluster, out).await
+        }
+    })
+}
+
+async fn list(state: Option<String>, cluster: &mut Cluster, out: &mut Out) -> Outcome {
+    let rows = list_all(cluster, state, Vec::new()).await?.into_iter().map(|(broker, found)| {
+        json!({
+            "transactional_id": &*found.transactional_id,
+            "coordinator": broker,
+            "producer_id": found.producer_id,
+            "state": &*found.transaction_state,
+        })
+    });
+    out.rows(&["transactional_id", "coordinator", "producer_id", "state"], rows.collect())
+}
+
+async fn describe(ids: &[String], cluster: &mut Cluster, out: &mut Out) -> Outcome {
+    let mut rows = Vec::new();
+    for id in ids {
+        let found = describe_one(cluster, id).await?;
+        let partitions: Vec<_> = found
+            .topics
+            .iter()
+            .flat_map(|topic| {
+                topic.partitions.iter().map(|index| format!("{}:{index}", topic.topic))
+            })
+            .collect();
+        rows.push(json!({
+            "transactional_id": id,
+            "state": &*found.transaction_state,
+            "producer_id": found.producer_id,
+            "epoch": found.producer_epoch,
+            "timeout": show_duration(found.transaction_timeout_ms.into()),
+            "since": since(&found),
+            "until": until(&found),
+            "partitions": partitions,
+        }));
+    }
+    let columns = [
+        "transactional_id",
+        "state",
+        "producer_id",
+        "epoch",
+        "timeout",
+        "since",
+        "until",
+        "partitions",
+    ];
+    out.rows(&columns, rows)
+}
+
+fn since(found: &TransactionState) -> Option<String> {
+    let start = found.transaction_start_time_ms;
+    (start >= 0).then(|| show_millis(start))
+}
+
+/// When the coordinator will abort the transaction by itself.
+fn until(found: &TransactionState) -> Option<String> {
+    let start = found.transaction_start_time_ms;
+    (start >= 0).then(|| show_millis(start + i64::from(found.transaction_timeout_ms)))
+}
+
+async fn producers(scopes: &[Scope], cluster: &mut Cluster, out: &mut Out) -> Outcome {
+    let partitions = partitions(cluster, "", scopes).await?;
+    let rows = find(cluster, &partitions, (None, false)).await?;
+    let columns = [
+        "topic",
+        "partition",
+        "producer_id",
+        "epoch",
+        "last_sequence",
+        "last_write",
+        "start_offset",
+        "transactional_id",
+        "since",
+        "until",
+    ];
+    out.rows(&columns, rows.iter().map(row).collect())
+}
+
+fn row(found: &Found) -> Value {
+    let producer = &found.producer;
+    let open = producer.current_txn_start_offset;
+    json!({
+        "topic": found.partition.topic,
+        "partition": found.partition.partition,
+        "producer_id": producer.producer_id,
+        "epoch": producer.producer_epoch,
+        "last_sequence": producer.last_sequence,
+        "last_write": show_millis(producer.last_timestamp),
+        "start_offset": (open >= 0).then_some(open),
+        "transactional_id": found.transaction.as_ref().map(|txn| txn.transactional_id.to_string()),
+        "since": found.transaction.as_ref().and_then(since),
+        "until": found.transaction.as_ref().and_then(until),
+    })
+}
+
+async fn hanging(topics: &[String], cluster: &mut Cluster, out: &mut Out) -> Outcome {
+    let topics = if topics.is_empty() {
+        let all = cluster.all_topics().await?;
+        all.iter().filter_map(|topic| topic.name.as_ref().map(ToString::to_string)).collect()
+    } else {
+        topics.to_vec()
+    };
+    let partitions = cluster.partitions_of(&topics).await?;
+    let open = find(cluster, &partitions, (None, true)).await?;
+    let rows = open.iter().filter(|found| hangs(found)).map(row).collect();
+    let columns = [
+        "topic",
+        "partition",
+        "producer_id",
+        "epoch",
+        "start_offset",
+        "last_write",
+        "transactional_id",
+    ];
+    out.rows(&columns, rows)
+}
+
+async fn abort(scope: &Scope, start_offset: i64, cluster: &mut Cluster, out: &mut Out) -> Outcome {
+    let partition = scope.one().ok_or_else(|| {
+        Failure::Usage("expected exactly one partition, such as orders:0".to_owned())
+    })?;
+    let open = find(cluster, std::slice::from_ref(&partition), (None, true)).await?;
+    let found = open.iter().find(|found| found.producer.current_txn_start_offset == start_offset);
+    let found = found.ok_or_else(|| {
+        Failure::NotFound(format!(
+            "{partition} has no open transaction that starts at offset {start_offset}; run \
+             `ottla txn producers {}:{}` to list its transactions",
+            partition.topic, partition.partition
+        ))
+    })?;
+    if !hangs(found) {
+        let id = found.transaction.as_ref().map(|txn| txn.transactional_id.to_string());
+        return Err(Failure::Failed(format!(
+            "the transaction belongs to {} and is not hanging: its coordinator will end it by {}",
+            id.unwrap_or_default(),
+            found.transaction.as_ref().and_then(until).unwrap_or_default()
+        )));
+    }
+    write_abort(cluster, found).await?;
+    let value = json!({
+        "topic": partition.topic,
+        "partition": partition.partition,
+        "producer_id": found.producer.producer_id,
+        "start_offset": start_offset,
+        "aborted": show_millis(now_millis()),
+    });
+    out.report(&value, || {
+        format!(
+            "Aborted the transaction of producer {} in {partition}.",
+            found.producer.producer_id
+        )
+    })
+}

@@ -1,0 +1,277 @@
+//! `ottla user`: users that log in with SCRAM, also for `kafka-configs` (KIP-554). A password never leaves
+//! this machine, only its salted hash.
+
+use std::io::{self, IsTerminal, Read, Write};
+use std::path::{Path, PathBuf};
+
+use clap::{Args as ClapArgs, Subcommand};
+use ottla_protocol::messages::AlterUserScramCredentialsRequest;
+use ottla_protocol::messages::alter_user_scram_credentials_request::{
+    ScramCredentialDeletion, ScramCredentialUpsertion,
+};
+use ottla_security::Secret;
+use ottla_security::sasl::{Hash, Mechanism};
+use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
+use serde_json::json;
+
+use super::{Common, run as with_cluster};
+use crate::client::Cluster;
+use crate::client::text::{escape, shell_word};
+use crate::client::users::describe;
+use crate::failure::{Failure, Outcome, check, file_error};
+use crate::io::input::Lines;
+use crate::io::output::Out;
+
+const EXAMPLES: &str = "On a terminal, the command prompts for the password; otherwise it reads the first line of standard
+input. The password is never an argument, because other local users could read it.
+
+Examples:
+  ottla user list
+  ottla user add alice
+  ottla user add alice --password-file /run/secrets/alice
+  openssl rand -hex 16 | tee alice.password | ottla user add alice
+  ottla user remove alice
+
+Clients authenticate with sasl.mechanism=SCRAM-SHA-512 or SCRAM-SHA-256. Grant permissions with
+`ottla acl`.";
+
+/// What Kafka takes: fewer are too easy to guess, more keep its brokers busy.
+pub(crate) const ITERATIONS: i32 = 4096;
+pub(crate) const ITERATIONS_MAX: i32 = 16_384;
+
+#[derive(Debug, ClapArgs)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct UserArgs {
+    #[command(flatten)]
+    common: Common,
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Debug, Subcommand)]
+enum Command {
+    /// List users and their SCRAM mechanisms
+    List,
+    /// Add a user or change a password
+    Add(AddArgs),
+    /// Remove a user; the user's ACLs are kept
+    Remove {
+        /// User name
+        #[arg(value_name = "NAME")]
+        user: String,
+    },
+}
+
+#[derive(Debug, ClapArgs)]
+struct AddArgs {
+    /// User name
+    #[arg(value_name = "NAME")]
+    user: String,
+    /// Read the password from the first line of this file
+    #[arg(long, value_name = "FILE")]
+    password_file: Option<PathBuf>,
+    /// SASL mechanism: SCRAM-SHA-256 or SCRAM-SHA-512; may be repeated [default: both]
+    #[arg(short, long = "mechanism", value_name = "MECHANISM", value_parser = scram)]
+    mechanisms: Vec<Hash>,
+    /// SCRAM iteration count; higher values resist brute-force attacks better but slow down
+    /// authentication
+    #[arg(
+        short,
+        long,
+        value_name = "COUNT",
+        default_value_t = ITERATIONS,
+        value_parser = clap::value_parser!(i32).range(i64::from(ITERATIONS)..=i64::from(ITERATIONS_MAX))
+    )]
+    iterations: i32,
+}
+
+/// The hash of a mechanism's name.
+pub(crate) fn scram(name: &str) -> Result<Hash, String> {
+    match Mechanism::from_name(&name.to_ascii_uppercase()) {
+        Some(Mechanism::Scram(hash)) => Ok(hash),
+        _ => Err("expected SCRAM-SHA-256 or SCRAM-SHA-512".to_owned()),
+    }
+}
+
+pub(crate) fn run(args: &UserArgs) -> Outcome {
+    // Before a connection is made: nobody knows how long the typing takes.
+    let password = match &args.command {
+        Command::Add(add) => Some(password(add)?),
+        _ => None,
+    };
+    with_cluster(&args.common, async |cluster, out| match &args.command {
+        Command::List => list(cluster, out).await,
+        Command::Add(add) => {
+            let password = password.unwrap_or_else(|| Secret::from(""));
+            set(add, &password, cluster, out).await
+        }
+        Command::Remove { user } => remove(user, cluster, out).await,
+    })
+}
+
+async fn list(cluster: &mut Cluster, out: &mut Out) -> Outcome {
+    let mut rows = Vec::new();
+    for (user, credentials) in describe(cluster, None).await? {
+        for credential in credentials {
+            rows.push(json!({
+                "user": user,
+                "mechanism": credential.name(),
+                "iterations": credential.iterations,
+            }));
+        }
+    }
+    out.rows(&["user", "mechanism", "iterations"], rows)
+}
+
+async fn set(add: &AddArgs, password: &Secret, cluster: &mut Cluster, out: &mut Out) -> Outcome {
+    let hashes = match add.mechanisms.as_slice() {
+        [] => &[Hash::Sha256, Hash::Sha512],
+        some => some,
+    };
+    // One after the other: a request must not name a user twice.
+    for hash in hashes {
+        let made = credential(&add.user, *hash, (password, add.iterations));
+        alter(cluster, &add.user, vec![made], Vec::new()).await?;
+    }
+    let names: Vec<_> = hashes.iter().map(|hash| Mechanism::Scram(*hash).name()).collect();
+    out.report(&json!({"user": add.user, "mechanisms": names}), || {
+        format!("User {} can authenticate with {}.", escape(&add.user), names.join(" and "))
+    })
+}
+
+async fn remove(user: &str, cluster: &mut Cluster, out: &mut Out) -> Outcome {
+    let found = describe(cluster, Some(user)).await?;
+    let hashes: Vec<_> =
+        found.iter().flat_map(|(_, all)| all).filter_map(|credential| credential.hash).collect();
+    if hashes.is_empty() {
+        let text = format!("user {user} does not exist; run `ottla user list` to list users");
+        return Err(Failure::NotFound(text));
+    }
+    for hash in hashes {
+        alter(cluster, user, Vec::new(), vec![hash]).await?;
+    }
+    out.report(&json!({"user": user}), || {
+        format!(
+            "Removed user {}. Existing connections stay open, and the user's ACLs are kept; see \
+             `ottla acl list {}`",
+            escape(user),
+            shell_word(user)
+        )
+    })
+}
+
+/// The credential for a password, with a new salt.
+pub(crate) fn credential(
+    user: &str,
+    hash: Hash,
+    (password, iterations): (&Secret, i32),
+) -> ScramCredentialUpsertion {
+    let salt = ottla_server::random_uuid().0;
+    let rounds = iterations.unsigned_abs();
+    let salted = hash.salted_password(password.reveal(), &salt, rounds);
+    ScramCredentialUpsertion {
+        name: user.into(),
+        mechanism: hash.code(),
+        iterations,
+        salt: salt.to_vec().into(),
+        salted_password: salted.into(),
+        ..Default::default()
+    }
+}
+
+/// Sets and removes credentials of a user.
+pub(crate) async fn alter(
+    cluster: &mut Cluster,
+    user: &str,
+    upsertions: Vec<ScramCredentialUpsertion>,
+    removed: Vec<Hash>,
+) -> Outcome {
+    let deletion = |hash: Hash| ScramCredentialDeletion {
+        name: user.into(),
+        mechanism: hash.code(),
+        ..Default::default()
+    };
+    let request = AlterUserScramCredentialsRequest {
+        deletions: removed.into_iter().map(deletion).collect(),
+        upsertions,
+        ..Default::default()
+    };
+    let answer = cluster.controller(&request, i16::MAX).await?;
+    for result in &answer.results {
+        let message = result.error_message.as_deref();
+        check(format_args!("user {user}"), result.error_code, message)?;
+    }
+    Ok(())
+}
+
+/// The password: from a file, a terminal or standard input.
+fn password(add: &AddArgs) -> Outcome<Secret> {
+    let stdin = io::stdin();
+    let password = match &add.password_file {
+        Some(path) => {
+            let file = std::fs::File::open(path).map_err(|error| file_error(path, &error))?;
+            first_line(file, path)?
+        }
+        None if stdin.is_terminal() => {
+            let password = ask(&format!("Password for {}: ", add.user))?;
+            if !password.is(ask("Confirm password: ")?.reveal()) {
+                return Err(Failure::Failed("the passwords do not match".to_owned()));
+            }
+            password
+        }
+        None => first_line(stdin, Path::new("standard input"))?,
+    };
+    match password.reveal() {
+        [] => Err(Failure::Failed("the password is empty".to_owned())),
+        _ => Ok(password),
+    }
+}
+
+fn first_line(input: impl Read, name: &Path) -> Outcome<Secret> {
+    let mut lines = Lines::new(input);
+    let line = lines.next()?.map(|line| Secret::from(line.text));
+    line.ok_or_else(|| Failure::Failed(format!("{}: no password found", name.display())))
+}
+
+/// Asks on the terminal, which does not show what is typed: not even by somebody who is faster than this.
+fn ask(question: &str) -> Outcome<Secret> {
+    let failed =
+        |error: io::Error| Failure::Failed(format!("failed to read from the terminal: {error}"));
+    let stdin = io::stdin();
+    let usual = tcgetattr(&stdin).map_err(|error| failed(error.into()))?;
+    let mut silent = usual.clone();
+    silent.local_modes.remove(LocalModes::ECHO);
+    tcsetattr(&stdin, OptionalActions::Drain, &silent).map_err(|error| failed(error.into()))?;
+    let mut line = String::new();
+    let read = write!(io::stderr(), "{question}").and_then(|()| stdin.read_line(&mut line));
+    let restored = tcsetattr(&stdin, OptionalActions::Now, &usual);
+    let _ = writeln!(io::stderr());
+    read.map_err(failed)?;
+    restored.map_err(|error| failed(error.into()))?;
+    Ok(line.trim_end_matches(['\r', '\n']).into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_password_is_the_first_line() {
+        let name = Path::new("f");
+        for (input, want) in [("a b \n", "a b "), ("a\r\nc\n", "a"), ("\u{feff}a", "a"), ("\n", "")]
+        {
+            assert!(first_line(input.as_bytes(), name).unwrap().is(want.as_bytes()), "{input:?}");
+        }
+        assert!(first_line(&b""[..], name).is_err());
+    }
+
+    #[test]
+    fn a_credential_holds_the_salted_hash_and_not_the_password() {
+        let password = Secret::from("pencil");
+        let made = credential("alice", Hash::Sha512, (&password, 8192));
+        assert_eq!((made.mechanism, made.iterations), (2, 8192));
+        let hash = Hash::Sha512.salted_password(b"pencil", &made.salt, 8192);
+        assert_eq!(made.salted_password, hash);
+        assert_ne!(made.salt, credential("alice", Hash::Sha512, (&password, 8192)).salt);
+    }
+}

@@ -1,0 +1,7 @@
+//! The input and output that all commands share.
+
+pub(crate) mod input;
+pub(crate) mod offsets_file;
+pub(crate) mod output;
+pub(crate) mod progress;
+pub(crate) mod record;

@@ -1,0 +1,283 @@
+//! Offsets in a file: CSV as Kafka's tool exports and spreadsheets save it, or what `-o json` printed.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use csv::{ReaderBuilder, StringRecord, Trim};
+use serde_json::Value;
+
+use crate::client::TopicPartition;
+use crate::failure::{Failure, Outcome};
+use crate::io::input::read_text;
+
+/// What parts the fields of a line.
+const SEPARATORS: [u8; 3] = [b',', b';', b'\t'];
+const EXPECTED: &str = "expected topic,partition,offset or group,topic,partition,offset";
+
+/// Offsets of partitions.
+pub(crate) type Offsets = BTreeMap<TopicPartition, i64>;
+
+/// The offsets of a file.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct OffsetsFile {
+    /// By group; without a name where the file has none.
+    groups: BTreeMap<Option<String>, Offsets>,
+}
+
+/// Where the fields of a line are.
+#[derive(Debug, Clone, Copy)]
+struct Columns {
+    group: Option<usize>,
+    topic: usize,
+    partition: usize,
+    offset: usize,
+    /// How many there are at most; a header may name others.
+    width: usize,
+}
+
+impl OffsetsFile {
+    /// # Errors
+    /// Names the file and the line that is not understood.
+    pub(crate) fn read(path: &Path) -> Outcome<Self> {
+        let text = read_text(path)?;
+        let parsed =
+            if text.trim_start().starts_with('[') { from_json(&text) } else { from_csv(&text) };
+        parsed.map_err(|why| Failure::Failed(format!("{}: {why}", path.display())))
+    }
+
+    /// The offsets of a group; those of a file without groups are anybody's.
+    pub(crate) fn of(&self, group: &str) -> Option<&Offsets> {
+        self.groups.get(&Some(group.to_owned())).or_else(|| self.groups.get(&None))
+    }
+
+    /// Whether the file says whose offsets these are.
+    pub(crate) fn names_groups(&self) -> bool {
+        !self.groups.contains_key(&None)
+    }
+
+    /// The last line about a partition counts: exports are appended to each other.
+    fn add(&mut self, group: Option<&str>, partition: TopicPartition, offset: i64) {
+        let group = group.map(str::to_owned);
+        self.groups.entry(group).or_default().insert(partition, offset);
+    }
+}
+
+fn from_csv(text: &str) -> Result<OffsetsFile, String> {
+    let (first, rest) = text.split_once('\n').unwrap_or((text, ""));
+    // What Excel writes to tell itself the separator.
+    let told = first.trim().trim_matches('"').strip_prefix("sep=").map(str::as_bytes);
+    if let Some(told) = told {
+        // Of `sep=<tab>` the blanks around were cut off.
+        return separated(rest, told.first().copied().unwrap_or(b'\t'), 1);
+    }
+    let mut nearest = None;
+    for separator in SEPARATORS {
+        match separated(text, separator, 0) {
+            Ok(file) => return Ok(file),
+            Err(why) => {
+                let count = first.bytes().filter(|byte| *byte == separator).count();
+                if nearest.as_ref().is_none_or(|(most, _)| count > *most) {
+                    nearest = Some((count, why));
+                }
+            }
+        }
+    }
+    Err(nearest.map_or_else(|| EXPECTED.to_owned(), |(_, why)| why))
+}
+
+/// Reads fields between separators, after `skipped` lines.
+fn separated(text: &str, separator: u8, skipped: u64) -> Result<OffsetsFile, String> {
+    let mut reader = ReaderBuilder::new()
+        .delimiter(separator)
+        .has_headers(false)
+        .flexible(true)
+        .trim(Trim::All)
+        .from_reader(text.as_bytes());
+    let mut file = OffsetsFile::default();
+    let mut columns = None;
+    for row in reader.records() {
+        let row = row.map_err(|error| error.to_string())?;
+        if row.iter().all(str::is_empty) {
+            continue;
+        }
+        let line = row.position().map_or(0, |position| line_of(text, position)) + skipped;
+        let wrong = |why: &str| {
+            let fields: Vec<_> = row.iter().collect();
+            format!(
+                "line {line}: {why}: {}",
+                fields.join(char::from(separator).to_string().as_str())
+            )
+        };
+        let columns = match columns {
+            Some(columns) => columns,
+            None => {
+                if let Some(header) = Columns::named(&row) {
+                    columns = Some(header);
+                    continue;
+                }
+                *columns.insert(Columns::of(&row).ok_or_else(|| wrong(EXPECTED))?)
+            }
+        };
+        let (group, partition, offset) = columns.read(&row).map_err(|why| wrong(&why))?;
+        file.add(group, partition, offset);
+    }
+    if file.groups.is_empty() { Err(format!("no offsets: {EXPECTED}")) } else { Ok(file) }
+}
+
+/// The line of a row: its position is before the empty lines that stand before it.
+fn line_of(text: &str, position: &csv::Position) -> u64 {
+    let rest = usize::try_from(position.byte()).ok().and_then(|from| text.get(from..));
+    let ends = rest.unwrap_or_default().bytes().take_while(|byte| b"\r\n".contains(byte));
+    position.line() + ends.filter(|byte| *byte == b'\n').count() as u64
+}
+
+impl Columns {
+    /// The columns that a header names, in any order and among others.
+    fn named(row: &StringRecord) -> Option<Self> {
+        let place = |names: &[&str]| {
+            row.iter().position(|field| {
+                let letters = field.chars().filter(|letter| letter.is_ascii_alphanumeric());
+                let word = letters.collect::<String>().to_ascii_lowercase();
+                names.contains(&word.as_str())
+            })
+        };
+        Some(Self {
+            group: place(&["group", "groupid"]),
+            topic: place(&["topic"])?,
+            partition: place(&["partition"])?,
+            offset: place(&["offset", "newoffset", "to"])?,
+            width: usize::MAX,
+        })
+    }
+
+    /// Those of a file without a header, by its first line.
+    fn of(row: &StringRecord) -> Option<Self> {
+        let used =
+            (0..row.len()).rfind(|at| row.get(*at).is_some_and(|field| !field.is_empty()))? + 1;
+        match used {
+            3 => Some(Self { group: None, topic: 0, partition: 1, offset: 2, width: 3 }),
+            4 => Some(Self { group: Some(0), topic: 1, partition: 2, offset: 3, width: 4 }),
+            _ => None,
+        }
+    }
+
+    fn read<'a>(
+        &self,
+        row: &'a StringRecord,
+    ) -> Result<(Option<&'a str>, TopicPartition, i64), String> {
+        let field = |name: &str, at: usize| match row.get(at) {
+            // After a blank, quotes are not the reader's.
+            Some(field) if !field.is_empty() => Ok(field
+                .strip_prefix('"')
+                .and_then(|inner| inner.strip_suffix('"'))
+                .unwrap_or(field)),
+            _ => Err(format!("the {name} is missing")),
+        };
+        let group = self.group.map(|at| field("group", at)).transpose()?;
+        let topic = field("topic", self.topic)?;
+        let partition = number("partition", field("partition", self.partition)?)?;
+        let offset = number("offset", field("offset", self.offset)?)?;
+        if row.iter().skip(self.width).any(|field| !field.is_empty()) {
+            return Err("too many fields".to_owned());
+        }
+        Ok((group, TopicPartition::new(topic, partition), offset))
+    }
+}
+
+/// A number without a sign, a point or an exponent: spreadsheets make `1,2E+15` of long ones.
+fn number<T: std::str::FromStr>(name: &str, field: &str) -> Result<T, String> {
+    let digits = field.bytes().all(|byte| byte.is_ascii_digit());
+    let number = if digits { field.parse().ok() } else { None };
+    number.ok_or_else(|| format!("the {name} is not a non-negative integer"))
+}
+
+fn from_json(text: &str) -> Result<OffsetsFile, String> {
+    let rows: Vec<Value> = serde_json::from_str(text).map_err(|error| error.to_string())?;
+    let mut file = OffsetsFile::default();
+    for row in &rows {
+        let wrong = || format!("expected the fields topic, partition and to: {row}");
+        let topic = row.get("topic").and_then(Value::as_str).ok_or_else(wrong)?;
+        let partition = row.get("partition").and_then(Value::as_i64);
+        let partition = partition.and_then(|index| i32::try_from(index).ok()).ok_or_else(wrong)?;
+        let offset = row.get("to").and_then(Value::as_i64).ok_or_else(wrong)?;
+        let group = row.get("group").and_then(Value::as_str);
+        file.add(group, TopicPartition::new(topic, partition), offset);
+    }
+    if file.groups.is_empty() { Err("no offsets found".to_owned()) } else { Ok(file) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Offsets as `group topic-partition offset`.
+    fn rows(file: &OffsetsFile) -> Vec<String> {
+        let groups = file.groups.iter();
+        let row = |group: &Option<String>, (partition, offset): (&TopicPartition, &i64)| {
+            format!("{} {partition} {offset}", group.as_deref().unwrap_or("-"))
+        };
+        groups.flat_map(|(group, all)| all.iter().map(move |one| row(group, one))).collect()
+    }
+
+    #[test]
+    fn offsets_are_read_as_kafka_and_spreadsheets_write_them() {
+        for (text, want) in [
+            ("t,0,3\nt,1,4\n", ["- t-0 3", "- t-1 4"]),
+            ("g,t,0,3\ng,t,1,4\n", ["g t-0 3", "g t-1 4"]),
+            ("t,0,3,\r\n\r\nt,1,4,\r\n,,,\r\n", ["- t-0 3", "- t-1 4"]),
+            ("t;0;3\nt;1;4", ["- t-0 3", "- t-1 4"]),
+            ("t\t0\t3\nt\t1\t4\n", ["- t-0 3", "- t-1 4"]),
+            ("sep=;\r\nt;0;3\r\nt;1;4\r\n", ["- t-0 3", "- t-1 4"]),
+            ("topic,partition,offset\nt,0,3\nt,1,4\n", ["- t-0 3", "- t-1 4"]),
+            (
+                "Partition;Topic;Group;New-Offset;Note\n0;t;g;3;x\n1;t;g;4;\n",
+                ["g t-0 3", "g t-1 4"],
+            ),
+            ("\"t\",\"0\",\"3\"\n \"t\" , 1 , 4 \n", ["- t-0 3", "- t-1 4"]),
+            ("\"a;\"\"b, c\",t,0,3\na;d,t,1,4\n", ["a;\"b, c t-0 3", "a;d t-1 4"]),
+            ("t,0,9\nt,1,4\nt,0,3\n", ["- t-0 3", "- t-1 4"]),
+        ] {
+            let file = from_csv(text).unwrap_or_else(|why| panic!("{text:?}: {why}"));
+            assert_eq!(rows(&file), want, "{text:?}");
+        }
+    }
+
+    #[test]
+    fn what_could_mean_something_else_is_refused_with_its_line() {
+        for (text, want) in [
+            (
+                "t,0\n",
+                "line 1: expected topic,partition,offset or group,topic,partition,offset: t,0",
+            ),
+            ("t,0,3\nt,1,\n", "line 2: the offset is missing: t,1,"),
+            ("t,0,3\n\nt,1,4,x\n", "line 3: too many fields: t,1,4,x"),
+            ("t;0;1,2E+15\n", "line 1: the offset is not a non-negative integer: t;0;1,2E+15"),
+            ("t,0,2.0\n", "line 1: the offset is not a non-negative integer: t,0,2.0"),
+            ("t,0,-2\n", "line 1: the offset is not a non-negative integer: t,0,-2"),
+            (
+                "Thema,Teil,Stelle\n",
+                "line 1: the partition is not a non-negative integer: Thema,Teil,Stelle",
+            ),
+            ("sep=;\nt;x;1\n", "line 2: the partition is not a non-negative integer: t;x;1"),
+            ("\n", "no offsets: expected topic,partition,offset or group,topic,partition,offset"),
+        ] {
+            assert_eq!(from_csv(text).unwrap_err(), want, "{text:?}");
+        }
+    }
+
+    #[test]
+    fn what_the_command_prints_is_read() {
+        let json = r#"[{"topic":"t","partition":1,"from":null,"to":7},{"group":"g","topic":"t","partition":1,"to":8}]"#;
+        assert_eq!(rows(&from_json(json).unwrap()), ["- t-1 7", "g t-1 8"]);
+        assert!(from_json("[]").is_err());
+    }
+
+    #[test]
+    fn a_groups_offsets_are_its_own_or_those_of_a_file_without_groups() {
+        let named = from_csv("g,t,0,3\nh,t,0,4\n").unwrap();
+        assert!(named.names_groups() && named.of("x").is_none());
+        assert_eq!(named.of("h").unwrap().values().copied().collect::<Vec<_>>(), [4]);
+        let plain = from_csv("t,0,3\n").unwrap();
+        assert!(!plain.names_groups() && plain.of("x").is_some());
+    }
+}

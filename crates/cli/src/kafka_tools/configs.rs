@@ -1,0 +1,339 @@
+//! `kafka-configs`.
+
+mod entity;
+
+use std::path::Path;
+
+pub(super) use self::entity::Entity;
+use super::options::{BOOTSTRAP_CONTROLLER, BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec};
+use super::{error, exit, parse, quotas, scram, usage, with_cluster};
+use crate::client::Cluster;
+use crate::commands::config::{Change, Entry, Kind, Resource, alter, describe, names};
+use crate::failure::{Failure, Outcome};
+use crate::io::output::Out;
+use crate::kafka_tools::configs::entity::entities;
+use crate::properties::Properties;
+
+pub(super) const SPEC: Spec = Spec {
+    about: "Describes and changes the settings of topics, brokers, groups, client metrics, users, \
+            clients and addresses.",
+    flags: &[
+        ("all", "With --describe: every setting, also those that were never set"),
+        ("alter", "Change settings: --add-config, --delete-config"),
+        ("client-defaults", "The quotas of clients that have none of their own"),
+        ("describe", "Print the settings"),
+        ("entity-default", "The default of the --entity-type before it, in place of a name"),
+        ("broker-defaults", "The settings that all brokers share"),
+        ("force", "Taken, without effect: nothing is asked"),
+        ("ip-defaults", "The quotas of addresses that have none of their own"),
+        ("user-defaults", "The quotas of users that have none of their own"),
+    ],
+    values: &[
+        (
+            "add-config",
+            "Settings to set: k1=v1,k2=[v1,v2],k3=v3; brackets hold a value with commas",
+        ),
+        ("add-config-file", "A properties file with settings to set"),
+        BOOTSTRAP_CONTROLLER,
+        BOOTSTRAP_SERVER,
+        ("broker", "The broker with this id"),
+        ("broker-logger", "The loggers of the broker with this id"),
+        ("client", "The quotas of the clients with this id"),
+        ("client-metrics", "The subscription of client metrics with this name"),
+        COMMAND_CONFIG,
+        ("delete-config", "Settings to return to their defaults: k1,k2"),
+        ("entity-name", "The name of the --entity-type before it"),
+        (
+            "entity-type",
+            "topics, brokers, broker-loggers, groups, client-metrics, users, clients or ips",
+        ),
+        ("group", "The group with this id"),
+        ("ip", "The quotas of this address"),
+        ("topic", "The topic with this name"),
+        ("user", "The quotas and SCRAM credentials of this user"),
+    ],
+    optional: &[],
+};
+
+/// Options that may be given again.
+const LISTS: &[&str] = &["delete-config", "entity-name", "entity-type"];
+
+const EXPECTED: &str = "Invalid entity config: all configs to be added must be in the format \
+    \"key=val\" or  \"key=[val1,val2]\" to group values which contain commas.";
+
+pub(super) fn main(arguments: &[String]) -> u8 {
+    let options = match parse(&SPEC, arguments) {
+        Ok(options) => options,
+        Err(code) => return code,
+    };
+    let action = match options.action(&["describe", "alter"]) {
+        Ok(action) => action,
+        Err(error) => return usage(&SPEC, &error),
+    };
+    let entities = match checked(&options, action) {
+        Ok(entities) => entities,
+        Err(error) => {
+            eprintln!("{error}");
+            return 1;
+        }
+    };
+    let done = with_cluster(&options, async |cluster, out| {
+        let quota = entities.iter().any(|e| ["users", "clients", "ips"].contains(&e.kind));
+        match (action, quota) {
+            ("describe", true) => quotas::describe(&entities, cluster, out).await,
+            ("describe", false) => {
+                let entity = entities.first().ok_or_else(none)?;
+                show(entity, options.has("all"), cluster, out).await
+            }
+            (_, true) => {
+                quotas::alter(&entities, (added(&options)?, removed(&options)), cluster).await?;
+                out.line(&done_line(&entities))
+            }
+            (_, false) => {
+                change(entities.first().ok_or_else(none)?, &options, cluster).await?;
+                out.line(&done_line(&entities))
+            }
+        }
+    });
+    if done.is_err() {
+        let words = scram::without_passwords(&arguments.join(" "));
+        eprintln!("Error while executing config command with args '{words}'");
+    }
+    exit(done.map_err(wrapped))
+}
+
+fn none() -> Failure {
+    Failure::Usage("At least one entity type must be specified".to_owned())
+}
+
+/// As Java's futures wrap what a broker refused.
+fn wrapped(failure: Failure) -> Failure {
+    match failure {
+        Failure::Refused(_) => Failure::Failed(format!(
+            "java.util.concurrent.ExecutionException: {}",
+            error::with_class(&failure)
+        )),
+        other => other,
+    }
+}
+
+fn checked(options: &Options, action: &str) -> Result<Vec<Entity>, String> {
+    match (options.has("bootstrap-server"), options.has("bootstrap-controller")) {
+        (false, false) => {
+            return Err(
+                "Either --bootstrap-server or --bootstrap-controller must be specified.".into()
+            );
+        }
+        (true, true) => {
+            return Err(
+                "Only one of --bootstrap-server or --bootstrap-controller can be specified".into(),
+            );
+        }
+        _ => {}
+    }
+    let changes = ["add-config", "add-config-file", "delete-config"];
+    let conflicts = [("describe", &["add-config", "delete-config"][..])];
+    let wrong = options.conflict(&conflicts).or_else(|| options.repeated(LISTS));
+    if let Some(error) = wrong {
+        return Err(error);
+    }
+    let entities = entities(options, action)?;
+    if action == "alter" && options.has("add-config") && options.has("add-config-file") {
+        return Err("Only one of --add-config or --add-config-file must be specified".to_owned());
+    }
+    if action == "alter" && !changes.iter().any(|name| options.has(name)) {
+        return Err("At least one of --add-config, --add-config-file, or --delete-config must be \
+                    specified with --alter"
+            .to_owned());
+    }
+    Ok(entities)
+}
+
+/// What `--add-config` or `--add-config-file` sets; of a key that is there twice, the last counts.
+fn added(options: &Options) -> Outcome<Vec<(String, String)>> {
+    let pairs = match (options.value("add-config-file"), options.value("add-config")) {
+        (Some(path), _) => Properties::read(Path::new(path))?.into_iter().collect(),
+        (None, Some(list)) => pairs(list).ok_or_else(|| Failure::Usage(EXPECTED.to_owned()))?,
+        (None, None) => Vec::new(),
+    };
+    let valid = |letter: char| letter.is_ascii_alphanumeric() || "._-".contains(letter);
+    let mut last: Vec<(String, String)> = Vec::new();
+    for (key, value) in pairs {
+        if !key.chars().all(valid) {
+            return Err(Failure::Usage(format!("Invalid character found for config key: {key}")));
+        }
+        last.retain(|(known, _)| *known != key);
+        last.push((key, value));
+    }
+    Ok(last)
+}
+
+/// `a=1,b=[x,y]`: brackets keep commas and equals signs in a value. None if that is not its form.
+fn pairs(list: &str) -> Option<Vec<(String, String)>> {
+    let mut parts = outside_brackets(list, ',');
+    while parts.last().is_some_and(|part| part.is_empty()) {
+        parts.pop();
+    }
+    let pair = |part: &&str| match *outside_brackets(part, '=') {
+        [key, value] => {
+            let value = value.trim();
+            let inner = value.strip_prefix('[').and_then(|value| value.strip_suffix(']'));
+            Some((key.trim().to_owned(), inner.unwrap_or(value).trim().to_owned()))
+        }
+        _ => None,
+    };
+    let pairs: Option<Vec<_>> = parts.iter().map(pair).collect();
+    pairs.filter(|pairs| !pairs.is_empty())
+}
+
+/// The parts between separators that are not within brackets.
+fn outside_brackets(text: &str, separator: char) -> Vec<&str> {
+    let mut within = false;
+    text.split(|letter| {
+        within = letter == '[' || (within && letter != ']');
+        letter == separator && !within
+    })
+    .collect()
+}
+
+fn removed(options: &Options) -> Vec<String> {
+    let lists = options.values("delete-config");
+    let keys = lists.iter().flat_map(|list| list.split(','));
+    keys.map(|key| key.trim().to_owned()).filter(|key| !key.is_empty()).collect()
+}
+
+fn kind_of(entity: &Entity) -> Kind {
+    match entity.kind {
+        "brokers" => Kind::Broker,
+        "broker-loggers" => Kind::BrokerLogger,
+        "client-metrics" => Kind::ClientMetrics,
+        "groups" => Kind::Group,
+        _ => Kind::Topic,
+    }
+}
+
+/// `topics` as in "config for topic t".
+fn singular(entity: &Entity) -> &str {
+    entity.kind.strip_suffix('s').unwrap_or(entity.kind)
+}
+
+fn done_line(entities: &[Entity]) -> String {
+    let Some(entity) = entities.first() else { return String::new() };
+    match entity.name.as_deref() {
+        Some("") | None => {
+            format!("Completed updating default config for {} in the cluster.", entity.kind)
+        }
+        Some(name) => format!("Completed updating config for {} {name}.", singular(entity)),
+    }
+}
+
+async fn change(entity: &Entity, options: &Options, cluster: &mut Cluster) -> Outcome {
+    let set = added(options)?.into_iter().map(|(key, value)| Change::Set(key, value));
+    let unset = removed(options).into_iter().map(Change::Unset);
+    let changes: Vec<_> = set.chain(unset).collect();
+    let name = entity.name.clone().unwrap_or_default();
+    alter(cluster, &Resource { kind: kind_of(entity), name }, &changes).await
+}
+
+async fn show(entity: &Entity, all: bool, cluster: &mut Cluster, out: &mut Out) -> Outcome {
+    let kind = kind_of(entity);
+    let known = known(cluster, kind).await?;
+    let wanted = match &entity.name {
+        Some(name) if !known.contains(name) => {
+            return out.line(&format!(
+                "The {} '{name}' doesn't exist and doesn't have dynamic config.",
+                singular(entity)
+            ));
+        }
+        Some(name) => vec![name.clone()],
+        None => known,
+    };
+    for name in wanted {
+        let entries = describe(cluster, &Resource { kind, name: name.clone() }, false).await?;
+        let own = |entry: &&Entry| all || dynamic(kind, &name, entry);
+        out.line(&match (name.as_str(), all) {
+            ("", _) => format!("Default configs for {} in the cluster are:", entity.kind),
+            (name, true) => format!("All configs for {} {name} are:", singular(entity)),
+            (name, false) => format!("Dynamic configs for {} {name} are:", singular(entity)),
+        })?;
+        for entry in entries.entries.iter().filter(own) {
+            out.line(&line(entry))?;
+        }
+    }
+    Ok(())
+}
+
+/// The names there are; of brokers also the default, which is empty.
+async fn known(cluster: &mut Cluster, kind: Kind) -> Outcome<Vec<String>> {
+    let mut found = names(cluster, kind).await?;
+    match kind {
+        Kind::Broker => found.push(String::new()),
+        Kind::Group => {
+            let groups = cluster.list_groups().await?;
+            found.extend(groups.iter().map(|group| group.group_id.to_string()));
+            found.sort_unstable();
+            found.dedup();
+        }
+        _ => {}
+    }
+    Ok(found)
+}
+
+/// Whether a setting was made by this tool.
+fn dynamic(kind: Kind, name: &str, entry: &Entry) -> bool {
+    match kind {
+        Kind::Topic => entry.source == 1,
+        Kind::Broker if name.is_empty() => entry.source == 3,
+        Kind::Broker => entry.source == 2,
+        Kind::BrokerLogger => true,
+        Kind::ClientMetrics => entry.source == 7,
+        Kind::Group => entry.source == 8,
+    }
+}
+
+fn line(entry: &Entry) -> String {
+    let value = |value: &Option<String>| value.clone().unwrap_or_else(|| "null".to_owned());
+    let synonyms: Vec<_> = entry
+        .synonyms
+        .iter()
+        .map(|(source, name, text)| {
+            format!("{}:{name}={}", Entry::source_name(*source), value(text))
+        })
+        .collect();
+    format!(
+        "  {}={} sensitive={} synonyms={{{}}}",
+        entry.name,
+        value(&entry.value),
+        entry.sensitive,
+        synonyms.join(", ")
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn settings_are_parted_as_by_kafkas_tool() {
+        for (list, want) in [
+            ("a=1,b=[x,y],c=2", Some("a=1 b=x,y c=2")),
+            (" a = 1 , b = [ x,y=z ] ", Some("a=1 b=x,y=z")),
+            ("a=,", Some("a=")),
+            ("a=[],b=x[y]", Some("a= b=x[y]")),
+            (",a=1", None),
+            ("a", None),
+            ("a=1=2", None),
+            ("a=x,y", None),
+            ("", None),
+        ] {
+            let found = pairs(list);
+            let found = found.map(|all| {
+                all.iter()
+                    .map(|(key, value)| format!("{key}={value}"))
+                    .collect::<Vec<_>>()
+                    .join(" ")
+            });
+            assert_eq!(found.as_deref(), want, "{list:?}");
+        }
+    }
+}

@@ -1,0 +1,398 @@
+//! `kafka-console-producer`.
+
+use std::borrow::Cow;
+use std::io::{IsTerminal, Write};
+use std::path::Path;
+
+use ottla_protocol::ids::{Offset, Timestamp};
+use ottla_protocol::records::{Compression, Record, RecordHeader};
+
+use super::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec};
+use super::{TIMEOUT, exit, parse, usage, within};
+use crate::client::Cluster;
+use crate::client::produce::{Produce, Producer};
+use crate::commands::topic::find;
+use crate::failure::{Failure, Outcome};
+use crate::io::input::Lines;
+use crate::pattern::Separator;
+use crate::properties::Properties;
+use crate::time::now_millis;
+
+pub(super) const SPEC: Spec = Spec {
+    about: "Writes lines of standard input to a topic.",
+    flags: &[("sync", "Taken, without effect: it tunes a Java client")],
+    values: &[
+        ("batch-size", "Taken, without effect: it tunes a Java client"),
+        BOOTSTRAP_SERVER,
+        COMMAND_CONFIG,
+        ("command-property", "A setting of the producer, name=value"),
+        (
+            "line-reader",
+            "Refused: a Java class; lines are read as Kafka's LineMessageReader reads them",
+        ),
+        ("max-block-ms", "Taken, without effect: it tunes a Java client"),
+        ("max-memory-bytes", "Taken, without effect: it tunes a Java client"),
+        ("max-partition-memory-bytes", "Taken, without effect: it tunes a Java client"),
+        ("message-send-max-retries", "Taken, without effect: it tunes a Java client"),
+        ("metadata-expiry-ms", "Taken, without effect: it tunes a Java client"),
+        ("producer-property", "The older name of --command-property"),
+        ("producer.config", "The older name of --command-config"),
+        ("property", "The older name of --reader-property"),
+        ("reader-config", "A properties file with what --reader-property takes"),
+        (
+            "reader-property",
+            "How lines are read, name=value: parse.key, parse.headers, ignore.error (true or false), key.separator, headers.delimiter, headers.separator, headers.key.separator, null.marker",
+        ),
+        ("request-required-acks", "What a write waits for: all or -1 (the default), 1, 0"),
+        ("request-timeout-ms", "Taken, without effect: it tunes a Java client"),
+        ("retry-backoff-ms", "Taken, without effect: it tunes a Java client"),
+        ("socket-buffer-size", "Taken, without effect: it tunes a Java client"),
+        ("timeout", "Taken, without effect: it tunes a Java client"),
+        ("topic", "The topic to write to; required"),
+    ],
+    optional: &[("compression-codec", "none, gzip, snappy, lz4 or zstd; gzip without a value")],
+};
+
+pub(super) fn main(arguments: &[String]) -> u8 {
+    let options = match parse(&SPEC, arguments) {
+        Ok(options) => options,
+        Err(code) => return code,
+    };
+    if !options.has("topic") {
+        return usage(&SPEC, "Missing required argument \"[topic]\"");
+    }
+    if !options.has("bootstrap-server") {
+        return usage(&SPEC, "Error while validating the bootstrap address\n");
+    }
+    if options.has("line-reader") {
+        return usage(&SPEC, "--line-reader names a Java class: only the usual reader is there");
+    }
+    if let Some(error) = wrong_value(&options) {
+        return usage(&SPEC, &error);
+    }
+    exit(run(&options))
+}
+
+/// Numbers only tune Java's client, but have to be numbers.
+fn wrong_value(options: &Options) -> Option<String> {
+    let properties = ["command-property", "producer-property", "property", "reader-property"];
+    let numbers = [
+        "batch-size",
+        "max-block-ms",
+        "max-memory-bytes",
+        "max-partition-memory-bytes",
+        "message-send-max-retries",
+        "metadata-expiry-ms",
+        "request-timeout-ms",
+        "retry-backoff-ms",
+        "socket-buffer-size",
+        "timeout",
+    ];
+    let number = numbers.iter().find_map(|name| options.number::<i64>(name).err());
+    options.repeated(&properties).or(number)
+}
+
+fn run(options: &Options) -> Outcome {
+    let how = how(options)?;
+    let reader = Reader::new(options)?;
+    // `--timeout` is how long a batch waits for more.
+    within(options, TIMEOUT, async |cluster, _| {
+        let topic = options.value("topic").unwrap_or_default();
+        cluster.topic_or_create(topic).await?;
+        let mut producer = Producer::new(cluster, how).await?;
+        let done = lines(&reader, topic, cluster, &mut producer).await;
+        // What was read before a wrong line is sent.
+        producer.flush(cluster).await.and(done)
+    })
+}
+
+fn how(options: &Options) -> Outcome<Produce> {
+    let client = options.client()?;
+    let codec = match options.has("compression-codec") {
+        true => {
+            options.value("compression-codec").filter(|codec| !codec.is_empty()).unwrap_or("gzip")
+        }
+        false => client.get("compression.type").unwrap_or("none"),
+    };
+    let compression = Compression::ALL.into_iter().find(|known| known.name() == codec);
+    let compression = compression.ok_or_else(|| invalid("compression.type", codec))?;
+    let acks = options.value("request-required-acks").or_else(|| client.get("acks"));
+    let acks = match acks.unwrap_or("all") {
+        "all" | "-1" => -1,
+        "1" => 1,
+        "0" => 0,
+        other => return Err(invalid("acks", other)),
+    };
+    Ok(Produce { compression, acks })
+}
+
+fn invalid(name: &str, value: &str) -> Failure {
+    Failure::Usage(format!("Invalid value {value} for configuration {name}"))
+}
+
+/// Makes records of lines, as Kafka's `LineMessageReader`.
+struct Reader {
+    parse_key: bool,
+    parse_headers: bool,
+    ignore_error: bool,
+    key_separator: String,
+    headers_delimiter: String,
+    headers_separator: Separator,
+    headers_key_separator: String,
+    null_marker: Option<String>,
+}
+
+impl Reader {
+    fn new(options: &Options) -> Outcome<Self> {
+        let mut pairs = Vec::new();
+        if let Some(path) = options.value("reader-config") {
+            pairs.extend(Properties::read(Path::new(path))?);
+        }
+        pairs.extend(options.pairs(&["property", "reader-property"]));
+        let find = |name: &str| pairs.iter().rev().find(|(key, _)| key == name);
+        let get =
+            |name: &str, default: &str| find(name).map_or(default, |(_, value)| value).to_owned();
+        let yes = |name: &str| get(name, "false").trim().eq_ignore_ascii_case("true");
+        let separators = [
+            ("headers.delimiter", unescape(get("headers.delimiter", "\t"))),
+            ("headers.separator", unescape(get("headers.separator", ","))),
+            ("headers.key.separator", unescape(get("headers.key.separator", ":"))),
+            ("key.separator", unescape(get("key.separator", "\t"))),
+        ];
+        let null_marker = find("null.marker").map(|(_, value)| value.clone());
+        if let Some((one, other)) = equal(&separators, null_marker.as_ref()) {
+            return Err(refused(&format!("{one} and {other} may not be equal")));
+        }
+        let [headers_delimiter, headers_separator, headers_key_separator, key_separator] =
+            separators.map(|(_, value)| value);
+        Ok(Self {
+            parse_key: yes("parse.key"),
+            parse_headers: yes("parse.headers"),
+            ignore_error: yes("ignore.error"),
+            key_separator,
+            headers_delimiter,
+            headers_separator: Separator::new(&headers_separator)?,
+            headers_key_separator,
+            null_marker,
+        })
+    }
+
+    fn record(&self, number: u64, line: &[u8]) -> Outcome<Record<'static>> {
+        let mut rest = line;
+        let mut headers = Vec::new();
+        if self.parse_headers {
+            let part =
+                self.part(&mut rest, ("headers delimiter", &self.headers_delimiter), number)?;
+            if let Some(part) = part {
+                headers = self.headers(part, number)?;
+            }
+        }
+        let key = match self.parse_key {
+            true => self.part(&mut rest, ("key separator", &self.key_separator), number)?,
+            false => None,
+        };
+        let marked = |bytes: &[u8]| {
+            self.null_marker.as_ref().is_some_and(|marker| marker.as_bytes() == bytes)
+        };
+        let owned = |bytes: &[u8]| (!marked(bytes)).then(|| Cow::Owned(bytes.to_vec()));
+        Ok(Record {
+            offset: Offset::ZERO,
+            timestamp: Timestamp(now_millis()),
+            key: key.and_then(owned),
+            value: owned(rest),
+            headers,
+        })
+    }
+
+    /// What stands before a separator; `None` if there is none and that is no error.
+    fn part<'a>(
+        &self,
+        rest: &mut &'a [u8],
+        (what, separator): (&str, &str),
+        number: u64,
+    ) -> Outcome<Option<&'a [u8]>> {
+        // Before an empty separator stands nothing.
+        let at = if separator.is_empty() { Some(0) } else { find(rest, separator.as_bytes()) };
+        match at {
+            Some(at) => {
+                let (part, tail) = rest.split_at(at);
+                *rest = tail.get(separator.len()..).unwrap_or_default();
+                Ok(Some(part))
+            }
+            None if self.ignore_error => Ok(None),
+            None => {
+                let rest = String::from_utf8_lossy(rest);
+                Err(refused(&format!("No {what} found on line number {number}: '{rest}'")))
+            }
+        }
+    }
+
+    fn headers(&self, part: &[u8], number: u64) -> Outcome<Vec<RecordHeader<'static>>> {
+        let text = String::from_utf8_lossy(part);
+        if self.null_marker.as_deref() == Some(&*text) {
+            return Ok(Vec::new());
+        }
+        let header = |pair: &str| {
+            let (key, value) = match pair.split_once(&self.headers_key_separator) {
+                Some((key, value)) => (key, Some(value)),
+                None if self.ignore_error => (pair, None),
+                None => {
+                    return Err(refused(&format!(
+                        "No header key separator found in pair '{pair}' on line number {number}"
+                    )));
+                }
+            };
+            let marked = |text: &str| self.null_marker.as_deref() == Some(text);
+            if value.is_some() && marked(key) {
+                return Err(refused(&format!(
+                    "Header keys should not be equal to the null marker '{key}' as they can't be null"
+                )));
+            }
+            let value = value.filter(|value| !marked(value));
+            Ok(RecordHeader {
+                key: Cow::Owned(key.as_bytes().to_vec()),
+                value: value.map(|value| Cow::Owned(value.as_bytes().to_vec())),
+            })
+        };
+        self.headers_separator.split(&text)?.into_iter().map(header).collect()
+    }
+}
+
+/// What the reader of Kafka's tool refuses.
+fn refused(text: &str) -> Failure {
+    Failure::Failed(format!("org.apache.kafka.common.KafkaException: {text}"))
+}
+
+/// Two names with the same text, where that would be ambiguous: key and headers may be parted alike.
+fn equal<'a>(
+    separators: &'a [(&'a str, String); 4],
+    null_marker: Option<&'a String>,
+) -> Option<(&'a str, &'a str)> {
+    let [of_headers @ .., _] = separators;
+    let marker = null_marker.map(|marker| ("null.marker", marker));
+    let with_marker = marker
+        .into_iter()
+        .flat_map(|marker| separators.iter().map(move |(name, text)| (marker, (*name, text))));
+    let pairs = of_headers.iter().enumerate().flat_map(|(at, (name, text))| {
+        of_headers.iter().skip(at + 1).map(move |(other, its)| ((*name, text), (*other, its)))
+    });
+    let mut same = pairs.chain(with_marker).filter(|((_, text), (_, other))| text == other);
+    same.next().map(|((one, _), (other, _))| (one, other))
+}
+
+/// A shell does not make a tab of `\t`; neither do Kafka's tools, but people write it.
+fn unescape(text: String) -> String {
+    if text == "\\t" { "\t".to_owned() } else { text }
+}
+
+async fn lines(
+    reader: &Reader,
+    topic: &str,
+    cluster: &mut Cluster,
+    producer: &mut Producer,
+) -> Outcome {
+    let stdin = std::io::stdin();
+    let prompt = stdin.is_terminal();
+    let mut input = Lines::new(stdin.lock());
+    let mut number = 0;
+    loop {
+        if prompt {
+            print!(">");
+            // A prompt that cannot be shown is no reason to stop.
+            let _ = std::io::stdout().flush();
+        }
+        let Some(line) = input.next()? else { return Ok(()) };
+        // To Java a CR alone ends a line, too.
+        for text in line.text.split(|byte| *byte == b'\r') {
+            number += 1;
+            producer.add(cluster, (topic, None), reader.record(number, text)?).await?;
+        }
+        if input.has_to_wait() {
+            producer.flush(cluster).await?;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn reader(line: &str) -> Reader {
+        let words: Vec<_> = line.split(' ').map(str::to_owned).collect();
+        Reader::new(&Options::parse(&SPEC, &words).unwrap()).unwrap()
+    }
+
+    #[test]
+    fn headers_key_and_value_are_parted() {
+        let reader = reader("--property parse.key=true --reader-property parse.headers=true");
+        let record = reader.record(1, b"h:1,g:2\tk\tv\tw").unwrap();
+        assert_eq!(record.key.as_deref(), Some(&b"k"[..]));
+        assert_eq!(record.value.as_deref(), Some(&b"v\tw"[..]));
+        assert_eq!(record.headers.len(), 2);
+        let error = reader.record(2, b"h:1\tnokey").unwrap_err().to_string();
+        assert!(error.ends_with("No key separator found on line number 2: 'nokey'"), "{error}");
+    }
+
+    #[test]
+    fn the_marker_stands_for_null() {
+        let reader = reader("--property parse.key=true --property null.marker=NIL");
+        let record = reader.record(1, b"NIL\tNIL").unwrap();
+        assert_eq!((record.key, record.value), (None, None));
+    }
+
+    #[test]
+    fn headers_are_parted_as_by_kafkas_reader() {
+        let read = |options: &str, line: &str| {
+            let reader = reader(&format!("--reader-property parse.headers=true {options}"));
+            let headers =
+                reader.record(1, line.as_bytes()).map_err(|error| error.to_string())?.headers;
+            let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).unwrap();
+            let pair = |header: RecordHeader<'_>| {
+                text(&header.key)
+                    + &header.value.map_or("".to_owned(), |value| ":".to_owned() + &text(&value))
+            };
+            Ok::<_, String>(headers.into_iter().map(pair).collect::<Vec<_>>().join(" "))
+        };
+        let lenient = "--reader-property ignore.error=true";
+        let marker = "--reader-property null.marker=NIL";
+        for (options, line, want) in [
+            ("", "a:1,b:2:3\tv", Ok("a:1 b:2:3")),
+            ("", "a:1,,\tv", Ok("a:1")),
+            ("", ",a:1\tv", Err("No header key separator found in pair '' on line number 1")),
+            ("", "\tv", Err("No header key separator found in pair '' on line number 1")),
+            (lenient, "a,b:2\tv", Ok("a b:2")),
+            (lenient, "a:1", Ok("")),
+            (marker, "NIL\tv", Ok("")),
+            (marker, "a:NIL\tv", Ok("a")),
+            (marker, "NIL:1\tv", Err("Header keys should not be equal to the null marker 'NIL'")),
+            ("--reader-property headers.separator=[;.]", "a:1;b:2.c:3\tv", Ok("a:1 b:2 c:3")),
+        ] {
+            match (read(options, line), want) {
+                (Err(error), Err(want)) => assert!(error.contains(want), "{error}"),
+                (found, want) => {
+                    assert_eq!(found, want.map(str::to_owned).map_err(str::to_owned), "{line}")
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn equal_separators_are_refused() {
+        let made = |line: &str| {
+            let words: Vec<_> = line.split(' ').map(str::to_owned).collect();
+            Reader::new(&Options::parse(&SPEC, &words).unwrap()).map(|_| ())
+        };
+        let property = "--reader-property";
+        for (line, want) in [
+            ("headers.delimiter=,", "headers.delimiter and headers.separator may not be equal"),
+            ("headers.separator=:", "headers.separator and headers.key.separator may not be equal"),
+            ("null.marker=,", "null.marker and headers.separator may not be equal"),
+        ] {
+            let error = made(&format!("{property} {line}")).unwrap_err().to_string();
+            assert!(error.ends_with(want), "{error}");
+        }
+        assert!(
+            made("--reader-property headers.delimiter=; --reader-property key.separator=;").is_ok()
+        );
+    }
+}

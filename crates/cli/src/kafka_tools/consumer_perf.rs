@@ -1,0 +1,244 @@
+//! `kafka-consumer-perf-test`.
+
+use std::time::{Duration, Instant};
+
+use ottla_protocol::records::{Record, TimestampType};
+
+use super::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec};
+use super::{TIMEOUT, exit, parse, usage, within};
+use crate::client::consume::{Next, Sink};
+use crate::client::offsets::Isolation;
+use crate::client::{Cluster, TopicPartition};
+use crate::commands::topic::{Reading, Start, Stop, read_topics};
+use crate::failure::{Failure, Outcome};
+use crate::io::output::Out;
+use crate::pattern::Pattern;
+use crate::time::{now_millis, show_millis};
+
+pub(super) const SPEC: Spec = Spec {
+    about: "Reads records as fast as possible, and prints how fast that was.",
+    flags: &[
+        ("from-latest", "Begin at the end where the group has committed nothing"),
+        ("hide-header", "Leave out the line with the names of the columns"),
+        ("print-metrics", "Taken, without effect: the metrics are a Java client's"),
+        ("show-detailed-stats", "A line each --reporting-interval in place of one at the end"),
+    ],
+    values: &[
+        BOOTSTRAP_SERVER,
+        COMMAND_CONFIG,
+        ("command-property", "A setting of the consumer, name=value: isolation.level"),
+        ("consumer.config", "The older name of --command-config"),
+        ("date-format", "Refused: times are yyyy-MM-dd HH:mm:ss:SSS, in UTC"),
+        ("fetch-size", "Taken, without effect: it tunes a Java client"),
+        ("group", "Read as a member of this group, and commit"),
+        ("include", "A pattern of topics to read"),
+        ("messages", "The older name of --num-records"),
+        ("num-records", "How many records to read; required"),
+        ("reporting-interval", "Milliseconds between two lines of --show-detailed-stats"),
+        ("socket-buffer-size", "Taken, without effect: it tunes a Java client"),
+        ("topic", "The topic to read"),
+    ],
+    optional: &[(
+        "timeout",
+        "End when no record came for so many milliseconds, 10000 if not given",
+    )],
+};
+
+pub(super) fn main(arguments: &[String]) -> u8 {
+    let options = match parse(&SPEC, arguments) {
+        Ok(options) => options,
+        Err(code) => return code,
+    };
+    let (reading, meter) = match plan(&options) {
+        Ok(plan) => plan,
+        Err(Failure::Usage(error)) => return usage(&SPEC, &error),
+        Err(failure) => return exit(Err(failure)),
+    };
+    exit(within(&options, TIMEOUT, async |cluster, out| {
+        let topics = topics(&options, cluster).await?;
+        let mut meter = Meter { out: Some(out), ..meter };
+        meter.header(options.has("hide-header"))?;
+        read_topics(cluster, &Reading { topics, ..reading }, &mut meter).await?;
+        meter.finish(options.value("timeout").unwrap_or("10000"))
+    }))
+}
+
+fn plan<'a>(options: &Options) -> Outcome<(Reading, Meter<'a>)> {
+    let wrong = |text: &str| Err(Failure::Usage(text.to_owned()));
+    let number = |name: &str| options.number::<u64>(name).map_err(Failure::Usage);
+    if !options.has("bootstrap-server") {
+        return wrong("Missing required argument \"[bootstrap-server]\"");
+    }
+    if options.has("messages") == options.has("num-records") {
+        return wrong(
+            "Exactly one of the following arguments is required: [messages], [num-records]",
+        );
+    }
+    if options.has("topic") == options.has("include") {
+        return wrong("Exactly one of the following arguments is required: [topic], [include]");
+    }
+    if options.has("date-format") {
+        return wrong("--date-format is not there: times are yyyy-MM-dd HH:mm:ss:SSS, in UTC");
+    }
+    let client = options.client()?;
+    let isolation = match client.get("isolation.level") {
+        None | Some("read_uncommitted") => Isolation::ReadUncommitted,
+        Some("read_committed") => Isolation::ReadCommitted,
+        Some(other) => return wrong(&format!("isolation level {other} is not known")),
+    };
+    let reading = Reading {
+        topics: Vec::new(),
+        partitions: Vec::new(),
+        start: if options.has("from-latest") { Start::Latest } else { Start::Earliest },
+        stop: Stop::Idle(Duration::from_millis(number("timeout")?.unwrap_or(10_000))),
+        isolation,
+        group: options.value("group").or(client.get("group.id")).map(str::to_owned),
+    };
+    let wanted = number("num-records")?.or(number("messages")?).unwrap_or(0);
+    let interval = Duration::from_millis(number("reporting-interval")?.unwrap_or(5000).max(1));
+    let detailed = options.has("show-detailed-stats").then_some(interval);
+    Ok((reading, Meter::new(wanted, detailed)))
+}
+
+async fn topics(options: &Options, cluster: &mut Cluster) -> Outcome<Vec<String>> {
+    if let Some(topic) = options.value("topic") {
+        return Ok(vec![topic.to_owned()]);
+    }
+    let pattern = options.value("include").unwrap_or_default();
+    cluster.matching_topics(&Pattern::topics(pattern)?).await
+}
+
+/// What was read since some moment.
+#[derive(Debug, Clone, Copy)]
+struct Count {
+    since: Instant,
+    records: u64,
+    bytes: u64,
+}
+
+/// Counts records, and says how fast they came.
+struct Meter<'a> {
+    /// `None` until there is a cluster.
+    out: Option<&'a mut Out>,
+    wanted: u64,
+    /// How often to print a line; else there is one at the end.
+    detailed: Option<Duration>,
+    begun_millis: i64,
+    all: Count,
+    window: Count,
+    /// When the first record came: what was before is finding partitions and joining a group.
+    first: Option<Instant>,
+}
+
+impl Meter<'_> {
+    fn new(wanted: u64, detailed: Option<Duration>) -> Self {
+        let none = Count { since: Instant::now(), records: 0, bytes: 0 };
+        let begun_millis = now_millis();
+        Self { out: None, wanted, detailed, begun_millis, all: none, window: none, first: None }
+    }
+
+    fn line(&mut self, text: &str) -> Outcome {
+        self.out.as_mut().map_or(Ok(()), |out| out.line(text))
+    }
+
+    fn header(&mut self, hidden: bool) -> Outcome {
+        let rates = "data.consumed.in.MB, MB.sec, data.consumed.in.nMsg, nMsg.sec, rebalance.time.ms, \
+                     fetch.time.ms, fetch.MB.sec, fetch.nMsg.sec";
+        match (hidden, self.detailed) {
+            (true, _) => Ok(()),
+            (false, None) => self.line(&format!("start.time, end.time, {rates}")),
+            (false, Some(_)) => self.line(&format!("time, threadId, {rates}")),
+        }
+    }
+
+    /// The columns after the times; `joining` is no time of reading.
+    fn rates(&self, window: Count, joining: Duration) -> String {
+        let mebibytes = |bytes: u64| bytes as f64 / f64::from(1 << 20);
+        let elapsed = window.since.elapsed();
+        let fetching = elapsed.saturating_sub(joining);
+        let per = |amount: f64, time: Duration| amount / time.as_secs_f64().max(0.001);
+        format!(
+            "{:.4}, {:.4}, {}, {:.4}, {}, {}, {:.4}, {:.4}",
+            mebibytes(self.all.bytes),
+            per(mebibytes(window.bytes), elapsed),
+            self.all.records,
+            per(window.records as f64, elapsed),
+            joining.as_millis(),
+            fetching.as_millis(),
+            per(mebibytes(window.bytes), fetching),
+            per(window.records as f64, fetching),
+        )
+    }
+
+    fn finish(&mut self, timeout: &str) -> Outcome {
+        if self.all.records < self.wanted {
+            self.line(&format!(
+                "WARNING: Exiting before consuming the expected number of records: timeout ({timeout} \
+                 ms) exceeded. You can use the --timeout option to increase the timeout."
+            ))?;
+        }
+        if self.detailed.is_some() {
+            return Ok(());
+        }
+        let joining = self.first.map_or(Duration::ZERO, |first| first - self.all.since);
+        let rates = self.rates(self.all, joining);
+        self.line(&format!("{}, {}, {rates}", date(self.begun_millis), date(now_millis())))
+    }
+}
+
+impl Sink for Meter<'_> {
+    fn record(
+        &mut self,
+        _: &TopicPartition,
+        record: &Record<'_>,
+        _: TimestampType,
+    ) -> Outcome<Next> {
+        let first = *self.first.get_or_insert_with(Instant::now);
+        let size =
+            |bytes: &Option<std::borrow::Cow<'_, [u8]>>| bytes.as_ref().map_or(0, |b| b.len());
+        let bytes = (size(&record.key) + size(&record.value)) as u64;
+        for count in [&mut self.all, &mut self.window] {
+            count.records += 1;
+            count.bytes += bytes;
+        }
+        if self.detailed.is_some_and(|interval| self.window.since.elapsed() >= interval) {
+            let joining = first.saturating_duration_since(self.window.since);
+            let rates = self.rates(self.window, joining);
+            self.line(&format!("{}, 0, {rates}", date(now_millis())))?;
+            self.window = Count { since: Instant::now(), records: 0, bytes: 0 };
+        }
+        Ok(if self.all.records >= self.wanted { Next::Enough } else { Next::More })
+    }
+
+    fn flush(&mut self) -> Outcome {
+        self.out.as_mut().map_or(Ok(()), |out| out.flush())
+    }
+}
+
+/// `yyyy-MM-dd HH:mm:ss:SSS`.
+fn date(millis: i64) -> String {
+    show_millis(millis).trim_end_matches('Z').replace('T', " ").replace('.', ":")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn times_have_the_form_of_kafkas_tool() {
+        assert_eq!(date(1_797_542_515_851), "2026-12-17 21:21:55:851");
+    }
+
+    #[test]
+    fn one_count_and_one_kind_of_topics_are_required() {
+        let error = |line: &str| {
+            let words: Vec<_> = line.split(' ').map(str::to_owned).collect();
+            plan(&Options::parse(&SPEC, &words).unwrap()).err().map(|failure| failure.to_string())
+        };
+        let base = "--bootstrap-server h:1";
+        assert!(error(&format!("{base} --topic t")).unwrap().contains("[num-records]"));
+        assert!(error(&format!("{base} --num-records 5")).unwrap().contains("[topic], [include]"));
+        assert!(error(&format!("{base} --num-records 5 --topic t")).is_none());
+        assert!(error("--num-records 5 --topic t").unwrap().contains("[bootstrap-server]"));
+    }
+}

@@ -1,0 +1,272 @@
+//! `kafka-delegation-tokens`.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use ottla_protocol::messages::create_delegation_token_request::CreatableRenewers;
+use ottla_protocol::messages::describe_delegation_token_request::DescribeDelegationTokenOwner;
+use ottla_protocol::messages::describe_delegation_token_response::DescribedDelegationToken;
+use ottla_protocol::messages::{
+    CreateDelegationTokenRequest, DescribeDelegationTokenRequest, ExpireDelegationTokenRequest,
+    RenewDelegationTokenRequest,
+};
+
+use super::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec};
+use super::{error, parse, usage, with_cluster};
+use crate::client::Cluster;
+use crate::failure::{Failure, Outcome, check};
+use crate::io::output::Out;
+use crate::time::show_millis;
+
+pub(super) const SPEC: Spec = Spec {
+    about: "Creates, renews, expires and describes delegation tokens, with which programs log in for the \
+            user who made them.",
+    flags: &[
+        ("create", "Create a token; needs --max-life-time-period"),
+        ("describe", "Print the tokens that one may see"),
+        ("expire", "Set when a token is over; needs --hmac and --expiry-time-period"),
+        ("renew", "Renew a token; needs --hmac and --renew-time-period"),
+    ],
+    values: &[
+        BOOTSTRAP_SERVER,
+        COMMAND_CONFIG,
+        ("expiry-time-period", "Milliseconds until the token is over, -1 for now"),
+        ("hmac", "The HMAC of a token, which is also its password"),
+        (
+            "max-life-time-period",
+            "Milliseconds that it can be renewed for, -1 for the broker's most",
+        ),
+        ("owner-principal", "For whom the token is, as User:NAME; with --describe whose tokens"),
+        (
+            "renew-time-period",
+            "Milliseconds until the token is over, -1 for the broker's usual time",
+        ),
+        ("renewer-principal", "Who may renew the token besides its owner, as User:NAME"),
+    ],
+    optional: &[],
+};
+
+const ACTIONS: [&str; 4] = ["create", "renew", "expire", "describe"];
+/// What each action needs.
+const NEEDED: &[(&str, &[&str])] = &[
+    ("create", &["max-life-time-period"]),
+    ("renew", &["hmac", "renew-time-period"]),
+    ("expire", &["hmac", "expiry-time-period"]),
+];
+/// What each action cannot be used with.
+const CONFLICTS: &[(&str, &[&str])] = &[
+    ("create", &["hmac", "renew-time-period", "expiry-time-period"]),
+    (
+        "renew",
+        &["renewer-principal", "max-life-time-period", "expiry-time-period", "owner-principal"],
+    ),
+    ("expire", &["max-life-time-period", "renew-time-period", "owner-principal"]),
+    ("describe", &["renew-time-period", "max-life-time-period", "hmac", "expiry-time-period"]),
+];
+
+pub(super) fn main(arguments: &[String]) -> u8 {
+    let options = match parse(&SPEC, arguments) {
+        Ok(options) => options,
+        Err(code) => return code,
+    };
+    let action = match action(&options) {
+        Ok(action) => action,
+        Err(error) => return usage(&SPEC, &error),
+    };
+    let done = with_cluster(&options, async |cluster, out| match action {
+        "create" => create(&options, cluster, out).await,
+        "renew" => renew(&options, cluster, out).await,
+        "expire" => expire(&options, cluster, out).await,
+        _ => describe(&options, cluster, out).await,
+    });
+    match done {
+        Ok(()) | Err(Failure::OutputClosed) => 0,
+        Err(failure) => {
+            eprintln!("{}", error::with_class(&failure));
+            1
+        }
+    }
+}
+
+fn action(options: &Options) -> Result<&'static str, String> {
+    let action = options.action(&ACTIONS).map_err(
+        |_| "Command must include exactly one action: --create, --renew, --expire or --describe",
+    )?;
+    let of_action =
+        NEEDED.iter().find(|(name, _)| *name == action).map_or(&[][..], |(_, all)| *all);
+    let mut needed = ["bootstrap-server", "command-config"].iter().chain(of_action);
+    if let Some(missing) = needed.find(|name| !options.has(name)) {
+        return Err(format!("Missing required argument \"[{missing}]\""));
+    }
+    match options.conflict(CONFLICTS) {
+        Some(conflict) => Err(conflict),
+        None => Ok(action),
+    }
+}
+
+fn show(principals: &[(String, String)]) -> String {
+    let all: Vec<_> = principals.iter().map(|(kind, name)| format!("{kind}:{name}")).collect();
+    format!("[{}]", all.join(", "))
+}
+
+fn millis(options: &Options, name: &str) -> Outcome<i64> {
+    Ok(options.number(name).map_err(Failure::Usage)?.unwrap_or(-1))
+}
+
+fn hmac(options: &Options) -> Outcome<Bytes> {
+    let text = options.value("hmac").unwrap_or_default();
+    let wrong = |_| Failure::Usage("--hmac is not in base64: copy it whole".to_owned());
+    Ok(STANDARD.decode(text).map_err(wrong)?.into())
+}
+
+/// A time as the tool prints it, to the minute.
+fn minute(millis: i64) -> String {
+    show_millis(millis).chars().take("2026-01-31T12:00".len()).collect()
+}
+
+async fn create(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Outcome {
+    let renewers = options.principals("renewer-principal").map_err(Failure::Failed)?;
+    let owner = options.principals("owner-principal").map_err(Failure::Failed)?.into_iter().next();
+    let max_lifetime_ms = millis(options, "max-life-time-period")?;
+    out.line(&format!(
+        "Calling create token operation with renewers :{} , max-life-time-period :{max_lifetime_ms}",
+        show(&renewers)
+    ))?;
+    let renewer = |(kind, name): &(String, String)| CreatableRenewers {
+        principal_type: kind.as_str().into(),
+        principal_name: name.as_str().into(),
+        ..Default::default()
+    };
+    let (owner_type, owner_name) = owner.unzip();
+    let request = CreateDelegationTokenRequest {
+        owner_principal_type: owner_type.map(Into::into),
+        owner_principal_name: owner_name.map(Into::into),
+        renewers: renewers.iter().map(renewer).collect(),
+        max_lifetime_ms,
+        ..Default::default()
+    };
+    let made = cluster.controller(&request, i16::MAX).await?;
+    check("the token", made.error_code, None)?;
+    out.line(&format!("Created delegation token with tokenId : {}", made.token_id))?;
+    header(out)?;
+    let owner = format!("{}:{}", made.principal_type, made.principal_name);
+    let requester = match &*made.token_requester_principal_name {
+        "" => owner.clone(),
+        name => format!("{}:{name}", made.token_requester_principal_type),
+    };
+    let times = [made.issue_timestamp_ms, made.expiry_timestamp_ms, made.max_timestamp_ms];
+    row(
+        [&made.token_id, &STANDARD.encode(&made.hmac), &owner, &requester, &show(&renewers)],
+        times,
+        out,
+    )
+}
+
+async fn renew(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Outcome {
+    let renew_period_ms = millis(options, "renew-time-period")?;
+    out.line(&format!(
+        "Calling renew token operation with hmac :[hidden] , renew-time-period :{renew_period_ms}"
+    ))?;
+    let request =
+        RenewDelegationTokenRequest { hmac: hmac(options)?, renew_period_ms, ..Default::default() };
+    let answer = cluster.controller(&request, i16::MAX).await?;
+    check("the token", answer.error_code, None)?;
+    let until = minute(answer.expiry_timestamp_ms);
+    out.line(&format!("Completed renew operation. New expiry date : {until}"))
+}
+
+async fn expire(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Outcome {
+    let expiry_time_period_ms = millis(options, "expiry-time-period")?;
+    out.line(&format!(
+        "Calling expire token operation with hmac :[hidden] , expire-time-period :{expiry_time_period_ms}"
+    ))?;
+    let request = ExpireDelegationTokenRequest {
+        hmac: hmac(options)?,
+        expiry_time_period_ms,
+        ..Default::default()
+    };
+    let answer = cluster.controller(&request, i16::MAX).await?;
+    check("the token", answer.error_code, None)?;
+    let until = minute(answer.expiry_timestamp_ms);
+    out.line(&format!("Completed expire operation. New expiry date : {until}"))
+}
+
+async fn describe(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Outcome {
+    let owners = options.principals("owner-principal").map_err(Failure::Failed)?;
+    out.line(&match owners.as_slice() {
+        [] => "Calling describe token operation for current user.".to_owned(),
+        owners => format!("Calling describe token operation for owners: {}", show(owners)),
+    })?;
+    let owner = |(kind, name): &(String, String)| DescribeDelegationTokenOwner {
+        principal_type: kind.as_str().into(),
+        principal_name: name.as_str().into(),
+        ..Default::default()
+    };
+    // No list asks for every token that one may see, an empty one for none.
+    let owners = (!owners.is_empty()).then(|| owners.iter().map(owner).collect());
+    let request = DescribeDelegationTokenRequest { owners, ..Default::default() };
+    let answer = cluster.any(&request).await?;
+    check("tokens", answer.error_code, None)?;
+    // The header begins with the end of this line.
+    out.raw(format!("Total number of tokens : {}", answer.tokens.len()).as_bytes())?;
+    header(out)?;
+    answer.tokens.iter().try_for_each(|token| described(token, out))
+}
+
+fn described(token: &DescribedDelegationToken, out: &mut Out) -> Outcome {
+    let renewers = token.renewers.iter();
+    let renewers =
+        renewers.map(|one| (one.principal_type.to_string(), one.principal_name.to_string()));
+    let owner = format!("{}:{}", token.principal_type, token.principal_name);
+    let requester = match &*token.token_requester_principal_name {
+        "" => owner.clone(),
+        name => format!("{}:{name}", token.token_requester_principal_type),
+    };
+    let (hmac, renewers) = (STANDARD.encode(&token.hmac), show(&renewers.collect::<Vec<_>>()));
+    let times = [token.issue_timestamp, token.expiry_timestamp, token.max_timestamp];
+    row([&token.token_id, &hmac, &owner, &requester, &renewers], times, out)
+}
+
+fn header(out: &mut Out) -> Outcome {
+    let names = ["TOKENID", "HMAC", "OWNER", "REQUESTER", "RENEWERS"];
+    line(names, ["ISSUEDATE", "EXPIRYDATE", "MAXDATE"], out)
+}
+
+fn row(cells: [&str; 5], times: [i64; 3], out: &mut Out) -> Outcome {
+    let [issued, until, most] = times.map(minute);
+    line(cells, [&issued, &until, &most], out)
+}
+
+fn line(cells: [&str; 5], times: [&str; 3], out: &mut Out) -> Outcome {
+    let [id, hmac, owner, requester, renewers] = cells;
+    let [issued, until, most] = times;
+    out.line(&format!(
+        "\n{id:<15} {hmac:<30} {owner:<15} {requester:<15} {renewers:<25} {issued:<15} {until:<15} \
+         {most:<15}"
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_action_has_what_it_needs_and_nothing_else() {
+        let of = |line: &str| {
+            let line = format!("--bootstrap-server h:1 --command-config f {line}");
+            let words: Vec<_> = line.split_whitespace().map(str::to_owned).collect();
+            action(&Options::parse(&SPEC, &words).unwrap())
+        };
+        assert_eq!(of("--create --max-life-time-period -1"), Ok("create"));
+        assert_eq!(of("--expire --hmac a --expiry-time-period -1"), Ok("expire"));
+        for (line, want) in [
+            ("", "exactly one action"),
+            ("--create --renew", "exactly one action"),
+            ("--renew --hmac a", "[renew-time-period]"),
+            ("--create --max-life-time-period 1 --hmac a", "can't be used"),
+        ] {
+            assert!(of(line).unwrap_err().contains(want), "{line}");
+        }
+        assert_eq!(minute(1_766_390_400_000), "2025-12-22T08:00");
+    }
+}

@@ -1,0 +1,262 @@
+//! `kafka-dump-log`.
+
+mod decode;
+mod index;
+
+use std::path::Path;
+
+use ottla_protocol::records::{
+    BatchHeader, BatchView, LegacyMessage, Record, records, sequence_plus,
+};
+
+use self::decode::Decoder;
+use super::options::{Options, Spec};
+use super::{exit, parse, usage};
+use crate::client::consume::LIMITS;
+use crate::commands::log::segment::Entries;
+use crate::failure::{Failure, Outcome};
+use crate::io::output::Out;
+
+pub(super) const SPEC: Spec = Spec {
+    about: "Prints segments, indexes and producer snapshots. `ottla log dump` reads whole directories.",
+    flags: &[
+        ("cluster-metadata-decoder", "Decode records of __cluster_metadata"),
+        ("deep-iteration", "Print records, too, not only their batches"),
+        (
+            "index-sanity-check",
+            "Of indexes: check what a start of Kafka checks, and print no entries",
+        ),
+        ("offsets-decoder", "Decode records of __consumer_offsets"),
+        ("print-data-log", "Print records with their keys and values"),
+        ("remote-log-metadata-decoder", "Refused: there is no tiered storage"),
+        ("share-group-state-decoder", "Decode records of __share_group_state"),
+        ("skip-record-metadata", "Of records: print keys and values alone"),
+        ("transaction-log-decoder", "Decode records of __transaction_state"),
+        ("verify-index-only", "Of indexes: compare with the segment, and print no entries"),
+    ],
+    values: &[
+        ("files", "The files, with commas between them; required"),
+        ("max-bytes", "Read so many bytes of each segment at most"),
+        ("max-message-size", "Taken, without effect: a batch may be as large as it is"),
+    ],
+    optional: &[
+        ("key-decoder-class", "A Java class for keys: only StringDecoder is there"),
+        ("value-decoder-class", "A Java class for values: only StringDecoder is there"),
+    ],
+};
+
+/// What to print of a segment.
+struct Look {
+    decoder: Decoder,
+    /// Records, not only their batches.
+    records: bool,
+    /// Keys and values.
+    contents: bool,
+    /// Offsets and sizes of records.
+    metadata: bool,
+    max_bytes: u64,
+}
+
+pub(super) fn main(arguments: &[String]) -> u8 {
+    let options = match parse(&SPEC, arguments) {
+        Ok(options) => options,
+        Err(code) => return code,
+    };
+    let Some(files) = options.value("files") else {
+        return usage(&SPEC, "Missing required argument \"[files]\"");
+    };
+    let look = match look(&options) {
+        Ok(look) => look,
+        Err(error) => return usage(&SPEC, &error),
+    };
+    let mut out = Out::of_kafka_tool();
+    let done =
+        files.split(',').map(str::trim).filter(|path| !path.is_empty()).try_for_each(|path| {
+            out.line(&format!("Dumping {path}"))?;
+            dump(Path::new(path), (&options, &look), &mut out)
+        });
+    exit(out.flush().and(done))
+}
+
+fn look(options: &Options) -> Result<Look, String> {
+    if options.has("remote-log-metadata-decoder") {
+        return Err("--remote-log-metadata-decoder: there is no tiered storage".to_owned());
+    }
+    for name in ["key-decoder-class", "value-decoder-class"] {
+        let class = options.value(name).unwrap_or("StringDecoder");
+        if !class.ends_with("StringDecoder") {
+            return Err(format!("--{name} {class}: only StringDecoder is there"));
+        }
+    }
+    let decoder = Decoder::of(options)?;
+    let classes = options.has("key-decoder-class") || options.has("value-decoder-class");
+    let contents = options.has("print-data-log") || decoder != Decoder::Text || classes;
+    Ok(Look {
+        decoder,
+        records: contents || options.has("deep-iteration"),
+        contents,
+        metadata: !options.has("skip-record-metadata"),
+        max_bytes: options.number("max-bytes")?.unwrap_or(i32::MAX as u64),
+    })
+}
+
+fn dump(path: &Path, (options, look): (&Options, &Look), out: &mut Out) -> Outcome {
+    let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
+    let (base, suffix) = name.split_once('.').unwrap_or((name, ""));
+    let first = || {
+        base.parse::<i64>().map_err(|_| {
+            let text = format!("{}: the name is no offset, as a log's file has it", path.display());
+            Failure::Failed(text)
+        })
+    };
+    match suffix {
+        "log" => {
+            out.line(&format!("Log starting offset: {}", first()?))?;
+            segment(path, look, out)
+        }
+        "checkpoint" if base.contains('-') => {
+            let numbers = base.split_once('-').map(|(end, epoch)| (end.parse(), epoch.parse()));
+            let Some((Ok::<i64, _>(end), Ok::<i32, _>(epoch))) = numbers else {
+                return unknown(path, out);
+            };
+            out.line(&format!("Snapshot end offset: {end}, epoch: {epoch}"))?;
+            segment(path, look, out)
+        }
+        "index" => index::offsets((path, first()?), options, out),
+        "timeindex" => index::times((path, first()?), options, out),
+        "txnindex" => index::transactions(path, out),
+        "snapshot" => index::producers(path, out),
+        _ => unknown(path, out),
+    }
+}
+
+fn unknown(path: &Path, out: &mut Out) -> Outcome {
+    out.flush()?;
+    eprintln!("Ignoring unknown file {}", path.display());
+    Ok(())
+}
+
+fn segment(path: &Path, look: &Look, out: &mut Out) -> Outcome {
+    let mut entries = Entries::open(path)?;
+    let mut last = None;
+    let mut gaps = Vec::new();
+    while let Some(Ok((position, entry))) = entries.next() {
+        if position + entry.len() as u64 > look.max_bytes {
+            return print_gaps(path, &gaps, out);
+        }
+        let Ok(batch) = BatchView::parse(&entry) else {
+            let Ok(message) = LegacyMessage::parse(&entry) else {
+                entries.position = position;
+                break;
+            };
+            out.line(&legacy(position, &message))?;
+            continue;
+        };
+        let header = batch.header();
+        let valid = batch.verify_crc().is_ok();
+        out.line(&batch_line(position, header, valid))?;
+        if !look.records || !valid {
+            continue;
+        }
+        let broken = |why: &dyn std::fmt::Display| {
+            Failure::Failed(format!("{}: at position {position}: {why}", path.display()))
+        };
+        for record in records(&batch, &LIMITS).map_err(|error| broken(&error))? {
+            let record = record.map_err(|error| broken(&error))?;
+            if let Some(last) = last.filter(|last| record.offset.0 != *last + 1) {
+                gaps.push((last, record.offset.0));
+            }
+            last = Some(record.offset.0);
+            print_record(header, &record, look, out)?;
+        }
+    }
+    // Where a preallocated file or a torn write ends, Kafka's tool goes no further, and fails not.
+    if entries.position < entries.len.min(look.max_bytes) {
+        let left = entries.len - entries.position;
+        let name = path.file_name().unwrap_or_default().to_string_lossy();
+        out.line(&format!("Found {left} invalid bytes at the end of {name}"))?;
+    }
+    print_gaps(path, &gaps, out)
+}
+
+/// Offsets that compaction has left out, as Kafka's tool tells of them.
+fn print_gaps(path: &Path, gaps: &[(i64, i64)], out: &mut Out) -> Outcome {
+    if gaps.is_empty() {
+        return Ok(());
+    }
+    out.flush()?;
+    eprintln!("Non-consecutive offsets in {}", path.display());
+    gaps.iter().for_each(|(last, next)| eprintln!("  {last} is followed by {next}"));
+    Ok(())
+}
+
+fn batch_line(position: u64, header: &BatchHeader, valid: bool) -> String {
+    let horizon = header.delete_horizon();
+    let horizon =
+        horizon.map_or("OptionalLong.empty".to_owned(), |time| format!("OptionalLong[{time}]"));
+    let codec =
+        header.compression().map_or_else(|error| error.to_string(), |c| c.name().to_owned());
+    format!(
+        "baseOffset: {} lastOffset: {} count: {} baseSequence: {} lastSequence: {} producerId: {} \
+         producerEpoch: {} partitionLeaderEpoch: {} isTransactional: {} isControl: {} \
+         deleteHorizonMs: {horizon} position: {position} {:?}: {} size: {} magic: {} compresscodec: \
+         {codec} crc: {} isvalid: {valid}",
+        header.base_offset,
+        header.last_offset(),
+        header.records_count,
+        header.base_sequence,
+        header.last_sequence(),
+        header.producer_id,
+        header.producer_epoch,
+        header.partition_leader_epoch,
+        header.is_transactional(),
+        header.is_control(),
+        header.timestamp_type(),
+        header.max_timestamp,
+        header.size_in_bytes(),
+        header.magic,
+        header.crc,
+    )
+}
+
+fn legacy(position: u64, message: &LegacyMessage<'_>) -> String {
+    format!(
+        "offset: {} position: {position} CreateTime: {} size: {} magic: {} compresscodec: {}",
+        message.offset,
+        message.timestamp.map_or(-1, |time| time.0),
+        message.bytes.len(),
+        message.magic,
+        message.compression.name()
+    )
+}
+
+fn print_record(header: &BatchHeader, record: &Record<'_>, look: &Look, out: &mut Out) -> Outcome {
+    let mut line = String::new();
+    if look.metadata {
+        let size = |bytes: Option<&[u8]>| bytes.map_or(-1, |bytes| bytes.len() as i64);
+        let delta = i32::try_from(record.offset.0 - header.base_offset.0).unwrap_or(0);
+        let sequence = match header.base_sequence {
+            base if base < 0 => -1,
+            base => sequence_plus(base, delta),
+        };
+        let keys = record.headers.iter().map(|header| String::from_utf8_lossy(&header.key));
+        line.push_str(&format!(
+            "| offset: {} {:?}: {} keySize: {} valueSize: {} sequence: {sequence} headerKeys: [{}]",
+            record.offset,
+            header.timestamp_type(),
+            record.timestamp,
+            size(record.key.as_deref()),
+            size(record.value.as_deref()),
+            keys.collect::<Vec<_>>().join(",")
+        ));
+    }
+    // Without metadata a record that has nothing else is an empty line.
+    if header.is_control() && look.metadata {
+        line.push_str(&decode::control(record));
+    } else if !header.is_control() && look.contents {
+        let contents = look.decoder.contents(record)?;
+        line.push_str(if line.is_empty() && !contents.is_empty() { "|" } else { "" });
+        line.push_str(&contents);
+    }
+    out.line(&line)
+}

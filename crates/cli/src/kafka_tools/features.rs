@@ -1,0 +1,288 @@
+//! `kafka-features`.
+
+use std::collections::BTreeMap;
+
+use ottla_metadata::features::{self, METADATA_VERSION, MetadataVersion};
+use ottla_protocol::messages::update_features_request::FeatureUpdateKey;
+use ottla_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse, UpdateFeaturesRequest};
+
+use super::error::message_of;
+use super::options::{
+    BOOTSTRAP_CONTROLLER, BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec, long_names,
+};
+use super::{exit, parse, with_cluster};
+use crate::commands::storage::level_of;
+use crate::failure::{Failure, Outcome, check};
+use crate::io::output::Out;
+
+pub(super) const SPEC: Spec = Spec {
+    about: "usage: kafka-features [--bootstrap-server HOST:PORT] \
+            {describe,upgrade,downgrade,disable,version-mapping,feature-dependencies} ...",
+    flags: &[
+        ("dry-run", "Of upgrade, downgrade and disable: check it and change nothing"),
+        ("unsafe", "Of downgrade and disable: also if metadata may be lost"),
+    ],
+    values: &[
+        BOOTSTRAP_SERVER,
+        COMMAND_CONFIG,
+        BOOTSTRAP_CONTROLLER,
+        ("feature", "A feature and its level, NAME=LEVEL; of disable its name; may be repeated"),
+        ("metadata", "The older way to name the level of metadata.version, such as 4.3-IV0"),
+        ("node-id", "Of describe: the broker to ask"),
+        ("release-version", "The release whose levels are meant, such as 4.3"),
+    ],
+    optional: &[],
+};
+
+/// What kind of change a broker is asked for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Change {
+    Upgrade,
+    Downgrade,
+    Disable,
+}
+
+pub(super) fn main(arguments: &[String]) -> u8 {
+    let options = match parse(&SPEC, &long_names(arguments, &[("-h", "--help")])) {
+        Ok(options) => options,
+        Err(code) => return code,
+    };
+    let wrong = |text: &str| {
+        let text = format!("Command line error: {text}. Type --help for help.");
+        exit(Err(Failure::Usage(text)))
+    };
+    let Some(command) = options.words.first() else { return wrong("too few arguments") };
+    let asks = !["version-mapping", "feature-dependencies"].contains(&command.as_str());
+    if asks && options.has("bootstrap-controller") == options.has("bootstrap-server") {
+        return wrong("You must specify either --bootstrap-controller or --bootstrap-server.");
+    }
+    match command.as_str() {
+        "describe" => exit(describe(&options)),
+        "upgrade" => exit(update(&options, Change::Upgrade)),
+        "downgrade" => exit(update(&options, Change::Downgrade)),
+        "disable" => exit(update(&options, Change::Disable)),
+        "version-mapping" => exit(super::storage::version_mapping(&options)),
+        "feature-dependencies" => exit(dependencies(&options)),
+        other => wrong(&format!("invalid choice: '{other}'")),
+    }
+}
+
+fn describe(options: &Options) -> Outcome {
+    let node = options.number::<i32>("node-id").map_err(Failure::Usage)?;
+    with_cluster(options, async |cluster, out| {
+        let request = ApiVersionsRequest {
+            client_software_name: crate::client::CLIENT_ID.into(),
+            client_software_version: env!("CARGO_PKG_VERSION").into(),
+            ..Default::default()
+        };
+        let answer = match node {
+            Some(id) => cluster.broker(id, &request, i16::MAX).await?,
+            None => cluster.any(&request).await?,
+        };
+        check("ApiVersions", answer.error_code, None)?;
+        out.text(&levels(&answer))
+    })
+}
+
+/// A line for each feature.
+fn levels(answer: &ApiVersionsResponse) -> String {
+    let finalized: BTreeMap<&str, i16> =
+        answer.finalized_features.iter().map(|f| (&*f.name, f.max_version_level)).collect();
+    let epoch = answer.finalized_features_epoch;
+    let epoch = if epoch < 0 { "-".to_owned() } else { epoch.to_string() };
+    let mut lines: Vec<_> = answer
+        .supported_features
+        .iter()
+        .map(|feature| {
+            let name = &*feature.name;
+            let level = |level: i16| match name {
+                METADATA_VERSION => MetadataVersion(level).name().to_owned(),
+                _ => level.to_string(),
+            };
+            format!(
+                "Feature: {name:<42}SupportedMinVersion: {:<17}SupportedMaxVersion: \
+                 {:<17}FinalizedVersionLevel: {:<17}Epoch: {epoch}\n",
+                level(feature.min_version),
+                level(feature.max_version),
+                level(finalized.get(name).copied().unwrap_or(0)),
+            )
+        })
+        .collect();
+    lines.sort_unstable();
+    lines.concat()
+}
+
+/// The features to change with their new levels.
+fn wanted(options: &Options, change: Change) -> Outcome<BTreeMap<String, i16>> {
+    let wrong = |text: String| Failure::Usage(text);
+    let version =
+        |name: &str| MetadataVersion::from_name(name).ok_or_else(|| wrong(unknown_version(name)));
+    let mut levels = BTreeMap::new();
+    if let Some(release) = options.value("release-version") {
+        if options.has("metadata") || options.has("feature") {
+            let text = "Can not specify `release-version` with other feature flags.";
+            return Err(wrong(text.to_owned()));
+        }
+        let version = version(release)?;
+        levels.insert(METADATA_VERSION.to_owned(), version.0);
+        let others = features::FEATURES.iter().filter(|feature| feature.name != METADATA_VERSION);
+        levels.extend(others.map(|f| (f.name.to_owned(), level_of(f.name, version))));
+    }
+    if let Some(name) = options.value("metadata") {
+        levels.insert(METADATA_VERSION.to_owned(), version(name)?.0);
+    }
+    for text in options.values("feature") {
+        let (name, level) = match change {
+            Change::Disable => (text, 0),
+            _ => pair(text)?,
+        };
+        if levels.insert(name.trim().to_owned(), level).is_some() {
+            return Err(wrong(format!("Feature {name} was specified more than once.")));
+        }
+    }
+    if levels.is_empty() {
+        let verb = format!("{change:?}").to_lowercase();
+        return Err(wrong(format!("You must specify at least one feature to {verb}")));
+    }
+    Ok(levels)
+}
+
+/// Reads `feature=level`.
+fn pair(text: &str) -> Outcome<(&str, i16)> {
+    let wrong =
+        |why: &str| Failure::Usage(format!("Can't parse feature=level string {text}: {why}"));
+    let (name, level) = text.split_once('=').ok_or_else(|| wrong("equals sign not found."))?;
+    let level = level.trim().parse().map_err(|_| wrong("the level is no number."))?;
+    Ok((name.trim(), level))
+}
+
+fn unknown_version(name: &str) -> String {
+    let known = (MetadataVersion::MINIMUM.0..=MetadataVersion::LATEST.0).map(MetadataVersion);
+    let known: Vec<_> = known.map(MetadataVersion::name).collect();
+    format!(
+        "Unknown metadata.version '{name}'. Supported metadata.version are: {}",
+        known.join(", ")
+    )
+}
+
+fn update(options: &Options, change: Change) -> Outcome {
+    if options.has("metadata") {
+        println!(" `metadata` flag is deprecated and may be removed in a future release.");
+    }
+    let levels = wanted(options, change)?;
+    let dry = options.has("dry-run");
+    let upgrade_type = match (change, options.has("unsafe")) {
+        (Change::Upgrade, _) => 1,
+        (_, false) => 2,
+        (_, true) => 3,
+    };
+    with_cluster(options, async |cluster, out| {
+        let updates = levels.iter().map(|(name, level)| FeatureUpdateKey {
+            feature: name.as_str().into(),
+            max_version_level: *level,
+            upgrade_type,
+            ..Default::default()
+        });
+        let request = UpdateFeaturesRequest {
+            timeout_ms: cluster.timeout_ms(),
+            feature_updates: updates.collect(),
+            validate_only: dry,
+            ..Default::default()
+        };
+        let answer = cluster.controller(&request, i16::MAX).await?;
+        let done = check("features", answer.error_code, answer.error_message.as_deref());
+        let mut failed = 0;
+        for (name, level) in &levels {
+            // Up to version 1 each feature has a result of its own.
+            let own = answer.results.iter().find(|result| &*result.feature == name);
+            let own = own.map(|own| check(name, own.error_code, own.error_message.as_deref()));
+            let why = done.as_ref().err().map(message_of);
+            let why = why.or_else(|| own.and_then(Result::err).as_ref().map(message_of));
+            failed += usize::from(why.is_some());
+            out.line(&outcome((name, *level), (change, dry), why.as_deref()))?;
+        }
+        match failed {
+            0 => Ok(()),
+            _ => Err(Failure::Failed(format!(
+                "{failed} out of {} operation(s) failed.",
+                levels.len()
+            ))),
+        }
+    })
+}
+
+/// The line about one feature, in Kafka's words.
+fn outcome((name, level): (&str, i16), (change, dry): (Change, bool), why: Option<&str>) -> String {
+    let (verb, done, to) = match change {
+        Change::Upgrade => ("upgrade", "upgraded", format!(" to {level}")),
+        Change::Downgrade => ("downgrade", "downgraded", format!(" to {level}")),
+        Change::Disable => ("disable", "disabled", String::new()),
+    };
+    match (why, dry) {
+        (None, true) => format!("{name} can be {done}{to}."),
+        (None, false) => format!("{name} was {done}{to}."),
+        (Some(why), true) => format!("Can not {verb} {name}{to}. {why}"),
+        (Some(why), false) => format!("Could not {verb} {name}{to}. {why}"),
+    }
+}
+
+/// What each level needs of other features: as Kafka 4.4 has it, only one of them anything.
+fn dependencies(options: &Options) -> Outcome {
+    let mut out = Out::of_kafka_tool();
+    let asked = options.values("feature");
+    if asked.is_empty() {
+        return Err(Failure::Usage("argument --feature is required".to_owned()));
+    }
+    for text in asked {
+        let (name, level) = pair(text)?;
+        let feature = features::find(name);
+        let feature = feature.ok_or_else(|| Failure::Usage(format!("Unknown feature: {name}")))?;
+        if level != 0 && !(feature.min..=feature.max).contains(&level) {
+            return Err(Failure::Usage(format!("No feature:{name} with feature level {level}")));
+        }
+        let release = |version: MetadataVersion| format!("{} ({})", version.0, version.name());
+        let shown = match name {
+            METADATA_VERSION => release(MetadataVersion(level)),
+            _ => level.to_string(),
+        };
+        match MetadataVersion::from_name("4.0-IV1") {
+            Some(since) if name == features::ELR_VERSION && level > 0 => {
+                out.line(&format!("{name}={shown} requires:"))?;
+                out.line(&format!("    {METADATA_VERSION}={}", release(since)))?;
+            }
+            _ => out.line(&format!("{name}={shown} has no dependencies."))?,
+        }
+    }
+    out.flush()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn levels_of(line: &str, change: Change) -> Result<BTreeMap<String, i16>, String> {
+        let words: Vec<_> = line.split(' ').map(str::to_owned).collect();
+        let options = Options::parse(&SPEC, &words).unwrap();
+        wanted(&options, change).map_err(|failure| failure.to_string())
+    }
+
+    #[test]
+    fn a_release_stands_for_the_levels_of_all_features() {
+        let levels = levels_of("--release-version 4.0", Change::Upgrade).unwrap();
+        assert_eq!(levels.len(), features::FEATURES.len());
+        assert_eq!((levels["metadata.version"], levels["transaction.version"]), (25, 2));
+        let levels = levels_of("--feature a=1 --feature b=2", Change::Downgrade).unwrap();
+        assert_eq!(levels, BTreeMap::from([("a".to_owned(), 1), ("b".to_owned(), 2)]));
+        let levels = levels_of("--feature a", Change::Disable).unwrap();
+        assert_eq!(levels, BTreeMap::from([("a".to_owned(), 0)]));
+    }
+
+    #[test]
+    fn levels_that_cannot_be_read_are_refused() {
+        let error = |line| levels_of(line, Change::Upgrade).unwrap_err();
+        assert!(error("--feature x").ends_with("equals sign not found."));
+        assert!(error("--release-version 1.0").starts_with("Unknown metadata.version '1.0'"));
+        assert!(error("--feature a=1 --feature a=2").contains("more than once"));
+        assert!(error("--dry-run").contains("at least one feature to upgrade"));
+    }
+}

@@ -1,0 +1,357 @@
+//! `kafka-producer-perf-test`.
+
+mod meter;
+
+use std::borrow::Cow;
+use std::time::Duration;
+
+use ottla_protocol::ids::{Offset, Timestamp};
+use ottla_protocol::records::{Compression, Record};
+
+use self::meter::Meter;
+use super::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec, long_names};
+use super::{TIMEOUT, at, exit, parse, target, usage};
+use crate::client::produce::{Produce, Producer};
+use crate::client::{Cluster, Target};
+use crate::failure::{Failure, Outcome};
+use crate::io::output::Out;
+use crate::properties::Properties;
+use crate::time::now_millis;
+
+pub(super) const SPEC: Spec = Spec {
+    about: "Writes records as fast as told, and prints how fast that was. One request is under way \
+            at a time.",
+    flags: &[
+        ("payload-monotonic", "The values are numbers that count up from 0"),
+        ("print-metrics", "Taken, without effect: the metrics are a Java client's"),
+    ],
+    values: &[
+        BOOTSTRAP_SERVER,
+        COMMAND_CONFIG,
+        ("command-property", "Settings of the producer, name=value ...: acks, compression.type"),
+        ("key-distribution", "none (the default), or with --record-key-range: range, random"),
+        ("num-records", "How many records to write; required"),
+        (
+            "payload-delimiter",
+            "What separates the values in --payload-file; a line break if not given",
+        ),
+        ("payload-file", "A file with values to choose from"),
+        ("producer-props", "The older name of --command-property"),
+        ("producer.config", "The older name of --command-config"),
+        ("random-seed", "Another number makes other random keys and values"),
+        ("record-key-range", "Keys are numbers below this"),
+        ("record-size", "The size of the values in bytes"),
+        ("reporting-interval", "Print a line each so many milliseconds, 5000 if not given"),
+        ("throughput", "So many records a second at most, -1 for no limit; required"),
+        ("topic", "The topic to write to; required"),
+        ("transaction-duration-ms", "Refused: transactions are not there yet"),
+        ("transactional-id", "Refused: transactions are not there yet"),
+        ("warmup-records", "So many records at the beginning are left out of a second summary"),
+    ],
+    optional: &[],
+};
+
+pub(super) fn main(arguments: &[String]) -> u8 {
+    let options = match parse(&SPEC, &long_names(arguments, &[("-h", "--help")])) {
+        Ok(options) => options,
+        Err(code) => return code,
+    };
+    let plan = match Plan::new(&options) {
+        Ok(plan) => plan,
+        Err(Failure::Usage(error)) => {
+            return usage(&SPEC, &format!("kafka-producer-perf-test: error: {error}"));
+        }
+        Err(failure) => return exit(Err(failure)),
+    };
+    exit(at(plan.target.clone(), async |cluster, out| run(&plan, cluster, out).await))
+}
+
+/// What a record holds.
+enum Payload {
+    Random(usize),
+    OneOf(Vec<Vec<u8>>),
+    Counting,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Keys {
+    None,
+    InTurn(u64),
+    Random(u64),
+}
+
+struct Plan {
+    target: Target,
+    topic: String,
+    how: Produce,
+    records: u64,
+    warmup: u64,
+    /// Records a second.
+    throughput: Option<f64>,
+    interval: Duration,
+    payload: Payload,
+    keys: Keys,
+    seed: u64,
+}
+
+impl Plan {
+    fn new(options: &Options) -> Outcome<Self> {
+        let wrong = |text: &str| Failure::Usage(text.to_owned());
+        for name in ["transactional-id", "transaction-duration-ms"] {
+            if options.has(name) {
+                return Err(wrong(&format!("--{name}: transactions are not there yet")));
+            }
+        }
+        let required = |name: &str| {
+            options.value(name).ok_or_else(|| wrong(&format!("argument --{name} is required")))
+        };
+        let number = |name: &str, default: u64| {
+            options
+                .number::<u64>(name)
+                .map(|number| number.unwrap_or(default))
+                .map_err(Failure::Usage)
+        };
+        let topic = required("topic")?.to_owned();
+        required("num-records")?;
+        let records = number("num-records", 0)?;
+        if records == 0 {
+            return Err(wrong("--num-records should be greater than zero."));
+        }
+        let warmup = number("warmup-records", 0)?;
+        if warmup >= records {
+            return Err(wrong(
+                "The value for --warmup-records must be strictly fewer than --num-records.",
+            ));
+        }
+        let throughput = required("throughput")?;
+        let throughput: f64 = throughput
+            .parse()
+            .map_err(|_| wrong(&format!("argument --throughput: '{throughput}' is no number")))?;
+        let settings = Settings::new(options)?;
+        let interval = number("reporting-interval", 5000)?.max(1);
+        Ok(Self {
+            target: settings.target(options)?,
+            topic,
+            how: settings.how()?,
+            records,
+            warmup,
+            throughput: (throughput > 0.0).then_some(throughput),
+            interval: Duration::from_millis(interval),
+            payload: payload(options)?,
+            keys: keys(options)?,
+            seed: number("random-seed", 0)?,
+        })
+    }
+}
+
+/// Settings of a Java producer that count here, too.
+struct Settings(Properties);
+
+impl Settings {
+    fn new(options: &Options) -> Outcome<Self> {
+        let mut properties = options.client()?.clone();
+        // Several of them may follow the option.
+        for word in &options.words {
+            let (key, value) = word
+                .split_once('=')
+                .ok_or_else(|| Failure::Usage(format!("unrecognized arguments: '{word}'")))?;
+            properties.extend([(key.to_owned(), value.to_owned())]);
+        }
+        Ok(Self(properties))
+    }
+
+    fn target(&self, options: &Options) -> Outcome<Target> {
+        let servers = options.value("bootstrap-server").or(self.0.get("bootstrap.servers"));
+        let servers = servers.ok_or_else(|| {
+            Failure::Usage(
+                "At least one of --bootstrap-server or bootstrap.servers is required".to_owned(),
+            )
+        })?;
+        target(servers, TIMEOUT, &self.0)
+    }
+
+    fn how(&self) -> Outcome<Produce> {
+        let codec = self.0.get("compression.type").unwrap_or("none");
+        let compression = Compression::ALL.into_iter().find(|known| known.name() == codec);
+        let compression = compression
+            .ok_or_else(|| Failure::Usage(format!("Unknown compression name: {codec}")))?;
+        let acks = match self.0.get("acks").unwrap_or("all") {
+            "all" | "-1" => -1,
+            "1" => 1,
+            "0" => 0,
+            other => {
+                return Err(Failure::Usage(format!(
+                    "Invalid value {other} for configuration acks"
+                )));
+            }
+        };
+        Ok(Produce { compression, acks })
+    }
+}
+
+fn payload(options: &Options) -> Outcome<Payload> {
+    let wrong = |text: &str| Failure::Usage(text.to_owned());
+    let size = options.number::<usize>("record-size").map_err(Failure::Usage)?;
+    match (size, options.value("payload-file"), options.has("payload-monotonic")) {
+        (Some(0), None, false) => Err(wrong("--record-size should be greater than zero.")),
+        (Some(size), None, false) => Ok(Payload::Random(size)),
+        (None, None, true) => Ok(Payload::Counting),
+        (None, Some(path), false) => {
+            let text = std::fs::read_to_string(path)
+                .map_err(|error| crate::failure::file_error(path.as_ref(), &error))?;
+            let delimiter = options.value("payload-delimiter").unwrap_or("\\n");
+            let delimiter = delimiter.replace("\\n", "\n").replace("\\t", "\t");
+            let values = text.split(&delimiter).filter(|value| !value.is_empty());
+            let values: Vec<_> = values.map(|value| value.as_bytes().to_vec()).collect();
+            match values.is_empty() {
+                true => Err(wrong(&format!("{path} holds no value"))),
+                false => Ok(Payload::OneOf(values)),
+            }
+        }
+        (None, None, false) => Err(wrong(
+            "one of the arguments --record-size --payload-file --payload-monotonic is required",
+        )),
+        _ => Err(wrong(
+            "only one of --record-size, --payload-file and --payload-monotonic can be used",
+        )),
+    }
+}
+
+fn keys(options: &Options) -> Outcome<Keys> {
+    let range = options.number::<u64>("record-key-range").map_err(Failure::Usage)?;
+    match (options.value("key-distribution").unwrap_or("none"), range) {
+        ("none", _) => Ok(Keys::None),
+        ("range", Some(range)) if range > 0 => Ok(Keys::InTurn(range)),
+        ("random", Some(range)) if range > 0 => Ok(Keys::Random(range)),
+        ("range" | "random", _) => {
+            let text = "--record-key-range must be greater than zero with --key-distribution";
+            Err(Failure::Usage(text.to_owned()))
+        }
+        (other, _) => Err(Failure::Usage(format!(
+            "argument --key-distribution: invalid choice: '{other}' (choose from none, range, random)"
+        ))),
+    }
+}
+
+/// Numbers that are the same in each run with the same seed (SplitMix64).
+struct Numbers(u64);
+
+impl Numbers {
+    fn next(&mut self) -> u64 {
+        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+        mixed ^ (mixed >> 31)
+    }
+
+    /// Capital letters, as Kafka's tool writes them.
+    fn letters(&mut self, into: &mut [u8]) {
+        for chunk in into.chunks_mut(8) {
+            for (letter, byte) in chunk.iter_mut().zip(self.next().to_le_bytes()) {
+                *letter = b'A' + byte % 26;
+            }
+        }
+    }
+}
+
+async fn run(plan: &Plan, cluster: &mut Cluster, out: &mut Out) -> Outcome {
+    cluster.topic_or_create(&plan.topic).await?;
+    let mut producer = Producer::new(cluster, plan.how).await?;
+    if plan.warmup > 0 {
+        out.line(&format!(
+            "Warmup first {} records. Steady state results will print after the complete test summary.",
+            plan.warmup
+        ))?;
+        out.flush()?;
+    }
+    let mut numbers = Numbers(plan.seed);
+    let mut meter = Meter::new(plan);
+    let mut buffer = Vec::new();
+    for number in 0..plan.records {
+        let key = match plan.keys {
+            Keys::None => None,
+            Keys::InTurn(range) => Some(number % range),
+            Keys::Random(range) => Some(numbers.next() % range),
+        };
+        let value = match &plan.payload {
+            Payload::Random(size) => {
+                buffer.resize(*size, 0);
+                numbers.letters(&mut buffer);
+                Cow::Borrowed(&buffer[..])
+            }
+            Payload::OneOf(values) => {
+                let place = numbers.next() % values.len() as u64;
+                let value = values.get(usize::try_from(place).unwrap_or(0));
+                Cow::Borrowed(value.map(Vec::as_slice).unwrap_or_default())
+            }
+            Payload::Counting => Cow::Owned(number.to_string().into_bytes()),
+        };
+        meter.adds(value.len());
+        let record = Record {
+            offset: Offset::ZERO,
+            timestamp: Timestamp(now_millis()),
+            key: key.map(|key| Cow::Owned(key.to_string().into_bytes())),
+            value: Some(value),
+            headers: Vec::new(),
+        };
+        producer.add(cluster, (&plan.topic, None), record).await?;
+        meter.acknowledged(producer.sent, out)?;
+        if let Some(pause) = meter.ahead(number + 1, plan.throughput) {
+            producer.flush(cluster).await?;
+            meter.acknowledged(producer.sent, out)?;
+            tokio::time::sleep(pause).await;
+        }
+    }
+    producer.flush(cluster).await?;
+    meter.acknowledged(producer.sent, out)?;
+    meter.finish(out)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn plan(line: &str) -> Result<Plan, String> {
+        let words: Vec<_> = line.split(' ').map(str::to_owned).collect();
+        let options = Options::parse(&SPEC, &words).unwrap();
+        Plan::new(&options).map_err(|failure| failure.to_string())
+    }
+
+    #[test]
+    fn properties_follow_their_option_and_may_name_the_servers() {
+        let line = "--topic t --num-records 5 --throughput -1 --record-size 9 --producer-props \
+                    bootstrap.servers=h:1 acks=1 compression.type=lz4";
+        let plan = plan(line).unwrap();
+        assert_eq!((plan.target.brokers.len(), plan.how.acks), (1, 1));
+        assert_eq!((plan.how.compression, plan.throughput), (Compression::Lz4, None));
+    }
+
+    #[test]
+    fn however_low_the_throughput_there_is_a_time_to_wait() {
+        let line = "--bootstrap-server h:1 --topic t --num-records 5 --record-size 9 --throughput";
+        let pause = |throughput: &str| {
+            let plan = plan(&format!("{line} {throughput}")).unwrap();
+            Meter::new(&plan).ahead(1, plan.throughput)
+        };
+        assert!(pause("1e-300").is_some_and(|pause| pause > Duration::from_hours(1)));
+        assert_eq!(pause("-1"), None);
+    }
+
+    #[test]
+    fn what_is_missing_or_contradictory_is_named() {
+        let base = "--bootstrap-server h:1 --topic t --throughput 5";
+        for (more, want) in [
+            ("--record-size 9", "--num-records is required"),
+            ("--record-size 9 --num-records 0", "greater than zero"),
+            ("--num-records 5", "one of the arguments --record-size"),
+            ("--num-records 5 --record-size 5 --payload-monotonic", "only one of"),
+            ("--num-records 5 --payload-monotonic --transactional-id t", "not there yet"),
+            ("--num-records 5 --payload-monotonic --warmup-records 5", "strictly fewer"),
+            ("--num-records 5 --payload-monotonic --key-distribution range", "--record-key-range"),
+            ("--num-records 5 --payload-monotonic word", "unrecognized arguments"),
+        ] {
+            let error = plan(&format!("{base} {more}")).err().unwrap();
+            assert!(error.contains(want), "{more}: {error}");
+        }
+    }
+}

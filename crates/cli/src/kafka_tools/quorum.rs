@@ -1,0 +1,371 @@
+//! `kafka-metadata-quorum`.
+
+use std::path::{Path, PathBuf};
+
+use ottla_protocol::Uuid;
+use ottla_protocol::messages::add_raft_voter_request::Listener;
+use ottla_protocol::messages::describe_quorum_request;
+use ottla_protocol::messages::describe_quorum_response::{Node, PartitionData, ReplicaState};
+use ottla_protocol::messages::{
+    AddRaftVoterRequest, DescribeQuorumRequest, RemoveRaftVoterRequest, UnregisterBrokerRequest,
+};
+use ottla_server::{Options as Configuration, RealDisk};
+use ottla_storage::dirs::MetaProperties;
+
+use super::options::{
+    BOOTSTRAP_CONTROLLER, BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec, long_names,
+};
+use super::table::tabs;
+use super::{exit, parse, usage, with_cluster};
+use crate::client::{Address, Cluster};
+use crate::failure::{Failure, Outcome, check};
+use crate::io::output::Out;
+use crate::time::now_millis;
+
+pub(super) const SPEC: Spec = Spec {
+    about: "usage: kafka-metadata-quorum --bootstrap-server HOST:PORT \
+            {describe,add-controller,remove-controller} ...",
+    flags: &[
+        ("dry-run", "Of add-controller and remove-controller: say what would be done"),
+        ("human-readable", "Of describe --replication: times as how long ago"),
+        ("replication", "Of describe: how far each node of the quorum is"),
+        ("status", "Of describe: leader, epoch, high watermark, voters and observers"),
+        ("unregister", "Of remove-controller: unregister the node, too"),
+    ],
+    values: &[
+        BOOTSTRAP_SERVER,
+        BOOTSTRAP_CONTROLLER,
+        (
+            COMMAND_CONFIG.0,
+            "A properties file for the client; for add-controller that of the new controller",
+        ),
+        ("controller-id", "Of remove-controller: the node's id"),
+        ("controller-directory-id", "Of remove-controller: the id of its metadata directory"),
+    ],
+    optional: &[],
+};
+
+const SHORT: [(&str, &str); 3] =
+    [("-h", "--help"), ("-i", "--controller-id"), ("-d", "--controller-directory-id")];
+
+pub(super) fn main(arguments: &[String]) -> u8 {
+    let options = match parse(&SPEC, &long_names(arguments, &SHORT)) {
+        Ok(options) => options,
+        Err(code) => return code,
+    };
+    let wrong = |text: &str| usage(&SPEC, &format!("kafka-metadata-quorum: error: {text}"));
+    if options.has("bootstrap-controller") == options.has("bootstrap-server") {
+        return wrong("one of the arguments --bootstrap-server --bootstrap-controller is required");
+    }
+    match options.words.first().map(String::as_str) {
+        None => wrong("too few arguments"),
+        Some("describe") => exit(describe(&options)),
+        Some("add-controller") => exit(add(&options)),
+        Some("remove-controller") => exit(remove(&options)),
+        Some(other) => wrong(&format!(
+            "invalid choice: '{other}' (choose from describe, add-controller, remove-controller)"
+        )),
+    }
+}
+
+fn describe(options: &Options) -> Outcome {
+    let (status, replication) = (options.has("status"), options.has("replication"));
+    let wrong = |text: &str| Err(Failure::Usage(text.to_owned()));
+    if status && replication {
+        return wrong(
+            "Only one of --status or --replication should be specified with describe sub-command",
+        );
+    }
+    if !status && !replication {
+        return wrong(
+            "One of --status or --replication must be specified with describe sub-command",
+        );
+    }
+    if status && options.has("human-readable") {
+        return wrong("The option --human-readable is only supported along with --replication");
+    }
+    with_cluster(options, async |cluster, out| {
+        let (part, nodes) = quorum(cluster).await?;
+        if replication {
+            return out.text(&replicas(&part, options.has("human-readable")));
+        }
+        print_status(cluster.id.as_deref().unwrap_or_default(), &part, &nodes, out)
+    })
+}
+
+/// The state of the quorum's only partition, and how its nodes are reached.
+async fn quorum(cluster: &mut Cluster) -> Outcome<(PartitionData, Vec<Node>)> {
+    let request = DescribeQuorumRequest {
+        topics: vec![describe_quorum_request::TopicData {
+            topic_name: "__cluster_metadata".into(),
+            partitions: vec![describe_quorum_request::PartitionData::default()],
+            ..Default::default()
+        }],
+        ..Default::default()
+    };
+    let answer = cluster.any(&request).await?;
+    check("DescribeQuorum", answer.error_code, answer.error_message.as_deref())?;
+    let part = answer.topics.into_iter().flat_map(|topic| topic.partitions).next();
+    let part = part.ok_or_else(|| {
+        Failure::Failed("the broker tells nothing about __cluster_metadata".to_owned())
+    })?;
+    check("DescribeQuorum", part.error_code, part.error_message.as_deref())?;
+    Ok((part, answer.nodes))
+}
+
+fn print_status(id: &str, part: &PartitionData, nodes: &[Node], out: &mut Out) -> Outcome {
+    let leader = part.current_voters.iter().find(|voter| voter.replica_id == part.leader_id);
+    let slowest = part.current_voters.iter().min_by_key(|voter| voter.log_end_offset);
+    let (lag, late) = match (leader, slowest) {
+        (Some(leader), Some(slowest)) => (
+            leader.log_end_offset - slowest.log_end_offset,
+            match (leader.last_caught_up_timestamp, slowest.last_caught_up_timestamp) {
+                _ if leader.replica_id == slowest.replica_id => 0,
+                (newest, reached) if newest >= 0 && reached >= 0 => newest - reached,
+                _ => -1,
+            },
+        ),
+        _ => (-1, -1),
+    };
+    let list = |replicas: &[ReplicaState]| {
+        let one = |replica| member(replica, nodes);
+        format!("[{}]", replicas.iter().map(one).collect::<Vec<_>>().join(", "))
+    };
+    for (name, value) in [
+        ("ClusterId", id.to_owned()),
+        ("LeaderId", part.leader_id.to_string()),
+        ("LeaderEpoch", part.leader_epoch.to_string()),
+        ("HighWatermark", part.high_watermark.to_string()),
+        ("MaxFollowerLag", lag.to_string()),
+        ("MaxFollowerLagTimeMs", late.to_string()),
+        ("CurrentVoters", list(&part.current_voters)),
+        ("CurrentObservers", list(&part.observers)),
+    ] {
+        out.line(&format!("{:<24}{value}", format!("{name}:")))?;
+    }
+    Ok(())
+}
+
+/// A node as an object of JSON, in Kafka's spacing.
+fn member(replica: &ReplicaState, nodes: &[Node]) -> String {
+    let mut text = format!("{{\"id\": {}", replica.replica_id);
+    if replica.replica_directory_id != Uuid::ZERO {
+        text.push_str(&format!(", \"directoryId\": \"{}\"", replica.replica_directory_id));
+    }
+    let node = nodes.iter().find(|node| node.node_id == replica.replica_id);
+    let listeners = node.map(|node| &node.listeners[..]).unwrap_or_default();
+    let listeners = listeners.iter().map(|listener| {
+        let host = listener.host.to_string();
+        format!("\"{}://{}\"", &*listener.name, Address { host, port: listener.port })
+    });
+    let listeners: Vec<_> = listeners.collect();
+    if !listeners.is_empty() {
+        text.push_str(&format!(", \"endpoints\": [{}]", listeners.join(", ")));
+    }
+    text + "}"
+}
+
+fn replicas(part: &PartitionData, ago: bool) -> String {
+    let now = now_millis();
+    let time = |millis: i64| match ago {
+        true if millis < 0 => "unknown".to_owned(),
+        true => format!("{} ms ago", (now - millis).max(0)),
+        false => millis.to_string(),
+    };
+    let is_leader = |replica: &&ReplicaState| replica.replica_id == part.leader_id;
+    let leader = part.current_voters.iter().filter(is_leader);
+    let followers = part.current_voters.iter().filter(|replica| !is_leader(replica));
+    let end = leader.clone().map(|leader| leader.log_end_offset).next().unwrap_or(0);
+    let all = leader.map(|replica| (replica, "Leader"));
+    let all = all.chain(followers.map(|replica| (replica, "Follower")));
+    let all = all.chain(part.observers.iter().map(|replica| (replica, "Observer")));
+    let rows = all.map(|(replica, status)| {
+        vec![
+            replica.replica_id.to_string(),
+            replica.replica_directory_id.to_string(),
+            replica.log_end_offset.to_string(),
+            (end - replica.log_end_offset).to_string(),
+            time(replica.last_fetch_timestamp),
+            time(replica.last_caught_up_timestamp),
+            status.to_owned(),
+        ]
+    });
+    let header = [
+        "NodeId",
+        "DirectoryId",
+        "LogEndOffset",
+        "Lag",
+        "LastFetchTimestamp",
+        "LastCaughtUpTimestamp",
+        "Status",
+    ];
+    tabs(&header, &rows.collect::<Vec<_>>())
+}
+
+/// A controller that is to join the quorum.
+struct Controller {
+    id: i32,
+    directory: Uuid,
+    listeners: Vec<Listener>,
+}
+
+fn add(options: &Options) -> Outcome {
+    let Some(path) = options.value("command-config") else {
+        let text = "You must supply the configuration file of the controller you are adding when \
+                    using add-controller.";
+        return Err(Failure::Usage(text.to_owned()));
+    };
+    let new = controller(Path::new(path))?;
+    let endpoints = new.listeners.iter().map(|listener| {
+        let host = listener.host.to_string();
+        format!("{}://{}", &*listener.name, Address { host, port: listener.port })
+    });
+    let endpoints = endpoints.collect::<Vec<_>>().join(", ");
+    let what = format!(
+        "controller {} with directory id {} and endpoints: {endpoints}",
+        new.id, new.directory
+    );
+    if options.has("dry-run") {
+        return print(&format!("DRY RUN of adding {what}"));
+    }
+    with_cluster(options, async |cluster, out| {
+        let request = AddRaftVoterRequest {
+            cluster_id: None,
+            timeout_ms: cluster.timeout_ms(),
+            voter_id: new.id,
+            voter_directory_id: new.directory,
+            listeners: new.listeners.clone(),
+            ..Default::default()
+        };
+        let answer = cluster.controller(&request, i16::MAX).await?;
+        check(&what, answer.error_code, answer.error_message.as_deref())?;
+        out.line(&format!("Added {what}"))
+    })
+}
+
+/// What a controller's configuration and its metadata directory say of it.
+fn controller(path: &Path) -> Outcome<Controller> {
+    let failed = |text: String| Failure::Failed(format!("{}: {text}", path.display()));
+    let options = Configuration { config: Some(path.to_owned()), ..Default::default() };
+    let config = options.load().map_err(crate::failed)?.config;
+    let text = |name| config.text(name).unwrap_or_default();
+    if !text("process.roles").split(',').any(|role| role.trim() == "controller") {
+        return Err(failed("process.roles has no controller".to_owned()));
+    }
+    let metadata = config.text("metadata.log.dir").filter(|dir| !dir.is_empty());
+    let dir = metadata.or(config.log_dirs().first().map(String::as_str)).unwrap_or_default();
+    let dir = PathBuf::from(dir);
+    let meta = MetaProperties::read(&RealDisk::default(), &dir).map_err(crate::failed)?;
+    let directory = meta
+        .and_then(|meta| meta.directory_id)
+        .ok_or_else(|| failed(format!("{} has no directory id: format it first", dir.display())))?;
+    let names: Vec<_> = text("controller.listener.names").split(',').map(str::trim).collect();
+    let told = text("advertised.listeners").split(',');
+    let all =
+        told.chain(text("listeners").split(',')).filter_map(|one| one.trim().split_once("://"));
+    let mut listeners: Vec<Listener> = Vec::new();
+    for (name, address) in all.filter(|(name, _)| names.contains(name)) {
+        if listeners.iter().any(|known| &*known.name == name) {
+            continue;
+        }
+        let address = if address.starts_with(':') {
+            format!("localhost{address}")
+        } else {
+            address.to_owned()
+        };
+        let address: Address = address.parse().map_err(failed)?;
+        listeners.push(Listener {
+            name: name.into(),
+            host: address.host.as_str().into(),
+            port: address.port,
+            ..Default::default()
+        });
+    }
+    Ok(Controller { id: config.node_id(), directory, listeners })
+}
+
+fn remove(options: &Options) -> Outcome {
+    let required = |name: &str| {
+        options.value(name).ok_or_else(|| Failure::Usage(format!("argument --{name} is required")))
+    };
+    let directory = required("controller-directory-id")?;
+    let id = required("controller-id")?;
+    let id: i32 = id.parse().map_err(|_| {
+        Failure::Usage(format!("argument --controller-id/-i: could not convert '{id}' to Integer"))
+    })?;
+    if id < 0 {
+        return Err(Failure::Usage(format!("Invalid negative --controller-id: {id}")));
+    }
+    let directory: Uuid = directory.parse().map_err(|error| {
+        Failure::Usage(format!("Failed to parse --controller-directory-id: {error}"))
+    })?;
+    let what = format!("KRaft controller {id} with directory id {directory}");
+    if options.has("dry-run") {
+        return print(&format!("DRY RUN of removing {what}"));
+    }
+    with_cluster(options, async |cluster, out| {
+        let request = RemoveRaftVoterRequest {
+            cluster_id: None,
+            voter_id: id,
+            voter_directory_id: directory,
+            ..Default::default()
+        };
+        let answer = cluster.controller(&request, i16::MAX).await?;
+        check(&what, answer.error_code, answer.error_message.as_deref())?;
+        out.line(&format!("Removed {what}"))?;
+        if options.has("unregister") {
+            let request = UnregisterBrokerRequest { broker_id: id, ..Default::default() };
+            let answer = cluster.controller(&request, i16::MAX).await?;
+            check(format_args!("node {id}"), answer.error_code, answer.error_message.as_deref())?;
+            out.line(&format!("Unregistered node {id}"))?;
+        }
+        Ok(())
+    })
+}
+
+/// Prints one line, of a command that asks nobody.
+fn print(line: &str) -> Outcome {
+    let mut out = Out::of_kafka_tool();
+    out.line(line)?;
+    out.flush()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_member_is_shown_with_what_is_known_of_it() {
+        let replica = ReplicaState { replica_id: 3, ..Default::default() };
+        assert_eq!(member(&replica, &[]), "{\"id\": 3}");
+    }
+
+    #[test]
+    fn the_leader_stands_first_and_the_others_lag_behind_it() {
+        let replica = |replica_id, log_end_offset| ReplicaState {
+            replica_id,
+            log_end_offset,
+            last_fetch_timestamp: -1,
+            last_caught_up_timestamp: -1,
+            ..Default::default()
+        };
+        let part = PartitionData {
+            leader_id: 2,
+            current_voters: vec![replica(1, 7), replica(2, 9)],
+            observers: vec![replica(3, 4)],
+            ..Default::default()
+        };
+        let text = replicas(&part, false);
+        let rows =
+            text.lines().skip(1).map(|line| line.split('\t').map(str::trim).collect::<Vec<_>>());
+        let rows: Vec<_> = rows
+            .map(|cells| (cells[0].to_owned(), cells[3].to_owned(), cells[6].to_owned()))
+            .collect();
+        let row =
+            |id: &str, lag: &str, status: &str| (id.to_owned(), lag.to_owned(), status.to_owned());
+        assert_eq!(
+            rows,
+            [row("2", "0", "Leader"), row("1", "2", "Follower"), row("3", "5", "Observer")]
+        );
+    }
+}

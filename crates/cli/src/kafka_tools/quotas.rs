@@ -1,0 +1,158 @@
+//! Quotas and SCRAM users in `kafka-configs`.
+
+use super::configs::Entity;
+use super::scram::{self, is_mechanism};
+use crate::client::Cluster;
+use crate::client::quotas::{
+    Component, Quotas, alter as alter_quotas, describe as describe_quotas,
+};
+use crate::failure::{Failure, Outcome};
+use crate::io::output::Out;
+
+/// The name of an entity's type on the wire.
+fn wire(entity: &Entity) -> &'static str {
+    match entity.kind {
+        "clients" => "client-id",
+        "ips" => "ip",
+        _ => "user",
+    }
+}
+
+pub(super) async fn describe(entities: &[Entity], cluster: &mut Cluster, out: &mut Out) -> Outcome {
+    let name = |entity: &Entity| {
+        let name = entity.name.as_ref()?;
+        Some((!name.is_empty()).then(|| name.clone()))
+    };
+    let filter: Vec<_> = entities.iter().map(|entity| (wire(entity), name(entity))).collect();
+    for quotas in describe_quotas(cluster, &filter, true).await? {
+        let values: Vec<_> =
+            quotas.values.iter().map(|(key, value)| format!("{key}={value:?}")).collect();
+        out.line(&format!("Quota configs for {} are {}", words(&quotas), values.join(", ")))?;
+    }
+    match entities {
+        [entity] if entity.kind == "users" => {
+            let user = entity.name.as_deref();
+            for (name, credentials) in scram::describe(cluster, user).await? {
+                out.line(&format!(
+                    "SCRAM credential configs for user-principal '{name}' are {credentials}"
+                ))?;
+            }
+            Ok(())
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Whose quotas these are.
+fn words(quotas: &Quotas) -> String {
+    let word = |(kind, name): &(String, Option<String>)| {
+        let kind = if kind == "user" { "user-principal" } else { kind };
+        match name {
+            Some(name) => format!("{kind} '{name}'"),
+            None => format!("the default {kind}"),
+        }
+    };
+    // A user comes before his client.
+    let mut parts: Vec<_> = quotas.entity.iter().collect();
+    parts.sort_by_key(|(kind, _)| kind != "user");
+    parts.into_iter().map(word).collect::<Vec<_>>().join(", ")
+}
+
+/// What has a quota, by the type of the entity.
+fn has_quota(entities: &[Entity], key: &str) -> bool {
+    let of_ips = key == "connection_creation_rate";
+    let of_clients = [
+        "producer_byte_rate",
+        "consumer_byte_rate",
+        "request_percentage",
+        "controller_mutation_rate",
+    ];
+    if entities.iter().any(|entity| entity.kind == "ips") {
+        of_ips
+    } else {
+        of_clients.contains(&key)
+    }
+}
+
+/// Refuses names that the entities do not have, and what cannot be changed at once.
+fn check_names(entities: &[Entity], keys: &[&str]) -> Outcome {
+    let refused = |text: String| Err(Failure::Usage(text));
+    let any = |kind: &str| entities.iter().any(|entity| entity.kind == kind);
+    let (allowed, kind) = match (any("ips"), any("clients")) {
+        (true, _) => ("connection quota", "ips"),
+        (_, true) => ("quota", "clients"),
+        _ => ("quota and SCRAM credential", "users"),
+    };
+    let scram = |key: &&&str| kind == "users" && is_mechanism(key);
+    let unknown = keys.iter().filter(|key| !has_quota(entities, key) && !scram(key));
+    let unknown: Vec<_> = unknown.copied().collect();
+    if !unknown.is_empty() {
+        return refused(format!(
+            "Only {allowed} configs can be added for '{kind}' using --bootstrap-server. Unexpected config \
+             names: {}",
+            unknown.join(", ")
+        ));
+    }
+    let count = keys.iter().filter(scram).count();
+    if count > 0 && entities.iter().any(|entity| entity.name.as_deref() == Some("")) {
+        let text = "The use of --entity-default or --user-defaults is not allowed with User SCRAM \
+                    Credentials using --bootstrap-server.";
+        return refused(text.to_owned());
+    }
+    if count > 0 && count < keys.len() {
+        let text = "Cannot alter both quota and SCRAM credential configs simultaneously for 'users' using \
+                    --bootstrap-server.";
+        return refused(text.to_owned());
+    }
+    Ok(())
+}
+
+/// Refuses to remove quotas that are not set.
+async fn check_set(entities: &[Entity], removed: &[String], cluster: &mut Cluster) -> Outcome {
+    if removed.is_empty() {
+        return Ok(());
+    }
+    let name = |entity: &Entity| Some(entity.name.clone().filter(|name| !name.is_empty()));
+    let filter: Vec<_> = entities.iter().map(|entity| (wire(entity), name(entity))).collect();
+    let found = describe_quotas(cluster, &filter, true).await?;
+    let set = |key: &String| found.iter().any(|quotas| quotas.values.iter().any(|(k, _)| k == key));
+    let missing: Vec<_> = removed.iter().filter(|key| !set(key)).map(String::as_str).collect();
+    match missing.is_empty() {
+        true => Ok(()),
+        false => Err(Failure::Usage(format!("Invalid config(s): {}", missing.join(",")))),
+    }
+}
+
+pub(super) async fn alter(
+    entities: &[Entity],
+    (added, removed): (Vec<(String, String)>, Vec<String>),
+    cluster: &mut Cluster,
+) -> Outcome {
+    let keys = added.iter().map(|(key, _)| key).chain(&removed);
+    check_names(entities, &keys.map(String::as_str).collect::<Vec<_>>())?;
+    let (users, quotas): (Vec<_>, Vec<_>) =
+        added.into_iter().partition(|(key, _)| is_mechanism(key));
+    let (users_gone, quotas_gone): (Vec<_>, Vec<_>) =
+        removed.into_iter().partition(|key| is_mechanism(key));
+    if !users.is_empty() || !users_gone.is_empty() {
+        let user = entities.first().and_then(|entity| entity.name.clone()).unwrap_or_default();
+        return scram::alter(cluster, &user, (&users, &users_gone)).await;
+    }
+    check_set(entities, &quotas_gone, cluster).await?;
+    let mut changes = Vec::new();
+    for (key, value) in quotas {
+        let number = value.parse().map_err(|_| {
+            Failure::Usage(format!("Cannot parse quota configuration value for {key}: {value}"))
+        })?;
+        changes.push((key, Some(number)));
+    }
+    changes.extend(quotas_gone.into_iter().map(|key| (key, None)));
+    if changes.is_empty() {
+        return Ok(());
+    }
+    let component = |entity: &Entity| -> Component {
+        (wire(entity), entity.name.clone().filter(|name| !name.is_empty()))
+    };
+    let entity: Vec<_> = entities.iter().map(component).collect();
+    alter_quotas(cluster, &entity, &changes).await
+}

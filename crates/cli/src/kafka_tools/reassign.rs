@@ -1,0 +1,542 @@
+//! `kafka-reassign-partitions`.
+
+mod cluster;
+mod plan;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use self::cluster::{Place, assign, assigned, move_replicas, places};
+use self::plan::{Assignment, Directories, Plan, Replica, Traffic, join, render, repeated};
+use super::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec};
+use super::{TIMEOUT, exit, parse, usage, within};
+use crate::client::reassignments::Ongoing;
+use crate::client::{Cluster, TopicPartition};
+use crate::commands::config::{Change, Kind, Resource, alter};
+use crate::failure::{Failure, Outcome, file_error};
+use crate::io::output::Out;
+
+pub(super) const SPEC: Spec = Spec {
+    about: "Moves partitions to other brokers and log directories.",
+    flags: &[
+        (
+            "additional",
+            "Of --execute: go on though others are being moved, or change their throttle",
+        ),
+        ("cancel", "Move the partitions of a file back"),
+        ("disable-rack-aware", "Of --generate: take no notice of racks"),
+        (
+            "disallow-replication-factor-change",
+            "Of --execute: refuse to change the number of replicas",
+        ),
+        ("execute", "Move the partitions of a file"),
+        ("generate", "Propose a file that spreads topics over brokers; nothing is moved"),
+        ("list", "List the partitions that are being moved between brokers"),
+        ("preserve-throttles", "Of --verify and --cancel: leave the throttles as they are"),
+        (
+            "verify",
+            "Tell whether the partitions of a file have been moved; if nothing moves any more, throttles \
+             are removed",
+        ),
+    ],
+    values: &[
+        (
+            "bootstrap-controller",
+            "Of --cancel and --list: controllers to begin with, in place of brokers",
+        ),
+        BOOTSTRAP_SERVER,
+        ("broker-list", "Of --generate: the brokers that are to have the partitions, as in 1,2,3"),
+        COMMAND_CONFIG,
+        (
+            "reassignment-json-file",
+            "The partitions with their brokers: {\"version\": 1, \"partitions\": [{\"topic\": \"foo\", \
+             \"partition\": 1, \"replicas\": [1, 2], \"log_dirs\": [\"any\", \"/data\"]}]}; log_dirs may be \
+             left out",
+        ),
+        (
+            "replica-alter-log-dirs-throttle",
+            "Of --execute: bytes per second that each broker copies between its directories",
+        ),
+        (
+            "throttle",
+            "Of --execute: bytes per second that each broker sends, and receives, for the moves",
+        ),
+        (
+            "timeout",
+            "Milliseconds to wait for a replica that is to be moved to a directory, 10000 by default",
+        ),
+        (
+            "topics-to-move-json-file",
+            "Of --generate: the topics: {\"version\": 1, \"topics\": [{\"topic\": \"foo\"}]}",
+        ),
+    ],
+    optional: &[],
+};
+
+/// The options that each action needs, and those that it also takes.
+const ACTIONS: [(&str, &[&str], &[&str]); 5] = [
+    ("generate", &["topics-to-move-json-file", "broker-list"], &["disable-rack-aware"]),
+    (
+        "execute",
+        &["reassignment-json-file"],
+        &[
+            "additional",
+            "throttle",
+            "replica-alter-log-dirs-throttle",
+            "timeout",
+            "disallow-replication-factor-change",
+        ],
+    ),
+    ("verify", &["reassignment-json-file"], &["preserve-throttles"]),
+    ("cancel", &["reassignment-json-file"], &["preserve-throttles", "timeout"]),
+    ("list", &[], &[]),
+];
+
+/// How long a replica is waited for that is to be moved to a directory.
+const MOVE_MS: u64 = 10_000;
+
+/// The rates of brokers that throttle moves.
+const RATES: [&str; 2] =
+    ["leader.replication.throttled.rate", "follower.replication.throttled.rate"];
+const DIRECTORY_RATE: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
+/// The replicas of topics that the rates are for.
+const THROTTLED: [&str; 2] =
+    ["leader.replication.throttled.replicas", "follower.replication.throttled.replicas"];
+
+pub(super) fn main(arguments: &[String]) -> u8 {
+    let options = match parse(&SPEC, arguments) {
+        Ok(options) => options,
+        Err(code) => return code,
+    };
+    let action = match action(&options) {
+        Ok(action) => action,
+        Err(error) => return usage(&SPEC, &error),
+    };
+    exit(within(&options, TIMEOUT, async |cluster, out| match action {
+        "generate" => generate(&options, cluster, out).await,
+        "execute" => execute(&options, cluster, out).await,
+        "verify" => verify(&options, cluster, out).await,
+        "cancel" => cancel(&options, cluster, out).await,
+        _ => list(cluster, out).await,
+    }))
+}
+
+/// The action that is asked for, if it has what it needs and nothing else.
+fn action(options: &Options) -> Result<&'static str, String> {
+    let action = options.action(&ACTIONS.map(|(name, ..)| name))?;
+    match (options.has("bootstrap-server"), options.has("bootstrap-controller")) {
+        (false, false) => {
+            return Err(
+                "Please specify either --bootstrap-server or --bootstrap-controller".to_owned()
+            );
+        }
+        (true, true) => {
+            return Err("Please don't specify both --bootstrap-server and --bootstrap-controller"
+                .to_owned());
+        }
+        _ => {}
+    }
+    let (_, needed, taken) =
+        ACTIONS.iter().find(|(name, ..)| *name == action).copied().unwrap_or_default();
+    if let Some(missing) = needed.iter().find(|name| !options.has(name)) {
+        return Err(format!("Missing required argument \"[{missing}]\""));
+    }
+    let known = |name: &str| {
+        [action, "bootstrap-server", "command-config"].contains(&name)
+            || (name == "bootstrap-controller" && ["cancel", "list"].contains(&action))
+            || needed.contains(&name)
+            || taken.contains(&name)
+    };
+    match options.in_order().find(|(name, _)| !known(name)) {
+        Some((other, _)) => {
+            Err(format!("Option \"[{other}]\" can't be used with action \"[{action}]\""))
+        }
+        None => Ok(action),
+    }
+}
+
+fn read(options: &Options, name: &str) -> Outcome<Vec<u8>> {
+    let path = options.value(name).unwrap_or_default();
+    std::fs::read(path).map_err(|error| file_error(path.as_ref(), &error))
+}
+
+fn plan(options: &Options) -> Outcome<Plan> {
+    Plan::parse(&read(options, "reassignment-json-file")?)
+}
+
+/// The names of the topics, each once.
+fn topics_of(assignment: &Assignment) -> Vec<String> {
+    let names: BTreeSet<_> = assignment.keys().map(|partition| &partition.topic).collect();
+    names.into_iter().cloned().collect()
+}
+
+fn replicas_of(assignment: &Assignment) -> impl Iterator<Item = Replica> {
+    assignment.iter().flat_map(|(partition, ids)| {
+        ids.iter().map(|&broker| Replica { broker, partition: partition.clone() })
+    })
+}
+
+/// The directories that an assignment's replicas are in.
+async fn directories(cluster: &mut Cluster, assignment: &Assignment) -> Outcome<Directories> {
+    let found = places(cluster, replicas_of(assignment)).await?;
+    Ok(found.into_iter().filter_map(|(replica, place)| Some((replica, place.current?))).collect())
+}
+
+fn not_found(topics: &[String], found: &Assignment) -> Outcome {
+    let is_there = |name: &&String| found.keys().any(|partition| partition.topic == **name);
+    match topics.iter().find(|name| !is_there(name)) {
+        Some(name) => Err(Failure::NotFound(format!("Topic {name} not found."))),
+        None => Ok(()),
+    }
+}
+
+async fn generate(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Outcome {
+    let list = options.value("broker-list").unwrap_or_default();
+    let id = |text: &str| {
+        text.trim()
+            .parse::<i32>()
+            .map_err(|_| Failure::Failed(format!("For input string: \"{text}\"")))
+    };
+    let ids = list.split(',').map(id).collect::<Outcome<Vec<_>>>()?;
+    let twice = repeated(&ids);
+    if !twice.is_empty() {
+        let twice = join(twice);
+        return Err(Failure::Failed(format!("Broker list contains duplicate entries: {twice}")));
+    }
+    let topics = plan::topics(&read(options, "topics-to-move-json-file")?)?;
+    let brokers = cluster.metadata(Some(&[])).await?.brokers;
+    let aware = !options.has("disable-rack-aware");
+    let brokers = brokers.iter().filter(|broker| ids.contains(&broker.node_id));
+    let rack = |rack: &Option<_>| rack.as_ref().filter(|_| aware).map(ToString::to_string);
+    let brokers: Vec<_> = brokers.map(|broker| (broker.node_id, rack(&broker.rack))).collect();
+    let racks = brokers.iter().filter(|(_, rack)| rack.is_some()).count();
+    if racks != 0 && racks != brokers.len() {
+        return Err(Failure::Failed(
+            "Not all brokers have rack information. Add --disable-rack-aware in command line to make \
+             replica assignment without rack information."
+                .to_owned(),
+        ));
+    }
+    let current = assigned(cluster, &topics).await?;
+    not_found(&topics, &current)?;
+    let proposed = plan::spread(&current, &brokers)?;
+    out.line("Current partition replica assignment")?;
+    out.line(&render(&current, &directories(cluster, &current).await?))?;
+    out.line("\nProposed partition reassignment configuration")?;
+    out.line(&render(&proposed, &Directories::new()))
+}
+
+async fn execute(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Outcome {
+    let number = |name: &str| options.number::<i64>(name).map_err(Failure::Usage);
+    let rate = |rate: Option<i64>| rate.filter(|rate| *rate >= 0);
+    let throttle = rate(number("throttle")?);
+    let directory_throttle = rate(number("replica-alter-log-dirs-throttle")?);
+    let plan = plan(options)?;
+    let wanted = plan.checked()?;
+    let moving = cluster.reassignments().await?;
+    if !options.has("additional") && !moving.is_empty() {
+        return Err(Failure::Failed(
+            "Cannot execute because there is an existing partition assignment.  Use --additional to \
+             override this and create a new partition assignment in addition to the existing one. The \
+             --additional flag can also be used to change the throttle by resubmitting the current \
+             reassignment."
+                .to_owned(),
+        ));
+    }
+    let topics = topics_of(&wanted);
+    let mut current = assigned(cluster, &topics).await?;
+    if let Some(id) = wanted.values().flatten().find(|id| !cluster.nodes.contains_key(id)) {
+        return Err(Failure::Failed(format!("Unknown broker id {id}")));
+    }
+    not_found(&topics, &current)?;
+    current.retain(|partition, _| wanted.contains_key(partition));
+    let missing: Vec<_> = wanted.keys().filter(|one| !current.contains_key(one)).collect();
+    if !missing.is_empty() {
+        return Err(Failure::NotFound(format!("Unable to find partition: {}", join(missing))));
+    }
+    let before = render(&current, &directories(cluster, &current).await?);
+    out.line(&format!(
+        "Current partition replica assignment\n\n{before}\n\nSave this to use as the \
+         --reassignment-json-file option during rollback"
+    ))?;
+    if throttle.is_some() || directory_throttle.is_some() {
+        out.line(
+            "Warning: You must run --verify periodically, until the reassignment completes, to ensure the \
+             throttle is removed.",
+        )?;
+    }
+    if let Some(rate) = throttle {
+        slow_down(cluster, (&moving, &wanted, &current), rate).await?;
+        out.line(&format!("The inter-broker throttle limit was set to {rate} B/s"))?;
+    }
+    if let Some(rate) = directory_throttle {
+        let brokers: BTreeSet<_> = plan.directories.keys().map(|replica| replica.broker).collect();
+        for broker in brokers {
+            let change = Change::Set(DIRECTORY_RATE.to_owned(), rate.to_string());
+            alter(cluster, &resource(Kind::Broker, broker), &[change]).await?;
+        }
+        out.line(&format!("The replica-alter-dir throttle limit was set to {rate} B/s"))?;
+    }
+    let asked = wanted.iter().map(|(partition, ids)| (partition.clone(), Some(ids.clone())));
+    let may_change_factor = !options.has("disallow-replication-factor-change");
+    let failed = assign(cluster, &asked.collect(), may_change_factor).await?;
+    if !failed.is_empty() {
+        let failed = failed.join("\n");
+        return Err(Failure::Failed(format!("Error reassigning partition(s):\n{failed}")));
+    }
+    let s = if wanted.len() == 1 { "" } else { "s" };
+    let names = join(wanted.keys());
+    out.line(&format!("Successfully started partition reassignment{s} for {names}"))?;
+    move_replicas(cluster, plan.directories, (patience(options)?, out)).await
+}
+
+/// For how long a replica is waited for.
+fn patience(options: &Options) -> Outcome<Duration> {
+    let millis = options.number::<u64>("timeout").map_err(Failure::Usage)?;
+    Ok(Duration::from_millis(millis.unwrap_or(MOVE_MS)))
+}
+
+fn resource(kind: Kind, name: impl ToString) -> Resource {
+    Resource { kind, name: name.to_string() }
+}
+
+/// Bounds what brokers copy for the replicas that are moved: those that are on their way, and those that are
+/// wanted elsewhere than they are now.
+pub(crate) async fn slow_down(
+    cluster: &mut Cluster,
+    (ongoing, wanted, current): (&BTreeMap<TopicPartition, Ongoing>, &Assignment, &Assignment),
+    rate: i64,
+) -> Outcome {
+    let traffic = Traffic::of(ongoing, (wanted, current));
+    for (topic, (from, to)) in &traffic.topics {
+        let changes = THROTTLED.into_iter().zip([from, to]);
+        let changes = changes.map(|(key, value)| Change::Set(key.to_owned(), join(value)));
+        alter(cluster, &resource(Kind::Topic, topic), &changes.collect::<Vec<_>>()).await?;
+    }
+    limit_brokers(cluster, traffic.brokers, rate).await
+}
+
+/// Bounds what brokers copy of the replicas that are throttled. One that cannot be reached copies nothing.
+pub(crate) async fn limit_brokers(
+    cluster: &mut Cluster,
+    brokers: impl IntoIterator<Item = i32>,
+    rate: i64,
+) -> Outcome {
+    let changes = RATES.map(|key| Change::Set(key.to_owned(), rate.to_string()));
+    for broker in brokers {
+        match alter(cluster, &resource(Kind::Broker, broker), &changes).await {
+            Err(Failure::Unreachable(_)) => {}
+            altered => altered?,
+        }
+    }
+    Ok(())
+}
+
+/// Takes the throttles of moves away from the brokers that run and from the topics, and says so. A failure keeps
+/// none of the others.
+pub(crate) async fn clear_throttles(
+    cluster: &mut Cluster,
+    topics: &[String],
+    mut say: impl FnMut(&str) -> Outcome,
+) -> Outcome {
+    let brokers: Vec<_> = cluster.nodes.keys().copied().collect();
+    let s = |count: usize| if count == 1 { "" } else { "s" };
+    let names = join(&brokers);
+    say(&format!("Clearing broker-level throttles on broker{} {names}", s(brokers.len())))?;
+    let unset = |key: &str| Change::Unset(key.to_owned());
+    let changes = [unset(RATES[0]), unset(RATES[1]), unset(DIRECTORY_RATE)];
+    let mut done = Ok(());
+    for broker in brokers {
+        done = done.and(alter(cluster, &resource(Kind::Broker, broker), &changes).await);
+    }
+    let names = join(topics);
+    say(&format!("Clearing topic-level throttles on topic{} {names}", s(topics.len())))?;
+    for topic in topics {
+        done = done.and(alter(cluster, &resource(Kind::Topic, topic), &THROTTLED.map(unset)).await);
+    }
+    done
+}
+
+async fn verify(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Outcome {
+    let plan = plan(options)?;
+    let wanted = plan.assignment();
+    let moving = cluster.reassignments().await?;
+    let topics = topics_of(&wanted);
+    let current = assigned(cluster, &topics).await?;
+    out.line("Status of partition reassignment:")?;
+    for (partition, ids) in &wanted {
+        let now = current.get(partition).map_or(&[][..], Vec::as_slice);
+        out.line(&state(partition, (ids, now), moving.contains_key(partition)))?;
+    }
+    let found = places(cluster, plan.directories.keys().cloned()).await?;
+    let lines =
+        plan.directories.iter().map(|(replica, want)| place(replica, want, found.get(replica)));
+    out.line(&lines.collect::<Vec<_>>().join("\n"))?;
+    let is_moving = |(replica, _): (&Replica, &String)| {
+        found.get(replica).is_some_and(|place| place.future.is_some())
+    };
+    if moving.is_empty()
+        && !plan.directories.iter().any(is_moving)
+        && !options.has("preserve-throttles")
+    {
+        clear_throttles(cluster, &topics, |line| out.line(line)).await?;
+    }
+    Ok(())
+}
+
+/// Whether a partition is with the brokers that it is to be with.
+fn state(partition: &TopicPartition, (want, now): (&[i32], &[i32]), moves: bool) -> String {
+    if moves {
+        format!("Reassignment of partition {partition} is still in progress.")
+    } else if want == now {
+        format!("Reassignment of partition {partition} is completed.")
+    } else {
+        format!(
+            "There is no active reassignment of partition {partition}, but replica set is {} rather than {}.",
+            join(now),
+            join(want)
+        )
+    }
+}
+
+/// Whether a replica is in the directory that it is to be in.
+fn place(replica: &Replica, want: &str, found: Option<&Place>) -> String {
+    let Replica { broker, partition } = replica;
+    let Some(Place { current: Some(current), future }) = found else {
+        return format!(
+            "Partition {partition} is not found in any live log dir on broker {broker}. There is likely an \
+             offline log directory on the broker."
+        );
+    };
+    match future {
+        Some(future) if future == want => {
+            format!("Reassignment of replica {replica} is still in progress.")
+        }
+        Some(future) => format!(
+            "Partition {partition} on broker {broker} is being moved to log dir {future} instead of {want}."
+        ),
+        None if current == want => {
+            format!("Reassignment of replica {replica} completed successfully.")
+        }
+        None => format!(
+            "Partition {partition} on broker {broker} is not being moved from log dir {current} to {want}."
+        ),
+    }
+}
+
+async fn cancel(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Outcome {
+    let plan = plan(options)?;
+    let wanted = plan.assignment();
+    let moving = cluster.reassignments().await?;
+    let back: BTreeMap<_, _> = wanted
+        .keys()
+        .filter(|one| moving.contains_key(one))
+        .map(|one| (one.clone(), None))
+        .collect();
+    if back.is_empty() {
+        out.line("None of the specified partition reassignments are active.")?;
+    } else {
+        let failed = assign(cluster, &back, true).await?;
+        if !failed.is_empty() {
+            let (s, failed) = (if failed.len() == 1 { "" } else { "s" }, failed.join("\n"));
+            return Err(Failure::Failed(format!(
+                "Error cancelling partition reassignment{s} for:\n{failed}"
+            )));
+        }
+        let s = if back.len() == 1 { "" } else { "s" };
+        let names = join(back.keys());
+        out.line(&format!("Successfully cancelled partition reassignment{s} for: {names}"))?;
+    }
+    // A replica stays where it is when it is moved there.
+    let found = places(cluster, plan.directories.keys().cloned()).await?;
+    let moved = found.into_iter().filter(|(_, place)| place.future.is_some());
+    let stay: Directories =
+        moved.filter_map(|(replica, place)| Some((replica, place.current?))).collect();
+    if stay.is_empty() {
+        out.line("None of the specified partition moves are active.")?;
+    }
+    move_replicas(cluster, stay, (patience(options)?, out)).await?;
+    match options.has("preserve-throttles") {
+        true => Ok(()),
+        false => clear_throttles(cluster, &topics_of(&wanted), |line| out.line(line)).await,
+    }
+}
+
+async fn list(cluster: &mut Cluster, out: &mut Out) -> Outcome {
+    let moving = cluster.reassignments().await?;
+    if moving.is_empty() {
+        return out.line("No partition reassignments found.");
+    }
+    out.line("Current partition reassignments:")?;
+    for (partition, Ongoing { replicas, adding, removing }) in moving {
+        let part = |name: &str, ids: Vec<i32>| match ids.is_empty() {
+            true => String::new(),
+            false => format!(" {name}: {}.", join(ids)),
+        };
+        let (adding, removing) = (part("adding", adding), part("removing", removing));
+        out.line(&format!("{partition}: replicas: {}.{adding}{removing}", join(replicas)))?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parsed(line: &str) -> Result<&'static str, String> {
+        let words: Vec<_> = line.split_whitespace().map(str::to_owned).collect();
+        action(&Options::parse(&SPEC, &words).unwrap())
+    }
+
+    #[test]
+    fn an_action_takes_its_own_options() {
+        let server = "--bootstrap-server b";
+        assert_eq!(parsed(&format!("{server} --list")), Ok("list"));
+        assert_eq!(parsed("--bootstrap-controller c --list"), Ok("list"));
+        assert_eq!(parsed(&format!("{server} --verify --reassignment-json-file f")), Ok("verify"));
+        for (line, want) in [
+            ("", "Command must include exactly one action"),
+            ("--list --verify", "Command must include exactly one action"),
+            ("--list", "Please specify"),
+            ("--list --bootstrap-server b --bootstrap-controller c", "Please don't specify both"),
+            (
+                "--verify --bootstrap-controller c --reassignment-json-file f",
+                "Option \"[bootstrap-controller]\" can't be used with action \"[verify]\"",
+            ),
+            (
+                "--execute --bootstrap-server b",
+                "Missing required argument \"[reassignment-json-file]\"",
+            ),
+            (
+                "--verify --bootstrap-server b --reassignment-json-file f --throttle 5",
+                "Option \"[throttle]\" can't be used with action \"[verify]\"",
+            ),
+        ] {
+            let error = parsed(line).unwrap_err();
+            assert!(error.contains(want), "{line}: {error}");
+        }
+    }
+
+    #[test]
+    fn each_state_has_its_sentence() {
+        let partition = TopicPartition::new("t", 0);
+        assert!(state(&partition, (&[1], &[1]), true).ends_with("still in progress."));
+        assert!(state(&partition, (&[1], &[1]), false).ends_with("is completed."));
+        assert!(state(&partition, (&[1, 2], &[1]), false).ends_with("set is 1 rather than 1,2."));
+        let replica = Replica { broker: 1, partition };
+        let at = |current: &str, future: Option<&str>| Place {
+            current: Some(current.to_owned()),
+            future: future.map(str::to_owned),
+        };
+        for (found, want) in [
+            (Some(at("/a", None)), "not being moved from log dir /a to /b."),
+            (Some(at("/a", Some("/b"))), "replica t-0-1 is still in progress."),
+            (Some(at("/a", Some("/c"))), "is being moved to log dir /c instead of /b."),
+            (Some(at("/b", None)), "replica t-0-1 completed successfully."),
+            (None, "offline log directory on the broker."),
+        ] {
+            let line = place(&replica, "/b", found.as_ref());
+            assert!(line.ends_with(want), "{line}");
+        }
+    }
+}

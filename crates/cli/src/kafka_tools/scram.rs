@@ -1,0 +1,112 @@
+//! SCRAM credentials of users in `kafka-configs`.
+
+use ottla_protocol::messages::DescribeUserScramCredentialsRequest;
+use ottla_protocol::messages::alter_user_scram_credentials_request::ScramCredentialUpsertion;
+use ottla_security::Secret;
+
+use crate::client::{Cluster, users};
+use crate::commands::user::{self, ITERATIONS, ITERATIONS_MAX, scram};
+use crate::failure::{Failure, Outcome};
+
+/// Whether a setting of a user is a credential.
+pub(super) fn is_mechanism(name: &str) -> bool {
+    // Other cases are settings that nobody knows.
+    scram(name).is_ok() && name.starts_with("SCRAM")
+}
+
+/// Users and their credentials in the words of the tool; all users without a name.
+pub(super) async fn describe(
+    cluster: &mut Cluster,
+    name: Option<&str>,
+) -> Outcome<Vec<(String, String)>> {
+    if name == Some("") || !cluster.serves::<DescribeUserScramCredentialsRequest>().await {
+        return Ok(Vec::new());
+    }
+    let words = |credential: &users::Credential| {
+        format!("{}=iterations={}", credential.name(), credential.iterations)
+    };
+    let found = users::describe(cluster, name).await?.into_iter().map(|(user, credentials)| {
+        (user, credentials.iter().map(words).collect::<Vec<_>>().join(", "))
+    });
+    Ok(found.collect())
+}
+
+/// Sets and removes credentials of a user.
+pub(super) async fn alter(
+    cluster: &mut Cluster,
+    user: &str,
+    (set, removed): (&[(String, String)], &[String]),
+) -> Outcome {
+    let set = set.iter().map(|(mechanism, settings)| upsertion(user, mechanism, settings));
+    let removed = removed.iter().map(|mechanism| scram(mechanism).map_err(Failure::Usage));
+    let (set, removed) = (set.collect::<Outcome<_>>()?, removed.collect::<Outcome<_>>()?);
+    user::alter(cluster, user, set, removed).await
+}
+
+/// A credential from `iterations=4096,password=secret`.
+fn upsertion(user: &str, mechanism: &str, settings: &str) -> Outcome<ScramCredentialUpsertion> {
+    let wrong = |text: &str| Failure::Usage(format!("{mechanism} of {user}: {text}"));
+    let expected = || wrong("[iterations=N,password=TEXT] is expected");
+    let (iterations, password) = match settings.strip_prefix("iterations=") {
+        Some(rest) => {
+            let (count, rest) = rest.split_once(',').ok_or_else(expected)?;
+            (count.parse().map_err(|_| wrong("iterations must be a number"))?, rest)
+        }
+        None => (ITERATIONS, settings),
+    };
+    let password = password.strip_prefix("password=").ok_or_else(expected)?;
+    if password.is_empty() {
+        return Err(wrong("Password must not be empty"));
+    }
+    // Kafka's tool makes this a part of the password.
+    if password.contains(",iterations=") {
+        return Err(wrong("iterations come before the password"));
+    }
+    if iterations < ITERATIONS {
+        return Err(Failure::Usage(format!(
+            "Iterations {iterations} is less than the minimum {ITERATIONS} required for {mechanism}"
+        )));
+    }
+    if iterations > ITERATIONS_MAX {
+        return Err(Failure::Usage(format!(
+            "Iterations {iterations} is greater than the maximum {ITERATIONS_MAX} allowed for {mechanism}"
+        )));
+    }
+    let hash = scram(mechanism).map_err(Failure::Usage)?;
+    Ok(user::credential(user, hash, (&Secret::from(password), iterations)))
+}
+
+/// Arguments as they may be shown.
+pub(super) fn without_passwords(arguments: &str) -> String {
+    let mut parts = arguments.split("password=");
+    let mut text = parts.next().unwrap_or_default().to_owned();
+    for part in parts {
+        text.push_str("password=[hidden]");
+        text.push_str(part.find(']').and_then(|end| part.get(end..)).unwrap_or_default());
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_password_is_in_an_error() {
+        let shown = without_passwords("--add-config SCRAM-SHA-256=[password=a,b] --user x");
+        assert_eq!(shown, "--add-config SCRAM-SHA-256=[password=[hidden]] --user x");
+        assert_eq!(without_passwords("password=a"), "password=[hidden]");
+    }
+
+    #[test]
+    fn settings_without_a_password_are_refused() {
+        assert!(upsertion("u", "SCRAM-SHA-256", "iterations=4096").is_err());
+        assert!(upsertion("u", "SCRAM-SHA-256", "iterations=1,password=x").is_err());
+        assert!(upsertion("u", "SCRAM-SHA-256", "password=").is_err());
+        assert!(upsertion("u", "SCRAM-SHA-256", "password=x,iterations=8192").is_err());
+        let made = upsertion("u", "SCRAM-SHA-256", "iterations=8192,password=a=b,c").unwrap();
+        assert_eq!(made.iterations, 8192);
+        let made = upsertion("u", "SCRAM-SHA-512", "password=x").unwrap();
+        assert_eq!((made.mechanism, made.salted_password.len()), (2, 64));
+    }
+}

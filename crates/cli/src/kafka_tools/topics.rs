@@ -1,0 +1,385 @@
+//! `kafka-topics`.
+
+use std::str::FromStr;
+
+use ottla_config::Kind;
+use ottla_protocol::messages::metadata_response::{
+    MetadataResponsePartition, MetadataResponseTopic,
+};
+use ottla_protocol::{ErrorCode, Uuid};
+
+use super::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec};
+use super::{error, parse, usage, with_cluster};
+use crate::client::{Cluster, TopicPartition};
+use crate::commands::config::{Resource, describe};
+use crate::commands::topic::{Elr, NewTopic, add_partitions, create_topic, delete_topics, elr};
+use crate::failure::{Failure, Outcome, check};
+use crate::io::output::Out;
+use crate::pattern::Pattern;
+
+pub(super) const SPEC: Spec = Spec {
+    about: "Creates, deletes, describes and changes topics.",
+    flags: &[
+        ("alter", "Give a topic more partitions"),
+        (
+            "at-min-isr-partitions",
+            "With --describe: only partitions with exactly min.insync.replicas in sync",
+        ),
+        ("create", "Create a topic"),
+        ("delete", "Delete topics"),
+        ("describe", "Show topics, their settings and their partitions"),
+        ("exclude-internal", "With --list and --describe: leave out the internal topics"),
+        (
+            "if-exists",
+            "With --alter, --delete and --describe: a topic that is not there is no error",
+        ),
+        ("if-not-exists", "With --create: a topic that is there is no error"),
+        ("list", "List the names of topics"),
+        ("topics-with-overrides", "With --describe: only topics with settings of their own"),
+        ("unavailable-partitions", "With --describe: only partitions without a leader"),
+        (
+            "under-min-isr-partitions",
+            "With --describe: only partitions with fewer than min.insync.replicas in sync",
+        ),
+        (
+            "under-replicated-partitions",
+            "With --describe: only partitions with replicas that are not in sync",
+        ),
+    ],
+    values: &[
+        BOOTSTRAP_SERVER,
+        COMMAND_CONFIG,
+        ("config", "With --create: a setting of the topic, name=value; may be repeated"),
+        ("delete-config", "Of older releases: kafka-configs changes settings"),
+        ("partition-size-limit-per-response", "Taken, without effect: it tunes a Java client"),
+        (
+            "partitions",
+            "With --create and --alter: how many partitions; num.partitions of the broker if not given",
+        ),
+        (
+            "replica-assignment",
+            "Which brokers have each partition, the leader first: 1:2,2:3 for two partitions",
+        ),
+        (
+            "replication-factor",
+            "With --create: replicas of each partition; default.replication.factor if not given",
+        ),
+        ("topic", "The topic; a pattern except with --create"),
+        ("topic-id", "With --describe: the topic with this id"),
+    ],
+    optional: &[],
+};
+
+/// Options, each with those that it cannot be used with.
+const CONFLICTS: &[(&str, &[&str])] = &[
+    ("config", &["alter", "list", "describe", "delete"]),
+    ("partitions", &["list", "describe", "delete"]),
+    ("replication-factor", &["alter", "list", "describe", "delete"]),
+    ("replica-assignment", &["list", "describe", "delete"]),
+    ("under-replicated-partitions", REPORT),
+    ("under-min-isr-partitions", REPORT),
+    ("at-min-isr-partitions", REPORT),
+    ("unavailable-partitions", REPORT),
+    ("topics-with-overrides", &["alter", "create", "list", "delete"]),
+    ("if-exists", &["create", "list"]),
+    ("if-not-exists", &["alter", "list", "describe", "delete"]),
+    ("exclude-internal", &["alter", "create", "delete"]),
+];
+/// What a choice of partitions to describe cannot be used with.
+const REPORT: &[&str] = &["topics-with-overrides", "alter", "create", "list", "delete"];
+
+const COLLISION: &str = "WARNING: Due to limitations in metric names, topics with a period ('.') or \
+    underscore ('_') could collide. To avoid issues it is best to use either, but not both.";
+
+pub(super) fn main(arguments: &[String]) -> u8 {
+    let options = match parse(&SPEC, arguments) {
+        Ok(options) => options,
+        Err(code) => return code,
+    };
+    let action = match options.action(&["list", "describe", "create", "alter", "delete"]) {
+        Ok(action) => action,
+        Err(error) => return usage(&SPEC, &error.replace(", --delete", " or --delete")),
+    };
+    if let Some(error) = missing(&options, action) {
+        return usage(&SPEC, &error);
+    }
+    let work = async |cluster: &mut Cluster, out: &mut Out| match action {
+        "list" => list(&options, cluster, out).await,
+        "describe" => describe_topics(&options, cluster, out).await,
+        "create" => create(&options, cluster, out).await,
+        "alter" => alter(&options, cluster).await,
+        _ => delete(&options, cluster).await,
+    };
+    let done = match options.repeated(&["config", "delete-config"]) {
+        Some(error) => Err(Failure::Usage(error)),
+        None => with_cluster(&options, work),
+    };
+    match done {
+        Ok(()) | Err(Failure::OutputClosed) => 0,
+        Err(failure) => {
+            println!("Error while executing topic command : {}", error::message_of(&failure));
+            eprintln!("ERROR {}", error::with_class(&failure));
+            1
+        }
+    }
+}
+
+fn missing(options: &Options, action: &str) -> Option<String> {
+    let need = |name: &str| {
+        (!options.has(name)).then(|| format!("Missing required argument \"[{name}]\""))
+    };
+    if !options.has("bootstrap-server") {
+        return Some("--bootstrap-server must be specified".to_owned());
+    }
+    let missing = match action {
+        "create" | "delete" => need("topic"),
+        "alter" => need("topic").or_else(|| need("partitions")),
+        "describe"
+            if options.has("if-exists") && !options.has("topic") && !options.has("topic-id") =>
+        {
+            Some("--topic or --topic-id is required to describe a topic".to_owned())
+        }
+        _ => None,
+    };
+    let manual = [("replica-assignment", &["partitions", "replication-factor"][..])];
+    let manual = if action == "create" { options.conflict(&manual) } else { None };
+    missing.or(manual).or_else(|| options.conflict(CONFLICTS))
+}
+
+/// The topics that `--topic` and `--topic-id` choose.
+async fn chosen(options: &Options, cluster: &mut Cluster) -> Outcome<Vec<MetadataResponseTopic>> {
+    let illegal = |text: String| Failure::Failed(text);
+    if let Some(text) = options.value("topic-id") {
+        let id = Uuid::from_str(text).map_err(|error| illegal(error.to_string()))?;
+        let found = cluster.metadata_by_id(id).await?.topics;
+        let found: Vec<_> = found.into_iter().filter(|topic| topic.error_code == 0).collect();
+        if found.is_empty() && !options.has("if-exists") {
+            return Err(illegal(format!("TopicId '{text}' does not exist as expected")));
+        }
+        return Ok(found);
+    }
+    let found = matching(options, cluster).await?;
+    match options.value("topic") {
+        Some(list) if found.is_empty() && !list.is_empty() && !options.has("if-exists") => {
+            Err(illegal(format!("Topic '{list}' does not exist as expected")))
+        }
+        _ => Ok(found),
+    }
+}
+
+/// The topics that the pattern of `--topic` matches, or all.
+async fn matching(options: &Options, cluster: &mut Cluster) -> Outcome<Vec<MetadataResponseTopic>> {
+    let wanted = options.value("topic").map(Pattern::topics).transpose()?;
+    let internal = !options.has("exclude-internal");
+    let mut found = Vec::new();
+    for topic in cluster.all_topics().await? {
+        let name = topic.name.as_deref().unwrap_or_default();
+        let shown = internal || !topic.is_internal;
+        if shown && wanted.as_ref().map_or(Ok(true), |pattern| pattern.is_match(name))? {
+            found.push(topic);
+        }
+    }
+    Ok(found)
+}
+
+async fn list(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Outcome {
+    let found = matching(options, cluster).await?;
+    if found.is_empty() {
+        // As Kafka's tool, which prints all names at once.
+        return out.line("");
+    }
+    found.iter().try_for_each(|topic| out.line(topic.name.as_deref().unwrap_or_default()))
+}
+
+async fn create(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Outcome {
+    let name = options.value("topic").unwrap_or_default();
+    let configs = configs(options)?;
+    // Kafka's tool looks at names before it asks a broker.
+    if let Some((unknown, _)) = configs.iter().find(|(key, _)| Kind::Topic.find(key).is_none()) {
+        return Err(Failure::Failed(format!("Unknown topic config name: {unknown}")));
+    }
+    if name.contains(['.', '_']) {
+        out.line(COLLISION)?;
+    }
+    let number = |name| options.number::<i32>(name).map_err(Failure::Usage);
+    let replicas = number("replication-factor")?;
+    let wrong = replicas.is_some_and(|count| !(1..=i32::from(i16::MAX)).contains(&count));
+    if wrong {
+        let text = "The replication factor must be between 1 and 32767 inclusive";
+        return Err(Failure::Usage(text.to_owned()));
+    }
+    let partitions = number("partitions")?;
+    if partitions.is_some_and(|count| count < 1) {
+        return Err(Failure::Usage("The partitions must be greater than 0".to_owned()));
+    }
+    let new = NewTopic {
+        name,
+        partitions,
+        replicas: replicas.map(|count| i16::try_from(count).unwrap_or(i16::MAX)),
+        assignment: assignment(options)?,
+        configs: &configs,
+        validate_only: false,
+    };
+    let made = create_topic(cluster, &new).await?;
+    if made.error_code == ErrorCode::TopicAlreadyExists as i16 && options.has("if-not-exists") {
+        return Ok(());
+    }
+    check(name, made.error_code, made.error_message.as_deref())?;
+    out.line(&format!("Created topic {name}."))
+}
+
+/// The settings of `--config`: of one that is there twice, the last counts.
+fn configs(options: &Options) -> Outcome<Vec<(String, String)>> {
+    let mut last: Vec<(String, String)> = Vec::new();
+    for text in options.values("config") {
+        let mut parts: Vec<_> = text.split('=').map(str::trim).collect();
+        // Java's split leaves out what is empty at the end.
+        while parts.last().is_some_and(|part| part.is_empty()) {
+            parts.pop();
+        }
+        let [key, value] = *parts else {
+            let text = "requirement failed: Invalid topic config: all configs to be added must be in the \
+                        format \"key=val\".";
+            return Err(Failure::Usage(text.to_owned()));
+        };
+        last.retain(|(known, _)| known != key);
+        last.push((key.to_owned(), value.to_owned()));
+    }
+    Ok(last)
+}
+
+/// `1:2,2:3`: the brokers of each partition.
+fn assignment(options: &Options) -> Outcome<Vec<Vec<i32>>> {
+    let Some(text) = options.value("replica-assignment").filter(|text| !text.is_empty()) else {
+        return Ok(Vec::new());
+    };
+    let wrong = |text: String| Failure::Usage(text);
+    let partition = |part: &str| -> Outcome<Vec<i32>> {
+        let id = |id: &str| {
+            let expected = || wrong(format!("{text}: a list such as 1:2,2:3 is expected"));
+            id.trim().parse().map_err(|_| expected())
+        };
+        part.split(':').map(id).collect()
+    };
+    let all: Vec<_> = text.split(',').map(partition).collect::<Outcome<_>>()?;
+    for (index, brokers) in all.iter().enumerate() {
+        let twice =
+            brokers.iter().enumerate().find(|(at, id)| brokers.iter().take(*at).any(|b| b == *id));
+        if let Some((_, id)) = twice {
+            return Err(wrong(format!(
+                "Partition replica lists may not contain duplicate entries: {id}"
+            )));
+        }
+        if all.first().is_some_and(|first| first.len() != brokers.len()) {
+            return Err(wrong(format!(
+                "Partition {index} has different replication factor: {brokers:?}"
+            )));
+        }
+    }
+    Ok(all)
+}
+
+async fn alter(options: &Options, cluster: &mut Cluster) -> Outcome {
+    let count = options.number("partitions").map_err(Failure::Usage)?.unwrap_or(0);
+    let assignment = assignment(options)?;
+    for topic in chosen(options, cluster).await? {
+        let name = topic.name.as_deref().unwrap_or_default();
+        // The brokers of the partitions that are there come first.
+        let new = assignment.get(topic.partitions.len()..).unwrap_or_default();
+        let brokers = (!assignment.is_empty()).then_some(new);
+        add_partitions(cluster, (name, count), brokers).await?;
+    }
+    Ok(())
+}
+
+async fn delete(options: &Options, cluster: &mut Cluster) -> Outcome {
+    let found = chosen(options, cluster).await?;
+    let names: Vec<_> =
+        found.iter().filter_map(|topic| topic.name.as_ref().map(ToString::to_string)).collect();
+    if names.is_empty() {
+        return Ok(());
+    }
+    delete_topics(cluster, &names).await?.into_iter().try_for_each(|(_, done)| done)
+}
+
+/// Which partitions `--describe` shows.
+struct Filter {
+    under_replicated: bool,
+    unavailable: bool,
+    under_min_isr: bool,
+    at_min_isr: bool,
+}
+
+impl Filter {
+    const fn any(&self) -> bool {
+        self.under_replicated || self.unavailable || self.under_min_isr || self.at_min_isr
+    }
+
+    fn fits(&self, part: &MetadataResponsePartition, min_isr: usize) -> bool {
+        let isr = part.isr_nodes.len();
+        !self.any()
+            || (self.under_replicated && isr < part.replica_nodes.len())
+            || (self.unavailable && part.leader_id < 0)
+            || (self.under_min_isr && isr < min_isr)
+            || (self.at_min_isr && isr == min_isr)
+    }
+}
+
+async fn describe_topics(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Outcome {
+    let filter = Filter {
+        under_replicated: options.has("under-replicated-partitions"),
+        unavailable: options.has("unavailable-partitions"),
+        under_min_isr: options.has("under-min-isr-partitions"),
+        at_min_isr: options.has("at-min-isr-partitions"),
+    };
+    let topics = chosen(options, cluster).await?;
+    let names: Vec<_> =
+        topics.iter().filter_map(|topic| topic.name.as_ref().map(ToString::to_string)).collect();
+    let elr = if names.is_empty() { None } else { elr(cluster, &names).await? };
+    for topic in &topics {
+        let name = topic.name.as_deref().unwrap_or_default();
+        let configs = describe(cluster, &Resource::topic(name), false).await?.entries;
+        let min_isr = configs.iter().find(|entry| entry.name == "min.insync.replicas");
+        let min_isr = min_isr.and_then(|entry| entry.value.as_ref()?.parse().ok()).unwrap_or(1);
+        let own: Vec<_> = configs
+            .iter()
+            .filter(|entry| !entry.is_default())
+            .map(|entry| format!("{}={}", entry.name, entry.value.as_deref().unwrap_or("null")))
+            .collect();
+        let overrides = options.has("topics-with-overrides");
+        let hidden = filter.any() || (overrides && own.is_empty());
+        if !hidden {
+            out.line(&format!(
+                "Topic: {name}\tTopicId: {}\tPartitionCount: {}\tReplicationFactor: {}\tConfigs: {}",
+                topic.topic_id,
+                topic.partitions.len(),
+                topic.partitions.first().map_or(0, |part| part.replica_nodes.len()),
+                own.join(",")
+            ))?;
+        }
+        if overrides {
+            continue;
+        }
+        for part in topic.partitions.iter().filter(|part| filter.fits(part, min_isr)) {
+            out.line(&partition_line(name, part, elr.as_ref()))?;
+        }
+    }
+    Ok(())
+}
+
+fn partition_line(name: &str, part: &MetadataResponsePartition, elr: Option<&Elr>) -> String {
+    let list = |ids: &[i32]| ids.iter().map(i32::to_string).collect::<Vec<_>>().join(",");
+    let leader = if part.leader_id < 0 { "none".to_owned() } else { part.leader_id.to_string() };
+    let found = elr.and_then(|elr| elr.get(&TopicPartition::new(name, part.partition_index)));
+    let (eligible, last) = match found {
+        Some((eligible, last)) => (list(eligible), list(last)),
+        None => ("N/A".to_owned(), "N/A".to_owned()),
+    };
+    format!(
+        "\tTopic: {name}\tPartition: {}\tLeader: {leader}\tReplicas: {}\tIsr: {}\tElr: {eligible}\t\
+         LastKnownElr: {last}",
+        part.partition_index,
+        list(&part.replica_nodes),
+        list(&part.isr_nodes),
+    )
+}

@@ -1,0 +1,265 @@
+//! `kafka-transactions`.
+
+use ottla_protocol::messages::InitProducerIdRequest;
+
+use super::error::message_of;
+use super::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec, long_names};
+use super::table::tabs;
+use super::{exit, parse, usage, with_cluster};
+use crate::client::transactions::{Found, describe_one, find, hangs, list_all, write_abort};
+use crate::client::{Cluster, Coordinator, TopicPartition};
+use crate::failure::{Failure, Outcome, check};
+use crate::io::output::Out;
+use crate::pattern::Pattern;
+use crate::time::now_millis;
+
+pub(super) const SPEC: Spec = Spec {
+    about: "usage: kafka-transactions --bootstrap-server HOST:PORT \
+            {list,describe,describe-producers,abort,find-hanging,forceTerminateTransaction} ...",
+    flags: &[],
+    values: &[
+        BOOTSTRAP_SERVER,
+        COMMAND_CONFIG,
+        (
+            "broker-id",
+            "Of find-hanging and describe-producers: the broker that is asked in place of the leader",
+        ),
+        ("coordinator-epoch", "Of abort: refused, for brokers before 3.0"),
+        ("duration-filter", "Of list: only transactions that run longer, in milliseconds"),
+        (
+            "max-transaction-timeout",
+            "Of find-hanging: only what is open for so many minutes, 15 if not given",
+        ),
+        ("partition", "The partition's number"),
+        ("producer-epoch", "Of abort: refused, for brokers before 3.0"),
+        ("producer-id", "Of abort: refused, for brokers before 3.0"),
+        ("start-offset", "Of abort: the first offset of the transaction"),
+        ("topic", "The topic"),
+        ("transactional-id", "Of describe: the transactional id"),
+        ("transactional-id-pattern", "Of list: only ids that match this pattern"),
+        ("transactionalId", "Of forceTerminateTransaction: the transactional id"),
+    ],
+    optional: &[],
+};
+
+pub(super) fn main(arguments: &[String]) -> u8 {
+    let options =
+        match parse(&SPEC, &long_names(arguments, &[("-h", "--help"), ("-v", "--version")])) {
+            Ok(options) => options,
+            Err(code) => return code,
+        };
+    let wrong = |text: &str| usage(&SPEC, &format!("kafka-transactions.sh: error: {text}"));
+    if !options.has("bootstrap-server") {
+        return wrong("argument --bootstrap-server is required");
+    }
+    let Some(command) = options.words.first() else { return wrong("too few arguments") };
+    let done = with_cluster(&options, async |cluster, out| match command.as_str() {
+        "list" => list(&options, cluster, out).await,
+        "describe" => describe(&options, cluster, out).await,
+        "describe-producers" => producers(&options, cluster, out).await,
+        "abort" => abort(&options, cluster).await,
+        "find-hanging" => hanging(&options, cluster, out).await,
+        "forceTerminateTransaction" => terminate(&options, cluster).await,
+        other => {
+            Err(Failure::Usage(format!("kafka-transactions.sh: error: invalid choice: '{other}'")))
+        }
+    });
+    exit(done)
+}
+
+fn required<'a>(options: &'a Options, name: &str) -> Outcome<&'a str> {
+    let missing =
+        || Failure::Usage(format!("kafka-transactions.sh: error: argument --{name} is required"));
+    options.value(name).ok_or_else(missing)
+}
+
+fn number(options: &Options, name: &str) -> Outcome<Option<i64>> {
+    options.number(name).map_err(Failure::Usage)
+}
+
+fn partition(options: &Options) -> Outcome<TopicPartition> {
+    let topic = required(options, "topic")?;
+    required(options, "partition")?;
+    let index = options.number("partition").map_err(Failure::Usage)?;
+    Ok(TopicPartition::new(topic, index.unwrap_or(0)))
+}
+
+async fn list(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Outcome {
+    let longer = number(options, "duration-filter")?.filter(|millis| *millis >= 0);
+    let pattern = options.value("transactional-id-pattern").filter(|text| !text.is_empty());
+    let pattern = pattern.map(Pattern::new).transpose()?;
+    let mut rows = Vec::new();
+    for (coordinator, found) in list_all(cluster, None, Vec::new()).await? {
+        let id = &*found.transactional_id;
+        if let Some(pattern) = &pattern
+            && !pattern.is_match(id)?
+        {
+            continue;
+        }
+        if let Some(longer) = longer {
+            let start = describe_one(cluster, id).await?.transaction_start_time_ms;
+            if start >= 0 && now_millis() - start <= longer {
+                continue;
+            }
+        }
+        rows.push(vec![
+            id.to_owned(),
+            coordinator.to_string(),
+            found.producer_id.to_string(),
+            found.transaction_state.to_string(),
+        ]);
+    }
+    out.text(&tabs(&["TransactionalId", "Coordinator", "ProducerId", "TransactionState"], &rows))
+}
+
+async fn describe(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Outcome {
+    let id = required(options, "transactional-id")?;
+    let found = describe_one(cluster, id).await.map_err(|failure| {
+        let why = message_of(&failure);
+        Failure::Failed(format!(
+            "Failed to describe transaction state of transactional-id `{id}`: {why}"
+        ))
+    })?;
+    let coordinator = cluster.coordinator(Coordinator::Transaction, id).await?;
+    let start = found.transaction_start_time_ms;
+    let time = |millis: i64| if start < 0 { "None".to_owned() } else { millis.to_string() };
+    let partitions = found.topics.iter().flat_map(|topic| {
+        topic.partitions.iter().map(|index| format!("{}-{index}", &*topic.topic))
+    });
+    let header = [
+        "CoordinatorId",
+        "TransactionalId",
+        "ProducerId",
+        "ProducerEpoch",
+        "TransactionState",
+        "TransactionTimeoutMs",
+        "CurrentTransactionStartTimeMs",
+        "TransactionDurationMs",
+        "TopicPartitions",
+    ];
+    let row = vec![
+        coordinator.to_string(),
+        id.to_owned(),
+        found.producer_id.to_string(),
+        found.producer_epoch.to_string(),
+        found.transaction_state.to_string(),
+        found.transaction_timeout_ms.to_string(),
+        time(start),
+        time(now_millis() - start),
+        partitions.collect::<Vec<_>>().join(","),
+    ];
+    out.text(&tabs(&header, &[row]))
+}
+
+async fn producers(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Outcome {
+    let partition = partition(options)?;
+    let broker = options.number::<i32>("broker-id").map_err(Failure::Usage)?;
+    let rows = find(cluster, std::slice::from_ref(&partition), (broker, false))
+        .await?
+        .into_iter()
+        .map(|found| {
+            let open = found.producer.current_txn_start_offset;
+            vec![
+                found.producer.producer_id.to_string(),
+                found.producer.producer_epoch.to_string(),
+                found.producer.coordinator_epoch.to_string(),
+                found.producer.last_sequence.to_string(),
+                found.producer.last_timestamp.to_string(),
+                if open < 0 { "None".to_owned() } else { open.to_string() },
+            ]
+        });
+    let header = [
+        "ProducerId",
+        "ProducerEpoch",
+        "LatestCoordinatorEpoch",
+        "LastSequence",
+        "LastTimestamp",
+        "CurrentTransactionStartOffset",
+    ];
+    out.text(&tabs(&header, &rows.collect::<Vec<_>>()))
+}
+
+async fn abort(options: &Options, cluster: &mut Cluster) -> Outcome {
+    let partition = partition(options)?;
+    let Some(start) = number(options, "start-offset")? else {
+        let text = "The transaction to abort must be identified with --start-offset";
+        return Err(Failure::Usage(text.to_owned()));
+    };
+    let open = find(cluster, std::slice::from_ref(&partition), (None, true)).await?;
+    let found = open.iter().find(|found| found.producer.current_txn_start_offset == start);
+    let found = found.ok_or_else(|| {
+        Failure::NotFound(format!(
+            "Could not find any open transactions starting at offset {start} on partition {partition}"
+        ))
+    })?;
+    write_abort(cluster, found).await
+}
+
+async fn hanging(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Outcome {
+    let broker = options.number::<i32>("broker-id").map_err(Failure::Usage)?;
+    let topic = options.value("topic");
+    if topic.is_none() && options.has("partition") {
+        let text = "The --partition argument requires --topic to be provided";
+        return Err(Failure::Usage(text.to_owned()));
+    }
+    if broker.is_none() && topic.is_none() {
+        return Err(Failure::Usage(
+            "The `find-hanging` command requires either --topic or --broker-id to limit the scope of \
+             the search"
+                .to_owned(),
+        ));
+    }
+    let topics = match topic {
+        Some(topic) => cluster.topics(&[topic.to_owned()]).await?,
+        None => cluster.all_topics().await?,
+    };
+    let only = options.number::<i32>("partition").map_err(Failure::Usage)?;
+    let mut partitions = Vec::new();
+    for topic in &topics {
+        let name = topic.name.as_deref().unwrap_or_default();
+        let here = topic.partitions.iter().filter(|part| {
+            only.is_none_or(|only| part.partition_index == only)
+                && broker.is_none_or(|broker| part.replica_nodes.contains(&broker))
+        });
+        partitions.extend(here.map(|part| TopicPartition::new(name, part.partition_index)));
+    }
+    let minutes = number(options, "max-transaction-timeout")?.unwrap_or(15);
+    let open = find(cluster, &partitions, (broker, true)).await?;
+    let age = |found: &Found| (now_millis() - found.producer.last_timestamp) / 60_000;
+    let rows = open.iter().filter(|found| hangs(found) && age(found) >= minutes).map(|found| {
+        vec![
+            found.partition.topic.clone(),
+            found.partition.partition.to_string(),
+            found.producer.producer_id.to_string(),
+            found.producer.producer_epoch.to_string(),
+            found.producer.coordinator_epoch.to_string(),
+            found.producer.current_txn_start_offset.to_string(),
+            found.producer.last_timestamp.to_string(),
+            age(found).to_string(),
+        ]
+    });
+    let header = [
+        "Topic",
+        "Partition",
+        "ProducerId",
+        "ProducerEpoch",
+        "CoordinatorEpoch",
+        "StartOffset",
+        "LastTimestamp",
+        "Duration(min)",
+    ];
+    out.text(&tabs(&header, &rows.collect::<Vec<_>>()))
+}
+
+/// A new producer of the id fences the old one, whose transaction its coordinator aborts.
+async fn terminate(options: &Options, cluster: &mut Cluster) -> Outcome {
+    let id = required(options, "transactionalId")?;
+    let request = InitProducerIdRequest {
+        transactional_id: Some(id.into()),
+        transaction_timeout_ms: cluster.timeout_ms(),
+        ..Default::default()
+    };
+    let place = (Coordinator::Transaction, id);
+    let answer = cluster.coordinated(place, &request, i16::MAX, |answer| answer.error_code).await?;
+    check(format_args!("transactional id {id}"), answer.error_code, None)
+}

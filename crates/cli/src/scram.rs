@@ -1,0 +1,122 @@
+//! `--add-scram` of `storage format`: users that a cluster begins with, so that its brokers can log in.
+
+use std::collections::BTreeMap;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use ottla_protocol::messages::alter_user_scram_credentials_request::ScramCredentialUpsertion;
+
+use crate::commands::user::{ITERATIONS, ITERATIONS_MAX, scram};
+
+/// Reads `SCRAM-SHA-256=[name=alice,password=secret]`, with `iterations=` and `salt=` if they matter, or
+/// with `salt=` and `saltedpassword=` in base64 in place of the password.
+pub(crate) fn credential(text: &str) -> Result<ScramCredentialUpsertion, String> {
+    let (mechanism, settings) = text
+        .split_once('=')
+        .ok_or("--add-scram: SCRAM-SHA-256=[name=USER,password=TEXT] is expected")?;
+    // What was given holds a password: no message repeats it.
+    let wrong = |what: &str| format!("--add-scram {mechanism}: {what}");
+    let hash = scram(mechanism).map_err(|_| {
+        wrong("the mechanism is not supported; SCRAM-SHA-256 and SCRAM-SHA-512 are")
+    })?;
+    let list = settings.strip_prefix('[').and_then(|list| list.strip_suffix(']'));
+    let list = list.ok_or_else(|| wrong("the settings must stand in [ and ]"))?;
+    let mut given = settings_of(list).map_err(|what| wrong(&what))?;
+    let mut take = |name: &str| given.remove(name).filter(|value| !value.is_empty());
+    let name = take("name").ok_or_else(|| wrong("name= is missing"))?;
+    let (password, salted_password) = (take("password"), take("saltedpassword"));
+    let (salt, iterations) = (take("salt"), take("iterations"));
+    if let Some(unknown) = given.keys().next() {
+        return Err(wrong(&format!("{unknown}= is not known")));
+    }
+    let iterations = iterations.map_or(Ok(ITERATIONS), |text| text.parse());
+    let iterations = iterations.ok().filter(|n| (ITERATIONS..=ITERATIONS_MAX).contains(n));
+    let iterations = iterations.ok_or_else(|| {
+        wrong(&format!("iterations= must be a number from {ITERATIONS} to {ITERATIONS_MAX}"))
+    })?;
+    let decode = |name: &str, text: String| {
+        STANDARD.decode(text).map_err(|_| wrong(&format!("{name}= is not in base64")))
+    };
+    let salt = salt.map(|salt| decode("salt", salt)).transpose()?;
+    let (salt, salted_password) = match (password, salted_password, salt) {
+        (Some(password), None, salt) => {
+            let salt = salt.unwrap_or_else(|| ottla_server::random_uuid().0.to_vec());
+            let rounds = iterations.unsigned_abs();
+            let salted = hash.salted_password(password.as_bytes(), &salt, rounds);
+            (salt, salted)
+        }
+        (None, Some(salted), Some(salt)) => (salt, decode("saltedpassword", salted)?),
+        (None, Some(_), None) => return Err(wrong("saltedpassword= needs salt=")),
+        (None, None, _) => return Err(wrong("password= or saltedpassword= is missing")),
+        (Some(_), Some(_), _) => {
+            return Err(wrong("password= and saltedpassword= exclude each other"));
+        }
+    };
+    Ok(ScramCredentialUpsertion {
+        name: name.into(),
+        mechanism: hash.code(),
+        iterations,
+        salt: salt.into(),
+        salted_password: salted_password.into(),
+        ..Default::default()
+    })
+}
+
+/// `name=value` pairs between commas; a value in quotation marks may hold commas.
+fn settings_of(list: &str) -> Result<BTreeMap<String, String>, String> {
+    let mut found = BTreeMap::new();
+    let mut rest = list;
+    while !rest.is_empty() {
+        let (name, after) = rest.split_once('=').ok_or("NAME=VALUE is expected between commas")?;
+        let (value, after) = match after.strip_prefix('"') {
+            Some(quoted) => {
+                let (value, after) = quoted.split_once('"').ok_or("a quotation mark is missing")?;
+                (value, after.strip_prefix(',').unwrap_or(after))
+            }
+            None => after.split_once(',').unwrap_or((after, "")),
+        };
+        found.insert(name.trim().to_owned(), value.to_owned());
+        rest = after;
+    }
+    Ok(found)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_password_is_hashed_as_kafka_does() {
+        let of_password =
+            "SCRAM-SHA-256=[name=user,password=pencil,salt=\"W22ZaJ0SNY7soEsUEjb6gQ==\"]";
+        let made = credential(of_password).unwrap();
+        // RFC 7677, section 3.
+        assert_eq!(
+            STANDARD.encode(&made.salted_password),
+            "xKSVEDI6tPlSysH6mUQZOeeOp01r6B3fcJbodRPcYV0="
+        );
+        assert_eq!((&*made.name, made.mechanism, made.iterations), ("user", 1, 4096));
+        let hashed = "SCRAM-SHA-256=[name=user,iterations=4096,salt=\"W22ZaJ0SNY7soEsUEjb6gQ==\",\
+                      saltedpassword=\"xKSVEDI6tPlSysH6mUQZOeeOp01r6B3fcJbodRPcYV0=\"]";
+        assert_eq!(credential(hashed).unwrap(), made);
+    }
+
+    #[test]
+    fn what_cannot_be_a_credential_is_refused_without_its_password() {
+        for (text, reason) in [
+            ("SCRAM-SHA-256", "is expected"),
+            ("SCRAM-SHA-1=[name=a,password=hidden]", "is not supported"),
+            ("SCRAM-SHA-256=name=a,password=hidden", "in [ and ]"),
+            ("SCRAM-SHA-256=[password=hidden]", "name="),
+            ("SCRAM-SHA-256=[name=a]", "is missing"),
+            ("SCRAM-SHA-256=[name=a,saltedpassword=YCE=]", "needs salt="),
+            ("SCRAM-SHA-256=[name=a,password=hidden,iterations=100]", "iterations="),
+            ("SCRAM-SHA-256=[name=a,password=hidden,iterations=20000]", "iterations="),
+            ("SCRAM-SHA-256=[name=a,password=hidden,foo=1]", "foo= is not known"),
+            ("SCRAM-SHA-256=[name=a,password=\"hidden]", "a quotation mark"),
+        ] {
+            let error = credential(text).unwrap_err();
+            assert!(error.contains(reason) && !error.contains("hidden"), "{text}: {error}");
+        }
+    }
+}
