@@ -3,7 +3,7 @@
 use std::fmt;
 use std::io::{self, IsTerminal, Write};
 
-pub(crate) use ottla_client::failure::{Failure, Outcome, Refusal, check, file_error};
+pub(crate) use ottla_client::failure::{ApiError, Failure, Outcome, check, file_error};
 
 use crate::client::text::{escape, escape_lines};
 
@@ -17,6 +17,18 @@ pub(crate) fn tell_as_kafka(why: impl fmt::Display) {
     let (mut stderr, why) = (io::stderr(), why.to_string());
     let why = if stderr.is_terminal() { escape_lines(&why) } else { why.as_str().into() };
     let _ = writeln!(stderr, "{why}");
+}
+
+/// The exit code for a failure. The codes are documented in docs/CLI.md and must not change.
+pub(crate) fn exit_code(failure: &Failure) -> u8 {
+    match failure {
+        Failure::OutputClosed => 0,
+        Failure::Usage(_) => 2,
+        Failure::Unreachable(_) => 3,
+        Failure::Signal(number) => 128 + number,
+        _ if failure.is_not_found() => 4,
+        _ => 1,
+    }
 }
 
 /// The exit code for a defect of the program.
@@ -47,5 +59,26 @@ pub(crate) fn output_error(error: &io::Error) -> Failure {
     match error.kind() {
         io::ErrorKind::BrokenPipe => Failure::OutputClosed,
         _ => Failure::Failed(format!("failed to write the output: {error}")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_protocol::ErrorCode;
+
+    use super::*;
+
+    #[test]
+    fn exit_codes_are_what_the_documentation_says() {
+        let rejected = |code: ErrorCode| exit_code(&check("x", code as i16, None).unwrap_err());
+        assert_eq!(rejected(ErrorCode::UnknownTopicOrPartition), 4);
+        assert_eq!(rejected(ErrorCode::GroupIdNotFound), 4);
+        assert_eq!(rejected(ErrorCode::InvalidConfig), 1);
+        assert_eq!(exit_code(&Failure::Usage(String::new())), 2);
+        assert_eq!(exit_code(&Failure::Unreachable(String::new())), 3);
+        assert_eq!(exit_code(&Failure::NotFound(String::new())), 4);
+        assert_eq!(exit_code(&Failure::Signal(2)), 130);
+        assert!(check("x", 0, Some("fine")).is_ok());
+        assert_eq!(exit_code(&Failure::Access(String::new())), 1);
     }
 }

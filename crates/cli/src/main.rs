@@ -16,6 +16,7 @@ mod nss;
 mod runtime;
 mod scram;
 mod secrets;
+mod storage_format;
 
 pub(crate) use ottla_client as client;
 pub(crate) use ottla_client::{pattern, properties, time};
@@ -43,7 +44,7 @@ fn main() -> ExitCode {
             if !matches!(failure, Failure::OutputClosed | Failure::Signal(_)) {
                 failure::tell(format_args!("ottla: {failure}"));
             }
-            ExitCode::from(failure.exit_code())
+            ExitCode::from(failure::exit_code(&failure))
         }
     }
 }

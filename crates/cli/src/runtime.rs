@@ -1,8 +1,12 @@
 //! Work that runs until a signal.
 
+use std::pin::Pin;
+
 use tokio::signal::unix::{SignalKind, signal};
 
+use crate::client::{Cluster, Target};
 use crate::failure::{Failure, Outcome};
+use crate::io::output::Out;
 
 const SIGINT: u8 = 2;
 const SIGTERM: u8 = 15;
@@ -21,4 +25,29 @@ pub(crate) async fn until_signal<T>(work: impl Future<Output = Outcome<T>>) -> O
         _ = interrupt.recv() => Err(Failure::Signal(SIGINT)),
         _ = terminate.recv() => Err(Failure::Signal(SIGTERM)),
     }
+}
+
+/// Works to the end, on a runtime of one thread. The work is boxed: each kind would bring its own copy
+/// of the runtime's loop with it.
+pub(crate) fn block_on<T>(work: impl Future<Output = T>) -> Outcome<T> {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .map_err(|error| Failure::Failed(format!("failed to start the async runtime: {error}")))?;
+    let work: Pin<Box<dyn Future<Output = T> + '_>> = Box::pin(work);
+    Ok(runtime.block_on(work))
+}
+
+/// Connects, runs `work`, and flushes its output, also after a failure.
+pub(crate) fn with_connection(
+    target: Target,
+    mut out: Out,
+    work: impl AsyncFnOnce(&mut Cluster, &mut Out) -> Outcome,
+) -> Outcome {
+    block_on(async {
+        let mut cluster = Cluster::connect(target).await?;
+        let result = work(&mut cluster, &mut out).await;
+        out.flush()?;
+        result
+    })?
 }

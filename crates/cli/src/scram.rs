@@ -5,18 +5,50 @@ use std::collections::BTreeMap;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use ottla_protocol::messages::alter_user_scram_credentials_request::ScramCredentialUpsertion;
+use ottla_security::Secret;
+use ottla_security::sasl::{Hash, Mechanism};
 
-use crate::commands::user::{ITERATIONS, ITERATIONS_MAX, scram};
+/// What Kafka takes: fewer are too easy to guess, more keep its brokers busy.
+pub(crate) const ITERATIONS: i32 = 4096;
+pub(crate) const ITERATIONS_MAX: i32 = 16_384;
+
+/// The hash of a mechanism's name.
+pub(crate) fn parse_mechanism(name: &str) -> Result<Hash, String> {
+    match Mechanism::from_name(&name.to_ascii_uppercase()) {
+        Some(Mechanism::Scram(hash)) => Ok(hash),
+        _ => Err("expected SCRAM-SHA-256 or SCRAM-SHA-512".to_owned()),
+    }
+}
+
+/// The credential for a password, with a new salt.
+pub(crate) fn credential(
+    user: &str,
+    hash: Hash,
+    password: &Secret,
+    iterations: i32,
+) -> ScramCredentialUpsertion {
+    let salt = ottla_server::random_uuid().0;
+    let rounds = iterations.unsigned_abs();
+    let salted = hash.salted_password(password.reveal(), &salt, rounds);
+    ScramCredentialUpsertion {
+        name: user.into(),
+        mechanism: hash.code(),
+        iterations,
+        salt: salt.to_vec().into(),
+        salted_password: salted.into(),
+        ..Default::default()
+    }
+}
 
 /// Reads `SCRAM-SHA-256=[name=alice,password=secret]`, with `iterations=` and `salt=` if they matter, or
 /// with `salt=` and `saltedpassword=` in base64 in place of the password.
-pub(crate) fn credential(text: &str) -> Result<ScramCredentialUpsertion, String> {
+pub(crate) fn parse_add_scram(text: &str) -> Result<ScramCredentialUpsertion, String> {
     let (mechanism, settings) = text
         .split_once('=')
         .ok_or("--add-scram: SCRAM-SHA-256=[name=USER,password=TEXT] is expected")?;
     // What was given holds a password: no message repeats it.
     let wrong = |what: &str| format!("--add-scram {mechanism}: {what}");
-    let hash = scram(mechanism).map_err(|_| {
+    let hash = parse_mechanism(mechanism).map_err(|_| {
         wrong("the mechanism is not supported; SCRAM-SHA-256 and SCRAM-SHA-512 are")
     })?;
     let list = settings.strip_prefix('[').and_then(|list| list.strip_suffix(']'));
@@ -89,7 +121,7 @@ mod tests {
     fn a_password_is_hashed_as_kafka_does() {
         let of_password =
             "SCRAM-SHA-256=[name=user,password=pencil,salt=\"W22ZaJ0SNY7soEsUEjb6gQ==\"]";
-        let made = credential(of_password).unwrap();
+        let made = parse_add_scram(of_password).unwrap();
         // RFC 7677, section 3.
         assert_eq!(
             STANDARD.encode(&made.salted_password),
@@ -98,7 +130,7 @@ mod tests {
         assert_eq!((&*made.name, made.mechanism, made.iterations), ("user", 1, 4096));
         let hashed = "SCRAM-SHA-256=[name=user,iterations=4096,salt=\"W22ZaJ0SNY7soEsUEjb6gQ==\",\
                       saltedpassword=\"xKSVEDI6tPlSysH6mUQZOeeOp01r6B3fcJbodRPcYV0=\"]";
-        assert_eq!(credential(hashed).unwrap(), made);
+        assert_eq!(parse_add_scram(hashed).unwrap(), made);
     }
 
     #[test]
@@ -115,8 +147,18 @@ mod tests {
             ("SCRAM-SHA-256=[name=a,password=hidden,foo=1]", "foo= is not known"),
             ("SCRAM-SHA-256=[name=a,password=\"hidden]", "a quotation mark"),
         ] {
-            let error = credential(text).unwrap_err();
+            let error = parse_add_scram(text).unwrap_err();
             assert!(error.contains(reason) && !error.contains("hidden"), "{text}: {error}");
         }
+    }
+
+    #[test]
+    fn a_credential_holds_the_salted_hash_and_not_the_password() {
+        let password = Secret::from("pencil");
+        let made = credential("alice", Hash::Sha512, &password, 8192);
+        assert_eq!((made.mechanism, made.iterations), (2, 8192));
+        let hash = Hash::Sha512.salted_password(b"pencil", &made.salt, 8192);
+        assert_eq!(made.salted_password, hash);
+        assert_ne!(made.salt, credential("alice", Hash::Sha512, &password, 8192).salt);
     }
 }

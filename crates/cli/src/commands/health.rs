@@ -6,9 +6,9 @@ use serde_json::json;
 
 use crate::args::HealthArgs;
 use crate::client::Cluster;
-use crate::commands::block_on;
 use crate::failure::{Failure, Outcome};
 use crate::io::output::Out;
+use crate::runtime::block_on;
 
 pub(crate) fn run(args: &HealthArgs) -> Outcome {
     let within = Duration::from_millis(args.timeout_ms);

@@ -20,7 +20,7 @@ pub(crate) mod txn;
 pub(crate) mod user;
 
 use std::path::PathBuf;
-use std::pin::Pin;
+
 use std::time::Duration;
 
 use clap::Args as ClapArgs;
@@ -30,6 +30,7 @@ use crate::client::{Access, Cluster, Target};
 use crate::failure::{Failure, Outcome};
 use crate::io::output::{Format, Out};
 use crate::properties::Properties;
+use crate::runtime::with_connection;
 
 /// What every command for people takes.
 #[derive(Debug, Clone, ClapArgs)]
@@ -115,43 +116,16 @@ impl Servers {
             Some(path) => Failure::Failed(format!("{}: {error}", path.display())),
             None => Failure::Failed(error),
         })?;
-        Ok(target.with(access))
+        Ok(target.with_access(access))
     }
-}
-
-/// Works to the end, on a runtime of one thread. The work is boxed: each kind would bring its own copy
-/// of the runtime's loop with it.
-pub(crate) fn block_on<T>(work: impl Future<Output = T>) -> Outcome<T> {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .map_err(|error| Failure::Failed(format!("failed to start the async runtime: {error}")))?;
-    let work: Pin<Box<dyn Future<Output = T> + '_>> = Box::pin(work);
-    Ok(runtime.block_on(work))
 }
 
 /// Connects, works, and hands out what was printed, also after a failure.
-pub(crate) fn run(
+fn with_cluster(
     common: &Common,
     work: impl AsyncFnOnce(&mut Cluster, &mut Out) -> Outcome,
 ) -> Outcome {
-    let target = common.target()?;
-    let mut out = Out::new(common.output);
-    block_on(async {
-        let mut cluster = Cluster::connect(target).await?;
-        let done = work(&mut cluster, &mut out).await;
-        out.flush()?;
-        done
-    })?
-}
-
-/// Reads `KEY=VALUE`.
-pub(crate) fn pair(text: &str) -> Result<(String, String), String> {
-    let (key, value) = text.split_once('=').ok_or("expected KEY=VALUE")?;
-    if key.trim().is_empty() {
-        return Err("expected KEY=VALUE with a non-empty key".to_owned());
-    }
-    Ok((key.trim().to_owned(), value.to_owned()))
+    with_connection(common.target()?, Out::new(common.output), work)
 }
 
 /// The first failure, after all were told on standard error where there are several.

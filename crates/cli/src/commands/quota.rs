@@ -3,10 +3,11 @@
 use clap::{Args as ClapArgs, Subcommand};
 use serde_json::{Map, Value, json};
 
-use super::{Common, pair, run as with_cluster};
+use super::{Common, with_cluster};
 use crate::client::Cluster;
-use crate::client::quotas::{Component, alter, describe};
+use crate::client::admin::quotas::Component;
 use crate::failure::{Failure, Outcome};
+use crate::io::input::key_value;
 use crate::io::output::Out;
 
 const EXAMPLES: &str =
@@ -41,7 +42,7 @@ enum Command {
         #[command(flatten)]
         entity: EntityArgs,
         /// Quotas to set
-        #[arg(required = true, value_name = "KEY=VALUE", value_parser = pair)]
+        #[arg(required = true, value_name = "KEY=VALUE", value_parser = key_value)]
         quotas: Vec<(String, String)>,
     },
     /// Remove quotas
@@ -100,13 +101,13 @@ pub(crate) fn run(args: QuotaArgs) -> Outcome {
                 })?;
                 changes.push((key, Some(number)));
             }
-            alter(cluster, &entity, &changes).await?;
+            cluster.alter_client_quotas(&entity, &changes).await?;
             done(changes.len(), out)
         }
         Command::Unset { entity, keys } => {
             let entity = entity.required()?;
             let changes: Vec<_> = keys.into_iter().map(|key| (key, None)).collect();
-            alter(cluster, &entity, &changes).await?;
+            cluster.alter_client_quotas(&entity, &changes).await?;
             done(changes.len(), out)
         }
     })
@@ -119,7 +120,7 @@ fn done(count: usize, out: &mut Out) -> Outcome {
 async fn list(entity: &[Component], cluster: &mut Cluster, out: &mut Out) -> Outcome {
     let mut rows = Vec::new();
     let filter = entity.iter().map(|(kind, name)| (*kind, Some(name.clone()))).collect::<Vec<_>>();
-    for quotas in describe(cluster, &filter, false).await? {
+    for quotas in cluster.describe_client_quotas(&filter, false).await? {
         let name = |kind: &str| {
             let found = quotas.entity.iter().find(|(found, _)| found == kind);
             found.map(|(_, name)| name.clone().unwrap_or_else(|| "default".to_owned()))

@@ -9,9 +9,9 @@ use ottla_security::Secret;
 use ottla_security::sasl::Hash;
 use ottla_server::{FirstVoters, Format, Options, RealDisk};
 
-use crate::commands::user::{ITERATIONS, credential};
 use crate::failed;
 use crate::failure::{Failure, Outcome, file_error};
+use crate::scram::{ITERATIONS, credential};
 use crate::secrets::{self, USER, line, write};
 
 const SETTINGS: &str = "server.properties";
@@ -66,7 +66,7 @@ fn make(dir: &Path, port: u16) -> Outcome {
     let loaded = options.load().map_err(failed)?;
     let password = Secret::from(password.as_str());
     let credentials = [Hash::Sha256, Hash::Sha512];
-    let credentials = credentials.map(|hash| credential(USER, hash, (&password, ITERATIONS)));
+    let credentials = credentials.map(|hash| credential(USER, hash, &password, ITERATIONS));
     let format = Format {
         voters: FirstVoters::Standalone,
         credentials: credentials.to_vec(),

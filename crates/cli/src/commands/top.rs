@@ -8,10 +8,10 @@ use clap::Args as ClapArgs;
 use serde_json::{Value, json};
 
 use super::admin_listener::Admin;
-use super::block_on;
 use crate::client::text::escape;
 use crate::failure::{Failure, Outcome};
 use crate::io::output::{Format, Out, table};
+use crate::runtime::block_on;
 use crate::runtime::until_signal;
 
 pub(crate) const EXAMPLES: &str =

@@ -4,10 +4,10 @@ use clap::{Args as ClapArgs, Subcommand};
 use ottla_protocol::messages::describe_transactions_response::TransactionState;
 use serde_json::{Value, json};
 
-use super::{Common, run as with_cluster};
+use super::{Common, with_cluster};
 use crate::client::Cluster;
-use crate::client::reset::{Scope, partitions};
-use crate::client::transactions::{Found, describe_one, find, hangs, list_all, write_abort};
+use crate::client::admin::reset::TopicScope;
+use crate::client::admin::transactions::ActiveProducer;
 use crate::failure::{Failure, Outcome};
 use crate::io::output::Out;
 use crate::time::{now_millis, show_duration, show_millis};
@@ -56,7 +56,7 @@ enum Command {
     Producers {
         /// Topic, optionally with partitions
         #[arg(required = true, value_name = "TOPIC[:0,1]")]
-        topics: Vec<Scope>,
+        topics: Vec<TopicScope>,
     },
     /// Abort a hanging transaction in a partition
     ///
@@ -64,7 +64,7 @@ enum Command {
     Abort {
         /// Topic and partition
         #[arg(value_name = "TOPIC:PARTITION")]
-        partition: Scope,
+        partition: TopicScope,
         /// First offset of the transaction, as shown by `ottla txn list --hanging`
         #[arg(long, value_name = "OFFSET")]
         start_offset: i64,
@@ -84,21 +84,22 @@ pub(crate) fn run(args: TxnArgs) -> Outcome {
 }
 
 async fn list(state: Option<String>, cluster: &mut Cluster, out: &mut Out) -> Outcome {
-    let rows = list_all(cluster, state, Vec::new()).await?.into_iter().map(|(broker, found)| {
-        json!({
-            "transactional_id": &*found.transactional_id,
-            "coordinator": broker,
-            "producer_id": found.producer_id,
-            "state": &*found.transaction_state,
-        })
-    });
+    let rows =
+        cluster.list_transactions(state, Vec::new()).await?.into_iter().map(|(broker, found)| {
+            json!({
+                "transactional_id": &*found.transactional_id,
+                "coordinator": broker,
+                "producer_id": found.producer_id,
+                "state": &*found.transaction_state,
+            })
+        });
     out.rows(&["transactional_id", "coordinator", "producer_id", "state"], rows.collect())
 }
 
 async fn describe(ids: &[String], cluster: &mut Cluster, out: &mut Out) -> Outcome {
     let mut rows = Vec::new();
     for id in ids {
-        let found = describe_one(cluster, id).await?;
+        let found = cluster.describe_transaction(id).await?;
         let partitions: Vec<_> = found
             .topics
             .iter()
@@ -141,9 +142,9 @@ fn until(found: &TransactionState) -> Option<String> {
     (start >= 0).then(|| show_millis(start + i64::from(found.transaction_timeout_ms)))
 }
 
-async fn producers(scopes: &[Scope], cluster: &mut Cluster, out: &mut Out) -> Outcome {
-    let partitions = partitions(cluster, "", scopes).await?;
-    let rows = find(cluster, &partitions, (None, false)).await?;
+async fn producers(scopes: &[TopicScope], cluster: &mut Cluster, out: &mut Out) -> Outcome {
+    let partitions = cluster.resolve_scopes("", scopes).await?;
+    let rows = cluster.describe_producers(&partitions, None, false).await?;
     let columns = [
         "topic",
         "partition",
@@ -159,7 +160,7 @@ async fn producers(scopes: &[Scope], cluster: &mut Cluster, out: &mut Out) -> Ou
     out.rows(&columns, rows.iter().map(row).collect())
 }
 
-fn row(found: &Found) -> Value {
+fn row(found: &ActiveProducer) -> Value {
     let producer = &found.producer;
     let open = producer.current_txn_start_offset;
     json!({
@@ -184,8 +185,8 @@ async fn hanging(topics: &[String], cluster: &mut Cluster, out: &mut Out) -> Out
         topics.to_vec()
     };
     let partitions = cluster.partitions_of(&topics).await?;
-    let open = find(cluster, &partitions, (None, true)).await?;
-    let rows = open.iter().filter(|found| hangs(found)).map(row).collect();
+    let open = cluster.describe_producers(&partitions, None, true).await?;
+    let rows = open.iter().filter(|found| found.is_hanging()).map(row).collect();
     let columns = [
         "topic",
         "partition",
@@ -198,11 +199,16 @@ async fn hanging(topics: &[String], cluster: &mut Cluster, out: &mut Out) -> Out
     out.rows(&columns, rows)
 }
 
-async fn abort(scope: &Scope, start_offset: i64, cluster: &mut Cluster, out: &mut Out) -> Outcome {
-    let partition = scope.one().ok_or_else(|| {
+async fn abort(
+    scope: &TopicScope,
+    start_offset: i64,
+    cluster: &mut Cluster,
+    out: &mut Out,
+) -> Outcome {
+    let partition = scope.single_partition().ok_or_else(|| {
         Failure::Usage("expected exactly one partition, such as orders:0".to_owned())
     })?;
-    let open = find(cluster, std::slice::from_ref(&partition), (None, true)).await?;
+    let open = cluster.describe_producers(std::slice::from_ref(&partition), None, true).await?;
     let found = open.iter().find(|found| found.producer.current_txn_start_offset == start_offset);
     let found = found.ok_or_else(|| {
         Failure::NotFound(format!(
@@ -211,7 +217,7 @@ async fn abort(scope: &Scope, start_offset: i64, cluster: &mut Cluster, out: &mu
             partition.topic, partition.partition
         ))
     })?;
-    if !hangs(found) {
+    if !found.is_hanging() {
         let id = found.transaction.as_ref().map(|txn| txn.transactional_id.to_string());
         return Err(Failure::Failed(format!(
             "the transaction belongs to {} and is not hanging: its coordinator will end it by {}",
@@ -219,7 +225,7 @@ async fn abort(scope: &Scope, start_offset: i64, cluster: &mut Cluster, out: &mu
             found.transaction.as_ref().and_then(until).unwrap_or_default()
         )));
     }
-    write_abort(cluster, found).await?;
+    cluster.abort_transaction(found).await?;
     let value = json!({
         "topic": partition.topic,
         "partition": partition.partition,

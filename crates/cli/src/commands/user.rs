@@ -5,20 +5,17 @@ use std::io::{self, IsTerminal, Read, Write};
 use std::path::{Path, PathBuf};
 
 use clap::{Args as ClapArgs, Subcommand};
-use ottla_protocol::messages::AlterUserScramCredentialsRequest;
-use ottla_protocol::messages::alter_user_scram_credentials_request::{
-    ScramCredentialDeletion, ScramCredentialUpsertion,
-};
 use ottla_security::Secret;
 use ottla_security::sasl::{Hash, Mechanism};
 use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
 use serde_json::json;
 
-use super::{Common, run as with_cluster};
+use super::{Common, with_cluster};
 use crate::client::Cluster;
 use crate::client::text::{escape, shell_word};
-use crate::client::users::describe;
-use crate::failure::{Failure, Outcome, check, file_error};
+use crate::scram::{ITERATIONS, ITERATIONS_MAX, credential, parse_mechanism};
+
+use crate::failure::{Failure, Outcome, file_error};
 use crate::io::input::Lines;
 use crate::io::output::Out;
 
@@ -34,10 +31,6 @@ Examples:
 
 Clients authenticate with sasl.mechanism=SCRAM-SHA-512 or SCRAM-SHA-256. Grant permissions with
 `ottla acl`.";
-
-/// What Kafka takes: fewer are too easy to guess, more keep its brokers busy.
-pub(crate) const ITERATIONS: i32 = 4096;
-pub(crate) const ITERATIONS_MAX: i32 = 16_384;
 
 #[derive(Debug, ClapArgs)]
 #[command(after_help = EXAMPLES)]
@@ -71,7 +64,7 @@ struct AddArgs {
     #[arg(long, value_name = "FILE")]
     password_file: Option<PathBuf>,
     /// SASL mechanism: SCRAM-SHA-256 or SCRAM-SHA-512; may be repeated [default: both]
-    #[arg(short, long = "mechanism", value_name = "MECHANISM", value_parser = scram)]
+    #[arg(short, long = "mechanism", value_name = "MECHANISM", value_parser = parse_mechanism)]
     mechanisms: Vec<Hash>,
     /// SCRAM iteration count; higher values resist brute-force attacks better but slow down
     /// authentication
@@ -83,14 +76,6 @@ struct AddArgs {
         value_parser = clap::value_parser!(i32).range(i64::from(ITERATIONS)..=i64::from(ITERATIONS_MAX))
     )]
     iterations: i32,
-}
-
-/// The hash of a mechanism's name.
-pub(crate) fn scram(name: &str) -> Result<Hash, String> {
-    match Mechanism::from_name(&name.to_ascii_uppercase()) {
-        Some(Mechanism::Scram(hash)) => Ok(hash),
-        _ => Err("expected SCRAM-SHA-256 or SCRAM-SHA-512".to_owned()),
-    }
 }
 
 pub(crate) fn run(args: &UserArgs) -> Outcome {
@@ -111,7 +96,7 @@ pub(crate) fn run(args: &UserArgs) -> Outcome {
 
 async fn list(cluster: &mut Cluster, out: &mut Out) -> Outcome {
     let mut rows = Vec::new();
-    for (user, credentials) in describe(cluster, None).await? {
+    for (user, credentials) in cluster.describe_user_scram_credentials(None).await? {
         for credential in credentials {
             rows.push(json!({
                 "user": user,
@@ -130,8 +115,8 @@ async fn set(add: &AddArgs, password: &Secret, cluster: &mut Cluster, out: &mut 
     };
     // One after the other: a request must not name a user twice.
     for hash in hashes {
-        let made = credential(&add.user, *hash, (password, add.iterations));
-        alter(cluster, &add.user, vec![made], Vec::new()).await?;
+        let made = credential(&add.user, *hash, password, add.iterations);
+        cluster.alter_user_scram_credentials(&add.user, vec![made], Vec::new()).await?;
     }
     let names: Vec<_> = hashes.iter().map(|hash| Mechanism::Scram(*hash).name()).collect();
     out.report(&json!({"user": add.user, "mechanisms": names}), || {
@@ -140,7 +125,7 @@ async fn set(add: &AddArgs, password: &Secret, cluster: &mut Cluster, out: &mut 
 }
 
 async fn remove(user: &str, cluster: &mut Cluster, out: &mut Out) -> Outcome {
-    let found = describe(cluster, Some(user)).await?;
+    let found = cluster.describe_user_scram_credentials(Some(user)).await?;
     let hashes: Vec<_> =
         found.iter().flat_map(|(_, all)| all).filter_map(|credential| credential.hash).collect();
     if hashes.is_empty() {
@@ -148,7 +133,7 @@ async fn remove(user: &str, cluster: &mut Cluster, out: &mut Out) -> Outcome {
         return Err(Failure::NotFound(text));
     }
     for hash in hashes {
-        alter(cluster, user, Vec::new(), vec![hash]).await?;
+        cluster.alter_user_scram_credentials(user, Vec::new(), vec![hash]).await?;
     }
     out.report(&json!({"user": user}), || {
         format!(
@@ -158,50 +143,6 @@ async fn remove(user: &str, cluster: &mut Cluster, out: &mut Out) -> Outcome {
             shell_word(user)
         )
     })
-}
-
-/// The credential for a password, with a new salt.
-pub(crate) fn credential(
-    user: &str,
-    hash: Hash,
-    (password, iterations): (&Secret, i32),
-) -> ScramCredentialUpsertion {
-    let salt = ottla_server::random_uuid().0;
-    let rounds = iterations.unsigned_abs();
-    let salted = hash.salted_password(password.reveal(), &salt, rounds);
-    ScramCredentialUpsertion {
-        name: user.into(),
-        mechanism: hash.code(),
-        iterations,
-        salt: salt.to_vec().into(),
-        salted_password: salted.into(),
-        ..Default::default()
-    }
-}
-
-/// Sets and removes credentials of a user.
-pub(crate) async fn alter(
-    cluster: &mut Cluster,
-    user: &str,
-    upsertions: Vec<ScramCredentialUpsertion>,
-    removed: Vec<Hash>,
-) -> Outcome {
-    let deletion = |hash: Hash| ScramCredentialDeletion {
-        name: user.into(),
-        mechanism: hash.code(),
-        ..Default::default()
-    };
-    let request = AlterUserScramCredentialsRequest {
-        deletions: removed.into_iter().map(deletion).collect(),
-        upsertions,
-        ..Default::default()
-    };
-    let answer = cluster.controller(&request, i16::MAX).await?;
-    for result in &answer.results {
-        let message = result.error_message.as_deref();
-        check(format_args!("user {user}"), result.error_code, message)?;
-    }
-    Ok(())
 }
 
 /// The password: from a file, a terminal or standard input.
@@ -263,15 +204,5 @@ mod tests {
             assert!(first_line(input.as_bytes(), name).unwrap().is(want.as_bytes()), "{input:?}");
         }
         assert!(first_line(&b""[..], name).is_err());
-    }
-
-    #[test]
-    fn a_credential_holds_the_salted_hash_and_not_the_password() {
-        let password = Secret::from("pencil");
-        let made = credential("alice", Hash::Sha512, (&password, 8192));
-        assert_eq!((made.mechanism, made.iterations), (2, 8192));
-        let hash = Hash::Sha512.salted_password(b"pencil", &made.salt, 8192);
-        assert_eq!(made.salted_password, hash);
-        assert_ne!(made.salt, credential("alice", Hash::Sha512, (&password, 8192)).salt);
     }
 }

@@ -50,7 +50,7 @@ pub(crate) enum Command {
     /// Start a broker configured from environment variables
     Run {
         /// Variables that override the environment
-        #[arg(value_name = "NAME=VALUE", value_parser = crate::commands::pair)]
+        #[arg(value_name = "NAME=VALUE", value_parser = crate::io::input::key_value)]
         variables: Vec<(String, String)>,
     },
     /// Write the configuration from the environment to /etc/kafka/kafka.properties

@@ -10,8 +10,8 @@ use ottla_security::Secret;
 use ottla_security::sasl::Mechanism;
 
 use super::defaults::{Settings, list, protocols};
-use crate::commands::user::{ITERATIONS, credential};
 use crate::failure::{Failure, Outcome};
+use crate::scram::{ITERATIONS, credential};
 
 /// Variables for listeners with TLS. A star stands for any end of a name.
 const TLS: [&str; 7] = [
@@ -153,7 +153,7 @@ pub(super) fn first_users(
     for mechanism in Mechanism::ALL.into_iter().filter(is_used) {
         let Mechanism::Scram(hash) = mechanism else { continue };
         for (user, password) in users.all() {
-            made.push(credential(user, hash, (&Secret::from(password), ITERATIONS)));
+            made.push(credential(user, hash, &Secret::from(password), ITERATIONS));
         }
     }
     Ok(made)

@@ -9,10 +9,10 @@ use ottla_config::SecurityProtocol;
 use ottla_protocol::ErrorCode;
 use ottla_server::Node;
 
+use crate::client::admin::topics::NewTopic;
 use crate::client::{Address, Connection};
-use crate::commands::block_on;
-use crate::commands::topic::{NewTopic, creation};
 use crate::failure::{Failure, Outcome, check};
+use crate::runtime::block_on;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// Pause before a topic is asked for again that lacks brokers.
@@ -88,7 +88,7 @@ async fn create_one(wanted: &Wanted<'_>, node: &Node) -> Outcome {
     let millis = i32::try_from(TIMEOUT.as_millis()).unwrap_or(i32::MAX);
     let deadline = Instant::now() + TIMEOUT;
     loop {
-        let answer = connection.call(&creation(&new, millis), i16::MAX).await?;
+        let answer = connection.call(&new.request(millis), i16::MAX).await?;
         let Some(made) = answer.topics.first() else { return Ok(()) };
         match ErrorCode::from_code(made.error_code) {
             Some(ErrorCode::TopicAlreadyExists) => return Ok(()),

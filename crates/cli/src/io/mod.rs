@@ -1,5 +1,6 @@
 //! The input and output that all commands share.
 
+pub(crate) mod consume;
 pub(crate) mod input;
 pub(crate) mod offsets_file;
 pub(crate) mod output;

@@ -7,6 +7,7 @@ use csv::{ReaderBuilder, StringRecord, Trim};
 use serde_json::Value;
 
 use crate::client::TopicPartition;
+use crate::client::admin::reset::ResetTarget;
 use crate::failure::{Failure, Outcome};
 use crate::io::input::read_text;
 
@@ -204,6 +205,26 @@ fn from_json(text: &str) -> Result<OffsetsFile, String> {
         file.add(group, TopicPartition::new(topic, partition), offset);
     }
     if file.groups.is_empty() { Err("no offsets found".to_owned()) } else { Ok(file) }
+}
+
+/// What the file holds, if a file says where to move to.
+pub(crate) fn file_of(to: &ResetTarget) -> Outcome<Option<OffsetsFile>> {
+    match to {
+        ResetTarget::File(path) => OffsetsFile::read(path).map(Some),
+        _ => Ok(None),
+    }
+}
+
+/// The offsets of a group in that file.
+///
+/// # Errors
+/// [`Failure::NotFound`] if there are none.
+pub(crate) fn offsets_of<'f>(
+    file: Option<&'f OffsetsFile>,
+    group: &str,
+) -> Outcome<Option<&'f Offsets>> {
+    let none = || Failure::NotFound(format!("the file has no offsets for group {group}"));
+    file.map(|file| file.of(group).ok_or_else(none)).transpose()
 }
 
 #[cfg(test)]

@@ -11,7 +11,7 @@ use super::error::{message_of, with_class};
 use super::options::{BOOTSTRAP_CONTROLLER, BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec};
 use super::{parse, usage, with_cluster};
 use crate::client::Cluster;
-use crate::client::acls::{EVERY, operations};
+use crate::client::admin::acls::{ANY_FILTER, supported_operations};
 use crate::failure::{Failure, Outcome};
 use crate::io::output::Out;
 
@@ -161,7 +161,7 @@ fn run(options: &Options) -> Outcome {
 async fn add(cluster: &mut Cluster, rules: Rules, out: &mut Out) -> Outcome {
     for (resource, entries) in rules {
         let known: BTreeSet<_> =
-            cluster.acls(&about(&resource)).await?.iter().filter_map(entry).collect();
+            cluster.describe_acls(&about(&resource)).await?.iter().filter_map(entry).collect();
         for one in entries.intersection(&known) {
             let (resource, entry) = (show_resource(&resource), show_entry(one));
             out.line(&format!("Acl (pattern={resource}, entry={entry}) already exists."))?;
@@ -183,11 +183,11 @@ async fn add(cluster: &mut Cluster, rules: Rules, out: &mut Out) -> Outcome {
 async fn find(cluster: &mut Cluster, resources: &[Resource]) -> Outcome<Rules> {
     let mut filters: Vec<_> = resources.iter().map(about).collect();
     if filters.is_empty() {
-        filters.push(EVERY);
+        filters.push(ANY_FILTER);
     }
     let mut found = Rules::new();
     for filter in &filters {
-        for acl in cluster.acls(filter).await? {
+        for acl in cluster.describe_acls(filter).await? {
             if let Some(entry) = entry(&acl) {
                 let resource = (acl.resource_type, acl.resource_name, acl.pattern_type);
                 found.entry(resource).or_default().insert(entry);
@@ -294,10 +294,10 @@ fn checked(kind: ResourceType, names: &[&str]) -> Outcome<Vec<Operation>> {
     }
     let known = |name: &&str| {
         let found = Operation::from_name(name.trim())?;
-        (found == Operation::All || operations(kind).contains(&found)).then_some(found)
+        (found == Operation::All || supported_operations(kind).contains(&found)).then_some(found)
     };
     names.iter().map(known).collect::<Option<_>>().ok_or_else(|| {
-        let all = [Operation::All].iter().chain(operations(kind)).map(|one| one.name());
+        let all = [Operation::All].iter().chain(supported_operations(kind)).map(|one| one.name());
         let all: Vec<_> = all.collect();
         Failure::Usage(format!("ResourceType {kind} only supports operations [{}]", all.join(", ")))
     })
@@ -353,7 +353,7 @@ fn resources(options: &Options, pattern: i8) -> Vec<Resource> {
 
 /// Everything about a resource.
 fn about((kind, name, pattern): &Resource) -> Filter<'_> {
-    Filter { resource_type: *kind, resource_name: Some(name), pattern_type: *pattern, ..EVERY }
+    Filter { resource_type: *kind, resource_name: Some(name), pattern_type: *pattern, ..ANY_FILTER }
 }
 
 /// Entries of a resource, or everything about it.

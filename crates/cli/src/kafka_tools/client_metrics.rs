@@ -3,7 +3,7 @@
 use super::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec};
 use super::{exit, parse, usage, with_cluster};
 use crate::client::Cluster;
-use crate::commands::config::{Change, Entry, Kind, Resource, alter, describe, names};
+use crate::client::admin::configs::{AlterConfigOp, ConfigEntry, ConfigResource, ConfigType};
 use crate::failure::{Failure, Outcome};
 use crate::io::output::Out;
 
@@ -48,7 +48,9 @@ pub(super) fn main(arguments: &[String]) -> u8 {
         Err(failure) => return exit(Err(failure)),
     };
     exit(with_cluster(&options, async |cluster, out| match (action, name) {
-        ("list", _) => out.line(&names(cluster, Kind::ClientMetrics).await?.join("\n")),
+        ("list", _) => {
+            out.line(&cluster.list_config_resources(ConfigType::ClientMetrics).await?.join("\n"))
+        }
         ("alter", Some(name)) => change(&options, name, cluster, out).await,
         ("delete", Some(name)) => delete(name, cluster, out).await,
         (_, name) => show(name, cluster, out).await,
@@ -75,34 +77,34 @@ async fn change(options: &Options, name: String, cluster: &mut Cluster, out: &mu
     let changes = SETTINGS.iter().filter_map(|(option, key)| {
         let key = (*key).to_owned();
         Some(match options.value(option)? {
-            "" => Change::Unset(key),
-            value => Change::Set(key, value.to_owned()),
+            "" => AlterConfigOp::Delete(key),
+            value => AlterConfigOp::Set(key, value.to_owned()),
         })
     });
-    let resource = Resource { kind: Kind::ClientMetrics, name };
-    alter(cluster, &resource, &changes.collect::<Vec<_>>()).await?;
+    let resource = ConfigResource { kind: ConfigType::ClientMetrics, name };
+    cluster.incremental_alter_configs(&resource, &changes.collect::<Vec<_>>()).await?;
     out.line(&format!("Altered client metrics config for {}.", resource.name))
 }
 
 async fn delete(name: String, cluster: &mut Cluster, out: &mut Out) -> Outcome {
-    let resource = Resource { kind: Kind::ClientMetrics, name };
+    let resource = ConfigResource { kind: ConfigType::ClientMetrics, name };
     let set = set(cluster, &resource).await?;
-    let changes: Vec<_> = set.into_iter().map(|entry| Change::Unset(entry.name)).collect();
+    let changes: Vec<_> = set.into_iter().map(|entry| AlterConfigOp::Delete(entry.name)).collect();
     if !changes.is_empty() {
-        alter(cluster, &resource, &changes).await?;
+        cluster.incremental_alter_configs(&resource, &changes).await?;
     }
     out.line(&format!("Deleted client metrics config for {}.", resource.name))
 }
 
 /// What is set; a subscription is there as long as something is.
-async fn set(cluster: &mut Cluster, resource: &Resource) -> Outcome<Vec<Entry>> {
-    let described = describe(cluster, resource, false).await?;
-    let set = described.entries.into_iter().filter(|entry| entry.is_set(Kind::ClientMetrics));
+async fn set(cluster: &mut Cluster, resource: &ConfigResource) -> Outcome<Vec<ConfigEntry>> {
+    let described = cluster.describe_config(resource, false).await?;
+    let set = described.into_iter().filter(|entry| entry.is_set(ConfigType::ClientMetrics));
     Ok(set.collect())
 }
 
 async fn show(name: Option<String>, cluster: &mut Cluster, out: &mut Out) -> Outcome {
-    let known = names(cluster, Kind::ClientMetrics).await?;
+    let known = cluster.list_config_resources(ConfigType::ClientMetrics).await?;
     let wanted = match name {
         Some(name) if !known.contains(&name) => {
             return out.line(&format!(
@@ -114,8 +116,8 @@ async fn show(name: Option<String>, cluster: &mut Cluster, out: &mut Out) -> Out
     };
     for name in wanted {
         out.line(&format!("Client metrics configs for {name} are:"))?;
-        let resource = Resource { kind: Kind::ClientMetrics, name };
-        for entry in describe(cluster, &resource, false).await?.entries {
+        let resource = ConfigResource { kind: ConfigType::ClientMetrics, name };
+        for entry in cluster.describe_config(&resource, false).await? {
             out.line(&format!("  {}={}", entry.name, entry.value.unwrap_or_default()))?;
         }
     }

@@ -1,10 +1,8 @@
 //! `kafka-cluster`.
 
-use ottla_protocol::messages::{DescribeClusterRequest, UnregisterBrokerRequest};
-
 use super::options::{BOOTSTRAP_CONTROLLER, BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec};
 use super::{exit, usage, with_cluster};
-use crate::failure::{Failure, check};
+use crate::client::admin::cluster::EndpointType;
 
 pub(super) const SPEC: Spec = Spec {
     about: "usage: kafka-cluster {cluster-id,unregister,list-endpoints} ...",
@@ -67,25 +65,19 @@ fn cluster_id(options: &Options) -> u8 {
 
 fn unregister(options: &Options, id: i32) -> u8 {
     exit(with_cluster(options, async |cluster, out| {
-        let request = UnregisterBrokerRequest { broker_id: id, ..Default::default() };
-        let answer = cluster.controller(&request, i16::MAX).await?;
-        check(format_args!("broker {id}"), answer.error_code, answer.error_message.as_deref())?;
+        cluster.unregister_broker(id).await?;
         out.line(&format!("Broker {id} is no longer registered."))
     }))
 }
 
 fn list_endpoints(options: &Options) -> u8 {
     let fenced = options.has("include-fenced-brokers");
-    let (kind, name) =
-        if options.has("bootstrap-controller") { (2, "controller") } else { (1, "broker") };
+    let (kind, name) = match options.has("bootstrap-controller") {
+        true => (EndpointType::Controller, "controller"),
+        false => (EndpointType::Broker, "broker"),
+    };
     exit(with_cluster(options, async |cluster, out| {
-        let request = DescribeClusterRequest {
-            include_fenced_brokers: fenced,
-            endpoint_type: kind,
-            ..Default::default()
-        };
-        let answer = cluster.any(&request).await?;
-        check("DescribeCluster", answer.error_code, answer.error_message.as_deref())?;
+        let answer = cluster.describe_cluster(kind, fenced).await?;
         let width = |texts: &mut dyn Iterator<Item = usize>, least: usize| {
             texts.max().unwrap_or(0).max(least)
         };
@@ -105,6 +97,6 @@ fn list_endpoints(options: &Options) -> u8 {
             let rack = rack(broker.rack.as_deref());
             line([&id, &broker.host, &port, &rack, state, name])?;
         }
-        Ok::<(), Failure>(())
+        Ok(())
     }))
 }

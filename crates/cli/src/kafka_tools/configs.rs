@@ -8,7 +8,7 @@ pub(super) use self::entity::Entity;
 use super::options::{BOOTSTRAP_CONTROLLER, BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec};
 use super::{error, exit, parse, quotas, scram, usage, with_cluster};
 use crate::client::Cluster;
-use crate::commands::config::{Change, Entry, Kind, Resource, alter, describe, names};
+use crate::client::admin::configs::{AlterConfigOp, ConfigEntry, ConfigResource, ConfigType};
 use crate::failure::{Failure, Outcome};
 use crate::io::output::Out;
 use crate::kafka_tools::configs::entity::entities;
@@ -86,7 +86,7 @@ pub(super) fn main(arguments: &[String]) -> u8 {
                 show(entity, options.has("all"), cluster, out).await
             }
             (_, true) => {
-                quotas::alter(&entities, (added(&options)?, removed(&options)), cluster).await?;
+                quotas::alter(&entities, added(&options)?, removed(&options), cluster).await?;
                 out.line(&done_line(&entities))
             }
             (_, false) => {
@@ -202,13 +202,13 @@ fn removed(options: &Options) -> Vec<String> {
     keys.map(|key| key.trim().to_owned()).filter(|key| !key.is_empty()).collect()
 }
 
-fn kind_of(entity: &Entity) -> Kind {
+fn kind_of(entity: &Entity) -> ConfigType {
     match entity.kind {
-        "brokers" => Kind::Broker,
-        "broker-loggers" => Kind::BrokerLogger,
-        "client-metrics" => Kind::ClientMetrics,
-        "groups" => Kind::Group,
-        _ => Kind::Topic,
+        "brokers" => ConfigType::Broker,
+        "broker-loggers" => ConfigType::BrokerLogger,
+        "client-metrics" => ConfigType::ClientMetrics,
+        "groups" => ConfigType::Group,
+        _ => ConfigType::Topic,
     }
 }
 
@@ -228,11 +228,13 @@ fn done_line(entities: &[Entity]) -> String {
 }
 
 async fn change(entity: &Entity, options: &Options, cluster: &mut Cluster) -> Outcome {
-    let set = added(options)?.into_iter().map(|(key, value)| Change::Set(key, value));
-    let unset = removed(options).into_iter().map(Change::Unset);
+    let set = added(options)?.into_iter().map(|(key, value)| AlterConfigOp::Set(key, value));
+    let unset = removed(options).into_iter().map(AlterConfigOp::Delete);
     let changes: Vec<_> = set.chain(unset).collect();
     let name = entity.name.clone().unwrap_or_default();
-    alter(cluster, &Resource { kind: kind_of(entity), name }, &changes).await
+    cluster
+        .incremental_alter_configs(&ConfigResource { kind: kind_of(entity), name }, &changes)
+        .await
 }
 
 async fn show(entity: &Entity, all: bool, cluster: &mut Cluster, out: &mut Out) -> Outcome {
@@ -249,14 +251,15 @@ async fn show(entity: &Entity, all: bool, cluster: &mut Cluster, out: &mut Out) 
         None => known,
     };
     for name in wanted {
-        let entries = describe(cluster, &Resource { kind, name: name.clone() }, false).await?;
-        let own = |entry: &&Entry| all || dynamic(kind, &name, entry);
+        let entries =
+            cluster.describe_config(&ConfigResource { kind, name: name.clone() }, false).await?;
+        let own = |entry: &&ConfigEntry| all || dynamic(kind, &name, entry);
         out.line(&match (name.as_str(), all) {
             ("", _) => format!("Default configs for {} in the cluster are:", entity.kind),
             (name, true) => format!("All configs for {} {name} are:", singular(entity)),
             (name, false) => format!("Dynamic configs for {} {name} are:", singular(entity)),
         })?;
-        for entry in entries.entries.iter().filter(own) {
+        for entry in entries.iter().filter(own) {
             out.line(&line(entry))?;
         }
     }
@@ -264,11 +267,11 @@ async fn show(entity: &Entity, all: bool, cluster: &mut Cluster, out: &mut Out) 
 }
 
 /// The names there are; of brokers also the default, which is empty.
-async fn known(cluster: &mut Cluster, kind: Kind) -> Outcome<Vec<String>> {
-    let mut found = names(cluster, kind).await?;
+async fn known(cluster: &mut Cluster, kind: ConfigType) -> Outcome<Vec<String>> {
+    let mut found = cluster.list_config_resources(kind).await?;
     match kind {
-        Kind::Broker => found.push(String::new()),
-        Kind::Group => {
+        ConfigType::Broker => found.push(String::new()),
+        ConfigType::Group => {
             let groups = cluster.list_groups().await?;
             found.extend(groups.iter().map(|group| group.group_id.to_string()));
             found.sort_unstable();
@@ -280,24 +283,24 @@ async fn known(cluster: &mut Cluster, kind: Kind) -> Outcome<Vec<String>> {
 }
 
 /// Whether a setting was made by this tool.
-fn dynamic(kind: Kind, name: &str, entry: &Entry) -> bool {
+fn dynamic(kind: ConfigType, name: &str, entry: &ConfigEntry) -> bool {
     match kind {
-        Kind::Topic => entry.source == 1,
-        Kind::Broker if name.is_empty() => entry.source == 3,
-        Kind::Broker => entry.source == 2,
-        Kind::BrokerLogger => true,
-        Kind::ClientMetrics => entry.source == 7,
-        Kind::Group => entry.source == 8,
+        ConfigType::Topic => entry.source == 1,
+        ConfigType::Broker if name.is_empty() => entry.source == 3,
+        ConfigType::Broker => entry.source == 2,
+        ConfigType::BrokerLogger => true,
+        ConfigType::ClientMetrics => entry.source == 7,
+        ConfigType::Group => entry.source == 8,
     }
 }
 
-fn line(entry: &Entry) -> String {
+fn line(entry: &ConfigEntry) -> String {
     let value = |value: &Option<String>| value.clone().unwrap_or_else(|| "null".to_owned());
     let synonyms: Vec<_> = entry
         .synonyms
         .iter()
         .map(|(source, name, text)| {
-            format!("{}:{name}={}", Entry::source_name(*source), value(text))
+            format!("{}:{name}={}", ConfigEntry::source_name(*source), value(text))
         })
         .collect();
     format!(

@@ -7,11 +7,11 @@ use ottla_protocol::records::{Record, TimestampType};
 use super::formatter::Formatter;
 use super::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec};
 use super::{exit, parse, usage, with_cluster};
+use crate::client::admin::offsets::IsolationLevel;
 use crate::client::consume::{Next, Sink};
-use crate::client::offsets::Isolation;
 use crate::client::{Cluster, TopicPartition};
-use crate::commands::topic::{Reading, Start, Stop, read_topics};
 use crate::failure::{Failure, Outcome};
+use crate::io::consume::{Reading, Start, Stop, read_topics};
 use crate::io::output::Out;
 use crate::pattern::Pattern;
 use crate::properties::Properties;
@@ -138,8 +138,8 @@ async fn topics(options: &Options, cluster: &mut Cluster) -> Outcome<Vec<String>
 fn reading(options: &Options, client: &Properties) -> Result<Reading, String> {
     let isolation = options.value("isolation-level").or_else(|| client.get("isolation.level"));
     let isolation = match isolation {
-        None | Some("read_uncommitted") => Isolation::ReadUncommitted,
-        Some("read_committed") => Isolation::ReadCommitted,
+        None | Some("read_uncommitted") => IsolationLevel::ReadUncommitted,
+        Some("read_committed") => IsolationLevel::ReadCommitted,
         Some(other) => return Err(format!("isolation level {other} is not known")),
     };
     let group = group(options, client)?;

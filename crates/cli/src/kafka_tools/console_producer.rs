@@ -10,10 +10,10 @@ use ottla_protocol::records::{Compression, Record, RecordHeader};
 use super::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec};
 use super::{TIMEOUT, exit, parse, usage, within};
 use crate::client::Cluster;
-use crate::client::produce::{Produce, Producer};
-use crate::commands::topic::find;
+use crate::client::produce::{Producer, ProducerConfig};
 use crate::failure::{Failure, Outcome};
 use crate::io::input::Lines;
+use crate::io::input::find_bytes;
 use crate::pattern::Separator;
 use crate::properties::Properties;
 use crate::time::now_millis;
@@ -106,7 +106,7 @@ fn run(options: &Options) -> Outcome {
     })
 }
 
-fn how(options: &Options) -> Outcome<Produce> {
+fn how(options: &Options) -> Outcome<ProducerConfig> {
     let client = options.client()?;
     let codec = match options.has("compression-codec") {
         true => {
@@ -123,7 +123,7 @@ fn how(options: &Options) -> Outcome<Produce> {
         "0" => 0,
         other => return Err(invalid("acks", other)),
     };
-    Ok(Produce { compression, acks })
+    Ok(ProducerConfig { compression, acks })
 }
 
 fn invalid(name: &str, value: &str) -> Failure {
@@ -212,7 +212,8 @@ impl Reader {
         number: u64,
     ) -> Outcome<Option<&'a [u8]>> {
         // Before an empty separator stands nothing.
-        let at = if separator.is_empty() { Some(0) } else { find(rest, separator.as_bytes()) };
+        let at =
+            if separator.is_empty() { Some(0) } else { find_bytes(rest, separator.as_bytes()) };
         match at {
             Some(at) => {
                 let (part, tail) = rest.split_at(at);
@@ -305,7 +306,7 @@ async fn lines(
         // To Java a CR alone ends a line, too.
         for text in line.text.split(|byte| *byte == b'\r') {
             number += 1;
-            producer.add(cluster, (topic, None), reader.record(number, text)?).await?;
+            producer.append(cluster, topic, None, reader.record(number, text)?).await?;
         }
         if input.has_to_wait() {
             producer.flush(cluster).await?;

@@ -9,9 +9,9 @@ use ottla_protocol::ErrorCode;
 use super::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec};
 use super::{error, parse, usage, with_cluster};
 use crate::client::Cluster;
-use crate::client::reset::{Move, Scope, To, apply, partitions, plan};
-use crate::commands::group::reset::{file as file_of, offsets_of};
+use crate::client::admin::reset::{OffsetReset, ResetTarget, TopicScope};
 use crate::failure::{Failure, Outcome, check};
+use crate::io::offsets_file::{file_of, offsets_of};
 use crate::io::output::Out;
 use crate::time::{parse_iso_duration, parse_time};
 
@@ -216,8 +216,8 @@ async fn list(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Outcom
         list.split(',').map(|word| word.trim().to_owned()).collect::<Vec<_>>()
     };
     let (states, types) = (lower("state"), lower("type"));
-    known(&states, &STATES, ("state", options.value("state")))?;
-    known(&types, &TYPES, ("types", options.value("type")))?;
+    known(&states, &STATES, "state", options.value("state"))?;
+    known(&types, &TYPES, "types", options.value("type"))?;
     let wanted = |list: &[String], word: &str| {
         list.iter().all(String::is_empty) || list.contains(&word.to_ascii_lowercase())
     };
@@ -264,7 +264,7 @@ const STATES: [&str; 7] = [
 const TYPES: [&str; 2] = ["Consumer", "Classic"];
 
 /// Refuses words that no group has, so that nobody takes an empty list for an answer.
-fn known(words: &[String], all: &[&str], (what, given): (&str, Option<&str>)) -> Outcome {
+fn known(words: &[String], all: &[&str], what: &str, given: Option<&str>) -> Outcome {
     let fits = |word: &String| all.iter().any(|one| one.eq_ignore_ascii_case(word));
     if words.iter().all(String::is_empty) || words.iter().all(fits) {
         return Ok(());
@@ -306,7 +306,7 @@ async fn delete(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Outc
     out.line(&format!("\nThese consumer groups were deleted successfully: {good}"))
 }
 
-fn scopes(options: &Options) -> Outcome<Vec<Scope>> {
+fn scopes(options: &Options) -> Outcome<Vec<TopicScope>> {
     let scope = |text: &str| text.parse().map_err(Failure::Usage);
     options.values("topic").into_iter().map(scope).collect()
 }
@@ -316,7 +316,7 @@ async fn delete_offsets(options: &Options, cluster: &mut Cluster, out: &mut Out)
     let (mut found, mut rows) = (Vec::new(), Vec::new());
     let status = |failure: &Failure| format!("Error: {}", error::with_class(failure));
     for scope in scopes(options)? {
-        match partitions(cluster, group, std::slice::from_ref(&scope)).await {
+        match cluster.resolve_scopes(group, std::slice::from_ref(&scope)).await {
             Ok(of_topic) => found.extend(of_topic),
             Err(Failure::NotFound(_)) => {
                 let unknown = ErrorCode::UnknownTopicOrPartition as i16;
@@ -328,7 +328,7 @@ async fn delete_offsets(options: &Options, cluster: &mut Cluster, out: &mut Out)
         }
     }
     let mut answer = format!("Request succeeded for deleting offsets from group {group}.");
-    let done = match cluster.delete_offsets(group, &found).await {
+    let done = match cluster.delete_consumer_group_offsets(group, &found).await {
         Err(failure @ Failure::Refused(_)) => {
             answer = format!("\nError: {}", error::message_of(&failure));
             found.iter().map(|partition| (partition.clone(), status(&failure))).collect()
@@ -392,15 +392,15 @@ async fn reset(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Outco
             continue;
         }
         let offsets = offsets_of(file.as_ref(), name)?;
-        let moves = plan(cluster, name, (&scopes, &to), offsets).await;
+        let moves = cluster.plan_offset_reset(name, &scopes, &to, offsets).await;
         let moves = moves.map_err(|failure| match (&to, failure) {
             // No offset to shift from is a wrong use to Kafka's tool.
-            (To::Shift(_), Failure::Failed(text)) => Failure::Usage(text),
+            (ResetTarget::Shift(_), Failure::Failed(text)) => Failure::Usage(text),
             (_, failure) => failure,
         })?;
         told(&moves, out)?;
         if options.has("execute") {
-            apply(cluster, name, &moves).await?;
+            cluster.apply_offset_reset(name, &moves).await?;
         }
         all.extend(moves.into_iter().map(|one| (name.clone(), one)));
     }
@@ -425,7 +425,7 @@ fn csv(text: &str) -> String {
 }
 
 /// What Kafka's tool says of offsets that are not there.
-fn told(moves: &[Move], out: &mut Out) -> Outcome {
+fn told(moves: &[OffsetReset], out: &mut Out) -> Outcome {
     for one in moves {
         if let Some(asked) = one.outside {
             let (what, end) =
@@ -446,7 +446,7 @@ fn told(moves: &[Move], out: &mut Out) -> Outcome {
     Ok(())
 }
 
-fn table(all: &[(String, Move)], names: &[String], out: &mut Out) -> Outcome {
+fn table(all: &[(String, OffsetReset)], names: &[String], out: &mut Out) -> Outcome {
     let groups = names.iter().map(String::len).max().unwrap_or(0).max(15);
     let topics = all.iter().map(|(_, one)| one.partition.topic.len()).max().unwrap_or(0).max(15);
     out.line(&format!(
@@ -463,7 +463,7 @@ fn table(all: &[(String, Move)], names: &[String], out: &mut Out) -> Outcome {
 }
 
 /// The place that the options name.
-fn to(options: &Options) -> Outcome<To> {
+fn to(options: &Options) -> Outcome<ResetTarget> {
     let number = |name| {
         let number = options.number::<i64>(name).map_err(Failure::Failed)?;
         number.ok_or_else(|| Failure::Usage(format!("Option {name} requires an argument")))
@@ -471,13 +471,15 @@ fn to(options: &Options) -> Outcome<To> {
     let text = |name| options.value(name).unwrap_or_default();
     let place = PLACES.into_iter().find(|name| options.has(name)).unwrap_or_default();
     match place {
-        "to-earliest" => Ok(To::Earliest),
-        "to-latest" => Ok(To::Latest),
-        "to-current" => Ok(To::Current),
-        "to-offset" => number(place).map(To::Offset),
-        "shift-by" => number(place).map(To::Shift),
-        "to-datetime" => parse_time(text(place)).map(To::Time).map_err(Failure::Failed),
-        "by-duration" => parse_iso_duration(text(place)).map(To::Duration).map_err(Failure::Failed),
-        _ => Ok(To::File(PathBuf::from(text("from-file")))),
+        "to-earliest" => Ok(ResetTarget::Earliest),
+        "to-latest" => Ok(ResetTarget::Latest),
+        "to-current" => Ok(ResetTarget::Current),
+        "to-offset" => number(place).map(ResetTarget::Offset),
+        "shift-by" => number(place).map(ResetTarget::Shift),
+        "to-datetime" => parse_time(text(place)).map(ResetTarget::Time).map_err(Failure::Failed),
+        "by-duration" => {
+            parse_iso_duration(text(place)).map(ResetTarget::Duration).map_err(Failure::Failed)
+        }
+        _ => Ok(ResetTarget::File(PathBuf::from(text("from-file")))),
     }
 }

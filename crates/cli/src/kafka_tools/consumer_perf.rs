@@ -6,11 +6,11 @@ use ottla_protocol::records::{Record, TimestampType};
 
 use super::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec};
 use super::{TIMEOUT, exit, parse, usage, within};
+use crate::client::admin::offsets::IsolationLevel;
 use crate::client::consume::{Next, Sink};
-use crate::client::offsets::Isolation;
 use crate::client::{Cluster, TopicPartition};
-use crate::commands::topic::{Reading, Start, Stop, read_topics};
 use crate::failure::{Failure, Outcome};
+use crate::io::consume::{Reading, Start, Stop, read_topics};
 use crate::io::output::Out;
 use crate::pattern::Pattern;
 use crate::time::{now_millis, show_millis};
@@ -82,8 +82,8 @@ fn plan<'a>(options: &Options) -> Outcome<(Reading, Meter<'a>)> {
     }
     let client = options.client()?;
     let isolation = match client.get("isolation.level") {
-        None | Some("read_uncommitted") => Isolation::ReadUncommitted,
-        Some("read_committed") => Isolation::ReadCommitted,
+        None | Some("read_uncommitted") => IsolationLevel::ReadUncommitted,
+        Some("read_committed") => IsolationLevel::ReadCommitted,
         Some(other) => return wrong(&format!("isolation level {other} is not known")),
     };
     let reading = Reading {

@@ -3,18 +3,12 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use ottla_protocol::messages::create_delegation_token_request::CreatableRenewers;
-use ottla_protocol::messages::describe_delegation_token_request::DescribeDelegationTokenOwner;
 use ottla_protocol::messages::describe_delegation_token_response::DescribedDelegationToken;
-use ottla_protocol::messages::{
-    CreateDelegationTokenRequest, DescribeDelegationTokenRequest, ExpireDelegationTokenRequest,
-    RenewDelegationTokenRequest,
-};
 
 use super::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec};
 use super::{error, parse, usage, with_cluster};
 use crate::client::Cluster;
-use crate::failure::{Failure, Outcome, check};
+use crate::failure::{Failure, Outcome};
 use crate::io::output::Out;
 use crate::time::show_millis;
 
@@ -132,21 +126,7 @@ async fn create(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Outc
         "Calling create token operation with renewers :{} , max-life-time-period :{max_lifetime_ms}",
         show(&renewers)
     ))?;
-    let renewer = |(kind, name): &(String, String)| CreatableRenewers {
-        principal_type: kind.as_str().into(),
-        principal_name: name.as_str().into(),
-        ..Default::default()
-    };
-    let (owner_type, owner_name) = owner.unzip();
-    let request = CreateDelegationTokenRequest {
-        owner_principal_type: owner_type.map(Into::into),
-        owner_principal_name: owner_name.map(Into::into),
-        renewers: renewers.iter().map(renewer).collect(),
-        max_lifetime_ms,
-        ..Default::default()
-    };
-    let made = cluster.controller(&request, i16::MAX).await?;
-    check("the token", made.error_code, None)?;
+    let made = cluster.create_delegation_token(owner, &renewers, max_lifetime_ms).await?;
     out.line(&format!("Created delegation token with tokenId : {}", made.token_id))?;
     header(out)?;
     let owner = format!("{}:{}", made.principal_type, made.principal_name);
@@ -167,11 +147,7 @@ async fn renew(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Outco
     out.line(&format!(
         "Calling renew token operation with hmac :[hidden] , renew-time-period :{renew_period_ms}"
     ))?;
-    let request =
-        RenewDelegationTokenRequest { hmac: hmac(options)?, renew_period_ms, ..Default::default() };
-    let answer = cluster.controller(&request, i16::MAX).await?;
-    check("the token", answer.error_code, None)?;
-    let until = minute(answer.expiry_timestamp_ms);
+    let until = minute(cluster.renew_delegation_token(hmac(options)?, renew_period_ms).await?);
     out.line(&format!("Completed renew operation. New expiry date : {until}"))
 }
 
@@ -180,14 +156,8 @@ async fn expire(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Outc
     out.line(&format!(
         "Calling expire token operation with hmac :[hidden] , expire-time-period :{expiry_time_period_ms}"
     ))?;
-    let request = ExpireDelegationTokenRequest {
-        hmac: hmac(options)?,
-        expiry_time_period_ms,
-        ..Default::default()
-    };
-    let answer = cluster.controller(&request, i16::MAX).await?;
-    check("the token", answer.error_code, None)?;
-    let until = minute(answer.expiry_timestamp_ms);
+    let expiry = cluster.expire_delegation_token(hmac(options)?, expiry_time_period_ms).await?;
+    let until = minute(expiry);
     out.line(&format!("Completed expire operation. New expiry date : {until}"))
 }
 
@@ -197,20 +167,11 @@ async fn describe(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Ou
         [] => "Calling describe token operation for current user.".to_owned(),
         owners => format!("Calling describe token operation for owners: {}", show(owners)),
     })?;
-    let owner = |(kind, name): &(String, String)| DescribeDelegationTokenOwner {
-        principal_type: kind.as_str().into(),
-        principal_name: name.as_str().into(),
-        ..Default::default()
-    };
-    // No list asks for every token that one may see, an empty one for none.
-    let owners = (!owners.is_empty()).then(|| owners.iter().map(owner).collect());
-    let request = DescribeDelegationTokenRequest { owners, ..Default::default() };
-    let answer = cluster.any(&request).await?;
-    check("tokens", answer.error_code, None)?;
+    let tokens = cluster.describe_delegation_tokens(&owners).await?;
     // The header begins with the end of this line.
-    out.raw(format!("Total number of tokens : {}", answer.tokens.len()).as_bytes())?;
+    out.raw(format!("Total number of tokens : {}", tokens.len()).as_bytes())?;
     header(out)?;
-    answer.tokens.iter().try_for_each(|token| described(token, out))
+    tokens.iter().try_for_each(|token| described(token, out))
 }
 
 fn described(token: &DescribedDelegationToken, out: &mut Out) -> Outcome {

@@ -2,18 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use ottla_protocol::messages::DeleteRecordsRequest;
-use ottla_protocol::messages::delete_records_request::{
-    DeleteRecordsPartition, DeleteRecordsTopic,
-};
 use serde_json::Value;
 
 use super::error::with_class;
 use super::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Spec};
 use super::{exit, parse, usage, with_cluster};
-use crate::client::offsets::by_topic;
-use crate::client::{Cluster, TopicPartition};
-use crate::failure::{Failure, Outcome, check};
+
+use crate::client::TopicPartition;
+use crate::failure::{Failure, Outcome};
 
 pub(super) const SPEC: Spec = Spec {
     about: "Deletes the records of partitions that lie before an offset.",
@@ -49,7 +45,7 @@ pub(super) fn main(arguments: &[String]) -> u8 {
     exit(offsets.and_then(|offsets| {
         with_cluster(&options, async |cluster, out| {
             out.line("Executing records delete operation")?;
-            let done = delete(cluster, &offsets).await?;
+            let done = cluster.delete_records(&offsets).await?;
             out.line("Records delete operation completed:")?;
             for (partition, result) in done {
                 out.line(&match result {
@@ -101,58 +97,6 @@ fn wanted(bytes: &[u8]) -> Outcome<BTreeMap<TopicPartition, i64>> {
         return Err(Failure::Failed(text));
     }
     Ok(offsets)
-}
-
-/// What became of each partition: its new first offset.
-async fn delete(
-    cluster: &mut Cluster,
-    offsets: &BTreeMap<TopicPartition, i64>,
-) -> Outcome<BTreeMap<TopicPartition, Outcome<i64>>> {
-    let mut done = BTreeMap::new();
-    let mut by_leader: BTreeMap<i32, Vec<TopicPartition>> = BTreeMap::new();
-    for partition in offsets.keys() {
-        match cluster.leaders(std::slice::from_ref(partition)).await {
-            Ok(leaders) => leaders.into_iter().for_each(|(leader, partitions)| {
-                by_leader.entry(leader).or_default().extend(partitions);
-            }),
-            Err(Failure::NotFound(_)) => {
-                // UNKNOWN_TOPIC_OR_PARTITION, where Kafka's client asks for a minute.
-                done.insert(partition.clone(), check("", 3, None).map(|()| 0));
-            }
-            Err(failure) => return Err(failure),
-        }
-    }
-    for (leader, partitions) in by_leader {
-        let wanted = partitions.iter().filter_map(|p| Some((p, *offsets.get(p)?)));
-        let topics = by_topic(wanted).into_iter().map(|(name, parts)| DeleteRecordsTopic {
-            name: name.into(),
-            partitions: parts
-                .into_iter()
-                .map(|(partition_index, offset)| DeleteRecordsPartition {
-                    partition_index,
-                    offset,
-                    ..Default::default()
-                })
-                .collect(),
-            ..Default::default()
-        });
-        let request = DeleteRecordsRequest {
-            topics: topics.collect(),
-            timeout_ms: cluster.timeout_ms(),
-            ..Default::default()
-        };
-        let answer = cluster.broker(leader, &request, i16::MAX).await?;
-        for topic in &answer.topics {
-            for part in &topic.partitions {
-                let partition = TopicPartition::new(&*topic.name, part.partition_index);
-                done.insert(
-                    partition,
-                    check("", part.error_code, None).map(|()| part.low_watermark),
-                );
-            }
-        }
-    }
-    Ok(done)
 }
 
 #[cfg(test)]

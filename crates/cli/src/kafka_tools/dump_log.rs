@@ -13,9 +13,9 @@ use self::decode::Decoder;
 use super::options::{Options, Spec};
 use super::{exit, parse, usage};
 use crate::client::consume::LIMITS;
-use crate::commands::log::segment::Entries;
 use crate::failure::{Failure, Outcome};
 use crate::io::output::Out;
+use crate::logdump::segment::Entries;
 
 pub(super) const SPEC: Spec = Spec {
     about: "Prints segments, indexes and producer snapshots. `ottla log dump` reads whole directories.",

@@ -2,12 +2,12 @@
 
 use ottla_protocol::ErrorCode;
 
-use crate::failure::{Failure, Refusal};
+use crate::failure::{ApiError, Failure};
 
 /// A failure as `package.Class: message`, as a Java tool prints an exception.
 pub(super) fn with_class(failure: &Failure) -> String {
     match failure {
-        Failure::Refused(refusal) => format!("{}: {}", class(refusal), message(refusal)),
+        Failure::Refused(error) => format!("{}: {}", class(error), message(error)),
         // What scripts look for when a password is wrong.
         Failure::Access(why) => format!("{EXCEPTIONS}.SaslAuthenticationException: {why}"),
         other => other.to_string(),
@@ -20,14 +20,14 @@ const EXCEPTIONS: &str = "org.apache.kafka.common.errors";
 /// The failure's message without its class.
 pub(super) fn message_of(failure: &Failure) -> String {
     match failure {
-        Failure::Refused(refusal) => message(refusal),
+        Failure::Refused(error) => message(error),
         other => other.to_string(),
     }
 }
 
 /// The name of the exception that Java clients throw for a code.
-fn class(refusal: &Refusal) -> String {
-    let name = match refusal.known() {
+fn class(error: &ApiError) -> String {
+    let name = match error.error_code() {
         None => "UnknownServerError".to_owned(),
         Some(ErrorCode::TopicAlreadyExists) => "TopicExists".to_owned(),
         Some(ErrorCode::InvalidConfig) => "InvalidConfiguration".to_owned(),
@@ -47,11 +47,11 @@ fn class(refusal: &Refusal) -> String {
 }
 
 /// The broker's message, or what Java's clients say for the code when it sent none.
-fn message(refusal: &Refusal) -> String {
-    if let Some(message) = refusal.message.as_deref().filter(|message| !message.is_empty()) {
+fn message(error: &ApiError) -> String {
+    if let Some(message) = error.message.as_deref().filter(|message| !message.is_empty()) {
         return message.to_owned();
     }
-    match refusal.known() {
+    match error.error_code() {
         Some(ErrorCode::UnknownTopicOrPartition) => {
             "This server does not host this topic-partition.".to_owned()
         }
@@ -68,7 +68,7 @@ fn message(refusal: &Refusal) -> String {
         Some(ErrorCode::GroupSubscribedToTopic) => {
             "The consumer group is actively subscribed to the topic.".to_owned()
         }
-        _ => refusal.words(),
+        _ => error.message_with_fallback(),
     }
 }
 

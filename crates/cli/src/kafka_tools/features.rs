@@ -3,17 +3,17 @@
 use std::collections::BTreeMap;
 
 use ottla_metadata::features::{self, METADATA_VERSION, MetadataVersion};
-use ottla_protocol::messages::update_features_request::FeatureUpdateKey;
-use ottla_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse, UpdateFeaturesRequest};
+use ottla_protocol::messages::ApiVersionsResponse;
 
 use super::error::message_of;
 use super::options::{
     BOOTSTRAP_CONTROLLER, BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec, long_names,
 };
 use super::{exit, parse, with_cluster};
-use crate::commands::storage::level_of;
-use crate::failure::{Failure, Outcome, check};
+use crate::client::admin::cluster::UpgradeType;
+use crate::failure::{Failure, Outcome};
 use crate::io::output::Out;
+use crate::storage_format::level_of;
 
 pub(super) const SPEC: Spec = Spec {
     about: "usage: kafka-features [--bootstrap-server HOST:PORT] \
@@ -70,17 +70,7 @@ pub(super) fn main(arguments: &[String]) -> u8 {
 fn describe(options: &Options) -> Outcome {
     let node = options.number::<i32>("node-id").map_err(Failure::Usage)?;
     with_cluster(options, async |cluster, out| {
-        let request = ApiVersionsRequest {
-            client_software_name: crate::client::CLIENT_ID.into(),
-            client_software_version: env!("CARGO_PKG_VERSION").into(),
-            ..Default::default()
-        };
-        let answer = match node {
-            Some(id) => cluster.broker(id, &request, i16::MAX).await?,
-            None => cluster.any(&request).await?,
-        };
-        check("ApiVersions", answer.error_code, None)?;
-        out.text(&levels(&answer))
+        out.text(&levels(&cluster.describe_features(node).await?))
     })
 }
 
@@ -172,34 +162,17 @@ fn update(options: &Options, change: Change) -> Outcome {
     let levels = wanted(options, change)?;
     let dry = options.has("dry-run");
     let upgrade_type = match (change, options.has("unsafe")) {
-        (Change::Upgrade, _) => 1,
-        (_, false) => 2,
-        (_, true) => 3,
+        (Change::Upgrade, _) => UpgradeType::Upgrade,
+        (_, false) => UpgradeType::SafeDowngrade,
+        (_, true) => UpgradeType::UnsafeDowngrade,
     };
     with_cluster(options, async |cluster, out| {
-        let updates = levels.iter().map(|(name, level)| FeatureUpdateKey {
-            feature: name.as_str().into(),
-            max_version_level: *level,
-            upgrade_type,
-            ..Default::default()
-        });
-        let request = UpdateFeaturesRequest {
-            timeout_ms: cluster.timeout_ms(),
-            feature_updates: updates.collect(),
-            validate_only: dry,
-            ..Default::default()
-        };
-        let answer = cluster.controller(&request, i16::MAX).await?;
-        let done = check("features", answer.error_code, answer.error_message.as_deref());
+        let results = cluster.update_features(&levels, upgrade_type, dry).await?;
         let mut failed = 0;
-        for (name, level) in &levels {
-            // Up to version 1 each feature has a result of its own.
-            let own = answer.results.iter().find(|result| &*result.feature == name);
-            let own = own.map(|own| check(name, own.error_code, own.error_message.as_deref()));
-            let why = done.as_ref().err().map(message_of);
-            let why = why.or_else(|| own.and_then(Result::err).as_ref().map(message_of));
+        for ((name, level), result) in levels.iter().zip(results) {
+            let why = result.as_ref().err().map(message_of);
             failed += usize::from(why.is_some());
-            out.line(&outcome((name, *level), (change, dry), why.as_deref()))?;
+            out.line(&outcome(name, *level, change, dry, why.as_deref()))?;
         }
         match failed {
             0 => Ok(()),
@@ -212,7 +185,7 @@ fn update(options: &Options, change: Change) -> Outcome {
 }
 
 /// The line about one feature, in Kafka's words.
-fn outcome((name, level): (&str, i16), (change, dry): (Change, bool), why: Option<&str>) -> String {
+fn outcome(name: &str, level: i16, change: Change, dry: bool, why: Option<&str>) -> String {
     let (verb, done, to) = match change {
         Change::Upgrade => ("upgrade", "upgraded", format!(" to {level}")),
         Change::Downgrade => ("downgrade", "downgraded", format!(" to {level}")),

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::error::with_class;
 use super::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec};
 use super::{parse, usage, with_cluster};
-use crate::client::offsets::{At, Isolation};
+use crate::client::admin::offsets::{IsolationLevel, OffsetSpec};
 use crate::client::{Cluster, TopicPartition};
 use crate::failure::{Failure, Outcome, check};
 use crate::io::output::Out;
@@ -65,7 +65,7 @@ pub(super) fn main(arguments: &[String]) -> u8 {
     }
 }
 
-fn time(options: &Options) -> Outcome<At> {
+fn time(options: &Options) -> Outcome<OffsetSpec> {
     let text = options.value("time").unwrap_or("latest");
     let named = NAMED.iter().find(|(name, _)| *name == text).map(|(_, number)| *number);
     let number = named.or_else(|| text.parse().ok()).ok_or_else(|| {
@@ -74,7 +74,7 @@ fn time(options: &Options) -> Outcome<At> {
             "Malformed time argument {text}. Please use {names}, or a specified long format timestamp"
         ))
     })?;
-    Ok(if number == -1 { At::Latest } else { At::Time(number) })
+    Ok(if number == -1 { OffsetSpec::Latest } else { OffsetSpec::Time(number) })
 }
 
 /// Which partitions are meant: any of these.
@@ -159,7 +159,7 @@ fn pattern(text: &str) -> Outcome<Pattern> {
     Pattern::topics(if text.is_empty() { ".*" } else { text })
 }
 
-async fn print(cluster: &mut Cluster, at: At, rules: &Rules, out: &mut Out) -> Outcome {
+async fn print(cluster: &mut Cluster, at: OffsetSpec, rules: &Rules, out: &mut Out) -> Outcome {
     let mut wanted = Vec::new();
     for topic in cluster.all_topics().await? {
         if topic.is_internal && !rules.internal {
@@ -176,7 +176,7 @@ async fn print(cluster: &mut Cluster, at: At, rules: &Rules, out: &mut Out) -> O
         let text = "Could not match any topic-partitions with the specified filters";
         return Err(Failure::NotFound(text.to_owned()));
     }
-    let (found, refused) = cluster.offsets_each(&wanted, Isolation::default()).await?;
+    let (found, refused) = cluster.list_offsets_partial(&wanted, IsolationLevel::default()).await?;
     for (partition, offset) in found {
         if let Some(offset) = offset {
             out.line(&format!("{}:{}:{offset}", partition.topic, partition.partition))?;

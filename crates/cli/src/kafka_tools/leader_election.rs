@@ -1,15 +1,14 @@
 //! `kafka-leader-election`.
 
-use ottla_protocol::messages::ElectLeadersRequest;
-use ottla_protocol::messages::elect_leaders_request::TopicPartitions;
+use ottla_protocol::ErrorCode;
 use serde_json::Value;
 
 use super::error::with_class;
 use super::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec};
 use super::{exit, parse, usage, with_cluster};
 use crate::client::TopicPartition;
-use crate::client::offsets::by_topic;
-use crate::failure::{Failure, Outcome, check};
+use crate::client::admin::partitions::ElectionType;
+use crate::failure::{Failure, Outcome};
 
 pub(super) const SPEC: Spec = Spec {
     about: "Elects leaders of partitions anew.",
@@ -32,9 +31,6 @@ pub(super) const SPEC: Spec = Spec {
     ],
     optional: &[],
 };
-
-/// ELECTION_NOT_NEEDED.
-const NOT_NEEDED: i16 = 84;
 
 pub(super) fn main(arguments: &[String]) -> u8 {
     let options = match parse(&SPEC, arguments) {
@@ -86,38 +82,24 @@ fn elect(options: &Options) -> Outcome {
         .value("election-type")
         .ok_or_else(|| Failure::Usage("Missing required option(s): election-type".to_owned()))?;
     let name = name.to_uppercase();
-    let kind = ["PREFERRED", "UNCLEAN"].iter().position(|known| *known == name);
-    let kind = kind.and_then(|kind| i8::try_from(kind).ok()).ok_or_else(|| {
-        Failure::Usage(format!("Cannot parse argument '{name}' of option election-type"))
-    })?;
+    let kind = match name.as_str() {
+        "PREFERRED" => ElectionType::Preferred,
+        "UNCLEAN" => ElectionType::Unclean,
+        _ => {
+            let text = format!("Cannot parse argument '{name}' of option election-type");
+            return Err(Failure::Usage(text));
+        }
+    };
     let partitions = partitions(options)?;
     with_cluster(options, async |cluster, out| {
-        let topics = partitions.as_ref().map(|partitions| {
-            let topics = by_topic(partitions.iter().map(|partition| (partition, ())));
-            let topic = |(name, parts): (&str, Vec<(i32, ())>)| TopicPartitions {
-                topic: name.into(),
-                partitions: parts.into_iter().map(|(index, ())| index).collect(),
-                ..Default::default()
-            };
-            topics.into_iter().map(topic).collect()
-        });
-        let request = ElectLeadersRequest {
-            election_type: kind,
-            topic_partitions: topics,
-            timeout_ms: cluster.timeout_ms(),
-            ..Default::default()
-        };
-        let answer = cluster.controller(&request, i16::MAX).await?;
-        check("ElectLeaders", answer.error_code, None)?;
         let (mut done, mut valid, mut failed) = (Vec::new(), Vec::new(), Vec::new());
-        for topic in &answer.replica_election_results {
-            for part in &topic.partition_result {
-                let partition = format!("{}-{}", &*topic.topic, part.partition_id);
-                match check("", part.error_code, part.error_message.as_deref()) {
-                    Ok(()) => done.push(partition),
-                    Err(_) if part.error_code == NOT_NEEDED => valid.push(partition),
-                    Err(failure) => failed.push((partition, with_class(&failure))),
+        for (partition, result) in cluster.elect_leaders(kind, partitions.as_deref()).await? {
+            match result {
+                Ok(()) => done.push(partition.to_string()),
+                Err(failure) if failure.code() == Some(ErrorCode::ElectionNotNeeded) => {
+                    valid.push(partition.to_string())
                 }
+                Err(failure) => failed.push((partition, with_class(&failure))),
             }
         }
         if !done.is_empty() {

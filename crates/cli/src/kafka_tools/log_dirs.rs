@@ -1,6 +1,5 @@
 //! `kafka-log-dirs`.
 
-use ottla_protocol::messages::DescribeLogDirsRequest;
 use ottla_protocol::messages::describe_log_dirs_response::DescribeLogDirsResult;
 use serde_json::{Value, json};
 
@@ -8,6 +7,7 @@ use super::error::with_class;
 use super::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec};
 use super::{exit, parse, usage, with_cluster};
 use crate::client::Cluster;
+use crate::client::admin::log_dirs::logs_in;
 use crate::failure::{Failure, Outcome, check};
 
 pub(super) const SPEC: Spec = Spec {
@@ -38,8 +38,7 @@ pub(super) fn main(arguments: &[String]) -> u8 {
         out.line("Querying brokers for log directories information")?;
         let mut rows = Vec::new();
         for broker in &brokers {
-            let request = DescribeLogDirsRequest { topics: None, ..Default::default() };
-            let answer = cluster.broker(*broker, &request, i16::MAX).await?;
+            let answer = cluster.describe_log_dirs(*broker, None).await?;
             check(format_args!("log directories of broker {broker}"), answer.error_code, None)?;
             let dirs: Vec<_> = answer.results.iter().map(|dir| row(dir, &topics)).collect();
             rows.push(json!({"broker": broker, "logDirs": dirs}));
@@ -77,16 +76,13 @@ fn brokers(options: &Options, cluster: &Cluster) -> Outcome<Vec<i32>> {
 }
 
 fn row(dir: &DescribeLogDirsResult, wanted: &[&str]) -> Value {
-    let topics =
-        dir.topics.iter().filter(|topic| wanted.is_empty() || wanted.contains(&&*topic.name));
-    let partitions = topics.flat_map(|topic| {
-        topic.partitions.iter().map(|part| {
-            json!({
-                "partition": format!("{}-{}", &*topic.name, part.partition_index),
-                "size": part.partition_size,
-                "offsetLag": part.offset_lag,
-                "isFuture": part.is_future_key,
-            })
+    let logs = logs_in(dir).filter(|(p, _)| wanted.is_empty() || wanted.contains(&&*p.topic));
+    let partitions = logs.map(|(partition, log)| {
+        json!({
+            "partition": partition.to_string(),
+            "size": log.partition_size,
+            "offsetLag": log.offset_lag,
+            "isFuture": log.is_future_key,
         })
     });
     let error = check("", dir.error_code, None).err();

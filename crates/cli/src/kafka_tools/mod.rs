@@ -30,7 +30,7 @@ mod options;
 mod producer_perf;
 mod quorum;
 mod quotas;
-pub(crate) mod reassign;
+mod reassign;
 mod scram;
 mod server_start;
 mod server_stop;
@@ -42,11 +42,11 @@ mod transactions;
 use std::time::Duration;
 
 use crate::client::{Access, Cluster, Target};
-use crate::commands::block_on;
-use crate::failure::{Failure, Outcome, tell_as_kafka};
+use crate::failure::{Failure, Outcome, exit_code, tell_as_kafka};
 use crate::io::output::Out;
 use crate::kafka_tools::options::Options;
 use crate::properties::Properties;
+use crate::runtime::with_connection;
 
 /// What a JVM client gives a request before it gives up: `default.api.timeout.ms`.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -152,18 +152,12 @@ fn within(
 /// Some servers, and how a client with these properties is let in.
 fn target(servers: &str, timeout: Duration, client: &Properties) -> Outcome<Target> {
     let access = Access::new(client).map_err(Failure::Failed)?;
-    Ok(Target::parse(servers, timeout).map_err(Failure::Usage)?.with(access))
+    Ok(Target::parse(servers, timeout).map_err(Failure::Usage)?.with_access(access))
 }
 
 /// Connects to the first server that answers, and works.
 fn at(target: Target, work: impl AsyncFnOnce(&mut Cluster, &mut Out) -> Outcome) -> Outcome {
-    let mut out = Out::of_kafka_tool();
-    block_on(async {
-        let mut cluster = Cluster::connect(target).await?;
-        let done = work(&mut cluster, &mut out).await;
-        out.flush()?;
-        done
-    })?
+    with_connection(target, Out::of_kafka_tool(), work)
 }
 
 /// Parses the arguments; usage errors, `--help` and `--version` end here, with an exit code.
@@ -193,7 +187,7 @@ fn usage(spec: &options::Spec, error: &str) -> u8 {
 fn exit(done: Outcome) -> u8 {
     match done {
         Ok(()) | Err(Failure::OutputClosed) => 0,
-        Err(failure @ Failure::Signal(_)) => failure.exit_code(),
+        Err(failure @ Failure::Signal(_)) => exit_code(&failure),
         Err(failure) => {
             tell_as_kafka(error::with_class(&failure));
             1

@@ -11,7 +11,7 @@ use ottla_protocol::records::{Compression, Record};
 use self::meter::Meter;
 use super::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec, long_names};
 use super::{TIMEOUT, at, exit, parse, target, usage};
-use crate::client::produce::{Produce, Producer};
+use crate::client::produce::{Producer, ProducerConfig};
 use crate::client::{Cluster, Target};
 use crate::failure::{Failure, Outcome};
 use crate::io::output::Out;
@@ -83,7 +83,7 @@ enum Keys {
 struct Plan {
     target: Target,
     topic: String,
-    how: Produce,
+    how: ProducerConfig,
     records: u64,
     warmup: u64,
     /// Records a second.
@@ -170,7 +170,7 @@ impl Settings {
         target(servers, TIMEOUT, &self.0)
     }
 
-    fn how(&self) -> Outcome<Produce> {
+    fn how(&self) -> Outcome<ProducerConfig> {
         let codec = self.0.get("compression.type").unwrap_or("none");
         let compression = Compression::ALL.into_iter().find(|known| known.name() == codec);
         let compression = compression
@@ -185,7 +185,7 @@ impl Settings {
                 )));
             }
         };
-        Ok(Produce { compression, acks })
+        Ok(ProducerConfig { compression, acks })
     }
 }
 
@@ -294,7 +294,7 @@ async fn run(plan: &Plan, cluster: &mut Cluster, out: &mut Out) -> Outcome {
             value: Some(value),
             headers: Vec::new(),
         };
-        producer.add(cluster, (&plan.topic, None), record).await?;
+        producer.append(cluster, &plan.topic, None, record).await?;
         meter.acknowledged(producer.sent, out)?;
         if let Some(pause) = meter.ahead(number + 1, plan.throughput) {
             producer.flush(cluster).await?;

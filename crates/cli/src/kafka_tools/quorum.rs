@@ -4,11 +4,7 @@ use std::path::{Path, PathBuf};
 
 use ottla_protocol::Uuid;
 use ottla_protocol::messages::add_raft_voter_request::Listener;
-use ottla_protocol::messages::describe_quorum_request;
 use ottla_protocol::messages::describe_quorum_response::{Node, PartitionData, ReplicaState};
-use ottla_protocol::messages::{
-    AddRaftVoterRequest, DescribeQuorumRequest, RemoveRaftVoterRequest, UnregisterBrokerRequest,
-};
 use ottla_server::{Options as Configuration, RealDisk};
 use ottla_storage::dirs::MetaProperties;
 
@@ -17,8 +13,8 @@ use super::options::{
 };
 use super::table::tabs;
 use super::{exit, parse, usage, with_cluster};
-use crate::client::{Address, Cluster};
-use crate::failure::{Failure, Outcome, check};
+use crate::client::Address;
+use crate::failure::{Failure, Outcome};
 use crate::io::output::Out;
 use crate::time::now_millis;
 
@@ -85,32 +81,14 @@ fn describe(options: &Options) -> Outcome {
         return wrong("The option --human-readable is only supported along with --replication");
     }
     with_cluster(options, async |cluster, out| {
-        let (part, nodes) = quorum(cluster).await?;
+        let (part, nodes) = cluster.describe_metadata_quorum().await?.ok_or_else(|| {
+            Failure::Failed("the broker tells nothing about __cluster_metadata".to_owned())
+        })?;
         if replication {
             return out.text(&replicas(&part, options.has("human-readable")));
         }
         print_status(cluster.id.as_deref().unwrap_or_default(), &part, &nodes, out)
     })
-}
-
-/// The state of the quorum's only partition, and how its nodes are reached.
-async fn quorum(cluster: &mut Cluster) -> Outcome<(PartitionData, Vec<Node>)> {
-    let request = DescribeQuorumRequest {
-        topics: vec![describe_quorum_request::TopicData {
-            topic_name: "__cluster_metadata".into(),
-            partitions: vec![describe_quorum_request::PartitionData::default()],
-            ..Default::default()
-        }],
-        ..Default::default()
-    };
-    let answer = cluster.any(&request).await?;
-    check("DescribeQuorum", answer.error_code, answer.error_message.as_deref())?;
-    let part = answer.topics.into_iter().flat_map(|topic| topic.partitions).next();
-    let part = part.ok_or_else(|| {
-        Failure::Failed("the broker tells nothing about __cluster_metadata".to_owned())
-    })?;
-    check("DescribeQuorum", part.error_code, part.error_message.as_deref())?;
-    Ok((part, answer.nodes))
 }
 
 fn print_status(id: &str, part: &PartitionData, nodes: &[Node], out: &mut Out) -> Outcome {
@@ -229,16 +207,7 @@ fn add(options: &Options) -> Outcome {
         return print(&format!("DRY RUN of adding {what}"));
     }
     with_cluster(options, async |cluster, out| {
-        let request = AddRaftVoterRequest {
-            cluster_id: None,
-            timeout_ms: cluster.timeout_ms(),
-            voter_id: new.id,
-            voter_directory_id: new.directory,
-            listeners: new.listeners.clone(),
-            ..Default::default()
-        };
-        let answer = cluster.controller(&request, i16::MAX).await?;
-        check(&what, answer.error_code, answer.error_message.as_deref())?;
+        cluster.add_raft_voter(new.id, new.directory, new.listeners).await?;
         out.line(&format!("Added {what}"))
     })
 }
@@ -304,19 +273,10 @@ fn remove(options: &Options) -> Outcome {
         return print(&format!("DRY RUN of removing {what}"));
     }
     with_cluster(options, async |cluster, out| {
-        let request = RemoveRaftVoterRequest {
-            cluster_id: None,
-            voter_id: id,
-            voter_directory_id: directory,
-            ..Default::default()
-        };
-        let answer = cluster.controller(&request, i16::MAX).await?;
-        check(&what, answer.error_code, answer.error_message.as_deref())?;
+        cluster.remove_raft_voter(id, directory).await?;
         out.line(&format!("Removed {what}"))?;
         if options.has("unregister") {
-            let request = UnregisterBrokerRequest { broker_id: id, ..Default::default() };
-            let answer = cluster.controller(&request, i16::MAX).await?;
-            check(format_args!("node {id}"), answer.error_code, answer.error_message.as_deref())?;
+            cluster.unregister_broker(id).await?;
             out.line(&format!("Unregistered node {id}"))?;
         }
         Ok(())

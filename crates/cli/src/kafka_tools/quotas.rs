@@ -3,9 +3,7 @@
 use super::configs::Entity;
 use super::scram::{self, is_mechanism};
 use crate::client::Cluster;
-use crate::client::quotas::{
-    Component, Quotas, alter as alter_quotas, describe as describe_quotas,
-};
+use crate::client::admin::quotas::{Component, Quotas};
 use crate::failure::{Failure, Outcome};
 use crate::io::output::Out;
 
@@ -24,7 +22,7 @@ pub(super) async fn describe(entities: &[Entity], cluster: &mut Cluster, out: &m
         Some((!name.is_empty()).then(|| name.clone()))
     };
     let filter: Vec<_> = entities.iter().map(|entity| (wire(entity), name(entity))).collect();
-    for quotas in describe_quotas(cluster, &filter, true).await? {
+    for quotas in cluster.describe_client_quotas(&filter, true).await? {
         let values: Vec<_> =
             quotas.values.iter().map(|(key, value)| format!("{key}={value:?}")).collect();
         out.line(&format!("Quota configs for {} are {}", words(&quotas), values.join(", ")))?;
@@ -114,7 +112,7 @@ async fn check_set(entities: &[Entity], removed: &[String], cluster: &mut Cluste
     }
     let name = |entity: &Entity| Some(entity.name.clone().filter(|name| !name.is_empty()));
     let filter: Vec<_> = entities.iter().map(|entity| (wire(entity), name(entity))).collect();
-    let found = describe_quotas(cluster, &filter, true).await?;
+    let found = cluster.describe_client_quotas(&filter, true).await?;
     let set = |key: &String| found.iter().any(|quotas| quotas.values.iter().any(|(k, _)| k == key));
     let missing: Vec<_> = removed.iter().filter(|key| !set(key)).map(String::as_str).collect();
     match missing.is_empty() {
@@ -125,7 +123,8 @@ async fn check_set(entities: &[Entity], removed: &[String], cluster: &mut Cluste
 
 pub(super) async fn alter(
     entities: &[Entity],
-    (added, removed): (Vec<(String, String)>, Vec<String>),
+    added: Vec<(String, String)>,
+    removed: Vec<String>,
     cluster: &mut Cluster,
 ) -> Outcome {
     let keys = added.iter().map(|(key, _)| key).chain(&removed);
@@ -136,7 +135,7 @@ pub(super) async fn alter(
         removed.into_iter().partition(|key| is_mechanism(key));
     if !users.is_empty() || !users_gone.is_empty() {
         let user = entities.first().and_then(|entity| entity.name.clone()).unwrap_or_default();
-        return scram::alter(cluster, &user, (&users, &users_gone)).await;
+        return scram::alter(cluster, &user, &users, &users_gone).await;
     }
     check_set(entities, &quotas_gone, cluster).await?;
     let mut changes = Vec::new();
@@ -154,5 +153,5 @@ pub(super) async fn alter(
         (wire(entity), entity.name.clone().filter(|name| !name.is_empty()))
     };
     let entity: Vec<_> = entities.iter().map(component).collect();
-    alter_quotas(cluster, &entity, &changes).await
+    cluster.alter_client_quotas(&entity, &changes).await
 }

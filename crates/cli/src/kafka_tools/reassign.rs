@@ -6,13 +6,15 @@ mod plan;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use self::cluster::{Place, assign, assigned, move_replicas, places};
-use self::plan::{Assignment, Directories, Plan, Replica, Traffic, join, render, repeated};
+use self::cluster::{assign, assigned, move_replicas};
+use self::plan::{Directories, Plan, join, render, repeated};
 use super::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec};
 use super::{TIMEOUT, exit, parse, usage, within};
-use crate::client::reassignments::Ongoing;
+use crate::client::admin::configs::{AlterConfigOp, ConfigResource};
+use crate::client::admin::log_dirs::{Replica, ReplicaLogDirs};
+use crate::client::admin::reassignments::{Assignment, PartitionReassignment};
+use crate::client::admin::throttles::LOG_DIR_RATE_KEY;
 use crate::client::{Cluster, TopicPartition};
-use crate::commands::config::{Change, Kind, Resource, alter};
 use crate::failure::{Failure, Outcome, file_error};
 use crate::io::output::Out;
 
@@ -95,14 +97,6 @@ const ACTIONS: [(&str, &[&str], &[&str]); 5] = [
 /// How long a replica is waited for that is to be moved to a directory.
 const MOVE_MS: u64 = 10_000;
 
-/// The rates of brokers that throttle moves.
-const RATES: [&str; 2] =
-    ["leader.replication.throttled.rate", "follower.replication.throttled.rate"];
-const DIRECTORY_RATE: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
-/// The replicas of topics that the rates are for.
-const THROTTLED: [&str; 2] =
-    ["leader.replication.throttled.replicas", "follower.replication.throttled.replicas"];
-
 pub(super) fn main(arguments: &[String]) -> u8 {
     let options = match parse(&SPEC, arguments) {
         Ok(options) => options,
@@ -178,7 +172,7 @@ fn replicas_of(assignment: &Assignment) -> impl Iterator<Item = Replica> {
 
 /// The directories that an assignment's replicas are in.
 async fn directories(cluster: &mut Cluster, assignment: &Assignment) -> Outcome<Directories> {
-    let found = places(cluster, replicas_of(assignment)).await?;
+    let found = cluster.describe_replica_log_dirs(replicas_of(assignment)).await?;
     Ok(found.into_iter().filter_map(|(replica, place)| Some((replica, place.current?))).collect())
 }
 
@@ -233,7 +227,7 @@ async fn execute(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Out
     let directory_throttle = rate(number("replica-alter-log-dirs-throttle")?);
     let plan = plan(options)?;
     let wanted = plan.checked()?;
-    let moving = cluster.reassignments().await?;
+    let moving = cluster.list_partition_reassignments().await?;
     if !options.has("additional") && !moving.is_empty() {
         return Err(Failure::Failed(
             "Cannot execute because there is an existing partition assignment.  Use --additional to \
@@ -266,14 +260,14 @@ async fn execute(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Out
         )?;
     }
     if let Some(rate) = throttle {
-        slow_down(cluster, (&moving, &wanted, &current), rate).await?;
+        cluster.set_replication_throttles(&moving, &wanted, &current, rate).await?;
         out.line(&format!("The inter-broker throttle limit was set to {rate} B/s"))?;
     }
     if let Some(rate) = directory_throttle {
         let brokers: BTreeSet<_> = plan.directories.keys().map(|replica| replica.broker).collect();
         for broker in brokers {
-            let change = Change::Set(DIRECTORY_RATE.to_owned(), rate.to_string());
-            alter(cluster, &resource(Kind::Broker, broker), &[change]).await?;
+            let change = AlterConfigOp::Set(LOG_DIR_RATE_KEY.to_owned(), rate.to_string());
+            cluster.incremental_alter_configs(&ConfigResource::broker(broker), &[change]).await?;
         }
         out.line(&format!("The replica-alter-dir throttle limit was set to {rate} B/s"))?;
     }
@@ -287,7 +281,7 @@ async fn execute(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Out
     let s = if wanted.len() == 1 { "" } else { "s" };
     let names = join(wanted.keys());
     out.line(&format!("Successfully started partition reassignment{s} for {names}"))?;
-    move_replicas(cluster, plan.directories, (patience(options)?, out)).await
+    move_replicas(cluster, plan.directories, patience(options)?, out).await
 }
 
 /// For how long a replica is waited for.
@@ -296,79 +290,29 @@ fn patience(options: &Options) -> Outcome<Duration> {
     Ok(Duration::from_millis(millis.unwrap_or(MOVE_MS)))
 }
 
-fn resource(kind: Kind, name: impl ToString) -> Resource {
-    Resource { kind, name: name.to_string() }
-}
-
-/// Bounds what brokers copy for the replicas that are moved: those that are on their way, and those that are
-/// wanted elsewhere than they are now.
-pub(crate) async fn slow_down(
-    cluster: &mut Cluster,
-    (ongoing, wanted, current): (&BTreeMap<TopicPartition, Ongoing>, &Assignment, &Assignment),
-    rate: i64,
-) -> Outcome {
-    let traffic = Traffic::of(ongoing, (wanted, current));
-    for (topic, (from, to)) in &traffic.topics {
-        let changes = THROTTLED.into_iter().zip([from, to]);
-        let changes = changes.map(|(key, value)| Change::Set(key.to_owned(), join(value)));
-        alter(cluster, &resource(Kind::Topic, topic), &changes.collect::<Vec<_>>()).await?;
-    }
-    limit_brokers(cluster, traffic.brokers, rate).await
-}
-
-/// Bounds what brokers copy of the replicas that are throttled. One that cannot be reached copies nothing.
-pub(crate) async fn limit_brokers(
-    cluster: &mut Cluster,
-    brokers: impl IntoIterator<Item = i32>,
-    rate: i64,
-) -> Outcome {
-    let changes = RATES.map(|key| Change::Set(key.to_owned(), rate.to_string()));
-    for broker in brokers {
-        match alter(cluster, &resource(Kind::Broker, broker), &changes).await {
-            Err(Failure::Unreachable(_)) => {}
-            altered => altered?,
-        }
-    }
-    Ok(())
-}
-
-/// Takes the throttles of moves away from the brokers that run and from the topics, and says so. A failure keeps
-/// none of the others.
-pub(crate) async fn clear_throttles(
-    cluster: &mut Cluster,
-    topics: &[String],
-    mut say: impl FnMut(&str) -> Outcome,
-) -> Outcome {
-    let brokers: Vec<_> = cluster.nodes.keys().copied().collect();
+/// Removes the throttles from the running brokers and from `topics`. One failure does not stop the rest.
+async fn clear_throttles(cluster: &mut Cluster, topics: &[String], out: &mut Out) -> Outcome {
     let s = |count: usize| if count == 1 { "" } else { "s" };
-    let names = join(&brokers);
-    say(&format!("Clearing broker-level throttles on broker{} {names}", s(brokers.len())))?;
-    let unset = |key: &str| Change::Unset(key.to_owned());
-    let changes = [unset(RATES[0]), unset(RATES[1]), unset(DIRECTORY_RATE)];
-    let mut done = Ok(());
-    for broker in brokers {
-        done = done.and(alter(cluster, &resource(Kind::Broker, broker), &changes).await);
-    }
+    let (names, count) = (join(cluster.nodes.keys()), cluster.nodes.len());
+    out.line(&format!("Clearing broker-level throttles on broker{} {names}", s(count)))?;
+    let brokers = cluster.clear_broker_throttles().await;
     let names = join(topics);
-    say(&format!("Clearing topic-level throttles on topic{} {names}", s(topics.len())))?;
-    for topic in topics {
-        done = done.and(alter(cluster, &resource(Kind::Topic, topic), &THROTTLED.map(unset)).await);
-    }
-    done
+    out.line(&format!("Clearing topic-level throttles on topic{} {names}", s(topics.len())))?;
+    brokers.and(cluster.clear_topic_throttles(topics).await)
 }
 
 async fn verify(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Outcome {
     let plan = plan(options)?;
     let wanted = plan.assignment();
-    let moving = cluster.reassignments().await?;
+    let moving = cluster.list_partition_reassignments().await?;
     let topics = topics_of(&wanted);
     let current = assigned(cluster, &topics).await?;
     out.line("Status of partition reassignment:")?;
     for (partition, ids) in &wanted {
         let now = current.get(partition).map_or(&[][..], Vec::as_slice);
-        out.line(&state(partition, (ids, now), moving.contains_key(partition)))?;
+        out.line(&state(partition, ids, now, moving.contains_key(partition)))?;
     }
-    let found = places(cluster, plan.directories.keys().cloned()).await?;
+    let found = cluster.describe_replica_log_dirs(plan.directories.keys().cloned()).await?;
     let lines =
         plan.directories.iter().map(|(replica, want)| place(replica, want, found.get(replica)));
     out.line(&lines.collect::<Vec<_>>().join("\n"))?;
@@ -379,13 +323,13 @@ async fn verify(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Outc
         && !plan.directories.iter().any(is_moving)
         && !options.has("preserve-throttles")
     {
-        clear_throttles(cluster, &topics, |line| out.line(line)).await?;
+        clear_throttles(cluster, &topics, out).await?;
     }
     Ok(())
 }
 
 /// Whether a partition is with the brokers that it is to be with.
-fn state(partition: &TopicPartition, (want, now): (&[i32], &[i32]), moves: bool) -> String {
+fn state(partition: &TopicPartition, want: &[i32], now: &[i32], moves: bool) -> String {
     if moves {
         format!("Reassignment of partition {partition} is still in progress.")
     } else if want == now {
@@ -400,9 +344,9 @@ fn state(partition: &TopicPartition, (want, now): (&[i32], &[i32]), moves: bool)
 }
 
 /// Whether a replica is in the directory that it is to be in.
-fn place(replica: &Replica, want: &str, found: Option<&Place>) -> String {
+fn place(replica: &Replica, want: &str, found: Option<&ReplicaLogDirs>) -> String {
     let Replica { broker, partition } = replica;
-    let Some(Place { current: Some(current), future }) = found else {
+    let Some(ReplicaLogDirs { current: Some(current), future }) = found else {
         return format!(
             "Partition {partition} is not found in any live log dir on broker {broker}. There is likely an \
              offline log directory on the broker."
@@ -427,7 +371,7 @@ fn place(replica: &Replica, want: &str, found: Option<&Place>) -> String {
 async fn cancel(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Outcome {
     let plan = plan(options)?;
     let wanted = plan.assignment();
-    let moving = cluster.reassignments().await?;
+    let moving = cluster.list_partition_reassignments().await?;
     let back: BTreeMap<_, _> = wanted
         .keys()
         .filter(|one| moving.contains_key(one))
@@ -448,27 +392,27 @@ async fn cancel(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Outc
         out.line(&format!("Successfully cancelled partition reassignment{s} for: {names}"))?;
     }
     // A replica stays where it is when it is moved there.
-    let found = places(cluster, plan.directories.keys().cloned()).await?;
+    let found = cluster.describe_replica_log_dirs(plan.directories.keys().cloned()).await?;
     let moved = found.into_iter().filter(|(_, place)| place.future.is_some());
     let stay: Directories =
         moved.filter_map(|(replica, place)| Some((replica, place.current?))).collect();
     if stay.is_empty() {
         out.line("None of the specified partition moves are active.")?;
     }
-    move_replicas(cluster, stay, (patience(options)?, out)).await?;
+    move_replicas(cluster, stay, patience(options)?, out).await?;
     match options.has("preserve-throttles") {
         true => Ok(()),
-        false => clear_throttles(cluster, &topics_of(&wanted), |line| out.line(line)).await,
+        false => clear_throttles(cluster, &topics_of(&wanted), out).await,
     }
 }
 
 async fn list(cluster: &mut Cluster, out: &mut Out) -> Outcome {
-    let moving = cluster.reassignments().await?;
+    let moving = cluster.list_partition_reassignments().await?;
     if moving.is_empty() {
         return out.line("No partition reassignments found.");
     }
     out.line("Current partition reassignments:")?;
-    for (partition, Ongoing { replicas, adding, removing }) in moving {
+    for (partition, PartitionReassignment { replicas, adding, removing }) in moving {
         let part = |name: &str, ids: Vec<i32>| match ids.is_empty() {
             true => String::new(),
             false => format!(" {name}: {}.", join(ids)),
@@ -520,11 +464,11 @@ mod tests {
     #[test]
     fn each_state_has_its_sentence() {
         let partition = TopicPartition::new("t", 0);
-        assert!(state(&partition, (&[1], &[1]), true).ends_with("still in progress."));
-        assert!(state(&partition, (&[1], &[1]), false).ends_with("is completed."));
-        assert!(state(&partition, (&[1, 2], &[1]), false).ends_with("set is 1 rather than 1,2."));
+        assert!(state(&partition, &[1], &[1], true).ends_with("still in progress."));
+        assert!(state(&partition, &[1], &[1], false).ends_with("is completed."));
+        assert!(state(&partition, &[1, 2], &[1], false).ends_with("set is 1 rather than 1,2."));
         let replica = Replica { broker: 1, partition };
-        let at = |current: &str, future: Option<&str>| Place {
+        let at = |current: &str, future: Option<&str>| ReplicaLogDirs {
             current: Some(current.to_owned()),
             future: future.map(str::to_owned),
         };

@@ -4,14 +4,15 @@ use ottla_protocol::messages::DescribeUserScramCredentialsRequest;
 use ottla_protocol::messages::alter_user_scram_credentials_request::ScramCredentialUpsertion;
 use ottla_security::Secret;
 
-use crate::client::{Cluster, users};
-use crate::commands::user::{self, ITERATIONS, ITERATIONS_MAX, scram};
+use crate::client::Cluster;
+use crate::client::admin::users::Credential;
 use crate::failure::{Failure, Outcome};
+use crate::scram::{ITERATIONS, ITERATIONS_MAX, credential, parse_mechanism};
 
 /// Whether a setting of a user is a credential.
 pub(super) fn is_mechanism(name: &str) -> bool {
     // Other cases are settings that nobody knows.
-    scram(name).is_ok() && name.starts_with("SCRAM")
+    parse_mechanism(name).is_ok() && name.starts_with("SCRAM")
 }
 
 /// Users and their credentials in the words of the tool; all users without a name.
@@ -19,13 +20,14 @@ pub(super) async fn describe(
     cluster: &mut Cluster,
     name: Option<&str>,
 ) -> Outcome<Vec<(String, String)>> {
-    if name == Some("") || !cluster.serves::<DescribeUserScramCredentialsRequest>().await {
+    if name == Some("") || !cluster.supports::<DescribeUserScramCredentialsRequest>().await {
         return Ok(Vec::new());
     }
-    let words = |credential: &users::Credential| {
+    let words = |credential: &Credential| {
         format!("{}=iterations={}", credential.name(), credential.iterations)
     };
-    let found = users::describe(cluster, name).await?.into_iter().map(|(user, credentials)| {
+    let found = cluster.describe_user_scram_credentials(name).await?;
+    let found = found.into_iter().map(|(user, credentials)| {
         (user, credentials.iter().map(words).collect::<Vec<_>>().join(", "))
     });
     Ok(found.collect())
@@ -35,12 +37,14 @@ pub(super) async fn describe(
 pub(super) async fn alter(
     cluster: &mut Cluster,
     user: &str,
-    (set, removed): (&[(String, String)], &[String]),
+    set: &[(String, String)],
+    removed: &[String],
 ) -> Outcome {
     let set = set.iter().map(|(mechanism, settings)| upsertion(user, mechanism, settings));
-    let removed = removed.iter().map(|mechanism| scram(mechanism).map_err(Failure::Usage));
+    let removed =
+        removed.iter().map(|mechanism| parse_mechanism(mechanism).map_err(Failure::Usage));
     let (set, removed) = (set.collect::<Outcome<_>>()?, removed.collect::<Outcome<_>>()?);
-    user::alter(cluster, user, set, removed).await
+    cluster.alter_user_scram_credentials(user, set, removed).await
 }
 
 /// A credential from `iterations=4096,password=secret`.
@@ -72,8 +76,8 @@ fn upsertion(user: &str, mechanism: &str, settings: &str) -> Outcome<ScramCreden
             "Iterations {iterations} is greater than the maximum {ITERATIONS_MAX} allowed for {mechanism}"
         )));
     }
-    let hash = scram(mechanism).map_err(Failure::Usage)?;
-    Ok(user::credential(user, hash, (&Secret::from(password), iterations)))
+    let hash = parse_mechanism(mechanism).map_err(Failure::Usage)?;
+    Ok(credential(user, hash, &Secret::from(password), iterations))
 }
 
 /// Arguments as they may be shown.

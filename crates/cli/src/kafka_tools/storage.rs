@@ -9,9 +9,9 @@ use ottla_storage::dirs::MetaProperties;
 
 use super::options::{Options, Spec};
 use super::{exit, usage};
-use crate::commands::storage::{first_voters, level_of, levels};
 use crate::failure::{Failure, Outcome};
-use crate::scram::credential;
+use crate::scram::parse_add_scram;
+use crate::storage_format::{first_voters, level_of, levels};
 
 pub(super) const SPEC: Spec = Spec {
     about: "usage: kafka-storage {info,format,version-mapping,random-uuid} ...",
@@ -163,7 +163,7 @@ fn format(options: &Options) -> Outcome {
     let voters =
         first_voters(options.has("standalone"), options.has("no-initial-controllers"), initial)
             .map_err(Failure::Usage)?;
-    let credentials = options.values("add-scram").into_iter().map(credential);
+    let credentials = options.values("add-scram").into_iter().map(parse_add_scram);
     let credentials = credentials.collect::<Result<_, _>>().map_err(Failure::Usage)?;
     let mut what = Format {
         cluster_id: options.value("cluster-id").map(str::to_owned),

@@ -10,9 +10,10 @@ use ottla_protocol::{ErrorCode, Uuid};
 
 use super::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec};
 use super::{error, parse, usage, with_cluster};
+use crate::client::admin::configs::ConfigResource;
+use crate::client::admin::partitions::Elr;
+use crate::client::admin::topics::NewTopic;
 use crate::client::{Cluster, TopicPartition};
-use crate::commands::config::{Resource, describe};
-use crate::commands::topic::{Elr, NewTopic, add_partitions, create_topic, delete_topics, elr};
 use crate::failure::{Failure, Outcome, check};
 use crate::io::output::Out;
 use crate::pattern::Pattern;
@@ -220,7 +221,7 @@ async fn create(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Outc
         configs: &configs,
         validate_only: false,
     };
-    let made = create_topic(cluster, &new).await?;
+    let made = cluster.create_topic(&new).await?;
     if made.error_code == ErrorCode::TopicAlreadyExists as i16 && options.has("if-not-exists") {
         return Ok(());
     }
@@ -287,7 +288,7 @@ async fn alter(options: &Options, cluster: &mut Cluster) -> Outcome {
         // The brokers of the partitions that are there come first.
         let new = assignment.get(topic.partitions.len()..).unwrap_or_default();
         let brokers = (!assignment.is_empty()).then_some(new);
-        add_partitions(cluster, (name, count), brokers).await?;
+        cluster.create_partitions(name, count, brokers).await?;
     }
     Ok(())
 }
@@ -299,7 +300,7 @@ async fn delete(options: &Options, cluster: &mut Cluster) -> Outcome {
     if names.is_empty() {
         return Ok(());
     }
-    delete_topics(cluster, &names).await?.into_iter().try_for_each(|(_, done)| done)
+    cluster.delete_topics(&names).await?.into_iter().try_for_each(|(_, done)| done)
 }
 
 /// Which partitions `--describe` shows.
@@ -335,10 +336,10 @@ async fn describe_topics(options: &Options, cluster: &mut Cluster, out: &mut Out
     let topics = chosen(options, cluster).await?;
     let names: Vec<_> =
         topics.iter().filter_map(|topic| topic.name.as_ref().map(ToString::to_string)).collect();
-    let elr = if names.is_empty() { None } else { elr(cluster, &names).await? };
+    let elr = if names.is_empty() { None } else { cluster.describe_elr(&names).await? };
     for topic in &topics {
         let name = topic.name.as_deref().unwrap_or_default();
-        let configs = describe(cluster, &Resource::topic(name), false).await?.entries;
+        let configs = cluster.describe_config(&ConfigResource::topic(name), false).await?;
         let min_isr = configs.iter().find(|entry| entry.name == "min.insync.replicas");
         let min_isr = min_isr.and_then(|entry| entry.value.as_ref()?.parse().ok()).unwrap_or(1);
         let own: Vec<_> = configs

@@ -1,14 +1,12 @@
 //! `kafka-transactions`.
 
-use ottla_protocol::messages::InitProducerIdRequest;
-
 use super::error::message_of;
 use super::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec, long_names};
 use super::table::tabs;
 use super::{exit, parse, usage, with_cluster};
-use crate::client::transactions::{Found, describe_one, find, hangs, list_all, write_abort};
+use crate::client::admin::transactions::ActiveProducer;
 use crate::client::{Cluster, Coordinator, TopicPartition};
-use crate::failure::{Failure, Outcome, check};
+use crate::failure::{Failure, Outcome};
 use crate::io::output::Out;
 use crate::pattern::Pattern;
 use crate::time::now_millis;
@@ -59,7 +57,9 @@ pub(super) fn main(arguments: &[String]) -> u8 {
         "describe-producers" => producers(&options, cluster, out).await,
         "abort" => abort(&options, cluster).await,
         "find-hanging" => hanging(&options, cluster, out).await,
-        "forceTerminateTransaction" => terminate(&options, cluster).await,
+        "forceTerminateTransaction" => {
+            cluster.force_terminate_transaction(required(&options, "transactionalId")?).await
+        }
         other => {
             Err(Failure::Usage(format!("kafka-transactions.sh: error: invalid choice: '{other}'")))
         }
@@ -89,7 +89,7 @@ async fn list(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Outcom
     let pattern = options.value("transactional-id-pattern").filter(|text| !text.is_empty());
     let pattern = pattern.map(Pattern::new).transpose()?;
     let mut rows = Vec::new();
-    for (coordinator, found) in list_all(cluster, None, Vec::new()).await? {
+    for (coordinator, found) in cluster.list_transactions(None, Vec::new()).await? {
         let id = &*found.transactional_id;
         if let Some(pattern) = &pattern
             && !pattern.is_match(id)?
@@ -97,7 +97,7 @@ async fn list(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Outcom
             continue;
         }
         if let Some(longer) = longer {
-            let start = describe_one(cluster, id).await?.transaction_start_time_ms;
+            let start = cluster.describe_transaction(id).await?.transaction_start_time_ms;
             if start >= 0 && now_millis() - start <= longer {
                 continue;
             }
@@ -114,7 +114,7 @@ async fn list(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Outcom
 
 async fn describe(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Outcome {
     let id = required(options, "transactional-id")?;
-    let found = describe_one(cluster, id).await.map_err(|failure| {
+    let found = cluster.describe_transaction(id).await.map_err(|failure| {
         let why = message_of(&failure);
         Failure::Failed(format!(
             "Failed to describe transaction state of transactional-id `{id}`: {why}"
@@ -154,7 +154,8 @@ async fn describe(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Ou
 async fn producers(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Outcome {
     let partition = partition(options)?;
     let broker = options.number::<i32>("broker-id").map_err(Failure::Usage)?;
-    let rows = find(cluster, std::slice::from_ref(&partition), (broker, false))
+    let rows = cluster
+        .describe_producers(std::slice::from_ref(&partition), broker, false)
         .await?
         .into_iter()
         .map(|found| {
@@ -185,14 +186,14 @@ async fn abort(options: &Options, cluster: &mut Cluster) -> Outcome {
         let text = "The transaction to abort must be identified with --start-offset";
         return Err(Failure::Usage(text.to_owned()));
     };
-    let open = find(cluster, std::slice::from_ref(&partition), (None, true)).await?;
+    let open = cluster.describe_producers(std::slice::from_ref(&partition), None, true).await?;
     let found = open.iter().find(|found| found.producer.current_txn_start_offset == start);
     let found = found.ok_or_else(|| {
         Failure::NotFound(format!(
             "Could not find any open transactions starting at offset {start} on partition {partition}"
         ))
     })?;
-    write_abort(cluster, found).await
+    cluster.abort_transaction(found).await
 }
 
 async fn hanging(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Outcome {
@@ -224,20 +225,21 @@ async fn hanging(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Out
         partitions.extend(here.map(|part| TopicPartition::new(name, part.partition_index)));
     }
     let minutes = number(options, "max-transaction-timeout")?.unwrap_or(15);
-    let open = find(cluster, &partitions, (broker, true)).await?;
-    let age = |found: &Found| (now_millis() - found.producer.last_timestamp) / 60_000;
-    let rows = open.iter().filter(|found| hangs(found) && age(found) >= minutes).map(|found| {
-        vec![
-            found.partition.topic.clone(),
-            found.partition.partition.to_string(),
-            found.producer.producer_id.to_string(),
-            found.producer.producer_epoch.to_string(),
-            found.producer.coordinator_epoch.to_string(),
-            found.producer.current_txn_start_offset.to_string(),
-            found.producer.last_timestamp.to_string(),
-            age(found).to_string(),
-        ]
-    });
+    let open = cluster.describe_producers(&partitions, broker, true).await?;
+    let age = |found: &ActiveProducer| (now_millis() - found.producer.last_timestamp) / 60_000;
+    let rows =
+        open.iter().filter(|found| found.is_hanging() && age(found) >= minutes).map(|found| {
+            vec![
+                found.partition.topic.clone(),
+                found.partition.partition.to_string(),
+                found.producer.producer_id.to_string(),
+                found.producer.producer_epoch.to_string(),
+                found.producer.coordinator_epoch.to_string(),
+                found.producer.current_txn_start_offset.to_string(),
+                found.producer.last_timestamp.to_string(),
+                age(found).to_string(),
+            ]
+        });
     let header = [
         "Topic",
         "Partition",
@@ -249,17 +251,4 @@ async fn hanging(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Out
         "Duration(min)",
     ];
     out.text(&tabs(&header, &rows.collect::<Vec<_>>()))
-}
-
-/// A new producer of the id fences the old one, whose transaction its coordinator aborts.
-async fn terminate(options: &Options, cluster: &mut Cluster) -> Outcome {
-    let id = required(options, "transactionalId")?;
-    let request = InitProducerIdRequest {
-        transactional_id: Some(id.into()),
-        transaction_timeout_ms: cluster.timeout_ms(),
-        ..Default::default()
-    };
-    let place = (Coordinator::Transaction, id);
-    let answer = cluster.coordinated(place, &request, i16::MAX, |answer| answer.error_code).await?;
-    check(format_args!("transactional id {id}"), answer.error_code, None)
 }

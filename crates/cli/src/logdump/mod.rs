@@ -1,6 +1,7 @@
 //! Reads and decodes log segments, for `ottla log dump`, `kafka-dump-log` and `ottla topic restore`.
 
 pub(crate) mod decode;
+pub(crate) mod segment;
 
 use clap::ValueEnum;
 

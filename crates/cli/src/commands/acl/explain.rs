@@ -10,7 +10,7 @@ use serde_json::json;
 
 use super::syntax::{self, Subject, parse_operations, principal};
 use crate::client::Cluster;
-use crate::client::acls::EVERY;
+use crate::client::admin::acls::ANY_FILTER;
 use crate::client::text::{escape, shell_word};
 use crate::failure::Outcome;
 use crate::io::output::Out;
@@ -36,9 +36,9 @@ pub(super) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
         resource_type: args.subject.kind.code(),
         resource_name: Some(name),
         pattern_type: MATCH,
-        ..EVERY
+        ..ANY_FILTER
     };
-    let found = cluster.acls(&filter).await?;
+    let found = cluster.describe_acls(&filter).await?;
     let mut rules = Rules::default();
     found.iter().for_each(|acl| rules.insert(acl.clone()));
     // An address that no connection has.

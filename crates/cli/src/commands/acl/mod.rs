@@ -8,9 +8,9 @@ use ottla_security::{Acl, Filter, MATCH, Permission};
 use serde_json::{Value, json};
 
 use self::syntax::{Rule, Subject, principal};
-use super::{Common, run as with_cluster};
+use super::{Common, with_cluster};
 use crate::client::Cluster;
-use crate::client::acls::{EVERY, exactly};
+use crate::client::admin::acls::{ANY_FILTER, exact_filter};
 use crate::failure::{Failure, Outcome};
 use crate::io::output::Out;
 
@@ -140,13 +140,13 @@ async fn list(
         Some([kind, rest @ ..]) => Some(Subject::new(kind, rest.first().map(String::as_str))?),
         _ => None,
     };
-    let mut filter = Filter { principal: user, ..EVERY };
+    let mut filter = Filter { principal: user, ..ANY_FILTER };
     if let Some(subject) = &subject {
         filter.resource_type = subject.kind.code();
         filter.resource_name = Some(subject.name()?);
         filter.pattern_type = MATCH;
     }
-    show(&cluster.acls(&filter).await?, out)
+    show(&cluster.describe_acls(&filter).await?, out)
 }
 
 /// A row for each rule; those that differ only in what may be done are one.
@@ -171,7 +171,7 @@ async fn add(rule: &RuleArgs, cluster: &mut Cluster, out: &mut Out) -> Outcome {
 }
 
 async fn remove(acls: &[Acl], cluster: &mut Cluster, out: &mut Out) -> Outcome {
-    let filters: Vec<_> = acls.iter().map(exactly).collect();
+    let filters: Vec<_> = acls.iter().map(exact_filter).collect();
     let gone = cluster.delete_acls(&filters).await?;
     if gone.is_empty() {
         let rules: Vec<_> = acls.iter().map(syntax::sentence).collect();
@@ -185,8 +185,8 @@ async fn remove(acls: &[Acl], cluster: &mut Cluster, out: &mut Out) -> Outcome {
 }
 
 async fn remove_all(user: &str, execute: bool, cluster: &mut Cluster, out: &mut Out) -> Outcome {
-    let filter = Filter { principal: Some(user), ..EVERY };
-    let found = cluster.acls(&filter).await?;
+    let filter = Filter { principal: Some(user), ..ANY_FILTER };
+    let found = cluster.describe_acls(&filter).await?;
     if found.is_empty() {
         let text = format!("no ACLs found for {user}; run `ottla acl list` to list ACLs");
         return Err(Failure::NotFound(text));

@@ -6,7 +6,7 @@ use ottla_security::acl::{CLUSTER_NAME, EVERY_NAME};
 use ottla_security::{Acl, Operation, PatternType, Permission, ResourceType, is_valid_host};
 use serde_json::{Value, json};
 
-use crate::client::acls::operations;
+use crate::client::admin::acls::supported_operations;
 use crate::failure::{Failure, Outcome};
 
 /// Kinds of resources by the words of this command.
@@ -117,17 +117,17 @@ pub(super) fn user(principal: &str) -> &str {
 pub(super) fn parse_operations(text: &str, kind: ResourceType) -> Outcome<Vec<Operation>> {
     let known = |word: &str| {
         let found = Operation::from_name(word.trim());
-        found.filter(|one| *one == Operation::All || operations(kind).contains(one)).ok_or_else(
-            || {
+        found
+            .filter(|one| *one == Operation::All || supported_operations(kind).contains(one))
+            .ok_or_else(|| {
                 let all: Vec<_> =
-                    operations(kind).iter().map(|one| operation(one.code())).collect();
+                    supported_operations(kind).iter().map(|one| operation(one.code())).collect();
                 let all = all.join(", ");
                 Failure::Usage(format!(
                     "invalid operation {word} for resource type {}; expected one of: all, {all}",
                     self::word(kind)
                 ))
-            },
-        )
+            })
     };
     text.split(',').map(known).collect()
 }

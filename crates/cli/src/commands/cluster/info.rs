@@ -1,18 +1,14 @@
 //! `ottla cluster info`.
 
-use std::collections::BTreeMap;
-
-use ottla_protocol::messages::{ApiVersionsRequest, DescribeLogDirsRequest};
 use serde_json::{Value, json};
 
-use super::describe_quorum;
 use crate::client::Cluster;
 use crate::failure::{Outcome, check};
 use crate::io::output::{Out, cell, show_bytes, table};
 
 pub(super) async fn run(cluster: &mut Cluster, out: &mut Out) -> Outcome {
     let metadata = cluster.metadata(Some(&[])).await?;
-    let features = features(cluster).await?;
+    let features = cluster.finalized_features().await?;
     let quorum = quorum(cluster).await?;
     let controller = quorum.as_ref().and_then(|quorum| quorum.get("leader").cloned());
     let mut brokers = Vec::new();
@@ -71,21 +67,8 @@ fn text(value: &Value) -> String {
     text
 }
 
-/// The finalized level of each feature; empty for a broker that has none.
-pub(in crate::commands) async fn features(cluster: &mut Cluster) -> Outcome<BTreeMap<String, i16>> {
-    let request = ApiVersionsRequest {
-        client_software_name: crate::client::CLIENT_ID.into(),
-        client_software_version: env!("CARGO_PKG_VERSION").into(),
-        ..Default::default()
-    };
-    let answer = cluster.any(&request).await?;
-    check("ApiVersions", answer.error_code, None)?;
-    let levels = answer.finalized_features.iter();
-    Ok(levels.map(|level| (level.name.to_string(), level.max_version_level)).collect())
-}
-
 async fn quorum(cluster: &mut Cluster) -> Outcome<Option<Value>> {
-    let Some(part) = describe_quorum(cluster).await? else { return Ok(None) };
+    let Some(part) = cluster.describe_quorum_if_supported().await? else { return Ok(None) };
     let voters = part.current_voters.iter().map(|state| (state, "voter"));
     let observers = part.observers.iter().map(|state| (state, "observer"));
     let end = part.current_voters.iter().map(|state| state.log_end_offset).max().unwrap_or(0);
@@ -107,8 +90,7 @@ async fn quorum(cluster: &mut Cluster) -> Outcome<Option<Value>> {
 
 /// How many log directories a broker has, and what is in them.
 async fn stored(cluster: &mut Cluster, broker: i32) -> Outcome<(usize, i64)> {
-    let request = DescribeLogDirsRequest { topics: None, ..Default::default() };
-    let answer = cluster.broker(broker, &request, i16::MAX).await?;
+    let answer = cluster.describe_log_dirs(broker, None).await?;
     check("DescribeLogDirs", answer.error_code, None)?;
     let topics = answer.results.iter().flat_map(|directory| &directory.topics);
     let partitions = topics.flat_map(|topic| &topic.partitions);

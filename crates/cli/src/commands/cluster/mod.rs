@@ -1,18 +1,15 @@
 //! `ottla cluster`.
 
 pub(super) mod health;
-pub(super) mod info;
+mod info;
 mod reassign;
 mod remove;
 
 use clap::{Args as ClapArgs, Subcommand};
-use ottla_protocol::messages::DescribeQuorumRequest;
-use ottla_protocol::messages::describe_quorum_request;
-use ottla_protocol::messages::describe_quorum_response::PartitionData;
 
-use super::{Common, run as with_cluster};
-use crate::client::Cluster;
-use crate::failure::{Outcome, check};
+use super::{Common, with_cluster};
+
+use crate::failure::Outcome;
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct ClusterArgs {
@@ -62,26 +59,4 @@ pub(crate) fn run(args: ClusterArgs) -> Outcome {
             with_cluster(&args.common, async |cluster, out| remove::run(node, cluster, out).await)
         }
     }
-}
-
-/// The metadata quorum, of a broker that has one.
-pub(super) async fn describe_quorum(cluster: &mut Cluster) -> Outcome<Option<PartitionData>> {
-    if !cluster.serves::<DescribeQuorumRequest>().await {
-        return Ok(None);
-    }
-    let request = DescribeQuorumRequest {
-        topics: vec![describe_quorum_request::TopicData {
-            topic_name: "__cluster_metadata".into(),
-            partitions: vec![describe_quorum_request::PartitionData::default()],
-            ..Default::default()
-        }],
-        ..Default::default()
-    };
-    let answer = cluster.any(&request).await?;
-    check("DescribeQuorum", answer.error_code, answer.error_message.as_deref())?;
-    let Some(part) = answer.topics.into_iter().flat_map(|topic| topic.partitions).next() else {
-        return Ok(None);
-    };
-    check("DescribeQuorum", part.error_code, part.error_message.as_deref())?;
-    Ok(Some(part))
 }

@@ -1,12 +1,8 @@
 //! `ottla cluster remove`: the cluster forgets a node that is gone for good.
 
-use ottla_protocol::messages::{
-    DescribeClusterRequest, RemoveRaftVoterRequest, UnregisterBrokerRequest,
-};
-
-use super::describe_quorum;
 use crate::client::Cluster;
-use crate::failure::{Failure, Outcome, check};
+use crate::client::admin::cluster::EndpointType;
+use crate::failure::{Failure, Outcome};
 use crate::io::output::Out;
 
 pub(super) const EXAMPLES: &str = "\
@@ -18,9 +14,7 @@ Examples:
 
 pub(super) async fn run(node: i32, cluster: &mut Cluster, out: &mut Out) -> Outcome {
     let fail = |why: String| Err(Failure::Failed(why));
-    let request = DescribeClusterRequest { include_fenced_brokers: true, ..Default::default() };
-    let answer = cluster.any(&request).await?;
-    check("DescribeCluster", answer.error_code, answer.error_message.as_deref())?;
+    let answer = cluster.describe_cluster(EndpointType::Broker, true).await?;
     let broker = answer.brokers.iter().find(|broker| broker.broker_id == node);
     if broker.is_some_and(|broker| !broker.is_fenced) {
         return fail(format!(
@@ -37,28 +31,18 @@ pub(super) async fn run(node: i32, cluster: &mut Cluster, out: &mut Out) -> Outc
              `ottla cluster drain {node} --execute`"
         ));
     }
-    let quorum = describe_quorum(cluster).await?;
+    let quorum = cluster.describe_quorum_if_supported().await?;
     let voters = quorum.map(|quorum| quorum.current_voters).unwrap_or_default();
     let voter = voters.iter().find(|voter| voter.replica_id == node);
     if let Some(voter) = voter {
-        let request = RemoveRaftVoterRequest {
-            cluster_id: None,
-            voter_id: node,
-            voter_directory_id: voter.replica_directory_id,
-            ..Default::default()
-        };
-        let answer = cluster.controller(&request, i16::MAX).await?;
-        let what = format!("controller {node}");
-        check(&what, answer.error_code, answer.error_message.as_deref())?;
+        cluster.remove_raft_voter(node, voter.replica_directory_id).await?;
         out.line(&format!(
             "Removed node {node} from the controller quorum; {} voter(s) remain.",
             voters.len() - 1
         ))?;
     }
     if broker.is_some() {
-        let request = UnregisterBrokerRequest { broker_id: node, ..Default::default() };
-        let answer = cluster.controller(&request, i16::MAX).await?;
-        check(format_args!("broker {node}"), answer.error_code, answer.error_message.as_deref())?;
+        cluster.unregister_broker(node).await?;
     }
     match (voter, broker) {
         (None, None) => Err(Failure::NotFound(format!("node {node} does not exist"))),

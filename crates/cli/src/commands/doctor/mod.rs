@@ -11,10 +11,11 @@ use clap::Args as ClapArgs;
 use ottla_config::{BrokerConfig, keys};
 use serde_json::{Value, json};
 
-use super::{Common, block_on};
+use super::Common;
 use crate::args::ConfigArgs;
 use crate::failure::{Failure, Outcome};
 use crate::io::output::{Format, Out, table};
+use crate::runtime::block_on;
 
 pub(crate) const EXAMPLES: &str = "\
 Connects to the brokers and to every advertised address. On the local machine, checks memory, the

@@ -46,7 +46,7 @@ pub(super) async fn look(target: Target) -> Vec<Finding> {
         }
     }
     let Some(first) = reached.first().cloned() else { return findings };
-    if let Some(who) = target.access.who() {
+    if let Some(who) = target.access.describe_login() {
         findings.push(Finding::ok("log-in", format!("authenticated to {first} as {who}")));
     }
     match advertised(&target, &first).await {

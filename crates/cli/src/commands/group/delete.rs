@@ -5,7 +5,7 @@ use serde_json::json;
 
 use super::no_group;
 use crate::client::Cluster;
-use crate::client::reset::{Scope, partitions};
+use crate::client::admin::reset::TopicScope;
 use crate::commands::first_of;
 use crate::failure::{Outcome, check};
 use crate::io::output::Out;
@@ -17,7 +17,7 @@ pub(crate) struct Args {
     groups: Vec<String>,
     /// Delete only the committed offsets of this topic or these partitions; may be repeated
     #[arg(short, long = "topic", value_name = "TOPIC[:0,1]")]
-    topics: Vec<Scope>,
+    topics: Vec<TopicScope>,
 }
 
 pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Outcome {
@@ -43,9 +43,9 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
     first_of(failures)
 }
 
-async fn delete_offsets(cluster: &mut Cluster, group: &str, scopes: &[Scope]) -> Outcome {
-    let partitions = partitions(cluster, group, scopes).await?;
-    for (partition, code) in cluster.delete_offsets(group, &partitions).await? {
+async fn delete_offsets(cluster: &mut Cluster, group: &str, scopes: &[TopicScope]) -> Outcome {
+    let partitions = cluster.resolve_scopes(group, scopes).await?;
+    for (partition, code) in cluster.delete_consumer_group_offsets(group, &partitions).await? {
         check(format_args!("{partition} of group {group}"), code, None)?;
     }
     Ok(())

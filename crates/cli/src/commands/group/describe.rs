@@ -3,8 +3,8 @@
 use serde_json::{Value, json};
 
 use super::no_group;
-use crate::client::group::{Group, GroupMember};
-use crate::client::offsets::by_topic;
+use crate::client::admin::groups::{Group, GroupMember};
+use crate::client::by_topic;
 use crate::client::{Cluster, TopicPartition};
 use crate::failure::Outcome;
 use crate::io::output::{Out, cell, table};

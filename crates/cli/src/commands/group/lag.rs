@@ -7,8 +7,8 @@ use serde_json::{Value, json};
 
 use super::no_group;
 use crate::client::Cluster;
-use crate::client::group::Group;
-use crate::client::lag::{Row, rows};
+use crate::client::admin::groups::Group;
+use crate::client::admin::lag::PartitionLag;
 use crate::failure::{Failure, Outcome};
 use crate::io::output::{Format, Out, cell, table};
 use crate::runtime::until_signal;
@@ -73,7 +73,7 @@ async fn look(args: &Args, cluster: &mut Cluster) -> Outcome<Vec<Value>> {
     let mut values = Vec::new();
     for name in groups {
         let group = cluster.describe_any_group(&name).await?;
-        let rows = rows(cluster, &group).await?;
+        let rows = cluster.describe_group_lag(&group).await?;
         if rows.is_empty() && group.state == "Dead" && named {
             return Err(no_group(&name));
         }
@@ -82,7 +82,7 @@ async fn look(args: &Args, cluster: &mut Cluster) -> Outcome<Vec<Value>> {
     Ok(values)
 }
 
-fn value(group: &Group, rows: &[Row]) -> Value {
+fn value(group: &Group, rows: &[PartitionLag]) -> Value {
     let partitions = rows.iter().map(|row| {
         json!({
             "topic": row.partition.topic,
@@ -97,7 +97,7 @@ fn value(group: &Group, rows: &[Row]) -> Value {
     json!({
         "group": group.id,
         "state": group.state,
-        "lag": rows.iter().filter_map(Row::lag).sum::<i64>(),
+        "lag": rows.iter().filter_map(PartitionLag::lag).sum::<i64>(),
         "partitions": partitions.collect::<Vec<_>>(),
     })
 }

@@ -5,11 +5,11 @@ mod describe;
 mod lag;
 mod list;
 
-pub(crate) mod reset;
+mod reset;
 
 use clap::{Args as ClapArgs, Subcommand};
 
-use super::{Common, run as with_cluster};
+use super::{Common, with_cluster};
 use crate::failure::Outcome;
 
 #[derive(Debug, ClapArgs)]

@@ -3,9 +3,9 @@
 use serde_json::json;
 
 use crate::client::Cluster;
-use crate::client::reset::{Scope, To, apply, plan};
+use crate::client::admin::reset::{ResetTarget, TopicScope};
 use crate::failure::{Failure, Outcome};
-use crate::io::offsets_file::{Offsets, OffsetsFile};
+use crate::io::offsets_file::{file_of, offsets_of};
 use crate::io::output::{Format, Out};
 
 pub(crate) const EXAMPLES: &str = "\
@@ -31,10 +31,10 @@ pub(crate) struct Args {
     group: String,
     /// Position to reset the offsets to
     #[arg(long, value_name = "POSITION")]
-    to: To,
+    to: ResetTarget,
     /// Topic or partitions to reset; may be repeated; by default, all with committed offsets
     #[arg(short, long = "topic", value_name = "TOPIC[:0,1]")]
-    topics: Vec<Scope>,
+    topics: Vec<TopicScope>,
     /// Only show the new offsets; the default without --execute
     #[arg(long, conflicts_with = "execute")]
     dry_run: bool,
@@ -44,9 +44,9 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Outcome {
-    let file = file(&args.to)?;
+    let file = file_of(&args.to)?;
     let offsets = offsets_of(file.as_ref(), &args.group)?;
-    let moves = plan(cluster, &args.group, (&args.topics, &args.to), offsets).await?;
+    let moves = cluster.plan_offset_reset(&args.group, &args.topics, &args.to, offsets).await?;
     if moves.is_empty() {
         return Err(Failure::NotFound(format!(
             "group {} has no committed offsets; specify topics with --topic",
@@ -54,7 +54,7 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
         )));
     }
     if args.execute {
-        apply(cluster, &args.group, &moves).await?;
+        cluster.apply_offset_reset(&args.group, &moves).await?;
     }
     let rows = moves.iter().map(|one| {
         json!({
@@ -71,24 +71,4 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
         (Format::Table, false) => out.line("\nNo offsets were reset: add --execute to reset them."),
         _ => Ok(()),
     }
-}
-
-/// What the file holds, if a file says where to move to.
-pub(crate) fn file(to: &To) -> Outcome<Option<OffsetsFile>> {
-    match to {
-        To::File(path) => OffsetsFile::read(path).map(Some),
-        _ => Ok(None),
-    }
-}
-
-/// The offsets of a group in that file.
-///
-/// # Errors
-/// [`Failure::NotFound`] if there are none.
-pub(crate) fn offsets_of<'f>(
-    file: Option<&'f OffsetsFile>,
-    group: &str,
-) -> Outcome<Option<&'f Offsets>> {
-    let none = || Failure::NotFound(format!("the file has no offsets for group {group}"));
-    file.map(|file| file.of(group).ok_or_else(none)).transpose()
 }

@@ -1,7 +1,7 @@
 //! `ottla log`: looks into the files of a data directory.
 
 mod files;
-pub(crate) mod segment;
+mod segment;
 
 use std::path::{Path, PathBuf};
 

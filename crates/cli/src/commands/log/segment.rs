@@ -1,20 +1,17 @@
 //! Segments and metadata snapshots: batches, and the records in them.
 
-use std::fs::File;
-use std::io::{BufReader, Read};
 use std::path::Path;
 
 use bytes::Bytes;
-use ottla_protocol::records::{
-    BatchHeader, BatchView, LegacyMessage, MAGIC_END, Record, entry_bounds, records,
-};
+use ottla_protocol::records::{BatchHeader, BatchView, LegacyMessage, Record, records};
 use serde_json::{Map, Value, json};
 
 use super::Look;
 use crate::client::consume::LIMITS;
-use crate::failure::{Outcome, file_error};
+use crate::failure::Outcome;
 use crate::io::output::{Format, Out};
 use crate::io::progress::Progress;
+use crate::logdump::segment::Entries;
 use crate::logdump::{Decode, decode};
 use crate::time::show_millis;
 
@@ -22,39 +19,6 @@ use crate::time::show_millis;
 struct Place<'a> {
     path: &'a Path,
     position: u64,
-}
-
-/// The entries of a segment from its beginning: batches, or messages of an old format.
-pub(crate) struct Entries {
-    input: BufReader<File>,
-    /// Where the next entry begins.
-    pub(crate) position: u64,
-    /// The size of the file when it was opened.
-    pub(crate) len: u64,
-}
-
-impl Entries {
-    pub(crate) fn open(path: &Path) -> Outcome<Self> {
-        let file = File::open(path).map_err(|error| file_error(path, &error))?;
-        let len = file.metadata().map_err(|error| file_error(path, &error))?.len();
-        Ok(Self { input: BufReader::with_capacity(1 << 20, file), position: 0, len })
-    }
-}
-
-impl Iterator for Entries {
-    /// Where the entry begins, and its bytes. An error is damage: there is nothing after it.
-    type Item = Result<(u64, Bytes), String>;
-
-    fn next(&mut self) -> Option<Self::Item> {
-        let position = self.position;
-        if position >= self.len {
-            return None;
-        }
-        Some(read_entry(&mut self.input, self.len - position).map(|entry| {
-            self.position += entry.len() as u64;
-            (position, entry)
-        }))
-    }
 }
 
 /// Prints a segment. Returns whether it is sound up to its end.
@@ -88,29 +52,6 @@ fn damaged(place: &Place<'_>, why: &str, out: &mut Out) -> Outcome<bool> {
     out.flush()?;
     eprintln!("ottla: {}: at position {}: {why}", place.path.display(), place.position);
     Ok(false)
-}
-
-/// The bytes of the next batch, or message of an old format.
-fn read_entry(input: &mut impl Read, left: u64) -> Result<Bytes, String> {
-    let mut bytes = Vec::new();
-    let mut take = |bytes: &mut Vec<u8>, count: u64| {
-        input.take(count).read_to_end(bytes).map_err(|error| error.to_string())
-    };
-    take(&mut bytes, MAGIC_END as u64)?;
-    if bytes.iter().all(|byte| *byte == 0) {
-        return Err(format!("found zeros, as in a preallocated file; {left} bytes remain"));
-    }
-    let bounds = entry_bounds(&bytes).map_err(|error| error.to_string())?;
-    let bounds = bounds
-        .ok_or_else(|| format!("truncated entry: the file ends after {left} of its bytes"))?;
-    if bounds.size as u64 > left {
-        return Err(format!(
-            "truncated entry: its size is {} bytes, but only {left} remain",
-            bounds.size
-        ));
-    }
-    take(&mut bytes, (bounds.size - MAGIC_END) as u64)?;
-    Ok(bytes.into())
 }
 
 /// Prints an entry, unless it lies before what is wanted. The inner error is damage.

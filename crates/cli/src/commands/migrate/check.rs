@@ -5,11 +5,11 @@ use ottla_metadata::features::{self, MetadataVersion};
 use ottla_protocol::messages::describe_quorum_response::PartitionData;
 
 use crate::client::Cluster;
-use crate::commands::cluster::info::features as features_of;
-use crate::commands::cluster::{describe_quorum, health};
-use crate::commands::config::{Kind, Resource, describe, topic_values};
+use crate::client::admin::configs::ConfigResource;
+
+use crate::commands::cluster::health;
 use crate::commands::doctor::{Finding, Verdict, show};
-use crate::commands::{Common, run as with_cluster};
+use crate::commands::{Common, with_cluster};
 use crate::failure::{Failure, Outcome};
 use crate::io::output::{Format, Out};
 
@@ -31,7 +31,7 @@ const HEALTH: &str =
 
 pub(super) fn run(common: &Common) -> Outcome {
     with_cluster(common, async |cluster, out| {
-        let quorum = describe_quorum(cluster).await?;
+        let quorum = cluster.describe_quorum_if_supported().await?;
         let mut findings = vec![versions(cluster, quorum.as_ref()).await?];
         let ids: Vec<i32> = cluster.nodes.keys().copied().collect();
         for id in &ids {
@@ -60,7 +60,7 @@ async fn versions(cluster: &mut Cluster, quorum: Option<&PartitionData>) -> Outc
         let found = "the cluster keeps its metadata in ZooKeeper, or is older than Kafka 3.3";
         return Ok(Finding::failed("version", found, QUORUM));
     }
-    let levels = features_of(cluster).await?;
+    let levels = cluster.finalized_features().await?;
     for (name, level) in &levels {
         let range = features::find(name).map(|feature| feature.min..=feature.max);
         if !range.as_ref().is_some_and(|range| range.contains(level)) {
@@ -79,8 +79,7 @@ async fn versions(cluster: &mut Cluster, quorum: Option<&PartitionData>) -> Outc
 
 /// What a node would say to the settings that this one has, if it were started with them.
 async fn settings(cluster: &mut Cluster, id: i32) -> Outcome<Vec<Finding>> {
-    let resource = Resource { kind: Kind::Broker, name: id.to_string() };
-    let entries = describe(cluster, &resource, false).await?.entries;
+    let entries = cluster.describe_config(&ConfigResource::broker(id), false).await?;
     let given = entries.iter().filter(|entry| !entry.is_default() && !entry.sensitive);
     let given = given.filter_map(|entry| Some((entry.name.as_str(), entry.value.as_deref()?)));
     let given: Vec<(&str, &str)> = given.collect();
@@ -109,7 +108,7 @@ async fn topics(cluster: &mut Cluster) -> Outcome<Finding> {
     let topics = cluster.all_topics().await?;
     let names: Vec<String> =
         topics.iter().filter_map(|topic| Some(topic.name.as_ref()?.to_string())).collect();
-    let values = topic_values(cluster, &names, &[REMOTE]).await?;
+    let values = cluster.topic_config_values(&names, &[REMOTE]).await?;
     let mut remote =
         values.iter().filter(|(_, found)| found.get(REMOTE).is_some_and(|v| v == "true"));
     Ok(match remote.next() {

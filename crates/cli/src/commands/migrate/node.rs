@@ -3,12 +3,13 @@
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
+use crate::commands::Common;
 use crate::commands::cluster::health::{self, Until};
-use crate::commands::{Common, block_on};
 use crate::failure::{Failure, Outcome};
 use crate::io::output::Out;
+use crate::runtime::block_on;
 use crate::runtime::until_signal;
-use crate::time::{patience, show_duration};
+use crate::time::{parse_timeout, show_duration};
 
 pub(super) const EXAMPLES: &str = "Waits until the node is safe to stop, runs --stop and then --start with sh, and waits until the
 node has caught up. If --start fails, the node stays stopped; restart it with its previous start
@@ -30,7 +31,7 @@ pub(super) struct Args {
     #[arg(long, value_name = "COMMAND")]
     start: String,
     /// Timeout for each wait: until the node is safe to stop, and until it has caught up
-    #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = patience)]
+    #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = parse_timeout)]
     wait: Duration,
 }
 

@@ -13,13 +13,13 @@ use ottla_protocol::records::{BatchBuilder, BatchOptions, Compression, Record, T
 use ottla_server::RealDisk;
 use serde_json::{Value, json};
 
-use super::{Reading, Start, Stop, read_topics};
+use crate::client::admin::configs::{ConfigResource, ConfigType};
+use crate::client::admin::offsets::{IsolationLevel, OffsetSpec};
 use crate::client::consume::{Next, Sink};
-use crate::client::offsets::{At, Isolation};
 use crate::client::{Cluster, TopicPartition};
-use crate::commands::config::{Kind, Resource, describe};
 use crate::commands::storage::backup::sync;
 use crate::failure::{Outcome, file_error};
+use crate::io::consume::{Reading, Start, Stop, read_topics};
 use crate::io::input::read_manifest;
 use crate::io::output::{Out, show_bytes};
 use crate::io::progress::Progress;
@@ -77,8 +77,10 @@ pub(super) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
     let time = now_millis();
     // Before the records, which then reach at least as far.
     let groups = committed(cluster, &topics).await?;
-    let ends = cluster.partitions_of(&topics).await?.into_iter().map(|part| (part, At::Latest));
-    let ends = cluster.offsets(&ends.collect::<Vec<_>>(), Isolation::ReadCommitted).await?;
+    let ends =
+        cluster.partitions_of(&topics).await?.into_iter().map(|part| (part, OffsetSpec::Latest));
+    let ends =
+        cluster.list_offsets(&ends.collect::<Vec<_>>(), IsolationLevel::ReadCommitted).await?;
     let ends = ends.into_iter().filter_map(|(partition, end)| Some((partition, end?))).collect();
     let mut writer = Writer::new(&args.to, ends);
     let reading = Reading {
@@ -86,7 +88,7 @@ pub(super) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
         partitions: Vec::new(),
         start: Start::Earliest,
         stop: Stop::AtEnds,
-        isolation: Isolation::ReadCommitted,
+        isolation: IsolationLevel::ReadCommitted,
         group: None,
     };
     if !topics.is_empty() {
@@ -129,9 +131,9 @@ pub(super) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
 async fn describe_topic(cluster: &mut Cluster, name: &str) -> Outcome<Value> {
     let topic = cluster.topic(name).await?;
     let replicas = topic.partitions.iter().map(|part| part.replica_nodes.len()).max();
-    let resource = Resource { kind: Kind::Topic, name: name.to_owned() };
-    let entries = describe(cluster, &resource, false).await?.entries;
-    let set = entries.into_iter().filter(|entry| entry.is_set(Kind::Topic));
+
+    let entries = cluster.describe_config(&ConfigResource::topic(name), false).await?;
+    let set = entries.into_iter().filter(|entry| entry.is_set(ConfigType::Topic));
     let settings: BTreeMap<_, _> = set.map(|entry| (entry.name, entry.value)).collect();
     Ok(json!({
         "topic": name,
@@ -149,7 +151,7 @@ async fn committed(cluster: &mut Cluster, topics: &[String]) -> Outcome<Vec<Valu
         if &*group.group_type == "share" {
             continue;
         }
-        let offsets = cluster.committed(&id).await?;
+        let offsets = cluster.list_consumer_group_offsets(&id).await?;
         let ours = offsets.iter().filter(|(partition, _)| topics.contains(&partition.topic));
         let rows = ours.map(|(partition, committed)| {
             json!({

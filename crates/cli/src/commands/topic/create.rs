@@ -1,16 +1,12 @@
 //! `ottla topic create`.
 
 use ottla_protocol::ErrorCode;
-use ottla_protocol::messages::CreateTopicsRequest;
-use ottla_protocol::messages::create_topics_request::{
-    CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig,
-};
-use ottla_protocol::messages::create_topics_response::CreatableTopicResult;
 use serde_json::json;
 
 use crate::client::Cluster;
-use crate::commands::pair;
-use crate::failure::{Failure, Outcome, check};
+use crate::client::admin::topics::NewTopic;
+use crate::failure::{Outcome, check};
+use crate::io::input::key_value;
 use crate::io::output::Out;
 
 pub(crate) const EXAMPLES: &str = "Examples:
@@ -28,7 +24,7 @@ pub(crate) struct Args {
     #[arg(short, long, value_name = "COUNT", alias = "replication-factor")]
     replicas: Option<i16>,
     /// Topic setting; may be repeated
-    #[arg(short, long = "config", value_name = "KEY=VALUE", value_parser = pair)]
+    #[arg(short, long = "config", value_name = "KEY=VALUE", value_parser = key_value)]
     configs: Vec<(String, String)>,
     /// Succeed if the topic already exists
     #[arg(long)]
@@ -36,18 +32,6 @@ pub(crate) struct Args {
     /// Validate the request without creating the topic
     #[arg(long)]
     dry_run: bool,
-}
-
-/// A topic to create.
-#[derive(Debug, Default)]
-pub(crate) struct NewTopic<'a> {
-    pub(crate) name: &'a str,
-    pub(crate) partitions: Option<i32>,
-    pub(crate) replicas: Option<i16>,
-    /// Brokers of each partition, instead of numbers.
-    pub(crate) assignment: Vec<Vec<i32>>,
-    pub(crate) configs: &'a [(String, String)],
-    pub(crate) validate_only: bool,
 }
 
 pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Outcome {
@@ -59,7 +43,7 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
         validate_only: args.dry_run,
         ..NewTopic::default()
     };
-    let made = create(cluster, &new).await?;
+    let made = cluster.create_topic(&new).await?;
     let there = made.error_code == ErrorCode::TopicAlreadyExists as i16;
     if !(there && args.if_not_exists) {
         let what = format_args!("topic {}", args.topic);
@@ -84,44 +68,4 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
             args.topic, made.num_partitions, made.replication_factor
         ),
     })
-}
-
-/// Creates one topic; the result has the error code.
-pub(crate) async fn create(
-    cluster: &mut Cluster,
-    new: &NewTopic<'_>,
-) -> Outcome<CreatableTopicResult> {
-    let answer = cluster.controller(&creation(new, cluster.timeout_ms()), i16::MAX).await?;
-    let none = || Failure::Failed(format!("the broker returned no result for {}", new.name));
-    answer.topics.into_iter().next().ok_or_else(none)
-}
-
-/// The request that creates one topic.
-pub(crate) fn creation(new: &NewTopic<'_>, timeout_ms: i32) -> CreateTopicsRequest {
-    let config = |(name, value): &(String, String)| CreatableTopicConfig {
-        name: name.as_str().into(),
-        value: Some(value.as_str().into()),
-        ..Default::default()
-    };
-    let assignments = new.assignment.iter().zip(0..).map(|(brokers, partition_index)| {
-        CreatableReplicaAssignment {
-            partition_index,
-            broker_ids: brokers.clone(),
-            ..Default::default()
-        }
-    });
-    let topic = CreatableTopic {
-        name: new.name.into(),
-        num_partitions: new.partitions.unwrap_or(-1),
-        replication_factor: new.replicas.unwrap_or(-1),
-        assignments: assignments.collect(),
-        configs: new.configs.iter().map(config).collect(),
-        ..Default::default()
-    };
-    CreateTopicsRequest {
-        topics: vec![topic],
-        timeout_ms,
-        validate_only: new.validate_only,
-        ..Default::default()
-    }
 }

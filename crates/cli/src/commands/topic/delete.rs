@@ -1,18 +1,14 @@
 //! `ottla topic delete`.
 
 use ottla_protocol::ErrorCode;
-use ottla_protocol::messages::DeleteTopicsRequest;
 use serde_json::json;
 
-use crate::client::offsets::At;
-use crate::client::{Cluster, no_topic};
+use crate::client::admin::offsets::OffsetSpec;
+use crate::client::{Cluster, topic_not_found};
 use crate::commands::first_of;
-use crate::failure::{Failure, Outcome, check};
+use crate::failure::{Failure, Outcome};
 use crate::io::output::{Format, Out};
 use crate::pattern::Pattern;
-
-/// The last version with a list of names.
-const DELETE_MAX: i16 = 5;
 
 pub(super) const EXAMPLES: &str = "Examples:
   ottla topic delete orders
@@ -50,7 +46,7 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
     }
     let mut rows = Vec::new();
     let mut failures = Vec::new();
-    for (topic, done) in delete(cluster, &topics).await? {
+    for (topic, done) in cluster.delete_topics(&topics).await? {
         let missing = done
             .as_ref()
             .is_err_and(|error| error.code() == Some(ErrorCode::UnknownTopicOrPartition));
@@ -59,7 +55,7 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
             Err(_) if missing && args.if_exists => {
                 rows.push(json!({"topic": topic, "state": "not there"}));
             }
-            Err(_) if missing => failures.push(no_topic(&topic)),
+            Err(_) if missing => failures.push(topic_not_found(&topic)),
             Err(failure) => failures.push(failure),
         }
     }
@@ -80,8 +76,8 @@ async fn preview(args: &Args, topics: &[String], cluster: &mut Cluster, out: &mu
             }
             found => found?,
         };
-        let starts = cluster.offsets_at(&parts, At::Earliest).await?;
-        let ends = cluster.offsets_at(&parts, At::Latest).await?;
+        let starts = cluster.list_offsets_at(&parts, OffsetSpec::Earliest).await?;
+        let ends = cluster.list_offsets_at(&parts, OffsetSpec::Latest).await?;
         let records = ends.values().sum::<i64>() - starts.values().sum::<i64>();
         rows.push(json!({
             "topic": topic,
@@ -99,23 +95,4 @@ async fn preview(args: &Args, topics: &[String], cluster: &mut Cluster, out: &mu
         })?;
     }
     Ok(())
-}
-
-/// Deletes topics; what became of each.
-pub(crate) async fn delete(
-    cluster: &mut Cluster,
-    topics: &[String],
-) -> Outcome<Vec<(String, Outcome)>> {
-    let request = DeleteTopicsRequest {
-        topic_names: topics.iter().map(|topic| topic.as_str().into()).collect(),
-        timeout_ms: cluster.timeout_ms(),
-        ..Default::default()
-    };
-    let answer = cluster.controller(&request, DELETE_MAX).await?;
-    let each = answer.responses.iter().map(|result| {
-        let name = result.name.as_deref().unwrap_or_default();
-        let what = format_args!("topic {name}");
-        (name.to_owned(), check(what, result.error_code, result.error_message.as_deref()))
-    });
-    Ok(each.collect())
 }

@@ -13,15 +13,8 @@ mod restore;
 
 use clap::{Args as ClapArgs, Subcommand};
 
-use super::{Common, run as with_cluster};
+use super::{Common, with_cluster};
 use crate::failure::Outcome;
-
-pub(crate) use alter::add_partitions;
-pub(crate) use consume::{Reading, Start, Stop, read_topics};
-pub(crate) use create::{NewTopic, create as create_topic, creation};
-pub(crate) use delete::delete as delete_topics;
-pub(crate) use describe::{Elr, elr};
-pub(crate) use produce::find;
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct TopicArgs {

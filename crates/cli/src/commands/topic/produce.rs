@@ -9,10 +9,11 @@ use ottla_protocol::records::{Compression, Record, RecordHeader};
 use serde_json::json;
 
 use crate::client::Cluster;
-use crate::client::produce::{Produce, Producer};
-use crate::commands::pair;
+use crate::client::produce::{Producer, ProducerConfig};
 use crate::failure::{Failure, Outcome};
 use crate::io::input::Lines;
+use crate::io::input::find_bytes;
+use crate::io::input::key_value;
 use crate::io::output::Out;
 use crate::io::progress::Progress;
 use crate::io::record::{Line, from_json};
@@ -45,7 +46,7 @@ pub(crate) struct Args {
     #[arg(short = 's', long, value_name = "TEXT", conflicts_with = "key")]
     key_separator: Option<String>,
     /// Header to add to every record; may be repeated
-    #[arg(short = 'H', long = "header", value_name = "NAME=VALUE", value_parser = pair)]
+    #[arg(short = 'H', long = "header", value_name = "NAME=VALUE", value_parser = key_value)]
     headers: Vec<(String, String)>,
     /// Target partition; by default, chosen by key hash, or per batch for records without a key
     #[arg(short, long, value_name = "NUMBER")]
@@ -115,7 +116,7 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
         Acks::Leader => 1,
         Acks::Nobody => 0,
     };
-    let how = Produce { compression: args.compression.into(), acks };
+    let how = ProducerConfig { compression: args.compression.into(), acks };
     let mut producer = Producer::new(cluster, how).await?;
     let added = read(args, cluster, &mut producer).await;
     // What stands before a wrong line is written all the same.
@@ -166,7 +167,7 @@ async fn lines(args: &Args, cluster: &mut Cluster, producer: &mut Producer) -> O
 }
 
 async fn add(args: &Args, cluster: &mut Cluster, producer: &mut Producer, line: Line) -> Outcome {
-    producer.add(cluster, (&args.topic, line.partition), line.record).await
+    producer.append(cluster, &args.topic, line.partition, line.record).await
 }
 
 impl Args {
@@ -175,7 +176,7 @@ impl Args {
         let (key, value) = match &self.key_separator {
             None => (self.key.as_ref().map(|key| key.as_bytes()), line),
             Some(separator) => {
-                let at = find(line, separator.as_bytes()).ok_or_else(|| {
+                let at = find_bytes(line, separator.as_bytes()).ok_or_else(|| {
                     let line = String::from_utf8_lossy(line);
                     Failure::Failed(format!(
                         "key separator {separator:?} not found in line {line:?}"
@@ -216,12 +217,4 @@ impl Args {
         };
         self.headers.iter().map(header).collect()
     }
-}
-
-/// Where `part` begins in `whole`.
-pub(crate) fn find(whole: &[u8], part: &[u8]) -> Option<usize> {
-    if part.is_empty() {
-        return None;
-    }
-    whole.windows(part.len()).position(|window| window == part)
 }

@@ -7,16 +7,16 @@ use ottla_protocol::records::{BatchView, Compression, records};
 use serde_json::{Value, json};
 
 use super::backup::{manifest, segment};
-use super::{NewTopic, create_topic};
+use crate::client::admin::configs::{AlterConfigOp, ConfigResource};
+
+use crate::client::admin::topics::NewTopic;
 use crate::client::consume::LIMITS;
-use crate::client::group::ADMINISTRATOR;
-use crate::client::produce::{Produce, Producer};
+use crate::client::produce::{Producer, ProducerConfig};
 use crate::client::{Cluster, TopicPartition};
-use crate::commands::config::{Change, Kind, Resource, alter};
-use crate::commands::log::segment::Entries;
 use crate::failure::{Failure, Outcome, check};
 use crate::io::output::Out;
 use crate::io::progress::Progress;
+use crate::logdump::segment::Entries;
 use crate::runtime::until_signal;
 
 pub(super) const EXAMPLES: &str =
@@ -44,7 +44,7 @@ pub(crate) struct Args {
     #[arg(short, long, value_name = "COUNT")]
     replicas: Option<i16>,
     /// Override a topic setting from the backup; may be repeated
-    #[arg(short, long = "config", value_name = "KEY=VALUE", value_parser = crate::commands::pair)]
+    #[arg(short, long = "config", value_name = "KEY=VALUE", value_parser = crate::io::input::key_value)]
     configs: Vec<(String, String)>,
 }
 
@@ -108,12 +108,13 @@ pub(super) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
         for index in 0..number(topic, "partitions") {
             let partition = TopicPartition::new(name, i32::try_from(index).unwrap_or(i32::MAX));
             let expected = topic.pointer(&format!("/records/{index}")).and_then(Value::as_u64);
-            let place = (args, target, &partition, expected.unwrap_or(0));
+            let expected = expected.unwrap_or(0);
             let marks = marks.entry(partition.clone()).or_default();
-            sent += until_signal(write(cluster, place, marks, &mut progress)).await?;
+            let work = write(cluster, args, target, &partition, expected, marks, &mut progress);
+            sent += until_signal(work).await?;
         }
-        let resource = Resource { kind: Kind::Topic, name: target.to_owned() };
-        alter(cluster, &resource, settings).await?;
+
+        cluster.incremental_alter_configs(&ConfigResource::topic(target), settings).await?;
     }
     progress.finish();
     let moved = match args.name {
@@ -156,7 +157,7 @@ fn marks(groups: &[Value]) -> Marks {
 }
 
 /// Makes a topic. Returns the changes of its settings that are to be made when its records are there.
-async fn create(cluster: &mut Cluster, topic: &Value, args: &Args) -> Outcome<Vec<Change>> {
+async fn create(cluster: &mut Cluster, topic: &Value, args: &Args) -> Outcome<Vec<AlterConfigOp>> {
     let name = args.name.as_deref().unwrap_or(text(topic, "topic"));
     let settings = topic.get("settings").and_then(Value::as_object);
     let kept = settings.into_iter().flatten();
@@ -173,11 +174,11 @@ async fn create(cluster: &mut Cluster, topic: &Value, args: &Args) -> Outcome<Ve
         configs: &configs,
         ..NewTopic::default()
     };
-    let made = create_topic(cluster, &new).await?;
+    let made = cluster.create_topic(&new).await?;
     check(format_args!("topic {name}"), made.error_code, made.error_message.as_deref())?;
     let change = |(key, _): (&str, &str)| match wanted.get(key) {
-        Some(value) => Change::Set(key.to_owned(), value.clone()),
-        None => Change::Unset(key.to_owned()),
+        Some(value) => AlterConfigOp::Set(key.to_owned(), value.clone()),
+        None => AlterConfigOp::Delete(key.to_owned()),
     };
     Ok(LATER.map(change).to_vec())
 }
@@ -185,7 +186,10 @@ async fn create(cluster: &mut Cluster, topic: &Value, args: &Args) -> Outcome<Ve
 /// Writes a partition's records, and finds the new offsets of the marks.
 async fn write(
     cluster: &mut Cluster,
-    (args, target, partition, expected): (&Args, &str, &TopicPartition, u64),
+    args: &Args,
+    target: &str,
+    partition: &TopicPartition,
+    expected: u64,
     marks: &mut BTreeMap<i64, i64>,
     progress: &mut Progress,
 ) -> Outcome<u64> {
@@ -194,7 +198,7 @@ async fn write(
         return Ok(0);
     }
     // A producer for each partition: its memory of sequence numbers ends with it.
-    let how = Produce { compression: Compression::Lz4, acks: -1 };
+    let how = ProducerConfig { compression: Compression::Lz4, acks: -1 };
     let mut producer = Producer::new(cluster, how).await?;
     let broken = |why: String| Failure::Failed(format!("{}: {why}", path.display()));
     let mut count = 0;
@@ -211,7 +215,7 @@ async fn write(
             }
             count += 1;
             progress.add(1);
-            producer.add(cluster, (target, Some(partition.partition)), record).await?;
+            producer.append(cluster, target, Some(partition.partition), record).await?;
         }
     }
     ahead.for_each(|(_, new)| *new = count);
@@ -242,7 +246,7 @@ async fn commit(
             continue;
         }
         let id = text(group, "group");
-        match cluster.commit(id, ADMINISTRATOR(), &new).await {
+        match cluster.alter_consumer_group_offsets(id, &new).await {
             Ok(()) => moved += 1,
             Err(failure @ Failure::Refused(_)) => {
                 crate::failure::tell(format_args!(

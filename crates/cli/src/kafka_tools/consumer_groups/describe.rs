@@ -2,9 +2,9 @@
 
 use super::groups;
 use crate::client::Cluster;
-use crate::client::group::{Group, GroupMember};
-use crate::client::lag::{Row as LagRow, rows as lag_rows};
-use crate::client::offsets::by_topic;
+use crate::client::admin::groups::{Group, GroupMember};
+use crate::client::admin::lag::PartitionLag;
+use crate::client::by_topic;
 use crate::failure::{Outcome, tell_as_kafka};
 use crate::io::output::Out;
 use crate::kafka_tools::options::Options;
@@ -34,11 +34,11 @@ pub(super) async fn run(options: &Options, cluster: &mut Cluster, out: &mut Out)
             members(&group, verbose, out)?;
         } else if options.has("state") {
             let coordinator = cluster.nodes.get(&group.coordinator);
-            let place = coordinator.map_or_else(String::new, ToString::to_string);
-            state(&group, (&place, verbose), out)?;
+            let address = coordinator.map_or_else(String::new, ToString::to_string);
+            state(&group, &address, verbose, out)?;
         } else {
-            let rows = lag_rows(cluster, &group).await?;
-            offsets(&group, (&rows, verbose), out)?;
+            let rows = cluster.describe_group_lag(&group).await?;
+            offsets(&group, &rows, verbose, out)?;
         }
     }
     Ok(())
@@ -49,11 +49,11 @@ fn width<'a>(texts: impl Iterator<Item = &'a str>) -> usize {
     texts.map(str::len).max().unwrap_or(0).max(WIDTH)
 }
 
-fn offsets(group: &Group, (rows, verbose): (&[LagRow], bool), out: &mut Out) -> Outcome {
+fn offsets(group: &Group, rows: &[PartitionLag], verbose: bool, out: &mut Out) -> Outcome {
     if rows.is_empty() {
         return Ok(());
     }
-    let member = |row: &LagRow, text: fn(&GroupMember) -> String| {
+    let member = |row: &PartitionLag, text: fn(&GroupMember) -> String| {
         row.member.as_ref().map_or_else(|| MISSING.to_owned(), text)
     };
     let number = |number: Option<i64>| number.map_or_else(|| MISSING.to_owned(), |n| n.to_string());
@@ -181,8 +181,8 @@ fn assignment(partitions: &[crate::client::TopicPartition]) -> String {
     topics.into_iter().map(one).collect::<Vec<_>>().join(";")
 }
 
-fn state(group: &Group, (place, verbose): (&str, bool), out: &mut Out) -> Outcome {
-    let coordinator = format!("{place}  ({})", group.coordinator);
+fn state(group: &Group, address: &str, verbose: bool, out: &mut Out) -> Outcome {
+    let coordinator = format!("{address}  ({})", group.coordinator);
     let (g, c) = (width(std::iter::once(group.id.as_str())), coordinator.len().max(25));
     out.line("")?;
     let mut line = |cells: [&str; 7]| {

@@ -8,9 +8,9 @@ use ottla_protocol::records::BatchView;
 use ottla_storage::inspect::{offset_index, producer_snapshot, time_index, txn_index};
 
 use super::super::options::Options;
-use crate::commands::log::segment::Entries;
 use crate::failure::{Failure, Outcome, file_error};
 use crate::io::output::Out;
+use crate::logdump::segment::Entries;
 
 fn read(path: &Path) -> Outcome<Vec<u8>> {
     std::fs::read(path).map_err(|error| file_error(path, &error))

@@ -4,13 +4,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use ottla_protocol::ErrorCode;
-use ottla_protocol::messages::alter_replica_log_dirs_request::{
-    AlterReplicaLogDir, AlterReplicaLogDirTopic,
-};
-use ottla_protocol::messages::{AlterReplicaLogDirsRequest, DescribeLogDirsRequest};
 use tokio::time::Instant;
 
-use super::plan::{Assignment, Directories, Replica, join};
+use super::plan::{Directories, join};
+use crate::client::admin::log_dirs::Replica;
+use crate::client::admin::reassignments::Assignment;
 use crate::client::{Cluster, TopicPartition};
 use crate::failure::{Failure, Outcome, check};
 use crate::io::output::Out;
@@ -25,7 +23,7 @@ pub(super) async fn assign(
     wanted: &BTreeMap<TopicPartition, Option<Vec<i32>>>,
     may_change_factor: bool,
 ) -> Outcome<Vec<String>> {
-    let refused = cluster.reassign(wanted, may_change_factor).await?;
+    let refused = cluster.alter_partition_reassignments(wanted, may_change_factor).await?;
     let line = |(partition, failure): &(_, _)| format!("{partition}: {}", message_of(failure));
     Ok(refused.iter().map(line).collect())
 }
@@ -53,58 +51,19 @@ fn partition_of(
     (TopicPartition::new(topic, part.partition_index), part.replica_nodes.clone())
 }
 
-/// The directories that a replica is in, and is being moved to.
-#[derive(Debug, Default)]
-pub(super) struct Place {
-    pub(super) current: Option<String>,
-    pub(super) future: Option<String>,
-}
-
-/// Where replicas are. Those of brokers that do not run are left out.
-pub(super) async fn places(
-    cluster: &mut Cluster,
-    replicas: impl Iterator<Item = Replica>,
-) -> Outcome<BTreeMap<Replica, Place>> {
-    let running = |replica: &Replica| cluster.nodes.contains_key(&replica.broker);
-    let mut places: BTreeMap<_, _> =
-        replicas.filter(running).map(|replica| (replica, Place::default())).collect();
-    let mut brokers: Vec<_> = places.keys().map(|replica| replica.broker).collect();
-    brokers.dedup();
-    for broker in brokers {
-        let request = DescribeLogDirsRequest { topics: None, ..Default::default() };
-        let answer = cluster.broker(broker, &request, i16::MAX).await?;
-        check(format_args!("log directories of broker {broker}"), answer.error_code, None)?;
-        for directory in &answer.results {
-            for topic in &directory.topics {
-                for part in &topic.partitions {
-                    let partition = TopicPartition::new(&*topic.name, part.partition_index);
-                    let Some(place) = places.get_mut(&Replica { broker, partition }) else {
-                        continue;
-                    };
-                    let path = Some(directory.log_dir.to_string());
-                    match part.is_future_key {
-                        true => place.future = path,
-                        false => place.current = path,
-                    }
-                }
-            }
-        }
-    }
-    Ok(places)
-}
-
 /// Starts to move replicas to other directories. A broker that has just been given a replica may not have
 /// it yet, and is asked again.
 pub(super) async fn move_replicas(
     cluster: &mut Cluster,
     mut wanted: Directories,
-    (within, out): (Duration, &mut Out),
+    within: Duration,
+    out: &mut Out,
 ) -> Outcome {
     let end = Instant::now() + within;
     while !wanted.is_empty() {
         let mut waiting = Directories::new();
         for (replica, directory) in wanted {
-            let code = move_replica(cluster, &replica, &directory).await?;
+            let code = cluster.alter_replica_log_dir(&replica, &directory).await?;
             if code == ErrorCode::ReplicaNotAvailable.code() {
                 waiting.insert(replica, directory);
                 continue;
@@ -133,18 +92,4 @@ pub(super) async fn move_replicas(
         }
     }
     Ok(())
-}
-
-async fn move_replica(cluster: &mut Cluster, replica: &Replica, directory: &str) -> Outcome<i16> {
-    let topic = AlterReplicaLogDirTopic {
-        name: replica.partition.topic.as_str().into(),
-        partitions: vec![replica.partition.partition],
-        ..Default::default()
-    };
-    let directory =
-        AlterReplicaLogDir { path: directory.into(), topics: vec![topic], ..Default::default() };
-    let request = AlterReplicaLogDirsRequest { dirs: vec![directory], ..Default::default() };
-    let answer = cluster.broker(replica.broker, &request, i16::MAX).await?;
-    let mut parts = answer.results.iter().flat_map(|topic| &topic.partitions);
-    Ok(parts.next().map_or(ErrorCode::UnknownServerError.code(), |part| part.error_code))
 }

@@ -1,32 +1,16 @@
 //! What a file asks for, and what follows from it without asking a broker.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 
 use serde_json::{Value, json};
 
 use crate::client::TopicPartition;
-use crate::client::reassignments::Ongoing;
+use crate::client::admin::log_dirs::Replica;
+use crate::client::admin::reassignments::Assignment;
 use crate::failure::{Failure, Outcome};
 
 /// The directory of a replica that may be in any.
 const ANY: &str = "any";
-
-/// Partitions and the brokers that have, or are to have, their replicas.
-pub(super) type Assignment = BTreeMap<TopicPartition, Vec<i32>>;
-
-/// A partition on one broker. In the order in which Kafka's tool lists them.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Replica {
-    pub(super) broker: i32,
-    pub(super) partition: TopicPartition,
-}
-
-impl fmt::Display for Replica {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}-{}", self.partition, self.broker)
-    }
-}
 
 /// Log directories of replicas.
 pub(super) type Directories = BTreeMap<Replica, String>;
@@ -227,41 +211,6 @@ fn ring(brokers: &[(i32, Option<String>)]) -> Vec<i32> {
     (0..longest).flat_map(turn).collect()
 }
 
-/// Who copies what, which is what throttles are set for.
-#[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Traffic {
-    /// `partition:broker` of each topic's replicas that are copied from, and to.
-    pub(super) topics: BTreeMap<String, (BTreeSet<String>, BTreeSet<String>)>,
-    pub(super) brokers: BTreeSet<i32>,
-}
-
-impl Traffic {
-    /// Of what goes on already and what is asked for.
-    pub(super) fn of(
-        ongoing: &BTreeMap<TopicPartition, Ongoing>,
-        (wanted, current): (&Assignment, &Assignment),
-    ) -> Self {
-        let mut traffic = Self::default();
-        for (partition, one) in ongoing {
-            let sources = one.sources();
-            let targets = wanted.get(partition).unwrap_or(&one.adding);
-            traffic.add(partition, &sources, targets);
-        }
-        for (partition, targets) in wanted.iter().filter(|(one, _)| !ongoing.contains_key(one)) {
-            traffic.add(partition, current.get(partition).map_or(&[][..], Vec::as_slice), targets);
-        }
-        traffic
-    }
-
-    fn add(&mut self, partition: &TopicPartition, sources: &[i32], targets: &[i32]) {
-        let (from, to) = self.topics.entry(partition.topic.clone()).or_default();
-        let name = |broker: &i32| format!("{}:{broker}", partition.partition);
-        from.extend(sources.iter().map(name));
-        to.extend(targets.iter().filter(|target| !sources.contains(target)).map(name));
-        self.brokers.extend(sources.iter().chain(targets));
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -328,20 +277,5 @@ mod tests {
         let error = spread(&current, &[(1, None)]).unwrap_err().to_string();
         assert!(error.contains("replication factor of 2"), "{error}");
         assert!(spread(&current, &[]).is_err());
-    }
-
-    #[test]
-    fn throttles_are_for_those_that_copy() {
-        let current = assignment(&[("t", 0, &[1, 2]), ("t", 1, &[2])]);
-        let wanted = assignment(&[("t", 0, &[2, 3]), ("t", 1, &[2])]);
-        let ongoing = Ongoing { replicas: vec![1, 4], adding: vec![4], removing: vec![1] };
-        let ongoing = BTreeMap::from([(TopicPartition::new("u", 5), ongoing)]);
-        let traffic = Traffic::of(&ongoing, (&wanted, &current));
-        let names = |names: &[&str]| names.iter().map(ToString::to_string).collect();
-        let want = [
-            ("t".to_owned(), (names(&["0:1", "0:2", "1:2"]), names(&["0:3"]))),
-            ("u".to_owned(), (names(&["5:1"]), names(&["5:4"]))),
-        ];
-        assert_eq!(traffic, Traffic { topics: want.into(), brokers: [1, 2, 3, 4].into() });
     }
 }

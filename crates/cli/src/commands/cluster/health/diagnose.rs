@@ -2,21 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ottla_protocol::messages::DescribeLogDirsRequest;
-use ottla_protocol::messages::describe_log_dirs_request::DescribableLogDirTopic;
-
-use super::snapshot::{Broker, Look, Missing, Partition, Why, ask};
-use crate::client::offsets::by_topic;
-use crate::client::reassignments::Ongoing;
+use super::snapshot::{Broker, Look, Missing, Partition, Why, describe_log_dirs};
+use crate::client::admin::configs::ConfigResource;
+use crate::client::admin::log_dirs::logs_in;
+use crate::client::admin::reassignments::PartitionReassignment;
+use crate::client::admin::throttles::{RATE_KEYS, REPLICA_KEYS};
 use crate::client::{Cluster, TopicPartition};
-use crate::commands::config::{Kind, Resource, describe, topic_values};
 use crate::failure::{Outcome, check};
-
-/// Replicas of a topic that are throttled, and the rate, on the leader and on the follower.
-const THROTTLES: [(&str, &str); 2] = [
-    ("leader.replication.throttled.replicas", "leader.replication.throttled.rate"),
-    ("follower.replication.throttled.replicas", "follower.replication.throttled.rate"),
-];
 
 /// What is asked for once replicas are missing.
 #[derive(Debug, Default)]
@@ -25,8 +17,8 @@ struct Facts {
     present: BTreeMap<i32, BTreeSet<TopicPartition>>,
     /// Where the logs of missing replicas end, and those of their leaders.
     ends: BTreeMap<i32, BTreeMap<TopicPartition, i64>>,
-    moving: BTreeMap<TopicPartition, Ongoing>,
-    /// The lists of [`THROTTLES`] of topics that have any.
+    moving: BTreeMap<TopicPartition, PartitionReassignment>,
+    /// The lists of [`REPLICA_KEYS`] of topics that have any.
     throttled: BTreeMap<String, BTreeMap<String, String>>,
     /// The rates of brokers that have any, by key.
     rates: BTreeMap<(i32, &'static str), i64>,
@@ -51,10 +43,10 @@ pub(super) async fn explain(cluster: &mut Cluster, look: &mut Look) -> Outcome {
     if !lacking.is_empty() {
         let topics: BTreeSet<_> = lacking.values().flatten().map(|part| &part.topic).collect();
         let topics: Vec<_> = topics.into_iter().cloned().collect();
-        facts.throttled = topic_values(cluster, &topics, &THROTTLES.map(|(list, _)| list)).await?;
+        facts.throttled = cluster.topic_config_values(&topics, &REPLICA_KEYS).await?;
         facts.throttled.retain(|_, lists| lists.values().any(|list| !list.is_empty()));
         // Controllers without a leader do not tell, and that is told already.
-        facts.moving = cluster.reassignments().await.unwrap_or_default();
+        facts.moving = cluster.list_partition_reassignments().await.unwrap_or_default();
         log_ends(cluster, look, &mut facts).await;
         rates(cluster, look, &mut facts).await?;
     }
@@ -79,14 +71,7 @@ async fn directories(
     wanted: &[TopicPartition],
     facts: &mut Facts,
 ) -> Outcome<Broker> {
-    let topics = by_topic(wanted.iter().map(|partition| (partition, ()))).into_iter();
-    let topics = topics.map(|(name, partitions)| DescribableLogDirTopic {
-        topic: name.into(),
-        partitions: partitions.into_iter().map(|(index, ())| index).collect(),
-        ..Default::default()
-    });
-    let request = DescribeLogDirsRequest { topics: Some(topics.collect()), ..Default::default() };
-    let answer = match ask(cluster, broker, &request).await {
+    let answer = match describe_log_dirs(cluster, broker, wanted).await {
         Ok(answer) => answer,
         Err(failure) if super::may_pass(&failure) => {
             return Ok(Broker::Silent(failure.to_string()));
@@ -100,11 +85,8 @@ async fn directories(
         if directory.error_code != 0 {
             failed.push(directory.log_dir.to_string());
         }
-        for topic in &directory.topics {
-            let here = topic.partitions.iter().filter(|part| !part.is_future_key);
-            present
-                .extend(here.map(|part| TopicPartition::new(&*topic.name, part.partition_index)));
-        }
+        let current = logs_in(directory).filter(|(_, log)| !log.is_future_key);
+        present.extend(current.map(|(partition, _)| partition));
     }
     facts.present.insert(broker, present);
     Ok(Broker::Up(failed))
@@ -123,7 +105,7 @@ async fn log_ends(cluster: &mut Cluster, look: &Look, facts: &mut Facts) {
         }
     }
     for (node, partitions) in wanted.into_iter().filter(|(node, _)| look.is_up(*node)) {
-        if let Ok(ends) = cluster.log_ends(node, &partitions).await {
+        if let Ok(ends) = cluster.list_log_end_offsets(node, &partitions).await {
             facts.ends.insert(node, ends);
         }
     }
@@ -135,9 +117,8 @@ async fn rates(cluster: &mut Cluster, look: &Look, facts: &mut Facts) -> Outcome
         return Ok(());
     }
     for id in look.nodes.keys().copied().filter(|id| look.is_up(*id)) {
-        let resource = Resource { kind: Kind::Broker, name: id.to_string() };
-        let entries = describe(cluster, &resource, false).await?.entries;
-        for (_, key) in THROTTLES {
+        let entries = cluster.describe_config(&ConfigResource::broker(id), false).await?;
+        for key in RATE_KEYS {
             let entry = entries.iter().find(|entry| entry.name == key);
             let rate = entry.and_then(|entry| entry.value.as_ref()?.parse().ok());
             if let Some(rate) = rate.filter(|rate| *rate < i64::MAX) {
@@ -172,14 +153,13 @@ fn one(part: &Partition, node: i32, look: &Look, facts: &Facts) -> Missing {
 /// The lowest rate that applies to what a node gets of the partition's leader.
 fn throttle(part: &Partition, follower: i32, facts: &Facts) -> Option<i64> {
     let lists = facts.throttled.get(&part.name.topic)?;
-    let rate = |(list, rate): (&str, &'static str), node: i32| {
+    let rate = |((list, rate), node): ((&str, &'static str), i32)| {
         let replica = format!("{}:{node}", part.name.partition);
         let is_listed = |one: &str| one.trim() == "*" || one.trim() == replica;
         let is_throttled = lists.get(list)?.split(',').any(is_listed);
         facts.rates.get(&(node, rate)).copied().filter(|_| is_throttled)
     };
-    let [leaders, followers] = THROTTLES;
-    rate(leaders, part.leader).into_iter().chain(rate(followers, follower)).min()
+    REPLICA_KEYS.into_iter().zip(RATE_KEYS).zip([part.leader, follower]).filter_map(rate).min()
 }
 
 #[cfg(test)]
@@ -211,7 +191,7 @@ mod tests {
         };
         let here = || BTreeSet::from([name.clone()]);
         let end = |end: i64| BTreeMap::from([(name.clone(), end)]);
-        let [_, (list, rate)] = THROTTLES;
+        let ([_, list], [_, rate]) = (REPLICA_KEYS, RATE_KEYS);
         let mut facts = Facts {
             present: [(6, here()), (7, here())].into(),
             ends: [(1, end(100)), (6, end(90)), (7, end(40))].into(),
@@ -219,7 +199,10 @@ mod tests {
             rates: [((6, rate), 10), ((7, rate), 1000)].into(),
             ..Facts::default()
         };
-        facts.moving.insert(name, Ongoing { adding: vec![5], ..Ongoing::default() });
+        facts.moving.insert(
+            name,
+            PartitionReassignment { adding: vec![5], ..PartitionReassignment::default() },
+        );
         let found: Vec<_> =
             missing(&part, &look).map(|node| one(&part, node, &look, &facts)).collect();
         let whys: Vec<_> = found.iter().map(|one| one.why.clone()).collect();

@@ -10,12 +10,13 @@ use std::time::{Duration, Instant};
 use ottla_protocol::ErrorCode;
 
 use self::snapshot::Look;
-use crate::client::{Cluster, Target, is_passing};
-use crate::commands::{Common, block_on};
+use crate::client::{Cluster, Target, is_retriable};
+use crate::commands::Common;
 use crate::failure::{Failure, Outcome};
 use crate::io::output::Out;
+use crate::runtime::block_on;
 use crate::runtime::until_signal;
-use crate::time::{patience, show_duration};
+use crate::time::{parse_timeout, show_duration};
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
@@ -45,7 +46,7 @@ pub(super) struct Args {
         num_args = 0..=1,
         require_equals = true,
         default_missing_value = "10m",
-        value_parser = patience
+        value_parser = parse_timeout
     )]
     wait: Option<Duration>,
 }
@@ -166,5 +167,5 @@ pub(in crate::commands) async fn problems(cluster: &mut Cluster) -> Outcome<usiz
 
 /// Whether a cluster whose nodes restart may answer so.
 fn may_pass(failure: &Failure) -> bool {
-    is_passing(failure) || failure.code() == Some(ErrorCode::RequestTimedOut)
+    is_retriable(failure) || failure.code() == Some(ErrorCode::RequestTimedOut)
 }

@@ -3,15 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use ottla_protocol::codec::Request;
-use ottla_protocol::messages::DescribeClusterRequest;
+use ottla_protocol::messages::DescribeLogDirsResponse;
 use ottla_protocol::messages::describe_quorum_response::{PartitionData, ReplicaState};
 
 use super::diagnose::explain;
 use crate::client::{Cluster, TopicPartition};
-use crate::commands::cluster::describe_quorum;
-use crate::commands::config::topic_values;
-use crate::failure::{Failure, Outcome, check};
+
+use crate::failure::{Failure, Outcome};
 
 /// How long one node is waited for, unless `--timeout-ms` is less.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -127,7 +125,7 @@ pub(super) async fn look(cluster: &mut Cluster) -> Outcome<Look> {
     let topics = cluster.all_topics().await?;
     let names: Vec<String> =
         topics.iter().filter_map(|t| Some(t.name.as_ref()?.to_string())).collect();
-    let settings = topic_values(cluster, &names, &[MIN_ISR]).await?;
+    let settings = cluster.topic_config_values(&names, &[MIN_ISR]).await?;
     let mut look = Look { topics: topics.len(), ..Look::default() };
     let running: BTreeSet<i32> = cluster.nodes.keys().copied().collect();
     for topic in topics {
@@ -144,7 +142,8 @@ pub(super) async fn look(cluster: &mut Cluster) -> Outcome<Look> {
         }));
     }
     let assigned = look.partitions.iter().flat_map(|part| &part.replicas).copied();
-    let known: BTreeSet<i32> = fenced(cluster).await?.into_iter().chain(assigned).collect();
+    let fenced = cluster.list_fenced_brokers().await?;
+    let known: BTreeSet<i32> = fenced.into_iter().chain(assigned).collect();
     for id in running.iter().chain(&known).copied() {
         look.nodes.entry(id).or_default().broker = Some(match running.contains(&id) {
             true => Broker::Up(Vec::new()),
@@ -161,22 +160,10 @@ pub(super) async fn look(cluster: &mut Cluster) -> Outcome<Look> {
     Ok(look)
 }
 
-/// Brokers that are registered and do not run. Older brokers do not tell.
-async fn fenced(cluster: &mut Cluster) -> Outcome<Vec<i32>> {
-    if cluster.connection_version::<DescribeClusterRequest>().await? < 2 {
-        return Ok(Vec::new());
-    }
-    let request = DescribeClusterRequest { include_fenced_brokers: true, ..Default::default() };
-    let answer = cluster.any(&request).await?;
-    check("DescribeCluster", answer.error_code, answer.error_message.as_deref())?;
-    let fenced = answer.brokers.iter().filter(|broker| broker.is_fenced);
-    Ok(fenced.map(|broker| broker.broker_id).collect())
-}
-
 /// Without a leader the controllers answer late or never, which is what has to be told.
 async fn quorum(cluster: &mut Cluster) -> Outcome<Quorum> {
     let patience = PATIENCE.min(cluster.target.timeout);
-    let found = tokio::time::timeout(patience, describe_quorum(cluster)).await;
+    let found = tokio::time::timeout(patience, cluster.describe_quorum_if_supported()).await;
     let why = match found {
         Ok(Ok(None)) => return Ok(Quorum::Untold),
         Ok(Ok(Some(found))) => return Ok(Quorum::Voters(voters(&found))),
@@ -215,15 +202,15 @@ fn voters(found: &PartitionData) -> BTreeMap<i32, Option<String>> {
 }
 
 /// Asks one node, which may be about to stop.
-pub(super) async fn ask<R: Request>(
+pub(super) async fn describe_log_dirs(
     cluster: &mut Cluster,
     node: i32,
-    request: &R,
-) -> Outcome<R::Response> {
+    partitions: &[TopicPartition],
+) -> Outcome<DescribeLogDirsResponse> {
     let patience = PATIENCE.min(cluster.target.timeout);
-    let asked = tokio::time::timeout(patience, cluster.broker(node, request, i16::MAX)).await;
-    asked.unwrap_or_else(|_| {
-        cluster.forget(node);
+    let request = cluster.describe_log_dirs(node, Some(partitions));
+    tokio::time::timeout(patience, request).await.unwrap_or_else(|_| {
+        cluster.disconnect_broker(node);
         Err(Failure::Unreachable(format!("no response within {} ms", patience.as_millis())))
     })
 }

@@ -10,15 +10,15 @@ mod throttle;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use ottla_protocol::messages::{DescribeClusterRequest, DescribeLogDirsRequest};
 use serde_json::json;
 
 use self::plan::{Layout, Move, Placed};
 use self::throttle::Pace;
+use crate::client::admin::cluster::EndpointType;
+use crate::client::admin::log_dirs::logs_in;
 use crate::client::{Cluster, TopicPartition};
-use crate::failure::{Failure, Outcome, check};
+use crate::failure::{Failure, Outcome};
 use crate::io::output::{Format, Out, show_bytes};
-use crate::kafka_tools::reassign::{clear_throttles, limit_brokers, slow_down};
 use crate::runtime::until_signal;
 
 pub(super) const EXAMPLES: &str = "\
@@ -68,13 +68,14 @@ pub(super) async fn run(goal: Goal, args: &Args, cluster: &mut Cluster, out: &mu
         return if out.format == Format::Table { out.line(hint) } else { Ok(()) };
     }
     let mut topics = BTreeSet::new();
-    let moved = until_signal(carry_out(goal, args, (cluster, out), &mut topics)).await;
+    let moved = until_signal(carry_out(goal, args, cluster, out, &mut topics)).await;
     if moved.is_err() {
         // An answer may have been cut off in the middle.
         cluster.disconnect();
     }
     if !topics.is_empty() {
-        clear_throttles(cluster, &topics.into_iter().collect::<Vec<_>>(), |_| Ok(())).await?;
+        let brokers = cluster.clear_broker_throttles().await;
+        brokers.and(cluster.clear_topic_throttles(&Vec::from_iter(topics)).await)?;
     }
     moved?;
     if out.format == Format::Table { out.line("Done.") } else { Ok(()) }
@@ -84,19 +85,20 @@ pub(super) async fn run(goal: Goal, args: &Args, cluster: &mut Cluster, out: &mu
 async fn carry_out(
     goal: Goal,
     args: &Args,
-    (cluster, out): (&mut Cluster, &mut Out),
+    cluster: &mut Cluster,
+    out: &mut Out,
     topics: &mut BTreeSet<String>,
 ) -> Outcome {
     let mut pace: Option<Pace> = None;
     loop {
         let layout = look(cluster).await?;
-        let ongoing = cluster.reassignments().await?;
+        let ongoing = cluster.list_partition_reassignments().await?;
         // What is on its way to a broker that died goes back, and is planned anew.
         let is_lost = |id: &i32| !layout.brokers.contains_key(id);
         let lost = ongoing.iter().filter(|(_, one)| one.adding.iter().any(is_lost));
         let lost: BTreeMap<_, _> = lost.map(|(partition, _)| (partition.clone(), None)).collect();
         if !lost.is_empty() {
-            refused(cluster.reassign(&lost, true).await?)?;
+            refused(cluster.alter_partition_reassignments(&lost, true).await?)?;
             continue;
         }
         if !ongoing.is_empty() {
@@ -105,7 +107,7 @@ async fn carry_out(
             if let Some(pace) = &mut pace
                 && let Some(rate) = pace.next(cluster, &moving).await?
             {
-                limit_brokers(cluster, layout.brokers.into_keys(), rate).await?;
+                cluster.set_throttle_rate(layout.brokers.into_keys(), rate).await?;
             }
             continue;
         }
@@ -138,9 +140,9 @@ async fn carry_out(
             Some((partition.clone(), placed.replicas.clone()))
         });
         topics.extend(wanted.keys().map(|partition| partition.topic.clone()));
-        slow_down(cluster, (&ongoing, &wanted, &current.collect()), rate).await?;
+        cluster.set_replication_throttles(&ongoing, &wanted, &current.collect(), rate).await?;
         let wanted = wanted.into_iter().map(|(partition, ids)| (partition, Some(ids))).collect();
-        refused(cluster.reassign(&wanted, false).await?)?;
+        refused(cluster.alter_partition_reassignments(&wanted, false).await?)?;
     }
 }
 
@@ -180,21 +182,17 @@ fn show(moves: &[Move], out: &mut Out) -> Outcome {
 /// Where everything is now.
 async fn look(cluster: &mut Cluster) -> Outcome<Layout> {
     let topics = cluster.all_topics().await?;
-    let answer = cluster.any(&DescribeClusterRequest::default()).await?;
-    check("DescribeCluster", answer.error_code, answer.error_message.as_deref())?;
+    let answer = cluster.describe_cluster(EndpointType::Broker, false).await?;
     let mut layout = Layout::default();
     let mut sizes: BTreeMap<TopicPartition, u64> = BTreeMap::new();
     for broker in answer.brokers.iter().filter(|broker| !broker.is_fenced) {
-        let request = DescribeLogDirsRequest { topics: None, ..Default::default() };
         // One that does not answer takes nothing.
-        let Ok(told) = cluster.broker(broker.broker_id, &request, i16::MAX).await else { continue };
+        let Ok(told) = cluster.describe_log_dirs(broker.broker_id, None).await else { continue };
         layout.brokers.insert(broker.broker_id, broker.rack.as_ref().map(ToString::to_string));
-        for topic in told.results.iter().flat_map(|directory| &directory.topics) {
-            for part in topic.partitions.iter().filter(|part| !part.is_future_key) {
-                let size = sizes.entry(TopicPartition::new(&*topic.name, part.partition_index));
-                let size = size.or_default();
-                *size = (*size).max(u64::try_from(part.partition_size).unwrap_or(0));
-            }
+        let logs = told.results.iter().flat_map(logs_in);
+        for (partition, log) in logs.filter(|(_, log)| !log.is_future_key) {
+            let size = sizes.entry(partition).or_default();
+            *size = (*size).max(u64::try_from(log.partition_size).unwrap_or(0));
         }
     }
     for topic in topics {

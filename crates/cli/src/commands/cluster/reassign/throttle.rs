@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::client::offsets::At;
+use crate::client::admin::offsets::OffsetSpec;
 use crate::client::{Cluster, TopicPartition};
 use crate::failure::Outcome;
 
@@ -57,7 +57,7 @@ async fn look(cluster: &mut Cluster, partitions: &[TopicPartition]) -> Outcome<D
     let mut times = Vec::with_capacity(QUESTIONS);
     for partition in partitions.iter().cycle().take(QUESTIONS) {
         let began = Instant::now();
-        cluster.offsets_at(std::slice::from_ref(partition), At::Latest).await?;
+        cluster.list_offsets_at(std::slice::from_ref(partition), OffsetSpec::Latest).await?;
         times.push(began.elapsed());
     }
     times.sort_unstable();

@@ -8,14 +8,14 @@ use ottla_protocol::messages::metadata_response::MetadataResponseTopic;
 use serde_json::{Value, json};
 
 use self::plan::{Assignment, Brokers, min_isr, raise};
-use crate::client::{Cluster, TopicPartition, is_passing};
-use crate::commands::config::{Change, Kind, Resource, alter, describe};
+use crate::client::admin::configs::{AlterConfigOp, ConfigResource, ConfigType};
+use crate::client::{Cluster, TopicPartition, is_retriable};
 use crate::commands::first_of;
 use crate::failure::{Failure, Outcome};
 use crate::io::output::{Format, Out};
 use crate::io::progress::Progress;
 use crate::runtime::until_signal;
-use crate::time::patience;
+use crate::time::parse_timeout;
 
 pub(super) const EXAMPLES: &str = "Examples:
   ottla topic replicas 3 --internal --dry-run    # show the plan
@@ -46,7 +46,7 @@ pub(crate) struct Args {
     #[arg(long)]
     dry_run: bool,
     /// How long to wait for the new replicas to join the ISR
-    #[arg(short, long, value_name = "DURATION", default_value = "10m", value_parser = patience)]
+    #[arg(short, long, value_name = "DURATION", default_value = "10m", value_parser = parse_timeout)]
     wait: Duration,
 }
 
@@ -95,15 +95,17 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
     out.flush()?;
     if !raised.is_empty() {
         let wanted = raised.into_iter().map(|(partition, ids)| (partition, Some(ids))).collect();
-        let refused = cluster.reassign(&wanted, true).await?;
+        let refused = cluster.alter_partition_reassignments(&wanted, true).await?;
         first_of(refused.into_iter().map(|(_, failure)| failure).collect())?;
     }
     until_signal(in_sync(args, &steps, cluster)).await?;
     // Not before: producers would be refused until the new replicas are in sync.
     for step in &steps {
         if let Some([_, to]) = step.min_isr {
-            let change = Change::Set(MIN_ISR.to_owned(), to.to_string());
-            alter(cluster, &Resource::topic(&step.topic), &[change]).await?;
+            let change = AlterConfigOp::Set(MIN_ISR.to_owned(), to.to_string());
+            cluster
+                .incremental_alter_configs(&ConfigResource::topic(&step.topic), &[change])
+                .await?;
         }
     }
     match is_table {
@@ -150,7 +152,7 @@ async fn assignment(
     cluster: &mut Cluster,
     topics: &[MetadataResponseTopic],
 ) -> Outcome<Assignment> {
-    let moving = cluster.reassignments().await?;
+    let moving = cluster.list_partition_reassignments().await?;
     let mut found = Assignment::new();
     for topic in topics {
         for part in &topic.partitions {
@@ -184,8 +186,8 @@ async fn steps(
             min_isr: None,
         };
         if topic.is_internal {
-            let settings = describe(cluster, &Resource::topic(name), false).await?;
-            let mut own = settings.entries.iter().filter(|entry| entry.is_set(Kind::Topic));
+            let settings = cluster.describe_config(&ConfigResource::topic(name), false).await?;
+            let mut own = settings.iter().filter(|entry| entry.is_set(ConfigType::Topic));
             let own = own.find(|entry| entry.name == MIN_ISR);
             let own = own.and_then(|entry| entry.value.as_ref()?.parse().ok());
             let wanted = min_isr(replicas[1]);
@@ -223,7 +225,7 @@ async fn in_sync(args: &Args, steps: &[Step], cluster: &mut Cluster) -> Outcome 
                     )));
                 }
             }
-            Err(failure) if is_passing(&failure) && begun.elapsed() < args.wait => {}
+            Err(failure) if is_retriable(&failure) && begun.elapsed() < args.wait => {}
             Err(failure) => return Err(failure),
         }
         tokio::time::sleep(PAUSE).await;
