@@ -3,6 +3,7 @@
 use std::fmt::Write as _;
 use std::time::Duration;
 
+use chrono::{DateTime, Datelike, NaiveDate, NaiveTime, Timelike};
 use regex::Regex;
 
 #[allow(deprecated, reason = "a released name")]
@@ -10,16 +11,20 @@ pub use crate::compat::patience;
 pub use crate::now_millis;
 
 const DAY_MS: i64 = 86_400_000;
+/// The length of 400 years, after which the Gregorian calendar repeats.
+const CYCLE_MS: i64 = 146_097 * DAY_MS;
 
 /// A time as RFC 3339 in UTC, with milliseconds; `-` for none.
 pub fn show_millis(millis: i64) -> String {
     if millis < 0 {
         return "-".to_owned();
     }
-    let (year, month, day) = civil(millis.div_euclid(DAY_MS));
-    let ms = millis.rem_euclid(DAY_MS);
-    let (h, m, s) = (ms / 3_600_000, ms / 60_000 % 60, ms / 1000 % 60);
-    format!("{year:04}-{month:02}-{day:02}T{h:02}:{m:02}:{s:02}.{:03}Z", ms % 1000)
+    // Timestamps may exceed chrono's range of years, so whole calendar cycles are counted separately.
+    let time = DateTime::from_timestamp_millis(millis % CYCLE_MS).unwrap_or_default();
+    let year = i64::from(time.year()) + millis / CYCLE_MS * 400;
+    let (month, day, h, m, s) =
+        (time.month(), time.day(), time.hour(), time.minute(), time.second());
+    format!("{year:04}-{month:02}-{day:02}T{h:02}:{m:02}:{s:02}.{:03}Z", millis % 1000)
 }
 
 /// A length of time in its two largest units, such as `1d 3h`.
@@ -63,17 +68,18 @@ pub fn parse_time(text: &str) -> Result<i64, String> {
         };
     }
     let (date, clock) = text.split_once(['T', ' ']).unwrap_or((text, ""));
-    let mut parts = date.split('-').map(|part| number(part).ok_or_else(wrong));
-    let mut next = || parts.next().unwrap_or_else(|| Err(wrong()));
-    let (year, month, day) = (next()?, next()?, next()?);
-    if parts.next().is_some() || !(1..=12).contains(&month) || !(1970..=9999).contains(&year) {
-        return Err(wrong());
-    }
-    let days = days(year, month, day);
-    if civil(days) != (year, month, day) {
-        return Err(wrong());
-    }
-    Ok(days * DAY_MS + parse_clock(clock).ok_or_else(wrong)?)
+    let millis = parse_date(date).zip(parse_clock(clock));
+    millis.map(|(midnight, clock)| midnight + clock).ok_or_else(wrong)
+}
+
+/// Parses `YYYY-MM-DD`, from 1970 to 9999, into the epoch milliseconds of its midnight in UTC.
+fn parse_date(text: &str) -> Option<i64> {
+    let parts = text.split('-').map(|part| u16::try_from(number(part)?).ok());
+    let [year @ 1970..=9999, month, day] = parts.collect::<Option<Vec<_>>>()?[..] else {
+        return None;
+    };
+    let date = NaiveDate::from_ymd_opt(year.into(), month.into(), day.into())?;
+    Some(date.and_time(NaiveTime::MIN).and_utc().timestamp_millis())
 }
 
 /// Milliseconds since midnight UTC of `HH:MM[:SS[.fff]][Z|±HH[:MM]]`, or of nothing.
@@ -201,29 +207,6 @@ fn number(text: &str) -> Option<i64> {
     if digits { text.parse().ok() } else { None }
 }
 
-/// Days since 1970-01-01 of a date (Howard Hinnant's algorithm, for years from 1970 on).
-const fn days(year: i64, month: i64, day: i64) -> i64 {
-    let year = if month <= 2 { year - 1 } else { year };
-    let era = year.div_euclid(400);
-    let of_era = year - era * 400;
-    let of_year = (153 * ((month + 9) % 12) + 2) / 5 + day - 1;
-    era * 146_097 + of_era * 365 + of_era / 4 - of_era / 100 + of_year - 719_468
-}
-
-/// The date of a day, the inverse of [`days`].
-const fn civil(days: i64) -> (i64, i64, i64) {
-    let days = days + 719_468;
-    let era = days.div_euclid(146_097);
-    let of_era = days - era * 146_097;
-    let year = (of_era - of_era / 1460 + of_era / 36_524 - of_era / 146_096) / 365;
-    let of_year = of_era - (365 * year + year / 4 - year / 100);
-    let shifted = (5 * of_year + 2) / 153;
-    let day = of_year - (153 * shifted + 2) / 5 + 1;
-    let month = if shifted < 10 { shifted + 3 } else { shifted - 9 };
-    let year = year + era * 400 + (month <= 2) as i64;
-    (year, month, day)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -259,6 +242,7 @@ mod tests {
         }
         assert_eq!(show_millis(1_582_979_640_123), "2020-02-29T12:34:00.123Z");
         assert_eq!(show_millis(-1), "-");
+        assert_eq!(show_millis(i64::MAX), "292278994-08-17T07:12:55.807Z");
     }
 
     #[test]

@@ -1,11 +1,14 @@
 //! What the node itself knows to be wrong: its admin listener is asked.
 
-use std::io::{self, Read, Write};
-use std::net::{TcpStream, ToSocketAddrs};
+use std::io;
+use std::net::ToSocketAddrs;
 use std::path::Path;
 use std::time::Duration;
 
+use chrono::DateTime;
 use serde_json::Value;
+use ureq::Agent;
+use ureq::http::{StatusCode, header};
 
 use super::Finding;
 use crate::commands::admin_listener::Admin;
@@ -86,43 +89,34 @@ fn clock(there: i64, here: i64) -> Option<Finding> {
     })
 }
 
-/// The time in the head of an answer, `Date: Tue, 22 Dec 2026 08:02:36 GMT`.
-fn date(head: &str) -> Option<i64> {
-    let named = |line: &str| {
-        let (name, value) = line.split_once(": ")?;
-        name.eq_ignore_ascii_case("date").then(|| value.to_owned())
-    };
-    let date = head.lines().find_map(named)?;
-    let [_, day, month, year, time, _] = date.split(' ').collect::<Vec<_>>()[..] else {
-        return None;
-    };
-    let months = "JanFebMarAprMayJunJulAugSepOctNovDec";
-    let month = months.find(month)? / 3 + 1;
-    parse_time(&format!("{year}-{month:02}-{day}T{time}Z")).ok()
+/// Parses an HTTP `Date` header, such as `Tue, 22 Dec 2026 08:02:36 GMT`, into epoch milliseconds.
+fn date(header: &str) -> Option<i64> {
+    Some(DateTime::parse_from_rfc2822(header).ok()?.timestamp_millis())
 }
 
-/// `GET /troubles` in HTTP/1.0, after whose answer the connection ends. The node's clock comes with it.
+/// Sends `GET /troubles`, and returns the body and the node's clock.
 fn ask(address: &str) -> io::Result<(Value, Option<i64>)> {
-    let mut addresses = address.to_socket_addrs()?;
-    let first = addresses
-        .next()
-        .ok_or_else(|| io::Error::other("the host name did not resolve to an address"))?;
-    let mut stream = TcpStream::connect_timeout(&first, WAIT)?;
-    stream.set_read_timeout(Some(WAIT))?;
-    stream.set_write_timeout(Some(WAIT))?;
-    write!(stream, "GET /troubles HTTP/1.0\r\nHost: {address}\r\n\r\n")?;
-    let mut answer = String::new();
-    stream.take(ANSWER_BYTES_MAX).read_to_string(&mut answer)?;
-    let refuse = || io::Error::other("the server is not an Ottla admin listener");
-    let (head, body) = answer.split_once("\r\n\r\n").ok_or_else(refuse)?;
-    if head.split(' ').nth(1) != Some("200") {
-        return Err(refuse());
+    // Resolved here, because a URL without a port would go to port 80.
+    let first = address.to_socket_addrs()?.next();
+    let first =
+        first.ok_or_else(|| io::Error::other("the host name did not resolve to an address"))?;
+    let not_ottla = || io::Error::other("the server is not an Ottla admin listener");
+    let failed = |error| match error {
+        ureq::Error::Io(error) if error.kind() != io::ErrorKind::UnexpectedEof => error,
+        ureq::Error::Timeout(_) => io::Error::other("connection timed out"),
+        _ => not_ottla(),
+    };
+    let config = Agent::config_builder().proxy(None).max_redirects(0).timeout_connect(Some(WAIT));
+    let agent =
+        config.timeout_per_read(Some(WAIT)).timeout_per_write(Some(WAIT)).build().new_agent();
+    let request = agent.get(format!("http://{first}/troubles")).header(header::HOST, address);
+    let mut response = request.call().map_err(failed)?;
+    let body = response.body_mut().with_config().limit(ANSWER_BYTES_MAX).read_to_vec();
+    let body: Value = serde_json::from_slice(&body.map_err(failed)?).map_err(|_| not_ottla())?;
+    if response.status() != StatusCode::OK || !body.get("troubles").is_some_and(Value::is_array) {
+        return Err(not_ottla());
     }
-    let body: Value = serde_json::from_str(body).map_err(|_| refuse())?;
-    match body.get("troubles").is_some_and(Value::is_array) {
-        true => Ok((body, date(head))),
-        false => Err(refuse()),
-    }
+    Ok((body, response.headers().get(header::DATE).and_then(|value| date(value.to_str().ok()?))))
 }
 
 #[cfg(test)]
@@ -133,11 +127,11 @@ mod tests {
 
     #[test]
     fn clocks_that_differ_are_told() {
-        let there = date("HTTP/1.0 200 OK\r\ndate: Tue, 22 Dec 2026 08:02:36 GMT").unwrap();
+        let there = date("Tue, 22 Dec 2026 08:02:36 GMT").unwrap();
         assert_eq!(there, 1_797_926_556_000);
         assert!(clock(there, there + 9000).is_none());
         assert_eq!(clock(there, there + 120_000).unwrap().found, "the node's clock is 2m behind");
-        assert_eq!(date("HTTP/1.0 200 OK\r\ndate: now"), None);
+        assert_eq!(date("now"), None);
     }
 
     #[test]
