@@ -1,16 +1,16 @@
-//! Which records of a fetch belong to aborted transactions.
+//! Filters the batches of aborted transactions out of a fetch response.
 
 use std::collections::BTreeSet;
 
 use ottla_protocol::messages::fetch_response::AbortedTransaction;
 use ottla_protocol::records::{BatchView, ControlType, WalkLimits, records};
 
-/// Aborted transactions of one fetched partition, as read_committed consumers follow them.
+/// Tracks the aborted transactions of one fetched partition, as a `read_committed` consumer does.
 #[derive(Debug, Default)]
 pub(super) struct Aborted {
-    /// (first offset, producer id), by descending offset.
+    /// The first offset and producer id of each transaction not yet reached, by descending offset.
     ahead: Vec<(i64, i64)>,
-    /// Producers inside an aborted transaction.
+    /// The producers whose current transaction is aborted.
     open: BTreeSet<i64>,
 }
 
@@ -22,7 +22,7 @@ impl Aborted {
         Self { ahead, open: BTreeSet::new() }
     }
 
-    /// Whether the batch is to be skipped. Batches come in the order of their offsets.
+    /// Whether the batch is aborted or a control batch. Batches must be passed in offset order.
     pub(super) fn skips(&mut self, batch: &BatchView<'_>, limits: &WalkLimits) -> bool {
         let header = batch.header();
         let producer = header.producer_id.0;

@@ -17,33 +17,33 @@ use crate::pattern::Pattern;
 use crate::retry::{RETRY_PAUSE, is_retriable, is_retriable_code};
 use crate::{Access, Address, Connection, TopicPartition, text};
 
-/// FindCoordinator with one key and without batches; every broker still serves it.
+/// The last version of FindCoordinator with a single key; every broker still supports it.
 const FIND_COORDINATOR_MAX: i16 = 3;
 
-/// Who coordinates what.
+/// The key type of FindCoordinator, with its wire value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Coordinator {
-    /// A group.
+    /// The group coordinator, looked up by group id.
     Group = 0,
-    /// A transactional id.
+    /// The transaction coordinator, looked up by transactional id.
     Transaction = 1,
 }
 
-/// Where to begin and how long to wait.
+/// The bootstrap servers, and the settings for connecting to them.
 #[derive(Debug, Clone)]
 pub struct Target {
-    /// Addresses to begin with; the first that answers is used.
+    /// The bootstrap servers; the first one that responds is used.
     pub brokers: Vec<Address>,
-    /// For one command's request, retries included.
+    /// The timeout of one operation, including its retries.
     pub timeout: Duration,
-    /// How the brokers let this client in.
+    /// The TLS and SASL settings.
     pub access: Arc<Access>,
-    /// The addresses are those of controllers (KIP-919).
+    /// Whether the bootstrap servers are controllers (KIP-919).
     pub are_controllers: bool,
 }
 
 impl Target {
-    /// From a list as `--brokers` and Kafka's `--bootstrap-server` take it.
+    /// Parses a comma-separated list, as `--brokers` and Kafka's `--bootstrap-server` take it.
     pub fn parse(list: &str, timeout: Duration) -> Result<Self, String> {
         let parts = list.split(',').map(str::trim).filter(|part| !part.is_empty());
         let brokers: Vec<Address> = parts.map(str::parse).collect::<Result<_, _>>()?;
@@ -53,7 +53,7 @@ impl Target {
         Ok(Self { brokers, timeout, access: Arc::default(), are_controllers: false })
     }
 
-    /// The same, let in this way.
+    /// Replaces the TLS and SASL settings.
     pub fn with_access(self, access: Access) -> Self {
         Self { access: Arc::new(access), ..self }
     }
@@ -64,25 +64,26 @@ impl Target {
     }
 }
 
-/// A cluster, reached through one of its brokers.
+/// A client of one cluster. It opens connections on demand, and caches broker addresses and coordinators.
 #[derive(Debug)]
 pub struct Cluster {
-    /// What it was reached by.
+    /// The bootstrap servers and connection settings.
     pub target: Target,
-    /// The broker that answered first.
+    /// The node for requests that any node can serve: the first bootstrap server that responded, or the
+    /// active controller when bootstrapping from controllers.
     bootstrap: Address,
-    /// Brokers by id, as the latest metadata has them.
+    /// The address of each broker, from the latest metadata.
     pub nodes: BTreeMap<i32, Address>,
-    /// The broker that is named as the controller.
+    /// The id of the node that the metadata names as the controller.
     pub controller: i32,
-    /// The cluster's id, if it has one.
+    /// The cluster id, if the brokers report one.
     pub id: Option<String>,
     connections: BTreeMap<Address, Connection>,
     coordinators: BTreeMap<(Coordinator, String), i32>,
 }
 
 impl Cluster {
-    /// Connects to the first bootstrap broker that answers and learns the others.
+    /// Connects to the first bootstrap server that responds, and discovers the other nodes.
     pub async fn connect(target: Target) -> Outcome<Self> {
         let mut errors = Vec::new();
         for address in &target.brokers {
@@ -108,7 +109,7 @@ impl Cluster {
                             .unwrap_or(failure)),
                     };
                 }
-                // The others know the same users.
+                // The other servers would reject the same credentials.
                 Err(failure @ Failure::Access(_)) => return Err(failure),
                 Err(failure) => match sasl::diagnose_plaintext_server(address, &target).await {
                     Some(failure) => return Err(failure),
@@ -125,7 +126,7 @@ impl Cluster {
         )))
     }
 
-    /// Learns of the controllers. The active one answers everything from then on.
+    /// Discovers the controllers, and sends all further requests to the active one.
     async fn find_active_controller(&mut self) -> Outcome {
         let response = self.describe_cluster(EndpointType::Controller, false).await?;
         self.id = Some(response.cluster_id.to_string());
@@ -138,17 +139,17 @@ impl Cluster {
         Ok(())
     }
 
-    /// The deadline of something that begins now.
+    /// The deadline of an operation that starts now.
     pub fn deadline(&self) -> Instant {
         Instant::now() + self.target.timeout
     }
 
-    /// The timeout for requests that carry one.
+    /// The value for the `timeout_ms` field of requests.
     pub fn timeout_ms(&self) -> i32 {
         i32::try_from(self.target.timeout.as_millis()).unwrap_or(i32::MAX)
     }
 
-    /// A connection to an address, made if there is none.
+    /// Returns the connection to an address, opening it if necessary.
     async fn connection(&mut self, address: &Address) -> Outcome<&mut Connection> {
         if !self.connections.contains_key(address) {
             let Target { timeout, access, .. } = &self.target;
@@ -159,7 +160,7 @@ impl Cluster {
         self.connections.get_mut(address).ok_or_else(lost)
     }
 
-    /// The connection to a broker by its id.
+    /// Returns the connection to a broker, opening it if necessary.
     pub async fn node(&mut self, id: i32) -> Outcome<&mut Connection> {
         let address = match self.nodes.get(&id) {
             Some(address) => address.clone(),
@@ -174,7 +175,7 @@ impl Cluster {
         })
     }
 
-    /// The failure for a broker id that the cluster does not have.
+    /// The error for a broker id that is not in the metadata.
     pub fn broker_not_found(&self, id: i32) -> Failure {
         let known: Vec<_> = self.nodes.keys().map(ToString::to_string).collect();
         Failure::NotFound(format!(
@@ -183,12 +184,12 @@ impl Cluster {
         ))
     }
 
-    /// Asks any broker.
+    /// Sends a request that any broker can serve.
     pub async fn call_any<R: Request>(&mut self, request: &R) -> Outcome<R::Response> {
         self.call_any_max(request, i16::MAX).await
     }
 
-    /// Asks any broker, in no newer version than `max`.
+    /// Sends a request that any broker can serve, at version `max` or lower.
     pub async fn call_any_max<R: Request>(
         &mut self,
         request: &R,
@@ -198,7 +199,8 @@ impl Cluster {
         self.call_address(&bootstrap, request, max).await
     }
 
-    /// Asks the broker that forwards to the controller, or is it.
+    /// Sends a request to the node that the metadata names as the controller; in KRaft, a broker that
+    /// forwards it.
     pub async fn call_controller<R: Request>(
         &mut self,
         request: &R,
@@ -208,7 +210,7 @@ impl Cluster {
         self.call_address(&address, request, max).await
     }
 
-    /// Asks the broker with this id.
+    /// Sends a request to one broker, at version `max` or lower.
     pub async fn call_broker<R: Request>(
         &mut self,
         id: i32,
@@ -219,19 +221,19 @@ impl Cluster {
         self.call_address(&address, request, max).await
     }
 
-    /// Whether the broker at home serves `R`.
+    /// Whether the bootstrap broker supports the API of `R`.
     pub async fn supports<R: Request>(&mut self) -> bool {
         let bootstrap = self.bootstrap.clone();
         self.connection(&bootstrap).await.is_ok_and(|connection| connection.supports::<R>())
     }
 
-    /// The version of `R` that the broker at home speaks, as this client would.
+    /// The version of `R` that is negotiated with the bootstrap broker.
     pub async fn connection_version<R: Request>(&mut self) -> Outcome<i16> {
         let bootstrap = self.bootstrap.clone();
         self.connection(&bootstrap).await?.version::<R>(i16::MAX)
     }
 
-    /// Asks; a connection that an idle broker closed is made anew once.
+    /// Sends a request. If a reused connection fails, reconnects once: brokers close idle connections.
     async fn call_address<R: Request>(
         &mut self,
         address: &Address,
@@ -252,8 +254,8 @@ impl Cluster {
         }
     }
 
-    /// Every address to begin with another time: of the broker that answers, of the others, and what
-    /// was named.
+    /// The addresses for a later bootstrap: the current bootstrap broker, the other brokers, and the
+    /// configured servers.
     pub fn addresses(&self) -> Vec<Address> {
         let mut all = vec![self.bootstrap.clone()];
         for address in self.nodes.values().chain(&self.target.brokers) {
@@ -264,19 +266,19 @@ impl Cluster {
         all
     }
 
-    /// Forgets the connection to a broker, after an error on it.
+    /// Closes the connection to a broker, after an error on it.
     pub fn disconnect_broker(&mut self, id: i32) {
         if let Some(address) = self.nodes.get(&id) {
             self.connections.remove(address);
         }
     }
 
-    /// Forgets every connection, after work that was broken off.
+    /// Closes all connections. Needed after cancelling a call, whose response may be partly read.
     pub fn disconnect(&mut self) {
         self.connections.clear();
     }
 
-    /// Asks for metadata: of the named topics, or of all.
+    /// Requests the metadata of the named topics, or of all, and updates the known brokers.
     pub async fn metadata(&mut self, topics: Option<&[String]>) -> Outcome<MetadataResponse> {
         let named = |name: &String| MetadataRequestTopic {
             name: Some(name.as_str().into()),
@@ -285,7 +287,7 @@ impl Cluster {
         self.metadata_of(topics.map(|names| names.iter().map(named).collect())).await
     }
 
-    /// Asks for the metadata of the topic with this id.
+    /// Requests the metadata of a topic by its id.
     pub async fn metadata_by_id(&mut self, id: Uuid) -> Outcome<MetadataResponse> {
         let topic = MetadataRequestTopic { topic_id: id, name: None, ..Default::default() };
         self.metadata_of(Some(vec![topic])).await
@@ -306,13 +308,13 @@ impl Cluster {
         Ok(response)
     }
 
-    /// A topic's metadata, with every partition's leader known.
+    /// Returns the metadata of one topic; see [`Self::topics`].
     pub async fn topic(&mut self, name: &str) -> Outcome<MetadataResponseTopic> {
         let mut topics = self.topics(&[name.to_owned()]).await?;
         topics.pop().ok_or_else(|| topic_not_found(name))
     }
 
-    /// A topic that producers and consumers may create by naming it, where the broker allows it.
+    /// Returns a topic's metadata, creating the topic first if the broker allows auto-creation.
     pub async fn topic_or_create(&mut self, name: &str) -> Outcome<MetadataResponseTopic> {
         let topic = MetadataRequestTopic { name: Some(name.into()), ..Default::default() };
         let request = MetadataRequest {
@@ -332,7 +334,8 @@ impl Cluster {
         }
     }
 
-    /// The metadata of several topics, in their order.
+    /// Returns the metadata of topics in the order of `names`. Waits up to the deadline for leaderless
+    /// partitions to get a leader.
     pub async fn topics(&mut self, names: &[String]) -> Outcome<Vec<MetadataResponseTopic>> {
         let deadline = self.deadline();
         loop {
@@ -361,7 +364,7 @@ impl Cluster {
         }
     }
 
-    /// All topics, by name.
+    /// Returns the metadata of all topics, sorted by name.
     pub async fn all_topics(&mut self) -> Outcome<Vec<MetadataResponseTopic>> {
         let mut topics = self.metadata(None).await?.topics;
         topics.sort_by(|a, b| a.name.cmp(&b.name));
@@ -371,7 +374,7 @@ impl Cluster {
         Ok(topics)
     }
 
-    /// The names of the topics that match, but for internal ones: at least one.
+    /// Returns the names of the non-internal topics that match. Fails if there are none.
     pub async fn matching_topics(&mut self, pattern: &Pattern) -> Outcome<Vec<String>> {
         let mut found = Vec::new();
         for topic in self.all_topics().await? {
@@ -386,7 +389,7 @@ impl Cluster {
         }
     }
 
-    /// The leaders of partitions, as the metadata has them.
+    /// Groups partitions by their current leader; the id is -1 for leaderless ones.
     ///
     /// # Errors
     /// A topic or partition does not exist.
@@ -416,7 +419,7 @@ impl Cluster {
         Ok(by_leader)
     }
 
-    /// Every partition of the topics.
+    /// Lists all partitions of the topics.
     pub async fn partitions_of(&mut self, topics: &[String]) -> Outcome<Vec<TopicPartition>> {
         let mut all = Vec::new();
         for topic in self.topics(topics).await? {
@@ -427,7 +430,7 @@ impl Cluster {
         Ok(all)
     }
 
-    /// The id of a coordinator; asked for until there is one.
+    /// Returns a coordinator's broker id, from the cache or by FindCoordinator, retrying up to the deadline.
     pub async fn coordinator(&mut self, kind: Coordinator, key: &str) -> Outcome<i32> {
         if let Some(&id) = self.coordinators.get(&(kind, key.to_owned())) {
             return Ok(id);
@@ -463,13 +466,13 @@ impl Cluster {
         }
     }
 
-    /// Forgets who coordinates, after an error.
+    /// Drops a cached coordinator, so that the next request looks it up again.
     pub fn invalidate_coordinator(&mut self, kind: Coordinator, key: &str) {
         self.coordinators.remove(&(kind, key.to_owned()));
     }
 
-    /// Asks a coordinator until `refused` finds no passing error in the answer. `refused` returns the
-    /// error code of an answer.
+    /// Sends a request to a coordinator. While it is unreachable or `error_code` finds a retriable error in
+    /// the response, looks it up again and retries up to the deadline.
     pub async fn call_coordinator<R: Request>(
         &mut self,
         kind: Coordinator,
@@ -500,7 +503,7 @@ fn node_address(id: i32, host: &str, port: i32) -> Option<(i32, Address)> {
     Some((id, Address { host: host.to_owned(), port: u16::try_from(port).ok()? }))
 }
 
-/// The failure for a topic that is not there.
+/// The error for a topic that does not exist.
 pub fn topic_not_found(name: &str) -> Failure {
     Failure::NotFound(format!(
         "topic {name} does not exist; run `ottla topic list` to see the topics"

@@ -1,4 +1,4 @@
-//! One connection: versions negotiated, requests out, answers in.
+//! One connection to a broker: version negotiation, authentication, requests and responses.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
@@ -18,17 +18,17 @@ use crate::auth::sasl::authenticate;
 use crate::failure::{Failure, Outcome, check};
 use crate::transport::Link;
 
-/// The port of an address that names none.
+/// The port of an address that has none.
 const DEFAULT_PORT: u16 = 9092;
-/// What this client calls itself in the broker's logs and in `ottla group describe`.
+/// The `client.id`, which appears in broker logs and in `ottla group describe`.
 pub const CLIENT_ID: &str = "ottla-cli";
 
-/// Where a broker listens.
+/// The host and port of a listener.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Address {
-    /// A name or an address.
+    /// A host name or an IP address.
     pub host: String,
-    /// The port.
+    /// The TCP port.
     pub port: u16,
 }
 
@@ -42,7 +42,7 @@ impl fmt::Display for Address {
 impl FromStr for Address {
     type Err = String;
 
-    /// `host`, `host:port`, `[v6]:port`, also with a protocol in front as listeners have it.
+    /// Parses `host`, `host:port` or `[v6]:port`, optionally after a protocol prefix as in `listeners`.
     fn from_str(text: &str) -> Result<Self, String> {
         let wrong = || format!("invalid address {text}: expected HOST:PORT");
         let rest = text.split_once("://").map_or(text, |(_, rest)| rest);
@@ -60,24 +60,24 @@ impl FromStr for Address {
     }
 }
 
-/// A connection whose versions are known.
+/// An authenticated connection whose API versions have been negotiated.
 #[derive(Debug)]
 pub struct Connection {
     link: Link,
-    /// Where the broker listens.
+    /// The broker's address.
     pub address: Address,
-    /// What the broker offers, by API key.
+    /// The lowest and highest version that the broker supports, by API key.
     pub versions: BTreeMap<i16, (i16, i16)>,
     next_id: i32,
     client_id: ByteString,
     access: Arc<Access>,
-    /// When to log in again.
+    /// When to re-authenticate (KIP-368); `None` if the session does not expire.
     reauthenticate_at: Option<Instant>,
-    /// Requests whose answers are not there yet.
+    /// The number of requests whose responses have not been read.
     in_flight_count: u32,
 }
 
-/// A request on its way: how to read the answer.
+/// The version and correlation id of a sent request, which are needed to decode its response.
 #[derive(Debug, Clone, Copy)]
 pub struct InFlight {
     version: i16,
@@ -85,7 +85,7 @@ pub struct InFlight {
 }
 
 impl Connection {
-    /// Connects, asks for versions (v0 of ApiVersions, which every broker answers), and logs in.
+    /// Connects, sends ApiVersions v0, which every broker supports, and authenticates.
     pub async fn open(address: &Address, timeout: Duration, access: &Arc<Access>) -> Outcome<Self> {
         let options = ClientOptions {
             connect_timeout: timeout,
@@ -123,8 +123,8 @@ impl Connection {
         Ok(())
     }
 
-    /// Sends a frame, after a new log-in if it is time for one: a server closes the connection at the
-    /// first request after that.
+    /// Sends a frame, re-authenticating first if that is due and nothing is in flight. A broker closes the
+    /// connection at the first request after the session expires.
     async fn send_frame(&mut self, frame: &[u8]) -> Outcome {
         let is_due = self
             .reauthenticate_at
@@ -143,7 +143,7 @@ impl Connection {
         Ok(response)
     }
 
-    /// The version of `R` to speak: the newest of both, at most `max`.
+    /// The highest version of `R`, up to `max`, that both sides support.
     pub fn version<R: Request>(&self, max: i16) -> Outcome<i16> {
         self.version_of(R::KEY, max)
     }
@@ -171,38 +171,38 @@ impl Connection {
         Ok(version)
     }
 
-    /// Whether the broker serves `R` at all.
+    /// Whether the broker supports any usable version of `R`.
     pub fn supports<R: Request>(&self) -> bool {
         self.version::<R>(i16::MAX).is_ok()
     }
 
-    /// Sends and waits for the answer.
+    /// Sends a request and waits for its response.
     pub async fn call<R: Request>(&mut self, request: &R, max: i16) -> Outcome<R::Response> {
         let (sent, frame) = self.encode(request, max)?;
         let response = self.exchange(&frame).await?;
         self.decode::<R>(sent, response)
     }
 
-    /// Sends without waiting. Answers come in the order of the requests.
+    /// Sends a request without waiting. Responses arrive in request order.
     pub async fn send<R: Request>(&mut self, request: &R, max: i16) -> Outcome<InFlight> {
         let (sent, frame) = self.encode(request, max)?;
         self.send_frame(&frame).await?;
         Ok(sent)
     }
 
-    /// The answer to the oldest request that has none yet.
+    /// Reads the response to the oldest in-flight request.
     pub async fn receive<R: Request>(&mut self, sent: InFlight) -> Outcome<R::Response> {
         let response = self.receive_frame().await?;
         self.decode::<R>(sent, response)
     }
 
-    /// The same code for every request: what is generic is compiled for each.
+    /// Sends a frame and reads the response. Not generic, so that it is compiled once for all requests.
     async fn exchange(&mut self, frame: &[u8]) -> Outcome<Bytes> {
         self.send_frame(frame).await?;
         self.receive_frame().await
     }
 
-    /// The frame without its size, which the client writes itself.
+    /// Encodes a request without the size prefix, which the socket client adds.
     fn encode<R: Request>(&mut self, request: &R, max: i16) -> Outcome<(InFlight, Bytes)> {
         let version = self.version::<R>(max)?;
         let id = self.next_id;

@@ -17,26 +17,26 @@ use crate::admin::offsets::{IsolationLevel, OffsetSpec};
 use crate::failure::{Failure, Outcome, check};
 use crate::{Cluster, RETRY_PAUSE, TopicPartition, by_topic, is_retriable, is_retriable_code};
 
-/// The last version that names topics instead of ids.
+/// The last version of Fetch that names topics instead of using ids.
 const FETCH_MAX: i16 = 12;
-/// What one answer of a broker, and one partition in it, should hold at most.
+/// Kafka's defaults for `fetch.max.bytes` and `max.partition.fetch.bytes`.
 const RESPONSE_BYTES: i32 = 50 << 20;
 const PARTITION_BYTES: i32 = 1 << 20;
-/// What one batch may inflate to.
+/// The default limit on the decompressed size of one batch.
 pub const LIMITS: WalkLimits = WalkLimits { inflated_bytes_max: 1 << 30 };
 
-/// Whether the reader of records wants more.
+/// Whether a sink wants more records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Next {
-    /// It goes on.
+    /// Continue consuming.
     More,
-    /// It ends here.
+    /// Stop after this record.
     Enough,
 }
 
-/// Gets each record with its partition.
+/// Receives the fetched records.
 pub trait Sink {
-    /// Takes one record.
+    /// Handles one record.
     ///
     /// # Errors
     /// The output failed.
@@ -47,13 +47,13 @@ pub trait Sink {
         timestamp_type: TimestampType,
     ) -> Outcome<Next>;
 
-    /// Everything that was taken is to be out; only then is it committed.
+    /// Writes out all buffered records. Their offsets are committed only afterwards.
     ///
     /// # Errors
     /// The output failed.
     fn flush(&mut self) -> Outcome;
 
-    /// About so many records are to come.
+    /// Announces the approximate number of records to come, for progress reports.
     fn expect(&mut self, _records: u64) {}
 
     /// The most bytes that a compressed batch may decompress to.
@@ -61,30 +61,31 @@ pub trait Sink {
         LIMITS.inflated_bytes_max
     }
 
-    /// Reports that a batch exceeds that limit from `offset` on. Returns whether to skip it; otherwise the read fails.
+    /// Reports that a batch exceeds that limit from `offset` on. Returns whether to skip it; otherwise the
+    /// read fails.
     fn skips_large_batch(&mut self, _: &TopicPartition, _offset: i64, _: &BatchView<'_>) -> bool {
         false
     }
 }
 
-/// Reads partitions from positions of their own.
+/// Fetches a set of partitions and tracks the position in each.
 #[derive(Debug)]
 pub struct Fetcher {
     /// The next offset of each partition.
     pub positions: BTreeMap<TopicPartition, i64>,
     isolation: IsolationLevel,
     leaders: BTreeMap<i32, Vec<TopicPartition>>,
-    /// Since when no broker has answered properly.
+    /// The start of the current run of failures; `None` after a successful fetch.
     failing_since: Option<Instant>,
 }
 
 impl Fetcher {
-    /// Begins at these offsets.
+    /// Creates a fetcher that starts at the given offsets.
     pub fn new(positions: BTreeMap<TopicPartition, i64>, isolation: IsolationLevel) -> Self {
         Self { positions, isolation, leaders: BTreeMap::new(), failing_since: None }
     }
 
-    /// Reads no more of the partitions for which that is true of their position.
+    /// Stops fetching the partitions for which `is_done` holds at their current position.
     pub fn remove_finished(&mut self, is_done: impl Fn(&TopicPartition, i64) -> bool) {
         let before = self.positions.len();
         self.positions.retain(|partition, offset| !is_done(partition, *offset));
@@ -93,7 +94,8 @@ impl Fetcher {
         }
     }
 
-    /// Fetches once from every leader and hands the records on. Waits up to `wait` for the first.
+    /// Fetches once from every leader and passes the records to `sink`. Brokers wait up to `wait` for
+    /// records.
     pub async fn poll(
         &mut self,
         cluster: &mut Cluster,
@@ -111,7 +113,7 @@ impl Fetcher {
         }
     }
 
-    /// Notes a failure; gives up when there was nothing else for the whole timeout.
+    /// Records a retriable failure, and returns it once failures have lasted for the whole timeout.
     fn record_failure(&mut self, cluster: &Cluster, failure: Failure) -> Outcome {
         self.leaders.clear();
         let since = *self.failing_since.get_or_insert_with(Instant::now);
@@ -133,7 +135,7 @@ impl Fetcher {
             match cluster.node(leader).await?.send(&request, FETCH_MAX).await {
                 Ok(in_flight) => sent.push((leader, in_flight)),
                 Err(failure) => {
-                    // Answers are under way: begin with new connections.
+                    // Responses are outstanding on these connections, so they cannot be reused.
                     sent.iter().for_each(|(id, _)| cluster.disconnect_broker(*id));
                     cluster.disconnect_broker(leader);
                     return Err(failure);
@@ -255,7 +257,7 @@ impl Fetcher {
         let mut aborted = Aborted::new(part.aborted_transactions.as_deref());
         let corrupt = |why: &dyn std::fmt::Display| Failure::Failed(format!("{partition}: {why}"));
         for batch in batches(bytes) {
-            // An answer may end inside a batch: that ends the iteration, too.
+            // A response may end with a partial batch, which only ends the iteration.
             let batch = batch.map_err(|error| corrupt(&error))?;
             batch.verify_crc().map_err(|error| corrupt(&error))?;
             let skips = match self.isolation {
@@ -291,7 +293,7 @@ fn deliver_batch(
         if record.offset.0 < *position {
             continue;
         }
-        // After the record is out, not before: a failed output must not count as read.
+        // Advance only after the sink succeeds, so that a failed write is not committed as consumed.
         let next = sink.record(partition, &record, kind)?;
         *position = record.offset.0 + 1;
         if next == Next::Enough {

@@ -1,4 +1,4 @@
-//! Why a command failed, as a sentence and an exit code.
+//! The client's error type, with messages that say what failed and what to do.
 
 use std::fmt;
 use std::io;
@@ -10,39 +10,38 @@ use crate::auth::tls;
 #[allow(deprecated, reason = "a released name")]
 pub use crate::compat::Refusal;
 
-/// The outcome of a command.
+/// The result of a client operation.
 pub type Outcome<T = ()> = Result<T, Failure>;
 
-/// Why a command failed. The exit codes are in docs/CLI.md and do not change.
+/// Why an operation failed.
 #[derive(Debug)]
 pub enum Failure {
-    /// A broker said no, a file is not what it should be, or a check found a problem. Exit code 1.
+    /// A general failure, such as an invalid file or a failed check.
     Failed(String),
-    /// What was asked for is contradictory or not understood. Exit code 2.
+    /// The arguments are invalid or contradict each other.
     Usage(String),
-    /// A server does not let this client in, or the two do not speak the same security protocol. Exit
-    /// code 1.
+    /// Authentication failed, or the client and the server use different security protocols.
     Access(String),
-    /// No broker could be reached, or none answered in time. Exit code 3.
+    /// No broker could be reached, or none responded in time.
     Unreachable(String),
-    /// The topic, group, broker or file that was named does not exist. Exit code 4.
+    /// The named topic, group, broker or file does not exist.
     NotFound(String),
-    /// A broker answered with an error code. Exit code 1, or 4 where the code says "not there".
+    /// A broker responded with an error code.
     Refused(ApiError),
-    /// Whoever read the output has seen enough. Exit code 0.
+    /// The reader closed the output, as `head` does.
     OutputClosed,
-    /// A signal, by its number: 128 and the number.
+    /// A signal with this number interrupted the operation.
     Signal(u8),
 }
 
-/// An error code that a broker answered with.
+/// An error code from a response, with its context.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ApiError {
-    /// The request or the thing it is about.
+    /// The request or resource that the error is about; it starts the message.
     pub what: String,
-    /// The code on the wire.
+    /// The error code's wire value.
     pub code: i16,
-    /// The broker's own words.
+    /// The error message from the response.
     pub message: Option<String>,
 }
 
@@ -64,7 +63,7 @@ impl Failure {
         matches!(self, Self::NotFound(_)) || self.code().is_some_and(|code| codes.contains(&code))
     }
 
-    /// The broker's error code, if that is what it is.
+    /// The error code, if this is an error response with a known code.
     pub fn code(&self) -> Option<ErrorCode> {
         match self {
             Self::Refused(error) => error.error_code(),
@@ -74,12 +73,12 @@ impl Failure {
 }
 
 impl ApiError {
-    /// The code, if this release knows it.
+    /// The error code, if this release knows it.
     pub fn error_code(&self) -> Option<ErrorCode> {
         ErrorCode::from_code(self.code)
     }
 
-    /// The broker's words, else what Kafka's clients say for the code.
+    /// The broker's error message or, without one, the name of the error code.
     pub fn message_with_fallback(&self) -> String {
         match (&self.message, self.error_code()) {
             (Some(message), _) if !message.is_empty() => message.clone(),
@@ -88,7 +87,7 @@ impl ApiError {
         }
     }
 
-    /// What to do about it, where that is known.
+    /// The remedy to suggest for this error code, if there is one.
     fn advice(&self) -> Option<&'static str> {
         Some(match self.error_code()? {
             ErrorCode::UnknownTopicOrPartition => "run `ottla topic list` to see the topics",
@@ -117,7 +116,7 @@ impl ApiError {
     }
 }
 
-/// An error if `code` is one.
+/// Turns a nonzero error code into an error whose message starts with `what`.
 ///
 /// # Errors
 /// [`Failure::Refused`].
@@ -164,7 +163,7 @@ impl From<ClientError> for Failure {
     fn from(error: ClientError) -> Self {
         match &error {
             ClientError::FrameSize { address, size, .. } => match size_as_text(*size) {
-                // An alert, which is what a server says to a client that does not begin with TLS.
+                // A TLS alert: the server expected a handshake.
                 Some([0x15, 3, ..]) => Self::Access(format!(
                     "{address} requires TLS; set security.protocol=SSL, or SASL_SSL for SASL \
                      authentication, in the client configuration"
@@ -184,12 +183,12 @@ impl From<ClientError> for Failure {
     }
 }
 
-/// The first bytes of an answer that were taken for its size.
+/// The first four bytes of a response, which were misread as its size.
 fn size_as_text(size: i64) -> Option<[u8; 4]> {
     i32::try_from(size).ok().map(i32::to_be_bytes)
 }
 
-/// An error about a file.
+/// Converts an I/O error on a file; a missing file becomes [`Failure::NotFound`].
 pub fn file_error(path: &std::path::Path, error: &io::Error) -> Failure {
     let text = format!("{}: {error}", path.display());
     match error.kind() {

@@ -1,4 +1,4 @@
-//! Requests to other services by HTTP: providers of tokens and keys, registries of schemas.
+//! HTTP requests to identity providers and schema registries.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,16 +17,17 @@ use crate::{https, java};
 /// How long an identity provider may take to respond.
 const ENDPOINT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Makes requests that are answered within this time, and whose answers may be refusals.
+/// Creates an agent with an overall timeout that does not treat error statuses as errors.
 #[must_use]
 pub fn agent(timeout: Duration) -> Agent {
     with_system_trust(builder(timeout))
 }
 
-/// Reads the body of an answer, at most `bytes_max`.
+/// Sends a GET request and returns up to `bytes_max` of body. `login` is `user:password` for basic
+/// authentication.
 ///
 /// # Errors
-/// There is none, it is too large, or its status is none of success.
+/// The request fails, the body is too large, or the status is not 2xx.
 pub fn get(
     agent: &Agent,
     url: &str,
@@ -37,7 +38,8 @@ pub fn get(
         .map_err(|error| format!("{}: {error}", without_credentials(url)))
 }
 
-/// A URL for messages. A password may contain `/`, so everything up to the last `@` is removed.
+/// Removes the credentials from a URL, for messages. A password may contain `/`, so everything up to the last
+/// `@` is removed.
 #[must_use]
 pub fn without_credentials(url: &str) -> String {
     match url.rsplit_once('@') {
@@ -53,16 +55,16 @@ pub fn without_credentials(url: &str) -> String {
 #[derive(Clone)]
 pub struct Endpoint {
     url: String,
-    /// `None` trusts the system's authorities.
+    /// The TLS settings; `None` trusts the system's CAs.
     tls: Option<Properties>,
 }
 
 impl Endpoint {
-    /// As in Kafka, the TLS settings are the `ssl.*` options of the login module. Without a trust store there, the
-    /// system property `javax.net.ssl.trustStore` names one.
+    /// Creates an endpoint. As in Kafka, the TLS settings are the `ssl.*` options of the login module.
+    /// Without a trust store there, the system property `javax.net.ssl.trustStore` names one.
     ///
     /// # Errors
-    /// A store cannot be used.
+    /// The key store or trust store cannot be loaded.
     pub fn new(url: &str, module: Option<&Module>) -> Result<Self, String> {
         let mut settings = Properties::default();
         let options = module.into_iter().flat_map(Module::options);
@@ -101,7 +103,8 @@ impl Endpoint {
         &self.url
     }
 
-    /// Reads the stores again for each request, so that a renewed certificate needs no restart.
+    /// Creates the agent for one request. It reloads the stores, so that a renewed certificate needs no
+    /// restart.
     pub(crate) fn agent(&self) -> Result<Agent, String> {
         // A redirect must not lead from HTTPS to HTTP.
         let mut builder = builder(ENDPOINT_TIMEOUT).https_only(self.url.starts_with("https:"));
@@ -141,14 +144,14 @@ fn builder(timeout: Duration) -> ConfigBuilder<AgentScope> {
     Agent::config_builder().timeout_global(Some(timeout)).http_status_as_error(false)
 }
 
-/// Trusts the authorities in `SSL_CERT_FILE`, else those of the system, else Mozilla's.
+/// Builds an agent that trusts the CAs in `SSL_CERT_FILE`, else the system's, else Mozilla's.
 #[allow(deprecated, reason = "ring lacks key exchanges that nobody asks for yet")]
 fn with_system_trust(builder: ConfigBuilder<AgentScope>) -> Agent {
     let provider = Arc::new(ring::default_provider());
     let mut tls = TlsConfig::builder().unversioned_rustls_crypto_provider(provider);
     let named = std::env::var_os("SSL_CERT_FILE").filter(|path| !path.is_empty());
     if let Some(path) = named.or_else(|| tls::system_ca_file().map(Into::into)) {
-        // If the file cannot be read, nobody is trusted.
+        // If the file cannot be read, no CA is trusted.
         let file = std::fs::read(path).unwrap_or_default();
         let certificates = parse_pem(&file).filter_map(|item| match item {
             Ok(PemItem::Certificate(certificate)) => Some(certificate),

@@ -1,4 +1,4 @@
-//! Runs `ureq` over a `rustls` configuration of ours, so that HTTPS trusts the same stores as Kafka connections do.
+//! Runs `ureq` over our own `rustls` configuration, so that HTTPS uses the same stores as Kafka connections.
 
 use std::io::{Read, Write};
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! What people tell a JVM in `KAFKA_OPTS`: this program has no JVM, and reads it where it matters.
+//! Java system properties from `KAFKA_OPTS`. Ottla has no JVM, but honours the properties that configure
+//! security.
 
 use std::path::PathBuf;
 
@@ -15,13 +16,14 @@ pub fn file(name: &str) -> Option<PathBuf> {
     property(name).map(|value| path(&value))
 }
 
-/// Java also accepts a second `=`, which means "only this file", and a `file:` URL.
+/// Converts a property value to a path. Java also accepts a second `=`, which means "only this file", and a
+/// `file:` URL.
 fn path(value: &str) -> PathBuf {
     let value = value.strip_prefix('=').unwrap_or(value);
     value.strip_prefix("file://").or_else(|| value.strip_prefix("file:")).unwrap_or(value).into()
 }
 
-/// As in Java, the last definition wins.
+/// Finds `-Dname=value` in JVM options. As in Java, the last definition wins.
 fn find(options: &str, name: &str) -> Option<String> {
     let value = |word: &str| {
         let value = word.strip_prefix("-D")?.strip_prefix(name)?.strip_prefix('=')?;

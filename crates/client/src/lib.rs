@@ -50,7 +50,7 @@ fn base64(bytes: impl AsRef<[u8]>) -> String {
     base64::engine::general_purpose::STANDARD.encode(bytes)
 }
 
-/// Random text that nobody can guess.
+/// Returns 24 cryptographically random bytes in hexadecimal, for nonces.
 pub(crate) fn random_text() -> Result<String, String> {
     let chance: Result<rand::Random<[u8; 24]>, _> = rand::generate(&rand::SystemRandom::new());
     let chance =
@@ -58,7 +58,7 @@ pub(crate) fn random_text() -> Result<String, String> {
     Ok(chance.expose().iter().map(|byte| format!("{byte:02x}")).collect())
 }
 
-/// Milliseconds since 1970-01-01 UTC, now.
+/// The current time in milliseconds since the Unix epoch.
 #[must_use]
 pub fn now_millis() -> i64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();

@@ -1,4 +1,4 @@
-//! A member of a classic consumer group: joins, takes or makes the assignment, stays, leaves.
+//! Membership in a classic consumer group: join, sync, heartbeat and leave.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -26,30 +26,30 @@ const SESSION_TIMEOUT: Duration = Duration::from_secs(45);
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(3);
 const REBALANCE_TIMEOUT: Duration = Duration::from_secs(300);
 const PROTOCOL_TYPE: &str = "consumer";
-/// The only assignor offered: every client has it.
+/// The only assignor that this member offers; every client supports it.
 const ASSIGNOR: &str = "range";
-/// The last versions without fields that this member would have to handle.
+/// The last versions of JoinGroup and SyncGroup without fields that this member would have to handle.
 const JOIN_MAX: i16 = 5;
 const SYNC_MAX: i16 = 3;
-/// The version of the subscription and assignment written here.
+/// The version of the subscriptions and assignments that this member writes.
 const EMBEDDED_VERSION: i16 = 0;
 
-/// A member of a group.
+/// A member of a classic consumer group.
 #[derive(Debug)]
 pub struct Member {
     group: ByteString,
     topics: Vec<String>,
     id: ByteString,
     generation: i32,
-    /// What this member reads.
+    /// The partitions assigned to this member.
     pub assignment: Vec<TopicPartition>,
-    /// Its own connection: a join waits for the other members.
+    /// A dedicated connection to the coordinator, because JoinGroup blocks until the other members join.
     connection: Option<Connection>,
     last_heartbeat: Instant,
 }
 
 impl Member {
-    /// Joins the group, and waits until it is assigned.
+    /// Joins the group and waits for an assignment.
     pub async fn join(cluster: &mut Cluster, group: &str, topics: Vec<String>) -> Outcome<Self> {
         let mut member = Self {
             group: group.into(),
@@ -64,12 +64,12 @@ impl Member {
         Ok(member)
     }
 
-    /// Generation and member id, for commits.
+    /// The generation and the member id, which offset commits carry.
     pub fn identity(&self) -> (i32, ByteString) {
         (self.generation, self.id.clone())
     }
 
-    /// Joins (again); afterwards `assignment` is new.
+    /// Takes part in a rebalance, and updates `assignment`.
     pub async fn rejoin(&mut self, cluster: &mut Cluster) -> Outcome {
         let deadline = cluster.deadline();
         loop {
@@ -85,7 +85,7 @@ impl Member {
         }
     }
 
-    /// One round; false if another is needed.
+    /// Runs one round of JoinGroup and SyncGroup. Returns false if another round is needed.
     async fn try_join(&mut self, cluster: &mut Cluster) -> Outcome<bool> {
         let subscription = ConsumerProtocolSubscription {
             topics: self.topics.iter().map(|topic| topic.as_str().into()).collect(),
@@ -133,7 +133,8 @@ impl Member {
         Ok(true)
     }
 
-    /// Whether an error only means to join once more; `given` is the id the coordinator gave.
+    /// Whether an error code only calls for rejoining. Adopts `assigned_id` or resets the member id as the
+    /// code requires.
     fn should_rejoin(&mut self, code: i16, assigned_id: &ByteString) -> bool {
         match ErrorCode::from_code(code) {
             Some(ErrorCode::MemberIdRequired) => {
@@ -149,7 +150,7 @@ impl Member {
         }
     }
 
-    /// The leader's work: the range assignment of every member's topics.
+    /// Computes the range assignment for all members, as the group leader.
     async fn assign(
         &self,
         cluster: &mut Cluster,
@@ -188,7 +189,7 @@ impl Member {
         members.collect()
     }
 
-    /// Says that the member lives, when it is time to. Returns whether it must join again.
+    /// Sends a heartbeat if one is due. Returns whether the member must rejoin.
     pub async fn poll_heartbeat(&mut self, cluster: &mut Cluster) -> Outcome<bool> {
         if self.last_heartbeat.elapsed() < HEARTBEAT_INTERVAL {
             return Ok(false);
@@ -218,9 +219,9 @@ impl Member {
         check(format_args!("heartbeat to group {} failed", self.group), code, None).map(|()| false)
     }
 
-    /// Leaves, so that the others need not wait for the session to end.
+    /// Leaves the group, so that the other members need not wait for the session timeout.
     pub async fn leave(mut self, cluster: &mut Cluster) -> Outcome {
-        // The old one may still wait for an answer that nobody wants any more.
+        // The connection may have an unread response from a cancelled call.
         self.connection = None;
         let request = LeaveGroupRequest {
             group_id: self.group.clone(),
@@ -257,7 +258,7 @@ impl Member {
     }
 }
 
-/// A consumer protocol blob: version, then the message.
+/// Encodes a consumer protocol subscription or assignment: its version, then the message.
 fn encode_embedded<M: Message>(message: &M) -> Outcome<Bytes> {
     let body = encode_to_bytes(message, EMBEDDED_VERSION)
         .map_err(|error| Failure::Failed(error.to_string()))?;
@@ -267,7 +268,7 @@ fn encode_embedded<M: Message>(message: &M) -> Outcome<Bytes> {
     Ok(bytes.freeze())
 }
 
-/// Reads a blob of any version: later ones only append fields.
+/// Decodes a consumer protocol subscription or assignment of any version; later versions only append fields.
 pub fn decode_embedded<M: Message>(bytes: &Bytes) -> Outcome<M> {
     let wrong = |why: &dyn std::fmt::Display| {
         Failure::Failed(format!("failed to decode a member's {}: {why}", M::NAME))
@@ -279,7 +280,7 @@ pub fn decode_embedded<M: Message>(bytes: &Bytes) -> Outcome<M> {
     decode_prefix(bytes.slice(2..), version).map_err(|error| wrong(&error))
 }
 
-/// The partitions of an assignment blob; none of an empty one.
+/// Decodes the partitions of an assignment. Empty bytes are an empty assignment.
 pub fn read_assignment(bytes: &Bytes) -> Outcome<Vec<TopicPartition>> {
     if bytes.is_empty() {
         return Ok(Vec::new());
@@ -291,7 +292,7 @@ pub fn read_assignment(bytes: &Bytes) -> Outcome<Vec<TopicPartition>> {
     Ok(parts.collect())
 }
 
-/// Each topic's partitions in equal ranges, the first members one more where it does not divide.
+/// The range assignor: splits each topic into equal ranges, and gives the remainder to the first members.
 fn range<'a>(
     subscribers: &BTreeMap<String, Vec<&'a str>>,
     counts: &BTreeMap<String, usize>,

@@ -1,6 +1,6 @@
 //! The hash by which Kafka's producers choose a partition for a key.
 
-/// The partition of `count` that a key belongs to.
+/// The partition for a key, out of `count` partitions.
 pub(super) fn partition_of(key: &[u8], count: usize) -> usize {
     (murmur2(key) & 0x7fff_ffff) as usize % count.max(1)
 }
@@ -9,7 +9,7 @@ pub(super) fn partition_of(key: &[u8], count: usize) -> usize {
 fn murmur2(bytes: &[u8]) -> u32 {
     const SEED: u32 = 0x9747_b28c;
     const M: u32 = 0x5bd1_e995;
-    // Its authors' hash takes the length modulo 2^32.
+    // The reference implementation takes the length modulo 2^32.
     let mut h = SEED ^ (bytes.len() as u32);
     let (words, tail) = bytes.as_chunks::<4>();
     for word in words {
@@ -34,7 +34,7 @@ mod tests {
 
     #[test]
     fn keys_go_where_javas_producer_sends_them() {
-        // Hashes made by Kafka 4.4.0's class.
+        // The expected hashes were computed with Kafka 4.4.0.
         for (key, hash, of_twelve) in [
             ("", 275_646_681, 9),
             ("a", -1_563_381_124, 4),

@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 /// One partition of a topic.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct TopicPartition {
-    /// Its topic.
+    /// The topic name.
     pub topic: String,
-    /// Its index.
+    /// The partition index.
     pub partition: i32,
 }
 
 impl TopicPartition {
-    /// The partition with this index.
+    /// Names a partition by its topic and index.
     pub fn new(topic: impl Into<String>, partition: i32) -> Self {
         Self { topic: topic.into(), partition }
     }
@@ -24,7 +24,7 @@ impl std::fmt::Display for TopicPartition {
     }
 }
 
-/// Partitions with something each, grouped by their topics.
+/// Groups per-partition values by topic, as requests list them.
 pub fn by_topic<'a, T>(
     items: impl Iterator<Item = (&'a TopicPartition, T)>,
 ) -> BTreeMap<&'a str, Vec<(i32, T)>> {

@@ -1,4 +1,4 @@
-//! Java's patterns, as Kafka's tools and clients take them for names.
+//! Regular expressions in Java's syntax, as Kafka's tools and clients accept them.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -7,10 +7,10 @@ use fancy_regex::{Regex, RegexBuilder};
 
 use crate::failure::{Failure, Outcome};
 
-/// Steps that a pattern with look-around or back-references may take for one name.
+/// The backtracking limit per name, for patterns with look-around or back-references.
 const STEPS_MAX: usize = 1_000_000;
 
-/// A pattern that has to match a whole name.
+/// A regular expression that must match a whole name.
 #[derive(Debug)]
 pub struct Pattern {
     text: String,
@@ -18,17 +18,19 @@ pub struct Pattern {
 }
 
 impl Pattern {
+    /// Compiles the expression.
+    ///
     /// # Errors
-    /// [`Failure::Usage`] says where the pattern is wrong.
+    /// [`Failure::Usage`] with the position of the syntax error.
     pub fn new(text: &str) -> Outcome<Self> {
-        // Alone first: `a)|(b` is no pattern, though it is one between parentheses.
+        // Validate the bare pattern first: `a)|(b` is invalid, but would be valid inside the group.
         compile(text).map_err(|error| wrong(text, &error))?;
         let regex = compile(&format!(r"\A(?:{text})\z")).map_err(|error| wrong(text, &error))?;
         Ok(Self { text: text.to_owned(), regex })
     }
 
-    /// What `--topic` and `--include` of Kafka's tools name: patterns parted by commas, but for those of
-    /// a repetition such as `{1,2}`. Spaces do not count, nor do quotes around them all.
+    /// Compiles the `--topic` or `--include` value of Kafka's tools. Commas separate alternatives, except
+    /// inside a repetition such as `{1,2}`. Spaces and surrounding quotes are ignored.
     pub fn topics(list: &str) -> Outcome<Self> {
         let mut repetition = false;
         let letters = list.chars().filter(|letter| *letter != ' ').map(|letter| {
@@ -39,8 +41,10 @@ impl Pattern {
         Ok(Self { text: list.to_owned(), ..pattern })
     }
 
+    /// Whether the expression matches the whole name.
+    ///
     /// # Errors
-    /// [`Failure::Failed`] if the pattern needs too many steps for this name.
+    /// [`Failure::Failed`] if matching exceeds the backtracking limit.
     pub fn is_match(&self, name: &str) -> Outcome<bool> {
         self.regex.is_match(name).map_err(|error| {
             Failure::Failed(format!("the pattern {} is too slow for {name}: {error}", self.text))
@@ -54,18 +58,20 @@ impl fmt::Display for Pattern {
     }
 }
 
-/// A separator as `String.split` of Java takes it.
+/// A regular expression that splits text as Java's `String.split` does.
 #[derive(Debug)]
 pub struct Separator(Regex);
 
 impl Separator {
+    /// Compiles the expression.
+    ///
     /// # Errors
-    /// [`Failure::Usage`] says where the pattern is wrong.
+    /// [`Failure::Usage`] with the position of the syntax error.
     pub fn new(text: &str) -> Outcome<Self> {
         compile(text).map(Self).map_err(|error| wrong(text, &error))
     }
 
-    /// The parts between the separators, without the empty ones at the end.
+    /// Splits text at the separators, and drops trailing empty parts.
     pub fn split<'a>(&self, text: &'a str) -> Outcome<Vec<&'a str>> {
         let mut parts = Vec::new();
         let mut from = 0;
@@ -95,8 +101,8 @@ fn compile(text: &str) -> Result<Regex, fancy_regex::Error> {
     RegexBuilder::new(&translated(text)).backtrack_limit(STEPS_MAX).build()
 }
 
-/// The pattern in the words of the crate, where Java's mean something else there: `\Q...\E` quotes, and
-/// `\h` is a blank.
+/// Translates the Java syntax that `fancy_regex` reads differently: `\Q...\E` quotes, and `\h` is horizontal
+/// whitespace.
 fn translated(text: &str) -> Cow<'_, str> {
     if !text.contains(r"\Q") && !text.contains(r"\h") && !text.contains(r"\H") {
         return Cow::Borrowed(text);
@@ -166,14 +172,14 @@ mod tests {
     }
 
     #[test]
-    fn a_pattern_without_end_is_stopped() {
+    fn catastrophic_backtracking_is_stopped() {
         let pattern = Pattern::new(r"(\w+)+\1!").unwrap();
         let error = pattern.is_match(&format!("{}!x", "a".repeat(200))).unwrap_err().to_string();
         assert!(error.contains("too slow"), "{error}");
     }
 
     #[test]
-    fn parts_are_those_of_javas_split() {
+    fn splitting_matches_java() {
         for (separator, text, want) in [
             (",", "a:1,b:2", &["a:1", "b:2"][..]),
             (",", "a:1,", &["a:1"]),

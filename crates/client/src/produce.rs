@@ -1,4 +1,4 @@
-//! Produces records: partitions chosen as Java's producer does, batches, retries without duplicates.
+//! The producer: partitions records as Java's does, batches them, and retries without duplicates.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -18,40 +18,40 @@ use crate::murmur2::partition_of;
 
 use crate::{Cluster, RETRY_PAUSE, TopicPartition, by_topic, is_retriable, is_retriable_code};
 
-/// The last version that names topics instead of ids.
+/// The last version of Produce that names topics instead of using ids.
 const PRODUCE_MAX: i16 = 12;
-/// A batch is closed at this size before compression, as Kafka's `batch.size` closes one; below any
-/// broker's default `message.max.bytes` (1,048,588).
+/// The uncompressed size at which a batch is sent, like `batch.size`. It is below the broker's default
+/// `message.max.bytes` (1,048,588).
 const BATCH_BYTES: usize = 512 << 10;
-/// Batches of all partitions are sent at this size together.
+/// The total size of the open batches at which all are sent.
 const OPEN_BYTES: usize = 16 << 20;
 
-/// How to produce.
+/// The producer's settings.
 #[derive(Debug, Clone, Copy)]
 pub struct ProducerConfig {
-    /// The codec of the batches.
+    /// The compression codec of the batches.
     pub compression: Compression,
-    /// 0, 1 or -1 for all.
+    /// The required acknowledgements: 0, 1, or -1 for all in-sync replicas.
     pub acks: i16,
 }
 
-/// Collects records and sends them. With acks=all, and where the broker serves it, an idempotent
-/// producer: what is sent again after a lost answer is not there twice.
+/// Batches records and sends them. It is idempotent with `acks=all` if the broker supports that, so a retry
+/// after a lost response writes no duplicates.
 #[derive(Debug)]
 pub struct Producer {
     config: ProducerConfig,
     id: Option<(ProducerId, ProducerEpoch)>,
     sequences: BTreeMap<TopicPartition, i32>,
     partition_counts: BTreeMap<String, usize>,
-    /// The partition that records without a key go to, until it was sent a batch.
+    /// By topic, the sticky partition for records without a key. It advances at each flush.
     sticky: BTreeMap<String, usize>,
     open: BTreeMap<TopicPartition, BatchBuilder>,
     open_bytes: usize,
-    /// Records acknowledged so far (sent, with acks=0).
+    /// The number of records acknowledged so far or, with `acks=0`, sent.
     pub sent: u64,
 }
 
-/// A batch on its way.
+/// An encoded batch that is not yet acknowledged.
 #[derive(Debug)]
 struct Batch {
     bytes: bytes::Bytes,
@@ -59,7 +59,7 @@ struct Batch {
 }
 
 impl Producer {
-    /// A producer without records.
+    /// Creates a producer, and obtains a producer id if it is idempotent.
     pub async fn new(cluster: &mut Cluster, config: ProducerConfig) -> Outcome<Self> {
         let id = if config.acks == -1 && cluster.supports::<InitProducerIdRequest>().await {
             Some(producer_id(cluster).await?)
@@ -78,7 +78,7 @@ impl Producer {
         })
     }
 
-    /// Adds a record; its offset is ignored. Sends when a batch is full.
+    /// Appends a record to its partition's batch, ignoring the record's offset. Flushes when a batch is full.
     pub async fn append(
         &mut self,
         cluster: &mut Cluster,
@@ -102,7 +102,7 @@ impl Producer {
         Ok(())
     }
 
-    /// Sends everything that was added and waits until it is acknowledged.
+    /// Sends all open batches and waits for their acknowledgement.
     pub async fn flush(&mut self, cluster: &mut Cluster) -> Outcome {
         let mut pending = BTreeMap::new();
         self.open_bytes = 0;
@@ -130,7 +130,7 @@ impl Producer {
         Ok(())
     }
 
-    /// The partition of a record: the one it names, that of its key's hash, or any.
+    /// Chooses a record's partition: the explicit one, else by the key's hash, else the sticky partition.
     async fn choose_partition(
         &mut self,
         cluster: &mut Cluster,
@@ -164,7 +164,7 @@ impl Producer {
         Ok(i32::try_from(index).unwrap_or(0))
     }
 
-    /// What a new batch of this partition is.
+    /// The options for the partition's next batch.
     fn options(&self, partition: &TopicPartition) -> BatchOptions {
         let plain =
             BatchOptions { compression: self.config.compression, ..BatchOptions::default() };
@@ -179,7 +179,7 @@ impl Producer {
         }
     }
 
-    /// Makes the batch; the next one of its partition goes on after its sequence numbers.
+    /// Encodes a batch and advances the partition's sequence number past it.
     fn close(
         &mut self,
         partition: &TopicPartition,
@@ -191,8 +191,8 @@ impl Producer {
         builder.build().map(Into::into).map_err(|error| Failure::Failed(error.to_string()))
     }
 
-    /// Sends what waits to its leaders once; what was acknowledged no longer waits. Returns the first
-    /// refusal.
+    /// Sends the pending batches to their leaders once, and removes the acknowledged ones. Returns the last
+    /// failure that the caller may retry.
     async fn send(
         &mut self,
         cluster: &mut Cluster,
@@ -204,7 +204,7 @@ impl Producer {
             let batches = partitions.iter().filter_map(|p| Some((p, pending.get(p)?)));
             let request = self.request(cluster, batches);
             if self.config.acks == 0 {
-                // Nothing is answered.
+                // The broker sends no response with `acks=0`.
                 cluster.node(leader).await?.send(&request, PRODUCE_MAX).await?;
                 for partition in &partitions {
                     self.sent += pending.remove(partition).map_or(0, |batch| batch.count as u64);
@@ -286,7 +286,7 @@ fn partition_responses(
 }
 
 fn check_acknowledged(partition: &TopicPartition, part: &PartitionProduceResponse) -> Outcome {
-    // A batch that is there already: its first answer was lost.
+    // A duplicate sequence number means that the batch was written but its response was lost.
     let done = [ErrorCode::None, ErrorCode::DuplicateSequenceNumber];
     if ErrorCode::from_code(part.error_code).is_some_and(|code| done.contains(&code)) {
         return Ok(());

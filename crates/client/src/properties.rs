@@ -1,4 +1,4 @@
-//! Files of properties: what a client is told, by Kafka's tools and by this command.
+//! Client configuration files, as the native commands and the `kafka-*` tools read them.
 
 use std::fmt;
 use std::path::Path;
@@ -9,15 +9,17 @@ use ottla_config::{ConfigError, Settings, properties, providers};
 use crate::failure::{Failure, Outcome, file_error};
 use crate::providers::LocalHost;
 
-/// Only librdkafka knows this setting, for which a backslash is a sign like any other.
+/// A setting that only librdkafka has. Its value is read literally, because librdkafka has no backslash
+/// escapes.
 const OF_LIBRDKAFKA: &str = "sasl.password";
 
-/// Settings in their order; of a name that is there twice the last counts. They may hold passwords.
+/// Client settings in file order; the last value of a repeated key wins. `Debug` omits the values, which may
+/// be passwords.
 #[derive(Clone, Default)]
 pub struct Properties(Vec<(String, String)>);
 
 impl Properties {
-    /// The pairs of a file.
+    /// Reads a properties file.
     pub fn read(path: &Path) -> Outcome<Self> {
         let bytes = std::fs::read(path).map_err(|error| file_error(path, &error))?;
         let pairs = pairs(&bytes);
@@ -49,12 +51,12 @@ impl Properties {
         found.map(|(_, value)| value.as_str())
     }
 
-    /// The first of several names that is there and says something.
+    /// The trimmed value of the first of `names` that is set and not blank.
     pub fn first(&self, names: &[&str]) -> Option<&str> {
         names.iter().find_map(|name| self.get(name).map(str::trim).filter(|text| !text.is_empty()))
     }
 
-    /// Adds what wins over what is there.
+    /// Appends settings, which override existing ones.
     pub fn extend(&mut self, more: impl IntoIterator<Item = (String, String)>) {
         self.0.extend(more);
     }
@@ -75,7 +77,7 @@ impl fmt::Debug for Properties {
     }
 }
 
-/// The pairs of a file's bytes: Java writes ISO 8859-1, most editors write UTF-8.
+/// Parses a properties file in ISO 8859-1, which Java writes, or UTF-8, which most editors write.
 fn pairs(bytes: &[u8]) -> Result<Vec<(String, String)>, ConfigError> {
     let text = properties::decode(bytes)?.text;
     let lines: Vec<_> = text.lines().collect();
@@ -103,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn files_are_read_in_the_encodings_that_people_save() {
+    fn latin_1_and_utf_8_files_are_read() {
         let want = [("client.id".to_owned(), "Gr\u{f6}\u{df}e".to_owned())];
         for bytes in [
             &b"# Schl\xfcssel\nclient.id=Gr\xf6\xdfe\n"[..],
@@ -142,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_value_counts_and_none_is_shown() {
+    fn the_last_value_wins_and_debug_hides_values() {
         let mut properties = Properties::from("a=1\na=2\nb= \n");
         assert_eq!((properties.get("a"), properties.first(&["b", "a"])), (Some("2"), Some("2")));
         properties.extend([("a".to_owned(), "hidden".to_owned())]);

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use ottla_config::providers::Host;
 
-/// Largest file that a provider reads.
+/// The size limit of a file that a provider reads.
 const FILE_BYTES_MAX: u64 = 16 << 20;
 
 /// The [`Host`] that this process runs on.

@@ -6,10 +6,10 @@ use ottla_protocol::ErrorCode;
 
 use crate::failure::{ApiError, Failure, Outcome};
 
-/// Pause before something is asked again.
+/// The pause before each retry.
 pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
-/// Whether asking again may help.
+/// Whether a failure is transient: a retriable error code, or an unreachable broker.
 pub fn is_retriable(failure: &Failure) -> bool {
     match failure {
         Failure::Refused(ApiError { code, .. }) => is_retriable_code(*code),
@@ -18,7 +18,7 @@ pub fn is_retriable(failure: &Failure) -> bool {
     }
 }
 
-/// Whether asking again may help after this error code.
+/// Whether an error code is transient, so that the same request may succeed later.
 pub fn is_retriable_code(code: i16) -> bool {
     matches!(
         ErrorCode::from_code(code),
@@ -41,7 +41,7 @@ pub fn is_retriable_code(code: i16) -> bool {
     )
 }
 
-/// Runs `ask` until it succeeds, fails for good, or the deadline has passed.
+/// Retries `call` until it succeeds, fails with a non-retriable error, or the deadline passes.
 pub async fn retry_until<T>(
     deadline: Instant,
     mut call: impl AsyncFnMut() -> Outcome<T>,

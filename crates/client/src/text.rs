@@ -1,30 +1,31 @@
-//! Names that clients choose, made safe for a terminal, a log line and a shell.
+//! Escapes client-chosen names for terminals, log lines and shells.
 
 use std::borrow::Cow;
 use std::fmt::Write;
 
-/// Text on one line: control characters, and those that reorder or hide text, become `\n` or `\u{1b}`.
+/// Escapes control characters, and those that reorder or hide text, as `\n` or `\u{1b}`. The result is one
+/// line.
 #[must_use]
 pub fn escape(text: &str) -> Cow<'_, str> {
     replace(text, is_unsafe, |letter, out| out.extend(letter.escape_default()))
 }
 
-/// As [`escape`], but line feeds and tabs stay: for text that is laid out already.
+/// Like [`escape`], but keeps line feeds and tabs, for text that is already laid out.
 #[must_use]
 pub fn escape_lines(text: &str) -> Cow<'_, str> {
     let is_replaced = |letter| is_unsafe(letter) && !matches!(letter, '\n' | '\t');
     replace(text, is_replaced, |letter, out| out.extend(letter.escape_default()))
 }
 
-/// Escapes in JSON or YAML what their writers leave as it is. The document keeps its meaning.
+/// Escapes the unsafe characters that JSON and YAML serializers leave alone. The document keeps its meaning.
 #[must_use]
 pub fn escape_json(document: &str) -> Cow<'_, str> {
     let is_replaced = |letter| is_unsafe(letter) && letter != '\n';
     replace(document, is_replaced, |letter, out| _ = write!(out, "\\u{:04x}", u32::from(letter)))
 }
 
-/// One word of a suggested command. A word with control characters is written as `$'...'`, which bash, zsh and
-/// POSIX.1-2024 shells read.
+/// Quotes one word of a suggested shell command. A word with control characters becomes `$'...'`, which bash,
+/// zsh and POSIX.1-2024 shells read.
 #[must_use]
 pub fn shell_word(word: &str) -> Cow<'_, str> {
     let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "-_.:/@=,".contains(letter);
@@ -35,7 +36,7 @@ pub fn shell_word(word: &str) -> Cow<'_, str> {
     if !word.contains(is_unsafe) {
         return format!("'{}'", word.replace('\'', r"'\''")).into();
     }
-    // In octal, whose escapes end after three digits in every shell.
+    // Use octal, whose escapes end after three digits in every shell.
     let octal = |letter: char, out: &mut String| {
         letter.encode_utf8(&mut [0; 4]).bytes().for_each(|byte| _ = write!(out, "\\{byte:03o}"));
     };
@@ -43,7 +44,8 @@ pub fn shell_word(word: &str) -> Cow<'_, str> {
     format!("$'{}'", replace(word, is_replaced, octal)).into()
 }
 
-/// The joiners U+200C and U+200D are not among these: scripts and emoji need them.
+/// Whether a character can control a terminal, or reorder or hide text. The joiners U+200C and U+200D are
+/// allowed, because scripts and emoji need them.
 fn is_unsafe(letter: char) -> bool {
     letter.is_control()
         || matches!(

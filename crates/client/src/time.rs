@@ -1,4 +1,4 @@
-//! Times and durations as people and Kafka's tools write them.
+//! Parses and formats times and durations, in the forms that users and Kafka's tools write.
 
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -14,7 +14,7 @@ const DAY_MS: i64 = 86_400_000;
 /// The length of 400 years, after which the Gregorian calendar repeats.
 const CYCLE_MS: i64 = 146_097 * DAY_MS;
 
-/// A time as RFC 3339 in UTC, with milliseconds; `-` for none.
+/// Formats epoch milliseconds as RFC 3339 in UTC; `-` for a negative value.
 pub fn show_millis(millis: i64) -> String {
     if millis < 0 {
         return "-".to_owned();
@@ -27,7 +27,7 @@ pub fn show_millis(millis: i64) -> String {
     format!("{year:04}-{month:02}-{day:02}T{h:02}:{m:02}:{s:02}.{:03}Z", millis % 1000)
 }
 
-/// A length of time in its two largest units, such as `1d 3h`.
+/// Formats a duration in its two largest units, such as `1d 3h`.
 pub fn show_duration(millis: i64) -> String {
     let units = [("d", DAY_MS), ("h", 3_600_000), ("m", 60_000), ("s", 1000), ("ms", 1)];
     let mut rest = millis.max(0);
@@ -48,8 +48,8 @@ pub fn show_duration(millis: i64) -> String {
     if text.is_empty() { "0s".to_owned() } else { text }
 }
 
-/// Reads a time: milliseconds since 1970, or ISO 8601 (`2026-01-31`, `2026-01-31T12:00`, with
-/// seconds, fractions, and `Z` or an offset; UTC without).
+/// Parses epoch milliseconds or an ISO 8601 time: `2026-01-31` or `2026-01-31T12:00`, optionally with
+/// seconds, a fraction, and `Z` or an offset. The default zone is UTC.
 pub fn parse_time(text: &str) -> Result<i64, String> {
     let wrong = || {
         format!(
@@ -58,7 +58,7 @@ pub fn parse_time(text: &str) -> Result<i64, String> {
         )
     };
     if let Some(millis) = number(text) {
-        // 20260131 is a date without its hyphens, and 1769860800 are seconds.
+        // Reject likely mistakes: 20260131 is a date without hyphens, and 1769860800 is in seconds.
         return match text.len() {
             2..=11 => Err(format!(
                 "{text} is not a plausible time in milliseconds; use the form \
@@ -82,7 +82,7 @@ fn parse_date(text: &str) -> Option<i64> {
     Some(date.and_time(NaiveTime::MIN).and_utc().timestamp_millis())
 }
 
-/// Milliseconds since midnight UTC of `HH:MM[:SS[.fff]][Z|±HH[:MM]]`, or of nothing.
+/// Parses `HH:MM[:SS[.fff]][Z|±HH[:MM]]` into milliseconds since midnight UTC. Empty text is midnight.
 fn parse_clock(text: &str) -> Option<i64> {
     if text.is_empty() {
         return Some(0);
@@ -117,17 +117,17 @@ fn parse_clock(text: &str) -> Option<i64> {
     Some(((h * 60 + m - offset) * 60 + s) * 1000 + ms)
 }
 
-/// A duration as ISO 8601 and `java.time.Duration` write it, `PT1H30M`; also weeks, which Java lacks.
+/// The syntax of ISO 8601 durations in `java.time.Duration`, such as `PT1H30M`, plus weeks, which Java lacks.
 const ISO_DURATION: &str = r"(?ix)^([-+]?)P (?:([-+]?\d+)W)? (?:([-+]?\d+)D)?
     (?:T (?:([-+]?\d+)H)? (?:([-+]?\d+)M)? (?:([-+]?\d+)(?:[.,](\d{0,9}))?S)? )?$";
 
-/// Milliseconds of the parts of [`ISO_DURATION`]: weeks, days, hours, minutes, seconds.
+/// The milliseconds in each unit of [`ISO_DURATION`]: weeks, days, hours, minutes, seconds.
 const PARTS_MS: [i64; 5] = [7 * DAY_MS, DAY_MS, 3_600_000, 60_000, 1000];
 
-/// Reads a duration of ISO 8601, as Kafka's tools take it: `P7D`, `PT1H30M`, `PT0.5S`, `-PT5M`.
+/// Parses an ISO 8601 duration into milliseconds, as Kafka's tools do: `P7D`, `PT1H30M`, `PT0.5S`, `-PT5M`.
 ///
 /// # Errors
-/// Names the text. Months and years are refused: their length is not fixed.
+/// The text is not such a duration. Months and years are rejected because their length varies.
 pub fn parse_iso_duration(text: &str) -> Result<i64, String> {
     iso_duration(text).ok_or_else(|| {
         let months = "; months and years have no fixed length: use days, and PT1M for a minute";
@@ -161,10 +161,10 @@ fn iso_duration(text: &str) -> Option<i64> {
     Some(if negative { -total } else { total })
 }
 
-/// Reads a duration: ISO 8601 (`P7D`, `PT1H30M`), or `7d`, `1h30m`, `90s`, `500ms`.
+/// Parses a duration into milliseconds: ISO 8601 (`P7D`, `PT1H30M`), or `7d`, `1h30m`, `90s`, `500ms`.
 ///
 /// # Errors
-/// Names the text.
+/// The text is in neither form.
 pub fn parse_duration(text: &str) -> Result<i64, String> {
     if text.starts_with(['P', 'p', '-', '+']) {
         return parse_iso_duration(text);
@@ -183,7 +183,7 @@ pub fn parse_duration(text: &str) -> Result<i64, String> {
             "w" | "W" => 7 * DAY_MS,
             "d" | "D" => DAY_MS,
             "h" | "H" => 3_600_000,
-            // Not "M", which is a month as well.
+            // "M" is excluded because it could mean months.
             "m" | "min" => 60_000,
             "s" | "S" => 1000,
             "ms" => 1,
@@ -196,7 +196,7 @@ pub fn parse_duration(text: &str) -> Result<i64, String> {
     if text.is_empty() { Err(wrong()) } else { Ok(total) }
 }
 
-/// Reads how long something may take, for an option.
+/// Parses the value of a timeout option; like [`parse_duration`], but rejects negative values.
 pub fn parse_timeout(text: &str) -> Result<Duration, String> {
     let millis = parse_duration(text)?;
     u64::try_from(millis).map(Duration::from_millis).map_err(|_| format!("{text} is in the past"))
@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_shown_is_read_as_the_same() {
+    fn formatting_and_parsing_round_trip() {
         for millis in [0, 1_577_836_799_999, 1_582_979_640_123, 4_102_444_800_000] {
             assert_eq!(parse_time(&show_millis(millis)), Ok(millis));
         }

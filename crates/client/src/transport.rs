@@ -1,4 +1,4 @@
-//! Ways to brokers other than sockets of this client.
+//! Custom transports, which replace TCP connections; the console uses one to reach its node in-process.
 
 use std::collections::VecDeque;
 use std::fmt::Debug;
@@ -10,26 +10,26 @@ use ottla_net::client::{Client, ClientError};
 use crate::Address;
 use crate::failure::{Failure, Outcome};
 
-/// The answer to a request, without its size.
+/// A future of a response frame without its size prefix.
 pub type ResponseFuture<'a> = Pin<Box<dyn Future<Output = Outcome<Bytes>> + Send + 'a>>;
 
-/// Takes requests to one broker and brings the answers.
+/// Carries requests to one broker and returns the responses.
 pub trait Transport: Debug + Send {
-    /// Has a frame, given without its size, answered.
+    /// Sends a request frame without its size prefix, and returns the response frame.
     fn request(&mut self, frame: Bytes) -> ResponseFuture<'_>;
 }
 
-/// Finds the way to a broker.
+/// Opens transports to brokers.
 pub trait Connector: Debug + Send + Sync {
-    /// The way to the broker that is told to clients by this address.
+    /// Opens a transport to the broker that advertises this address.
     fn dial(&self, address: &Address) -> Box<dyn Transport>;
 }
 
-/// What a connection is made of.
+/// The socket or custom transport under a connection.
 #[derive(Debug)]
 pub(crate) enum Link {
     Socket(Client),
-    /// With the requests that were sent and whose answers nobody wanted yet.
+    /// A transport and its queued requests. Each is sent only when its response is read.
     Custom(Box<dyn Transport>, VecDeque<Bytes>),
 }
 

@@ -1,4 +1,4 @@
-//! Access rules: which there are, new ones, and those that go.
+//! Describing, creating and deleting ACLs.
 
 use ottla_protocol::Uuid;
 use ottla_protocol::messages::create_acls_request::AclCreation;
@@ -10,7 +10,7 @@ use ottla_security::{ANY, Acl, Filter, Operation, ResourceType};
 use crate::Cluster;
 use crate::failure::{Outcome, check};
 
-/// Every rule.
+/// The filter that matches every ACL.
 pub const ANY_FILTER: Filter<'static> = Filter {
     resource_type: ANY,
     resource_name: None,
@@ -21,7 +21,7 @@ pub const ANY_FILTER: Filter<'static> = Filter {
     permission: ANY,
 };
 
-/// Exactly this rule.
+/// Returns the filter that matches only this ACL.
 pub fn exact_filter(acl: &Acl) -> Filter<'_> {
     Filter {
         resource_type: acl.resource_type,
@@ -34,7 +34,7 @@ pub fn exact_filter(acl: &Acl) -> Filter<'_> {
     }
 }
 
-/// What a rule may be about for a resource of this type, besides everything.
+/// The operations, besides `All`, that an ACL can name for a resource type.
 pub const fn supported_operations(kind: ResourceType) -> &'static [Operation] {
     use Operation::{
         Alter, AlterConfigs, ClusterAction, Create, CreateTokens, Delete, Describe,
@@ -61,8 +61,8 @@ pub const fn supported_operations(kind: ResourceType) -> &'static [Operation] {
 }
 
 impl Cluster {
-    /// The rules that a filter is for, in the order of their resources. Their ids are numbers from 1: brokers
-    /// do not tell the real ones.
+    /// Returns the matching ACLs, ordered by [`sort_key`]. Brokers do not report ACL ids, so the ids count
+    /// from 1.
     pub async fn describe_acls(&mut self, filter: &Filter<'_>) -> Outcome<Vec<Acl>> {
         let text = |text: Option<&str>| text.map(Into::into);
         let request = DescribeAclsRequest {
@@ -97,7 +97,7 @@ impl Cluster {
         Ok(found)
     }
 
-    /// Makes rules. One that is there already stays as it is.
+    /// Creates ACLs. Creating an existing ACL has no effect.
     pub async fn create_acls(&mut self, acls: &[Acl]) -> Outcome {
         let creation = |acl: &Acl| AclCreation {
             resource_type: acl.resource_type,
@@ -119,7 +119,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Removes the rules that any of the filters is for, and returns them.
+    /// Deletes the ACLs that match any of the filters, and returns them.
     pub async fn delete_acls(&mut self, filters: &[Filter<'_>]) -> Outcome<Vec<Acl>> {
         let text = |text: Option<&str>| text.map(Into::into);
         let filter = |filter: &Filter| DeleteAclsFilter {
@@ -164,7 +164,7 @@ fn deleted_acl(acl: &DeleteAclsMatchingAcl) -> Acl {
     }
 }
 
-/// By resource, then by whom it is for; what is denied comes first.
+/// Orders ACLs by resource, then by principal, with deny before allow.
 pub fn sort_key(acl: &Acl) -> (i8, &str, i8, &str, i8, &str, i8) {
     let Acl {
         resource_type,

@@ -1,4 +1,4 @@
-//! Groups: who there is, what they have committed, and changes to that.
+//! Consumer groups: listing, describing and deleting them, and their committed offsets.
 
 use std::collections::BTreeMap;
 
@@ -22,61 +22,61 @@ use crate::member::read_assignment;
 use crate::partition::{by_topic, indexes_by_topic};
 use crate::{Cluster, Coordinator, TopicPartition};
 
-/// The last versions for one group, and that name topics instead of ids.
+/// The last version of OffsetFetch for a single group. Both versions name topics instead of using ids.
 const OFFSET_FETCH_MAX: i16 = 7;
 const OFFSET_COMMIT_MAX: i16 = 7;
 
-/// What a group is.
+/// The description of a group of any type.
 #[derive(Debug, Clone)]
 pub struct Group {
-    /// Its id.
+    /// The group id.
     pub id: String,
-    /// As the coordinator names it: Empty, Stable, PreparingRebalance, Dead, ...
+    /// The state as the coordinator names it, such as `Empty`, `Stable`, `PreparingRebalance` or `Dead`.
     pub state: String,
-    /// classic, consumer, share or streams.
+    /// The group type: `classic`, `consumer`, `share` or `streams`.
     pub kind: &'static str,
-    /// Who assigns partitions, as the group names it.
+    /// The name of the partition assignor.
     pub assignor: String,
-    /// The broker that coordinates it.
+    /// The coordinator's broker id.
     pub coordinator: i32,
-    /// Group epoch and assignment epoch, of a group of the consumer protocol.
+    /// The group epoch and the assignment epoch; `None` for a classic group.
     pub epochs: Option<(i32, i32)>,
-    /// Who is in it.
+    /// The current members.
     pub members: Vec<GroupMember>,
 }
 
 /// A member of a group.
 #[derive(Debug, Clone)]
 pub struct GroupMember {
-    /// Its id.
+    /// The member id.
     pub id: String,
-    /// `group.instance.id` of a static member.
+    /// The `group.instance.id` of a static member.
     pub instance: Option<String>,
-    /// `client.id`.
+    /// The member's `client.id`.
     pub client_id: String,
-    /// Where it is, as its broker saw it.
+    /// The member's address, as the coordinator saw it.
     pub host: String,
-    /// What it has.
+    /// The member's current assignment.
     pub partitions: Vec<TopicPartition>,
-    /// Where it is heading, in a group of the consumer protocol; the epoch, too.
+    /// The member's target assignment; only in the consumer protocol (KIP-848).
     pub target: Option<Vec<TopicPartition>>,
-    /// Its member epoch, in a group of the consumer protocol.
+    /// The member epoch; `None` in a classic group.
     pub epoch: Option<i32>,
 }
 
 /// A committed offset.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CommittedOffset {
-    /// The next record to read.
+    /// The offset of the next record to consume.
     pub offset: i64,
-    /// The epoch of the last record that was read.
+    /// The leader epoch of the last consumed record.
     pub leader_epoch: Option<i32>,
-    /// What the client wrote beside it.
+    /// The metadata string that was committed with the offset.
     pub metadata: String,
 }
 
 impl Cluster {
-    /// The groups of every broker.
+    /// Lists the groups of all coordinators, sorted by id.
     pub async fn list_groups(&mut self) -> Outcome<Vec<ListedGroup>> {
         let ids: Vec<i32> = self.nodes.keys().copied().collect();
         let mut groups = Vec::new();
@@ -99,7 +99,7 @@ impl Cluster {
         Ok(groups)
     }
 
-    /// A group with its members; `None` if there is none of this name.
+    /// Like [`Self::describe_group`], but returns `None` for `GROUP_ID_NOT_FOUND`.
     pub async fn describe_group_or_none(&mut self, id: &str) -> Outcome<Option<Group>> {
         match self.describe_group(id).await {
             Err(failure) if failure.code() == Some(ErrorCode::GroupIdNotFound) => Ok(None),
@@ -107,7 +107,8 @@ impl Cluster {
         }
     }
 
-    /// A group with its members; one that nobody knows has the state Dead.
+    /// Describes a consumer or classic group. For an unknown group, brokers before 4.0 report the state
+    /// `Dead`.
     pub async fn describe_group(&mut self, id: &str) -> Outcome<Group> {
         if self.supports::<ConsumerGroupDescribeRequest>().await
             && let Some(group) = self.describe_consumer_group(id).await?
@@ -154,7 +155,7 @@ impl Cluster {
         Ok(group)
     }
 
-    /// A group of the consumer protocol (KIP-848); `None` if this is none.
+    /// Describes a group of the consumer protocol (KIP-848); `None` if the id names no such group.
     async fn describe_consumer_group(&mut self, id: &str) -> Outcome<Option<Group>> {
         let request = ConsumerGroupDescribeRequest {
             group_ids: vec![id.into()],
@@ -197,7 +198,7 @@ impl Cluster {
         }))
     }
 
-    /// What a group has committed.
+    /// Returns all committed offsets of a group.
     pub async fn list_consumer_group_offsets(
         &mut self,
         group: &str,
@@ -290,7 +291,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Deletes groups; what became of each.
+    /// Deletes a group and its committed offsets.
     pub async fn delete_group(&mut self, group: &str) -> Outcome {
         let request =
             DeleteGroupsRequest { groups_names: vec![group.into()], ..Default::default() };
@@ -304,7 +305,7 @@ impl Cluster {
         check(format_args!("group {group}"), code(&response), message)
     }
 
-    /// Deletes the committed offsets of partitions; the error code of each.
+    /// Deletes committed offsets. Returns each partition's error code for the caller to check.
     pub async fn delete_consumer_group_offsets(
         &mut self,
         group: &str,

@@ -1,4 +1,4 @@
-//! How far a group has read.
+//! Consumer lag: a group's committed offsets compared with the end offsets.
 
 use std::collections::BTreeMap;
 
@@ -7,23 +7,24 @@ use crate::admin::offsets::{IsolationLevel, OffsetSpec};
 use crate::failure::Outcome;
 use crate::{Cluster, TopicPartition};
 
-/// One partition of a group.
+/// A group's progress in one partition.
 #[derive(Debug, Clone)]
 pub struct PartitionLag {
-    /// Which one.
+    /// The partition.
     pub partition: TopicPartition,
-    /// How far the group has got.
+    /// The committed offset, or a share group's start offset.
     pub committed: Option<CommittedOffset>,
-    /// `None` where no leader tells.
+    /// The high watermark; `None` if the partition was deleted or its leader did not report one.
     pub end: Option<i64>,
-    /// Who reads it.
+    /// The member that the partition is assigned to.
     pub member: Option<GroupMember>,
-    /// What the coordinator of a share group says: its members may be done with later records.
+    /// The lag that a share group's coordinator reports. The offsets do not give it, because members may have
+    /// acknowledged records after the start offset.
     pub told_lag: Option<i64>,
 }
 
 impl PartitionLag {
-    /// Records between what is committed and the end.
+    /// The consumer lag in records; `None` if the committed or the end offset is unknown.
     pub fn lag(&self) -> Option<i64> {
         if self.told_lag.is_some() {
             return self.told_lag;
@@ -33,7 +34,7 @@ impl PartitionLag {
 }
 
 impl Cluster {
-    /// What a group has committed and what its members read, with the ends.
+    /// Returns a group's progress in every partition that has a committed offset or is assigned to a member.
     pub async fn describe_group_lag(&mut self, group: &Group) -> Outcome<Vec<PartitionLag>> {
         let committed = self.list_consumer_group_offsets(&group.id).await?;
         let mut rows: BTreeMap<TopicPartition, PartitionLag> = BTreeMap::new();
@@ -62,7 +63,7 @@ impl Cluster {
                 row.member = Some(member.clone());
             }
         }
-        // A topic may be gone while its offsets are still there.
+        // Committed offsets can outlive their topic.
         let mut names: Vec<String> = rows.keys().map(|partition| partition.topic.clone()).collect();
         names.dedup();
         let topics = self.metadata(Some(&names)).await?.topics;

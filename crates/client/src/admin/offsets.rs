@@ -1,4 +1,4 @@
-//! Offsets of partitions: by time, ends, starts; and the way to the leaders.
+//! ListOffsets: the start and end offsets of partitions, and offsets by timestamp.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -9,18 +9,18 @@ use ottla_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
 use crate::failure::{ApiError, Failure, Outcome};
 use crate::{Cluster, RETRY_PAUSE, TopicPartition, by_topic, is_retriable, is_retriable_code};
 
-/// The replica id of those who ask followers, too, and for all records (Kafka's "debugging consumer").
+/// Kafka's "debugging consumer" replica id, which may query followers and sees the log end offset.
 const DEBUGGING_REPLICA_ID: i32 = -2;
 const NO_LEADER: i16 = ottla_protocol::ErrorCode::LeaderNotAvailable as i16;
 
-/// Which offset of a partition is meant.
+/// The offset of a partition to look up.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OffsetSpec {
-    /// The log's first.
+    /// The log start offset.
     Earliest,
-    /// One past the last that consumers may read: the high watermark, or the last stable offset.
+    /// The end for consumers: the high watermark, or the last stable offset with `ReadCommitted`.
     Latest,
-    /// The first whose timestamp is at least this, in milliseconds since 1970.
+    /// The first record whose timestamp, in epoch milliseconds, is at least this.
     Time(i64),
 }
 
@@ -34,22 +34,22 @@ impl OffsetSpec {
     }
 }
 
-/// Whether records of open and aborted transactions count.
+/// The consumer's `isolation.level`, with its wire value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum IsolationLevel {
     /// Every record below the high watermark.
     #[default]
     ReadUncommitted = 0,
-    /// Records of committed transactions, below the last stable offset.
+    /// Records below the last stable offset, except those of aborted transactions.
     ReadCommitted = 1,
 }
 
-/// What a leader says of one partition.
+/// A partition with its offset or its error code.
 type PartitionResult = (TopicPartition, Result<Option<i64>, i16>);
 
 impl Cluster {
-    /// Offsets of partitions. `None` for a time after the last record. Partitions without a leader
-    /// are waited for until the deadline.
+    /// Looks up offsets, retrying leaderless partitions up to the deadline. An offset is `None` if no record
+    /// is as recent as the timestamp.
     pub async fn list_offsets(
         &mut self,
         wanted: &[(TopicPartition, OffsetSpec)],
@@ -65,7 +65,7 @@ impl Cluster {
         }
     }
 
-    /// As [`Self::list_offsets`], but a partition that cannot be asked keeps its error code.
+    /// Like [`Self::list_offsets`], but returns the error codes of failed partitions beside the offsets.
     pub async fn list_offsets_partial(
         &mut self,
         wanted: &[(TopicPartition, OffsetSpec)],
@@ -112,7 +112,7 @@ impl Cluster {
         }
     }
 
-    /// The same offset of every partition.
+    /// Looks up the same spec in every partition. Omits partitions that have no such offset.
     pub async fn list_offsets_at(
         &mut self,
         partitions: &[TopicPartition],
@@ -123,8 +123,8 @@ impl Cluster {
         Ok(found.into_iter().filter_map(|(p, offset)| Some((p, offset?))).collect())
     }
 
-    /// Where the logs of replicas end on one broker, whether it leads them or follows. Those that it does
-    /// not have are left out.
+    /// Returns the log end offsets of replicas on one broker, whether leaders or followers. Omits partitions
+    /// that the broker does not have.
     pub async fn list_log_end_offsets(
         &mut self,
         broker: i32,

@@ -1,4 +1,4 @@
-//! Client quotas.
+//! Client quotas (KIP-546).
 
 use ottla_protocol::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
 use ottla_protocol::messages::describe_client_quotas_request::ComponentData;
@@ -9,25 +9,26 @@ use ottla_protocol::messages::{
 use crate::Cluster;
 use crate::failure::{Outcome, check};
 
-/// How a component is matched.
+/// The match types of a filter component.
 const EXACT: i8 = 0;
 const DEFAULT: i8 = 1;
 const ANY: i8 = 2;
 
-/// A part of what a quota is for: its type, and its name or `None` for the default.
+/// One component of a quota entity: its type, and its name or `None` for the default.
 pub type Component = (&'static str, Option<String>);
 
 /// The quotas of one entity.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Quotas {
-    /// The parts of the entity: their types, and their names or `None` for the default.
+    /// The entity's components: each a type, and a name or `None` for the default.
     pub entity: Vec<(String, Option<String>)>,
-    /// Its quotas by key.
+    /// The quota values, sorted by key.
     pub values: Vec<(String, f64)>,
 }
 
 impl Cluster {
-    /// Quotas that match: a name, `Some(None)` for the default, `None` for any.
+    /// Returns the matching quotas. Each filter component has an entity type and a name, `Some(None)` for the
+    /// default entity, or `None` for any. `strict` excludes entities with other components.
     pub async fn describe_client_quotas(
         &mut self,
         filter: &[(&str, Option<Option<String>>)],
@@ -65,7 +66,7 @@ impl Cluster {
         Ok(all)
     }
 
-    /// Sets quotas, or removes them with `None`.
+    /// Sets quotas of one entity; a value of `None` removes the quota.
     pub async fn alter_client_quotas(
         &mut self,
         entity: &[Component],

@@ -1,4 +1,4 @@
-//! Partitions that move between brokers.
+//! Partition reassignments between brokers (KIP-455).
 
 use std::collections::BTreeMap;
 
@@ -16,26 +16,26 @@ use crate::{Cluster, TopicPartition, by_topic};
 /// The replica assignment of each partition.
 pub type Assignment = BTreeMap<TopicPartition, Vec<i32>>;
 
-/// A partition that is being moved between brokers.
+/// The ongoing reassignment of one partition.
 #[derive(Debug, Default)]
 pub struct PartitionReassignment {
-    /// All replicas, in the order of preference.
+    /// All current replicas in order of preference, including those being added and removed.
     pub replicas: Vec<i32>,
-    /// Those that are on their way.
+    /// The replicas being added.
     pub adding: Vec<i32>,
-    /// Those that go once the others are there.
+    /// The replicas to remove once the added ones are in sync.
     pub removing: Vec<i32>,
 }
 
 impl PartitionReassignment {
-    /// The replicas that were there before.
+    /// The replicas from before the reassignment, which the new ones copy from.
     pub fn sources(&self) -> Vec<i32> {
         self.replicas.iter().copied().filter(|id| !self.adding.contains(id)).collect()
     }
 }
 
 impl Cluster {
-    /// Everything that is being moved between brokers.
+    /// Lists all ongoing reassignments.
     pub async fn list_partition_reassignments(
         &mut self,
     ) -> Outcome<BTreeMap<TopicPartition, PartitionReassignment>> {
@@ -60,7 +60,8 @@ impl Cluster {
         Ok(partitions.collect())
     }
 
-    /// Moves partitions to other brokers, or, without any, back. Returns those that were refused.
+    /// Starts reassignments, or cancels those whose target is `None`. Returns the partitions that were
+    /// rejected.
     pub async fn alter_partition_reassignments(
         &mut self,
         wanted: &BTreeMap<TopicPartition, Option<Vec<i32>>>,

@@ -1,4 +1,4 @@
-//! Moving a group to another place.
+//! Planning and applying a reset of a group's offsets (KIP-122).
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -10,48 +10,48 @@ use crate::admin::offsets::OffsetSpec;
 use crate::time::{now_millis, parse_duration, parse_time};
 use crate::{Cluster, TopicPartition};
 
-/// Where to move to.
+/// The position to reset offsets to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ResetTarget {
-    /// The start of each partition.
+    /// The log start offset of each partition.
     Earliest,
-    /// The end of each partition.
+    /// The end offset of each partition.
     Latest,
-    /// What is committed now.
+    /// The committed offset, or the end offset if there is none.
     Current,
-    /// This offset.
+    /// A fixed offset.
     Offset(i64),
-    /// Milliseconds since 1970.
+    /// The first record at or after this time, in epoch milliseconds.
     Time(i64),
-    /// Milliseconds before now.
+    /// The first record at or after this many milliseconds ago.
     Duration(i64),
-    /// So many records forward from what is committed.
+    /// The committed offset plus this signed amount.
     Shift(i64),
-    /// What a file has for each partition.
+    /// The offsets listed in a file, which the caller reads.
     File(PathBuf),
 }
 
 /// A topic, or some of its partitions.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TopicScope {
-    /// The topic.
+    /// The topic name.
     pub topic: String,
-    /// All of them if empty.
+    /// The selected partitions; empty for all.
     partitions: Vec<i32>,
 }
 
-/// One partition's move.
+/// The planned reset of one partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OffsetReset {
-    /// Which one.
+    /// The partition.
     pub partition: TopicPartition,
-    /// What is committed now.
+    /// The currently committed offset.
     pub from: Option<i64>,
-    /// The new offset.
+    /// The new offset, clamped to the log's range.
     pub to: i64,
-    /// What was asked for, where that is not there.
+    /// The requested offset, if it was out of range.
     pub outside: Option<i64>,
-    /// No record is as young as the time asked for: the end is taken.
+    /// Whether the end offset was taken because no record is as recent as the requested time.
     pub nothing_since: bool,
 }
 
@@ -79,13 +79,13 @@ impl FromStr for ResetTarget {
 }
 
 impl TopicScope {
-    /// All of a topic.
+    /// Selects all partitions of a topic.
     #[must_use]
     pub fn whole_topic(topic: String) -> Self {
         Self { topic, partitions: Vec::new() }
     }
 
-    /// The partition, if it is exactly one.
+    /// The selected partition, if exactly one is listed.
     pub fn single_partition(&self) -> Option<TopicPartition> {
         match *self.partitions {
             [index] => Some(TopicPartition::new(&self.topic, index)),
@@ -110,7 +110,7 @@ impl FromStr for TopicScope {
 }
 
 impl OffsetReset {
-    /// Why it is not where it was asked for.
+    /// Explains why the new offset differs from the requested position.
     pub fn note(&self) -> Option<String> {
         match (self.outside, self.nothing_since) {
             (Some(requested), _) => Some(format!("offset {requested} is out of range")),
@@ -121,7 +121,8 @@ impl OffsetReset {
 }
 
 impl Cluster {
-    /// What would be moved where; `from_file` is what the file of the place has of the group.
+    /// Computes the new offsets without committing them. `from_file` holds the group's offsets for
+    /// [`ResetTarget::File`].
     pub async fn plan_offset_reset(
         &mut self,
         group: &str,
@@ -173,7 +174,7 @@ impl Cluster {
         Ok(resets)
     }
 
-    /// Commits the moves.
+    /// Commits the planned offsets, or sets a share group's start offsets. The group must be empty.
     pub async fn apply_offset_reset(&mut self, group: &str, resets: &[OffsetReset]) -> Outcome {
         let offsets = resets.iter().map(|one| (one.partition.clone(), one.to)).collect();
         let (_, is_shared) = self.current_group_offsets(group).await?;
@@ -183,7 +184,7 @@ impl Cluster {
         self.alter_consumer_group_offsets(group, &offsets).await
     }
 
-    /// The partitions that scopes name; of no scope, those that a group has committed.
+    /// Returns the partitions that `scopes` select or, without scopes, those in which the group has offsets.
     pub async fn resolve_scopes(
         &mut self,
         group: &str,

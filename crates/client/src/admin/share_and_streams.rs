@@ -1,4 +1,4 @@
-//! Share and streams groups, as the commands for groups show them.
+//! Share groups (KIP-932) and streams groups (KIP-1071), and operations on a group of any type.
 
 use std::collections::BTreeMap;
 
@@ -18,17 +18,17 @@ use crate::failure::{Outcome, check};
 
 use crate::{Cluster, Coordinator, TopicPartition, by_topic};
 
-/// Where a share group stands in a partition.
+/// A share group's position in one partition.
 #[derive(Debug, Clone, Copy)]
 pub struct SharePartitionOffset {
-    /// The first record that is not done with.
+    /// The share-partition start offset: all earlier records are acknowledged or archived.
     pub start: i64,
-    /// Records that are not done with, if the broker knows.
+    /// The number of records not yet acknowledged or archived, if the broker reports it.
     pub lag: Option<i64>,
 }
 
 impl Cluster {
-    /// A group of any kind with its members; one that nobody knows has the state Dead.
+    /// Like [`Self::describe_group`], but also describes share and streams groups.
     pub async fn describe_any_group(&mut self, id: &str) -> Outcome<Group> {
         let failure = match self.describe_group(id).await {
             Err(failure) if failure.code() == Some(ErrorCode::GroupIdNotFound) => failure,
@@ -40,7 +40,7 @@ impl Cluster {
         self.describe_streams_group(id).await?.ok_or(failure)
     }
 
-    /// Where a group of any kind stands, and whether it is a share group.
+    /// Returns a group's committed offsets or a share group's start offsets, and whether it is a share group.
     pub(crate) async fn current_group_offsets(
         &mut self,
         group: &str,
@@ -55,7 +55,7 @@ impl Cluster {
         Ok((offsets.collect(), false))
     }
 
-    /// Has a share group without members go on from other offsets.
+    /// Sets the start offsets of a share group, which must be empty.
     pub(crate) async fn alter_share_group_offsets(
         &mut self,
         group: &str,
@@ -98,7 +98,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// A share group; `None` if this is none.
+    /// Describes a share group; `None` if the id names no such group.
     async fn describe_share_group(&mut self, id: &str) -> Outcome<Option<Group>> {
         if !self.supports::<ShareGroupDescribeRequest>().await {
             return Ok(None);
@@ -146,7 +146,7 @@ impl Cluster {
         }))
     }
 
-    /// A streams group; `None` if this is none.
+    /// Describes a streams group; `None` if the id names no such group.
     async fn describe_streams_group(&mut self, id: &str) -> Outcome<Option<Group>> {
         if !self.supports::<StreamsGroupDescribeRequest>().await {
             return Ok(None);
@@ -186,7 +186,7 @@ impl Cluster {
         }))
     }
 
-    /// Where a share group stands.
+    /// Returns the start offset and lag of a share group in each partition.
     pub async fn list_share_group_offsets(
         &mut self,
         group: &str,
@@ -218,7 +218,7 @@ impl Cluster {
     }
 }
 
-/// The partitions that a member's active tasks read.
+/// The input partitions of a streams member's active tasks.
 fn input_partitions(topology: &Topology, member: &Member) -> Vec<TopicPartition> {
     let mut partitions = Vec::new();
     for sub in topology.subtopologies.iter().flatten() {

@@ -73,16 +73,16 @@ impl Cluster {
     }
 }
 
-/// Who copies what, which is what throttles are set for.
+/// The replicas and brokers that take part in reassignments, and therefore need throttles.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct ThrottledReplicas {
-    /// `partition:broker` of each topic's replicas that are copied from, and to.
+    /// By topic, the source and the destination replicas as `partition:broker`.
     topics: BTreeMap<String, (BTreeSet<String>, BTreeSet<String>)>,
     brokers: BTreeSet<i32>,
 }
 
 impl ThrottledReplicas {
-    /// Of what goes on already and what is asked for.
+    /// Collects the replicas of the ongoing and the requested reassignments.
     fn of(
         ongoing: &BTreeMap<TopicPartition, PartitionReassignment>,
         wanted: &Assignment,

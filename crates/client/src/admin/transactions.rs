@@ -1,4 +1,4 @@
-//! Transactions: who writes to partitions, and which of them hold readers back.
+//! Transactions and active producers, including finding and aborting hanging transactions (KIP-664).
 
 use std::collections::BTreeMap;
 
@@ -19,20 +19,21 @@ use crate::failure::{Failure, Outcome, check};
 use crate::partition::indexes_by_topic;
 use crate::{Cluster, Coordinator, TopicPartition};
 
-/// A producer of a partition, with the transaction that it belongs to.
+/// An active producer of a partition, with its open transaction.
 #[derive(Debug)]
 pub struct ActiveProducer {
-    /// Where it writes.
+    /// The partition that the producer writes to.
     pub partition: TopicPartition,
-    /// What the partition's leader knows of it.
+    /// The producer state that the queried replica holds.
     pub producer: ProducerState,
-    /// Of the open transaction: its transactional id, if a coordinator knows one.
+    /// The coordinator's state of the open transaction; `None` if none is open or no coordinator knows the
+    /// producer.
     pub transaction: Option<TransactionState>,
 }
 
 impl ActiveProducer {
-    /// Whether no coordinator will end an open transaction: none knows its producer, or the one that does
-    /// has no transaction with this partition open.
+    /// Whether no coordinator will end the open transaction: none knows the producer, or its current
+    /// transaction does not include this partition.
     pub fn is_hanging(&self) -> bool {
         let Some(transaction) = &self.transaction else { return true };
         let epoch = i32::from(transaction.producer_epoch);
@@ -48,7 +49,8 @@ impl ActiveProducer {
 }
 
 impl Cluster {
-    /// What every coordinator knows, with the coordinator's id.
+    /// Lists the transactions of all coordinators, each with the coordinator's broker id. Optionally filters
+    /// by state and by producer id.
     pub async fn list_transactions(
         &mut self,
         state: Option<String>,
@@ -85,7 +87,7 @@ impl Cluster {
         Ok(all)
     }
 
-    /// What the coordinator of a transactional id knows.
+    /// Returns the coordinator's state of a transactional id.
     pub async fn describe_transaction(&mut self, id: &str) -> Outcome<TransactionState> {
         let request = DescribeTransactionsRequest {
             transactional_ids: vec![id.into()],
@@ -104,8 +106,8 @@ impl Cluster {
         Ok(found)
     }
 
-    /// The producers of partitions, as their leaders know them or `replica` does; with `open`, only those inside a
-    /// transaction.
+    /// Returns the active producers of partitions, from their leaders or from the broker `replica`. With
+    /// `only_open`, returns only those with an open transaction.
     pub async fn describe_producers(
         &mut self,
         partitions: &[TopicPartition],
@@ -154,7 +156,7 @@ impl Cluster {
         Ok(found)
     }
 
-    /// Finds out which transactional ids the open transactions belong to.
+    /// Adds the coordinator's state to each producer that has an open transaction.
     async fn resolve_transactions(&mut self, found: &mut [ActiveProducer]) -> Outcome {
         let open = |found: &ActiveProducer| found.producer.current_txn_start_offset >= 0;
         let mut ids: Vec<i64> =
@@ -170,7 +172,7 @@ impl Cluster {
                 Ok(state) => {
                     transactions.insert(listed.producer_id, state);
                 }
-                // It ended in the meantime.
+                // The transactional id expired after it was listed.
                 Err(failure) if failure.code() == Some(ErrorCode::TransactionalIdNotFound) => {}
                 Err(failure) => return Err(failure),
             }
@@ -181,7 +183,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Writes the marker that the coordinator did not.
+    /// Aborts a hanging transaction by writing an abort marker to its partition, as the coordinator would.
     pub async fn abort_transaction(&mut self, found: &ActiveProducer) -> Outcome {
         let (partition, producer) = (&found.partition, &found.producer);
         let epoch = i16::try_from(producer.producer_epoch).map_err(|_| {

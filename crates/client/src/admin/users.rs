@@ -1,4 +1,4 @@
-//! Users with SCRAM credentials.
+//! SCRAM credentials of users (KIP-554).
 
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::alter_user_scram_credentials_request::{
@@ -13,24 +13,24 @@ use ottla_security::sasl::{Hash, Mechanism};
 use crate::Cluster;
 use crate::failure::{Outcome, check};
 
-/// A way in which a user can log in.
+/// The public part of a SCRAM credential.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Credential {
-    /// `None` for one that this release does not know.
+    /// The mechanism's hash function; `None` if this release does not know the mechanism.
     pub hash: Option<Hash>,
-    /// Rounds of the key derivation.
+    /// The iteration count of the key derivation.
     pub iterations: i32,
 }
 
 impl Credential {
-    /// The mechanism's name.
+    /// The SASL mechanism name, such as `SCRAM-SHA-512`.
     pub fn name(self) -> &'static str {
         self.hash.map_or("UNKNOWN", |hash| Mechanism::Scram(hash).name())
     }
 }
 
 impl Cluster {
-    /// Users with their credentials; all users without a name.
+    /// Returns the credentials of one user, or of all. A user without credentials is omitted.
     pub async fn describe_user_scram_credentials(
         &mut self,
         user: Option<&str>,

@@ -1,6 +1,5 @@
-//! How servers let a client in: what its settings say about TLS and its log-in.
-//!
-//! The names are those of Kafka's Java clients and of librdkafka: people have files for both.
+//! A client's TLS and SASL settings, under the names of both Kafka's Java clients and librdkafka, so that
+//! existing configuration files work.
 
 use std::sync::Arc;
 
@@ -16,17 +15,17 @@ use crate::java;
 use crate::properties::Properties;
 use crate::transport::Connector;
 
-/// How a client is let in. The default is as anybody, in the clear.
+/// The security settings of a client's connections. The default is plaintext without authentication.
 #[derive(Debug, Default)]
 pub struct Access {
     pub(crate) login: Option<Login>,
-    /// Whom to trust, and what to show.
+    /// The trusted CAs and the client certificate; `None` for plaintext.
     pub(crate) tls: Option<Arc<ClientConfig>>,
-    /// Another way to the brokers than sockets.
+    /// A custom transport that replaces TCP connections.
     pub(crate) dial: Option<Arc<dyn Connector>>,
 }
 
-/// With what a client logs in.
+/// The SASL mechanism and the source of its credentials.
 #[derive(Debug)]
 pub(crate) struct Login {
     pub(crate) mechanism: Mechanism,
@@ -36,23 +35,23 @@ pub(crate) struct Login {
 #[derive(Debug)]
 enum Source {
     Static(Credentials),
-    /// Who gives bearer tokens.
+    /// OAuth tokens from an endpoint or a file.
     Provider(Provider),
-    /// Who has tickets.
+    /// Kerberos tickets from a keytab or a credential cache.
     Kerberos(kerberos::User),
 }
 
 impl Access {
-    /// Goes another way, where others see to the log-in.
+    /// Uses a custom transport, which is responsible for authentication.
     #[must_use]
     pub fn with_connector(dial: Arc<dyn Connector>) -> Self {
         Self { dial: Some(dial), ..Self::default() }
     }
 
-    /// From a client's settings.
+    /// Reads `security.protocol` and the TLS and SASL settings that it requires.
     ///
     /// # Errors
-    /// A sentence about what is wrong or missing.
+    /// A message that names the invalid or missing setting.
     pub fn new(settings: &Properties) -> Result<Self, String> {
         let protocol = settings.first(&["security.protocol"]).unwrap_or("PLAINTEXT");
         let (has_tls, has_login) = match protocol.to_ascii_uppercase().as_str() {
@@ -71,7 +70,7 @@ impl Access {
         Ok(Self { login, tls: has_tls.then(|| tls::config(settings)).transpose()?, dial: None })
     }
 
-    /// The same without a log-in.
+    /// Returns the same settings without SASL.
     pub(crate) fn without_sasl(&self) -> Self {
         Self { login: None, tls: self.tls.clone(), dial: self.dial.clone() }
     }
@@ -81,7 +80,7 @@ impl Access {
         self.tls.is_some()
     }
 
-    /// As whom the client logs in, and how.
+    /// Describes the SASL login as "PRINCIPAL with MECHANISM"; `None` without SASL.
     pub fn describe_login(&self) -> Option<String> {
         self.login.as_ref().map(|login| format!("{} with {}", login.principal(), login.mechanism))
     }
@@ -104,7 +103,7 @@ impl Login {
         Ok(Self { mechanism, source })
     }
 
-    /// What proves at this moment to a server who the client is.
+    /// Returns current credentials for the server at `host`, fetching a token or ticket if necessary.
     ///
     /// # Errors
     /// [`Failure::Access`]: there is no token or ticket.
@@ -119,7 +118,7 @@ impl Login {
         token.map(Credentials::Bearer).map_err(Failure::Access)
     }
 
-    /// A server did not let the client in.
+    /// Records that a server rejected the credentials, so that the token or ticket is renewed.
     pub(crate) fn rejected(&self) {
         match &self.source {
             Source::Kerberos(user) => user.clear_tickets(),
@@ -128,7 +127,7 @@ impl Login {
         }
     }
 
-    /// As whom, for messages.
+    /// The client's identity, for messages.
     pub(crate) fn principal(&self) -> &str {
         match &self.source {
             Source::Static(Credentials::Password { user, .. } | Credentials::Unsecured(user)) => {
@@ -180,7 +179,7 @@ fn bearer(settings: &Properties) -> Result<Source, String> {
     Ok(Source::Static(Credentials::Unsecured(user.to_owned())))
 }
 
-/// Somebody with a keytab or with tickets, from the settings of Java's clients or of librdkafka.
+/// Reads the Kerberos settings of Java's clients or of librdkafka: a keytab or a credential cache.
 fn kerberos_user(settings: &Properties) -> Result<kerberos::User, String> {
     let service = settings.first(&["sasl.kerberos.service.name"]);
     let tickets = Arc::default();
@@ -202,7 +201,7 @@ fn kerberos_user(settings: &Properties) -> Result<kerberos::User, String> {
 const NO_TOKEN: &str = "OAUTHBEARER authentication requires a token; write it to a file and set \
      sasl.oauthbearer.token.endpoint.url=file:///PATH";
 
-/// The login module that the settings have, or that Java's clients are pointed to.
+/// Returns the login module from `sasl.jaas.config`, or from the JAAS file that `KAFKA_OPTS` names.
 fn module(mechanism: Mechanism, settings: &Properties) -> Result<Option<Module>, String> {
     if let Some(text) = settings.first(&["sasl.jaas.config"]) {
         return Module::parse(text).map(Some).map_err(|error| format!("sasl.jaas.config: {error}"));

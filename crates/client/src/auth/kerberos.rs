@@ -1,4 +1,4 @@
-//! Tickets for services, from a keytab or from what kinit left, and the realm's KDC.
+//! Kerberos service tickets, obtained from the KDC with a keytab or with kinit's credential cache.
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
@@ -14,23 +14,23 @@ use ottla_security::sasl::client::Credentials;
 
 use crate::{java, now_millis, random_text};
 
-/// How long a KDC may take before the next one is asked.
+/// The limits for one KDC; after a failure, the next KDC is tried.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 const RESPONSE_BYTES_MAX: u32 = 1 << 20;
-/// A ticket that ends sooner is not used again.
+/// A cached ticket that expires within this time is not reused.
 const MIN_LIFETIME_S: i64 = 60;
-/// Files may include others so many levels deep.
+/// The nesting limit of `include` directives in `krb5.conf`.
 const INCLUDES_MAX: usize = 4;
 
-/// Tickets that were had before: a KDC is asked once in their lifetime.
+/// The cached service tickets by client and service, so that the KDC is contacted once per ticket lifetime.
 #[derive(Debug, Default)]
 pub struct Tickets(Mutex<BTreeMap<(Principal, Principal), Ticket>>);
 
-/// A user of Kerberos.
+/// A Kerberos client: its source of credentials, and the service that it authenticates to.
 #[derive(Debug, Clone)]
 pub struct User {
-    /// As what the brokers' principals begin.
+    /// The service name of the brokers' principals (`sasl.kerberos.service.name`).
     service: String,
     source: Source,
     tickets: Arc<Tickets>,
@@ -43,7 +43,7 @@ enum Source {
 }
 
 impl User {
-    /// From the options of Java's `Krb5LoginModule`.
+    /// Reads the options of Java's `Krb5LoginModule`.
     ///
     /// # Errors
     /// An option is missing.
@@ -64,7 +64,7 @@ impl User {
         Ok(Self::from_keytab(module.option("keyTab"), principal, service.or(own), tickets))
     }
 
-    /// Somebody whose key is in a file.
+    /// Creates a client whose key is in a keytab.
     #[must_use]
     pub fn from_keytab(
         path: Option<&str>,
@@ -76,10 +76,10 @@ impl User {
         Self { service: service.unwrap_or("kafka").to_owned(), source, tickets }
     }
 
-    /// Somebody who ran kinit.
+    /// Creates a client whose tickets are in kinit's credential cache.
     ///
     /// # Errors
-    /// The tickets are kept in another way than in a file.
+    /// The credential cache is not a file.
     pub fn from_cache(
         path: Option<&str>,
         service: Option<&str>,
@@ -104,7 +104,7 @@ impl User {
         Ok(Self { service, source: Source::Cache(path), tickets })
     }
 
-    /// Who it is, for messages.
+    /// The client's principal, for messages.
     #[must_use]
     pub fn name(&self) -> &str {
         match &self.source {
@@ -113,17 +113,17 @@ impl User {
         }
     }
 
-    /// A server refused the user: new tickets are had from now on, for its key may be another one.
+    /// Drops the cached tickets after a server rejected one: the server's key may have changed.
     pub fn clear_tickets(&self) {
         if let Ok(mut tickets) = self.tickets.0.lock() {
             tickets.clear();
         }
     }
 
-    /// A ticket for the service at a host.
+    /// Returns a ticket for the service on `host`, from the cache or the KDC.
     ///
     /// # Errors
-    /// There is no key or no ticket, or no KDC gives one.
+    /// The key or the ticket-granting ticket is missing, or no KDC issues a ticket.
     pub async fn credentials(&self, host: &str) -> Result<Credentials, String> {
         let realms = realms()?;
         let now_s = now_millis() / 1000;
@@ -158,7 +158,7 @@ impl User {
     }
 }
 
-/// By what tickets are had.
+/// The loaded keytab or credential cache that yields the ticket-granting ticket.
 enum TicketSource {
     Keytab(Box<Keytab>, Principal),
     Cache(Cache),
@@ -205,7 +205,7 @@ impl TicketSource {
     }
 }
 
-/// Asks one KDC after the other.
+/// Sends a request to each KDC of the realm in turn, until one responds.
 async fn call_kdc(realms: &Realms, request: Ask) -> Result<Ticket, String> {
     let mut failure = None;
     for (host, port) in realms.kdcs(&request.realm) {
@@ -234,7 +234,7 @@ fn read<T>(path: &Path, parse: fn(&[u8]) -> Result<T, KerberosError>) -> Result<
     parse(&file).map_err(|error| failed(&error))
 }
 
-/// Where keys are, if a login module names no file.
+/// The keytab's path: the login module's option, else `KRB5_KTNAME`, else `/etc/krb5.keytab`.
 #[must_use]
 pub fn keytab_path(option: Option<&str>) -> PathBuf {
     let named = option.map(str::to_owned).or_else(|| std::env::var("KRB5_KTNAME").ok());
@@ -242,10 +242,11 @@ pub fn keytab_path(option: Option<&str>) -> PathBuf {
     path.strip_prefix("FILE:").unwrap_or(&path).into()
 }
 
-/// What `krb5.conf` says, or system properties in `KAFKA_OPTS`. Nothing, if there is no such file.
+/// Loads the realms from the system properties in `KAFKA_OPTS`, or from `krb5.conf`; empty if that is
+/// missing.
 ///
 /// # Errors
-/// A file that is there cannot be read.
+/// A configuration file exists but cannot be read.
 pub fn realms() -> Result<Realms, String> {
     let [realm, kdc] =
         ["realm", "kdc"].map(|name| java::property(&format!("java.security.krb5.{name}")));

@@ -1,4 +1,4 @@
-//! The log-in on a connection, and what a server says to a client that has none.
+//! SASL authentication of a connection, and probes that diagnose a mismatched security protocol.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -12,10 +12,10 @@ use crate::auth::access::Login;
 use crate::failure::{Failure, Outcome};
 use crate::{Address, Connection, Target, now_millis, random_text};
 
-/// The version of SaslHandshake after which the log-in goes on in requests.
+/// The version of SaslHandshake after which the exchange uses SaslAuthenticate requests.
 const HANDSHAKE_VERSION: i16 = 1;
 
-/// Logs in. Returns when that has to be done again, if the server sets a time.
+/// Authenticates. Returns when to re-authenticate, if the server limits the session's lifetime (KIP-368).
 pub(crate) async fn authenticate(
     client: &mut Client,
     address: &Address,
@@ -41,20 +41,20 @@ pub(crate) async fn authenticate(
             Next::Done => break,
         }
     }
-    // A part of the time is left for the log-in itself.
+    // The last fifth of the lifetime is left for re-authentication itself.
     let lifetime = requests.lifetime_ms().and_then(|millis| u64::try_from(millis).ok());
     Ok(lifetime.map(|millis| started + Duration::from_millis(millis) * 4 / 5))
 }
 
-/// The failure for a client without a log-in at a server that wants one: it answers the first request, and
-/// closes the connection at the next. `None` if that is not why.
+/// Returns an explanation if the server requires SASL and the client has none configured. Such a server
+/// responds to ApiVersions and closes the connection at the next request.
 pub(crate) async fn diagnose_missing_sasl(address: &Address, target: &Target) -> Option<Failure> {
     if target.access.login.is_some() {
         return None;
     }
     let access = Arc::new(target.access.without_sasl());
     let mut connection = Connection::open(address, target.timeout, &access).await.ok()?;
-    // No mechanism has this name: the server lists those that it takes.
+    // An invalid mechanism makes the server list the enabled ones.
     let request = SaslHandshakeRequest { mechanism: "?".into() };
     let response = connection.call(&request, HANDSHAKE_VERSION).await.ok()?;
     if response.error_code != ErrorCode::UnsupportedSaslMechanism.code() {
@@ -70,8 +70,8 @@ pub(crate) async fn diagnose_missing_sasl(address: &Address, target: &Target) ->
     )))
 }
 
-/// The failure for a client with TLS at a server without, which closes such connections. `None` if that is not
-/// why.
+/// Returns an explanation if the client uses TLS and the server does not. Such a server closes the connection
+/// without an error.
 pub(crate) async fn diagnose_plaintext_server(
     address: &Address,
     target: &Target,

@@ -1,4 +1,4 @@
-//! TLS as a client: what its settings trust and show, and what went wrong in words.
+//! The client's TLS configuration, and explanations of TLS errors.
 
 use std::io;
 use std::sync::Arc;
@@ -8,21 +8,21 @@ use rustls::{AlertDescription, CertificateError, ClientConfig, Error};
 
 use crate::properties::Properties;
 
-/// Where systems keep the authorities that they trust.
+/// The system CA bundles of common distributions.
 const SYSTEM_CA_FILES: [&str; 3] =
     ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/cert.pem"];
 
-/// What librdkafka's settings are for Java's clients, which then have PEM in their settings.
+/// librdkafka's inline and file settings, each with the Java setting that takes the same PEM text.
 const PEM_SETTINGS: [(&str, &str, &str); 3] = [
     ("ssl.ca.pem", "ssl.ca.location", "ssl.truststore.certificates"),
     ("ssl.certificate.pem", "ssl.certificate.location", "ssl.keystore.certificate.chain"),
     ("ssl.key.pem", "ssl.key.location", "ssl.keystore.key"),
 ];
 
-/// What a client trusts and shows.
+/// Builds the TLS configuration: the trusted CAs and the client certificate.
 ///
 /// # Errors
-/// A setting or its file, what is wrong with it, and what to do.
+/// A message that names the invalid setting or file, and the remedy.
 pub(crate) fn config(settings: &Properties) -> Result<Arc<ClientConfig>, String> {
     let verifies = settings.first(&["enable.ssl.certificate.verification"]);
     if verifies.is_some_and(|text| text.eq_ignore_ascii_case("false")) {
@@ -34,7 +34,7 @@ pub(crate) fn config(settings: &Properties) -> Result<Arc<ClientConfig>, String>
         );
     }
     let java = to_java_settings(settings)?;
-    // `none` is what librdkafka calls it.
+    // librdkafka uses `none` where Java uses an empty value.
     let algorithm = settings.get("ssl.endpoint.identification.algorithm");
     let algorithm = algorithm.map(|name| if name == "none" { "" } else { name });
     let tls = Settings::read(|key| java.get(key)).map_err(|error| error.to_string())?;
@@ -48,18 +48,18 @@ fn read(path: &str) -> Result<Vec<u8>, String> {
     std::fs::read(path).map_err(|error| format!("failed to read {path}: {error}"))
 }
 
-/// The file of the authorities that this system trusts.
+/// The path of the system's CA bundle.
 pub(crate) fn system_ca_file() -> Option<&'static str> {
     SYSTEM_CA_FILES.into_iter().find(|path| std::path::Path::new(path).exists())
 }
 
-/// The settings by the names of Java's clients. Without any authority those of the system are trusted.
+/// Translates librdkafka's settings to Java's. Without a configured CA, trusts the system's.
 fn to_java_settings(settings: &Properties) -> Result<Properties, String> {
     let mut java = settings.clone();
     for (value, file, name) in PEM_SETTINGS {
         let text = match (settings.first(&[value]), settings.first(&[file])) {
             (Some(text), _) => text.to_owned(),
-            // "probe" is to look for what the system has.
+            // librdkafka's value "probe" selects the system's CAs.
             (None, Some(path)) if path != "probe" => {
                 String::from_utf8(read(path)?).map_err(|_| format!("{file}={path} is not PEM"))?
             }
@@ -76,7 +76,7 @@ fn to_java_settings(settings: &Properties) -> Result<Properties, String> {
     Ok(java)
 }
 
-/// Why there is no TLS connection, if that is the error, and what to do.
+/// Explains a TLS error and its remedy; `None` for other I/O errors.
 pub fn describe_error(error: &io::Error) -> Option<String> {
     let error = error.get_ref()?.downcast_ref::<Error>()?;
     Some(match error {
@@ -121,7 +121,7 @@ pub fn describe_error(error: &io::Error) -> Option<String> {
         Error::AlertReceived(AlertDescription::CertificateRequired) => {
             "the server requires a client certificate; set ssl.keystore.location".to_owned()
         }
-        // What Java's servers say to a client without one.
+        // Java servers also send this alert if the client has no certificate.
         Error::AlertReceived(AlertDescription::BadCertificate) => {
             "the server requires a client certificate, or rejected this one; set \
              ssl.keystore.location"
@@ -140,7 +140,7 @@ pub fn describe_error(error: &io::Error) -> Option<String> {
     })
 }
 
-/// `DNS:localhost` as `localhost`.
+/// Removes the type from a subject alternative name: `DNS:localhost` becomes `localhost`.
 fn strip_san_type(name: &str) -> &str {
     name.strip_prefix("DNS:").or_else(|| name.strip_prefix("IP:")).unwrap_or(name)
 }

@@ -1,4 +1,4 @@
-//! Bearer tokens from a provider: OAuth 2.0's client credentials, RFC 6749 section 4.4.
+//! OAuth 2.0 bearer tokens, from a file or by the client credentials grant (RFC 6749, section 4.4).
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -15,16 +15,16 @@ use crate::http::{self, Endpoint};
 use crate::properties::Properties;
 use crate::{base64, now_millis};
 
-/// Largest response that is read.
+/// The size limit of a token endpoint's response.
 const RESPONSE_BYTES_MAX: u64 = 1 << 20;
 /// A token that claims a longer lifetime is renewed as if it had this one.
 const LIFETIME_MAX: Duration = Duration::from_hours(24);
-/// The part of its lifetime for which a token is used. The rest is left for authentication.
+/// The fraction of a token's lifetime for which it is used. The rest is a margin for authentication.
 const USED_PART: f64 = 0.95;
 /// Shortest time from fetching a token to replacing it because a server rejected it.
 const REJECTED_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Where tokens come from: a token endpoint, or a file that another process renews.
+/// A source of tokens: a token endpoint, or a file that another process renews.
 #[derive(Debug)]
 pub struct Provider(Source);
 
@@ -42,7 +42,7 @@ struct Grant {
     /// The value of the `Authorization` header.
     authorization: Secret,
     scope: Option<String>,
-    /// The part of a token's lifetime after which it is renewed.
+    /// The fraction of a token's lifetime after which it is renewed.
     renew_part: f64,
     backoff: Backoff,
     cache: Mutex<Cache>,
@@ -61,10 +61,10 @@ struct Cache {
 }
 
 impl Provider {
-    /// From the settings of Java's clients, old and new, or of librdkafka.
+    /// Reads the old or new settings of Java's clients, or those of librdkafka.
     ///
     /// # Errors
-    /// What is missing or cannot be used.
+    /// A message that names the missing or unusable setting.
     pub fn new(url: &str, settings: &Properties, module: Option<&Module>) -> Result<Self, String> {
         Ok(Self(match url.strip_prefix("file:") {
             Some(path) => Source::File(path.strip_prefix("//").unwrap_or(path).to_owned()),
@@ -80,8 +80,8 @@ impl Provider {
         }
     }
 
-    /// A token. A valid one is returned at once, and renewed in the background when that is due. No I/O runs on
-    /// the caller's thread.
+    /// Returns a token. A valid cached one is returned at once, and renewed in the background when that is
+    /// due. No I/O runs on the caller's thread.
     ///
     /// # Errors
     /// There is no valid token, and the provider issues none.
@@ -109,7 +109,8 @@ impl Provider {
         task.await.map_err(|error| error.to_string())?
     }
 
-    /// A server rejected the token, so it is renewed early: the provider may have withdrawn its key.
+    /// Records that a server rejected the token, so that it is renewed early: the provider may have withdrawn
+    /// its key.
     pub fn rejected(&self) {
         let Source::Endpoint(grant) = &self.0 else { return };
         let mut cache = grant.cache();
@@ -260,7 +261,7 @@ mod tests {
 
     use super::*;
 
-    /// Answers one request with `answer`; returns the address and what was asked.
+    /// Serves one request with `response`. Returns the URL and a thread that yields the request.
     fn provider(response: &'static str) -> (String, std::thread::JoinHandle<String>) {
         let mut ports = 20_100..32_000;
         let listener = ports.find_map(|port| TcpListener::bind(("127.0.0.1", port)).ok()).unwrap();
