@@ -1,4 +1,4 @@
-//! The command line.
+//! The command-line definition of the native commands.
 
 mod parse;
 #[cfg(test)]

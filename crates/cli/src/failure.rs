@@ -1,4 +1,4 @@
-//! How the process tells that a command failed.
+//! Error messages on standard error, exit codes, and the panic hook.
 
 use std::fmt;
 use std::io::{self, IsTerminal, Write};
@@ -8,12 +8,12 @@ pub(crate) use ottla_client::failure::{ApiError, Failure, Outcome, check, file_e
 use crate::client::text::{escape, escape_lines};
 
 /// Says in one line on standard error why something failed; the exit code counts, also when nobody reads this.
-pub(crate) fn tell(why: impl fmt::Display) {
+pub(crate) fn print_error(why: impl fmt::Display) {
     let _ = writeln!(io::stderr(), "{}", escape(&why.to_string()));
 }
 
 /// The same for Kafka's tools: byte for byte, unless it goes to a terminal.
-pub(crate) fn tell_as_kafka(why: impl fmt::Display) {
+pub(crate) fn print_tool_error(why: impl fmt::Display) {
     let (mut stderr, why) = (io::stderr(), why.to_string());
     let why = if stderr.is_terminal() { escape_lines(&why) } else { why.as_str().into() };
     let _ = writeln!(stderr, "{why}");
@@ -32,11 +32,11 @@ pub(crate) fn exit_code(failure: &Failure) -> u8 {
 }
 
 /// The exit code for a defect of the program.
-const DEFECT: u8 = 70;
+const INTERNAL_ERROR: u8 = 70;
 
 /// From now on a command whose reader has closed the output ends quietly with 0, wherever it prints, and
 /// one that fails by a defect ends with 70.
-pub(crate) fn end_with_closed_output() {
+pub(crate) fn install_panic_hook() {
     let usual = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
         let text = panic.payload().downcast_ref::<String>().map(String::as_str).unwrap_or_default();
@@ -45,12 +45,12 @@ pub(crate) fn end_with_closed_output() {
             std::process::exit(0);
         }
         usual(panic);
-        std::process::exit(DEFECT.into());
+        std::process::exit(INTERNAL_ERROR.into());
     }));
 }
 
 /// A broker goes on when nobody reads its output, and outlives what panics in one connection.
-pub(crate) fn forget_closed_output() {
+pub(crate) fn remove_panic_hook() {
     drop(std::panic::take_hook());
 }
 

@@ -1,7 +1,10 @@
-//! The `ottla` binary: starts a broker, and is the command for people.
+//! The `ottla` binary: the broker, the native commands (`commands`) and Kafka's tools (`kafka_tools`).
 //!
-//! Exit codes are in docs/CLI.md: 0 done, 1 failed, 2 wrong usage, 3 no broker reached, 4 not
-//! there, 70 a defect of the program, 128 and a signal's number when one ended it.
+//! The two command families do not import each other. They share the admin client of `ottla_client` and the
+//! other modules here.
+//!
+//! The exit codes are in docs/CLI.md: 0 success, 1 failure, 2 usage error, 3 no broker reachable, 4 not
+//! found, 70 internal error, and 128 plus the number of a terminating signal.
 #![allow(clippy::disallowed_methods, reason = "a command reads clocks and files")]
 
 mod args;
@@ -31,8 +34,8 @@ use crate::failure::{Failure, Outcome};
 fn main() -> ExitCode {
     let started = Instant::now();
     #[cfg(all(target_env = "gnu", target_feature = "crt-static"))]
-    nss::without_libraries();
-    failure::end_with_closed_output();
+    nss::use_builtin_services();
+    failure::install_panic_hook();
     let arguments: Vec<_> = std::env::args_os().collect();
     let words: Vec<_> = arguments.iter().map(|word| word.to_string_lossy().into_owned()).collect();
     if let Some(code) = kafka_tools::run(&words) {
@@ -42,7 +45,7 @@ fn main() -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
             if !matches!(failure, Failure::OutputClosed | Failure::Signal(_)) {
-                failure::tell(format_args!("ottla: {failure}"));
+                failure::print_error(format_args!("ottla: {failure}"));
             }
             ExitCode::from(failure::exit_code(&failure))
         }
@@ -52,11 +55,11 @@ fn main() -> ExitCode {
 fn run(command: Command, started: Instant) -> Outcome {
     match command {
         Command::Start(args) => {
-            failure::forget_closed_output();
+            failure::remove_panic_hook();
             ottla_server::run(&args.prepare()?, started).map_err(failed)
         }
         Command::Container(command) => {
-            failure::forget_closed_output();
+            failure::remove_panic_hook();
             container::run(command, started)
         }
         Command::Storage(args) => commands::storage::run(args),

@@ -1,4 +1,4 @@
-//! How a static binary looks up the names of hosts.
+//! Configures host name resolution for the statically linked binary.
 
 use std::ffi::{CStr, c_char, c_int};
 
@@ -9,7 +9,7 @@ const SERVICES: &CStr = c"files dns";
 ///
 /// glibc would load the libraries that are named there, which belong to the glibc of this system, not to the
 /// one in the binary.
-pub(crate) fn without_libraries() {
+pub(crate) fn use_builtin_services() {
     unsafe extern "C" {
         /// GNU extension of `nss.h`. Returns -1 for a database that glibc does not know.
         fn __nss_configure_lookup(database: *const c_char, services: *const c_char) -> c_int;

@@ -1,4 +1,4 @@
-//! Work that runs until a signal.
+//! Runs a command's async work: the single-threaded runtime, the cluster connection and signal handling.
 
 use std::pin::Pin;
 

@@ -1,4 +1,5 @@
-//! `--add-scram` of `storage format`: users that a cluster begins with, so that its brokers can log in.
+//! Derives SCRAM credentials from passwords, and parses `--add-scram`, which creates users at format time so
+//! that brokers can authenticate to each other.
 
 use std::collections::BTreeMap;
 
@@ -134,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_a_credential_is_refused_without_its_password() {
+    fn what_cannot_be_a_credential_is_rejected_without_its_password() {
         for (text, reason) in [
             ("SCRAM-SHA-256", "is expected"),
             ("SCRAM-SHA-1=[name=a,password=hidden]", "is not supported"),

@@ -1,5 +1,5 @@
-//! What nodes and clients prove themselves with, in one directory: an authority and a certificate of it for the nodes,
-//! the password of a user, and the settings of clients.
+//! Generates a directory of credentials: a CA, a node certificate signed by it, a user's password, and client
+//! configuration files.
 
 use std::fs::OpenOptions;
 use std::io::Write;
@@ -31,7 +31,7 @@ pub(crate) fn make(dir: &Path, hosts: &[String], servers: &str) -> Outcome<Strin
     let (authority, server) = certificates(hosts).map_err(failed)?;
     write(&dir.join("ca.pem"), &authority, 0o644)?;
     write(&dir.join("server.pem"), &server, 0o600)?;
-    for (name, text) in clients(dir, servers, (&password, &authority)) {
+    for (name, text) in clients(dir, servers, &password, &authority) {
         write(&dir.join(name), &text, 0o600)?;
     }
     Ok(password)
@@ -68,7 +68,8 @@ fn certificates(hosts: &[String]) -> Result<(String, String), rcgen::Error> {
 fn clients(
     dir: &Path,
     servers: &str,
-    (password, authority): (&str, &str),
+    password: &str,
+    authority: &str,
 ) -> [(&'static str, String); 4] {
     let authority_file = dir.join("ca.pem").display().to_string();
     let module = "org.apache.kafka.common.security.scram.ScramLoginModule required";

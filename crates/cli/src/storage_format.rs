@@ -21,7 +21,7 @@ pub(crate) fn first_voters(
 /// Feature levels asked for: `--release-version` and `--feature`.
 pub(crate) fn levels(
     release: Option<&str>,
-    asked: &[(String, String)],
+    requested: &[(String, String)],
 ) -> Result<Vec<(String, i16)>, String> {
     let mut levels = Vec::new();
     if let Some(release) = release {
@@ -40,7 +40,7 @@ pub(crate) fn levels(
             levels.extend(others.map(|name| (name.to_owned(), default_level(name, version))));
         }
     }
-    for (name, level) in asked {
+    for (name, level) in requested {
         let feature = features::find(name).ok_or_else(|| {
             let known: Vec<_> = features::FEATURES.iter().map(|feature| feature.name).collect();
             format!("unknown --feature {name}; supported features are {}", known.join(", "))

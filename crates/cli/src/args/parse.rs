@@ -1,4 +1,4 @@
-//! From words to arguments, and what to do about words that are not understood.
+//! Parses the command line, and improves clap's errors for unknown arguments.
 
 use std::ffi::{OsStr, OsString};
 
@@ -12,7 +12,7 @@ use super::{Args, Command};
 const USAGE: i32 = 2;
 
 /// Options that may stand before the command, too: all take a value.
-const EVERYWHERE: [&str; 9] = [
+const GLOBAL_OPTIONS: [&str; 9] = [
     "-b",
     "--brokers",
     "--bootstrap-server",
@@ -27,7 +27,7 @@ const EVERYWHERE: [&str; 9] = [
 /// Reads the command line of this process; words that are not understood end it here.
 pub(crate) fn parse(words: Vec<OsString>) -> Args {
     let words = command_first(words);
-    Args::try_parse_from(&words).unwrap_or_else(|error| refuse(error, &words))
+    Args::try_parse_from(&words).unwrap_or_else(|error| exit_with_usage(error, &words))
 }
 
 /// What a command line starts a broker with, if it does that.
@@ -42,13 +42,13 @@ pub(crate) fn started_with(words: &[OsString]) -> Option<Configuration> {
 fn command_first(mut words: Vec<OsString>) -> Vec<OsString> {
     let mut end = 1;
     while let Some(word) = words.get(end).and_then(|word| word.to_str()) {
-        let joined = EVERYWHERE.iter().any(|option| match option.strip_prefix("--") {
+        let joined = GLOBAL_OPTIONS.iter().any(|option| match option.strip_prefix("--") {
             Some(_) => word.strip_prefix(option).is_some_and(|rest| rest.starts_with('=')),
             None => word.len() > 2 && word.starts_with(option),
         });
         match joined {
             true => end += 1,
-            false if EVERYWHERE.contains(&word) => end += 2,
+            false if GLOBAL_OPTIONS.contains(&word) => end += 2,
             false => break,
         }
     }
@@ -60,7 +60,7 @@ fn command_first(mut words: Vec<OsString>) -> Vec<OsString> {
 }
 
 /// Says what is wrong and what to do, and ends the process.
-fn refuse(mut error: clap::Error, words: &[OsString]) -> ! {
+fn exit_with_usage(mut error: clap::Error, words: &[OsString]) -> ! {
     match error.kind() {
         // With a broker in the environment there is an argument, and clap would not show the help.
         ErrorKind::MissingSubcommand => {
@@ -74,7 +74,7 @@ fn refuse(mut error: clap::Error, words: &[OsString]) -> ! {
             std::process::exit(USAGE)
         }
         ErrorKind::UnknownArgument => {
-            keep_near(&mut error);
+            drop_distant_suggestion(&mut error);
             if words.get(1).is_some_and(|command| command == "start") {
                 advise_settings(&mut error);
             }
@@ -93,18 +93,18 @@ fn text(error: &clap::Error, kind: ContextKind) -> Option<String> {
 
 /// Takes a suggestion away that is another word, not the same with a slip: after `--port` it would be
 /// `--format`, which formats disks.
-fn keep_near(error: &mut clap::Error) {
+fn drop_distant_suggestion(error: &mut clap::Error) {
     let (given, near) =
         (text(error, ContextKind::InvalidArg), text(error, ContextKind::SuggestedArg));
     if let (Some(given), Some(near)) = (given, near)
-        && !is_slip(&given, &near)
+        && !is_typo(&given, &near)
     {
         error.remove(ContextKind::SuggestedArg);
     }
 }
 
 /// Whether a third of the letters or fewer are wrong, missing or too many.
-fn is_slip(given: &str, meant: &str) -> bool {
+fn is_typo(given: &str, meant: &str) -> bool {
     let (given, meant) = (given.trim_start_matches('-'), meant.trim_start_matches('-'));
     distance(given, meant) <= (meant.chars().count() / 3).max(1)
 }
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_slip_is_near() {
+    fn only_a_typo_gets_a_suggestion() {
         assert_eq!(distance("kitten", "sitting"), 3);
         assert_eq!(distance("", "abc"), 3);
         assert_eq!(distance("abc", ""), 3);
@@ -176,7 +176,7 @@ mod tests {
             ("--port", "--format", false),
             ("--format", "--port", false),
         ] {
-            assert_eq!(is_slip(given, meant), near, "{given} {meant}");
+            assert_eq!(is_typo(given, meant), near, "{given} {meant}");
         }
     }
 
@@ -184,7 +184,7 @@ mod tests {
     fn an_unknown_option_of_a_start_is_advised_well() {
         let advised = |line: &str| {
             let mut error = Args::try_parse_from(line.split(' ')).unwrap_err();
-            keep_near(&mut error);
+            drop_distant_suggestion(&mut error);
             advise_settings(&mut error);
             error.to_string()
         };

@@ -1,4 +1,4 @@
-//! A client of a node's admin listener, with the console's login.
+//! An HTTP client for a node's admin listener, which authenticates to the console when necessary.
 
 use std::net::ToSocketAddrs;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! `ottla config`, and configuration for the other commands.
+//! `ottla config`: shows and changes the configuration of topics, brokers and other resources.
 
 use clap::{Args as ClapArgs, Subcommand, ValueEnum};
 

@@ -1,4 +1,4 @@
-//! `ottla debug bundle`: what somebody needs who looks for a fault, in one file.
+//! `ottla debug bundle`: collects state, configuration, metrics and logs in one archive for troubleshooting.
 
 use std::fs::{File, OpenOptions};
 use std::io::{Read, Seek, SeekFrom};
@@ -73,7 +73,8 @@ struct Bundle {
 pub(crate) fn run(args: &DebugArgs) -> Outcome {
     let Command::Bundle(bundle) = &args.command;
     // A log that is not there leaves no file behind.
-    let logs: Vec<Vec<u8>> = bundle.logs.iter().map(|log| end_of(log)).collect::<Outcome<_>>()?;
+    let logs: Vec<Vec<u8>> =
+        bundle.logs.iter().map(|log| read_tail(log)).collect::<Outcome<_>>()?;
     let path = &bundle.file;
     let cannot = |error: std::io::Error| {
         Failure::Failed(format!("failed to write {}: {error}", path.display()))
@@ -94,15 +95,16 @@ pub(crate) fn run(args: &DebugArgs) -> Outcome {
     };
     let mut brokers = Vec::new();
     for (name, words) in PARTS {
-        let told = ask(&args.servers, &bundle.admin, words);
+        let output = run_self(&args.servers, &bundle.admin, words);
         if name == "cluster.json" {
-            brokers = ids(&told);
+            brokers = ids(&output);
         }
-        put(name, &told)?;
+        put(name, &output)?;
     }
     for id in brokers {
-        let told = ask(&args.servers, &bundle.admin, &format!("config list broker {id} -o json"));
-        put(&format!("broker-{id}.json"), &told)?;
+        let output =
+            run_self(&args.servers, &bundle.admin, &format!("config list broker {id} -o json"));
+        put(&format!("broker-{id}.json"), &output)?;
     }
     for (name, page) in pages(&bundle.admin, &args.servers) {
         put(name, page.unwrap_or_else(|failure| format!("{failure}\n")).as_bytes())?;
@@ -118,7 +120,7 @@ pub(crate) fn run(args: &DebugArgs) -> Outcome {
 }
 
 /// What a command of this program prints, or why it prints nothing.
-fn ask(servers: &Servers, admin: &str, words: &str) -> Vec<u8> {
+fn run_self(servers: &Servers, admin: &str, words: &str) -> Vec<u8> {
     let failed = |error: std::io::Error| format!("{words}: {error}\n").into_bytes();
     let program = match std::env::current_exe() {
         Ok(program) => program,
@@ -143,8 +145,8 @@ fn ask(servers: &Servers, admin: &str, words: &str) -> Vec<u8> {
 }
 
 /// The brokers that `cluster info` names.
-fn ids(told: &[u8]) -> Vec<i64> {
-    let info: Value = serde_json::from_slice(told).unwrap_or_default();
+fn ids(output: &[u8]) -> Vec<i64> {
+    let info: Value = serde_json::from_slice(output).unwrap_or_default();
     let brokers = info.get("brokers").and_then(Value::as_array).cloned().unwrap_or_default();
     brokers.iter().filter_map(|broker| broker.get("broker")?.as_i64()).collect()
 }
@@ -159,7 +161,7 @@ fn pages(address: &str, servers: &Servers) -> Vec<(&'static str, Outcome<String>
     PAGES.map(|(name, page)| (name, admin.page(page))).into()
 }
 
-fn end_of(path: &Path) -> Outcome<Vec<u8>> {
+fn read_tail(path: &Path) -> Outcome<Vec<u8>> {
     let cannot = |error: std::io::Error| {
         Failure::NotFound(format!("failed to read {}: {error}", path.display()))
     };

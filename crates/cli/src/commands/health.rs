@@ -1,4 +1,4 @@
-//! `ottla health`: what a client does first, as a check.
+//! `ottla health`: a health check that connects and requests metadata, as a client's bootstrap does.
 
 use std::time::Duration;
 
@@ -13,12 +13,12 @@ use crate::runtime::block_on;
 pub(crate) fn run(args: &HealthArgs) -> Outcome {
     let within = Duration::from_millis(args.timeout_ms);
     let target = args.servers.target(within)?;
-    let asked = async {
+    let connect = async {
         let late = |_| Failure::Unreachable(format!("no response within {within:?}"));
         tokio::time::timeout(within, Cluster::connect(target)).await.map_err(late)?
     };
     let mut out = Out::new(args.output);
-    let cluster = match block_on(asked)? {
+    let cluster = match block_on(connect)? {
         // It serves those who get in, and a health check need not be one of them.
         Err(Failure::Access(why)) if !args.servers.has_settings() => {
             let value = json!({"serving": true, "brokers": null, "controller": null});

@@ -1,4 +1,4 @@
-//! The manual pages, written from the commands themselves.
+//! Generates the man pages from the command definitions.
 
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! The commands for people: one file each.
+//! The native commands, one module each, and their global options. Must not import `kafka_tools`.
 
 pub(crate) mod acl;
 mod admin_listener;
@@ -129,13 +129,13 @@ fn with_cluster(
 }
 
 /// The first failure, after all were told on standard error where there are several.
-pub(crate) fn first_of(failures: Vec<Failure>) -> Outcome {
+pub(crate) fn first_failure(failures: Vec<Failure>) -> Outcome {
     let several = failures.len() > 1;
     let mut failures = failures.into_iter();
     let Some(first) = failures.next() else { return Ok(()) };
     if several {
         for failure in failures {
-            crate::failure::tell(format_args!("ottla: {failure}"));
+            crate::failure::print_error(format_args!("ottla: {failure}"));
         }
     }
     Err(first)

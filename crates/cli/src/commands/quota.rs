@@ -1,4 +1,4 @@
-//! `ottla quota`, and quotas for `kafka-configs`.
+//! `ottla quota`: lists, sets and removes client quotas.
 
 use clap::{Args as ClapArgs, Subcommand};
 use serde_json::{Map, Value, json};

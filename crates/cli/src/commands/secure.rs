@@ -1,5 +1,5 @@
-//! `ottla start --secure DIR`: a node of its own with TLS, a user and access rules, all of it in one
-//! directory, with the settings for clients.
+//! `ottla start --secure DIR`: sets up a single node with TLS, a user and ACLs in one directory, together
+//! with client configuration files.
 
 use std::fs;
 use std::io::{self, Write};
@@ -32,12 +32,12 @@ pub(crate) fn prepare(dir: &Path, port: Option<u16>) -> Outcome<Options> {
         }
         (true, None) => {}
     }
-    tell(&dir)?;
+    print_client_settings(&dir)?;
     Ok(Options { config: Some(settings), ..Options::default() })
 }
 
 /// Says where the settings for clients are.
-fn tell(dir: &Path) -> Outcome {
+fn print_client_settings(dir: &Path) -> Outcome {
     let at = |name: &str| dir.join(name).display().to_string();
     let word = |name: &str| crate::client::text::shell_word(&at(name)).into_owned();
     let (java, librdkafka) = (word("java.properties"), word("librdkafka.conf"));

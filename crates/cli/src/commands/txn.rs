@@ -1,4 +1,4 @@
-//! `ottla txn`: transactions, and what holds a partition back.
+//! `ottla txn`: inspects transactions and producers, and aborts hanging transactions.
 
 use clap::{Args as ClapArgs, Subcommand};
 use ottla_protocol::messages::describe_transactions_response::TransactionState;

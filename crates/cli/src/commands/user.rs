@@ -1,5 +1,4 @@
-//! `ottla user`: users that log in with SCRAM, also for `kafka-configs` (KIP-554). A password never leaves
-//! this machine, only its salted hash.
+//! `ottla user`: manages SCRAM users (KIP-554). Only the salted hash of a password is sent to the cluster.
 
 use std::io::{self, IsTerminal, Read, Write};
 use std::path::{Path, PathBuf};
@@ -154,8 +153,8 @@ fn password(add: &AddArgs) -> Outcome<Secret> {
             first_line(file, path)?
         }
         None if stdin.is_terminal() => {
-            let password = ask(&format!("Password for {}: ", add.user))?;
-            if !password.is(ask("Confirm password: ")?.reveal()) {
+            let password = prompt(&format!("Password for {}: ", add.user))?;
+            if !password.is(prompt("Confirm password: ")?.reveal()) {
                 return Err(Failure::Failed("the passwords do not match".to_owned()));
             }
             password
@@ -175,7 +174,7 @@ fn first_line(input: impl Read, name: &Path) -> Outcome<Secret> {
 }
 
 /// Asks on the terminal, which does not show what is typed: not even by somebody who is faster than this.
-fn ask(question: &str) -> Outcome<Secret> {
+fn prompt(label: &str) -> Outcome<Secret> {
     let failed =
         |error: io::Error| Failure::Failed(format!("failed to read from the terminal: {error}"));
     let stdin = io::stdin();
@@ -184,7 +183,7 @@ fn ask(question: &str) -> Outcome<Secret> {
     silent.local_modes.remove(LocalModes::ECHO);
     tcsetattr(&stdin, OptionalActions::Drain, &silent).map_err(|error| failed(error.into()))?;
     let mut line = String::new();
-    let read = write!(io::stderr(), "{question}").and_then(|()| stdin.read_line(&mut line));
+    let read = write!(io::stderr(), "{label}").and_then(|()| stdin.read_line(&mut line));
     let restored = tcsetattr(&stdin, OptionalActions::Now, &usual);
     let _ = writeln!(io::stderr());
     read.map_err(failed)?;

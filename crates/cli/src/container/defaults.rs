@@ -1,4 +1,4 @@
-//! Settings completed to a node that starts: who sets one of them loses none of the others.
+//! Fills in the settings that a node needs to start, so that overriding one keeps the defaults of the others.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,13 +8,13 @@ use ottla_config::{Kind, SecurityProtocol};
 pub(super) type Settings = BTreeMap<String, String>;
 
 /// What is known of the container.
-pub(super) struct Place<'a> {
+pub(super) struct HostInfo<'a> {
     /// Where data goes if no setting says it.
     pub(super) data_dir: &'a str,
     /// The id of the node whose data is there.
     pub(super) node_id: Option<i32>,
     /// Whether a host name or address is this container's.
-    pub(super) is_here: &'a dyn Fn(&str) -> bool,
+    pub(super) is_local: &'a dyn Fn(&str) -> bool,
 }
 
 const CLIENT_PORT: u16 = 9092;
@@ -48,7 +48,7 @@ const INTERNAL_REPLICAS: [&str; 5] = [
 ];
 
 /// Completes settings. Returns them with a sentence for each value that is not used as it was set.
-pub(super) fn complete(settings: Settings, place: &Place<'_>) -> (Settings, Vec<String>) {
+pub(super) fn complete(settings: Settings, place: &HostInfo<'_>) -> (Settings, Vec<String>) {
     let mut draft = Draft { settings, notes: Vec::new() };
     draft.drop_empty();
     draft.identity(place);
@@ -159,7 +159,7 @@ impl Draft {
     }
 
     /// One id under both its names: the one set, that of the data, that of the only voter, or 1.
-    fn identity(&mut self, place: &Place<'_>) {
+    fn identity(&mut self, place: &HostInfo<'_>) {
         for key in ["node.id", "broker.id"] {
             if let Some(id) = self.settings.get_mut(key)
                 && let Some(ordinal) = ordinal(id)
@@ -313,13 +313,13 @@ impl Draft {
 
     /// Returns whether the configuration names no other node. Without a quorum this node is the only
     /// voter of a fixed one, which is how Kafka's images begin.
-    fn quorum(&mut self, place: &Place<'_>) -> bool {
+    fn quorum(&mut self, place: &HostInfo<'_>) -> bool {
         let id = self.get("node.id").to_owned();
         let voters = self.list("controller.quorum.voters");
         let servers = self.list("controller.quorum.bootstrap.servers");
-        let is_here = |address: &String| {
+        let is_local = |address: &String| {
             let (host, _) = address.rsplit_once(':').unwrap_or((address, ""));
-            (place.is_here)(host.trim_start_matches('[').trim_end_matches(']'))
+            (place.is_local)(host.trim_start_matches('[').trim_end_matches(']'))
         };
         if !voters.is_empty() {
             self.set("controller.quorum.voters", voters.join(","));
@@ -329,7 +329,7 @@ impl Draft {
             // Several ports on this host are several nodes.
             let ports: BTreeSet<_> =
                 servers.iter().map(|server| server.rsplit(':').next()).collect();
-            return ports.len() == 1 && servers.iter().all(is_here);
+            return ports.len() == 1 && servers.iter().all(is_local);
         }
         let controllers = self.list("controller.listener.names");
         let listeners = self.list("listeners");
@@ -393,8 +393,8 @@ mod tests {
 
     fn completed(pairs: &[(&str, &str)]) -> (Settings, Vec<String>) {
         let settings = pairs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));
-        let is_here = |host: &str| ["localhost", "kafka"].contains(&host);
-        let place = Place { data_dir: "/data", node_id: None, is_here: &is_here };
+        let is_local = |host: &str| ["localhost", "kafka"].contains(&host);
+        let place = HostInfo { data_dir: "/data", node_id: None, is_local: &is_local };
         complete(settings.collect(), &place)
     }
 

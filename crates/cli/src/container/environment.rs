@@ -1,5 +1,5 @@
-//! The variables that Kafka's images take, sorted: settings of the broker, what the image itself reads,
-//! and what has no effect here, of which one line tells.
+//! Classifies the environment variables of Kafka's images: broker settings, options of the image itself, and
+//! variables that have no effect in Ottla, each of which is reported.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn what_has_no_effect_is_told_in_one_line_that_names_the_variable() {
+    fn what_has_no_effect_is_reported_in_one_line_that_names_the_variable() {
         for (name, value) in [
             ("KAFKA_HEAP_OPTS", "-Xmx1G"),
             ("KAFKA_JMX_PORT", "9101"),

@@ -1,4 +1,4 @@
-//! What a container is: its mounts, its addresses, and the gateway to its host.
+//! Inspects the container: its mounts, its addresses and the gateway to its host.
 
 use std::net::{IpAddr, Ipv4Addr, UdpSocket};
 use std::os::unix::fs::MetadataExt;
@@ -49,7 +49,7 @@ pub(super) fn node_id(dir: &str) -> Option<i32> {
 }
 
 /// Whether a name or an address is this container's: a socket can be bound to it.
-pub(super) fn is_here(host: &str) -> bool {
+pub(super) fn is_local(host: &str) -> bool {
     UdpSocket::bind((host, 0)).is_ok()
 }
 
@@ -101,7 +101,7 @@ mod tests {
 
     #[test]
     fn a_name_is_here_if_it_can_be_bound() {
-        assert!(is_here("localhost") && is_here("127.0.0.1"));
-        assert!(!is_here("192.0.2.1") && !is_here(""));
+        assert!(is_local("localhost") && is_local("127.0.0.1"));
+        assert!(!is_local("192.0.2.1") && !is_local(""));
     }
 }

@@ -1,7 +1,8 @@
-//! `ottla container`: a node in a container, configured by the variables that Kafka's images take.
+//! `ottla container`: runs a node in a container, configured by the environment variables of Kafka's images.
 //!
-//! `run` does everything in one process. The start scripts of Kafka's images do it in two steps, between
-//! which other people's scripts put theirs: `configure` writes [`PROPERTIES`], `launch` starts with that.
+//! `run` does everything in one process. The start scripts of Kafka's images use two steps, between which
+//! third-party scripts insert their own: `configure` writes [`PROPERTIES`], and `launch` starts from that
+//! file.
 
 mod defaults;
 mod environment;
@@ -20,13 +21,13 @@ use ottla_client::providers::LocalHost;
 use ottla_config::{BrokerConfig, Warning, properties, providers, refuse_unsafe, settings_of_file};
 use ottla_server::{FirstVoters, Loaded};
 
-use self::defaults::{NEVER_EMPTY, Place, Settings, complete};
+use self::defaults::{HostInfo, NEVER_EMPTY, Settings, complete};
 use self::environment::Environment;
 use self::security::Folders;
 use crate::failure::{Failure, Outcome, file_error};
 use crate::secrets;
 
-pub(crate) use self::ready::tell as tell_ready;
+pub(crate) use self::ready::print_ready_lines;
 
 /// Where Confluent's image keeps the configuration, and other people's scripts look for it.
 const PROPERTIES: &str = "/etc/kafka/kafka.properties";
@@ -148,7 +149,8 @@ fn configuration(environment: &Environment) -> Outcome<String> {
     let dirs = ["log.dirs", "log.dir"].map(|key| settings.get(key).cloned());
     let dirs = dirs.into_iter().flatten().find(|dirs| !dirs.trim().is_empty());
     let first = dirs.as_deref().and_then(|dirs| dirs.split(',').next()).unwrap_or(data_dir);
-    let place = Place { data_dir, node_id: host::node_id(first.trim()), is_here: &host::is_here };
+    let place =
+        HostInfo { data_dir, node_id: host::node_id(first.trim()), is_local: &host::is_local };
     let (mut settings, notes) = complete(settings, &place);
     check_id(&settings)
         .map_err(|sentence| Failure::Failed(with_variables(&sentence, environment)))?;
@@ -227,7 +229,7 @@ fn launch(text: &str, environment: &Environment, started: Instant) -> Outcome {
     }
     let told = ottla_server::run_loaded(&loaded, started, |node| {
         topics::create(&environment.topics, node);
-        ready::tell(node);
+        print_ready_lines(node);
     });
     told.map_err(|error| Failure::Failed(with_variables(&error.to_string(), environment)))
 }
@@ -284,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn what_would_be_less_safe_if_ignored_refuses_the_start_and_names_the_variable() {
+    fn what_would_be_less_safe_if_ignored_rejects_the_start_and_names_the_variable() {
         for (name, value) in [
             ("KAFKA_AUTHORIZER_CLASS_NAME", "com.example.Authorizer"),
             ("KAFKA_CFG_PRINCIPAL_BUILDER_CLASS", "com.example.Principals"),

@@ -1,13 +1,13 @@
-//! The lines that Kafka's images are waited for with: Testcontainers, scripts and people look for them.
+//! The Kafka log lines that Testcontainers, scripts and users wait for to detect readiness.
 //!
-//! They are printed once, when clients are served, and whatever the log's level and format are.
+//! They are printed once, when the node starts serving clients, regardless of the log level and format.
 
 use ottla_server::Node;
 
 use crate::time::{now_millis, show_millis};
 
 /// Prints them, as Kafka writes its log: time, level, message, class.
-pub(crate) fn tell(node: &Node) {
+pub(crate) fn print_ready_lines(node: &Node) {
     let with_zookeeper = std::env::vars_os().any(|(name, _)| {
         name == "KAFKA_ZOOKEEPER_CONNECT" || name == "KAFKA_CFG_ZOOKEEPER_CONNECT"
     });
@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_text_that_is_waited_for_is_there_once() {
+    fn each_readiness_line_appears_once() {
         let of = |with_zookeeper| {
             let lines = lines(7, with_zookeeper);
             lines.into_iter().map(|(message, _)| message).collect::<Vec<_>>().join("\n")

@@ -1,5 +1,4 @@
-//! TLS and log-ins as Kafka's images are told of them: by the names of files and users, where a broker has
-//! settings.
+//! Translates the TLS and SASL variables of Kafka's images, which name files and users, into broker settings.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -25,7 +24,7 @@ const TLS: [&str; 7] = [
 ];
 
 /// Variables for listeners where clients log in.
-const LOG_IN: [&str; 7] = [
+const SASL: [&str; 7] = [
     "KAFKA_CLIENT_PASSWORDS*",
     "KAFKA_CLIENT_USERS*",
     "KAFKA_CONTROLLER_PASSWORD*",
@@ -69,7 +68,7 @@ impl Default for Folders {
     }
 }
 
-/// The variables of [`TLS`] and [`LOG_IN`] that are set.
+/// The variables of [`TLS`] and [`SASL`] that are set.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Variables(pub(super) BTreeMap<String, String>);
 
@@ -84,7 +83,7 @@ struct Users {
 
 /// Whether a variable is for this file.
 pub(super) fn is_variable(name: &str) -> bool {
-    is_any(&TLS, name) || is_any(&LOG_IN, name)
+    is_any(&TLS, name) || is_any(&SASL, name)
 }
 
 /// Whether a name is in a list, in which a star stands for any end.
@@ -421,7 +420,7 @@ mod tests {
     }
 
     #[test]
-    fn users_log_in_where_their_listener_asks_for_it() {
+    fn users_authenticate_where_their_listener_requires_it() {
         let (dir, folders) = folders("image-users", &[]);
         let variables = [
             ("KAFKA_CLIENT_USERS", "alice,bob"),

@@ -1,5 +1,4 @@
-//! Topics that the environment asks for: `name`, `name:partitions`, `name:partitions:replicas` or
-//! `name:partitions:replicas:policy`.
+//! Creates the topics in `KAFKA_CREATE_TOPICS`, each given as `name[:partitions[:replicas[:policy]]]`.
 
 use std::str::FromStr;
 use std::sync::Arc;
@@ -88,8 +87,8 @@ async fn create_one(wanted: &Wanted<'_>, node: &Node) -> Outcome {
     let millis = i32::try_from(TIMEOUT.as_millis()).unwrap_or(i32::MAX);
     let deadline = Instant::now() + TIMEOUT;
     loop {
-        let answer = connection.call(&new.request(millis), i16::MAX).await?;
-        let Some(made) = answer.topics.first() else { return Ok(()) };
+        let response = connection.call(&new.request(millis), i16::MAX).await?;
+        let Some(made) = response.topics.first() else { return Ok(()) };
         match ErrorCode::from_code(made.error_code) {
             Some(ErrorCode::TopicAlreadyExists) => return Ok(()),
             // The other nodes start at the same time as this one.

@@ -42,7 +42,7 @@ pub(crate) enum Stop {
 
 /// What to read.
 #[derive(Debug, Clone)]
-pub(crate) struct Reading {
+pub(crate) struct ReadOptions {
     pub(crate) topics: Vec<String>,
     /// All of them if empty.
     pub(crate) partitions: Vec<i32>,
@@ -55,19 +55,19 @@ pub(crate) struct Reading {
 /// Reads topics until the stop, or a signal. A group's member commits and leaves in any case.
 pub(crate) async fn read_topics(
     cluster: &mut Cluster,
-    reading: &Reading,
+    reading: &ReadOptions,
     sink: &mut impl Sink,
 ) -> Outcome {
     match &reading.group {
         None => {
-            let partitions = chosen(cluster, reading).await?;
+            let partitions = selected_partitions(cluster, reading).await?;
             let starts = starts(cluster, &partitions, reading.start).await?;
             let ends = ends(cluster, reading, &partitions).await?;
             let mut fetcher = Fetcher::new(starts, reading.isolation);
             expect(sink, &fetcher, ends.as_ref());
-            let mut clock = Idle::new(reading.stop);
+            let mut clock = IdleTimer::new(reading.stop);
             until_signal(async {
-                while !at_ends(&fetcher, ends.as_ref()) && !clock.over() {
+                while !at_ends(&fetcher, ends.as_ref()) && !clock.is_expired() {
                     if let Some(ends) = &ends {
                         fetcher.remove_finished(|partition, at| {
                             ends.get(partition).is_some_and(|end| at >= *end)
@@ -75,7 +75,7 @@ pub(crate) async fn read_topics(
                     }
                     let next = fetcher.poll(cluster, WAIT, sink).await?;
                     sink.flush()?;
-                    clock.saw(&fetcher);
+                    clock.observe(&fetcher);
                     if next == Next::Enough {
                         break;
                     }
@@ -85,20 +85,24 @@ pub(crate) async fn read_topics(
             .await
         }
         Some(group) => {
-            let mut part = Part { group, reading, member: None, fetcher: None, ends: None };
-            let done = until_signal(part.read(cluster, sink)).await;
+            let mut reader =
+                GroupReader { group, reading, member: None, fetcher: None, ends: None };
+            let done = until_signal(reader.read(cluster, sink)).await;
             if matches!(done, Err(Failure::Signal(_))) {
                 // An answer may have been cut off in the middle.
                 cluster.disconnect();
             }
-            let ended = part.end(cluster).await;
+            let ended = reader.end(cluster).await;
             done.and(ended)
         }
     }
 }
 
 /// The partitions to read without a group.
-async fn chosen(cluster: &mut Cluster, reading: &Reading) -> Outcome<Vec<TopicPartition>> {
+async fn selected_partitions(
+    cluster: &mut Cluster,
+    reading: &ReadOptions,
+) -> Outcome<Vec<TopicPartition>> {
     let all = cluster.partitions_of(&reading.topics).await?;
     if reading.partitions.is_empty() {
         return Ok(all);
@@ -129,7 +133,7 @@ async fn starts(
         }
         _ => BTreeMap::new(),
     };
-    let place = |partition: &TopicPartition| {
+    let position = |partition: &TopicPartition| {
         let of = |map: &BTreeMap<TopicPartition, i64>| map.get(partition).copied();
         let (first, last) = (of(&first).unwrap_or(0), of(&last).unwrap_or(0));
         let offset = match start {
@@ -141,13 +145,13 @@ async fn starts(
         };
         (partition.clone(), offset.min(last).max(first))
     };
-    Ok(partitions.iter().map(place).collect())
+    Ok(partitions.iter().map(position).collect())
 }
 
 /// Where to stop in each partition, if that is how to stop.
 async fn ends(
     cluster: &mut Cluster,
-    reading: &Reading,
+    reading: &ReadOptions,
     partitions: &[TopicPartition],
 ) -> Outcome<Option<BTreeMap<TopicPartition, i64>>> {
     if reading.stop != Stop::AtEnds {
@@ -178,13 +182,13 @@ fn expect(sink: &mut impl Sink, fetcher: &Fetcher, ends: Option<&BTreeMap<TopicP
 }
 
 /// Watches for silence.
-struct Idle {
+struct IdleTimer {
     limit: Option<Duration>,
     since: Instant,
     last: i64,
 }
 
-impl Idle {
+impl IdleTimer {
     fn new(stop: Stop) -> Self {
         let limit = match stop {
             Stop::Idle(limit) => Some(limit),
@@ -193,7 +197,7 @@ impl Idle {
         Self { limit, since: Instant::now(), last: -1 }
     }
 
-    fn saw(&mut self, fetcher: &Fetcher) {
+    fn observe(&mut self, fetcher: &Fetcher) {
         let sum = fetcher.positions.values().sum();
         if sum != self.last {
             self.last = sum;
@@ -201,32 +205,32 @@ impl Idle {
         }
     }
 
-    fn over(&self) -> bool {
+    fn is_expired(&self) -> bool {
         self.limit.is_some_and(|limit| self.since.elapsed() >= limit)
     }
 }
 
 /// A group member's part of the topics.
-struct Part<'a> {
+struct GroupReader<'a> {
     group: &'a str,
-    reading: &'a Reading,
+    reading: &'a ReadOptions,
     member: Option<Member>,
     fetcher: Option<Fetcher>,
     ends: Option<BTreeMap<TopicPartition, i64>>,
 }
 
-impl Part<'_> {
+impl GroupReader<'_> {
     async fn read(&mut self, cluster: &mut Cluster, sink: &mut impl Sink) -> Outcome {
         let topics = self.reading.topics.clone();
         self.member = Some(Member::join(cluster, self.group, topics).await?);
-        self.take_up(cluster, sink).await?;
-        let mut clock = Idle::new(self.reading.stop);
+        self.start_assignment(cluster, sink).await?;
+        let mut clock = IdleTimer::new(self.reading.stop);
         let mut committed = Instant::now();
         loop {
             let (Some(member), Some(fetcher)) = (&mut self.member, &mut self.fetcher) else {
                 return Ok(());
             };
-            if at_ends(fetcher, self.ends.as_ref()) || clock.over() {
+            if at_ends(fetcher, self.ends.as_ref()) || clock.is_expired() {
                 return Ok(());
             }
             if member.poll_heartbeat(cluster).await? {
@@ -239,7 +243,7 @@ impl Part<'_> {
             }
             let next = fetcher.poll(cluster, WAIT, sink).await?;
             sink.flush()?;
-            clock.saw(fetcher);
+            clock.observe(fetcher);
             if next == Next::Enough {
                 return Ok(());
             }
@@ -255,16 +259,16 @@ impl Part<'_> {
         // In vain if the group went on without this member; others then read again what was not
         // committed, as with any consumer.
         if let Err(failure) = self.commit(cluster).await {
-            crate::failure::tell(format_args!("ottla: {failure}"));
+            crate::failure::print_error(format_args!("ottla: {failure}"));
         }
         if let Some(member) = &mut self.member {
             member.rejoin(cluster).await?;
         }
-        self.take_up(cluster, sink).await
+        self.start_assignment(cluster, sink).await
     }
 
     /// Begins with the assignment: at what is committed, else where the command line says.
-    async fn take_up(&mut self, cluster: &mut Cluster, sink: &mut impl Sink) -> Outcome {
+    async fn start_assignment(&mut self, cluster: &mut Cluster, sink: &mut impl Sink) -> Outcome {
         let Some(member) = &self.member else { return Ok(()) };
         let assigned = member.assignment.clone();
         let mut positions = starts(cluster, &assigned, self.reading.start).await?;

@@ -1,5 +1,5 @@
-//! Text that people, spreadsheets and other systems saved: UTF-8 with or without a byte order mark, or
-//! UTF-16 with one.
+//! Reads text input in the encodings that editors and spreadsheets save: UTF-8 with or without a byte order
+//! mark, or UTF-16 with one.
 
 use std::io::{BufRead, BufReader, Read};
 use std::path::Path;
@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_that_are_no_text_stay_in_a_line_and_are_refused_in_a_file() {
+    fn bytes_that_are_no_text_stay_in_a_line_and_are_rejected_in_a_file() {
         let mut lines = Lines::new(&b"\xff\x00a\nb"[..]);
         assert_eq!(lines.next().unwrap().unwrap().text, b"\xff\x00a");
         assert_eq!(Encoding::Utf8.decode(b"a\nb\xfc\n").unwrap_err(), {

@@ -1,4 +1,5 @@
-//! Offsets in a file: CSV as Kafka's tool exports and spreadsheets save it, or what `-o json` printed.
+//! Reads group offsets from a file: CSV as `kafka-consumer-groups` exports and spreadsheets save it, or the
+//! JSON that `-o json` prints.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -264,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn what_could_mean_something_else_is_refused_with_its_line() {
+    fn what_could_mean_something_else_is_rejected_with_its_line() {
         for (text, want) in [
             (
                 "t,0\n",

@@ -1,7 +1,8 @@
-//! What a command prints: a table for people, JSON or YAML for programs.
+//! Command output as a table, JSON or YAML.
 //!
-//! Clients choose the names of groups, members and users. All text passes through [`crate::client::text`] here, so
-//! none of it reaches the terminal as a control sequence. [`cell`] also keeps a name on one line.
+//! Clients choose the names of groups, members and users. All text is therefore escaped with
+//! [`crate::client::text`], so that none reaches the terminal as a control sequence. [`cell`] also keeps a
+//! name on one line.
 
 use std::io::{self, BufWriter, IsTerminal, Stdout, Write};
 
@@ -42,7 +43,7 @@ impl Out {
     }
 
     /// For Kafka's tools: scripts get Kafka's output byte for byte, a terminal gets it escaped.
-    pub(crate) fn of_kafka_tool() -> Self {
+    pub(crate) fn for_kafka_tool() -> Self {
         let out = Self::new(Format::Table);
         Self { is_verbatim: !out.live, ..out }
     }

@@ -1,4 +1,4 @@
-//! Progress of long work, on a terminal.
+//! Progress bars for long operations, shown only on a terminal.
 
 use std::io::IsTerminal;
 

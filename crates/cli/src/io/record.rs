@@ -1,4 +1,4 @@
-//! A record as a line: JSON that any bytes survive, or text for people.
+//! One-line representations of a record: JSON that preserves arbitrary bytes, or readable text.
 
 use std::borrow::Cow;
 
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_that_is_no_record_is_refused_with_the_member_that_is_wrong() {
+    fn a_line_that_is_no_record_is_rejected_with_the_member_that_is_wrong() {
         for (line, part) in [
             ("x", "invalid JSON"),
             ("[]", "expected a JSON object"),

@@ -237,13 +237,13 @@ fn question(resource: &Resource, entries: &BTreeSet<Entry>) -> String {
 fn confirm(question: &str) -> Outcome<bool> {
     println!("{question}");
     let _ = std::io::stdout().flush();
-    let mut answer = String::new();
-    match std::io::stdin().read_line(&mut answer) {
+    let mut response = String::new();
+    match std::io::stdin().read_line(&mut response) {
         Ok(0) => {
             let text = "nobody answers, and nothing is removed: add --force";
             Err(Failure::Failed(text.to_owned()))
         }
-        Ok(_) => Ok(answer.trim().eq_ignore_ascii_case("y")),
+        Ok(_) => Ok(response.trim().eq_ignore_ascii_case("y")),
         Err(error) => Err(Failure::Failed(format!("standard input: {error}"))),
     }
 }
@@ -488,7 +488,7 @@ mod tests {
     }
 
     #[test]
-    fn options_that_do_not_fit_are_refused() {
+    fn options_that_do_not_fit_are_rejected() {
         let server = "--bootstrap-server h:1";
         assert_eq!(wrong(&options(&format!("{server} --list"))), None);
         for line in [

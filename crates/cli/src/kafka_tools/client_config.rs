@@ -1,4 +1,4 @@
-//! What the client of a tool is told, by files and by options: every tool reads all of it.
+//! Merges a tool's client configuration from its files and options. Every tool reads all of these sources.
 
 use std::path::Path;
 

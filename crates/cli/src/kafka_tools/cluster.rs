@@ -77,13 +77,13 @@ fn list_endpoints(options: &Options) -> u8 {
         false => (EndpointType::Broker, "broker"),
     };
     exit(with_cluster(options, async |cluster, out| {
-        let answer = cluster.describe_cluster(kind, fenced).await?;
+        let response = cluster.describe_cluster(kind, fenced).await?;
         let width = |texts: &mut dyn Iterator<Item = usize>, least: usize| {
             texts.max().unwrap_or(0).max(least)
         };
-        let host = width(&mut answer.brokers.iter().map(|b| b.host.len()), 9);
+        let host = width(&mut response.brokers.iter().map(|b| b.host.len()), 9);
         let rack = |rack: Option<&str>| rack.map_or_else(|| "null".to_owned(), str::to_owned);
-        let racks = width(&mut answer.brokers.iter().map(|b| rack(b.rack.as_deref()).len()), 10);
+        let racks = width(&mut response.brokers.iter().map(|b| rack(b.rack.as_deref()).len()), 10);
         let mut line = |cells: [&str; 6]| {
             let [id, name, port, rack, state, kind] = cells;
             out.line(&format!(
@@ -91,7 +91,7 @@ fn list_endpoints(options: &Options) -> u8 {
             ))
         };
         line(["ID", "HOST", "PORT", "RACK", "STATE", "ENDPOINT_TYPE"])?;
-        for broker in &answer.brokers {
+        for broker in &response.brokers {
             let state = if broker.is_fenced { "fenced" } else { "unfenced" };
             let (id, port) = (broker.broker_id.to_string(), broker.port.to_string());
             let rack = rack(broker.rack.as_deref());

@@ -11,7 +11,7 @@ use crate::client::admin::offsets::IsolationLevel;
 use crate::client::consume::{Next, Sink};
 use crate::client::{Cluster, TopicPartition};
 use crate::failure::{Failure, Outcome};
-use crate::io::consume::{Reading, Start, Stop, read_topics};
+use crate::io::consume::{ReadOptions, Start, Stop, read_topics};
 use crate::io::output::Out;
 use crate::pattern::Pattern;
 use crate::properties::Properties;
@@ -83,7 +83,7 @@ fn run(options: &Options) -> Outcome {
     let left = options.number::<i32>("max-messages").map_err(Failure::Usage)?;
     let left = left.filter(|left| *left != -1).map(|left| u64::try_from(left).unwrap_or(0));
     with_cluster(options, async |cluster, out| {
-        let reading = Reading { topics: topics(options, cluster).await?, ..reading };
+        let reading = ReadOptions { topics: topics(options, cluster).await?, ..reading };
         let mut printer = Printer { out, formatter, left, count: 0 };
         let done = match left {
             Some(0) => Ok(()),
@@ -135,7 +135,7 @@ async fn topics(options: &Options, cluster: &mut Cluster) -> Outcome<Vec<String>
 }
 
 /// What to read; the topics come later.
-fn reading(options: &Options, client: &Properties) -> Result<Reading, String> {
+fn reading(options: &Options, client: &Properties) -> Result<ReadOptions, String> {
     let isolation = options.value("isolation-level").or_else(|| client.get("isolation.level"));
     let isolation = match isolation {
         None | Some("read_uncommitted") => IsolationLevel::ReadUncommitted,
@@ -149,7 +149,7 @@ fn reading(options: &Options, client: &Properties) -> Result<Reading, String> {
     }
     // Below zero: as long as it takes.
     let idle = options.number::<i64>("timeout-ms")?.and_then(|millis| u64::try_from(millis).ok());
-    Ok(Reading {
+    Ok(ReadOptions {
         topics: Vec::new(),
         partitions: partition.into_iter().collect(),
         start: start(options, client)?,

@@ -8,7 +8,7 @@ use ottla_protocol::ids::{Offset, Timestamp};
 use ottla_protocol::records::{Compression, Record, RecordHeader};
 
 use super::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec};
-use super::{TIMEOUT, exit, parse, usage, within};
+use super::{TIMEOUT, exit, parse, usage, with_cluster_timeout};
 use crate::client::Cluster;
 use crate::client::produce::{Producer, ProducerConfig};
 use crate::failure::{Failure, Outcome};
@@ -93,20 +93,20 @@ fn wrong_value(options: &Options) -> Option<String> {
 }
 
 fn run(options: &Options) -> Outcome {
-    let how = how(options)?;
+    let producer_config = producer_config(options)?;
     let reader = Reader::new(options)?;
     // `--timeout` is how long a batch waits for more.
-    within(options, TIMEOUT, async |cluster, _| {
+    with_cluster_timeout(options, TIMEOUT, async |cluster, _| {
         let topic = options.value("topic").unwrap_or_default();
         cluster.topic_or_create(topic).await?;
-        let mut producer = Producer::new(cluster, how).await?;
+        let mut producer = Producer::new(cluster, producer_config).await?;
         let done = lines(&reader, topic, cluster, &mut producer).await;
         // What was read before a wrong line is sent.
         producer.flush(cluster).await.and(done)
     })
 }
 
-fn how(options: &Options) -> Outcome<ProducerConfig> {
+fn producer_config(options: &Options) -> Outcome<ProducerConfig> {
     let client = options.client()?;
     let codec = match options.has("compression-codec") {
         true => {
@@ -161,7 +161,7 @@ impl Reader {
         ];
         let null_marker = find("null.marker").map(|(_, value)| value.clone());
         if let Some((one, other)) = equal(&separators, null_marker.as_ref()) {
-            return Err(refused(&format!("{one} and {other} may not be equal")));
+            return Err(parse_error(&format!("{one} and {other} may not be equal")));
         }
         let [headers_delimiter, headers_separator, headers_key_separator, key_separator] =
             separators.map(|(_, value)| value);
@@ -182,13 +182,13 @@ impl Reader {
         let mut headers = Vec::new();
         if self.parse_headers {
             let part =
-                self.part(&mut rest, ("headers delimiter", &self.headers_delimiter), number)?;
+                self.part(&mut rest, "headers delimiter", &self.headers_delimiter, number)?;
             if let Some(part) = part {
                 headers = self.headers(part, number)?;
             }
         }
         let key = match self.parse_key {
-            true => self.part(&mut rest, ("key separator", &self.key_separator), number)?,
+            true => self.part(&mut rest, "key separator", &self.key_separator, number)?,
             false => None,
         };
         let marked = |bytes: &[u8]| {
@@ -208,7 +208,8 @@ impl Reader {
     fn part<'a>(
         &self,
         rest: &mut &'a [u8],
-        (what, separator): (&str, &str),
+        what: &str,
+        separator: &str,
         number: u64,
     ) -> Outcome<Option<&'a [u8]>> {
         // Before an empty separator stands nothing.
@@ -223,7 +224,7 @@ impl Reader {
             None if self.ignore_error => Ok(None),
             None => {
                 let rest = String::from_utf8_lossy(rest);
-                Err(refused(&format!("No {what} found on line number {number}: '{rest}'")))
+                Err(parse_error(&format!("No {what} found on line number {number}: '{rest}'")))
             }
         }
     }
@@ -238,14 +239,14 @@ impl Reader {
                 Some((key, value)) => (key, Some(value)),
                 None if self.ignore_error => (pair, None),
                 None => {
-                    return Err(refused(&format!(
+                    return Err(parse_error(&format!(
                         "No header key separator found in pair '{pair}' on line number {number}"
                     )));
                 }
             };
             let marked = |text: &str| self.null_marker.as_deref() == Some(text);
             if value.is_some() && marked(key) {
-                return Err(refused(&format!(
+                return Err(parse_error(&format!(
                     "Header keys should not be equal to the null marker '{key}' as they can't be null"
                 )));
             }
@@ -260,7 +261,7 @@ impl Reader {
 }
 
 /// What the reader of Kafka's tool refuses.
-fn refused(text: &str) -> Failure {
+fn parse_error(text: &str) -> Failure {
     Failure::Failed(format!("org.apache.kafka.common.KafkaException: {text}"))
 }
 
@@ -378,7 +379,7 @@ mod tests {
     }
 
     #[test]
-    fn equal_separators_are_refused() {
+    fn equal_separators_are_rejected() {
         let made = |line: &str| {
             let words: Vec<_> = line.split(' ').map(str::to_owned).collect();
             Reader::new(&Options::parse(&SPEC, &words).unwrap()).map(|_| ())

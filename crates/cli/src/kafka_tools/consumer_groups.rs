@@ -84,7 +84,7 @@ pub(super) fn main(arguments: &[String]) -> u8 {
     match done {
         // As Kafka's tool: what a broker refuses is printed, and the exit code is 0.
         Err(failure @ (Failure::Refused(_) | Failure::Failed(_) | Failure::NotFound(_))) => {
-            let (mut out, why) = (Out::of_kafka_tool(), error::with_class(&failure));
+            let (mut out, why) = (Out::for_kafka_tool(), error::with_class(&failure));
             let line = format!("\nError: Executing consumer group command failed due to {why}");
             super::exit(out.line(&line).and_then(|()| out.flush()))
         }
@@ -163,7 +163,7 @@ fn unavailable(options: &Options, action: &str) -> Option<String> {
 }
 
 /// Where `--reset-offsets` moves to.
-const PLACES: [&str; 8] = [
+const RESET_OPTIONS: [&str; 8] = [
     "to-offset",
     "to-datetime",
     "by-duration",
@@ -176,13 +176,13 @@ const PLACES: [&str; 8] = [
 
 /// One place and one scope have to be there.
 fn reset_conflict(options: &Options) -> Option<String> {
-    let places: Vec<_> = PLACES.into_iter().filter(|name| options.has(name)).collect();
-    match *places {
+    let given: Vec<_> = RESET_OPTIONS.into_iter().filter(|name| options.has(name)).collect();
+    match *given {
         [one, other, ..] => {
             return Some(format!("Option \"[{one}]\" can't be used with option \"[{other}]\""));
         }
         [] => {
-            let all: Vec<_> = PLACES.iter().map(|name| format!("[{name}]")).collect();
+            let all: Vec<_> = RESET_OPTIONS.iter().map(|name| format!("[{name}]")).collect();
             return Some(format!(
                 "Option '[reset-offsets]' requires one of the following scenarios: [{}]",
                 all.join(", ")
@@ -216,8 +216,8 @@ async fn list(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Outcom
         list.split(',').map(|word| word.trim().to_owned()).collect::<Vec<_>>()
     };
     let (states, types) = (lower("state"), lower("type"));
-    known(&states, &STATES, "state", options.value("state"))?;
-    known(&types, &TYPES, "types", options.value("type"))?;
+    check_known(&states, &STATES, "state", options.value("state"))?;
+    check_known(&types, &TYPES, "types", options.value("type"))?;
     let wanted = |list: &[String], word: &str| {
         list.iter().all(String::is_empty) || list.contains(&word.to_ascii_lowercase())
     };
@@ -248,7 +248,7 @@ async fn list(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Outcom
     };
     line("GROUP", "TYPE", "STATE")?;
     found.iter().try_for_each(|group| {
-        line(&group.group_id, &capital(&group.group_type), &group.group_state)
+        line(&group.group_id, &capitalize(&group.group_type), &group.group_state)
     })
 }
 
@@ -264,7 +264,7 @@ const STATES: [&str; 7] = [
 const TYPES: [&str; 2] = ["Consumer", "Classic"];
 
 /// Refuses words that no group has, so that nobody takes an empty list for an answer.
-fn known(words: &[String], all: &[&str], what: &str, given: Option<&str>) -> Outcome {
+fn check_known(words: &[String], all: &[&str], what: &str, given: Option<&str>) -> Outcome {
     let fits = |word: &String| all.iter().any(|one| one.eq_ignore_ascii_case(word));
     if words.iter().all(String::is_empty) || words.iter().all(fits) {
         return Ok(());
@@ -275,7 +275,7 @@ fn known(words: &[String], all: &[&str], what: &str, given: Option<&str>) -> Out
 }
 
 /// With a capital: types come in lower case.
-fn capital(word: &str) -> String {
+fn capitalize(word: &str) -> String {
     let mut letters = word.chars();
     letters.next().map_or_else(String::new, |first| first.to_uppercase().chain(letters).collect())
 }
@@ -327,10 +327,10 @@ async fn delete_offsets(options: &Options, cluster: &mut Cluster, out: &mut Out)
             Err(failure) => return Err(failure),
         }
     }
-    let mut answer = format!("Request succeeded for deleting offsets from group {group}.");
+    let mut response = format!("Request succeeded for deleting offsets from group {group}.");
     let done = match cluster.delete_consumer_group_offsets(group, &found).await {
         Err(failure @ Failure::Refused(_)) => {
-            answer = format!("\nError: {}", error::message_of(&failure));
+            response = format!("\nError: {}", error::message_of(&failure));
             found.iter().map(|partition| (partition.clone(), status(&failure))).collect()
         }
         other => {
@@ -341,7 +341,7 @@ async fn delete_offsets(options: &Options, cluster: &mut Cluster, out: &mut Out)
             let done: Vec<_> =
                 other?.into_iter().map(|(part, code)| (part, status(code))).collect();
             if done.iter().any(|(_, status)| status != "Successful") {
-                answer = "\nError: Encountered some partition level error, see the follow-up \
+                response = "\nError: Encountered some partition level error, see the follow-up \
                           details."
                     .to_owned();
             }
@@ -352,7 +352,7 @@ async fn delete_offsets(options: &Options, cluster: &mut Cluster, out: &mut Out)
         done.into_iter().map(|(part, status)| (part.topic, part.partition.to_string(), status));
     rows.extend(done);
     rows.sort();
-    out.line(&answer)?;
+    out.line(&response)?;
     out.line("")?;
     let width = rows.iter().map(|(topic, ..)| topic.len()).max().unwrap_or(0).max(15);
     let mut line = |topic: &str, partition: &str, status: &str| {
@@ -363,7 +363,7 @@ async fn delete_offsets(options: &Options, cluster: &mut Cluster, out: &mut Out)
 }
 
 async fn reset(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Outcome {
-    let to = to(options)?;
+    let to = reset_target(options)?;
     // All topics are more than some.
     let scopes = if options.has("all-topics") { Vec::new() } else { scopes(options)? };
     if !options.has("execute") && !options.has("dry-run") {
@@ -398,7 +398,7 @@ async fn reset(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Outco
             (ResetTarget::Shift(_), Failure::Failed(text)) => Failure::Usage(text),
             (_, failure) => failure,
         })?;
-        told(&moves, out)?;
+        warn_about_adjustments(&moves, out)?;
         if options.has("execute") {
             cluster.apply_offset_reset(name, &moves).await?;
         }
@@ -425,13 +425,13 @@ fn csv(text: &str) -> String {
 }
 
 /// What Kafka's tool says of offsets that are not there.
-fn told(moves: &[OffsetReset], out: &mut Out) -> Outcome {
+fn warn_about_adjustments(moves: &[OffsetReset], out: &mut Out) -> Outcome {
     for one in moves {
-        if let Some(asked) = one.outside {
+        if let Some(requested) = one.outside {
             let (what, end) =
-                if asked > one.to { ("higher", "latest") } else { ("lower", "earliest") };
+                if requested > one.to { ("higher", "latest") } else { ("lower", "earliest") };
             eprintln!(
-                "WARN New offset ({asked}) is {what} than {end} offset for topic partition {}. Value \
+                "WARN New offset ({requested}) is {what} than {end} offset for topic partition {}. Value \
                  will be set to {}",
                 one.partition, one.to
             );
@@ -463,22 +463,22 @@ fn table(all: &[(String, OffsetReset)], names: &[String], out: &mut Out) -> Outc
 }
 
 /// The place that the options name.
-fn to(options: &Options) -> Outcome<ResetTarget> {
+fn reset_target(options: &Options) -> Outcome<ResetTarget> {
     let number = |name| {
         let number = options.number::<i64>(name).map_err(Failure::Failed)?;
         number.ok_or_else(|| Failure::Usage(format!("Option {name} requires an argument")))
     };
     let text = |name| options.value(name).unwrap_or_default();
-    let place = PLACES.into_iter().find(|name| options.has(name)).unwrap_or_default();
-    match place {
+    let option = RESET_OPTIONS.into_iter().find(|name| options.has(name)).unwrap_or_default();
+    match option {
         "to-earliest" => Ok(ResetTarget::Earliest),
         "to-latest" => Ok(ResetTarget::Latest),
         "to-current" => Ok(ResetTarget::Current),
-        "to-offset" => number(place).map(ResetTarget::Offset),
-        "shift-by" => number(place).map(ResetTarget::Shift),
-        "to-datetime" => parse_time(text(place)).map(ResetTarget::Time).map_err(Failure::Failed),
+        "to-offset" => number(option).map(ResetTarget::Offset),
+        "shift-by" => number(option).map(ResetTarget::Shift),
+        "to-datetime" => parse_time(text(option)).map(ResetTarget::Time).map_err(Failure::Failed),
         "by-duration" => {
-            parse_iso_duration(text(place)).map(ResetTarget::Duration).map_err(Failure::Failed)
+            parse_iso_duration(text(option)).map(ResetTarget::Duration).map_err(Failure::Failed)
         }
         _ => Ok(ResetTarget::File(PathBuf::from(text("from-file")))),
     }

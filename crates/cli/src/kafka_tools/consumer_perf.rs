@@ -5,12 +5,12 @@ use std::time::{Duration, Instant};
 use ottla_protocol::records::{Record, TimestampType};
 
 use super::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec};
-use super::{TIMEOUT, exit, parse, usage, within};
+use super::{TIMEOUT, exit, parse, usage, with_cluster_timeout};
 use crate::client::admin::offsets::IsolationLevel;
 use crate::client::consume::{Next, Sink};
 use crate::client::{Cluster, TopicPartition};
 use crate::failure::{Failure, Outcome};
-use crate::io::consume::{Reading, Start, Stop, read_topics};
+use crate::io::consume::{ReadOptions, Start, Stop, read_topics};
 use crate::io::output::Out;
 use crate::pattern::Pattern;
 use crate::time::{now_millis, show_millis};
@@ -54,16 +54,16 @@ pub(super) fn main(arguments: &[String]) -> u8 {
         Err(Failure::Usage(error)) => return usage(&SPEC, &error),
         Err(failure) => return exit(Err(failure)),
     };
-    exit(within(&options, TIMEOUT, async |cluster, out| {
+    exit(with_cluster_timeout(&options, TIMEOUT, async |cluster, out| {
         let topics = topics(&options, cluster).await?;
         let mut meter = Meter { out: Some(out), ..meter };
         meter.header(options.has("hide-header"))?;
-        read_topics(cluster, &Reading { topics, ..reading }, &mut meter).await?;
+        read_topics(cluster, &ReadOptions { topics, ..reading }, &mut meter).await?;
         meter.finish(options.value("timeout").unwrap_or("10000"))
     }))
 }
 
-fn plan<'a>(options: &Options) -> Outcome<(Reading, Meter<'a>)> {
+fn plan<'a>(options: &Options) -> Outcome<(ReadOptions, Meter<'a>)> {
     let wrong = |text: &str| Err(Failure::Usage(text.to_owned()));
     let number = |name: &str| options.number::<u64>(name).map_err(Failure::Usage);
     if !options.has("bootstrap-server") {
@@ -86,7 +86,7 @@ fn plan<'a>(options: &Options) -> Outcome<(Reading, Meter<'a>)> {
         Some("read_committed") => IsolationLevel::ReadCommitted,
         Some(other) => return wrong(&format!("isolation level {other} is not known")),
     };
-    let reading = Reading {
+    let reading = ReadOptions {
         topics: Vec::new(),
         partitions: Vec::new(),
         start: if options.has("from-latest") { Start::Latest } else { Start::Earliest },

@@ -46,7 +46,7 @@ pub(super) const SPEC: Spec = Spec {
 };
 
 /// What to print of a segment.
-struct Look {
+struct DumpConfig {
     decoder: Decoder,
     /// Records, not only their batches.
     records: bool,
@@ -65,20 +65,20 @@ pub(super) fn main(arguments: &[String]) -> u8 {
     let Some(files) = options.value("files") else {
         return usage(&SPEC, "Missing required argument \"[files]\"");
     };
-    let look = match look(&options) {
-        Ok(look) => look,
+    let config = match dump_config(&options) {
+        Ok(config) => config,
         Err(error) => return usage(&SPEC, &error),
     };
-    let mut out = Out::of_kafka_tool();
+    let mut out = Out::for_kafka_tool();
     let done =
         files.split(',').map(str::trim).filter(|path| !path.is_empty()).try_for_each(|path| {
             out.line(&format!("Dumping {path}"))?;
-            dump(Path::new(path), (&options, &look), &mut out)
+            dump(Path::new(path), &options, &config, &mut out)
         });
     exit(out.flush().and(done))
 }
 
-fn look(options: &Options) -> Result<Look, String> {
+fn dump_config(options: &Options) -> Result<DumpConfig, String> {
     if options.has("remote-log-metadata-decoder") {
         return Err("--remote-log-metadata-decoder: there is no tiered storage".to_owned());
     }
@@ -91,7 +91,7 @@ fn look(options: &Options) -> Result<Look, String> {
     let decoder = Decoder::of(options)?;
     let classes = options.has("key-decoder-class") || options.has("value-decoder-class");
     let contents = options.has("print-data-log") || decoder != Decoder::Text || classes;
-    Ok(Look {
+    Ok(DumpConfig {
         decoder,
         records: contents || options.has("deep-iteration"),
         contents,
@@ -100,7 +100,7 @@ fn look(options: &Options) -> Result<Look, String> {
     })
 }
 
-fn dump(path: &Path, (options, look): (&Options, &Look), out: &mut Out) -> Outcome {
+fn dump(path: &Path, options: &Options, config: &DumpConfig, out: &mut Out) -> Outcome {
     let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
     let (base, suffix) = name.split_once('.').unwrap_or((name, ""));
     let first = || {
@@ -112,7 +112,7 @@ fn dump(path: &Path, (options, look): (&Options, &Look), out: &mut Out) -> Outco
     match suffix {
         "log" => {
             out.line(&format!("Log starting offset: {}", first()?))?;
-            segment(path, look, out)
+            segment(path, config, out)
         }
         "checkpoint" if base.contains('-') => {
             let numbers = base.split_once('-').map(|(end, epoch)| (end.parse(), epoch.parse()));
@@ -120,10 +120,10 @@ fn dump(path: &Path, (options, look): (&Options, &Look), out: &mut Out) -> Outco
                 return unknown(path, out);
             };
             out.line(&format!("Snapshot end offset: {end}, epoch: {epoch}"))?;
-            segment(path, look, out)
+            segment(path, config, out)
         }
-        "index" => index::offsets((path, first()?), options, out),
-        "timeindex" => index::times((path, first()?), options, out),
+        "index" => index::offsets(path, first()?, options, out),
+        "timeindex" => index::times(path, first()?, options, out),
         "txnindex" => index::transactions(path, out),
         "snapshot" => index::producers(path, out),
         _ => unknown(path, out),
@@ -136,12 +136,12 @@ fn unknown(path: &Path, out: &mut Out) -> Outcome {
     Ok(())
 }
 
-fn segment(path: &Path, look: &Look, out: &mut Out) -> Outcome {
+fn segment(path: &Path, config: &DumpConfig, out: &mut Out) -> Outcome {
     let mut entries = Entries::open(path)?;
     let mut last = None;
     let mut gaps = Vec::new();
     while let Some(Ok((position, entry))) = entries.next() {
-        if position + entry.len() as u64 > look.max_bytes {
+        if position + entry.len() as u64 > config.max_bytes {
             return print_gaps(path, &gaps, out);
         }
         let Ok(batch) = BatchView::parse(&entry) else {
@@ -155,7 +155,7 @@ fn segment(path: &Path, look: &Look, out: &mut Out) -> Outcome {
         let header = batch.header();
         let valid = batch.verify_crc().is_ok();
         out.line(&batch_line(position, header, valid))?;
-        if !look.records || !valid {
+        if !config.records || !valid {
             continue;
         }
         let broken = |why: &dyn std::fmt::Display| {
@@ -167,11 +167,11 @@ fn segment(path: &Path, look: &Look, out: &mut Out) -> Outcome {
                 gaps.push((last, record.offset.0));
             }
             last = Some(record.offset.0);
-            print_record(header, &record, look, out)?;
+            print_record(header, &record, config, out)?;
         }
     }
     // Where a preallocated file or a torn write ends, Kafka's tool goes no further, and fails not.
-    if entries.position < entries.len.min(look.max_bytes) {
+    if entries.position < entries.len.min(config.max_bytes) {
         let left = entries.len - entries.position;
         let name = path.file_name().unwrap_or_default().to_string_lossy();
         out.line(&format!("Found {left} invalid bytes at the end of {name}"))?;
@@ -230,9 +230,14 @@ fn legacy(position: u64, message: &LegacyMessage<'_>) -> String {
     )
 }
 
-fn print_record(header: &BatchHeader, record: &Record<'_>, look: &Look, out: &mut Out) -> Outcome {
+fn print_record(
+    header: &BatchHeader,
+    record: &Record<'_>,
+    config: &DumpConfig,
+    out: &mut Out,
+) -> Outcome {
     let mut line = String::new();
-    if look.metadata {
+    if config.metadata {
         let size = |bytes: Option<&[u8]>| bytes.map_or(-1, |bytes| bytes.len() as i64);
         let delta = i32::try_from(record.offset.0 - header.base_offset.0).unwrap_or(0);
         let sequence = match header.base_sequence {
@@ -251,10 +256,10 @@ fn print_record(header: &BatchHeader, record: &Record<'_>, look: &Look, out: &mu
         ));
     }
     // Without metadata a record that has nothing else is an empty line.
-    if header.is_control() && look.metadata {
+    if header.is_control() && config.metadata {
         line.push_str(&decode::control(record));
-    } else if !header.is_control() && look.contents {
-        let contents = look.decoder.contents(record)?;
+    } else if !header.is_control() && config.contents {
+        let contents = config.decoder.contents(record)?;
         line.push_str(if line.is_empty() && !contents.is_empty() { "|" } else { "" });
         line.push_str(&contents);
     }

@@ -1,4 +1,4 @@
-//! Failures in the words of Kafka's Java clients.
+//! Formats failures with the exception names and messages of Kafka's Java clients.
 
 use ottla_protocol::ErrorCode;
 

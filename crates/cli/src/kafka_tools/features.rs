@@ -52,8 +52,8 @@ pub(super) fn main(arguments: &[String]) -> u8 {
         exit(Err(Failure::Usage(text)))
     };
     let Some(command) = options.words.first() else { return wrong("too few arguments") };
-    let asks = !["version-mapping", "feature-dependencies"].contains(&command.as_str());
-    if asks && options.has("bootstrap-controller") == options.has("bootstrap-server") {
+    let needs_cluster = !["version-mapping", "feature-dependencies"].contains(&command.as_str());
+    if needs_cluster && options.has("bootstrap-controller") == options.has("bootstrap-server") {
         return wrong("You must specify either --bootstrap-controller or --bootstrap-server.");
     }
     match command.as_str() {
@@ -75,12 +75,12 @@ fn describe(options: &Options) -> Outcome {
 }
 
 /// A line for each feature.
-fn levels(answer: &ApiVersionsResponse) -> String {
+fn levels(response: &ApiVersionsResponse) -> String {
     let finalized: BTreeMap<&str, i16> =
-        answer.finalized_features.iter().map(|f| (&*f.name, f.max_version_level)).collect();
-    let epoch = answer.finalized_features_epoch;
+        response.finalized_features.iter().map(|f| (&*f.name, f.max_version_level)).collect();
+    let epoch = response.finalized_features_epoch;
     let epoch = if epoch < 0 { "-".to_owned() } else { epoch.to_string() };
-    let mut lines: Vec<_> = answer
+    let mut lines: Vec<_> = response
         .supported_features
         .iter()
         .map(|feature| {
@@ -201,12 +201,12 @@ fn outcome(name: &str, level: i16, change: Change, dry: bool, why: Option<&str>)
 
 /// What each level needs of other features: as Kafka 4.4 has it, only one of them anything.
 fn dependencies(options: &Options) -> Outcome {
-    let mut out = Out::of_kafka_tool();
-    let asked = options.values("feature");
-    if asked.is_empty() {
+    let mut out = Out::for_kafka_tool();
+    let features_given = options.values("feature");
+    if features_given.is_empty() {
         return Err(Failure::Usage("argument --feature is required".to_owned()));
     }
-    for text in asked {
+    for text in features_given {
         let (name, level) = pair(text)?;
         let feature = features::find(name);
         let feature = feature.ok_or_else(|| Failure::Usage(format!("Unknown feature: {name}")))?;
@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn levels_that_cannot_be_read_are_refused() {
+    fn levels_that_cannot_be_read_are_rejected() {
         let error = |line| levels_of(line, Change::Upgrade).unwrap_err();
         assert!(error("--feature x").ends_with("equals sign not found."));
         assert!(error("--release-version 1.0").starts_with("Unknown metadata.version '1.0'"));

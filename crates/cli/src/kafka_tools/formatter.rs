@@ -1,4 +1,4 @@
-//! Records as `DefaultMessageFormatter` of Kafka prints them.
+//! Formats records as Kafka's `DefaultMessageFormatter` does.
 
 use std::path::Path;
 

@@ -46,11 +46,11 @@ pub(super) fn main(arguments: &[String]) -> u8 {
 /// The partitions that are meant, `None` for all.
 fn partitions(options: &Options) -> Outcome<Option<Vec<TopicPartition>>> {
     let wrong = |text: &str| Failure::Usage(text.to_owned());
-    let ways = ["topic", "all-topic-partitions", "path-to-json-file"];
-    if ways.iter().filter(|name| options.has(name)).count() != 1 {
-        let ways = ways.join(", ");
+    let selectors = ["topic", "all-topic-partitions", "path-to-json-file"];
+    if selectors.iter().filter(|name| options.has(name)).count() != 1 {
+        let selectors = selectors.join(", ");
         return Err(wrong(&format!(
-            "One and only one of the following options is required: {ways}"
+            "One and only one of the following options is required: {selectors}"
         )));
     }
     if let Some(path) = options.value("path-to-json-file") {

@@ -38,9 +38,9 @@ pub(super) fn main(arguments: &[String]) -> u8 {
         out.line("Querying brokers for log directories information")?;
         let mut rows = Vec::new();
         for broker in &brokers {
-            let answer = cluster.describe_log_dirs(*broker, None).await?;
-            check(format_args!("log directories of broker {broker}"), answer.error_code, None)?;
-            let dirs: Vec<_> = answer.results.iter().map(|dir| row(dir, &topics)).collect();
+            let response = cluster.describe_log_dirs(*broker, None).await?;
+            check(format_args!("log directories of broker {broker}"), response.error_code, None)?;
+            let dirs: Vec<_> = response.results.iter().map(|dir| row(dir, &topics)).collect();
             rows.push(json!({"broker": broker, "logDirs": dirs}));
         }
         let names: Vec<_> = brokers.iter().map(ToString::to_string).collect();

@@ -1,9 +1,9 @@
-//! Kafka's own tools by their names: their usual arguments, what scripts read from their output, and
-//! their exit codes.
+//! Replacements for Kafka's command-line tools, with their usual arguments, their exit codes, and the output
+//! that scripts parse. Must not import `commands`.
 //!
-//! Chosen by the name of the program (a link called `kafka-topics` or `kafka-topics.sh`), or as the
-//! first argument: `ottla kafka-topics ...`. Arguments that only tune a JVM client are taken and have no
-//! effect; those that would change what happens and are not there are refused.
+//! A tool is selected by the program's name (a link called `kafka-topics` or `kafka-topics.sh`) or by the
+//! first argument: `ottla kafka-topics ...`. Options that only tune a JVM client are accepted and ignored.
+//! Unsupported options that would change the result are rejected.
 
 mod acls;
 
@@ -42,7 +42,7 @@ mod transactions;
 use std::time::Duration;
 
 use crate::client::{Access, Cluster, Target};
-use crate::failure::{Failure, Outcome, exit_code, tell_as_kafka};
+use crate::failure::{Failure, Outcome, exit_code, print_tool_error};
 use crate::io::output::Out;
 use crate::kafka_tools::options::Options;
 use crate::properties::Properties;
@@ -92,7 +92,7 @@ pub(crate) fn run(arguments: &[String]) -> Option<u8> {
     match TOOLS.iter().find(|(tool, ..)| *tool == name) {
         Some((_, _, run)) => Some(run(rest)),
         None => {
-            tell_as_kafka(unknown(name));
+            print_tool_error(unknown(name));
             Some(UNKNOWN_TOOL)
         }
     }
@@ -133,12 +133,12 @@ fn with_cluster(
     work: impl AsyncFnOnce(&mut Cluster, &mut Out) -> Outcome,
 ) -> Outcome {
     let millis = options.value("timeout").and_then(|text| text.parse().ok());
-    within(options, millis.map_or(TIMEOUT, Duration::from_millis), work)
+    with_cluster_timeout(options, millis.map_or(TIMEOUT, Duration::from_millis), work)
 }
 
 /// Connects to where `--bootstrap-server` or `--bootstrap-controller` points, with what `--command-config` says, and works; for
 /// tools whose `--timeout` is something else.
-fn within(
+fn with_cluster_timeout(
     options: &Options,
     timeout: Duration,
     work: impl AsyncFnOnce(&mut Cluster, &mut Out) -> Outcome,
@@ -146,7 +146,7 @@ fn within(
     let controllers = options.value("bootstrap-controller");
     let servers = controllers.or_else(|| options.value("bootstrap-server")).unwrap_or_default();
     let target = target(servers, timeout, options.client()?)?;
-    at(Target { are_controllers: controllers.is_some(), ..target }, work)
+    with_target(Target { are_controllers: controllers.is_some(), ..target }, work)
 }
 
 /// Some servers, and how a client with these properties is let in.
@@ -156,8 +156,11 @@ fn target(servers: &str, timeout: Duration, client: &Properties) -> Outcome<Targ
 }
 
 /// Connects to the first server that answers, and works.
-fn at(target: Target, work: impl AsyncFnOnce(&mut Cluster, &mut Out) -> Outcome) -> Outcome {
-    with_connection(target, Out::of_kafka_tool(), work)
+fn with_target(
+    target: Target,
+    work: impl AsyncFnOnce(&mut Cluster, &mut Out) -> Outcome,
+) -> Outcome {
+    with_connection(target, Out::for_kafka_tool(), work)
 }
 
 /// Parses the arguments; usage errors, `--help` and `--version` end here, with an exit code.
@@ -179,7 +182,7 @@ const KAFKA_VERSION: &str = "4.4.0";
 
 /// Tells a usage error. Kafka's tools exit with 1 then.
 fn usage(spec: &options::Spec, error: &str) -> u8 {
-    tell_as_kafka(format_args!("{error}\n{}", spec.help()));
+    print_tool_error(format_args!("{error}\n{}", spec.help()));
     1
 }
 
@@ -189,7 +192,7 @@ fn exit(done: Outcome) -> u8 {
         Ok(()) | Err(Failure::OutputClosed) => 0,
         Err(failure @ Failure::Signal(_)) => exit_code(&failure),
         Err(failure) => {
-            tell_as_kafka(error::with_class(&failure));
+            print_tool_error(error::with_class(&failure));
             1
         }
     }
@@ -214,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn a_tool_that_is_not_there_is_answered_with_those_that_are() {
+    fn an_unknown_tool_lists_the_known_ones() {
         assert_eq!(run(&words(&["/usr/bin/kafka-topicss.sh", "--list"])), Some(UNKNOWN_TOOL));
         assert_eq!(run(&words(&["ottla", "kafka-xyz"])), Some(UNKNOWN_TOOL));
         let text = unknown("kafka-xyz");
@@ -223,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn every_option_of_every_tool_has_its_words() {
+    fn every_option_of_every_tool_has_help_text() {
         for (tool, spec, _) in TOOLS {
             for ((name, words), _) in spec.words() {
                 let apart = words.len() > 4 && !words.ends_with('.') && words.trim() == words;

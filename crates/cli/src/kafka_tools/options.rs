@@ -1,4 +1,4 @@
-//! Arguments as Kafka's tools take them: `--name value`, `--name=value`, unique beginnings of names.
+//! Parses options as Kafka's tools do: `--name value`, `--name=value`, and unambiguous prefixes of names.
 
 use std::cell::OnceCell;
 
@@ -16,29 +16,30 @@ pub(super) enum Arity {
 }
 
 /// An option: its name and what it is for.
-pub(super) type Word = (&'static str, &'static str);
+pub(super) type OptionHelp = (&'static str, &'static str);
 
 /// Where nearly every tool begins.
-pub(super) const BOOTSTRAP_SERVER: Word =
+pub(super) const BOOTSTRAP_SERVER: OptionHelp =
     ("bootstrap-server", "Brokers to begin with: HOST1:PORT1,HOST2:PORT2");
 /// For tools whose requests controllers answer, too, also when no broker runs (KIP-919).
-pub(super) const BOOTSTRAP_CONTROLLER: Word =
+pub(super) const BOOTSTRAP_CONTROLLER: OptionHelp =
     ("bootstrap-controller", "Controllers to begin with, in place of brokers");
 /// What nearly every tool passes on to its client.
-pub(super) const COMMAND_CONFIG: Word = ("command-config", "A properties file for the client");
+pub(super) const COMMAND_CONFIG: OptionHelp =
+    ("command-config", "A properties file for the client");
 
 /// The options of a tool.
 #[derive(Debug)]
 pub(crate) struct Spec {
     /// One line about the tool.
     pub(super) about: &'static str,
-    pub(super) flags: &'static [Word],
-    pub(super) values: &'static [Word],
-    pub(super) optional: &'static [Word],
+    pub(super) flags: &'static [OptionHelp],
+    pub(super) values: &'static [OptionHelp],
+    pub(super) optional: &'static [OptionHelp],
 }
 
 /// The column in which `--help` begins its words.
-const WORDS_AT: usize = 34;
+const HELP_COLUMN: usize = 34;
 /// The width of `--help`.
 const WIDTH: usize = 100;
 
@@ -54,8 +55,9 @@ pub(super) struct Options {
 
 impl Spec {
     /// The options and how they take a value.
-    pub(super) fn words(&self) -> impl Iterator<Item = (Word, Arity)> {
-        let with = |words: &'static [Word], arity| words.iter().map(move |word| (*word, arity));
+    pub(super) fn words(&self) -> impl Iterator<Item = (OptionHelp, Arity)> {
+        let with =
+            |words: &'static [OptionHelp], arity| words.iter().map(move |word| (*word, arity));
         with(self.flags, Arity::Flag)
             .chain(with(self.values, Arity::Value))
             .chain(with(self.optional, Arity::Optional))
@@ -103,16 +105,16 @@ impl Spec {
 /// `words` in a column of their own beside `option`, or below one that is too long.
 fn beside(option: String, words: &str) -> String {
     let mut text = option;
-    if text.len() + 2 > WORDS_AT {
+    if text.len() + 2 > HELP_COLUMN {
         text.push('\n');
     }
     let mut column = text.rsplit('\n').next().unwrap_or_default().len();
     for word in words.split(' ') {
-        if column > WORDS_AT && column + 1 + word.len() > WIDTH {
+        if column > HELP_COLUMN && column + 1 + word.len() > WIDTH {
             text.push('\n');
             column = 0;
         }
-        let space = if column < WORDS_AT { WORDS_AT - column } else { 1 };
+        let space = if column < HELP_COLUMN { HELP_COLUMN - column } else { 1 };
         text.push_str(&" ".repeat(space));
         text.push_str(word);
         column += space + word.len();
@@ -280,7 +282,7 @@ mod tests {
         let lines: Vec<_> = long.lines().collect();
         assert_eq!(lines.len(), 3, "{long}");
         assert!(lines.iter().all(|line| line.len() <= WIDTH), "{long}");
-        assert!(lines.iter().skip(1).all(|line| line.find("word") == Some(WORDS_AT)), "{long}");
+        assert!(lines.iter().skip(1).all(|line| line.find("word") == Some(HELP_COLUMN)), "{long}");
     }
 
     #[test]

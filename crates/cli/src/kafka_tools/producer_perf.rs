@@ -10,7 +10,7 @@ use ottla_protocol::records::{Compression, Record};
 
 use self::meter::Meter;
 use super::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec, long_names};
-use super::{TIMEOUT, at, exit, parse, target, usage};
+use super::{TIMEOUT, exit, parse, target, usage, with_target};
 use crate::client::produce::{Producer, ProducerConfig};
 use crate::client::{Cluster, Target};
 use crate::failure::{Failure, Outcome};
@@ -63,7 +63,7 @@ pub(super) fn main(arguments: &[String]) -> u8 {
         }
         Err(failure) => return exit(Err(failure)),
     };
-    exit(at(plan.target.clone(), async |cluster, out| run(&plan, cluster, out).await))
+    exit(with_target(plan.target.clone(), async |cluster, out| run(&plan, cluster, out).await))
 }
 
 /// What a record holds.
@@ -83,7 +83,7 @@ enum Keys {
 struct Plan {
     target: Target,
     topic: String,
-    how: ProducerConfig,
+    producer_config: ProducerConfig,
     records: u64,
     warmup: u64,
     /// Records a second.
@@ -132,7 +132,7 @@ impl Plan {
         Ok(Self {
             target: settings.target(options)?,
             topic,
-            how: settings.how()?,
+            producer_config: settings.producer_config()?,
             records,
             warmup,
             throughput: (throughput > 0.0).then_some(throughput),
@@ -170,7 +170,7 @@ impl Settings {
         target(servers, TIMEOUT, &self.0)
     }
 
-    fn how(&self) -> Outcome<ProducerConfig> {
+    fn producer_config(&self) -> Outcome<ProducerConfig> {
         let codec = self.0.get("compression.type").unwrap_or("none");
         let compression = Compression::ALL.into_iter().find(|known| known.name() == codec);
         let compression = compression
@@ -256,7 +256,7 @@ impl Numbers {
 
 async fn run(plan: &Plan, cluster: &mut Cluster, out: &mut Out) -> Outcome {
     cluster.topic_or_create(&plan.topic).await?;
-    let mut producer = Producer::new(cluster, plan.how).await?;
+    let mut producer = Producer::new(cluster, plan.producer_config).await?;
     if plan.warmup > 0 {
         out.line(&format!(
             "Warmup first {} records. Steady state results will print after the complete test summary.",
@@ -322,8 +322,8 @@ mod tests {
         let line = "--topic t --num-records 5 --throughput -1 --record-size 9 --producer-props \
                     bootstrap.servers=h:1 acks=1 compression.type=lz4";
         let plan = plan(line).unwrap();
-        assert_eq!((plan.target.brokers.len(), plan.how.acks), (1, 1));
-        assert_eq!((plan.how.compression, plan.throughput), (Compression::Lz4, None));
+        assert_eq!((plan.target.brokers.len(), plan.producer_config.acks), (1, 1));
+        assert_eq!((plan.producer_config.compression, plan.throughput), (Compression::Lz4, None));
     }
 
     #[test]

@@ -229,9 +229,10 @@ fn controller(path: &Path) -> Outcome<Controller> {
         .and_then(|meta| meta.directory_id)
         .ok_or_else(|| failed(format!("{} has no directory id: format it first", dir.display())))?;
     let names: Vec<_> = text("controller.listener.names").split(',').map(str::trim).collect();
-    let told = text("advertised.listeners").split(',');
-    let all =
-        told.chain(text("listeners").split(',')).filter_map(|one| one.trim().split_once("://"));
+    let advertised = text("advertised.listeners").split(',');
+    let all = advertised
+        .chain(text("listeners").split(','))
+        .filter_map(|one| one.trim().split_once("://"));
     let mut listeners: Vec<Listener> = Vec::new();
     for (name, address) in all.filter(|(name, _)| names.contains(name)) {
         if listeners.iter().any(|known| &*known.name == name) {
@@ -285,7 +286,7 @@ fn remove(options: &Options) -> Outcome {
 
 /// Prints one line, of a command that asks nobody.
 fn print(line: &str) -> Outcome {
-    let mut out = Out::of_kafka_tool();
+    let mut out = Out::for_kafka_tool();
     out.line(line)?;
     out.flush()
 }

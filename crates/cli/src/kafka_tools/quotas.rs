@@ -8,7 +8,7 @@ use crate::failure::{Failure, Outcome};
 use crate::io::output::Out;
 
 /// The name of an entity's type on the wire.
-fn wire(entity: &Entity) -> &'static str {
+fn entity_type(entity: &Entity) -> &'static str {
     match entity.kind {
         "clients" => "client-id",
         "ips" => "ip",
@@ -21,11 +21,16 @@ pub(super) async fn describe(entities: &[Entity], cluster: &mut Cluster, out: &m
         let name = entity.name.as_ref()?;
         Some((!name.is_empty()).then(|| name.clone()))
     };
-    let filter: Vec<_> = entities.iter().map(|entity| (wire(entity), name(entity))).collect();
+    let filter: Vec<_> =
+        entities.iter().map(|entity| (entity_type(entity), name(entity))).collect();
     for quotas in cluster.describe_client_quotas(&filter, true).await? {
         let values: Vec<_> =
             quotas.values.iter().map(|(key, value)| format!("{key}={value:?}")).collect();
-        out.line(&format!("Quota configs for {} are {}", words(&quotas), values.join(", ")))?;
+        out.line(&format!(
+            "Quota configs for {} are {}",
+            describe_entity(&quotas),
+            values.join(", ")
+        ))?;
     }
     match entities {
         [entity] if entity.kind == "users" => {
@@ -42,7 +47,7 @@ pub(super) async fn describe(entities: &[Entity], cluster: &mut Cluster, out: &m
 }
 
 /// Whose quotas these are.
-fn words(quotas: &Quotas) -> String {
+fn describe_entity(quotas: &Quotas) -> String {
     let word = |(kind, name): &(String, Option<String>)| {
         let kind = if kind == "user" { "user-principal" } else { kind };
         match name {
@@ -74,7 +79,7 @@ fn has_quota(entities: &[Entity], key: &str) -> bool {
 
 /// Refuses names that the entities do not have, and what cannot be changed at once.
 fn check_names(entities: &[Entity], keys: &[&str]) -> Outcome {
-    let refused = |text: String| Err(Failure::Usage(text));
+    let reject = |text: String| Err(Failure::Usage(text));
     let any = |kind: &str| entities.iter().any(|entity| entity.kind == kind);
     let (allowed, kind) = match (any("ips"), any("clients")) {
         (true, _) => ("connection quota", "ips"),
@@ -85,7 +90,7 @@ fn check_names(entities: &[Entity], keys: &[&str]) -> Outcome {
     let unknown = keys.iter().filter(|key| !has_quota(entities, key) && !scram(key));
     let unknown: Vec<_> = unknown.copied().collect();
     if !unknown.is_empty() {
-        return refused(format!(
+        return reject(format!(
             "Only {allowed} configs can be added for '{kind}' using --bootstrap-server. Unexpected config \
              names: {}",
             unknown.join(", ")
@@ -95,12 +100,12 @@ fn check_names(entities: &[Entity], keys: &[&str]) -> Outcome {
     if count > 0 && entities.iter().any(|entity| entity.name.as_deref() == Some("")) {
         let text = "The use of --entity-default or --user-defaults is not allowed with User SCRAM \
                     Credentials using --bootstrap-server.";
-        return refused(text.to_owned());
+        return reject(text.to_owned());
     }
     if count > 0 && count < keys.len() {
         let text = "Cannot alter both quota and SCRAM credential configs simultaneously for 'users' using \
                     --bootstrap-server.";
-        return refused(text.to_owned());
+        return reject(text.to_owned());
     }
     Ok(())
 }
@@ -111,7 +116,8 @@ async fn check_set(entities: &[Entity], removed: &[String], cluster: &mut Cluste
         return Ok(());
     }
     let name = |entity: &Entity| Some(entity.name.clone().filter(|name| !name.is_empty()));
-    let filter: Vec<_> = entities.iter().map(|entity| (wire(entity), name(entity))).collect();
+    let filter: Vec<_> =
+        entities.iter().map(|entity| (entity_type(entity), name(entity))).collect();
     let found = cluster.describe_client_quotas(&filter, true).await?;
     let set = |key: &String| found.iter().any(|quotas| quotas.values.iter().any(|(k, _)| k == key));
     let missing: Vec<_> = removed.iter().filter(|key| !set(key)).map(String::as_str).collect();
@@ -150,7 +156,7 @@ pub(super) async fn alter(
         return Ok(());
     }
     let component = |entity: &Entity| -> Component {
-        (wire(entity), entity.name.clone().filter(|name| !name.is_empty()))
+        (entity_type(entity), entity.name.clone().filter(|name| !name.is_empty()))
     };
     let entity: Vec<_> = entities.iter().map(component).collect();
     cluster.alter_client_quotas(&entity, &changes).await

@@ -9,7 +9,7 @@ use std::time::Duration;
 use self::cluster::{assign, assigned, move_replicas};
 use self::plan::{Directories, Plan, join, render, repeated};
 use super::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec};
-use super::{TIMEOUT, exit, parse, usage, within};
+use super::{TIMEOUT, exit, parse, usage, with_cluster_timeout};
 use crate::client::admin::configs::{AlterConfigOp, ConfigResource};
 use crate::client::admin::log_dirs::{Replica, ReplicaLogDirs};
 use crate::client::admin::reassignments::{Assignment, PartitionReassignment};
@@ -106,7 +106,7 @@ pub(super) fn main(arguments: &[String]) -> u8 {
         Ok(action) => action,
         Err(error) => return usage(&SPEC, &error),
     };
-    exit(within(&options, TIMEOUT, async |cluster, out| match action {
+    exit(with_cluster_timeout(&options, TIMEOUT, async |cluster, out| match action {
         "generate" => generate(&options, cluster, out).await,
         "execute" => execute(&options, cluster, out).await,
         "verify" => verify(&options, cluster, out).await,
@@ -173,12 +173,12 @@ fn replicas_of(assignment: &Assignment) -> impl Iterator<Item = Replica> {
 /// The directories that an assignment's replicas are in.
 async fn directories(cluster: &mut Cluster, assignment: &Assignment) -> Outcome<Directories> {
     let found = cluster.describe_replica_log_dirs(replicas_of(assignment)).await?;
-    Ok(found.into_iter().filter_map(|(replica, place)| Some((replica, place.current?))).collect())
+    Ok(found.into_iter().filter_map(|(replica, dirs)| Some((replica, dirs.current?))).collect())
 }
 
 fn not_found(topics: &[String], found: &Assignment) -> Outcome {
-    let is_there = |name: &&String| found.keys().any(|partition| partition.topic == **name);
-    match topics.iter().find(|name| !is_there(name)) {
+    let exists = |name: &&String| found.keys().any(|partition| partition.topic == **name);
+    match topics.iter().find(|name| !exists(name)) {
         Some(name) => Err(Failure::NotFound(format!("Topic {name} not found."))),
         None => Ok(()),
     }
@@ -271,9 +271,9 @@ async fn execute(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Out
         }
         out.line(&format!("The replica-alter-dir throttle limit was set to {rate} B/s"))?;
     }
-    let asked = wanted.iter().map(|(partition, ids)| (partition.clone(), Some(ids.clone())));
+    let targets = wanted.iter().map(|(partition, ids)| (partition.clone(), Some(ids.clone())));
     let may_change_factor = !options.has("disallow-replication-factor-change");
-    let failed = assign(cluster, &asked.collect(), may_change_factor).await?;
+    let failed = assign(cluster, &targets.collect(), may_change_factor).await?;
     if !failed.is_empty() {
         let failed = failed.join("\n");
         return Err(Failure::Failed(format!("Error reassigning partition(s):\n{failed}")));
@@ -281,11 +281,11 @@ async fn execute(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Out
     let s = if wanted.len() == 1 { "" } else { "s" };
     let names = join(wanted.keys());
     out.line(&format!("Successfully started partition reassignment{s} for {names}"))?;
-    move_replicas(cluster, plan.directories, patience(options)?, out).await
+    move_replicas(cluster, plan.directories, move_timeout(options)?, out).await
 }
 
 /// For how long a replica is waited for.
-fn patience(options: &Options) -> Outcome<Duration> {
+fn move_timeout(options: &Options) -> Outcome<Duration> {
     let millis = options.number::<u64>("timeout").map_err(Failure::Usage)?;
     Ok(Duration::from_millis(millis.unwrap_or(MOVE_MS)))
 }
@@ -313,11 +313,13 @@ async fn verify(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Outc
         out.line(&state(partition, ids, now, moving.contains_key(partition)))?;
     }
     let found = cluster.describe_replica_log_dirs(plan.directories.keys().cloned()).await?;
-    let lines =
-        plan.directories.iter().map(|(replica, want)| place(replica, want, found.get(replica)));
+    let lines = plan
+        .directories
+        .iter()
+        .map(|(replica, want)| log_dir_status(replica, want, found.get(replica)));
     out.line(&lines.collect::<Vec<_>>().join("\n"))?;
     let is_moving = |(replica, _): (&Replica, &String)| {
-        found.get(replica).is_some_and(|place| place.future.is_some())
+        found.get(replica).is_some_and(|dirs| dirs.future.is_some())
     };
     if moving.is_empty()
         && !plan.directories.iter().any(is_moving)
@@ -344,7 +346,7 @@ fn state(partition: &TopicPartition, want: &[i32], now: &[i32], moves: bool) -> 
 }
 
 /// Whether a replica is in the directory that it is to be in.
-fn place(replica: &Replica, want: &str, found: Option<&ReplicaLogDirs>) -> String {
+fn log_dir_status(replica: &Replica, want: &str, found: Option<&ReplicaLogDirs>) -> String {
     let Replica { broker, partition } = replica;
     let Some(ReplicaLogDirs { current: Some(current), future }) = found else {
         return format!(
@@ -393,13 +395,13 @@ async fn cancel(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Outc
     }
     // A replica stays where it is when it is moved there.
     let found = cluster.describe_replica_log_dirs(plan.directories.keys().cloned()).await?;
-    let moved = found.into_iter().filter(|(_, place)| place.future.is_some());
+    let moved = found.into_iter().filter(|(_, dirs)| dirs.future.is_some());
     let stay: Directories =
-        moved.filter_map(|(replica, place)| Some((replica, place.current?))).collect();
+        moved.filter_map(|(replica, dirs)| Some((replica, dirs.current?))).collect();
     if stay.is_empty() {
         out.line("None of the specified partition moves are active.")?;
     }
-    move_replicas(cluster, stay, patience(options)?, out).await?;
+    move_replicas(cluster, stay, move_timeout(options)?, out).await?;
     match options.has("preserve-throttles") {
         true => Ok(()),
         false => clear_throttles(cluster, &topics_of(&wanted), out).await,
@@ -462,7 +464,7 @@ mod tests {
     }
 
     #[test]
-    fn each_state_has_its_sentence() {
+    fn each_state_has_its_message() {
         let partition = TopicPartition::new("t", 0);
         assert!(state(&partition, &[1], &[1], true).ends_with("still in progress."));
         assert!(state(&partition, &[1], &[1], false).ends_with("is completed."));
@@ -479,7 +481,7 @@ mod tests {
             (Some(at("/b", None)), "replica t-0-1 completed successfully."),
             (None, "offline log directory on the broker."),
         ] {
-            let line = place(&replica, "/b", found.as_ref());
+            let line = log_dir_status(&replica, "/b", found.as_ref());
             assert!(line.ends_with(want), "{line}");
         }
     }

@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn settings_without_a_password_are_refused() {
+    fn settings_without_a_password_are_rejected() {
         assert!(upsertion("u", "SCRAM-SHA-256", "iterations=4096").is_err());
         assert!(upsertion("u", "SCRAM-SHA-256", "iterations=1,password=x").is_err());
         assert!(upsertion("u", "SCRAM-SHA-256", "password=").is_err());

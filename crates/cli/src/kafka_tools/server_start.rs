@@ -46,10 +46,11 @@ pub(super) fn main(arguments: &[String]) -> u8 {
     if in_background {
         return exit(daemon(&configuration, file, &options));
     }
-    crate::failure::forget_closed_output();
+    crate::failure::remove_panic_hook();
     let started = Instant::now();
     // Scripts wait for the lines that Kafka logs then.
-    let run = |loaded| ottla_server::run_loaded(&loaded, started, crate::container::tell_ready);
+    let run =
+        |loaded| ottla_server::run_loaded(&loaded, started, crate::container::print_ready_lines);
     exit(configuration.load().and_then(run).map_err(crate::failed))
 }
 
@@ -118,8 +119,8 @@ fn daemon(configuration: &Configuration, file: &str, options: &Options) -> Outco
 
 /// Whether the process ends while it is watched.
 fn ended(child: &mut Child) -> bool {
-    let begun = Instant::now();
-    while begun.elapsed() < WATCHED {
+    let started = Instant::now();
+    while started.elapsed() < WATCHED {
         if child.try_wait().is_ok_and(|status| status.is_some()) {
             return true;
         }
@@ -162,7 +163,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_argument_alone_asks_for_the_background() {
+    fn the_first_argument_alone_selects_the_background() {
         let words = |line: &str| line.split(' ').map(str::to_owned).collect::<Vec<_>>();
         for (line, want) in [
             ("-daemon f --override a=b", (true, "f --override a=b")),

@@ -1,8 +1,8 @@
 //! `kafka-server-stop`.
 //!
-//! Kafka's script looks for a word in the command lines of all processes. This one ends only a process
-//! that runs this very program as a broker, for this user, on this machine's own file system (not in a
-//! container), and signals what it looked at, not a number that another process may have by then.
+//! Kafka's script searches the command lines of all processes for a word. This tool stops only a process that
+//! runs this same executable as a broker, for the same user, and outside any container. It signals through a
+//! pidfd, so it cannot hit another process that has reused the pid.
 
 use std::ffi::OsString;
 use std::fs::Metadata;

@@ -1,4 +1,4 @@
-//! Tables as Kafka's tools print them for scripts.
+//! The tab-separated tables that Kafka's tools print.
 
 /// Every cell is as wide as its column, and a tab follows it.
 pub(super) fn tabs(header: &[&str], rows: &[Vec<String>]) -> String {

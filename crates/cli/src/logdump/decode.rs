@@ -1,4 +1,4 @@
-//! Keys and values of the internal logs as JSON.
+//! Decodes the keys and values of internal topics and of the metadata log into JSON.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -31,7 +31,7 @@ pub(crate) fn record(decode: Decode, key: Option<Bytes>, value: Option<Bytes>) -
             let shown_value = match value {
                 None => Value::Null,
                 Some(value) => match $value_type::decode(number, value.clone()) {
-                    Ok((decoded, version)) => versioned((decoded.name(), version), &decoded),
+                    Ok((decoded, version)) => versioned(decoded.name(), version, &decoded),
                     Err(error) => unreadable(&error, &value),
                 },
             };
@@ -45,7 +45,7 @@ pub(crate) fn record(decode: Decode, key: Option<Bytes>, value: Option<Bytes>) -
         Decode::ShareState => coordinator!(ShareGroupStateKey, ShareGroupStateValue),
         Decode::Metadata => {
             let shown = value.map(|value| match MetadataRecord::decode(value.clone()) {
-                Ok((record, version)) => versioned((record.name(), version), &record),
+                Ok((record, version)) => versioned(record.name(), version, &record),
                 Err(error) => unreadable(&error, &value),
             });
             (plain(key.as_deref()), shown.unwrap_or_default())
@@ -92,7 +92,7 @@ fn named(name: &str, record: &dyn Inspect) -> Value {
     json!({"type": name, "data": show(record)})
 }
 
-fn versioned((name, version): (&str, i16), record: &dyn Inspect) -> Value {
+fn versioned(name: &str, version: i16, record: &dyn Inspect) -> Value {
     json!({"type": name, "version": version, "data": show(record)})
 }
 

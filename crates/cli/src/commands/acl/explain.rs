@@ -1,4 +1,4 @@
-//! `ottla acl why`: the rule that decides, or the one that is missing.
+//! `ottla acl why`: finds the ACL that allows or denies an operation, or the one that is missing.
 
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -8,7 +8,7 @@ use ottla_security::{
 };
 use serde_json::json;
 
-use super::syntax::{self, Subject, parse_operations, principal};
+use super::syntax::{self, ResourceArgs, parse_operations, principal};
 use crate::client::Cluster;
 use crate::client::admin::acls::ANY_FILTER;
 use crate::client::text::{escape, shell_word};
@@ -24,7 +24,7 @@ pub(super) struct Args {
     #[arg(value_name = "OPERATION,...")]
     operations: String,
     #[command(flatten)]
-    subject: Subject,
+    subject: ResourceArgs,
     /// Client IP address; required to evaluate host-specific ACLs
     #[arg(long, value_name = "ADDRESS")]
     host: Option<IpAddr>,
@@ -54,7 +54,7 @@ pub(super) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
     }
     let value = |(operation, decision, text): &(Operation, Decision<'_>, String)| {
         let rule = match decision.reason {
-            Reason::Rule(acl) => Some(syntax::sentence(acl)),
+            Reason::Rule(acl) => Some(syntax::describe_acl(acl)),
             _ => None,
         };
         json!({
@@ -92,7 +92,7 @@ fn explain(ask: &Ask<'_>, decision: Decision<'_>, elsewhere: Option<&Acl>) -> St
     let mut text = format!("{user} {may} {operation} {what}: ");
     text.push_str(&match decision.reason {
         Reason::Rule(acl) if decision.allowed => {
-            format!("allowed by the ACL \"{}\"", syntax::sentence(acl))
+            format!("allowed by the ACL \"{}\"", syntax::describe_acl(acl))
         }
         Reason::Rule(acl) => {
             let name = syntax::name(acl).map(|name| format!(" {}", shell_word(&name)));
@@ -106,7 +106,7 @@ fn explain(ask: &Ask<'_>, decision: Decision<'_>, elsewhere: Option<&Acl>) -> St
             format!(
                 "denied by the ACL \"{}\", which takes precedence over allow ACLs. To remove it, \
                  run `ottla acl remove {who} {denied} {kind}{}{host} --deny`",
-                syntax::sentence(acl),
+                syntax::describe_acl(acl),
                 name.unwrap_or_default()
             )
         }
@@ -122,7 +122,7 @@ fn explain(ask: &Ask<'_>, decision: Decision<'_>, elsewhere: Option<&Acl>) -> St
         text.push_str(&format!(
             ". The result may differ by client address because of the ACL \"{}\"; check an \
              address with --host ADDRESS",
-            syntax::sentence(acl)
+            syntax::describe_acl(acl)
         ));
     }
     text.push('.');
@@ -149,9 +149,9 @@ mod tests {
                 if line.starts_with('!') { Permission::Deny } else { Permission::Allow };
             let words: Vec<_> = line.trim_start_matches('!').split(' ').collect();
             let [user, operation, kind, name, host] = words[..] else { panic!("{line}") };
-            let subject = Subject::new(kind, Some(name)).unwrap();
+            let subject = ResourceArgs::new(kind, Some(name)).unwrap();
             let user = principal(user).unwrap();
-            for acl in syntax::acls(&user, operation, &subject, (host, permission)).unwrap() {
+            for acl in syntax::acls(&user, operation, &subject, host, permission).unwrap() {
                 let acl = Acl { id: Uuid((number as u128 + 1).to_be_bytes()), ..acl };
                 rules.insert(acl.clone());
                 all.push(acl);
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn the_rule_that_decides_is_named_or_the_one_that_is_missing() {
+    fn the_deciding_or_missing_acl_is_named() {
         let rules =
             ["alice read topic o-* *", "!* read topic o-1 *", "alice write topic t 10.0.0.1"];
         for (operation, topic, want) in [

@@ -1,4 +1,4 @@
-//! `ottla acl`: who may do what, in plain words.
+//! `ottla acl`: lists, adds, removes and explains ACLs.
 
 mod explain;
 mod syntax;
@@ -7,7 +7,7 @@ use clap::{Args as ClapArgs, Subcommand};
 use ottla_security::{Acl, Filter, MATCH, Permission};
 use serde_json::{Value, json};
 
-use self::syntax::{Rule, Subject, principal};
+use self::syntax::{AclRow, ResourceArgs, principal};
 use super::{Common, with_cluster};
 use crate::client::Cluster;
 use crate::client::admin::acls::{ANY_FILTER, exact_filter};
@@ -53,11 +53,11 @@ enum Command {
         about: Option<Vec<String>>,
     },
     /// Add an allow or deny ACL
-    Add(RuleArgs),
+    Add(AddArgs),
     /// Remove an ACL, or all ACLs of a user
     Remove {
         #[command(flatten)]
-        rule: SomeRuleArgs,
+        rule: RemoveArgs,
         /// Remove all ACLs of the user instead of only listing them
         #[arg(long, conflicts_with = "operations")]
         execute: bool,
@@ -68,7 +68,7 @@ enum Command {
 
 /// A rule in words.
 #[derive(Debug, ClapArgs)]
-struct RuleArgs {
+struct AddArgs {
     /// User or principal; * matches all users
     #[arg(value_name = "USER", value_parser = principal)]
     user: String,
@@ -76,13 +76,13 @@ struct RuleArgs {
     #[arg(value_name = "OPERATION,...")]
     operations: String,
     #[command(flatten)]
-    subject: Subject,
+    subject: ResourceArgs,
     #[command(flatten)]
-    how: How,
+    how: HostAndPermission,
 }
 
 #[derive(Debug, ClapArgs)]
-struct How {
+struct HostAndPermission {
     /// Apply only to this IP address or CIDR block
     #[arg(long, value_name = "ADDRESS", default_value = "*")]
     host: String,
@@ -93,7 +93,7 @@ struct How {
 
 /// A user, or a rule.
 #[derive(Debug, ClapArgs)]
-struct SomeRuleArgs {
+struct RemoveArgs {
     /// User or principal; * is the wildcard principal
     #[arg(value_name = "USER", value_parser = principal)]
     user: String,
@@ -101,12 +101,12 @@ struct SomeRuleArgs {
     #[arg(value_name = "OPERATION,...", requires = "kind")]
     operations: Option<String>,
     #[command(flatten)]
-    subject: syntax::SomeSubject,
+    subject: syntax::OptionalResourceArgs,
     #[command(flatten)]
-    how: How,
+    how: HostAndPermission,
 }
 
-impl How {
+impl HostAndPermission {
     fn permission(&self) -> Permission {
         if self.deny { Permission::Deny } else { Permission::Allow }
     }
@@ -120,8 +120,8 @@ pub(crate) fn run(args: &AclArgs) -> Outcome {
         Command::Add(rule) => add(rule, cluster, out).await,
         Command::Remove { rule, execute } => match (&rule.operations, rule.subject.known()) {
             (Some(operations), Some(subject)) => {
-                let host = (rule.how.host.as_str(), rule.how.permission());
-                let acls = syntax::acls(&rule.user, operations, &subject, host)?;
+                let (host, permission) = (&rule.how.host, rule.how.permission());
+                let acls = syntax::acls(&rule.user, operations, &subject, host, permission)?;
                 remove(&acls, cluster, out).await
             }
             _ => remove_all(&rule.user, *execute, cluster, out).await,
@@ -137,7 +137,7 @@ async fn list(
     out: &mut Out,
 ) -> Outcome {
     let subject = match about {
-        Some([kind, rest @ ..]) => Some(Subject::new(kind, rest.first().map(String::as_str))?),
+        Some([kind, rest @ ..]) => Some(ResourceArgs::new(kind, rest.first().map(String::as_str))?),
         _ => None,
     };
     let mut filter = Filter { principal: user, ..ANY_FILTER };
@@ -151,37 +151,37 @@ async fn list(
 
 /// A row for each rule; those that differ only in what may be done are one.
 fn show(acls: &[Acl], out: &mut Out) -> Outcome {
-    let mut rules: Vec<Rule> = Vec::new();
+    let mut rules: Vec<AclRow> = Vec::new();
     for acl in acls {
-        match rules.last_mut().filter(|last| last.takes(acl)) {
+        match rules.last_mut().filter(|last| last.differs_only_in_operation(acl)) {
             Some(last) => last.operations.push(syntax::operation(acl.operation)),
-            None => rules.push(Rule::of(acl)),
+            None => rules.push(AclRow::of(acl)),
         }
     }
-    let rows: Vec<Value> = rules.iter().map(Rule::value).collect();
+    let rows: Vec<Value> = rules.iter().map(AclRow::value).collect();
     out.rows(&["user", "rule", "operations", "kind", "name", "host"], rows)
 }
 
-async fn add(rule: &RuleArgs, cluster: &mut Cluster, out: &mut Out) -> Outcome {
-    let host = (rule.how.host.as_str(), rule.how.permission());
-    let acls = syntax::acls(&rule.user, &rule.operations, &rule.subject, host)?;
+async fn add(rule: &AddArgs, cluster: &mut Cluster, out: &mut Out) -> Outcome {
+    let (host, permission) = (&rule.how.host, rule.how.permission());
+    let acls = syntax::acls(&rule.user, &rule.operations, &rule.subject, host, permission)?;
     cluster.create_acls(&acls).await?;
-    let sentences: Vec<_> = acls.iter().map(syntax::sentence).collect();
-    out.report(&json!(sentences), || sentences.join("\n"))
+    let descriptions: Vec<_> = acls.iter().map(syntax::describe_acl).collect();
+    out.report(&json!(descriptions), || descriptions.join("\n"))
 }
 
 async fn remove(acls: &[Acl], cluster: &mut Cluster, out: &mut Out) -> Outcome {
     let filters: Vec<_> = acls.iter().map(exact_filter).collect();
     let gone = cluster.delete_acls(&filters).await?;
     if gone.is_empty() {
-        let rules: Vec<_> = acls.iter().map(syntax::sentence).collect();
+        let rules: Vec<_> = acls.iter().map(syntax::describe_acl).collect();
         return Err(Failure::NotFound(format!(
             "no matching ACL: {}; run `ottla acl list` to list ACLs",
             rules.join("; ")
         )));
     }
-    let sentences: Vec<_> = gone.iter().map(syntax::sentence).collect();
-    out.report(&json!(sentences), || format!("Removed: {}", sentences.join("\nRemoved: ")))
+    let descriptions: Vec<_> = gone.iter().map(syntax::describe_acl).collect();
+    out.report(&json!(descriptions), || format!("Removed: {}", descriptions.join("\nRemoved: ")))
 }
 
 async fn remove_all(user: &str, execute: bool, cluster: &mut Cluster, out: &mut Out) -> Outcome {

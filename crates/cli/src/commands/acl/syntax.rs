@@ -1,4 +1,4 @@
-//! Access rules in plain words, both ways.
+//! Converts between ACLs and the `USER OPERATION TYPE NAME` syntax of `ottla acl`.
 
 use clap::Args as ClapArgs;
 use ottla_protocol::Uuid;
@@ -21,7 +21,7 @@ const KINDS: [(&str, ResourceType); 6] = [
 
 /// What a rule is about.
 #[derive(Debug, Clone, ClapArgs)]
-pub(super) struct Subject {
+pub(super) struct ResourceArgs {
     /// Resource type: topic, group, txn, cluster, token or user
     #[arg(value_name = "TYPE", value_parser = kind)]
     pub(super) kind: ResourceType,
@@ -35,7 +35,7 @@ pub(super) struct Subject {
 
 /// The same where it may be left out.
 #[derive(Debug, Clone, ClapArgs)]
-pub(super) struct SomeSubject {
+pub(super) struct OptionalResourceArgs {
     /// Resource type: topic, group, txn, cluster, token or user
     #[arg(value_name = "TYPE", value_parser = kind)]
     kind: Option<ResourceType>,
@@ -47,14 +47,14 @@ pub(super) struct SomeSubject {
     literal: bool,
 }
 
-impl SomeSubject {
-    pub(super) fn known(&self) -> Option<Subject> {
+impl OptionalResourceArgs {
+    pub(super) fn known(&self) -> Option<ResourceArgs> {
         let Self { kind, name, literal } = self.clone();
-        Some(Subject { kind: kind?, name, literal })
+        Some(ResourceArgs { kind: kind?, name, literal })
     }
 }
 
-impl Subject {
+impl ResourceArgs {
     pub(super) fn new(word: &str, name: Option<&str>) -> Outcome<Self> {
         let kind = kind(word).map_err(Failure::Usage)?;
         Ok(Self { kind, name: name.map(str::to_owned), literal: false })
@@ -136,8 +136,9 @@ pub(super) fn parse_operations(text: &str, kind: ResourceType) -> Outcome<Vec<Op
 pub(super) fn acls(
     user: &str,
     operations: &str,
-    subject: &Subject,
-    (host, permission): (&str, Permission),
+    subject: &ResourceArgs,
+    host: &str,
+    permission: Permission,
 ) -> Outcome<Vec<Acl>> {
     let (pattern, name) = subject.pattern()?;
     let is_address = host == "*" || host.contains('/') || host.parse::<std::net::IpAddr>().is_ok();
@@ -177,7 +178,7 @@ pub(super) fn name(acl: &Acl) -> Option<String> {
 }
 
 /// A rule as a sentence: `alice may read topic orders`.
-pub(super) fn sentence(acl: &Acl) -> String {
+pub(super) fn describe_acl(acl: &Acl) -> String {
     let who = if user(&acl.principal) == "*" { "everybody" } else { user(&acl.principal) };
     let may = if acl.permission == Permission::Deny.code() { "may not" } else { "may" };
     let kind = ResourceType::from_code(acl.resource_type).map_or("resource", word);
@@ -197,17 +198,17 @@ pub(super) fn sentence(acl: &Acl) -> String {
 
 /// Rules that differ only in their operations.
 #[derive(Debug)]
-pub(super) struct Rule<'a> {
+pub(super) struct AclRow<'a> {
     acl: &'a Acl,
     pub(super) operations: Vec<String>,
 }
 
-impl<'a> Rule<'a> {
+impl<'a> AclRow<'a> {
     pub(super) fn of(acl: &'a Acl) -> Self {
         Self { acl, operations: vec![operation(acl.operation)] }
     }
 
-    pub(super) fn takes(&self, acl: &Acl) -> bool {
+    pub(super) fn differs_only_in_operation(&self, acl: &Acl) -> bool {
         *self.acl == Acl { id: self.acl.id, operation: self.acl.operation, ..acl.clone() }
     }
 
@@ -234,19 +235,18 @@ mod tests {
         let mut word = || words.next().unwrap_or_default();
         let (user, operations, kind) = (principal(word())?, word(), word());
         let name = Some(word()).filter(|name| !name.is_empty());
-        let subject = Subject::new(kind, name);
-        let found =
-            subject.and_then(|subject| acls(&user, operations, &subject, (host, permission)));
+        let subject = ResourceArgs::new(kind, name);
+        let found = subject.and_then(|subject| acls(&user, operations, &subject, host, permission));
         let found = found.map_err(|failure| failure.to_string())?;
         Ok(found
             .iter()
-            .map(|acl| format!("{}: {acl}", sentence(acl)))
+            .map(|acl| format!("{}: {acl}", describe_acl(acl)))
             .collect::<Vec<_>>()
             .join("; "))
     }
 
     #[test]
-    fn words_make_rules_and_rules_make_words() {
+    fn acls_are_parsed_and_described() {
         let allow = |line| say(line, "*", Permission::Allow);
         for (line, want) in [
             (
@@ -279,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_that_mean_nothing_are_refused() {
+    fn invalid_acls_are_rejected() {
         for (line, host, want) in [
             ("a read topic", "*", "missing topic name"),
             ("a read cluster", "*", "type cluster; expected one of: all, create"),

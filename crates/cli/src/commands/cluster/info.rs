@@ -1,4 +1,4 @@
-//! `ottla cluster info`.
+//! `ottla cluster info`: shows the brokers, the controller quorum and the feature levels.
 
 use serde_json::{Value, json};
 
@@ -16,7 +16,10 @@ pub(super) async fn run(cluster: &mut Cluster, out: &mut Out) -> Outcome {
         let (dirs, used) = match stored(cluster, broker.node_id).await {
             Ok((dirs, bytes)) => (dirs, Some(bytes)),
             Err(failure) => {
-                crate::failure::tell(format_args!("ottla: broker {}: {failure}", broker.node_id));
+                crate::failure::print_error(format_args!(
+                    "ottla: broker {}: {failure}",
+                    broker.node_id
+                ));
                 (0, None)
             }
         };
@@ -90,9 +93,9 @@ async fn quorum(cluster: &mut Cluster) -> Outcome<Option<Value>> {
 
 /// How many log directories a broker has, and what is in them.
 async fn stored(cluster: &mut Cluster, broker: i32) -> Outcome<(usize, i64)> {
-    let answer = cluster.describe_log_dirs(broker, None).await?;
-    check("DescribeLogDirs", answer.error_code, None)?;
-    let topics = answer.results.iter().flat_map(|directory| &directory.topics);
+    let response = cluster.describe_log_dirs(broker, None).await?;
+    check("DescribeLogDirs", response.error_code, None)?;
+    let topics = response.results.iter().flat_map(|directory| &directory.topics);
     let partitions = topics.flat_map(|topic| &topic.partitions);
-    Ok((answer.results.len(), partitions.map(|part| part.partition_size).sum()))
+    Ok((response.results.len(), partitions.map(|part| part.partition_size).sum()))
 }

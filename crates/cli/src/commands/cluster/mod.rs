@@ -1,4 +1,4 @@
-//! `ottla cluster`.
+//! `ottla cluster`: inspects the cluster, and drains, balances and removes nodes.
 
 pub(super) mod health;
 mod info;

@@ -1,4 +1,4 @@
-//! `ottla cluster remove`: the cluster forgets a node that is gone for good.
+//! `ottla cluster remove`: unregisters a decommissioned node and removes it from the controller quorum.
 
 use crate::client::Cluster;
 use crate::client::admin::cluster::EndpointType;
@@ -14,8 +14,8 @@ Examples:
 
 pub(super) async fn run(node: i32, cluster: &mut Cluster, out: &mut Out) -> Outcome {
     let fail = |why: String| Err(Failure::Failed(why));
-    let answer = cluster.describe_cluster(EndpointType::Broker, true).await?;
-    let broker = answer.brokers.iter().find(|broker| broker.broker_id == node);
+    let response = cluster.describe_cluster(EndpointType::Broker, true).await?;
+    let broker = response.brokers.iter().find(|broker| broker.broker_id == node);
     if broker.is_some_and(|broker| !broker.is_fenced) {
         return fail(format!(
             "node {node} is still running; stop it first, or, if it just stopped, wait a few \

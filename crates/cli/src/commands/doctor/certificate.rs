@@ -1,4 +1,4 @@
-//! The certificate that a server shows.
+//! Checks the expiry of a server's TLS certificate.
 
 use std::io;
 use std::net::{TcpStream, ToSocketAddrs};
@@ -23,14 +23,14 @@ const DAY_MS: i64 = 86_400_000;
 const SOON_MS: i64 = 14 * DAY_MS;
 
 /// What the server at `address` shows. Whether it is trusted is told by the connection that is made next.
-pub(super) fn look(address: &Address, within: Duration) -> Option<Finding> {
-    let certificate = shown(address, within).ok().flatten()?;
+pub(super) fn check(address: &Address, timeout: Duration) -> Option<Finding> {
+    let certificate = fetch_certificate(address, timeout).ok().flatten()?;
     let now = now_millis();
     let is_overdue = Lifetime::of(&certificate)?.is_renewal_overdue(now / 1000);
-    Some(judge(address, &Names::of(&certificate)?, now, is_overdue))
+    Some(assess(address, &Names::of(&certificate)?, now, is_overdue))
 }
 
-fn judge(address: &Address, names: &Names, now: i64, is_overdue: bool) -> Finding {
+fn assess(address: &Address, names: &Names, now: i64, is_overdue: bool) -> Finding {
     let until = names.not_after.saturating_mul(1000);
     let found = format!(
         "{address} presents {} for {}, valid until {}",
@@ -50,21 +50,25 @@ fn judge(address: &Address, names: &Names, now: i64, is_overdue: bool) -> Findin
 
 /// The server's certificate, whatever it is: nothing is sent on this connection.
 #[allow(deprecated, reason = "the providers with post-quantum algorithms need a C library")]
-fn shown(address: &Address, within: Duration) -> io::Result<Option<CertificateDer<'static>>> {
+fn fetch_certificate(
+    address: &Address,
+    timeout: Duration,
+) -> io::Result<Option<CertificateDer<'static>>> {
     let mut addresses = (address.host.as_str(), address.port).to_socket_addrs()?;
     let first = addresses
         .next()
         .ok_or_else(|| io::Error::other("the host name did not resolve to an address"))?;
-    let mut stream = TcpStream::connect_timeout(&first, within)?;
-    stream.set_read_timeout(Some(within))?;
-    stream.set_write_timeout(Some(within))?;
+    let mut stream = TcpStream::connect_timeout(&first, timeout)?;
+    stream.set_read_timeout(Some(timeout))?;
+    stream.set_write_timeout(Some(timeout))?;
     let provider = Arc::new(ring::default_provider());
-    let looker = Arc::new(Looker { schemes: signature_schemes(), seen: Mutex::default() });
+    let verifier =
+        Arc::new(CapturingVerifier { schemes: signature_schemes(), seen: Mutex::default() });
     let config = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .map_err(io::Error::other)?
         .dangerous()
-        .with_custom_certificate_verifier(Arc::clone(&looker) as Arc<dyn ServerCertVerifier>)
+        .with_custom_certificate_verifier(Arc::clone(&verifier) as Arc<dyn ServerCertVerifier>)
         .with_no_client_auth();
     let name = ServerName::try_from(address.host.clone()).map_err(io::Error::other)?;
     let mut connection = ClientConnection::new(Arc::new(config), name).map_err(io::Error::other)?;
@@ -72,7 +76,7 @@ fn shown(address: &Address, within: Duration) -> io::Result<Option<CertificateDe
     let ended = connection.complete_io(&mut stream);
     while connection.wants_write() && connection.write_tls(&mut stream).is_ok_and(|sent| sent > 0) {
     }
-    let seen = looker.seen.lock().ok().and_then(|mut seen| seen.take());
+    let seen = verifier.seen.lock().ok().and_then(|mut seen| seen.take());
     match seen {
         Some(certificate) => Ok(Some(certificate)),
         None => ended.map(|_| None),
@@ -81,12 +85,12 @@ fn shown(address: &Address, within: Duration) -> io::Result<Option<CertificateDe
 
 /// Takes every certificate, to look at it: a handshake that is broken off would be a warning in the server's log.
 #[derive(Debug)]
-struct Looker {
+struct CapturingVerifier {
     schemes: Vec<SignatureScheme>,
     seen: Mutex<Option<CertificateDer<'static>>>,
 }
 
-impl ServerCertVerifier for Looker {
+impl ServerCertVerifier for CapturingVerifier {
     fn verify_server_cert(
         &self,
         certificate: &CertificateDer<'_>,
@@ -144,7 +148,7 @@ mod tests {
             (end - 3 * DAY_MS, true, Verdict::Warning),
             (end + 1, true, Verdict::Failed),
         ] {
-            let finding = judge(&address, &names, now, is_overdue);
+            let finding = assess(&address, &names, now, is_overdue);
             assert_eq!(finding.verdict, want, "{}", finding.found);
             assert!(finding.found.contains("CN=h for DNS:h, valid until 2026-12-22"));
         }

@@ -1,4 +1,4 @@
-//! This machine: directories, memory, open files, the clock.
+//! Checks the local machine: log directories, memory, the open file limit and the clock.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
@@ -34,7 +34,7 @@ const NO_DIR: &str =
 const CLOCK: &str = "record timestamps and retention depend on the clock; synchronize it with NTP";
 
 /// Looks at the machine and at data directories.
-pub(super) fn look(dirs: &[impl AsRef<Path>]) -> Vec<Finding> {
+pub(super) fn check(dirs: &[impl AsRef<Path>]) -> Vec<Finding> {
     let mut findings = Vec::new();
     for dir in dirs {
         directory(dir.as_ref(), &mut findings);

@@ -1,4 +1,4 @@
-//! `ottla doctor`: looks for what keeps clients, disks or limits from working.
+//! `ottla doctor`: diagnoses problems with connectivity, disks and operating system limits.
 
 mod certificate;
 mod local;
@@ -54,7 +54,7 @@ pub(super) enum Verdict {
 }
 
 impl Verdict {
-    const fn word(self) -> &'static str {
+    const fn label(self) -> &'static str {
         match self {
             Self::Ok => "ok",
             Self::Warning => "WARNING",
@@ -96,14 +96,14 @@ impl Finding {
     }
 
     /// What the node says, with its own advice.
-    pub(super) fn told(check: &'static str, found: String, is_grave: bool) -> Self {
-        let verdict = if is_grave { Verdict::Failed } else { Verdict::Warning };
+    pub(super) fn reported(check: &'static str, found: String, is_critical: bool) -> Self {
+        let verdict = if is_critical { Verdict::Failed } else { Verdict::Warning };
         Self { verdict, check, found, advice: None }
     }
 
     fn value(&self) -> Value {
         json!({
-            "result": self.verdict.word(),
+            "result": self.verdict.label(),
             "check": self.check,
             "found": self.found,
             "advice": self.advice,
@@ -118,17 +118,17 @@ pub(crate) fn run(args: &DoctorArgs) -> Outcome {
     let config = loaded.map_err(|error| Failure::Failed(error.to_string()))?.config;
     if !args.local {
         let target = args.common.target()?;
-        let is_here = target.brokers.iter().any(network::is_loopback);
-        findings.extend(block_on(network::look(target))?);
+        let is_local = target.brokers.iter().any(network::is_loopback);
+        findings.extend(block_on(network::check(target))?);
         let configured = config.get(keys::OTTLA_ADMIN_LISTENER).trim();
         let is_named = args.admin.is_some() || config.is_set("ottla.admin.listener");
         let admin = args.admin.as_deref().unwrap_or(configured);
         // The default is an address of this machine: it knows nothing of a broker elsewhere.
-        if !admin.is_empty() && (is_named || is_here) {
-            findings.extend(node::look(admin, is_named, args.common.servers.settings_path()));
+        if !admin.is_empty() && (is_named || is_local) {
+            findings.extend(node::check(admin, is_named, args.common.servers.settings_path()));
         }
     }
-    findings.extend(local::look(&directories(&args.config, &config)));
+    findings.extend(local::check(&directories(&args.config, &config)));
     show(&findings, &mut out)?;
     out.flush()?;
     match findings.iter().filter(|finding| finding.verdict == Verdict::Failed).count() {

@@ -1,4 +1,4 @@
-//! The brokers and the addresses they advertise.
+//! Checks that the bootstrap servers and all advertised addresses are reachable.
 
 use std::time::{Duration, Instant};
 
@@ -18,26 +18,26 @@ const LOOPBACK: &str = "remote clients would connect to their own machine; set a
 const OTHER_CLUSTER: &str =
     "a different cluster responds at this address; check the address and any tunnels";
 
-const NOT_LET_IN: &str =
+const ACCESS_DENIED: &str =
     "the client configuration (-C FILE) must match the listener's security settings";
 
 /// What to do when a broker cannot be used.
 fn advice(failure: &Failure, usual: &'static str) -> &'static str {
-    if matches!(failure, Failure::Access(_)) { NOT_LET_IN } else { usual }
+    if matches!(failure, Failure::Access(_)) { ACCESS_DENIED } else { usual }
 }
 
 /// Dials everything. Never fails itself: what fails is a finding.
-pub(super) async fn look(target: Target) -> Vec<Finding> {
+pub(super) async fn check(target: Target) -> Vec<Finding> {
     let mut findings = Vec::new();
     let mut reached = Vec::new();
     for address in &target.brokers {
         if target.access.has_tls() {
-            findings.extend(certificate::look(address, target.timeout));
+            findings.extend(certificate::check(address, target.timeout));
         }
         match dial(address, &target).await {
             Ok(took) => {
                 reached.push(address.clone());
-                findings.push(answered("broker", address, took));
+                findings.push(latency_finding("broker", address, took));
             }
             Err(failure) => {
                 let advice = advice(&failure, NOT_RUNNING);
@@ -66,7 +66,7 @@ async fn dial(address: &Address, target: &Target) -> Outcome<Duration> {
     Ok(started.elapsed())
 }
 
-fn answered(check: &'static str, address: &Address, took: Duration) -> Finding {
+fn latency_finding(check: &'static str, address: &Address, took: Duration) -> Finding {
     let found = format!("{address} responded in {:.1} ms", took.as_secs_f64() * 1000.0);
     if took < SLOW {
         Finding::ok(check, found)
@@ -86,12 +86,12 @@ async fn advertised(target: &Target, home: &Address) -> Outcome<Vec<Finding>> {
     let id = cluster.metadata(Some(&[])).await?.cluster_id;
     let mut findings = Vec::new();
     for (node, address) in cluster.nodes.clone() {
-        let asked = async {
+        let probe = async {
             let started = Instant::now();
             let mut there = Cluster::connect(one(&address)).await?;
             Ok((there.metadata(Some(&[])).await?.cluster_id, started.elapsed()))
         };
-        findings.push(match asked.await {
+        findings.push(match probe.await {
             Err(failure) => {
                 let advice = advice(&failure, NOT_ADVERTISED);
                 let found = format!("broker {node} advertises {address}: {failure}");
@@ -107,7 +107,7 @@ async fn advertised(target: &Target, home: &Address) -> Outcome<Vec<Finding>> {
                 let found = format!("broker {node} advertises {address}");
                 Finding::warning("advertised", found, LOOPBACK)
             }
-            Ok((_, took)) => answered("advertised", &address, took),
+            Ok((_, took)) => latency_finding("advertised", &address, took),
         });
     }
     if findings.is_empty() {

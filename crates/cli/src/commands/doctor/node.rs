@@ -1,4 +1,4 @@
-//! What the node itself knows to be wrong: its admin listener is asked.
+//! Fetches a node's health issues from its admin listener, and checks its clock.
 
 use std::io;
 use std::net::ToSocketAddrs;
@@ -12,12 +12,12 @@ use ureq::http::{StatusCode, header};
 
 use super::Finding;
 use crate::commands::admin_listener::Admin;
-use crate::time::{now_millis, parse_time, show_duration};
+use crate::time::{now_millis, show_duration};
 
 /// Longest answer that is read; a node's list is bounded.
-const ANSWER_BYTES_MAX: u64 = 1 << 20;
+const RESPONSE_BYTES_MAX: u64 = 1 << 20;
 /// Nobody waits longer for a page that is made from memory.
-const WAIT: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 const UNREACHABLE: &str = "specify the node's ottla.admin.listener with --admin HOST:PORT, or skip this check with \
      --admin ''";
@@ -28,11 +28,11 @@ const CLOCKS_APART_MS: i64 = 10_000;
 const STARTING: &str = "wait until the node logs that it is ready";
 
 /// Asks the admin listener at `address`. `is_named`: somebody said that there is one.
-pub(super) fn look(address: &str, is_named: bool, settings: Option<&Path>) -> Vec<Finding> {
-    match ask(address) {
-        Ok((answer, date)) => {
-            let answer = with_details(address, settings, &answer).unwrap_or(answer);
-            let mut findings = findings(address, &answer);
+pub(super) fn check(address: &str, is_named: bool, settings: Option<&Path>) -> Vec<Finding> {
+    match fetch_health(address) {
+        Ok((response, date)) => {
+            let response = with_details(address, settings, &response).unwrap_or(response);
+            let mut findings = findings(address, &response);
             findings.extend(date.and_then(|date| clock(date, now_millis())));
             findings
         }
@@ -49,23 +49,23 @@ pub(super) fn look(address: &str, is_named: bool, settings: Option<&Path>) -> Ve
 }
 
 /// The troubles as a login shows them, if the node left out their details and a login works.
-fn with_details(address: &str, settings: Option<&Path>, troubles: &Value) -> Option<Value> {
+fn with_details(address: &str, settings: Option<&Path>, health: &Value) -> Option<Value> {
     let mut admin = Admin::new(address, settings).ok()?;
-    let page = admin.log_in_for_details(troubles).then(|| admin.page("troubles"))?;
+    let page = admin.log_in_for_details(health).then(|| admin.page("troubles"))?;
     serde_json::from_str(&page.ok()?).ok()
 }
 
-fn findings(address: &str, answer: &Value) -> Vec<Finding> {
-    let node = format!("node {} of cluster {}", answer["node"], text(&answer["cluster"]));
+fn findings(address: &str, response: &Value) -> Vec<Finding> {
+    let node = format!("node {} of cluster {}", response["node"], text(&response["cluster"]));
     let mut findings = Vec::new();
-    if answer["ready"] != true {
+    if response["ready"] != true {
         findings.push(Finding::failed("node", format!("{node} is not ready"), STARTING));
     }
-    for trouble in answer["troubles"].as_array().into_iter().flatten() {
-        let count = trouble["count"].as_u64().unwrap_or(0);
+    for issue in response["troubles"].as_array().into_iter().flatten() {
+        let count = issue["count"].as_u64().unwrap_or(0);
         let times = if count > 1 { format!(" ({count} times)") } else { String::new() };
-        let found = format!("{}{times}", text(&trouble["sentence"]));
-        findings.push(Finding::told("node", found, trouble["grave"] == true));
+        let found = format!("{}{times}", text(&issue["sentence"]));
+        findings.push(Finding::reported("node", found, issue["grave"] == true));
     }
     if findings.is_empty() {
         findings.push(Finding::ok("node", format!("{node} at {address} reports no health issues")));
@@ -95,7 +95,7 @@ fn date(header: &str) -> Option<i64> {
 }
 
 /// Sends `GET /troubles`, and returns the body and the node's clock.
-fn ask(address: &str) -> io::Result<(Value, Option<i64>)> {
+fn fetch_health(address: &str) -> io::Result<(Value, Option<i64>)> {
     // Resolved here, because a URL without a port would go to port 80.
     let first = address.to_socket_addrs()?.next();
     let first =
@@ -106,12 +106,13 @@ fn ask(address: &str) -> io::Result<(Value, Option<i64>)> {
         ureq::Error::Timeout(_) => io::Error::other("connection timed out"),
         _ => not_ottla(),
     };
-    let config = Agent::config_builder().proxy(None).max_redirects(0).timeout_connect(Some(WAIT));
+    let config =
+        Agent::config_builder().proxy(None).max_redirects(0).timeout_connect(Some(TIMEOUT));
     let agent =
-        config.timeout_per_read(Some(WAIT)).timeout_per_write(Some(WAIT)).build().new_agent();
+        config.timeout_per_read(Some(TIMEOUT)).timeout_per_write(Some(TIMEOUT)).build().new_agent();
     let request = agent.get(format!("http://{first}/troubles")).header(header::HOST, address);
     let mut response = request.call().map_err(failed)?;
-    let body = response.body_mut().with_config().limit(ANSWER_BYTES_MAX).read_to_vec();
+    let body = response.body_mut().with_config().limit(RESPONSE_BYTES_MAX).read_to_vec();
     let body: Value = serde_json::from_slice(&body.map_err(failed)?).map_err(|_| not_ottla())?;
     if response.status() != StatusCode::OK || !body.get("troubles").is_some_and(Value::is_array) {
         return Err(not_ottla());
@@ -126,7 +127,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn clocks_that_differ_are_told() {
+    fn clock_skew_is_reported() {
         let there = date("Tue, 22 Dec 2026 08:02:36 GMT").unwrap();
         assert_eq!(there, 1_797_926_556_000);
         assert!(clock(there, there + 9000).is_none());
@@ -135,19 +136,19 @@ mod tests {
     }
 
     #[test]
-    fn grave_troubles_fail_and_others_warn() {
-        let trouble = |grave, count| json!({ "sentence": "it\u{1b}[31m is so", "grave": grave, "count": count });
-        let mut answer = json!({ "node": 1, "cluster": "c", "ready": true, "troubles": [] });
-        let verdicts = |answer: &Value| -> Vec<_> {
-            findings("a", answer).into_iter().map(|one| (one.verdict, one.found)).collect()
+    fn critical_issues_fail_and_others_warn() {
+        let issue = |grave, count| json!({ "sentence": "it\u{1b}[31m is so", "grave": grave, "count": count });
+        let mut response = json!({ "node": 1, "cluster": "c", "ready": true, "troubles": [] });
+        let verdicts = |response: &Value| -> Vec<_> {
+            findings("a", response).into_iter().map(|one| (one.verdict, one.found)).collect()
         };
         let well = "node 1 of cluster c at a reports no health issues".to_owned();
-        assert_eq!(verdicts(&answer), [(Verdict::Ok, well)]);
-        answer["troubles"] = json!([trouble(true, 1), trouble(false, 3)]);
+        assert_eq!(verdicts(&response), [(Verdict::Ok, well)]);
+        response["troubles"] = json!([issue(true, 1), issue(false, 3)]);
         let want = [
             (Verdict::Failed, "it [31m is so".to_owned()),
             (Verdict::Warning, "it [31m is so (3 times)".to_owned()),
         ];
-        assert_eq!(verdicts(&answer), want);
+        assert_eq!(verdicts(&response), want);
     }
 }

@@ -1,12 +1,12 @@
-//! `ottla group delete`.
+//! `ottla group delete`: deletes groups, or only their committed offsets for some topics.
 
 use ottla_protocol::ErrorCode;
 use serde_json::json;
 
-use super::no_group;
+use super::group_not_found;
 use crate::client::Cluster;
 use crate::client::admin::reset::TopicScope;
-use crate::commands::first_of;
+use crate::commands::first_failure;
 use crate::failure::{Outcome, check};
 use crate::io::output::Out;
 
@@ -32,7 +32,7 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
         match done {
             Ok(()) => rows.push(json!({"group": group, "state": "deleted"})),
             Err(failure) if failure.code() == Some(ErrorCode::GroupIdNotFound) => {
-                failures.push(no_group(group));
+                failures.push(group_not_found(group));
             }
             Err(failure) => failures.push(failure),
         }
@@ -40,7 +40,7 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
     if !rows.is_empty() {
         out.rows(&["group", "state"], rows)?;
     }
-    first_of(failures)
+    first_failure(failures)
 }
 
 async fn delete_offsets(cluster: &mut Cluster, group: &str, scopes: &[TopicScope]) -> Outcome {

@@ -1,8 +1,8 @@
-//! `ottla group describe`.
+//! `ottla group describe`: shows a group's state and members.
 
 use serde_json::{Value, json};
 
-use super::no_group;
+use super::group_not_found;
 use crate::client::admin::groups::{Group, GroupMember};
 use crate::client::by_topic;
 use crate::client::{Cluster, TopicPartition};
@@ -21,7 +21,7 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
     for name in &args.groups {
         let group = cluster.describe_any_group(name).await?;
         if group.state == "Dead" {
-            return Err(no_group(name));
+            return Err(group_not_found(name));
         }
         described.push(value(&group));
     }

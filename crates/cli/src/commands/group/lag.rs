@@ -1,11 +1,11 @@
-//! `ottla group lag`.
+//! `ottla group lag`: shows the consumer lag, once or continuously.
 
 use std::io::IsTerminal;
 use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::no_group;
+use super::group_not_found;
 use crate::client::Cluster;
 use crate::client::admin::groups::Group;
 use crate::client::admin::lag::PartitionLag;
@@ -39,9 +39,9 @@ pub(crate) struct Args {
 
 pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Outcome {
     if !args.watch {
-        let values = look(args, cluster).await?;
+        let values = fetch_lag(args, cluster).await?;
         show(out, &values)?;
-        return too_far(&values, args.max);
+        return check_max_lag(&values, args.max);
     }
     let every = Duration::try_from_secs_f64(args.interval).map_err(|_| {
         Failure::Usage(format!("--interval {} is not a valid duration", args.interval))
@@ -49,7 +49,7 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
     let screen = out.format == Format::Table && std::io::stdout().is_terminal();
     until_signal(async {
         loop {
-            let values = look(args, cluster).await?;
+            let values = fetch_lag(args, cluster).await?;
             if screen {
                 out.raw(CLEAR_SCREEN.as_bytes())?;
             }
@@ -62,7 +62,7 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
 }
 
 /// A value of every group.
-async fn look(args: &Args, cluster: &mut Cluster) -> Outcome<Vec<Value>> {
+async fn fetch_lag(args: &Args, cluster: &mut Cluster) -> Outcome<Vec<Value>> {
     let named = !args.groups.is_empty();
     let groups = if named {
         args.groups.clone()
@@ -75,7 +75,7 @@ async fn look(args: &Args, cluster: &mut Cluster) -> Outcome<Vec<Value>> {
         let group = cluster.describe_any_group(&name).await?;
         let rows = cluster.describe_group_lag(&group).await?;
         if rows.is_empty() && group.state == "Dead" && named {
-            return Err(no_group(&name));
+            return Err(group_not_found(&name));
         }
         values.push(value(&group, &rows));
     }
@@ -118,7 +118,7 @@ fn text(group: &Value) -> String {
     if partitions.is_empty() { head } else { head + "\n" + &table(&columns, partitions) }
 }
 
-fn too_far(groups: &[Value], max: Option<i64>) -> Outcome {
+fn check_max_lag(groups: &[Value], max: Option<i64>) -> Outcome {
     let Some(max) = max else { return Ok(()) };
     let lag = |group: &Value| group.get("lag").and_then(Value::as_i64).unwrap_or(0);
     match groups.iter().find(|group| lag(group) > max) {

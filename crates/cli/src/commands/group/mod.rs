@@ -1,4 +1,4 @@
-//! `ottla group`.
+//! `ottla group`: inspects, resets and deletes groups.
 
 mod delete;
 mod describe;
@@ -47,7 +47,7 @@ pub(crate) fn run(args: GroupArgs) -> Outcome {
 }
 
 /// The failure for a group that is not there.
-pub(crate) fn no_group(name: &str) -> crate::failure::Failure {
+pub(crate) fn group_not_found(name: &str) -> crate::failure::Failure {
     crate::failure::Failure::NotFound(format!(
         "group {name} does not exist; run `ottla group list` to list groups"
     ))

@@ -1,4 +1,4 @@
-//! `ottla group reset`.
+//! `ottla group reset`: previews or applies a reset of a group's offsets.
 
 use serde_json::json;
 

@@ -1,4 +1,4 @@
-//! Indexes, producer snapshots and checkpoints.
+//! Prints indexes, producer snapshots and checkpoint files.
 
 use std::path::Path;
 
@@ -25,7 +25,7 @@ pub(super) fn is_known(name: &str) -> bool {
 }
 
 /// Prints a file. Returns whether it is sound.
-pub(super) fn dump((path, name): (&Path, &str), bytes: Vec<u8>, out: &mut Out) -> Outcome<bool> {
+pub(super) fn dump(path: &Path, name: &str, bytes: Vec<u8>, out: &mut Out) -> Outcome<bool> {
     let base = name.split('.').next().and_then(|base| base.parse().ok()).map(Offset);
     let rows = match (suffix(name), base) {
         ("index", Some(base)) => Ok((

@@ -1,4 +1,4 @@
-//! `ottla log`: looks into the files of a data directory.
+//! `ottla log dump`: prints the files of a log directory.
 
 mod files;
 mod segment;
@@ -61,7 +61,7 @@ struct DumpArgs {
 
 /// What to print of segments.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Look {
+pub(crate) struct DumpOptions {
     records: bool,
     from: i64,
     count: Option<u64>,
@@ -90,20 +90,20 @@ fn dump(args: &DumpArgs, out: &mut Out) -> Outcome {
     } else {
         Progress::of_bytes(files.iter().map(|(_, len)| len).sum())
     };
-    let look = Look { records: args.records, from: args.from, count: args.count };
-    let mut damaged = 0;
-    for (place, (path, len)) in files.iter().enumerate() {
+    let options = DumpOptions { records: args.records, from: args.from, count: args.count };
+    let mut corrupt = 0;
+    for (index, (path, len)) in files.iter().enumerate() {
         if out.format == Format::Table {
-            let gap = if place > 0 { "\n" } else { "" };
+            let gap = if index > 0 { "\n" } else { "" };
             out.line(&format!("{gap}{}  {}", path.display(), show_bytes(*len)))?;
         }
         let decode = args.decode.unwrap_or_else(|| decode_of(path));
-        if !one(path, (decode, look), &mut progress, out)? {
-            damaged += 1;
+        if !dump_file(path, decode, options, &mut progress, out)? {
+            corrupt += 1;
         }
     }
     progress.finish();
-    match damaged {
+    match corrupt {
         0 => Ok(()),
         1 => Err(Failure::Failed("a file is corrupt; see the errors above".to_owned())),
         count => Err(Failure::Failed(format!("{count} files are corrupt; see the errors above"))),
@@ -111,24 +111,25 @@ fn dump(args: &DumpArgs, out: &mut Out) -> Outcome {
 }
 
 /// Prints one file. Returns whether it is sound.
-fn one(
+fn dump_file(
     path: &Path,
-    (decode, look): (Decode, Look),
+    decode: Decode,
+    options: DumpOptions,
     progress: &mut Progress,
     out: &mut Out,
 ) -> Outcome<bool> {
     let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
     let suffix = files::suffix(name);
     match suffix {
-        "log" => segment::dump(path, (decode, look), progress, out),
+        "log" => segment::dump(path, decode, options, progress, out),
         "checkpoint" if name.len() > 20 && name.starts_with('0') => {
             let decode = if decode == Decode::Plain { Decode::Metadata } else { decode };
-            segment::dump(path, (decode, look), progress, out)
+            segment::dump(path, decode, options, progress, out)
         }
         _ => {
             let bytes = std::fs::read(path).map_err(|error| file_error(path, &error))?;
             progress.add(bytes.len() as u64);
-            files::dump((path, name), bytes, out)
+            files::dump(path, name, bytes, out)
         }
     }
 }

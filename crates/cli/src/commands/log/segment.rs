@@ -1,4 +1,4 @@
-//! Segments and metadata snapshots: batches, and the records in them.
+//! Prints the batches and records of segments and metadata snapshots.
 
 use std::path::Path;
 
@@ -6,7 +6,7 @@ use bytes::Bytes;
 use ottla_protocol::records::{BatchHeader, BatchView, LegacyMessage, Record, records};
 use serde_json::{Map, Value, json};
 
-use super::Look;
+use super::DumpOptions;
 use crate::client::consume::LIMITS;
 use crate::failure::Outcome;
 use crate::io::output::{Format, Out};
@@ -16,7 +16,7 @@ use crate::logdump::{Decode, decode};
 use crate::time::show_millis;
 
 /// Where an entry lies in its file.
-struct Place<'a> {
+struct Location<'a> {
     path: &'a Path,
     position: u64,
 }
@@ -24,66 +24,68 @@ struct Place<'a> {
 /// Prints a segment. Returns whether it is sound up to its end.
 pub(super) fn dump(
     path: &Path,
-    (decode, look): (Decode, Look),
+    decode: Decode,
+    options: DumpOptions,
     progress: &mut Progress,
     out: &mut Out,
 ) -> Outcome<bool> {
     let mut entries = Entries::open(path)?;
     let mut shown = 0;
-    while look.count.is_none_or(|count| shown < count) {
-        let place = Place { path, position: entries.position };
+    while options.count.is_none_or(|count| shown < count) {
+        let location = Location { path, position: entries.position };
         let entry = match entries.next() {
             None => break,
             Some(Ok((_, entry))) => entry,
-            Some(Err(why)) => return damaged(&place, &why, out),
+            Some(Err(why)) => return report_corrupt(&location, &why, out),
         };
         let size = entry.len() as u64;
-        match show(&place, entry, (decode, look), out)? {
+        match show(&location, entry, decode, options, out)? {
             Ok(true) => shown += 1,
             Ok(false) => {}
-            Err(why) => return damaged(&place, &why, out),
+            Err(why) => return report_corrupt(&location, &why, out),
         }
         progress.add(size);
     }
     Ok(true)
 }
 
-fn damaged(place: &Place<'_>, why: &str, out: &mut Out) -> Outcome<bool> {
+fn report_corrupt(location: &Location<'_>, why: &str, out: &mut Out) -> Outcome<bool> {
     out.flush()?;
-    eprintln!("ottla: {}: at position {}: {why}", place.path.display(), place.position);
+    eprintln!("ottla: {}: at position {}: {why}", location.path.display(), location.position);
     Ok(false)
 }
 
 /// Prints an entry, unless it lies before what is wanted. The inner error is damage.
 fn show(
-    place: &Place<'_>,
+    location: &Location<'_>,
     entry: Bytes,
-    (decode, look): (Decode, Look),
+    decode: Decode,
+    options: DumpOptions,
     out: &mut Out,
 ) -> Outcome<Result<bool, String>> {
     let batch = match BatchView::parse(&entry) {
         Ok(batch) => batch,
         Err(_) => {
             return match LegacyMessage::parse(&entry) {
-                Ok(message) => legacy(place, &message, out).map(|()| Ok(true)),
+                Ok(message) => legacy(location, &message, out).map(|()| Ok(true)),
                 Err(error) => Ok(Err(error.to_string())),
             };
         }
     };
     let header = batch.header();
-    if header.last_offset().0 < look.from {
+    if header.last_offset().0 < options.from {
         return Ok(Ok(false));
     }
     let crc = batch.verify_crc();
     if out.format == Format::Table {
-        out.line(&batch_line(place, header))?;
-    } else if !look.records {
-        out.item(&batch_value(place, header))?;
+        out.line(&batch_line(location, header))?;
+    } else if !options.records {
+        out.item(&batch_value(location, header))?;
     }
     if let Err(error) = crc {
         return Ok(Err(error.to_string()));
     }
-    if !look.records {
+    if !options.records {
         return Ok(Ok(true));
     }
     let iter = match records(&batch, &LIMITS) {
@@ -95,16 +97,17 @@ fn show(
             Ok(record) => record,
             Err(error) => return Ok(Err(error.to_string())),
         };
-        if record.offset.0 >= look.from {
-            show_record(place, (header, &record), decode, out)?;
+        if record.offset.0 >= options.from {
+            show_record(location, header, &record, decode, out)?;
         }
     }
     Ok(Ok(true))
 }
 
 fn show_record(
-    place: &Place<'_>,
-    (header, record): (&BatchHeader, &Record<'_>),
+    location: &Location<'_>,
+    header: &BatchHeader,
+    record: &Record<'_>,
     decode: Decode,
     out: &mut Out,
 ) -> Outcome {
@@ -139,17 +142,17 @@ fn show_record(
         "value": value,
         "headers": headers.collect::<Vec<_>>(),
         "control": header.is_control(),
-        "file": place.path.display().to_string(),
+        "file": location.path.display().to_string(),
     }))
 }
 
-fn batch_value(place: &Place<'_>, header: &BatchHeader) -> Value {
+fn batch_value(location: &Location<'_>, header: &BatchHeader) -> Value {
     let mut value = Map::new();
     let mut put = |name: &str, item: Value| value.insert(name.to_owned(), item);
     put("base_offset", header.base_offset.0.into());
     put("last_offset", header.last_offset().0.into());
     put("count", header.records_count.into());
-    put("position", place.position.into());
+    put("position", location.position.into());
     put("size", header.size_in_bytes().into());
     put("compression", codec(header).into());
     put("timestamp_type", format!("{:?}", header.timestamp_type()).into());
@@ -164,17 +167,17 @@ fn batch_value(place: &Place<'_>, header: &BatchHeader) -> Value {
     put("delete_horizon", header.delete_horizon().map(|time| time.0).into());
     put("crc", header.crc.into());
     put("magic", header.magic.into());
-    put("file", place.path.display().to_string().into());
+    put("file", location.path.display().to_string().into());
     Value::Object(value)
 }
 
-fn batch_line(place: &Place<'_>, header: &BatchHeader) -> String {
+fn batch_line(location: &Location<'_>, header: &BatchHeader) -> String {
     let mut line = format!(
         "{}-{}  {} record(s)  at {}  {} B  {}  {}  epoch {}",
         header.base_offset,
         header.last_offset(),
         header.records_count,
-        place.position,
+        location.position,
         header.size_in_bytes(),
         show_millis(header.max_timestamp.0),
         codec(header),
@@ -203,14 +206,14 @@ fn codec(header: &BatchHeader) -> String {
     header.compression().map_or_else(|error| error.to_string(), |codec| codec.name().to_owned())
 }
 
-fn legacy(place: &Place<'_>, message: &LegacyMessage<'_>, out: &mut Out) -> Outcome {
+fn legacy(location: &Location<'_>, message: &LegacyMessage<'_>, out: &mut Out) -> Outcome {
     let time = message.timestamp.map_or(-1, |time| time.0);
     if out.format == Format::Table {
         return out.line(&format!(
             "{}  message format v{}  at {}  {} B  {}  {}",
             message.offset,
             message.magic,
-            place.position,
+            location.position,
             message.bytes.len(),
             show_millis(time),
             message.compression.name()
@@ -218,11 +221,11 @@ fn legacy(place: &Place<'_>, message: &LegacyMessage<'_>, out: &mut Out) -> Outc
     }
     out.item(&json!({
         "offset": message.offset.0,
-        "position": place.position,
+        "position": location.position,
         "size": message.bytes.len(),
         "compression": message.compression.name(),
         "timestamp": time,
         "magic": message.magic,
-        "file": place.path.display().to_string(),
+        "file": location.path.display().to_string(),
     }))
 }

@@ -1,4 +1,4 @@
-//! `ottla migrate check`.
+//! `ottla migrate check`: checks that Ottla supports a Kafka cluster's versions, settings and topics.
 
 use ottla_config::BrokerConfig;
 use ottla_metadata::features::{self, MetadataVersion};
@@ -98,7 +98,7 @@ async fn settings(cluster: &mut Cluster, id: i32) -> Outcome<Vec<Finding>> {
         }
         Ok((_, warnings)) => warnings
             .iter()
-            .map(|warning| Finding::told("settings", format!("{node}: {warning}"), false))
+            .map(|warning| Finding::reported("settings", format!("{node}: {warning}"), false))
             .collect(),
     })
 }

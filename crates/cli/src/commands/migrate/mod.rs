@@ -1,4 +1,4 @@
-//! `ottla migrate`: a running cluster of Apache Kafka becomes one of this program, node by node, and back.
+//! `ottla migrate`: moves a running cluster from Apache Kafka to Ottla, or back, with a rolling restart.
 
 mod check;
 mod node;

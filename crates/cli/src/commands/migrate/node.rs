@@ -1,4 +1,4 @@
-//! `ottla migrate node`.
+//! `ottla migrate node`: restarts one node with the other broker software, once it is safe to stop.
 
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
@@ -47,7 +47,7 @@ pub(super) fn run(args: &Args, common: &Common) -> Outcome {
         command(&args.stop)?;
         say("Starting it.".to_owned())?;
         command(&args.start)?;
-        until_signal(health::wait_for(Until::Back(node), target, args.wait)).await?;
+        until_signal(health::wait_for(Until::CaughtUp(node), target, args.wait)).await?;
         let took = i64::try_from(stopped.elapsed().as_millis()).unwrap_or(i64::MAX);
         say(format!("Node {node} caught up after {}.", show_duration(took)))
     })?

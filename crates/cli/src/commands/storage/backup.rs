@@ -1,4 +1,4 @@
-//! `ottla storage backup` and `ottla storage restore`: the data directories of a node, and the way back.
+//! `ottla storage backup` and `ottla storage restore`: copy a node's log directories to and from a backup.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, Permissions};

@@ -1,11 +1,11 @@
-//! What the logs of a node held at one moment, while it runs.
+//! Captures a consistent view of a running node's logs, for a backup.
 //!
-//! Logs only grow at their ends: the files that are open and their lengths at a moment are what a crash at
-//! that moment would have left. Compaction and retention replace and remove names, not the open files.
+//! Logs are append-only, so a set of open files with their lengths is what a crash at that time would have
+//! left. Compaction and retention replace and unlink names, which does not affect open files.
 //!
-//! The moment is the same for all logs where transactions are concerned: a transaction is as far in every
-//! partition as its coordinator's log says, because that log was measured before and after the others and had not
-//! grown. Committed offsets are measured before the records that they are about.
+//! Transactions are consistent across logs: the transaction state logs are measured before and after the
+//! others, and the capture is repeated if they grew. Committed offsets are measured before the records that
+//! they refer to.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -20,7 +20,7 @@ use ottla_storage::dirs::{LogKind, METADATA_LOG, QUORUM_STATE, parse_dir_name};
 use crate::failure::{Failure, Outcome, file_error};
 
 /// How long transactions may keep the logs from holding still, and a directory from being listed.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 /// How often the lengths are taken before the names are looked at again.
 const TRIES: u32 = 200;
 /// Small files of a log that belong to the copy, besides the indexes of aborted transactions. Other indexes and
@@ -35,35 +35,35 @@ pub(super) struct Log {
     /// The name of its own directory.
     pub(super) name: String,
     /// Segments and metadata snapshots, in the order of their names.
-    pub(super) files: Vec<Piece>,
+    pub(super) files: Vec<FilePrefix>,
     /// Name and content.
     pub(super) small: Vec<(String, Vec<u8>)>,
     /// What the files are, to see that they are others now.
-    names: Names,
+    names: Inodes,
 }
 
 /// A file up to a length.
 #[derive(Debug)]
-pub(super) struct Piece {
+pub(super) struct FilePrefix {
     pub(super) name: String,
     pub(super) file: File,
     pub(super) len: u64,
 }
 
 /// Names of segments and snapshots, and their inodes.
-type Names = BTreeMap<String, u64>;
+type Inodes = BTreeMap<String, u64>;
 
 /// What [`Log`] has in `files` and `small`.
-type Contents = (Vec<Piece>, Vec<(String, Vec<u8>)>);
+type Contents = (Vec<FilePrefix>, Vec<(String, Vec<u8>)>);
 
 /// Opens all logs of these data directories, and measures them at one moment.
 pub(super) fn capture(dirs: &[PathBuf]) -> Outcome<Vec<Log>> {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     let mut logs = Vec::new();
-    let mut is_one_moment = false;
+    let mut is_consistent = false;
     loop {
         let has_changed = refresh(dirs, &mut logs)?;
-        if is_one_moment && !has_changed {
+        if is_consistent && !has_changed {
             renew_quorum_state(dirs, &mut logs)?;
             return Ok(logs);
         }
@@ -71,12 +71,12 @@ pub(super) fn capture(dirs: &[PathBuf]) -> Outcome<Vec<Log>> {
             return Err(Failure::Failed(format!(
                 "failed to find a consistent backup point within {} s: transactions or log files \
                  kept changing; try again when fewer transactions are running",
-                PATIENCE.as_secs()
+                TIMEOUT.as_secs()
             )));
         }
         for _ in 0..TRIES {
-            is_one_moment = measure(&mut logs)?;
-            if is_one_moment {
+            is_consistent = measure(&mut logs)?;
+            if is_consistent {
                 break;
             }
         }
@@ -114,7 +114,7 @@ fn refresh(dirs: &[PathBuf], logs: &mut Vec<Log>) -> Outcome<bool> {
                 Some(log) if now.as_ref() == Some(&log.names) => logs.push(log),
                 _ => {
                     has_changed = true;
-                    logs.extend(open(&entry.path(), (dir, name))?);
+                    logs.extend(open(&entry.path(), dir, name)?);
                 }
             }
         }
@@ -133,8 +133,8 @@ fn refresh(dirs: &[PathBuf], logs: &mut Vec<Log>) -> Outcome<bool> {
 }
 
 /// The segments and snapshots of a log; `None` if it is gone, or its files are being replaced.
-fn names(path: &Path) -> Outcome<Option<Names>> {
-    let mut names = Names::new();
+fn names(path: &Path) -> Outcome<Option<Inodes>> {
+    let mut names = Inodes::new();
     let entries = match fs::read_dir(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
         entries => entries.map_err(|error| file_error(path, &error))?,
@@ -153,8 +153,8 @@ fn names(path: &Path) -> Outcome<Option<Names>> {
 }
 
 /// Opens a log's files, which must be the same before and after; `None` if the log is gone.
-fn open(path: &Path, (dir, name): (usize, String)) -> Outcome<Option<Log>> {
-    let deadline = Instant::now() + PATIENCE;
+fn open(path: &Path, dir: usize, name: String) -> Outcome<Option<Log>> {
+    let deadline = Instant::now() + TIMEOUT;
     while path.exists() {
         if let Some(names) = names(path)?
             && let Some((files, small)) = open_all(path, &names)?
@@ -174,13 +174,13 @@ fn open(path: &Path, (dir, name): (usize, String)) -> Outcome<Option<Log>> {
 }
 
 /// The files of a log; `None` if one is gone.
-fn open_all(path: &Path, names: &Names) -> Outcome<Option<Contents>> {
+fn open_all(path: &Path, names: &Inodes) -> Outcome<Option<Contents>> {
     let mut files = Vec::new();
     for name in names.keys() {
         let path = path.join(name);
         let opened = File::open(&path).and_then(|file| Ok((file.metadata()?.len(), file)));
         match opened {
-            Ok((len, file)) => files.push(Piece { name: name.clone(), file, len }),
+            Ok((len, file)) => files.push(FilePrefix { name: name.clone(), file, len }),
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(file_error(&path, &error)),
         }

@@ -1,4 +1,4 @@
-//! `ottla storage`.
+//! `ottla storage`: formats, inspects, backs up and restores log directories.
 
 pub(crate) mod backup;
 mod capture;
@@ -104,14 +104,14 @@ fn standalone(args: &StandaloneArgs, out: &mut Out) -> Outcome {
     let loaded = args.config.options().load().map_err(failed)?;
     let found = ottla_server::stand_alone(&loaded.config, args.execute).map_err(failed)?;
     let voters: Vec<_> = found.voters.iter().map(|id| id.0).collect();
-    let told = json!({
+    let summary = json!({
         "node": found.node.0,
         "voters": voters,
         "log_end": found.log_end.0,
         "epoch": found.epoch.0,
         "executed": args.execute,
     });
-    out.report(&told, || {
+    out.report(&summary, || {
         let node = found.node;
         let names: Vec<_> = voters.iter().map(ToString::to_string).collect();
         let (names, end, epoch) = (names.join(", "), found.log_end, found.epoch);

@@ -1,6 +1,7 @@
-//! `ottla topic backup`: records, settings and how far groups have read, in a directory.
+//! `ottla topic backup`: writes the records, settings and committed group offsets of topics to a directory.
 //!
-//! Each partition is a segment as brokers have them, so that `ottla log dump` and Kafka's tools read it.
+//! Each partition becomes one segment in the broker's format, so `ottla log dump` and Kafka's tools can read
+//! it.
 
 use std::collections::BTreeMap;
 use std::fs::{self, OpenOptions};
@@ -19,7 +20,7 @@ use crate::client::consume::{Next, Sink};
 use crate::client::{Cluster, TopicPartition};
 use crate::commands::storage::backup::sync;
 use crate::failure::{Outcome, file_error};
-use crate::io::consume::{Reading, Start, Stop, read_topics};
+use crate::io::consume::{ReadOptions, Start, Stop, read_topics};
 use crate::io::input::read_manifest;
 use crate::io::output::{Out, show_bytes};
 use crate::io::progress::Progress;
@@ -83,7 +84,7 @@ pub(super) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
         cluster.list_offsets(&ends.collect::<Vec<_>>(), IsolationLevel::ReadCommitted).await?;
     let ends = ends.into_iter().filter_map(|(partition, end)| Some((partition, end?))).collect();
     let mut writer = Writer::new(&args.to, ends);
-    let reading = Reading {
+    let reading = ReadOptions {
         topics: topics.clone(),
         partitions: Vec::new(),
         start: Start::Earliest,
@@ -115,9 +116,9 @@ pub(super) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
     let path = args.to.join(MANIFEST);
     fs::write(&path, format!("{manifest:#}\n")).map_err(|error| file_error(&path, &error))?;
     sync(&disk, &args.to)?;
-    let told =
+    let summary =
         json!({"topics": topics, "records": records, "bytes": bytes, "groups": groups.len()});
-    out.report(&told, || {
+    out.report(&summary, || {
         let (count, bytes, to) = (topics.len(), show_bytes(bytes), args.to.display());
         format!(
             "Backed up {count} topic(s) with {records} record(s) ({bytes}) and the offsets of {} \

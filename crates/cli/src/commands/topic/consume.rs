@@ -6,7 +6,7 @@ use crate::client::admin::offsets::IsolationLevel;
 use crate::client::consume::{Next, Sink};
 use crate::client::{Cluster, TopicPartition};
 use crate::failure::Outcome;
-use crate::io::consume::{Reading, Start, Stop, read_topics};
+use crate::io::consume::{ReadOptions, Start, Stop, read_topics};
 use crate::io::output::{Format, Out};
 use crate::io::progress::Progress;
 use crate::io::record::{to_json, to_text};
@@ -65,7 +65,7 @@ pub(crate) struct TailArgs {
 }
 
 pub(crate) async fn run(args: Args, cluster: &mut Cluster, out: &mut Out) -> Outcome {
-    let reading = Reading {
+    let reading = ReadOptions {
         topics: vec![args.topic],
         partitions: args.partitions,
         start: args.from,
@@ -77,7 +77,7 @@ pub(crate) async fn run(args: Args, cluster: &mut Cluster, out: &mut Out) -> Out
 }
 
 pub(crate) async fn tail(args: TailArgs, cluster: &mut Cluster, out: &mut Out) -> Outcome {
-    let reading = Reading {
+    let reading = ReadOptions {
         topics: vec![args.topic],
         partitions: args.partitions,
         start: Start::Last(args.count.into()),
@@ -158,7 +158,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_place_is_a_word_an_offset_a_count_or_a_time() {
+    fn a_start_position_is_a_keyword_an_offset_a_count_or_a_time() {
         for (text, want) in [
             ("earliest", Some(Start::Earliest)),
             ("latest", Some(Start::Latest)),

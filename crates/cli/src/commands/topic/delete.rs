@@ -5,7 +5,7 @@ use serde_json::json;
 
 use crate::client::admin::offsets::OffsetSpec;
 use crate::client::{Cluster, topic_not_found};
-use crate::commands::first_of;
+use crate::commands::first_failure;
 use crate::failure::{Failure, Outcome};
 use crate::io::output::{Format, Out};
 use crate::pattern::Pattern;
@@ -62,7 +62,7 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
     if !rows.is_empty() {
         out.rows(&["topic", "state"], rows)?;
     }
-    first_of(failures)
+    first_failure(failures)
 }
 
 /// Shows the topics with how much they hold.

@@ -1,4 +1,4 @@
-//! `ottla topic`.
+//! `ottla topic`: manages topics, and produces and consumes records.
 
 mod alter;
 mod backup;

@@ -116,8 +116,8 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
         Acks::Leader => 1,
         Acks::Nobody => 0,
     };
-    let how = ProducerConfig { compression: args.compression.into(), acks };
-    let mut producer = Producer::new(cluster, how).await?;
+    let config = ProducerConfig { compression: args.compression.into(), acks };
+    let mut producer = Producer::new(cluster, config).await?;
     let added = read(args, cluster, &mut producer).await;
     // What stands before a wrong line is written all the same.
     producer.flush(cluster).await.and(added)?;

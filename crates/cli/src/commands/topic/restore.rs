@@ -1,4 +1,4 @@
-//! `ottla topic restore`: puts back what `ottla topic backup` wrote.
+//! `ottla topic restore`: recreates topics and group offsets from the output of `ottla topic backup`.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -50,7 +50,7 @@ pub(crate) struct Args {
 
 /// Settings that are in force only once the records are there: they would refuse some, change their times, or delete
 /// them on the way. Until then these values hold.
-const LATER: [(&str, &str); 7] = [
+const DEFERRED_CONFIGS: [(&str, &str); 7] = [
     ("max.message.bytes", "2147483647"),
     ("message.timestamp.type", "CreateTime"),
     ("message.timestamp.before.max.ms", "9223372036854775807"),
@@ -61,7 +61,7 @@ const LATER: [(&str, &str); 7] = [
 ];
 
 /// Offsets that groups had committed, by partition and old offset; the new ones are filled in.
-type Marks = BTreeMap<TopicPartition, BTreeMap<i64, i64>>;
+type OffsetMap = BTreeMap<TopicPartition, BTreeMap<i64, i64>>;
 
 pub(super) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Outcome {
     let manifest = manifest(&args.from)?;
@@ -86,11 +86,11 @@ pub(super) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
             "--as requires exactly one topic, but {count} are selected"
         )));
     }
-    let mut marks = marks(&groups);
+    let mut offset_map = offset_map(&groups);
     let there = cluster.all_topics().await?;
-    let is_there = |name: &str| there.iter().any(|topic| topic.name.as_deref() == Some(name));
+    let exists = |name: &str| there.iter().any(|topic| topic.name.as_deref() == Some(name));
     let targets = chosen.iter().map(|topic| args.name.as_deref().unwrap_or(text(topic, "topic")));
-    if let Some(name) = targets.into_iter().find(|name| is_there(name)) {
+    if let Some(name) = targets.into_iter().find(|name| exists(name)) {
         return Err(Failure::Failed(format!(
             "topic {name} already exists; delete it, or restore under another name with --as"
         )));
@@ -109,8 +109,9 @@ pub(super) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
             let partition = TopicPartition::new(name, i32::try_from(index).unwrap_or(i32::MAX));
             let expected = topic.pointer(&format!("/records/{index}")).and_then(Value::as_u64);
             let expected = expected.unwrap_or(0);
-            let marks = marks.entry(partition.clone()).or_default();
-            let work = write(cluster, args, target, &partition, expected, marks, &mut progress);
+            let offset_map = offset_map.entry(partition.clone()).or_default();
+            let work =
+                write(cluster, args, target, &partition, expected, offset_map, &mut progress);
             sent += until_signal(work).await?;
         }
 
@@ -119,7 +120,7 @@ pub(super) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
     progress.finish();
     let moved = match args.name {
         Some(_) => 0,
-        None => commit(cluster, &groups, &marks, &chosen).await?,
+        None => commit(cluster, &groups, &offset_map, &chosen).await?,
     };
     let value = json!({"topics": chosen.len(), "records": sent, "groups": moved});
     out.report(&value, || {
@@ -148,12 +149,12 @@ fn offsets(group: &Value) -> impl Iterator<Item = (TopicPartition, i64)> {
     rows.map(|row| (partition_of(row), number(row, "offset")))
 }
 
-fn marks(groups: &[Value]) -> Marks {
-    let mut marks = Marks::new();
+fn offset_map(groups: &[Value]) -> OffsetMap {
+    let mut offset_map = OffsetMap::new();
     for (partition, offset) in groups.iter().flat_map(offsets) {
-        marks.entry(partition).or_default().insert(offset, 0);
+        offset_map.entry(partition).or_default().insert(offset, 0);
     }
-    marks
+    offset_map
 }
 
 /// Makes a topic. Returns the changes of its settings that are to be made when its records are there.
@@ -165,7 +166,7 @@ async fn create(cluster: &mut Cluster, topic: &Value, args: &Args) -> Outcome<Ve
     let kept = kept.filter_map(|(key, value)| Some((key.clone(), value.as_str()?.to_owned())));
     let wanted: BTreeMap<_, _> = kept.chain(args.configs.iter().cloned()).collect();
     let mut configs = wanted.clone();
-    configs.extend(LATER.map(|(key, value)| (key.to_owned(), value.to_owned())));
+    configs.extend(DEFERRED_CONFIGS.map(|(key, value)| (key.to_owned(), value.to_owned())));
     let configs: Vec<_> = configs.into_iter().collect();
     let new = NewTopic {
         name,
@@ -180,7 +181,7 @@ async fn create(cluster: &mut Cluster, topic: &Value, args: &Args) -> Outcome<Ve
         Some(value) => AlterConfigOp::Set(key.to_owned(), value.clone()),
         None => AlterConfigOp::Delete(key.to_owned()),
     };
-    Ok(LATER.map(change).to_vec())
+    Ok(DEFERRED_CONFIGS.map(change).to_vec())
 }
 
 /// Writes a partition's records, and finds the new offsets of the marks.
@@ -190,7 +191,7 @@ async fn write(
     target: &str,
     partition: &TopicPartition,
     expected: u64,
-    marks: &mut BTreeMap<i64, i64>,
+    offset_map: &mut BTreeMap<i64, i64>,
     progress: &mut Progress,
 ) -> Outcome<u64> {
     let path = segment(&args.from, partition);
@@ -198,12 +199,12 @@ async fn write(
         return Ok(0);
     }
     // A producer for each partition: its memory of sequence numbers ends with it.
-    let how = ProducerConfig { compression: Compression::Lz4, acks: -1 };
-    let mut producer = Producer::new(cluster, how).await?;
+    let config = ProducerConfig { compression: Compression::Lz4, acks: -1 };
+    let mut producer = Producer::new(cluster, config).await?;
     let broken = |why: String| Failure::Failed(format!("{}: {why}", path.display()));
     let mut count = 0;
     // Committed is the next offset to read: the first record that is not before it, or the end.
-    let mut ahead = marks.iter_mut().peekable();
+    let mut ahead = offset_map.iter_mut().peekable();
     for entry in Entries::open(&path)? {
         let (_, entry) = entry.map_err(broken)?;
         let batch = BatchView::parse(&entry).map_err(|error| broken(error.to_string()))?;
@@ -230,7 +231,7 @@ async fn write(
 async fn commit(
     cluster: &mut Cluster,
     groups: &[Value],
-    marks: &Marks,
+    offset_map: &OffsetMap,
     chosen: &[&Value],
 ) -> Outcome<usize> {
     let mut moved = 0;
@@ -238,7 +239,7 @@ async fn commit(
         let is_chosen = |name: &str| chosen.iter().any(|topic| text(topic, "topic") == name);
         let new = offsets(group).filter(|(partition, _)| is_chosen(&partition.topic));
         let new = new.filter_map(|(partition, offset)| {
-            let offset = *marks.get(&partition)?.get(&offset)?;
+            let offset = *offset_map.get(&partition)?.get(&offset)?;
             Some((partition, offset))
         });
         let new: BTreeMap<_, _> = new.collect();
@@ -249,7 +250,7 @@ async fn commit(
         match cluster.alter_consumer_group_offsets(id, &new).await {
             Ok(()) => moved += 1,
             Err(failure @ Failure::Refused(_)) => {
-                crate::failure::tell(format_args!(
+                crate::failure::print_error(format_args!(
                     "ottla: failed to restore the offsets of group {id}: {failure}"
                 ));
             }

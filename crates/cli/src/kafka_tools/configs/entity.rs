@@ -1,4 +1,4 @@
-//! What `kafka-configs` is asked about.
+//! Parses the entity types and names that `kafka-configs` operates on.
 
 use super::super::options::Options;
 

@@ -5,7 +5,7 @@ use crate::client::Cluster;
 use crate::client::admin::groups::{Group, GroupMember};
 use crate::client::admin::lag::PartitionLag;
 use crate::client::by_topic;
-use crate::failure::{Outcome, tell_as_kafka};
+use crate::failure::{Outcome, print_tool_error};
 use crate::io::output::Out;
 use crate::kafka_tools::options::Options;
 
@@ -21,13 +21,13 @@ pub(super) async fn run(options: &Options, cluster: &mut Cluster, out: &mut Out)
         let group = cluster.describe_group(&name).await?;
         if group.state == "Dead" {
             // Brokers before 4.0 describe a group that is not there as dead.
-            tell_as_kafka(format_args!("\nConsumer group '{name}' does not exist."));
+            print_tool_error(format_args!("\nConsumer group '{name}' does not exist."));
             continue;
         }
         if group.members.is_empty() {
-            tell_as_kafka(format_args!("\nConsumer group '{name}' has no active members."));
+            print_tool_error(format_args!("\nConsumer group '{name}' has no active members."));
         } else if group.state.ends_with("Rebalance") || group.state == "Reconciling" {
-            tell_as_kafka(format_args!("\nWarning: Consumer group '{name}' is rebalancing."));
+            print_tool_error(format_args!("\nWarning: Consumer group '{name}' is rebalancing."));
         }
         let verbose = options.has("verbose");
         if options.has("members") {

@@ -1,4 +1,4 @@
-//! Keys and values of records as Kafka's tool prints them.
+//! Decodes record keys and values as `kafka-dump-log` prints them.
 
 use std::borrow::Cow;
 

@@ -1,4 +1,4 @@
-//! Indexes and producer snapshots.
+//! Prints and verifies indexes and producer snapshots for `kafka-dump-log`.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -42,7 +42,7 @@ fn differences(head: &str, path: &Path, lines: &[String], out: &mut Out) -> Outc
     Ok(())
 }
 
-pub(super) fn offsets((path, base): (&Path, i64), options: &Options, out: &mut Out) -> Outcome {
+pub(super) fn offsets(path: &Path, base: i64, options: &Options, out: &mut Out) -> Outcome {
     let entries = offset_index(&read(path)?, Offset(base));
     if options.has("index-sanity-check") {
         let sound =
@@ -64,7 +64,7 @@ pub(super) fn offsets((path, base): (&Path, i64), options: &Options, out: &mut O
     differences("Mismatches in", path, &wrong, out)
 }
 
-pub(super) fn times((path, base): (&Path, i64), options: &Options, out: &mut Out) -> Outcome {
+pub(super) fn times(path: &Path, base: i64, options: &Options, out: &mut Out) -> Outcome {
     let entries = time_index(&read(path)?, Offset(base));
     if options.has("index-sanity-check") {
         return sanity(path, entries.is_sorted(), out);

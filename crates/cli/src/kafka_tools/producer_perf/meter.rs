@@ -1,4 +1,4 @@
-//! What `kafka-producer-perf-test` measures and prints.
+//! The throughput and latency statistics of `kafka-producer-perf-test`.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -78,7 +78,7 @@ impl Count {
 
 /// Measures from the moment a record is added until it is acknowledged.
 pub(super) struct Meter {
-    begun: Instant,
+    started: Instant,
     all: Count,
     window: Count,
     steady: Option<Count>,
@@ -94,7 +94,7 @@ pub(super) struct Meter {
 impl Meter {
     pub(super) fn new(plan: &Plan) -> Self {
         Self {
-            begun: Instant::now(),
+            started: Instant::now(),
             all: Count::new(plan.records),
             window: Count::new(u64::MAX),
             steady: None,
@@ -143,7 +143,7 @@ impl Meter {
     /// How long to wait before the next record, to be no faster than told.
     pub(super) fn ahead(&self, added: u64, throughput: Option<f64>) -> Option<Duration> {
         let due = Duration::try_from_secs_f64(added as f64 / throughput?).unwrap_or(Duration::MAX);
-        due.checked_sub(self.begun.elapsed()).filter(|pause| *pause >= Duration::from_millis(1))
+        due.checked_sub(self.started.elapsed()).filter(|pause| *pause >= Duration::from_millis(1))
     }
 
     pub(super) fn finish(mut self, out: &mut Out) -> Outcome {

@@ -1,4 +1,4 @@
-//! What `kafka-reassign-partitions` asks of brokers.
+//! The steps of `kafka-reassign-partitions` that query or change the cluster.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -23,16 +23,16 @@ pub(super) async fn assign(
     wanted: &BTreeMap<TopicPartition, Option<Vec<i32>>>,
     may_change_factor: bool,
 ) -> Outcome<Vec<String>> {
-    let refused = cluster.alter_partition_reassignments(wanted, may_change_factor).await?;
+    let rejected = cluster.alter_partition_reassignments(wanted, may_change_factor).await?;
     let line = |(partition, failure): &(_, _)| format!("{partition}: {}", message_of(failure));
-    Ok(refused.iter().map(line).collect())
+    Ok(rejected.iter().map(line).collect())
 }
 
 /// The brokers that have the partitions of topics. Absent topics are left out.
 pub(super) async fn assigned(cluster: &mut Cluster, topics: &[String]) -> Outcome<Assignment> {
-    let answer = cluster.metadata(Some(topics)).await?;
+    let response = cluster.metadata(Some(topics)).await?;
     let mut found = Assignment::new();
-    for topic in answer.topics {
+    for topic in response.topics {
         let name = topic.name.as_deref().unwrap_or_default();
         if topic.error_code == ErrorCode::UnknownTopicOrPartition.code() {
             continue;

@@ -1,4 +1,4 @@
-//! What a file asks for, and what follows from it without asking a broker.
+//! Parses, validates, generates and renders the JSON files of `kafka-reassign-partitions`.
 
 use std::collections::{BTreeMap, BTreeSet};
 

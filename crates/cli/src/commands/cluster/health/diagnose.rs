@@ -1,8 +1,8 @@
-//! Why replicas are missing.
+//! Finds out why each out-of-sync replica is not in the ISR.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::snapshot::{Broker, Look, Missing, Partition, Why, describe_log_dirs};
+use super::snapshot::{Broker, Cause, MissingReplica, Partition, Snapshot, describe_log_dirs};
 use crate::client::admin::configs::ConfigResource;
 use crate::client::admin::log_dirs::logs_in;
 use crate::client::admin::reassignments::PartitionReassignment;
@@ -12,7 +12,7 @@ use crate::failure::{Outcome, check};
 
 /// What is asked for once replicas are missing.
 #[derive(Debug, Default)]
-struct Facts {
+struct Details {
     /// What each broker that answers has of the replicas that are missing on it.
     present: BTreeMap<i32, BTreeSet<TopicPartition>>,
     /// Where the logs of missing replicas end, and those of their leaders.
@@ -25,42 +25,44 @@ struct Facts {
 }
 
 /// Finds the missing replicas of every partition, and asks their nodes and leaders why.
-pub(super) async fn explain(cluster: &mut Cluster, look: &mut Look) -> Outcome {
-    let mut lacking: BTreeMap<i32, Vec<TopicPartition>> = BTreeMap::new();
-    for part in &look.partitions {
-        for node in missing(part, look) {
-            lacking.entry(node).or_default().push(part.name.clone());
+pub(super) async fn explain(cluster: &mut Cluster, snapshot: &mut Snapshot) -> Outcome {
+    let mut by_broker: BTreeMap<i32, Vec<TopicPartition>> = BTreeMap::new();
+    for part in &snapshot.partitions {
+        for node in missing(part, snapshot) {
+            by_broker.entry(node).or_default().push(part.name.clone());
         }
     }
-    let mut facts = Facts::default();
+    let mut details = Details::default();
     for id in cluster.nodes.keys().copied().collect::<Vec<_>>() {
-        let wanted = lacking.get(&id).map_or(&[][..], Vec::as_slice);
-        let state = directories(cluster, id, wanted, &mut facts).await?;
-        if let Some(node) = look.nodes.get_mut(&id) {
+        let wanted = by_broker.get(&id).map_or(&[][..], Vec::as_slice);
+        let state = directories(cluster, id, wanted, &mut details).await?;
+        if let Some(node) = snapshot.nodes.get_mut(&id) {
             node.broker = Some(state);
         }
     }
-    if !lacking.is_empty() {
-        let topics: BTreeSet<_> = lacking.values().flatten().map(|part| &part.topic).collect();
+    if !by_broker.is_empty() {
+        let topics: BTreeSet<_> = by_broker.values().flatten().map(|part| &part.topic).collect();
         let topics: Vec<_> = topics.into_iter().cloned().collect();
-        facts.throttled = cluster.topic_config_values(&topics, &REPLICA_KEYS).await?;
-        facts.throttled.retain(|_, lists| lists.values().any(|list| !list.is_empty()));
+        details.throttled = cluster.topic_config_values(&topics, &REPLICA_KEYS).await?;
+        details.throttled.retain(|_, lists| lists.values().any(|list| !list.is_empty()));
         // Controllers without a leader do not tell, and that is told already.
-        facts.moving = cluster.list_partition_reassignments().await.unwrap_or_default();
-        log_ends(cluster, look, &mut facts).await;
-        rates(cluster, look, &mut facts).await?;
+        details.moving = cluster.list_partition_reassignments().await.unwrap_or_default();
+        log_ends(cluster, snapshot, &mut details).await;
+        rates(cluster, snapshot, &mut details).await?;
     }
-    let mut parts = std::mem::take(&mut look.partitions);
+    let mut parts = std::mem::take(&mut snapshot.partitions);
     for part in &mut parts {
-        part.missing = missing(part, look).map(|node| one(part, node, look, &facts)).collect();
+        part.missing = missing(part, snapshot)
+            .map(|node| missing_replica(part, node, snapshot, &details))
+            .collect();
     }
-    look.partitions = parts;
+    snapshot.partitions = parts;
     Ok(())
 }
 
 /// The nodes whose replica is not in sync, or that are down.
-fn missing<'a>(part: &'a Partition, look: &'a Look) -> impl Iterator<Item = i32> + 'a {
-    let is_missing = |node: &i32| !part.isr.contains(node) || look.is_down(*node);
+fn missing<'a>(part: &'a Partition, snapshot: &'a Snapshot) -> impl Iterator<Item = i32> + 'a {
+    let is_missing = |node: &i32| !part.isr.contains(node) || snapshot.is_down(*node);
     part.replicas.iter().copied().filter(is_missing)
 }
 
@@ -69,95 +71,101 @@ async fn directories(
     cluster: &mut Cluster,
     broker: i32,
     wanted: &[TopicPartition],
-    facts: &mut Facts,
+    details: &mut Details,
 ) -> Outcome<Broker> {
-    let answer = match describe_log_dirs(cluster, broker, wanted).await {
-        Ok(answer) => answer,
-        Err(failure) if super::may_pass(&failure) => {
-            return Ok(Broker::Silent(failure.to_string()));
+    let response = match describe_log_dirs(cluster, broker, wanted).await {
+        Ok(response) => response,
+        Err(failure) if super::is_transient(&failure) => {
+            return Ok(Broker::Unresponsive(failure.to_string()));
         }
         Err(failure) => return Err(failure),
     };
-    check(format_args!("DescribeLogDirs of broker {broker}"), answer.error_code, None)?;
+    check(format_args!("DescribeLogDirs of broker {broker}"), response.error_code, None)?;
     let mut failed = Vec::new();
     let mut present = BTreeSet::new();
-    for directory in &answer.results {
+    for directory in &response.results {
         if directory.error_code != 0 {
             failed.push(directory.log_dir.to_string());
         }
         let current = logs_in(directory).filter(|(_, log)| !log.is_future_key);
         present.extend(current.map(|(partition, _)| partition));
     }
-    facts.present.insert(broker, present);
+    details.present.insert(broker, present);
     Ok(Broker::Up(failed))
 }
 
 /// How far the missing replicas and their leaders are. Who does not answer leaves that open.
-async fn log_ends(cluster: &mut Cluster, look: &Look, facts: &mut Facts) {
+async fn log_ends(cluster: &mut Cluster, snapshot: &Snapshot, details: &mut Details) {
     let mut wanted: BTreeMap<i32, Vec<TopicPartition>> = BTreeMap::new();
-    for part in look.partitions.iter().filter(|part| part.leader >= 0) {
-        let here = |node: &i32| facts.present.get(node).is_some_and(|all| all.contains(&part.name));
-        let behind: Vec<_> = missing(part, look).filter(here).collect();
+    for part in snapshot.partitions.iter().filter(|part| part.leader >= 0) {
+        let here =
+            |node: &i32| details.present.get(node).is_some_and(|all| all.contains(&part.name));
+        let behind: Vec<_> = missing(part, snapshot).filter(here).collect();
         if !behind.is_empty() {
             for node in behind.into_iter().chain([part.leader]) {
                 wanted.entry(node).or_default().push(part.name.clone());
             }
         }
     }
-    for (node, partitions) in wanted.into_iter().filter(|(node, _)| look.is_up(*node)) {
+    for (node, partitions) in wanted.into_iter().filter(|(node, _)| snapshot.is_up(*node)) {
         if let Ok(ends) = cluster.list_log_end_offsets(node, &partitions).await {
-            facts.ends.insert(node, ends);
+            details.ends.insert(node, ends);
         }
     }
 }
 
 /// The rates of brokers, once there are replicas that they are for.
-async fn rates(cluster: &mut Cluster, look: &Look, facts: &mut Facts) -> Outcome {
-    if facts.throttled.is_empty() {
+async fn rates(cluster: &mut Cluster, snapshot: &Snapshot, details: &mut Details) -> Outcome {
+    if details.throttled.is_empty() {
         return Ok(());
     }
-    for id in look.nodes.keys().copied().filter(|id| look.is_up(*id)) {
+    for id in snapshot.nodes.keys().copied().filter(|id| snapshot.is_up(*id)) {
         let entries = cluster.describe_config(&ConfigResource::broker(id), false).await?;
         for key in RATE_KEYS {
             let entry = entries.iter().find(|entry| entry.name == key);
             let rate = entry.and_then(|entry| entry.value.as_ref()?.parse().ok());
             if let Some(rate) = rate.filter(|rate| *rate < i64::MAX) {
-                facts.rates.insert((id, key), rate);
+                details.rates.insert((id, key), rate);
             }
         }
     }
     Ok(())
 }
 
-fn one(part: &Partition, node: i32, look: &Look, facts: &Facts) -> Missing {
-    let end = |node: i32| facts.ends.get(&node)?.get(&part.name).copied();
+fn missing_replica(
+    part: &Partition,
+    node: i32,
+    snapshot: &Snapshot,
+    details: &Details,
+) -> MissingReplica {
+    let end = |node: i32| details.ends.get(&node)?.get(&part.name).copied();
     let behind = end(part.leader).zip(end(node)).map(|(leader, here)| (leader - here).max(0));
-    let moving = facts.moving.get(&part.name);
-    let is_there = facts.present.get(&node).is_some_and(|all| all.contains(&part.name));
-    let why = match look.nodes.get(&node).and_then(|node| node.broker.as_ref()) {
-        None | Some(Broker::Down) => Why::NodeDown,
-        Some(Broker::Silent(_)) => Why::NoAnswer,
-        Some(Broker::Up(failed)) if !is_there && !failed.is_empty() => {
-            Why::Directory(failed.clone())
+    let moving = details.moving.get(&part.name);
+    let is_present = details.present.get(&node).is_some_and(|all| all.contains(&part.name));
+    let why = match snapshot.nodes.get(&node).and_then(|node| node.broker.as_ref()) {
+        None | Some(Broker::Down) => Cause::NodeDown,
+        Some(Broker::Unresponsive(_)) => Cause::NoResponse,
+        Some(Broker::Up(failed)) if !is_present && !failed.is_empty() => {
+            Cause::Directory(failed.clone())
         }
-        Some(Broker::Up(_)) if !is_there => Why::NoReplica,
-        Some(Broker::Up(_)) => match throttle(part, node, facts).filter(|_| behind != Some(0)) {
-            Some(rate) => Why::Throttled(rate),
-            None => Why::Lag,
+        Some(Broker::Up(_)) if !is_present => Cause::NoReplica,
+        Some(Broker::Up(_)) => match throttle(part, node, details).filter(|_| behind != Some(0)) {
+            Some(rate) => Cause::Throttled(rate),
+            None => Cause::Lag,
         },
     };
     let is_moving = moving.is_some_and(|moving| moving.adding.contains(&node));
-    Missing { node, why, is_moving, behind }
+    MissingReplica { node, why, is_moving, behind }
 }
 
 /// The lowest rate that applies to what a node gets of the partition's leader.
-fn throttle(part: &Partition, follower: i32, facts: &Facts) -> Option<i64> {
-    let lists = facts.throttled.get(&part.name.topic)?;
+fn throttle(part: &Partition, follower: i32, details: &Details) -> Option<i64> {
+    let lists = details.throttled.get(&part.name.topic)?;
     let rate = |((list, rate), node): ((&str, &'static str), i32)| {
         let replica = format!("{}:{node}", part.name.partition);
         let is_listed = |one: &str| one.trim() == "*" || one.trim() == replica;
         let is_throttled = lists.get(list)?.split(',').any(is_listed);
-        facts.rates.get(&(node, rate)).copied().filter(|_| is_throttled)
+        details.rates.get(&(node, rate)).copied().filter(|_| is_throttled)
     };
     REPLICA_KEYS.into_iter().zip(RATE_KEYS).zip([part.leader, follower]).filter_map(rate).min()
 }
@@ -174,13 +182,13 @@ mod tests {
         let nodes = [
             broker(1, Broker::Up(Vec::new())),
             broker(2, Broker::Down),
-            broker(3, Broker::Silent("refused".into())),
+            broker(3, Broker::Unresponsive("refused".into())),
             broker(4, Broker::Up(vec!["/d".into()])),
             broker(5, Broker::Up(Vec::new())),
             broker(6, Broker::Up(vec!["/d".into()])),
             broker(7, Broker::Up(Vec::new())),
         ];
-        let look = Look { nodes: nodes.into(), ..Look::default() };
+        let snapshot = Snapshot { nodes: nodes.into(), ..Snapshot::default() };
         let part = Partition {
             name: name.clone(),
             leader: 1,
@@ -192,27 +200,28 @@ mod tests {
         let here = || BTreeSet::from([name.clone()]);
         let end = |end: i64| BTreeMap::from([(name.clone(), end)]);
         let ([_, list], [_, rate]) = (REPLICA_KEYS, RATE_KEYS);
-        let mut facts = Facts {
+        let mut details = Details {
             present: [(6, here()), (7, here())].into(),
             ends: [(1, end(100)), (6, end(90)), (7, end(40))].into(),
             throttled: [("t".into(), [(list.into(), "3:6,4:7".into())].into())].into(),
             rates: [((6, rate), 10), ((7, rate), 1000)].into(),
-            ..Facts::default()
+            ..Details::default()
         };
-        facts.moving.insert(
+        details.moving.insert(
             name,
             PartitionReassignment { adding: vec![5], ..PartitionReassignment::default() },
         );
-        let found: Vec<_> =
-            missing(&part, &look).map(|node| one(&part, node, &look, &facts)).collect();
+        let found: Vec<_> = missing(&part, &snapshot)
+            .map(|node| missing_replica(&part, node, &snapshot, &details))
+            .collect();
         let whys: Vec<_> = found.iter().map(|one| one.why.clone()).collect();
         let want = [
-            Why::NodeDown,
-            Why::NoAnswer,
-            Why::Directory(vec!["/d".into()]),
-            Why::NoReplica,
-            Why::Lag,
-            Why::Throttled(1000),
+            Cause::NodeDown,
+            Cause::NoResponse,
+            Cause::Directory(vec!["/d".into()]),
+            Cause::NoReplica,
+            Cause::Lag,
+            Cause::Throttled(1000),
         ];
         assert_eq!(whys, want);
         let behind: Vec<_> = found.iter().map(|one| one.behind).collect();

@@ -1,4 +1,4 @@
-//! `ottla cluster health`.
+//! `ottla cluster health`: checks the cluster once, or polls until it is healthy or a node is safe to stop.
 
 mod diagnose;
 mod report;
@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use ottla_protocol::ErrorCode;
 
-use self::snapshot::Look;
+use self::snapshot::Snapshot;
 use crate::client::{Cluster, Target, is_retriable};
 use crate::commands::Common;
 use crate::failure::{Failure, Outcome};
@@ -57,15 +57,15 @@ pub(super) fn run(args: &Args, common: &Common) -> Outcome {
     block_on(async {
         let done = match args.wait {
             None => {
-                let found = look(&mut target).await?;
+                let found = take_snapshot(&mut target).await?;
                 report::show(args.node, &found, &mut out)
             }
-            Some(patience) => {
-                let begun = Instant::now();
-                let until = args.node.map_or(Until::Well, Until::SafeToStop);
-                let found = until_signal(wait(until, target, patience)).await?;
+            Some(timeout) => {
+                let started = Instant::now();
+                let until = args.node.map_or(Until::Healthy, Until::SafeToStop);
+                let found = until_signal(wait(until, target, timeout)).await?;
                 let done = report::show(args.node, &found, &mut out);
-                done.map_err(|failure| after(begun, failure))
+                done.map_err(|failure| add_wait_time(started, failure))
             }
         };
         out.flush()?;
@@ -74,10 +74,10 @@ pub(super) fn run(args: &Args, common: &Common) -> Outcome {
 }
 
 /// A finding with how long it was waited for something better.
-fn after(begun: Instant, failure: Failure) -> Failure {
+fn add_wait_time(started: Instant, failure: Failure) -> Failure {
     match failure {
         Failure::Failed(why) => {
-            let waited = i64::try_from(begun.elapsed().as_millis()).unwrap_or(i64::MAX);
+            let waited = i64::try_from(started.elapsed().as_millis()).unwrap_or(i64::MAX);
             Failure::Failed(format!("{why}, after {}", show_duration(waited)))
         }
         other => other,
@@ -85,9 +85,9 @@ fn after(begun: Instant, failure: Failure) -> Failure {
 }
 
 /// Looks once, through any broker that answers; `target` learns the others.
-async fn look(target: &mut Target) -> Outcome<Look> {
+async fn take_snapshot(target: &mut Target) -> Outcome<Snapshot> {
     let mut cluster = Cluster::connect(target.clone()).await?;
-    let found = snapshot::look(&mut cluster).await;
+    let found = snapshot::take(&mut cluster).await;
     target.brokers = cluster.addresses();
     found
 }
@@ -95,15 +95,15 @@ async fn look(target: &mut Target) -> Outcome<Look> {
 /// Looks until all is as it should be, or `patience` is at its end. Returns the last look.
 ///
 /// Each look begins anew: the broker that answered before may be the one that restarts.
-async fn wait(until: Until, mut target: Target, patience: Duration) -> Outcome<Look> {
-    let (begun, one) = (Instant::now(), target.timeout);
+async fn wait(until: Until, mut target: Target, timeout: Duration) -> Outcome<Snapshot> {
+    let (started, one) = (Instant::now(), target.timeout);
     loop {
-        target.timeout = one.min(patience.saturating_sub(begun.elapsed()).max(PAUSE));
-        let found = look(&mut target).await;
-        let is_over = begun.elapsed() + PAUSE > patience;
+        target.timeout = one.min(timeout.saturating_sub(started.elapsed()).max(PAUSE));
+        let found = take_snapshot(&mut target).await;
+        let is_over = started.elapsed() + PAUSE > timeout;
         match found {
-            Ok(found) if is_over || until.is_there(&found) => return Ok(found),
-            Err(failure) if is_over || !may_pass(&failure) => return Err(failure),
+            Ok(found) if is_over || until.is_met(&found) => return Ok(found),
+            Err(failure) if is_over || !is_transient(&failure) => return Err(failure),
             _ => tokio::time::sleep(PAUSE).await,
         }
     }
@@ -113,33 +113,33 @@ async fn wait(until: Until, mut target: Target, patience: Duration) -> Outcome<L
 #[derive(Debug, Clone, Copy)]
 pub(in crate::commands) enum Until {
     /// All is as it should be.
-    Well,
+    Healthy,
     /// The others can do without this node.
     SafeToStop(i32),
     /// This node runs and has everything.
-    Back(i32),
+    CaughtUp(i32),
 }
 
 impl Until {
-    fn is_there(self, look: &Look) -> bool {
+    fn is_met(self, snapshot: &Snapshot) -> bool {
         match self {
-            Self::Well => report::is_well(None, look),
-            Self::SafeToStop(node) => report::is_well(Some(node), look),
-            Self::Back(node) => look.has_all(node),
+            Self::Healthy => report::is_healthy(None, snapshot),
+            Self::SafeToStop(node) => report::is_healthy(Some(node), snapshot),
+            Self::CaughtUp(node) => snapshot.is_caught_up(node),
         }
     }
 
     /// Why nothing more is done once the patience is at its end.
-    fn missed(self) -> String {
+    fn timeout_message(self) -> String {
         match self {
-            Self::Well => {
+            Self::Healthy => {
                 "the cluster is unhealthy; run `ottla cluster health` for details".to_owned()
             }
             Self::SafeToStop(node) => format!(
                 "node {node} is not safe to stop; run `ottla cluster health --node {node}` for \
                  details"
             ),
-            Self::Back(node) => {
+            Self::CaughtUp(node) => {
                 format!("node {node} has not caught up yet; run `ottla cluster health` for details")
             }
         }
@@ -153,19 +153,23 @@ impl Until {
 pub(in crate::commands) async fn wait_for(
     until: Until,
     target: Target,
-    patience: Duration,
+    timeout: Duration,
 ) -> Outcome {
-    let found = wait(until, target, patience).await?;
-    if until.is_there(&found) { Ok(()) } else { Err(Failure::Failed(until.missed())) }
+    let found = wait(until, target, timeout).await?;
+    if until.is_met(&found) { Ok(()) } else { Err(Failure::Failed(until.timeout_message())) }
 }
 
 /// How many partitions lack a leader or replicas.
 pub(in crate::commands) async fn problems(cluster: &mut Cluster) -> Outcome<usize> {
-    let look = snapshot::look(cluster).await?;
-    Ok(look.partitions.iter().filter(|part| part.leader < 0 || !part.missing.is_empty()).count())
+    let snapshot = snapshot::take(cluster).await?;
+    Ok(snapshot
+        .partitions
+        .iter()
+        .filter(|part| part.leader < 0 || !part.missing.is_empty())
+        .count())
 }
 
 /// Whether a cluster whose nodes restart may answer so.
-fn may_pass(failure: &Failure) -> bool {
+fn is_transient(failure: &Failure) -> bool {
     is_retriable(failure) || failure.code() == Some(ErrorCode::RequestTimedOut)
 }

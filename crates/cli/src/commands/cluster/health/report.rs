@@ -1,11 +1,11 @@
-//! What was found, for people and for programs.
+//! Prints a health snapshot as text or JSON.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 
-use super::snapshot::{Broker, Look, Missing, Partition, Quorum, Why};
-use super::stop_impact::{Controllers, Harm, harm};
+use super::snapshot::{Broker, Cause, MissingReplica, Partition, Quorum, Snapshot};
+use super::stop_impact::{QuorumLoss, StopImpact, impact};
 use crate::client::TopicPartition;
 use crate::failure::{Failure, Outcome};
 use crate::io::output::{Out, show_bytes, table};
@@ -44,11 +44,11 @@ impl State {
 }
 
 /// Whether all is as it should be: of a node that it is safe to stop, else everywhere.
-pub(super) fn is_well(node: Option<i32>, look: &Look) -> bool {
+pub(super) fn is_healthy(node: Option<i32>, snapshot: &Snapshot) -> bool {
     match node {
         // A node that does not exist is not waited for.
-        Some(node) => harm(look).get(&node).is_none_or(Harm::is_none),
-        None => problems(look).is_empty() && faults(look).next().is_none(),
+        Some(node) => impact(snapshot).get(&node).is_none_or(StopImpact::is_none),
+        None => problems(snapshot).is_empty() && faults(snapshot).next().is_none(),
     }
 }
 
@@ -56,62 +56,63 @@ pub(super) fn is_well(node: Option<i32>, look: &Look) -> bool {
 ///
 /// # Errors
 /// [`Failure::Failed`] if not all is well.
-pub(super) fn show(node: Option<i32>, look: &Look, out: &mut Out) -> Outcome {
+pub(super) fn show(node: Option<i32>, snapshot: &Snapshot, out: &mut Out) -> Outcome {
     match node {
-        Some(node) => show_node(node, look, out),
-        None => show_all(look, out),
+        Some(node) => show_node(node, snapshot, out),
+        None => show_all(snapshot, out),
     }
 }
 
-fn show_node(node: i32, look: &Look, out: &mut Out) -> Outcome {
-    let all = harm(look);
-    let Some(harm) = all.get(&node) else {
+fn show_node(node: i32, snapshot: &Snapshot, out: &mut Out) -> Outcome {
+    let all = impact(snapshot);
+    let Some(impact) = all.get(&node) else {
         let known: Vec<_> = all.keys().map(ToString::to_string).collect();
         let known = known.join(", ");
         return Err(Failure::NotFound(format!("node {node} does not exist; known nodes: {known}")));
     };
-    out.report(&node_value(node, harm, look), || match harm.is_none() {
-        true if look.is_down(node) => format!("Node {node} is down."),
+    out.report(&node_value(node, impact, snapshot), || match impact.is_none() {
+        true if snapshot.is_down(node) => format!("Node {node} is down."),
         true => format!("Node {node} is safe to stop."),
         false => String::new(),
     })?;
-    match harm.is_none() {
+    match impact.is_none() {
         true => Ok(()),
-        false => {
-            Err(Failure::Failed(format!("node {node} is not safe to stop: {}", sentence(harm))))
-        }
+        false => Err(Failure::Failed(format!(
+            "node {node} is not safe to stop: {}",
+            describe_impact(impact)
+        ))),
     }
 }
 
-fn show_all(look: &Look, out: &mut Out) -> Outcome {
-    let problems = problems(look);
-    let harms = harm(look);
-    let brokers = look.nodes.values().filter(|node| node.broker.is_some()).count();
-    let found = problems.len() + faults(look).count();
-    let nodes = harms.iter().map(|(node, harm)| node_value(*node, harm, look));
+fn show_all(snapshot: &Snapshot, out: &mut Out) -> Outcome {
+    let problems = problems(snapshot);
+    let impacts = impact(snapshot);
+    let brokers = snapshot.nodes.values().filter(|node| node.broker.is_some()).count();
+    let found = problems.len() + faults(snapshot).count();
+    let nodes = impacts.iter().map(|(node, impact)| node_value(*node, impact, snapshot));
     let value = json!({
         "healthy": found == 0,
         "brokers": brokers,
-        "topics": look.topics,
-        "partitions": look.partitions.len(),
-        "problems": problems.iter().cloned().chain(faults(look).map(line)).collect::<Vec<_>>(),
-        "faults": faults(look).map(fault_value).collect::<Vec<_>>(),
+        "topics": snapshot.topics,
+        "partitions": snapshot.partitions.len(),
+        "problems": problems.iter().cloned().chain(faults(snapshot).map(line)).collect::<Vec<_>>(),
+        "faults": faults(snapshot).map(fault_value).collect::<Vec<_>>(),
         "nodes": nodes.collect::<Vec<_>>(),
     });
     out.report(&value, || {
-        let (topics, partitions) = (look.topics, look.partitions.len());
+        let (topics, partitions) = (snapshot.topics, snapshot.partitions.len());
         let mut text =
             format!("{brokers} broker(s), {topics} topic(s), {partitions} partition(s)\n");
         for problem in &problems {
             text.push_str(problem);
             text.push('\n');
         }
-        text.push_str(&match faults(look).next() {
+        text.push_str(&match faults(snapshot).next() {
             None if problems.is_empty() => "The cluster is healthy.\n".to_owned(),
             None => String::new(),
-            Some(_) => faults_text(look),
+            Some(_) => faults_text(snapshot),
         });
-        text + "\n" + &nodes_text(look, &harms)
+        text + "\n" + &nodes_text(snapshot, &impacts)
     })?;
     match found {
         0 => Ok(()),
@@ -120,13 +121,13 @@ fn show_all(look: &Look, out: &mut Out) -> Outcome {
 }
 
 /// What is wrong with nodes, a sentence each.
-fn problems(look: &Look) -> Vec<String> {
+fn problems(snapshot: &Snapshot) -> Vec<String> {
     let mut problems = Vec::new();
-    for (id, node) in &look.nodes {
+    for (id, node) in &snapshot.nodes {
         match &node.broker {
             None => {}
             Some(Broker::Down) => problems.push(format!("broker {id} is down")),
-            Some(Broker::Silent(why)) => {
+            Some(Broker::Unresponsive(why)) => {
                 problems.push(format!("broker {id} is not responding: {why}"))
             }
             Some(Broker::Up(failed)) => problems.extend(
@@ -134,8 +135,8 @@ fn problems(look: &Look) -> Vec<String> {
             ),
         }
     }
-    match &look.quorum {
-        Quorum::Untold => {}
+    match &snapshot.quorum {
+        Quorum::Unknown => {}
         Quorum::Leaderless(why) => {
             problems.push(format!("the controller quorum has no leader: {why}"))
         }
@@ -147,8 +148,8 @@ fn problems(look: &Look) -> Vec<String> {
 }
 
 /// The partitions that something is wrong with.
-fn faults(look: &Look) -> impl Iterator<Item = (&Partition, State)> {
-    look.partitions.iter().filter_map(|part| Some((part, State::of(part)?)))
+fn faults(snapshot: &Snapshot) -> impl Iterator<Item = (&Partition, State)> {
+    snapshot.partitions.iter().filter_map(|part| Some((part, State::of(part)?)))
 }
 
 fn line((part, state): (&Partition, State)) -> String {
@@ -160,27 +161,27 @@ fn line((part, state): (&Partition, State)) -> String {
         }
         State::UnderReplicated => format!("{name} has {isr} of {all} replicas in sync"),
     };
-    let why = |one: &Missing| format!("node {}: {}", one.node, reason(one, one.behind));
+    let why = |one: &MissingReplica| format!("node {}: {}", one.node, reason(one, one.behind));
     let why: Vec<_> = part.missing.iter().map(why).collect();
     if why.is_empty() { what } else { format!("{what} ({})", why.join("; ")) }
 }
 
 /// Why a replica, or the slowest of several, is missing.
-fn reason(one: &Missing, behind: Option<i64>) -> String {
+fn reason(one: &MissingReplica, behind: Option<i64>) -> String {
     let why = match &one.why {
-        Why::NodeDown => "down".to_owned(),
-        Why::NoAnswer => "no response".to_owned(),
-        Why::Directory(failed) => format!("{} has failed", failed.join(" or ")),
-        Why::NoReplica if one.is_moving => "replica not created yet".to_owned(),
-        Why::NoReplica => "replica missing".to_owned(),
-        Why::Throttled(rate) => {
+        Cause::NodeDown => "down".to_owned(),
+        Cause::NoResponse => "no response".to_owned(),
+        Cause::Directory(failed) => format!("{} has failed", failed.join(" or ")),
+        Cause::NoReplica if one.is_moving => "replica not created yet".to_owned(),
+        Cause::NoReplica => "replica missing".to_owned(),
+        Cause::Throttled(rate) => {
             format!("throttled to {}/s", show_bytes(u64::try_from(*rate).unwrap_or(0)))
         }
-        Why::Lag if behind.is_some() => String::new(),
-        Why::Lag => "behind".to_owned(),
+        Cause::Lag if behind.is_some() => String::new(),
+        Cause::Lag => "behind".to_owned(),
     };
     let moving = if one.is_moving { "being reassigned" } else { "" };
-    let behind = match behind.filter(|_| matches!(one.why, Why::Throttled(_) | Why::Lag)) {
+    let behind = match behind.filter(|_| matches!(one.why, Cause::Throttled(_) | Cause::Lag)) {
         Some(0) => "just caught up".to_owned(),
         Some(records) => format!("lagging by {records} record(s)"),
         None => String::new(),
@@ -192,13 +193,13 @@ fn reason(one: &Missing, behind: Option<i64>) -> String {
 fn fault_value((part, state): (&Partition, State)) -> Value {
     let missing = part.missing.iter().map(|one| {
         let (word, directories, rate) = match &one.why {
-            Why::NodeDown => ("node-down", None, None),
-            Why::NoAnswer => ("no-answer", None, None),
-            Why::Directory(failed) => ("directory", Some(failed), None),
-            Why::Throttled(rate) => ("throttled", None, Some(rate)),
-            Why::NoReplica | Why::Lag if one.is_moving => ("reassigned", None, None),
-            Why::NoReplica => ("no-replica", None, None),
-            Why::Lag => ("lag", None, None),
+            Cause::NodeDown => ("node-down", None, None),
+            Cause::NoResponse => ("no-answer", None, None),
+            Cause::Directory(failed) => ("directory", Some(failed), None),
+            Cause::Throttled(rate) => ("throttled", None, Some(rate)),
+            Cause::NoReplica | Cause::Lag if one.is_moving => ("reassigned", None, None),
+            Cause::NoReplica => ("no-replica", None, None),
+            Cause::Lag => ("lag", None, None),
         };
         json!({
             "node": one.node,
@@ -225,15 +226,15 @@ fn fault_value((part, state): (&Partition, State)) -> Value {
 #[derive(Debug, Default)]
 struct Group<'a> {
     partitions: Vec<i32>,
-    missing: Option<&'a Missing>,
+    missing: Option<&'a MissingReplica>,
     behind: Option<i64>,
 }
 
 /// How many partitions there are in each state, then a table of them by topic and reason.
-fn faults_text(look: &Look) -> String {
+fn faults_text(snapshot: &Snapshot) -> String {
     let mut counts: BTreeMap<State, usize> = BTreeMap::new();
     let mut groups: BTreeMap<_, Group<'_>> = BTreeMap::new();
-    for (part, state) in faults(look) {
+    for (part, state) in faults(snapshot) {
         *counts.entry(state).or_default() += 1;
         let missing = part.missing.iter().map(Some);
         for one in missing.chain(part.missing.is_empty().then_some(None)) {
@@ -289,63 +290,63 @@ fn ranges(partitions: &[i32]) -> String {
     }
 }
 
-fn nodes_text(look: &Look, harms: &BTreeMap<i32, Harm>) -> String {
-    let rows = harms.iter().map(|(node, harm)| {
+fn nodes_text(snapshot: &Snapshot, impacts: &BTreeMap<i32, StopImpact>) -> String {
+    let rows = impacts.iter().map(|(node, impact)| {
         json!({
             "node": node,
-            "state": state_of(*node, look),
-            "safe_to_stop": harm.is_none(),
-            "why_not": sentence(harm),
+            "state": state_of(*node, snapshot),
+            "safe_to_stop": impact.is_none(),
+            "why_not": describe_impact(impact),
         })
     });
     table(&["node", "state", "safe_to_stop", "why_not"], &rows.collect::<Vec<_>>())
 }
 
-fn state_of(node: i32, look: &Look) -> &'static str {
-    match look.nodes.get(&node).and_then(|node| node.broker.as_ref()) {
+fn state_of(node: i32, snapshot: &Snapshot) -> &'static str {
+    match snapshot.nodes.get(&node).and_then(|node| node.broker.as_ref()) {
         Some(Broker::Up(_)) => "up",
         Some(Broker::Down) => "down",
-        Some(Broker::Silent(_)) => "no answer",
+        Some(Broker::Unresponsive(_)) => "no answer",
         None => "controller",
     }
 }
 
-fn node_value(node: i32, harm: &Harm, look: &Look) -> Value {
+fn node_value(node: i32, impact: &StopImpact, snapshot: &Snapshot) -> Value {
     let names = |all: &[TopicPartition]| all.iter().map(ToString::to_string).collect::<Vec<_>>();
-    let left = match harm.controllers {
+    let left = match impact.controllers {
         None => None,
-        Some(Controllers::Leaderless) => Some(0),
-        Some(Controllers::Minority { left, .. }) => Some(left),
+        Some(QuorumLoss::Leaderless) => Some(0),
+        Some(QuorumLoss::Minority { left, .. }) => Some(left),
     };
     json!({
         "node": node,
-        "state": state_of(node, look),
-        "controller": match &look.quorum {
+        "state": state_of(node, snapshot),
+        "controller": match &snapshot.quorum {
             Quorum::Voters(voters) => Some(voters.contains_key(&node)),
             _ => None,
         },
-        "safe_to_stop": harm.is_none(),
-        "only_replica": names(&harm.only_here),
-        "no_leader": names(&harm.leaderless),
-        "under_min_isr": names(&harm.below_min_isr),
+        "safe_to_stop": impact.is_none(),
+        "only_replica": names(&impact.only_replica),
+        "no_leader": names(&impact.leaderless),
+        "under_min_isr": names(&impact.below_min_isr),
         "controllers_left": left,
     })
 }
 
 /// What stopping a node would do.
-fn sentence(harm: &Harm) -> String {
+fn describe_impact(impact: &StopImpact) -> String {
     let partitions = [
-        (&harm.only_here, "have their only replica here"),
-        (&harm.leaderless, "would have no leader"),
-        (&harm.below_min_isr, "would fall below min.insync.replicas"),
+        (&impact.only_replica, "have their only replica here"),
+        (&impact.leaderless, "would have no leader"),
+        (&impact.below_min_isr, "would fall below min.insync.replicas"),
     ];
     let partitions = partitions.into_iter().filter(|(all, _)| !all.is_empty());
     let mut parts: Vec<_> = partitions
         .map(|(all, what)| format!("{} partition(s) {what} ({})", all.len(), topics(all)))
         .collect();
-    parts.extend(harm.controllers.map(|controllers| match controllers {
-        Controllers::Leaderless => "the controller quorum has no leader".to_owned(),
-        Controllers::Minority { left, all } => {
+    parts.extend(impact.controllers.map(|controllers| match controllers {
+        QuorumLoss::Leaderless => "the controller quorum has no leader".to_owned(),
+        QuorumLoss::Minority { left, all } => {
             format!("the quorum would lose its majority ({left} of {all} controllers left)")
         }
     }));
@@ -368,8 +369,9 @@ mod tests {
 
     #[test]
     fn thousands_of_partitions_take_few_lines() {
-        let missing = |behind| Missing { node: 2, why: Why::Lag, is_moving: false, behind };
-        let partition = |topic: &str, index: i32, missing: Vec<Missing>| Partition {
+        let missing =
+            |behind| MissingReplica { node: 2, why: Cause::Lag, is_moving: false, behind };
+        let partition = |topic: &str, index: i32, missing: Vec<MissingReplica>| Partition {
             name: TopicPartition::new(topic, index),
             leader: 1,
             replicas: vec![1, 2],
@@ -384,7 +386,7 @@ mod tests {
             partitions.push(partition(&format!("t{topic}"), 0, vec![missing(Some(0))]));
         }
         partitions[1].missing.clear();
-        let text = faults_text(&Look { partitions, ..Look::default() });
+        let text = faults_text(&Snapshot { partitions, ..Snapshot::default() });
         let lines: Vec<_> = text.lines().collect();
         assert_eq!(lines[0], "Partitions: 5029 under-replicated");
         assert_eq!(

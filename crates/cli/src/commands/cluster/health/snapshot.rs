@@ -1,4 +1,4 @@
-//! What brokers and controllers say at one moment.
+//! Collects the state of the brokers, the controller quorum and the partitions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -12,16 +12,16 @@ use crate::client::{Cluster, TopicPartition};
 use crate::failure::{Failure, Outcome};
 
 /// How long one node is waited for, unless `--timeout-ms` is less.
-const PATIENCE: Duration = Duration::from_secs(5);
+const NODE_TIMEOUT: Duration = Duration::from_secs(5);
 /// A voter that has not fetched the metadata log, or not had all of it, for so long does not count. After
 /// this time without a majority a leader of Kafka's gives up (1.5 `controller.quorum.fetch.timeout.ms`).
-const SILENCE_MS: i64 = 3000;
+const VOTER_TIMEOUT_MS: i64 = 3000;
 
 const MIN_ISR: &str = "min.insync.replicas";
 
 /// The cluster at one moment.
 #[derive(Debug, Default)]
-pub(super) struct Look {
+pub(super) struct Snapshot {
     /// Every broker, running or not, and every controller.
     pub(super) nodes: BTreeMap<i32, Node>,
     pub(super) quorum: Quorum,
@@ -42,7 +42,7 @@ pub(super) enum Broker {
     /// The controller has fenced it, or has never heard of it.
     Down,
     /// The controller hears of it, and here it does not answer. Why.
-    Silent(String),
+    Unresponsive(String),
 }
 
 /// The controllers, as their leader sees them.
@@ -50,7 +50,7 @@ pub(super) enum Broker {
 pub(super) enum Quorum {
     /// The brokers do not tell.
     #[default]
-    Untold,
+    Unknown,
     /// Why nobody leads.
     Leaderless(String),
     /// Those that vote, and why one does not follow.
@@ -66,14 +66,14 @@ pub(super) struct Partition {
     /// `min.insync.replicas`, which counts up to the number of replicas.
     pub(super) min_isr: usize,
     /// Replicas that are not in sync, or whose node is down.
-    pub(super) missing: Vec<Missing>,
+    pub(super) missing: Vec<MissingReplica>,
 }
 
 /// A replica that is missing.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Missing {
+pub(super) struct MissingReplica {
     pub(super) node: i32,
-    pub(super) why: Why,
+    pub(super) why: Cause,
     /// It is on its way to this node.
     pub(super) is_moving: bool,
     /// How many records it lacks.
@@ -81,9 +81,9 @@ pub(super) struct Missing {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Why {
+pub(super) enum Cause {
     NodeDown,
-    NoAnswer,
+    NoResponse,
     /// The node's directories that have failed; the replica is in none of the others.
     Directory(Vec<String>),
     NoReplica,
@@ -92,11 +92,11 @@ pub(super) enum Why {
     Lag,
 }
 
-impl Look {
+impl Snapshot {
     /// Whether a node runs, its replicas are in sync, and its vote counts.
-    pub(super) fn has_all(&self, node: i32) -> bool {
+    pub(super) fn is_caught_up(&self, node: i32) -> bool {
         let has_vote = match &self.quorum {
-            Quorum::Untold => true,
+            Quorum::Unknown => true,
             Quorum::Leaderless(_) => false,
             Quorum::Voters(voters) => voters.get(&node).is_none_or(|fault| fault.is_none()),
         };
@@ -121,18 +121,18 @@ impl Look {
 }
 
 /// Asks everybody.
-pub(super) async fn look(cluster: &mut Cluster) -> Outcome<Look> {
+pub(super) async fn take(cluster: &mut Cluster) -> Outcome<Snapshot> {
     let topics = cluster.all_topics().await?;
     let names: Vec<String> =
         topics.iter().filter_map(|t| Some(t.name.as_ref()?.to_string())).collect();
     let settings = cluster.topic_config_values(&names, &[MIN_ISR]).await?;
-    let mut look = Look { topics: topics.len(), ..Look::default() };
+    let mut snapshot = Snapshot { topics: topics.len(), ..Snapshot::default() };
     let running: BTreeSet<i32> = cluster.nodes.keys().copied().collect();
     for topic in topics {
         let name = topic.name.as_deref().unwrap_or_default();
         let min_isr =
             settings.get(name).and_then(|found| found.get(MIN_ISR)?.parse().ok()).unwrap_or(1);
-        look.partitions.extend(topic.partitions.into_iter().map(|part| Partition {
+        snapshot.partitions.extend(topic.partitions.into_iter().map(|part| Partition {
             name: TopicPartition::new(name, part.partition_index),
             leader: part.leader_id,
             min_isr: part.replica_nodes.len().min(min_isr),
@@ -141,35 +141,35 @@ pub(super) async fn look(cluster: &mut Cluster) -> Outcome<Look> {
             missing: Vec::new(),
         }));
     }
-    let assigned = look.partitions.iter().flat_map(|part| &part.replicas).copied();
+    let assigned = snapshot.partitions.iter().flat_map(|part| &part.replicas).copied();
     let fenced = cluster.list_fenced_brokers().await?;
     let known: BTreeSet<i32> = fenced.into_iter().chain(assigned).collect();
     for id in running.iter().chain(&known).copied() {
-        look.nodes.entry(id).or_default().broker = Some(match running.contains(&id) {
+        snapshot.nodes.entry(id).or_default().broker = Some(match running.contains(&id) {
             true => Broker::Up(Vec::new()),
             false => Broker::Down,
         });
     }
-    look.quorum = quorum(cluster).await?;
-    if let Quorum::Voters(voters) = &look.quorum {
+    snapshot.quorum = quorum(cluster).await?;
+    if let Quorum::Voters(voters) = &snapshot.quorum {
         for voter in voters.keys() {
-            look.nodes.entry(*voter).or_default();
+            snapshot.nodes.entry(*voter).or_default();
         }
     }
-    explain(cluster, &mut look).await?;
-    Ok(look)
+    explain(cluster, &mut snapshot).await?;
+    Ok(snapshot)
 }
 
 /// Without a leader the controllers answer late or never, which is what has to be told.
 async fn quorum(cluster: &mut Cluster) -> Outcome<Quorum> {
-    let patience = PATIENCE.min(cluster.target.timeout);
-    let found = tokio::time::timeout(patience, cluster.describe_quorum_if_supported()).await;
+    let timeout = NODE_TIMEOUT.min(cluster.target.timeout);
+    let found = tokio::time::timeout(timeout, cluster.describe_quorum_if_supported()).await;
     let why = match found {
-        Ok(Ok(None)) => return Ok(Quorum::Untold),
+        Ok(Ok(None)) => return Ok(Quorum::Unknown),
         Ok(Ok(Some(found))) => return Ok(Quorum::Voters(voters(&found))),
-        Ok(Err(failure)) if super::may_pass(&failure) => failure.to_string(),
+        Ok(Err(failure)) if super::is_transient(&failure) => failure.to_string(),
         Ok(Err(failure)) => return Err(failure),
-        Err(_) => format!("no response within {} ms", patience.as_millis()),
+        Err(_) => format!("no response within {} ms", timeout.as_millis()),
     };
     cluster.disconnect();
     Ok(Quorum::Leaderless(why))
@@ -187,10 +187,10 @@ fn voters(found: &PartitionData) -> BTreeMap<i32, Option<String>> {
         let silence = |since: i64| (now - since).max(0);
         if voter.last_fetch_timestamp < 0 {
             Some("it has not fetched the metadata log".to_owned())
-        } else if silence(voter.last_fetch_timestamp) > SILENCE_MS {
+        } else if silence(voter.last_fetch_timestamp) > VOTER_TIMEOUT_MS {
             let ms = silence(voter.last_fetch_timestamp);
             Some(format!("it has not fetched the metadata log for {ms} ms"))
-        } else if silence(voter.last_caught_up_timestamp) > SILENCE_MS {
+        } else if silence(voter.last_caught_up_timestamp) > VOTER_TIMEOUT_MS {
             let end = leader.map_or(0, |leader| leader.log_end_offset);
             let behind = (end - voter.log_end_offset).max(0);
             Some(format!("its metadata log lags by {behind} record(s)"))
@@ -201,16 +201,16 @@ fn voters(found: &PartitionData) -> BTreeMap<i32, Option<String>> {
     found.current_voters.iter().map(|voter| (voter.replica_id, fault(voter))).collect()
 }
 
-/// Asks one node, which may be about to stop.
+/// Describes a node's log directories with a short timeout, because the node may be shutting down.
 pub(super) async fn describe_log_dirs(
     cluster: &mut Cluster,
     node: i32,
     partitions: &[TopicPartition],
 ) -> Outcome<DescribeLogDirsResponse> {
-    let patience = PATIENCE.min(cluster.target.timeout);
+    let timeout = NODE_TIMEOUT.min(cluster.target.timeout);
     let request = cluster.describe_log_dirs(node, Some(partitions));
-    tokio::time::timeout(patience, request).await.unwrap_or_else(|_| {
+    tokio::time::timeout(timeout, request).await.unwrap_or_else(|_| {
         cluster.disconnect_broker(node);
-        Err(Failure::Unreachable(format!("no response within {} ms", patience.as_millis())))
+        Err(Failure::Unreachable(format!("no response within {} ms", timeout.as_millis())))
     })
 }

@@ -1,76 +1,80 @@
-//! Which nodes may be stopped.
+//! Computes what stopping each node would do to partitions and to the controller quorum.
 
 use std::collections::BTreeMap;
 
-use super::snapshot::{Look, Partition, Quorum};
+use super::snapshot::{Partition, Quorum, Snapshot};
 use crate::client::TopicPartition;
 
 /// What stopping a node would do.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Harm {
+pub(super) struct StopImpact {
     /// Partitions whose only replica it has.
-    pub(super) only_here: Vec<TopicPartition>,
+    pub(super) only_replica: Vec<TopicPartition>,
     /// Others that would have no leader.
     pub(super) leaderless: Vec<TopicPartition>,
     /// Those that would keep a leader and fall below `min.insync.replicas`.
     pub(super) below_min_isr: Vec<TopicPartition>,
-    pub(super) controllers: Option<Controllers>,
+    pub(super) controllers: Option<QuorumLoss>,
 }
 
 /// Why there would be no controller.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Controllers {
+pub(super) enum QuorumLoss {
     /// There is none now.
     Leaderless,
     /// Those that would be left are no majority.
     Minority { left: usize, all: usize },
 }
 
-impl Harm {
+impl StopImpact {
     pub(super) fn is_none(&self) -> bool {
         *self == Self::default()
     }
 }
 
 /// The harm of stopping each node, one at a time. Nodes that are down do none.
-pub(super) fn harm(look: &Look) -> BTreeMap<i32, Harm> {
-    let alone = |node: i32| Harm { controllers: controllers(look, node), ..Harm::default() };
-    let mut all: BTreeMap<i32, Harm> =
-        look.nodes.keys().map(|node| (*node, alone(*node))).collect();
-    for part in &look.partitions {
-        for node in part.isr.iter().filter(|node| !look.is_down(**node)) {
-            if let Some(harm) = all.get_mut(node) {
-                add(harm, part, *node, look);
+pub(super) fn impact(snapshot: &Snapshot) -> BTreeMap<i32, StopImpact> {
+    let alone = |node: i32| StopImpact {
+        controllers: controllers(snapshot, node),
+        ..StopImpact::default()
+    };
+    let mut all: BTreeMap<i32, StopImpact> =
+        snapshot.nodes.keys().map(|node| (*node, alone(*node))).collect();
+    for part in &snapshot.partitions {
+        for node in part.isr.iter().filter(|node| !snapshot.is_down(**node)) {
+            if let Some(impact) = all.get_mut(node) {
+                add(impact, part, *node, snapshot);
             }
         }
     }
     all
 }
 
-fn add(harm: &mut Harm, part: &Partition, node: i32, look: &Look) {
-    let left = part.isr.iter().filter(|other| **other != node && look.is_up(**other)).count();
+fn add(impact: &mut StopImpact, part: &Partition, node: i32, snapshot: &Snapshot) {
+    let left = part.isr.iter().filter(|other| **other != node && snapshot.is_up(**other)).count();
     let list = match left {
-        0 if part.replicas.len() == 1 => &mut harm.only_here,
-        0 => &mut harm.leaderless,
-        _ if left < part.min_isr => &mut harm.below_min_isr,
+        0 if part.replicas.len() == 1 => &mut impact.only_replica,
+        0 => &mut impact.leaderless,
+        _ if left < part.min_isr => &mut impact.below_min_isr,
         _ => return,
     };
     list.push(part.name.clone());
 }
 
-fn controllers(look: &Look, node: i32) -> Option<Controllers> {
-    let voters = match &look.quorum {
-        Quorum::Untold => return None,
-        Quorum::Leaderless(_) => return Some(Controllers::Leaderless),
+fn controllers(snapshot: &Snapshot, node: i32) -> Option<QuorumLoss> {
+    let voters = match &snapshot.quorum {
+        Quorum::Unknown => return None,
+        Quorum::Leaderless(_) => return Some(QuorumLoss::Leaderless),
         Quorum::Voters(voters) => voters,
     };
     // A broker that does not answer may be gone, and its controller with it.
-    let is_there =
-        |id: i32| look.is_up(id) || look.nodes.get(&id).is_some_and(|node| node.broker.is_none());
-    let follow = voters.iter().filter(|(id, fault)| fault.is_none() && is_there(**id));
+    let is_running = |id: i32| {
+        snapshot.is_up(id) || snapshot.nodes.get(&id).is_some_and(|node| node.broker.is_none())
+    };
+    let follow = voters.iter().filter(|(id, fault)| fault.is_none() && is_running(**id));
     let (left, all) = (follow.filter(|(id, _)| **id != node).count(), voters.len());
-    let is_harm = voters.contains_key(&node) && left <= all / 2;
-    is_harm.then_some(Controllers::Minority { left, all })
+    let loses_majority = voters.contains_key(&node) && left <= all / 2;
+    loses_majority.then_some(QuorumLoss::Minority { left, all })
 }
 
 #[cfg(test)]
@@ -79,7 +83,7 @@ mod tests {
     use super::*;
 
     /// Nodes 1 to 3, each a broker and a controller, and partitions: name, replicas, ISR, min ISR.
-    fn look(partitions: &[(&str, &[i32], &[i32], usize)]) -> Look {
+    fn snapshot(partitions: &[(&str, &[i32], &[i32], usize)]) -> Snapshot {
         let node = |id| (id, Node { broker: Some(Broker::Up(Vec::new())) });
         let partition =
             |(name, replicas, isr, min_isr): &(&str, &[i32], &[i32], usize)| Partition {
@@ -90,7 +94,7 @@ mod tests {
                 min_isr: *min_isr,
                 missing: Vec::new(),
             };
-        Look {
+        Snapshot {
             nodes: (1..=3).map(node).collect(),
             quorum: Quorum::Voters((1..=3).map(|id| (id, None)).collect()),
             topics: partitions.len(),
@@ -99,8 +103,8 @@ mod tests {
     }
 
     #[test]
-    fn a_node_is_kept_by_what_would_be_lost_with_it() {
-        let look = look(&[
+    fn the_impact_lists_what_stopping_a_node_would_lose() {
+        let snapshot = snapshot(&[
             ("fine", &[1, 2, 3], &[1, 2, 3], 2),
             ("alone", &[1], &[1], 1),
             ("last", &[1, 2], &[2], 1),
@@ -108,11 +112,11 @@ mod tests {
         ]);
         let names =
             |all: &[TopicPartition]| all.iter().map(|p| p.topic.clone()).collect::<Vec<_>>();
-        let found = harm(&look);
+        let found = impact(&snapshot);
         let of = |node: i32| {
-            let Harm { only_here, leaderless, below_min_isr, controllers } = &found[&node];
+            let StopImpact { only_replica, leaderless, below_min_isr, controllers } = &found[&node];
             assert_eq!(*controllers, None);
-            [only_here, leaderless, below_min_isr].map(|all| names(all).join(","))
+            [only_replica, leaderless, below_min_isr].map(|all| names(all).join(","))
         };
         assert_eq!(of(1), ["alone", "", ""]);
         assert_eq!(of(2), ["", "last", "few"]);
@@ -120,22 +124,22 @@ mod tests {
     }
 
     #[test]
-    fn who_does_not_answer_or_follow_does_not_count() {
-        let mut look = look(&[("t", &[1, 2, 3], &[1, 2, 3], 2)]);
-        assert!(harm(&look).values().all(Harm::is_none));
-        let silent = Node { broker: Some(Broker::Silent("gone".into())) };
-        look.nodes.insert(3, silent);
-        let minority = Some(Controllers::Minority { left: 1, all: 3 });
-        let found = harm(&look);
+    fn unresponsive_brokers_and_lagging_voters_do_not_count() {
+        let mut snapshot = snapshot(&[("t", &[1, 2, 3], &[1, 2, 3], 2)]);
+        assert!(impact(&snapshot).values().all(StopImpact::is_none));
+        let silent = Node { broker: Some(Broker::Unresponsive("gone".into())) };
+        snapshot.nodes.insert(3, silent);
+        let minority = Some(QuorumLoss::Minority { left: 1, all: 3 });
+        let found = impact(&snapshot);
         assert_eq!((found[&1].controllers, found[&1].below_min_isr.len()), (minority, 1));
         assert!(found[&3].is_none(), "the others do without it");
         let node = Node { broker: Some(Broker::Up(Vec::new())) };
-        look.nodes.insert(3, node);
+        snapshot.nodes.insert(3, node);
         let late = [(1, None), (2, None), (3, Some("late".into()))];
-        look.quorum = Quorum::Voters(late.into());
-        let found = harm(&look);
+        snapshot.quorum = Quorum::Voters(late.into());
+        let found = impact(&snapshot);
         assert_eq!((found[&1].controllers, found[&1].below_min_isr.len()), (minority, 0));
-        look.quorum = Quorum::Leaderless("lost".into());
-        assert_eq!(harm(&look)[&3].controllers, Some(Controllers::Leaderless));
+        snapshot.quorum = Quorum::Leaderless("lost".into());
+        assert_eq!(impact(&snapshot)[&3].controllers, Some(QuorumLoss::Leaderless));
     }
 }

@@ -1,8 +1,7 @@
-//! `ottla cluster drain` and `ottla cluster balance`: replicas move to other brokers, a few at a time.
+//! `ottla cluster drain` and `ottla cluster balance`: reassign replicas, a few partitions at a time.
 //!
-//! Before each step the cluster is looked at anew, and the next moves are planned of what is there. So the
-//! command can be stopped and run again, and goes on when a broker dies on the way. Kafka's
-//! `kafka-reassign-partitions --list` shows the same moves.
+//! Each step is planned from the cluster's current state, so the command can be interrupted and run again,
+//! and it continues when a broker fails. `kafka-reassign-partitions --list` shows the same reassignments.
 
 mod plan;
 mod throttle;
@@ -12,8 +11,8 @@ use std::time::Duration;
 
 use serde_json::json;
 
-use self::plan::{Layout, Move, Placed};
-use self::throttle::Pace;
+use self::plan::{Layout, Move, Placement};
+use self::throttle::AdaptiveThrottle;
 use crate::client::admin::cluster::EndpointType;
 use crate::client::admin::log_dirs::logs_in;
 use crate::client::{Cluster, TopicPartition};
@@ -57,7 +56,7 @@ pub(super) enum Goal {
 }
 
 pub(super) async fn run(goal: Goal, args: &Args, cluster: &mut Cluster, out: &mut Out) -> Outcome {
-    let moves = plan(goal, &look(cluster).await?)?;
+    let moves = plan(goal, &current_layout(cluster).await?)?;
     show(&moves, out)?;
     if moves.is_empty() || !args.execute {
         let hint = if moves.is_empty() {
@@ -68,7 +67,7 @@ pub(super) async fn run(goal: Goal, args: &Args, cluster: &mut Cluster, out: &mu
         return if out.format == Format::Table { out.line(hint) } else { Ok(()) };
     }
     let mut topics = BTreeSet::new();
-    let moved = until_signal(carry_out(goal, args, cluster, out, &mut topics)).await;
+    let moved = until_signal(execute_plan(goal, args, cluster, out, &mut topics)).await;
     if moved.is_err() {
         // An answer may have been cut off in the middle.
         cluster.disconnect();
@@ -82,30 +81,30 @@ pub(super) async fn run(goal: Goal, args: &Args, cluster: &mut Cluster, out: &mu
 }
 
 /// Moves a few partitions after the other until there is nothing left to move.
-async fn carry_out(
+async fn execute_plan(
     goal: Goal,
     args: &Args,
     cluster: &mut Cluster,
     out: &mut Out,
     topics: &mut BTreeSet<String>,
 ) -> Outcome {
-    let mut pace: Option<Pace> = None;
+    let mut throttle: Option<AdaptiveThrottle> = None;
     loop {
-        let layout = look(cluster).await?;
+        let layout = current_layout(cluster).await?;
         let ongoing = cluster.list_partition_reassignments().await?;
         // What is on its way to a broker that died goes back, and is planned anew.
         let is_lost = |id: &i32| !layout.brokers.contains_key(id);
         let lost = ongoing.iter().filter(|(_, one)| one.adding.iter().any(is_lost));
         let lost: BTreeMap<_, _> = lost.map(|(partition, _)| (partition.clone(), None)).collect();
         if !lost.is_empty() {
-            refused(cluster.alter_partition_reassignments(&lost, true).await?)?;
+            first_rejection(cluster.alter_partition_reassignments(&lost, true).await?)?;
             continue;
         }
         if !ongoing.is_empty() {
             tokio::time::sleep(PAUSE).await;
             let moving: Vec<_> = ongoing.into_keys().collect();
-            if let Some(pace) = &mut pace
-                && let Some(rate) = pace.next(cluster, &moving).await?
+            if let Some(throttle) = &mut throttle
+                && let Some(rate) = throttle.next(cluster, &moving).await?
             {
                 cluster.set_throttle_rate(layout.brokers.into_keys(), rate).await?;
             }
@@ -117,7 +116,8 @@ async fn carry_out(
         }
         let mut wanted: BTreeMap<TopicPartition, Vec<i32>> = BTreeMap::new();
         for one in &moves {
-            let now = layout.partitions.get(&one.partition).map(|placed| placed.replicas.clone());
+            let now =
+                layout.partitions.get(&one.partition).map(|placement| placement.replicas.clone());
             if wanted.len() >= args.at_a_time.max(1) && !wanted.contains_key(&one.partition) {
                 break;
             }
@@ -130,23 +130,23 @@ async fn carry_out(
             out.line(&format!("Reassigning {} of {} partitions.", wanted.len(), moves.len()))?;
         }
         let moving: Vec<_> = wanted.keys().cloned().collect();
-        let rate = match (args.rate, &pace) {
+        let rate = match (args.rate, &throttle) {
             (Some(rate), _) => rate,
-            (None, Some(pace)) => pace.rate,
-            (None, None) => pace.insert(Pace::new(cluster, &moving).await?).rate,
+            (None, Some(throttle)) => throttle.rate,
+            (None, None) => throttle.insert(AdaptiveThrottle::new(cluster, &moving).await?).rate,
         };
         let current = wanted.keys().filter_map(|partition| {
-            let placed = layout.partitions.get(partition)?;
-            Some((partition.clone(), placed.replicas.clone()))
+            let placement = layout.partitions.get(partition)?;
+            Some((partition.clone(), placement.replicas.clone()))
         });
         topics.extend(wanted.keys().map(|partition| partition.topic.clone()));
         cluster.set_replication_throttles(&ongoing, &wanted, &current.collect(), rate).await?;
         let wanted = wanted.into_iter().map(|(partition, ids)| (partition, Some(ids))).collect();
-        refused(cluster.alter_partition_reassignments(&wanted, false).await?)?;
+        first_rejection(cluster.alter_partition_reassignments(&wanted, false).await?)?;
     }
 }
 
-fn refused(all: Vec<(TopicPartition, Failure)>) -> Outcome {
+fn first_rejection(all: Vec<(TopicPartition, Failure)>) -> Outcome {
     all.into_iter().next().map_or(Ok(()), |(_, failure)| Err(failure))
 }
 
@@ -180,16 +180,18 @@ fn show(moves: &[Move], out: &mut Out) -> Outcome {
 }
 
 /// Where everything is now.
-async fn look(cluster: &mut Cluster) -> Outcome<Layout> {
+async fn current_layout(cluster: &mut Cluster) -> Outcome<Layout> {
     let topics = cluster.all_topics().await?;
-    let answer = cluster.describe_cluster(EndpointType::Broker, false).await?;
+    let response = cluster.describe_cluster(EndpointType::Broker, false).await?;
     let mut layout = Layout::default();
     let mut sizes: BTreeMap<TopicPartition, u64> = BTreeMap::new();
-    for broker in answer.brokers.iter().filter(|broker| !broker.is_fenced) {
+    for broker in response.brokers.iter().filter(|broker| !broker.is_fenced) {
         // One that does not answer takes nothing.
-        let Ok(told) = cluster.describe_log_dirs(broker.broker_id, None).await else { continue };
+        let Ok(response) = cluster.describe_log_dirs(broker.broker_id, None).await else {
+            continue;
+        };
         layout.brokers.insert(broker.broker_id, broker.rack.as_ref().map(ToString::to_string));
-        let logs = told.results.iter().flat_map(logs_in);
+        let logs = response.results.iter().flat_map(logs_in);
         for (partition, log) in logs.filter(|(_, log)| !log.is_future_key) {
             let size = sizes.entry(partition).or_default();
             *size = (*size).max(u64::try_from(log.partition_size).unwrap_or(0));
@@ -200,7 +202,7 @@ async fn look(cluster: &mut Cluster) -> Outcome<Layout> {
         for part in topic.partitions {
             let partition = TopicPartition::new(name, part.partition_index);
             let bytes = sizes.get(&partition).copied().unwrap_or(0);
-            layout.partitions.insert(partition, Placed { replicas: part.replica_nodes, bytes });
+            layout.partitions.insert(partition, Placement { replicas: part.replica_nodes, bytes });
         }
     }
     Ok(layout)

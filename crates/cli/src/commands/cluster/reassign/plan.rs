@@ -1,5 +1,5 @@
-//! Which replicas move where. A plan is made anew before each step, of what is there then: a step that was
-//! broken off, or a broker that died, needs no memory.
+//! Plans the replica moves that drain a broker or balance the cluster. A plan depends only on the current
+//! layout, so no state has to survive an interrupted step or a failed broker.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,7 +10,7 @@ const TOLERANCE: f64 = 0.1;
 
 /// A partition and where it is.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Placed {
+pub(super) struct Placement {
     /// Its brokers, the preferred leader first.
     pub(super) replicas: Vec<i32>,
     /// Of one replica.
@@ -22,7 +22,7 @@ pub(super) struct Placed {
 pub(super) struct Layout {
     /// With their racks.
     pub(super) brokers: BTreeMap<i32, Option<String>>,
-    pub(super) partitions: BTreeMap<TopicPartition, Placed>,
+    pub(super) partitions: BTreeMap<TopicPartition, Placement>,
 }
 
 /// One replica's way.
@@ -38,10 +38,10 @@ impl Layout {
     /// What each broker has. A partition without records counts, too.
     fn loads(&self) -> BTreeMap<i32, u64> {
         let mut loads: BTreeMap<i32, u64> = self.brokers.keys().map(|id| (*id, 0)).collect();
-        for placed in self.partitions.values() {
-            for id in &placed.replicas {
+        for placement in self.partitions.values() {
+            for id in &placement.replicas {
                 if let Some(load) = loads.get_mut(id) {
-                    *load += weight(placed);
+                    *load += weight(placement);
                 }
             }
         }
@@ -50,10 +50,10 @@ impl Layout {
 
     /// The brokers that may take a replica from another one: not those that have one, and none in a rack
     /// that has one already, unless there is no other rack.
-    fn takers<'a>(&'a self, placed: &'a Placed, from: i32) -> Vec<i32> {
-        let free = self.brokers.iter().filter(|(id, _)| !placed.replicas.contains(id));
+    fn destinations<'a>(&'a self, placement: &'a Placement, from: i32) -> Vec<i32> {
+        let free = self.brokers.iter().filter(|(id, _)| !placement.replicas.contains(id));
         let free: Vec<_> = free.collect();
-        let others = placed.replicas.iter().filter(|id| **id != from);
+        let others = placement.replicas.iter().filter(|id| **id != from);
         let racks: BTreeSet<_> = others.filter_map(|id| self.brokers.get(id)?.as_deref()).collect();
         let is_new =
             |rack: &Option<String>| rack.as_deref().is_none_or(|rack| !racks.contains(rack));
@@ -63,8 +63,8 @@ impl Layout {
     }
 
     fn apply(&mut self, one: &Move) {
-        if let Some(placed) = self.partitions.get_mut(&one.partition) {
-            for id in placed.replicas.iter_mut().filter(|id| **id == one.from) {
+        if let Some(placement) = self.partitions.get_mut(&one.partition) {
+            for id in placement.replicas.iter_mut().filter(|id| **id == one.from) {
                 *id = one.to;
             }
         }
@@ -78,23 +78,31 @@ impl Layout {
         self.brokers.remove(&node);
         let mut loads = self.loads();
         let mut moves = Vec::new();
-        let mut here: Vec<_> =
-            self.partitions.iter().filter(|(_, placed)| placed.replicas.contains(&node)).collect();
+        let mut here: Vec<_> = self
+            .partitions
+            .iter()
+            .filter(|(_, placement)| placement.replicas.contains(&node))
+            .collect();
         // The large ones first: the small ones fill what is left.
-        here.sort_by_key(|(_, placed)| std::cmp::Reverse(placed.bytes));
-        for (partition, placed) in here {
-            let takers = self.takers(placed, node);
-            let to = takers.into_iter().min_by_key(|id| loads.get(id).copied().unwrap_or(0));
+        here.sort_by_key(|(_, placement)| std::cmp::Reverse(placement.bytes));
+        for (partition, placement) in here {
+            let destinations = self.destinations(placement, node);
+            let to = destinations.into_iter().min_by_key(|id| loads.get(id).copied().unwrap_or(0));
             let to = to.ok_or_else(|| partition.clone())?;
-            *loads.entry(to).or_default() += weight(placed);
-            moves.push(Move { partition: partition.clone(), from: node, to, bytes: placed.bytes });
+            *loads.entry(to).or_default() += weight(placement);
+            moves.push(Move {
+                partition: partition.clone(),
+                from: node,
+                to,
+                bytes: placement.bytes,
+            });
         }
         Ok(moves)
     }
 
     /// Evens out what the brokers have.
     pub(super) fn balance(mut self) -> Vec<Move> {
-        let mut tally = Tally::of(&self);
+        let mut tally = BrokerLoads::of(&self);
         let mut moves: Vec<Move> = Vec::new();
         // Each move lowers the difference, and none is made twice.
         while let Some(next) = self.next_move(&tally, moves.len()) {
@@ -106,58 +114,60 @@ impl Layout {
     }
 
     /// A replica that brings the fullest broker nearer to one that has less. `turn` is another one each time.
-    fn next_move(&self, tally: &Tally, turn: usize) -> Option<Move> {
+    fn next_move(&self, tally: &BrokerLoads, turn: usize) -> Option<Move> {
         let (from, _) = tally.loads.iter().max_by_key(|(_, load)| **load)?;
         let here = tally.here.get(from)?;
-        let step = here.len().div_ceil(LOOKED_AT).max(1);
+        let step = here.len().div_ceil(CANDIDATES_MAX).max(1);
         let some = here.iter().skip(turn % step).step_by(step);
         self.best(tally, *from, some).or_else(|| self.best(tally, *from, here.iter()))
     }
 
     fn best<'a>(
         &self,
-        tally: &Tally,
+        tally: &BrokerLoads,
         from: i32,
         partitions: impl Iterator<Item = &'a TopicPartition>,
     ) -> Option<Move> {
         let load = |id: i32| tally.loads.get(&id).copied().unwrap_or(0);
         let average = tally.loads.values().sum::<u64>() as f64 / tally.loads.len().max(1) as f64;
         let best = partitions.filter_map(|partition| {
-            let placed = self.partitions.get(partition)?;
-            let to = self.takers(placed, from).into_iter().min_by_key(|id| load(*id))?;
+            let placement = self.partitions.get(partition)?;
+            let to = self.destinations(placement, from).into_iter().min_by_key(|id| load(*id))?;
             let gap = load(from).saturating_sub(load(to));
-            let fits = weight(placed) < gap && gap as f64 > average * TOLERANCE;
+            let fits = weight(placement) < gap && gap as f64 > average * TOLERANCE;
             // Half of the gap is the best that one move can do.
-            let left = gap.abs_diff(2 * weight(placed));
-            fits.then(|| ((tally.skew(partition, placed, (from, to)), left), partition, to, placed))
+            let left = gap.abs_diff(2 * weight(placement));
+            fits.then(|| {
+                ((tally.skew(partition, placement, from, to), left), partition, to, placement)
+            })
         });
-        let (_, partition, to, placed) = best.min_by_key(|(rank, ..)| *rank)?;
-        Some(Move { partition: partition.clone(), from, to, bytes: placed.bytes })
+        let (_, partition, to, placement) = best.min_by_key(|(rank, ..)| *rank)?;
+        Some(Move { partition: partition.clone(), from, to, bytes: placement.bytes })
     }
 }
 
 /// How many partitions are compared for one move, if any of them will do: plans for many thousands take
 /// seconds, not hours.
-const LOOKED_AT: usize = 200;
+const CANDIDATES_MAX: usize = 200;
 
 /// What each broker has, as moves change it.
 #[derive(Debug, Default)]
-struct Tally {
+struct BrokerLoads {
     loads: BTreeMap<i32, u64>,
     here: BTreeMap<i32, BTreeSet<TopicPartition>>,
     /// Replicas of each topic, and those that lead if they can.
     topics: BTreeMap<i32, BTreeMap<String, (usize, usize)>>,
 }
 
-impl Tally {
+impl BrokerLoads {
     fn of(layout: &Layout) -> Self {
         let mut tally = Self { loads: layout.loads(), ..Self::default() };
-        for (partition, placed) in &layout.partitions {
-            for id in &placed.replicas {
+        for (partition, placement) in &layout.partitions {
+            for id in &placement.replicas {
                 tally.here.entry(*id).or_default().insert(partition.clone());
                 let (all, first) = tally.topic(*id, &partition.topic);
                 *all += 1;
-                *first += usize::from(placed.replicas.first() == Some(id));
+                *first += usize::from(placement.replicas.first() == Some(id));
             }
         }
         tally
@@ -168,9 +178,9 @@ impl Tally {
         (all, first)
     }
 
-    fn apply(&mut self, one: &Move, placed: Option<&Placed>) {
-        let Some(placed) = placed else { return };
-        let leads = usize::from(placed.replicas.first() == Some(&one.from));
+    fn apply(&mut self, one: &Move, placement: Option<&Placement>) {
+        let Some(placement) = placement else { return };
+        let leads = usize::from(placement.replicas.first() == Some(&one.from));
         for (id, is_added) in [(one.from, false), (one.to, true)] {
             let change = |count: &mut usize, by: usize| {
                 *count = if is_added { *count + by } else { count.saturating_sub(by) };
@@ -183,8 +193,8 @@ impl Tally {
             };
             let load = self.loads.entry(id).or_default();
             *load = match is_added {
-                true => load.saturating_add(weight(placed)),
-                false => load.saturating_sub(weight(placed)),
+                true => load.saturating_add(weight(placement)),
+                false => load.saturating_sub(weight(placement)),
             };
             let (all, first) = self.topic(id, &one.partition.topic);
             change(all, 1);
@@ -193,7 +203,7 @@ impl Tally {
     }
 
     /// Whether a move makes the partitions and leaders of a topic less evenly spread: less is better. A topic's load comes to all of its partitions alike.
-    fn skew(&self, partition: &TopicPartition, placed: &Placed, (from, to): (i32, i32)) -> u8 {
+    fn skew(&self, partition: &TopicPartition, placement: &Placement, from: i32, to: i32) -> u8 {
         let count = |id| {
             let topics = self.topics.get(&id);
             topics.and_then(|all| all.get(&partition.topic)).copied().unwrap_or_default()
@@ -204,15 +214,15 @@ impl Tally {
             Some(1) => 1,
             Some(_) => 0,
         };
-        let leads = placed.replicas.first() == Some(&from);
+        let leads = placement.replicas.first() == Some(&from);
         let leaders = if leads { rank(leaders, leaders_there) } else { 1 };
         rank(all, all_there) + leaders
     }
 }
 
 /// What a replica counts for: a partition without records costs something, too.
-fn weight(placed: &Placed) -> u64 {
-    placed.bytes + (64 << 10)
+fn weight(placement: &Placement) -> u64 {
+    placement.bytes + (64 << 10)
 }
 
 #[cfg(test)]
@@ -226,8 +236,8 @@ mod tests {
             partitions: (0..)
                 .zip(partitions)
                 .map(|(index, (replicas, mib))| {
-                    let placed = Placed { replicas: replicas.to_vec(), bytes: mib << 20 };
-                    (TopicPartition::new("t", index), placed)
+                    let placement = Placement { replicas: replicas.to_vec(), bytes: mib << 20 };
+                    (TopicPartition::new("t", index), placement)
                 })
                 .collect(),
         }
@@ -238,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn a_broker_is_emptied_to_those_that_have_least_and_no_replica() {
+    fn draining_moves_replicas_to_the_least_loaded_eligible_brokers() {
         let brokers = [(1, ""), (2, ""), (3, ""), (4, "")];
         let layout = layout(&brokers, &[(&[1, 2], 100), (&[1, 3], 50), (&[2, 3], 70)]);
         let moves = layout.clone().drain(1).unwrap();
@@ -256,18 +266,18 @@ mod tests {
 
     #[test]
     fn the_partitions_of_each_topic_stay_spread() {
-        let placed = |id, mib: u64| Placed { replicas: vec![id], bytes: mib << 20 };
+        let placement = |id, mib: u64| Placement { replicas: vec![id], bytes: mib << 20 };
         let name = TopicPartition::new;
         // One broker came, and each topic gives a third to it, however large its partitions are.
         let partitions = (0..12).flat_map(|n| {
             let id = 1 + n % 2;
-            [(name("large", n), placed(id, 50)), (name("small", n), placed(id, 30))]
+            [(name("large", n), placement(id, 50)), (name("small", n), placement(id, 30))]
         });
         let brokers = [(1, None), (2, None), (3, None)].into();
         let mut layout = Layout { brokers, partitions: partitions.collect() };
         let moves = layout.clone().balance();
         moves.iter().for_each(|one| layout.apply(one));
-        let tally = Tally::of(&layout);
+        let tally = BrokerLoads::of(&layout);
         assert_eq!(tally.topics[&3], [("large", (4, 4)), ("small", (4, 4))].map(own).into());
     }
 
@@ -287,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn balancing_ends_with_brokers_that_have_alike() {
+    fn balancing_evens_out_the_load() {
         let brokers = [(1, ""), (2, ""), (3, "")];
         let all: Vec<(&[i32], u64)> = (0..30).map(|n| (&[1, 2][..], 10 + n)).collect();
         let mut layout = layout(&brokers, &all);

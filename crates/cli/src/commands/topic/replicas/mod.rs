@@ -1,4 +1,4 @@
-//! `ottla topic replicas`.
+//! `ottla topic replicas`: raises the replication factor, and waits for the new replicas to join the ISR.
 
 mod plan;
 
@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use self::plan::{Assignment, Brokers, min_isr, raise};
 use crate::client::admin::configs::{AlterConfigOp, ConfigResource, ConfigType};
 use crate::client::{Cluster, TopicPartition, is_retriable};
-use crate::commands::first_of;
+use crate::commands::first_failure;
 use crate::failure::{Failure, Outcome};
 use crate::io::output::{Format, Out};
 use crate::io::progress::Progress;
@@ -95,8 +95,8 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
     out.flush()?;
     if !raised.is_empty() {
         let wanted = raised.into_iter().map(|(partition, ids)| (partition, Some(ids))).collect();
-        let refused = cluster.alter_partition_reassignments(&wanted, true).await?;
-        first_of(refused.into_iter().map(|(_, failure)| failure).collect())?;
+        let rejected = cluster.alter_partition_reassignments(&wanted, true).await?;
+        first_failure(rejected.into_iter().map(|(_, failure)| failure).collect())?;
     }
     until_signal(in_sync(args, &steps, cluster)).await?;
     // Not before: producers would be refused until the new replicas are in sync.
@@ -121,8 +121,8 @@ async fn topics(args: &Args, cluster: &mut Cluster) -> Outcome<Vec<MetadataRespo
         topics = cluster.all_topics().await?;
         topics.retain(|topic| topic.is_internal);
     }
-    let is_there = |name: &&String| topics.iter().any(|one| one.name.as_deref() == Some(name));
-    let mut named: Vec<_> = args.topics.iter().filter(|name| !is_there(name)).cloned().collect();
+    let exists = |name: &&String| topics.iter().any(|one| one.name.as_deref() == Some(name));
+    let mut named: Vec<_> = args.topics.iter().filter(|name| !exists(name)).cloned().collect();
     named.sort_unstable();
     named.dedup();
     if !named.is_empty() {
@@ -201,7 +201,7 @@ async fn steps(
 /// Waits until every replica of the topics is in sync.
 async fn in_sync(args: &Args, steps: &[Step], cluster: &mut Cluster) -> Outcome {
     let names: Vec<_> = steps.iter().map(|step| step.topic.clone()).collect();
-    let begun = Instant::now();
+    let started = Instant::now();
     let mut progress = Progress::none();
     let mut total = 0;
     loop {
@@ -215,7 +215,7 @@ async fn in_sync(args: &Args, steps: &[Step], cluster: &mut Cluster) -> Outcome 
                     (progress, total) = (Progress::of_replicas(all), all);
                 }
                 progress.set(done);
-                if begun.elapsed() >= args.wait {
+                if started.elapsed() >= args.wait {
                     progress.finish();
                     return Err(Failure::Failed(format!(
                         "{} of {all} replicas are not in sync yet. Replication continues; run \
@@ -225,7 +225,7 @@ async fn in_sync(args: &Args, steps: &[Step], cluster: &mut Cluster) -> Outcome 
                     )));
                 }
             }
-            Err(failure) if is_retriable(&failure) && begun.elapsed() < args.wait => {}
+            Err(failure) if is_retriable(&failure) && started.elapsed() < args.wait => {}
             Err(failure) => return Err(failure),
         }
         tokio::time::sleep(PAUSE).await;

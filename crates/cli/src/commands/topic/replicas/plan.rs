@@ -1,4 +1,4 @@
-//! Where additional replicas go.
+//! Chooses the brokers for additional replicas.
 
 use std::collections::BTreeMap;
 
@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn who_has_enough_replicas_keeps_them() {
+    fn partitions_with_enough_replicas_are_unchanged() {
         let mut current = alone("t", 1);
         current.insert(TopicPartition::new("t", 1), vec![3, 2, 1]);
         current.insert(TopicPartition::new("t", 2), vec![3, 2]);
