@@ -91,8 +91,3 @@ fn run(command: Command, started: Instant) -> Outcome {
 fn failed(error: impl std::fmt::Display) -> Failure {
     Failure::Failed(error.to_string())
 }
-
-/// An error as one sentence.
-pub(crate) fn text(error: impl std::fmt::Display) -> String {
-    error.to_string()
-}

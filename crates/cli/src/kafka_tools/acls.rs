@@ -9,7 +9,7 @@ use ottla_security::{ANY, Acl, Filter, MATCH, Operation, PatternType, Permission
 
 use super::error::{message_of, with_class};
 use super::options::{BOOTSTRAP_CONTROLLER, BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec};
-use super::{parse, usage, with_cluster};
+use super::{Exit, parse, usage, validate, with_cluster};
 use crate::client::Cluster;
 use crate::client::admin::acls::{ANY_FILTER, supported_operations};
 use crate::failure::{Failure, Outcome};
@@ -56,7 +56,7 @@ pub(super) const SPEC: Spec = Spec {
 };
 
 /// Options that exclude each other, in the order in which Kafka's tool looks at them.
-const RULES: &[(&str, &[&str])] = &[
+const CONFLICTS: &[(&str, &[&str])] = &[
     (
         "list",
         &["producer", "consumer", "allow-host", "allow-principal", "deny-host", "deny-principal"],
@@ -69,23 +69,18 @@ const RULES: &[(&str, &[&str])] = &[
 type Resource = (i8, String, i8);
 /// What a rule says: principal, host, operation, permission.
 type Entry = (String, String, Operation, Permission);
-type Rules = BTreeMap<Resource, BTreeSet<Entry>>;
+type Acls = BTreeMap<Resource, BTreeSet<Entry>>;
 
-pub(super) fn main(arguments: &[String]) -> u8 {
-    let options = match parse(&SPEC, arguments) {
-        Ok(options) => options,
-        Err(code) => return code,
-    };
-    if let Some(error) = wrong(&options) {
-        return usage(&SPEC, &error);
-    }
+pub(super) fn main(arguments: &[String]) -> Exit {
+    let options = parse(&SPEC, arguments)?;
+    validate(&SPEC, wrong(&options))?;
     match run(&options) {
-        Ok(()) | Err(Failure::OutputClosed) => 0,
+        Ok(()) | Err(Failure::OutputClosed) => Ok(()),
         Err(Failure::Usage(error)) => usage(&SPEC, &error),
         Err(failure) => {
             println!("Error while executing ACL command: {}", with_class(&failure));
             eprintln!("ERROR {}", message_of(&failure));
-            1
+            Err(1)
         }
     }
 }
@@ -99,7 +94,7 @@ fn wrong(options: &Options) -> Option<String> {
         let text = "Command must include exactly one action: --list, --add, --remove. ";
         return Some(text.to_owned());
     }
-    if let Some(conflict) = options.conflict(RULES) {
+    if let Some(conflict) = options.conflict(CONFLICTS) {
         return Some(conflict);
     }
     let has = |name| options.has(name);
@@ -158,10 +153,14 @@ fn run(options: &Options) -> Outcome {
 }
 
 /// Adds what is not there, a request for each resource.
-async fn add(cluster: &mut Cluster, rules: Rules, out: &mut Out) -> Outcome {
+async fn add(cluster: &mut Cluster, rules: Acls, out: &mut Out) -> Outcome {
     for (resource, entries) in rules {
-        let known: BTreeSet<_> =
-            cluster.describe_acls(&about(&resource)).await?.iter().filter_map(entry).collect();
+        let known: BTreeSet<_> = cluster
+            .describe_acls(&resource_filter(&resource))
+            .await?
+            .iter()
+            .filter_map(entry)
+            .collect();
         for one in entries.intersection(&known) {
             let (resource, entry) = (show_resource(&resource), show_entry(one));
             out.line(&format!("Acl (pattern={resource}, entry={entry}) already exists."))?;
@@ -180,12 +179,12 @@ async fn add(cluster: &mut Cluster, rules: Rules, out: &mut Out) -> Outcome {
     Ok(())
 }
 
-async fn find(cluster: &mut Cluster, resources: &[Resource]) -> Outcome<Rules> {
-    let mut filters: Vec<_> = resources.iter().map(about).collect();
+async fn find(cluster: &mut Cluster, resources: &[Resource]) -> Outcome<Acls> {
+    let mut filters: Vec<_> = resources.iter().map(resource_filter).collect();
     if filters.is_empty() {
         filters.push(ANY_FILTER);
     }
-    let mut found = Rules::new();
+    let mut found = Acls::new();
     for filter in &filters {
         for acl in cluster.describe_acls(filter).await? {
             if let Some(entry) = entry(&acl) {
@@ -197,7 +196,7 @@ async fn find(cluster: &mut Cluster, resources: &[Resource]) -> Outcome<Rules> {
     Ok(found)
 }
 
-fn list(found: &Rules, principals: &[String], out: &mut Out) -> Outcome {
+fn list(found: &Acls, principals: &[String], out: &mut Out) -> Outcome {
     if principals.is_empty() {
         return print(found, None, out);
     }
@@ -207,7 +206,7 @@ fn list(found: &Rules, principals: &[String], out: &mut Out) -> Outcome {
     })
 }
 
-fn print(found: &Rules, principal: Option<&String>, out: &mut Out) -> Outcome {
+fn print(found: &Acls, principal: Option<&String>, out: &mut Out) -> Outcome {
     for (resource, entries) in found {
         let wanted = entries.iter().filter(|entry| principal.is_none_or(|one| *one == entry.0));
         let lines: Vec<_> = wanted.map(|entry| format!("\t{}", show_entry(entry))).collect();
@@ -249,7 +248,7 @@ fn confirm(question: &str) -> Outcome<bool> {
 }
 
 /// The rules that the options describe. Without a principal a resource has none.
-fn rules(options: &Options, pattern: i8) -> Outcome<Rules> {
+fn rules(options: &Options, pattern: i8) -> Outcome<Acls> {
     use Operation::{Create, Describe, IdempotentWrite, Read, Write};
     let resources = resources(options, pattern);
     if resources.is_empty() {
@@ -257,7 +256,7 @@ fn rules(options: &Options, pattern: i8) -> Outcome<Rules> {
                     <group> or --delegation-token <Delegation Token ID>";
         return Err(Failure::Usage(text.to_owned()));
     }
-    let mut rules = Rules::new();
+    let mut rules = Acls::new();
     let mut add = |kind: ResourceType, operations: &[Operation]| {
         let entries = entries(options, operations)?;
         for resource in resources.iter().filter(|(code, ..)| *code == kind.code()) {
@@ -352,21 +351,21 @@ fn resources(options: &Options, pattern: i8) -> Vec<Resource> {
 }
 
 /// Everything about a resource.
-fn about((kind, name, pattern): &Resource) -> Filter<'_> {
+fn resource_filter((kind, name, pattern): &Resource) -> Filter<'_> {
     Filter { resource_type: *kind, resource_name: Some(name), pattern_type: *pattern, ..ANY_FILTER }
 }
 
 /// Entries of a resource, or everything about it.
 fn filters<'a>(resource: &'a Resource, entries: &'a BTreeSet<Entry>) -> Vec<Filter<'a>> {
     if entries.is_empty() {
-        return vec![about(resource)];
+        return vec![resource_filter(resource)];
     }
     let filter = |(principal, host, operation, permission): &'a Entry| Filter {
         principal: Some(principal),
         host: Some(host),
         operation: operation.code(),
         permission: permission.code(),
-        ..about(resource)
+        ..resource_filter(resource)
     };
     entries.iter().map(filter).collect()
 }

@@ -3,7 +3,7 @@
 use ottla_protocol::ApiKey;
 
 use super::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Spec};
-use super::{exit, parse, with_cluster};
+use super::{Exit, exit, parse, with_cluster};
 use crate::client::Connection;
 
 pub(super) const SPEC: Spec = Spec {
@@ -13,11 +13,8 @@ pub(super) const SPEC: Spec = Spec {
     optional: &[],
 };
 
-pub(super) fn main(arguments: &[String]) -> u8 {
-    let options = match parse(&SPEC, arguments) {
-        Ok(options) => options,
-        Err(code) => return code,
-    };
+pub(super) fn main(arguments: &[String]) -> Exit {
+    let options = parse(&SPEC, arguments)?;
     if !options.has("bootstrap-server") {
         return super::usage(&SPEC, SPEC.about);
     }

@@ -3,7 +3,8 @@
 use std::path::Path;
 
 use super::options::Options;
-use crate::failure::Outcome;
+use crate::client::admin::offsets::IsolationLevel;
+use crate::failure::{Failure, Outcome};
 use crate::properties::Properties;
 
 /// Options that name a file of properties, older names first.
@@ -25,5 +26,24 @@ impl Options {
         all.extend(self.pairs(&PAIRS));
         let all = all.resolved()?;
         Ok(self.client.get_or_init(|| all))
+    }
+}
+
+/// Parses the producer's `acks`, which is `all` by default.
+pub(super) fn acks(value: Option<&str>) -> Outcome<i16> {
+    match value.unwrap_or("all") {
+        "all" | "-1" => Ok(-1),
+        "1" => Ok(1),
+        "0" => Ok(0),
+        other => Err(Failure::Usage(format!("Invalid value {other} for configuration acks"))),
+    }
+}
+
+/// Parses the consumer's `isolation.level`.
+pub(super) fn isolation_level(value: Option<&str>) -> Result<IsolationLevel, String> {
+    match value {
+        None | Some("read_uncommitted") => Ok(IsolationLevel::ReadUncommitted),
+        Some("read_committed") => Ok(IsolationLevel::ReadCommitted),
+        Some(other) => Err(format!("isolation level {other} is not known")),
     }
 }

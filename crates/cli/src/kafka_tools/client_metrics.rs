@@ -1,7 +1,7 @@
 //! `kafka-client-metrics`.
 
 use super::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec};
-use super::{exit, parse, usage, with_cluster};
+use super::{Exit, exit, parse, usage, validate, with_cluster};
 use crate::client::Cluster;
 use crate::client::admin::configs::{AlterConfigOp, ConfigEntry, ConfigResource, ConfigType};
 use crate::failure::{Failure, Outcome};
@@ -31,18 +31,12 @@ pub(super) const SPEC: Spec = Spec {
 const SETTINGS: [(&str, &str); 3] =
     [("interval", "interval.ms"), ("match", "match"), ("metrics", "metrics")];
 
-pub(super) fn main(arguments: &[String]) -> u8 {
-    let options = match parse(&SPEC, arguments) {
-        Ok(options) => options,
-        Err(code) => return code,
-    };
-    let action = match options.action(&["alter", "delete", "describe", "list"]) {
-        Ok(action) => action,
-        Err(error) => return usage(&SPEC, &error),
-    };
-    if !options.has("bootstrap-server") {
-        return usage(&SPEC, "Missing required argument \"[bootstrap-server]\"");
-    }
+pub(super) fn main(arguments: &[String]) -> Exit {
+    let options = parse(&SPEC, arguments)?;
+    let action = options
+        .action(&["alter", "delete", "describe", "list"])
+        .or_else(|error| usage(&SPEC, &error))?;
+    validate(&SPEC, options.missing(&["bootstrap-server"]))?;
     let name = match name(&options, action) {
         Ok(name) => name,
         Err(failure) => return exit(Err(failure)),

@@ -1,7 +1,7 @@
 //! `kafka-cluster`.
 
 use super::options::{BOOTSTRAP_CONTROLLER, BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec};
-use super::{exit, usage, with_cluster};
+use super::{Exit, exit, usage, with_cluster};
 use crate::client::admin::cluster::EndpointType;
 
 pub(super) const SPEC: Spec = Spec {
@@ -16,12 +16,8 @@ pub(super) const SPEC: Spec = Spec {
     optional: &[],
 };
 
-pub(super) fn main(arguments: &[String]) -> u8 {
-    let arguments: Vec<_> = arguments.iter().map(|word| long(word)).collect();
-    let options = match super::parse(&SPEC, &arguments) {
-        Ok(options) => options,
-        Err(code) => return code,
-    };
+pub(super) fn main(arguments: &[String]) -> Exit {
+    let options = super::parse(&SPEC, &super::options::long_names(arguments, &ALIASES))?;
     let wrong = |text: &str| usage(&SPEC, &format!("kafka-cluster: error: {text}"));
     let Some(command) = options.words.first() else { return wrong("too few arguments") };
     if options.has("bootstrap-controller") == options.has("bootstrap-server") {
@@ -43,34 +39,31 @@ pub(super) fn main(arguments: &[String]) -> u8 {
     }
 }
 
-/// The long name of a short option, or of an older one.
-fn long(word: &str) -> String {
-    match word {
-        "-b" => "--bootstrap-server",
-        "-C" => "--bootstrap-controller",
-        "-c" | "--config" => "--command-config",
-        "-i" => "--id",
-        "-h" => "--help",
-        other => other,
-    }
-    .to_owned()
-}
+/// The short and the older names of options.
+const ALIASES: [(&str, &str); 6] = [
+    ("-b", "--bootstrap-server"),
+    ("-C", "--bootstrap-controller"),
+    ("-c", "--command-config"),
+    ("--config", "--command-config"),
+    ("-i", "--id"),
+    ("-h", "--help"),
+];
 
-fn cluster_id(options: &Options) -> u8 {
+fn cluster_id(options: &Options) -> Exit {
     exit(with_cluster(options, async |cluster, out| match &cluster.id {
         Some(id) => out.line(&format!("Cluster ID: {id}")),
         None => out.line("No cluster ID found. The Kafka version is probably too old."),
     }))
 }
 
-fn unregister(options: &Options, id: i32) -> u8 {
+fn unregister(options: &Options, id: i32) -> Exit {
     exit(with_cluster(options, async |cluster, out| {
         cluster.unregister_broker(id).await?;
         out.line(&format!("Broker {id} is no longer registered."))
     }))
 }
 
-fn list_endpoints(options: &Options) -> u8 {
+fn list_endpoints(options: &Options) -> Exit {
     let fenced = options.has("include-fenced-brokers");
     let (kind, name) = match options.has("bootstrap-controller") {
         true => (EndpointType::Controller, "controller"),

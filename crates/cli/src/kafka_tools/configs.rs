@@ -6,7 +6,7 @@ use std::path::Path;
 
 pub(super) use self::entity::Entity;
 use super::options::{BOOTSTRAP_CONTROLLER, BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec};
-use super::{error, exit, parse, quotas, scram, usage, with_cluster};
+use super::{Exit, error, exit, parse, quotas, scram, usage, with_cluster};
 use crate::client::Cluster;
 use crate::client::admin::configs::{AlterConfigOp, ConfigEntry, ConfigResource, ConfigType};
 use crate::failure::{Failure, Outcome};
@@ -61,20 +61,14 @@ const LISTS: &[&str] = &["delete-config", "entity-name", "entity-type"];
 const EXPECTED: &str = "Invalid entity config: all configs to be added must be in the format \
     \"key=val\" or  \"key=[val1,val2]\" to group values which contain commas.";
 
-pub(super) fn main(arguments: &[String]) -> u8 {
-    let options = match parse(&SPEC, arguments) {
-        Ok(options) => options,
-        Err(code) => return code,
-    };
-    let action = match options.action(&["describe", "alter"]) {
-        Ok(action) => action,
-        Err(error) => return usage(&SPEC, &error),
-    };
+pub(super) fn main(arguments: &[String]) -> Exit {
+    let options = parse(&SPEC, arguments)?;
+    let action = options.action(&["describe", "alter"]).or_else(|error| usage(&SPEC, &error))?;
     let entities = match checked(&options, action) {
         Ok(entities) => entities,
         Err(error) => {
             eprintln!("{error}");
-            return 1;
+            return Err(1);
         }
     };
     let done = with_cluster(&options, async |cluster, out| {

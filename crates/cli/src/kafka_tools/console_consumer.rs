@@ -6,8 +6,7 @@ use ottla_protocol::records::{Record, TimestampType};
 
 use super::formatter::Formatter;
 use super::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec};
-use super::{exit, parse, usage, with_cluster};
-use crate::client::admin::offsets::IsolationLevel;
+use super::{Exit, client_config, exit, parse, validate, with_cluster};
 use crate::client::consume::{Next, Sink};
 use crate::client::{Cluster, TopicPartition};
 use crate::failure::{Failure, Outcome};
@@ -65,14 +64,9 @@ pub(super) const SPEC: Spec = Spec {
     optional: &[],
 };
 
-pub(super) fn main(arguments: &[String]) -> u8 {
-    let options = match parse(&SPEC, arguments) {
-        Ok(options) => options,
-        Err(code) => return code,
-    };
-    if let Some(error) = wrong(&options) {
-        return usage(&SPEC, &error);
-    }
+pub(super) fn main(arguments: &[String]) -> Exit {
+    let options = parse(&SPEC, arguments)?;
+    validate(&SPEC, wrong(&options))?;
     exit(run(&options))
 }
 
@@ -137,11 +131,7 @@ async fn topics(options: &Options, cluster: &mut Cluster) -> Outcome<Vec<String>
 /// What to read; the topics come later.
 fn reading(options: &Options, client: &Properties) -> Result<ReadOptions, String> {
     let isolation = options.value("isolation-level").or_else(|| client.get("isolation.level"));
-    let isolation = match isolation {
-        None | Some("read_uncommitted") => IsolationLevel::ReadUncommitted,
-        Some("read_committed") => IsolationLevel::ReadCommitted,
-        Some(other) => return Err(format!("isolation level {other} is not known")),
-    };
+    let isolation = client_config::isolation_level(isolation)?;
     let group = group(options, client)?;
     let partition = options.number("partition")?;
     if group.is_some() && partition.is_some() {

@@ -8,7 +8,7 @@ use ottla_protocol::ids::{Offset, Timestamp};
 use ottla_protocol::records::{Compression, Record, RecordHeader};
 
 use super::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec};
-use super::{TIMEOUT, exit, parse, usage, with_cluster_timeout};
+use super::{Exit, TIMEOUT, client_config, exit, parse, usage, validate, with_cluster_timeout};
 use crate::client::Cluster;
 use crate::client::produce::{Producer, ProducerConfig};
 use crate::failure::{Failure, Outcome};
@@ -53,23 +53,16 @@ pub(super) const SPEC: Spec = Spec {
     optional: &[("compression-codec", "none, gzip, snappy, lz4 or zstd; gzip without a value")],
 };
 
-pub(super) fn main(arguments: &[String]) -> u8 {
-    let options = match parse(&SPEC, arguments) {
-        Ok(options) => options,
-        Err(code) => return code,
-    };
-    if !options.has("topic") {
-        return usage(&SPEC, "Missing required argument \"[topic]\"");
-    }
+pub(super) fn main(arguments: &[String]) -> Exit {
+    let options = parse(&SPEC, arguments)?;
+    validate(&SPEC, options.missing(&["topic"]))?;
     if !options.has("bootstrap-server") {
         return usage(&SPEC, "Error while validating the bootstrap address\n");
     }
     if options.has("line-reader") {
         return usage(&SPEC, "--line-reader names a Java class: only the usual reader is there");
     }
-    if let Some(error) = wrong_value(&options) {
-        return usage(&SPEC, &error);
-    }
+    validate(&SPEC, wrong_value(&options))?;
     exit(run(&options))
 }
 
@@ -115,19 +108,11 @@ fn producer_config(options: &Options) -> Outcome<ProducerConfig> {
         false => client.get("compression.type").unwrap_or("none"),
     };
     let compression = Compression::ALL.into_iter().find(|known| known.name() == codec);
-    let compression = compression.ok_or_else(|| invalid("compression.type", codec))?;
+    let compression = compression.ok_or_else(|| {
+        Failure::Usage(format!("Invalid value {codec} for configuration compression.type"))
+    })?;
     let acks = options.value("request-required-acks").or_else(|| client.get("acks"));
-    let acks = match acks.unwrap_or("all") {
-        "all" | "-1" => -1,
-        "1" => 1,
-        "0" => 0,
-        other => return Err(invalid("acks", other)),
-    };
-    Ok(ProducerConfig { compression, acks })
-}
-
-fn invalid(name: &str, value: &str) -> Failure {
-    Failure::Usage(format!("Invalid value {value} for configuration {name}"))
+    Ok(ProducerConfig { compression, acks: client_config::acks(acks)? })
 }
 
 /// Makes records of lines, as Kafka's `LineMessageReader`.
@@ -144,14 +129,10 @@ struct Reader {
 
 impl Reader {
     fn new(options: &Options) -> Outcome<Self> {
-        let mut pairs = Vec::new();
-        if let Some(path) = options.value("reader-config") {
-            pairs.extend(Properties::read(Path::new(path))?);
-        }
+        let file = options.value("reader-config").map(|path| Properties::read(Path::new(path)));
+        let mut pairs = file.transpose()?.unwrap_or_default();
         pairs.extend(options.pairs(&["property", "reader-property"]));
-        let find = |name: &str| pairs.iter().rev().find(|(key, _)| key == name);
-        let get =
-            |name: &str, default: &str| find(name).map_or(default, |(_, value)| value).to_owned();
+        let get = |name: &str, default: &str| pairs.get(name).unwrap_or(default).to_owned();
         let yes = |name: &str| get(name, "false").trim().eq_ignore_ascii_case("true");
         let separators = [
             ("headers.delimiter", unescape(get("headers.delimiter", "\t"))),
@@ -159,7 +140,7 @@ impl Reader {
             ("headers.key.separator", unescape(get("headers.key.separator", ":"))),
             ("key.separator", unescape(get("key.separator", "\t"))),
         ];
-        let null_marker = find("null.marker").map(|(_, value)| value.clone());
+        let null_marker = pairs.get("null.marker").map(str::to_owned);
         if let Some((one, other)) = equal(&separators, null_marker.as_ref()) {
             return Err(parse_error(&format!("{one} and {other} may not be equal")));
         }

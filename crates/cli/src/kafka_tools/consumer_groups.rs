@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use ottla_protocol::ErrorCode;
 
 use super::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec};
-use super::{error, parse, usage, with_cluster};
+use super::{Exit, error, parse, usage, validate, with_cluster};
 use crate::client::Cluster;
 use crate::client::admin::reset::{OffsetReset, ResetTarget, TopicScope};
 use crate::failure::{Failure, Outcome, check};
@@ -64,19 +64,11 @@ const NO_EXECUTE: &str = "WARN: No action will be performed as the --execute opt
     should add the --dry-run option explicitly if you are scripting this command and want to keep \
     the current default behavior without prompting.";
 
-pub(super) fn main(arguments: &[String]) -> u8 {
-    let options = match parse(&SPEC, arguments) {
-        Ok(options) => options,
-        Err(code) => return code,
-    };
+pub(super) fn main(arguments: &[String]) -> Exit {
+    let options = parse(&SPEC, arguments)?;
     let actions = ["list", "describe", "delete", "reset-offsets", "delete-offsets"];
-    let action = match options.action(&actions) {
-        Ok(action) => action,
-        Err(error) => return usage(&SPEC, &error),
-    };
-    if let Some(error) = missing(&options, action) {
-        return usage(&SPEC, &error);
-    }
+    let action = options.action(&actions).or_else(|error| usage(&SPEC, &error))?;
+    validate(&SPEC, missing(&options, action))?;
     let done = match wrong_value(&options) {
         Some(error) => Err(Failure::Failed(error)),
         None => run(&options, action),

@@ -5,8 +5,7 @@ use std::time::{Duration, Instant};
 use ottla_protocol::records::{Record, TimestampType};
 
 use super::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec};
-use super::{TIMEOUT, exit, parse, usage, with_cluster_timeout};
-use crate::client::admin::offsets::IsolationLevel;
+use super::{Exit, TIMEOUT, client_config, exit, parse, usage, with_cluster_timeout};
 use crate::client::consume::{Next, Sink};
 use crate::client::{Cluster, TopicPartition};
 use crate::failure::{Failure, Outcome};
@@ -44,11 +43,8 @@ pub(super) const SPEC: Spec = Spec {
     )],
 };
 
-pub(super) fn main(arguments: &[String]) -> u8 {
-    let options = match parse(&SPEC, arguments) {
-        Ok(options) => options,
-        Err(code) => return code,
-    };
+pub(super) fn main(arguments: &[String]) -> Exit {
+    let options = parse(&SPEC, arguments)?;
     let (reading, meter) = match plan(&options) {
         Ok(plan) => plan,
         Err(Failure::Usage(error)) => return usage(&SPEC, &error),
@@ -81,11 +77,8 @@ fn plan<'a>(options: &Options) -> Outcome<(ReadOptions, Meter<'a>)> {
         return wrong("--date-format is not there: times are yyyy-MM-dd HH:mm:ss:SSS, in UTC");
     }
     let client = options.client()?;
-    let isolation = match client.get("isolation.level") {
-        None | Some("read_uncommitted") => IsolationLevel::ReadUncommitted,
-        Some("read_committed") => IsolationLevel::ReadCommitted,
-        Some(other) => return wrong(&format!("isolation level {other} is not known")),
-    };
+    let isolation = client_config::isolation_level(client.get("isolation.level"));
+    let isolation = isolation.map_err(Failure::Usage)?;
     let reading = ReadOptions {
         topics: Vec::new(),
         partitions: Vec::new(),
@@ -123,7 +116,7 @@ struct Meter<'a> {
     wanted: u64,
     /// How often to print a line; else there is one at the end.
     detailed: Option<Duration>,
-    begun_millis: i64,
+    started_ms: i64,
     all: Count,
     window: Count,
     /// When the first record came: what was before is finding partitions and joining a group.
@@ -133,8 +126,8 @@ struct Meter<'a> {
 impl Meter<'_> {
     fn new(wanted: u64, detailed: Option<Duration>) -> Self {
         let none = Count { since: Instant::now(), records: 0, bytes: 0 };
-        let begun_millis = now_millis();
-        Self { out: None, wanted, detailed, begun_millis, all: none, window: none, first: None }
+        let started_ms = now_millis();
+        Self { out: None, wanted, detailed, started_ms, all: none, window: none, first: None }
     }
 
     fn line(&mut self, text: &str) -> Outcome {
@@ -182,7 +175,7 @@ impl Meter<'_> {
         }
         let joining = self.first.map_or(Duration::ZERO, |first| first - self.all.since);
         let rates = self.rates(self.all, joining);
-        self.line(&format!("{}, {}, {rates}", date(self.begun_millis), date(now_millis())))
+        self.line(&format!("{}, {}, {rates}", date(self.started_ms), date(now_millis())))
     }
 }
 

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use ottla_protocol::messages::describe_delegation_token_response::DescribedDelegationToken;
 
 use super::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec};
-use super::{error, parse, usage, with_cluster};
+use super::{Exit, error, parse, usage, with_cluster};
 use crate::client::Cluster;
 use crate::failure::{Failure, Outcome};
 use crate::io::output::Out;
@@ -58,15 +58,9 @@ const CONFLICTS: &[(&str, &[&str])] = &[
     ("describe", &["renew-time-period", "max-life-time-period", "hmac", "expiry-time-period"]),
 ];
 
-pub(super) fn main(arguments: &[String]) -> u8 {
-    let options = match parse(&SPEC, arguments) {
-        Ok(options) => options,
-        Err(code) => return code,
-    };
-    let action = match action(&options) {
-        Ok(action) => action,
-        Err(error) => return usage(&SPEC, &error),
-    };
+pub(super) fn main(arguments: &[String]) -> Exit {
+    let options = parse(&SPEC, arguments)?;
+    let action = action(&options).or_else(|error| usage(&SPEC, &error))?;
     let done = with_cluster(&options, async |cluster, out| match action {
         "create" => create(&options, cluster, out).await,
         "renew" => renew(&options, cluster, out).await,
@@ -74,10 +68,10 @@ pub(super) fn main(arguments: &[String]) -> u8 {
         _ => describe(&options, cluster, out).await,
     });
     match done {
-        Ok(()) | Err(Failure::OutputClosed) => 0,
+        Ok(()) | Err(Failure::OutputClosed) => Ok(()),
         Err(failure) => {
             eprintln!("{}", error::with_class(&failure));
-            1
+            Err(1)
         }
     }
 }
@@ -88,14 +82,9 @@ fn action(options: &Options) -> Result<&'static str, String> {
     )?;
     let of_action =
         NEEDED.iter().find(|(name, _)| *name == action).map_or(&[][..], |(_, all)| *all);
-    let mut needed = ["bootstrap-server", "command-config"].iter().chain(of_action);
-    if let Some(missing) = needed.find(|name| !options.has(name)) {
-        return Err(format!("Missing required argument \"[{missing}]\""));
-    }
-    match options.conflict(CONFLICTS) {
-        Some(conflict) => Err(conflict),
-        None => Ok(action),
-    }
+    let missing = options.missing(&["bootstrap-server", "command-config"]);
+    let error = missing.or_else(|| options.missing(of_action));
+    error.or_else(|| options.conflict(CONFLICTS)).map_or(Ok(action), Err)
 }
 
 fn show(principals: &[(String, String)]) -> String {

@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::error::with_class;
 use super::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Spec};
-use super::{exit, parse, usage, with_cluster};
+use super::{Exit, exit, parse, validate, with_cluster};
 
 use crate::client::TopicPartition;
 use crate::failure::{Failure, Outcome};
@@ -27,16 +27,9 @@ pub(super) const SPEC: Spec = Spec {
     optional: &[],
 };
 
-pub(super) fn main(arguments: &[String]) -> u8 {
-    let options = match parse(&SPEC, arguments) {
-        Ok(options) => options,
-        Err(code) => return code,
-    };
-    for name in ["bootstrap-server", "offset-json-file"] {
-        if !options.has(name) {
-            return usage(&SPEC, &format!("Missing required argument \"[{name}]\""));
-        }
-    }
+pub(super) fn main(arguments: &[String]) -> Exit {
+    let options = parse(&SPEC, arguments)?;
+    validate(&SPEC, options.missing(&["bootstrap-server", "offset-json-file"]))?;
     let path = options.value("offset-json-file").unwrap_or_default();
     let offsets = match std::fs::read(path) {
         Ok(bytes) => wanted(&bytes),

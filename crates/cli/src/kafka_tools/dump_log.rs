@@ -11,7 +11,7 @@ use ottla_protocol::records::{
 
 use self::decode::Decoder;
 use super::options::{Options, Spec};
-use super::{exit, parse, usage};
+use super::{Exit, exit, parse, usage};
 use crate::client::consume::LIMITS;
 use crate::failure::{Failure, Outcome};
 use crate::io::output::Out;
@@ -57,18 +57,12 @@ struct DumpConfig {
     max_bytes: u64,
 }
 
-pub(super) fn main(arguments: &[String]) -> u8 {
-    let options = match parse(&SPEC, arguments) {
-        Ok(options) => options,
-        Err(code) => return code,
-    };
+pub(super) fn main(arguments: &[String]) -> Exit {
+    let options = parse(&SPEC, arguments)?;
     let Some(files) = options.value("files") else {
         return usage(&SPEC, "Missing required argument \"[files]\"");
     };
-    let config = match dump_config(&options) {
-        Ok(config) => config,
-        Err(error) => return usage(&SPEC, &error),
-    };
+    let config = dump_config(&options).or_else(|error| usage(&SPEC, &error))?;
     let mut out = Out::for_kafka_tool();
     let done =
         files.split(',').map(str::trim).filter(|path| !path.is_empty()).try_for_each(|path| {

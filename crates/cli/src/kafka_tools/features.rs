@@ -9,7 +9,7 @@ use super::error::message_of;
 use super::options::{
     BOOTSTRAP_CONTROLLER, BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec, long_names,
 };
-use super::{exit, parse, with_cluster};
+use super::{Exit, exit, parse, with_cluster};
 use crate::client::admin::cluster::UpgradeType;
 use crate::failure::{Failure, Outcome};
 use crate::io::output::Out;
@@ -42,11 +42,8 @@ enum Change {
     Disable,
 }
 
-pub(super) fn main(arguments: &[String]) -> u8 {
-    let options = match parse(&SPEC, &long_names(arguments, &[("-h", "--help")])) {
-        Ok(options) => options,
-        Err(code) => return code,
-    };
+pub(super) fn main(arguments: &[String]) -> Exit {
+    let options = parse(&SPEC, &long_names(arguments, &[("-h", "--help")]))?;
     let wrong = |text: &str| {
         let text = format!("Command line error: {text}. Type --help for help.");
         exit(Err(Failure::Usage(text)))

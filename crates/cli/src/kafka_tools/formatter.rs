@@ -75,18 +75,14 @@ impl Deserializer {
 
 impl Formatter {
     pub(super) fn new(options: &Options) -> Outcome<Self> {
-        let mut pairs = Vec::new();
-        if let Some(path) = options.value("formatter-config") {
-            pairs.extend(Properties::read(Path::new(path))?);
-        }
+        let file = options.value("formatter-config").map(|path| Properties::read(Path::new(path)));
+        let mut pairs = file.transpose()?.unwrap_or_default();
         pairs.extend(options.pairs(&["property", "formatter-property"]));
         for name in ["key-deserializer", "value-deserializer"] {
             let class = options.value(name).map(str::to_owned);
             pairs.extend(class.map(|class| (name.replace('-', "."), class)));
         }
-        let find = |name: &str| pairs.iter().rev().find(|(key, _)| key == name);
-        let get =
-            |name: &str, default: &str| find(name).map_or(default, |(_, value)| value).to_owned();
+        let get = |name: &str, default: &str| pairs.get(name).unwrap_or(default).to_owned();
         let yes = |name: &str, default| get(name, default).trim().eq_ignore_ascii_case("true");
         let bytes_as = |name: &str| Deserializer::of(&get(name, "StringDeserializer"));
         Ok(Self {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::error::with_class;
 use super::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec};
-use super::{parse, usage, with_cluster};
+use super::{Exit, parse, validate, with_cluster};
 use crate::client::admin::offsets::{IsolationLevel, OffsetSpec};
 use crate::client::{Cluster, TopicPartition};
 use crate::failure::{Failure, Outcome, check};
@@ -44,23 +44,18 @@ const NAMED: [(&str, i64); 6] = [
     ("earliest-pending-upload", -6),
 ];
 
-pub(super) fn main(arguments: &[String]) -> u8 {
-    let options = match parse(&SPEC, arguments) {
-        Ok(options) => options,
-        Err(code) => return code,
-    };
-    if !options.has("bootstrap-server") {
-        return usage(&SPEC, "Missing required argument \"[bootstrap-server]\"");
-    }
+pub(super) fn main(arguments: &[String]) -> Exit {
+    let options = parse(&SPEC, arguments)?;
+    validate(&SPEC, options.missing(&["bootstrap-server"]))?;
     let done = time(&options).and_then(|at| {
         let rules = Rules::new(&options)?;
         with_cluster(&options, async |cluster, out| print(cluster, at, &rules, out).await)
     });
     match done {
-        Ok(()) | Err(Failure::OutputClosed) => 0,
+        Ok(()) | Err(Failure::OutputClosed) => Ok(()),
         Err(failure) => {
             eprintln!("Error occurred: {}", with_class(&failure));
-            1
+            Err(1)
         }
     }
 }
@@ -176,14 +171,14 @@ async fn print(cluster: &mut Cluster, at: OffsetSpec, rules: &Rules, out: &mut O
         let text = "Could not match any topic-partitions with the specified filters";
         return Err(Failure::NotFound(text.to_owned()));
     }
-    let (found, refused) = cluster.list_offsets_partial(&wanted, IsolationLevel::default()).await?;
+    let (found, errors) = cluster.list_offsets_partial(&wanted, IsolationLevel::default()).await?;
     for (partition, offset) in found {
         if let Some(offset) = offset {
             out.line(&format!("{}:{}:{offset}", partition.topic, partition.partition))?;
         }
     }
     out.flush()?;
-    for (partition, code) in refused {
+    for (partition, code) in errors {
         if let Err(failure) = check("", code, None) {
             let why = with_class(&failure);
             eprintln!("Skip getting offsets for topic-partition {partition} due to error: {why}");

@@ -3,7 +3,7 @@
 use ottla_protocol::messages::list_groups_response::ListedGroup;
 
 use super::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec};
-use super::{exit, parse, usage, with_cluster};
+use super::{Exit, exit, parse, validate, with_cluster};
 use crate::failure::{Failure, Outcome};
 
 pub(super) const SPEC: Spec = Spec {
@@ -27,14 +27,9 @@ const TYPES: [&str; 4] = ["classic", "consumer", "share", "streams"];
 /// The least width of a column.
 const WIDTH: usize = 20;
 
-pub(super) fn main(arguments: &[String]) -> u8 {
-    let options = match parse(&SPEC, arguments) {
-        Ok(options) => options,
-        Err(code) => return code,
-    };
-    if let Some(error) = wrong(&options) {
-        return usage(&SPEC, &error);
-    }
+pub(super) fn main(arguments: &[String]) -> Exit {
+    let options = parse(&SPEC, arguments)?;
+    validate(&SPEC, wrong(&options))?;
     exit(list(&options))
 }
 

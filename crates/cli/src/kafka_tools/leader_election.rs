@@ -5,7 +5,7 @@ use serde_json::Value;
 
 use super::error::with_class;
 use super::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec};
-use super::{exit, parse, usage, with_cluster};
+use super::{Exit, exit, parse, usage, with_cluster};
 use crate::client::TopicPartition;
 use crate::client::admin::partitions::ElectionType;
 use crate::failure::{Failure, Outcome};
@@ -32,11 +32,8 @@ pub(super) const SPEC: Spec = Spec {
     optional: &[],
 };
 
-pub(super) fn main(arguments: &[String]) -> u8 {
-    let options = match parse(&SPEC, arguments) {
-        Ok(options) => options,
-        Err(code) => return code,
-    };
+pub(super) fn main(arguments: &[String]) -> Exit {
+    let options = parse(&SPEC, arguments)?;
     if !options.has("bootstrap-server") {
         return usage(&SPEC, "Missing required option(s): bootstrap-server");
     }

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::error::with_class;
 use super::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec};
-use super::{exit, parse, usage, with_cluster};
+use super::{Exit, exit, parse, validate, with_cluster};
 use crate::client::Cluster;
 use crate::client::admin::log_dirs::logs_in;
 use crate::failure::{Failure, Outcome, check};
@@ -22,16 +22,9 @@ pub(super) const SPEC: Spec = Spec {
     optional: &[],
 };
 
-pub(super) fn main(arguments: &[String]) -> u8 {
-    let options = match parse(&SPEC, arguments) {
-        Ok(options) => options,
-        Err(code) => return code,
-    };
-    for name in ["bootstrap-server", "describe"] {
-        if !options.has(name) {
-            return usage(&SPEC, &format!("Missing required argument \"[{name}]\""));
-        }
-    }
+pub(super) fn main(arguments: &[String]) -> Exit {
+    let options = parse(&SPEC, arguments)?;
+    validate(&SPEC, options.missing(&["bootstrap-server", "describe"]))?;
     exit(with_cluster(&options, async |cluster, out| {
         let brokers = brokers(&options, cluster)?;
         let topics = list(&options, "topic-list");

@@ -52,7 +52,10 @@ use crate::runtime::with_connection;
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A tool: its name, its options, and what it does with its arguments.
-type Tool = (&'static str, &'static options::Spec, fn(&[String]) -> u8);
+type Tool = (&'static str, &'static options::Spec, fn(&[String]) -> Exit);
+
+/// The result of a tool. `Err` holds the exit code of an early end, whose reason has been printed.
+type Exit<T = ()> = Result<T, u8>;
 
 /// The tools, by name.
 pub(crate) const TOOLS: &[Tool] = &[
@@ -90,7 +93,7 @@ pub(crate) const TOOLS: &[Tool] = &[
 pub(crate) fn run(arguments: &[String]) -> Option<u8> {
     let (name, rest) = called(arguments)?;
     match TOOLS.iter().find(|(tool, ..)| *tool == name) {
-        Some((_, _, run)) => Some(run(rest)),
+        Some((_, _, run)) => Some(run(rest).err().unwrap_or(0)),
         None => {
             print_tool_error(unknown(name));
             Some(UNKNOWN_TOOL)
@@ -146,7 +149,8 @@ fn with_cluster_timeout(
     let controllers = options.value("bootstrap-controller");
     let servers = controllers.or_else(|| options.value("bootstrap-server")).unwrap_or_default();
     let target = target(servers, timeout, options.client()?)?;
-    with_target(Target { are_controllers: controllers.is_some(), ..target }, work)
+    let target = Target { are_controllers: controllers.is_some(), ..target };
+    with_connection(target, Out::for_kafka_tool(), work)
 }
 
 /// Some servers, and how a client with these properties is let in.
@@ -155,17 +159,9 @@ fn target(servers: &str, timeout: Duration, client: &Properties) -> Outcome<Targ
     Ok(Target::parse(servers, timeout).map_err(Failure::Usage)?.with_access(access))
 }
 
-/// Connects to the first server that answers, and works.
-fn with_target(
-    target: Target,
-    work: impl AsyncFnOnce(&mut Cluster, &mut Out) -> Outcome,
-) -> Outcome {
-    with_connection(target, Out::for_kafka_tool(), work)
-}
-
 /// Parses the arguments; usage errors, `--help` and `--version` end here, with an exit code.
-fn parse(spec: &options::Spec, arguments: &[String]) -> Result<Options, u8> {
-    let options = Options::parse(spec, arguments).map_err(|error| usage(spec, &error))?;
+fn parse(spec: &options::Spec, arguments: &[String]) -> Exit<Options> {
+    let options = Options::parse(spec, arguments).or_else(|error| usage(spec, &error))?;
     if options.has("help") {
         println!("{}", spec.help());
         return Err(0);
@@ -180,20 +176,25 @@ fn parse(spec: &options::Spec, arguments: &[String]) -> Result<Options, u8> {
 /// The Kafka release whose tools these are like.
 const KAFKA_VERSION: &str = "4.4.0";
 
-/// Tells a usage error. Kafka's tools exit with 1 then.
-fn usage(spec: &options::Spec, error: &str) -> u8 {
+/// Prints a usage error and the help. Kafka's tools exit with 1 then.
+fn usage<T>(spec: &options::Spec, error: &str) -> Exit<T> {
     print_tool_error(format_args!("{error}\n{}", spec.help()));
-    1
+    Err(1)
+}
+
+/// Ends with [`usage`] if there is an error.
+fn validate(spec: &options::Spec, error: Option<String>) -> Exit {
+    error.map_or(Ok(()), |error| usage(spec, &error))
 }
 
 /// The exit code of what was done, after the failure was told on standard error.
-fn exit(done: Outcome) -> u8 {
+fn exit(done: Outcome) -> Exit {
     match done {
-        Ok(()) | Err(Failure::OutputClosed) => 0,
-        Err(failure @ Failure::Signal(_)) => exit_code(&failure),
+        Ok(()) | Err(Failure::OutputClosed) => Ok(()),
+        Err(failure @ Failure::Signal(_)) => Err(exit_code(&failure)),
         Err(failure) => {
             print_tool_error(error::with_class(&failure));
-            1
+            Err(1)
         }
     }
 }

@@ -95,7 +95,7 @@ impl Spec {
                 Arity::Value => format!("  --{name} <value>"),
                 Arity::Optional => format!("  --{name} [value]"),
             };
-            beside(option, words)
+            help_entry(option, words)
         };
         let lines: Vec<_> = options.into_iter().map(line).collect();
         format!("{}\nOptions, as in Apache Kafka:\n{}", self.about, lines.join("\n"))
@@ -103,7 +103,7 @@ impl Spec {
 }
 
 /// `words` in a column of their own beside `option`, or below one that is too long.
-fn beside(option: String, words: &str) -> String {
+fn help_entry(option: String, words: &str) -> String {
     let mut text = option;
     if text.len() + 2 > HELP_COLUMN {
         text.push('\n');
@@ -168,6 +168,12 @@ impl Options {
 
     pub(super) fn has(&self, name: &str) -> bool {
         self.given.iter().any(|(given, _)| *given == name)
+    }
+
+    /// Kafka's error message for the first of these required options that is absent.
+    pub(super) fn missing(&self, required: &[&str]) -> Option<String> {
+        let name = required.iter().find(|name| !self.has(name))?;
+        Some(format!("Missing required argument \"[{name}]\""))
     }
 
     /// The last value of an option.
@@ -278,7 +284,8 @@ mod tests {
     fn the_help_has_words_beside_each_option() {
         let help = SPEC.help();
         assert!(help.contains("\n  --topic <value>                 A topic\n"), "{help}");
-        let long = beside("  --a-name-that-leaves-no-room <value>".to_owned(), &"word ".repeat(20));
+        let long =
+            help_entry("  --a-name-that-leaves-no-room <value>".to_owned(), &"word ".repeat(20));
         let lines: Vec<_> = long.lines().collect();
         assert_eq!(lines.len(), 3, "{long}");
         assert!(lines.iter().all(|line| line.len() <= WIDTH), "{long}");

@@ -10,7 +10,7 @@ use ottla_protocol::records::{Compression, Record};
 
 use self::meter::Meter;
 use super::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec, long_names};
-use super::{TIMEOUT, exit, parse, target, usage, with_target};
+use super::{Exit, TIMEOUT, client_config, exit, parse, target, usage};
 use crate::client::produce::{Producer, ProducerConfig};
 use crate::client::{Cluster, Target};
 use crate::failure::{Failure, Outcome};
@@ -51,11 +51,8 @@ pub(super) const SPEC: Spec = Spec {
     optional: &[],
 };
 
-pub(super) fn main(arguments: &[String]) -> u8 {
-    let options = match parse(&SPEC, &long_names(arguments, &[("-h", "--help")])) {
-        Ok(options) => options,
-        Err(code) => return code,
-    };
+pub(super) fn main(arguments: &[String]) -> Exit {
+    let options = parse(&SPEC, &long_names(arguments, &[("-h", "--help")]))?;
     let plan = match Plan::new(&options) {
         Ok(plan) => plan,
         Err(Failure::Usage(error)) => {
@@ -63,7 +60,8 @@ pub(super) fn main(arguments: &[String]) -> u8 {
         }
         Err(failure) => return exit(Err(failure)),
     };
-    exit(with_target(plan.target.clone(), async |cluster, out| run(&plan, cluster, out).await))
+    let work = async |cluster: &mut Cluster, out: &mut Out| run(&plan, cluster, out).await;
+    exit(crate::runtime::with_connection(plan.target.clone(), Out::for_kafka_tool(), work))
 }
 
 /// What a record holds.
@@ -76,7 +74,7 @@ enum Payload {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Keys {
     None,
-    InTurn(u64),
+    Sequential(u64),
     Random(u64),
 }
 
@@ -175,17 +173,7 @@ impl Settings {
         let compression = Compression::ALL.into_iter().find(|known| known.name() == codec);
         let compression = compression
             .ok_or_else(|| Failure::Usage(format!("Unknown compression name: {codec}")))?;
-        let acks = match self.0.get("acks").unwrap_or("all") {
-            "all" | "-1" => -1,
-            "1" => 1,
-            "0" => 0,
-            other => {
-                return Err(Failure::Usage(format!(
-                    "Invalid value {other} for configuration acks"
-                )));
-            }
-        };
-        Ok(ProducerConfig { compression, acks })
+        Ok(ProducerConfig { compression, acks: client_config::acks(self.0.get("acks"))? })
     }
 }
 
@@ -221,7 +209,7 @@ fn keys(options: &Options) -> Outcome<Keys> {
     let range = options.number::<u64>("record-key-range").map_err(Failure::Usage)?;
     match (options.value("key-distribution").unwrap_or("none"), range) {
         ("none", _) => Ok(Keys::None),
-        ("range", Some(range)) if range > 0 => Ok(Keys::InTurn(range)),
+        ("range", Some(range)) if range > 0 => Ok(Keys::Sequential(range)),
         ("random", Some(range)) if range > 0 => Ok(Keys::Random(range)),
         ("range" | "random", _) => {
             let text = "--record-key-range must be greater than zero with --key-distribution";
@@ -234,9 +222,9 @@ fn keys(options: &Options) -> Outcome<Keys> {
 }
 
 /// Numbers that are the same in each run with the same seed (SplitMix64).
-struct Numbers(u64);
+struct SplitMix64(u64);
 
-impl Numbers {
+impl SplitMix64 {
     fn next(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -264,24 +252,24 @@ async fn run(plan: &Plan, cluster: &mut Cluster, out: &mut Out) -> Outcome {
         ))?;
         out.flush()?;
     }
-    let mut numbers = Numbers(plan.seed);
+    let mut random = SplitMix64(plan.seed);
     let mut meter = Meter::new(plan);
     let mut buffer = Vec::new();
     for number in 0..plan.records {
         let key = match plan.keys {
             Keys::None => None,
-            Keys::InTurn(range) => Some(number % range),
-            Keys::Random(range) => Some(numbers.next() % range),
+            Keys::Sequential(range) => Some(number % range),
+            Keys::Random(range) => Some(random.next() % range),
         };
         let value = match &plan.payload {
             Payload::Random(size) => {
                 buffer.resize(*size, 0);
-                numbers.letters(&mut buffer);
+                random.letters(&mut buffer);
                 Cow::Borrowed(&buffer[..])
             }
             Payload::OneOf(values) => {
-                let place = numbers.next() % values.len() as u64;
-                let value = values.get(usize::try_from(place).unwrap_or(0));
+                let index = random.next() % values.len() as u64;
+                let value = values.get(usize::try_from(index).unwrap_or(0));
                 Cow::Borrowed(value.map(Vec::as_slice).unwrap_or_default())
             }
             Payload::Counting => Cow::Owned(number.to_string().into_bytes()),

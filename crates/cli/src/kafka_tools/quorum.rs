@@ -12,7 +12,7 @@ use super::options::{
     BOOTSTRAP_CONTROLLER, BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec, long_names,
 };
 use super::table::tabs;
-use super::{exit, parse, usage, with_cluster};
+use super::{Exit, exit, parse, usage, with_cluster};
 use crate::client::Address;
 use crate::failure::{Failure, Outcome};
 use crate::io::output::Out;
@@ -44,11 +44,8 @@ pub(super) const SPEC: Spec = Spec {
 const SHORT: [(&str, &str); 3] =
     [("-h", "--help"), ("-i", "--controller-id"), ("-d", "--controller-directory-id")];
 
-pub(super) fn main(arguments: &[String]) -> u8 {
-    let options = match parse(&SPEC, &long_names(arguments, &SHORT)) {
-        Ok(options) => options,
-        Err(code) => return code,
-    };
+pub(super) fn main(arguments: &[String]) -> Exit {
+    let options = parse(&SPEC, &long_names(arguments, &SHORT))?;
     let wrong = |text: &str| usage(&SPEC, &format!("kafka-metadata-quorum: error: {text}"));
     if options.has("bootstrap-controller") == options.has("bootstrap-server") {
         return wrong("one of the arguments --bootstrap-server --bootstrap-controller is required");

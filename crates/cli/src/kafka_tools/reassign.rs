@@ -9,7 +9,7 @@ use std::time::Duration;
 use self::cluster::{assign, assigned, move_replicas};
 use self::plan::{Directories, Plan, join, render, repeated};
 use super::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec};
-use super::{TIMEOUT, exit, parse, usage, with_cluster_timeout};
+use super::{Exit, TIMEOUT, exit, parse, usage, with_cluster_timeout};
 use crate::client::admin::configs::{AlterConfigOp, ConfigResource};
 use crate::client::admin::log_dirs::{Replica, ReplicaLogDirs};
 use crate::client::admin::reassignments::{Assignment, PartitionReassignment};
@@ -97,15 +97,9 @@ const ACTIONS: [(&str, &[&str], &[&str]); 5] = [
 /// How long a replica is waited for that is to be moved to a directory.
 const MOVE_MS: u64 = 10_000;
 
-pub(super) fn main(arguments: &[String]) -> u8 {
-    let options = match parse(&SPEC, arguments) {
-        Ok(options) => options,
-        Err(code) => return code,
-    };
-    let action = match action(&options) {
-        Ok(action) => action,
-        Err(error) => return usage(&SPEC, &error),
-    };
+pub(super) fn main(arguments: &[String]) -> Exit {
+    let options = parse(&SPEC, arguments)?;
+    let action = action(&options).or_else(|error| usage(&SPEC, &error))?;
     exit(with_cluster_timeout(&options, TIMEOUT, async |cluster, out| match action {
         "generate" => generate(&options, cluster, out).await,
         "execute" => execute(&options, cluster, out).await,

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use ottla_server::Options as Configuration;
 
 use super::options::{Options, Spec};
-use super::{exit, parse, usage};
+use super::{Exit, exit, parse, usage};
 use crate::failure::{Failure, Outcome, file_error};
 
 pub(super) const SPEC: Spec = Spec {
@@ -25,12 +25,9 @@ pub(super) const SPEC: Spec = Spec {
 /// How long a start in the background is watched: one that cannot work ends at once.
 const WATCHED: Duration = Duration::from_millis(500);
 
-pub(super) fn main(arguments: &[String]) -> u8 {
+pub(super) fn main(arguments: &[String]) -> Exit {
     let (in_background, arguments) = background(arguments);
-    let options = match parse(&SPEC, arguments) {
-        Ok(options) => options,
-        Err(code) => return code,
-    };
+    let options = parse(&SPEC, arguments)?;
     let file = match options.words.as_slice() {
         [file] => file,
         [] => return usage(&SPEC, "server.properties is missing"),
@@ -39,10 +36,7 @@ pub(super) fn main(arguments: &[String]) -> u8 {
             return usage(&SPEC, &format!("Found non argument parameters: {rest}"));
         }
     };
-    let configuration = match configuration(file, &options) {
-        Ok(configuration) => configuration,
-        Err(error) => return usage(&SPEC, &error),
-    };
+    let configuration = configuration(file, &options).or_else(|error| usage(&SPEC, &error))?;
     if in_background {
         return exit(daemon(&configuration, file, &options));
     }
@@ -75,7 +69,7 @@ pub(super) fn started_with(arguments: &[String]) -> Option<Configuration> {
 
 fn configuration(file: &str, options: &Options) -> Result<Configuration, String> {
     let pair = |text: &str| {
-        let (key, value) = ottla_config::parse_override(text).map_err(crate::text)?;
+        let (key, value) = ottla_config::parse_override(text).map_err(|error| error.to_string())?;
         Ok((key.to_owned(), value.to_owned()))
     };
     Ok(Configuration {

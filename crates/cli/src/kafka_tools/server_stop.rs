@@ -15,7 +15,7 @@ use rustix::fd::OwnedFd;
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 
 use super::options::{Options, Spec};
-use super::{exit, parse};
+use super::{Exit, exit, parse};
 use crate::failure::{Failure, Outcome};
 
 pub(super) const SPEC: Spec = Spec {
@@ -39,20 +39,14 @@ struct Broker {
     configuration: Configuration,
 }
 
-pub(super) fn main(arguments: &[String]) -> u8 {
-    let options = match parse(&SPEC, arguments) {
-        Ok(options) => options,
-        Err(code) => return code,
-    };
+pub(super) fn main(arguments: &[String]) -> Exit {
+    let options = parse(&SPEC, arguments)?;
     if options.has("node-id") && options.has("process-role") {
         println!(
             "--node-id and --process-role are both given: only --node-id counts, as in Kafka's script"
         );
     }
-    match stop(&options) {
-        Ok(code) => code,
-        Err(failure) => exit(Err(failure)),
-    }
+    stop(&options).map_or_else(|failure| exit(Err(failure)), Err)
 }
 
 /// Signals the brokers that are meant. Returns the exit code, as Kafka's script has it.
@@ -66,7 +60,7 @@ fn stop(options: &Options) -> Outcome<u8> {
     let mut failures = Vec::new();
     let mut stopped = 0;
     for broker in brokers {
-        match is_meant(&broker, options) {
+        match is_selected(&broker, options) {
             Ok(true) => match pidfd_send_signal(&broker.process, signal) {
                 Ok(()) => stopped += 1,
                 // It ended by itself.
@@ -99,12 +93,12 @@ fn signal() -> Outcome<Signal> {
 }
 
 /// Whether the options mean this broker.
-fn is_meant(broker: &Broker, options: &Options) -> Result<bool, String> {
+fn is_selected(broker: &Broker, options: &Options) -> Result<bool, String> {
     let (node, role) = (options.value("node-id"), options.value("process-role"));
     if node.is_none() && role.is_none() {
         return Ok(true);
     }
-    let config = broker.configuration.load().map_err(crate::text)?.config;
+    let config = broker.configuration.load().map_err(|error| error.to_string())?.config;
     if let Some(node) = node {
         return Ok(node.parse() == Ok(config.node_id()));
     }
@@ -160,11 +154,11 @@ impl Identity {
     /// Of a process, if it can be read.
     fn of(pid: impl std::fmt::Display) -> Option<Self> {
         let dir = PathBuf::from(format!("/proc/{pid}"));
-        let place = |meta: &Metadata| (meta.dev(), meta.ino());
+        let identity = |meta: &Metadata| (meta.dev(), meta.ino());
         Some(Self {
             user: std::fs::metadata(&dir).ok()?.uid(),
             program: installed(&std::fs::read_link(dir.join("exe")).ok()?),
-            root: place(&std::fs::metadata(dir.join("root/.")).ok()?),
+            root: identity(&std::fs::metadata(dir.join("root/.")).ok()?),
         })
     }
 }

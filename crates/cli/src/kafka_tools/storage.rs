@@ -8,7 +8,7 @@ use ottla_server::{FirstVoters, Format, Options as Configuration, RealDisk};
 use ottla_storage::dirs::MetaProperties;
 
 use super::options::{Options, Spec};
-use super::{exit, usage};
+use super::{Exit, exit, usage};
 use crate::failure::{Failure, Outcome};
 use crate::scram::parse_add_scram;
 use crate::storage_format::{first_voters, level_of, levels};
@@ -46,18 +46,15 @@ pub(super) const SPEC: Spec = Spec {
     optional: &[],
 };
 
-pub(super) fn main(arguments: &[String]) -> u8 {
+pub(super) fn main(arguments: &[String]) -> Exit {
     let arguments: Vec<_> = arguments.iter().map(|word| long(word)).collect();
-    let options = match super::parse(&SPEC, &arguments) {
-        Ok(options) => options,
-        Err(code) => return code,
-    };
+    let options = super::parse(&SPEC, &arguments)?;
     let wrong = |text: &str| usage(&SPEC, &format!("kafka-storage: error: {text}"));
     let Some(command) = options.words.first() else { return wrong("too few arguments") };
     match command.as_str() {
         "random-uuid" => {
             println!("{}", ottla_server::random_uuid());
-            0
+            Ok(())
         }
         "info" | "format" if !options.has("config") => wrong("argument --config/-c is required"),
         "info" => info(&options),
@@ -98,7 +95,7 @@ fn configuration(options: &Options) -> Configuration {
     Configuration { config: options.value("config").map(PathBuf::from), ..Default::default() }
 }
 
-fn info(options: &Options) -> u8 {
+fn info(options: &Options) -> Exit {
     let loaded = match configuration(options).load() {
         Ok(loaded) => loaded,
         Err(error) => return exit(Err(Failure::Failed(error.to_string()))),
@@ -133,10 +130,10 @@ fn info(options: &Options) -> u8 {
         );
     }
     if problems.is_empty() {
-        return 0;
+        return Ok(());
     }
     list("Found problem", "Found problems", &problems);
-    1
+    Err(1)
 }
 
 /// What is wrong if more than one option says who votes.
@@ -154,11 +151,9 @@ fn exclusive(options: &Options) -> Option<String> {
 }
 
 fn format(options: &Options) -> Outcome {
-    let failed = |error: &dyn std::fmt::Display| Failure::Failed(error.to_string());
-    let loaded = configuration(options).load().map_err(|error| failed(&error))?;
+    let loaded = configuration(options).load().map_err(crate::failed)?;
     let pairs = options.pairs(&["feature"]);
-    let levels =
-        levels(options.value("release-version"), &pairs).map_err(|error| failed(&error))?;
+    let levels = levels(options.value("release-version"), &pairs).map_err(crate::failed)?;
     let initial = options.value("initial-controllers");
     let voters =
         first_voters(options.has("standalone"), options.has("no-initial-controllers"), initial)
@@ -177,7 +172,7 @@ fn format(options: &Options) -> Outcome {
         eprintln!("Warning: {warning}");
     }
     let done = ottla_server::format(&RealDisk::default(), &loaded.config, &what);
-    let (_, done) = done.map_err(|error| failed(&error))?;
+    let (_, done) = done.map_err(crate::failed)?;
     if done.new.is_empty() {
         println!("All of the log directories are already formatted.");
         return Ok(());

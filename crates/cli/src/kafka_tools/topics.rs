@@ -9,7 +9,7 @@ use ottla_protocol::messages::metadata_response::{
 use ottla_protocol::{ErrorCode, Uuid};
 
 use super::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec};
-use super::{error, parse, usage, with_cluster};
+use super::{Exit, error, parse, usage, validate, with_cluster};
 use crate::client::admin::configs::ConfigResource;
 use crate::client::admin::partitions::Elr;
 use crate::client::admin::topics::NewTopic;
@@ -92,18 +92,12 @@ const REPORT: &[&str] = &["topics-with-overrides", "alter", "create", "list", "d
 const COLLISION: &str = "WARNING: Due to limitations in metric names, topics with a period ('.') or \
     underscore ('_') could collide. To avoid issues it is best to use either, but not both.";
 
-pub(super) fn main(arguments: &[String]) -> u8 {
-    let options = match parse(&SPEC, arguments) {
-        Ok(options) => options,
-        Err(code) => return code,
-    };
-    let action = match options.action(&["list", "describe", "create", "alter", "delete"]) {
-        Ok(action) => action,
-        Err(error) => return usage(&SPEC, &error.replace(", --delete", " or --delete")),
-    };
-    if let Some(error) = missing(&options, action) {
-        return usage(&SPEC, &error);
-    }
+pub(super) fn main(arguments: &[String]) -> Exit {
+    let options = parse(&SPEC, arguments)?;
+    let action = options
+        .action(&["list", "describe", "create", "alter", "delete"])
+        .or_else(|error| usage(&SPEC, &error.replace(", --delete", " or --delete")))?;
+    validate(&SPEC, missing(&options, action))?;
     let work = async |cluster: &mut Cluster, out: &mut Out| match action {
         "list" => list(&options, cluster, out).await,
         "describe" => describe_topics(&options, cluster, out).await,
@@ -116,25 +110,22 @@ pub(super) fn main(arguments: &[String]) -> u8 {
         None => with_cluster(&options, work),
     };
     match done {
-        Ok(()) | Err(Failure::OutputClosed) => 0,
+        Ok(()) | Err(Failure::OutputClosed) => Ok(()),
         Err(failure) => {
             println!("Error while executing topic command : {}", error::message_of(&failure));
             eprintln!("ERROR {}", error::with_class(&failure));
-            1
+            Err(1)
         }
     }
 }
 
 fn missing(options: &Options, action: &str) -> Option<String> {
-    let need = |name: &str| {
-        (!options.has(name)).then(|| format!("Missing required argument \"[{name}]\""))
-    };
     if !options.has("bootstrap-server") {
         return Some("--bootstrap-server must be specified".to_owned());
     }
     let missing = match action {
-        "create" | "delete" => need("topic"),
-        "alter" => need("topic").or_else(|| need("partitions")),
+        "create" | "delete" => options.missing(&["topic"]),
+        "alter" => options.missing(&["topic", "partitions"]),
         "describe"
             if options.has("if-exists") && !options.has("topic") && !options.has("topic-id") =>
         {

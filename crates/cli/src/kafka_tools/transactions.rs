@@ -3,7 +3,7 @@
 use super::error::message_of;
 use super::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec, long_names};
 use super::table::tabs;
-use super::{exit, parse, usage, with_cluster};
+use super::{Exit, exit, parse, usage, with_cluster};
 use crate::client::admin::transactions::ActiveProducer;
 use crate::client::{Cluster, Coordinator, TopicPartition};
 use crate::failure::{Failure, Outcome};
@@ -40,12 +40,8 @@ pub(super) const SPEC: Spec = Spec {
     optional: &[],
 };
 
-pub(super) fn main(arguments: &[String]) -> u8 {
-    let options =
-        match parse(&SPEC, &long_names(arguments, &[("-h", "--help"), ("-v", "--version")])) {
-            Ok(options) => options,
-            Err(code) => return code,
-        };
+pub(super) fn main(arguments: &[String]) -> Exit {
+    let options = parse(&SPEC, &long_names(arguments, &[("-h", "--help"), ("-v", "--version")]))?;
     let wrong = |text: &str| usage(&SPEC, &format!("kafka-transactions.sh: error: {text}"));
     if !options.has("bootstrap-server") {
         return wrong("argument --bootstrap-server is required");

@@ -38,17 +38,11 @@ pub(super) async fn assigned(cluster: &mut Cluster, topics: &[String]) -> Outcom
             continue;
         }
         check(format_args!("topic {name}"), topic.error_code, None)?;
-        let partition = |part: &_| partition_of(name, part);
-        found.extend(topic.partitions.iter().map(partition));
+        let parts = topic.partitions.into_iter();
+        found
+            .extend(parts.map(|p| (TopicPartition::new(name, p.partition_index), p.replica_nodes)));
     }
     Ok(found)
-}
-
-fn partition_of(
-    topic: &str,
-    part: &ottla_protocol::messages::metadata_response::MetadataResponsePartition,
-) -> (TopicPartition, Vec<i32>) {
-    (TopicPartition::new(topic, part.partition_index), part.replica_nodes.clone())
 }
 
 /// Starts to move replicas to other directories. A broker that has just been given a replica may not have
