@@ -443,12 +443,8 @@ impl Cluster {
         };
         loop {
             let response = self.call_any_max(&request, FIND_COORDINATOR_MAX).await?;
-            let message = response.error_message.as_deref();
-            match check(
-                format_args!("failed to find the coordinator of {key}"),
-                response.error_code,
-                message,
-            ) {
+            let what = format!("failed to find the coordinator of {key}");
+            match check(what, response.error_code, response.error_message.as_deref()) {
                 Ok(()) => {
                     if let Some((id, address)) =
                         node_address(response.node_id, &response.host, response.port)
@@ -508,4 +504,9 @@ pub fn topic_not_found(name: &str) -> Failure {
     Failure::NotFound(format!(
         "topic {name} does not exist; run `ottla topic list` to see the topics"
     ))
+}
+
+/// The names of the topics in a metadata response.
+pub fn topic_names(topics: &[MetadataResponseTopic]) -> Vec<String> {
+    topics.iter().filter_map(|topic| Some(topic.name.as_ref()?.to_string())).collect()
 }

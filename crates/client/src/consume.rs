@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use ottla_protocol::ErrorCode;
 use ottla_protocol::codec::Records;
 use ottla_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use ottla_protocol::messages::fetch_response::PartitionData;
@@ -10,12 +11,12 @@ use ottla_protocol::messages::{FetchRequest, FetchResponse};
 use ottla_protocol::records::{
     BatchView, Record, RecordError, TimestampType, WalkLimits, batches, records,
 };
-use ottla_protocol::{ErrorCode, Uuid};
 
 use crate::aborted::Aborted;
 use crate::admin::offsets::{IsolationLevel, OffsetSpec};
 use crate::failure::{Failure, Outcome, check};
-use crate::{Cluster, RETRY_PAUSE, TopicPartition, by_topic, is_retriable, is_retriable_code};
+use crate::partition::topic_entries;
+use crate::{Cluster, RETRY_PAUSE, TopicPartition, is_retriable, is_retriable_code};
 
 /// The last version of Fetch that names topics instead of using ids.
 const FETCH_MAX: i16 = 12;
@@ -158,27 +159,20 @@ impl Fetcher {
 
     fn request(&self, partitions: &[TopicPartition], wait: Duration) -> FetchRequest {
         let wanted = partitions.iter().filter_map(|p| Some((p, *self.positions.get(p)?)));
-        let topics = by_topic(wanted).into_iter().map(|(name, parts)| FetchTopic {
-            topic: name.into(),
-            topic_id: Uuid::ZERO,
-            partitions: parts
-                .into_iter()
-                .map(|(partition, fetch_offset)| FetchPartition {
-                    partition,
-                    fetch_offset,
-                    partition_max_bytes: PARTITION_BYTES,
-                    ..Default::default()
-                })
-                .collect(),
+        let partition = |partition, fetch_offset| FetchPartition {
+            partition,
+            fetch_offset,
+            partition_max_bytes: PARTITION_BYTES,
             ..Default::default()
-        });
+        };
+        let topic = |topic, partitions| FetchTopic { topic, partitions, ..Default::default() };
         FetchRequest {
             replica_id: -1,
             max_wait_ms: i32::try_from(wait.as_millis()).unwrap_or(i32::MAX),
             min_bytes: 1,
             max_bytes: RESPONSE_BYTES,
             isolation_level: self.isolation as i8,
-            topics: topics.collect(),
+            topics: topic_entries(wanted, partition, topic),
             ..Default::default()
         }
     }

@@ -38,7 +38,7 @@ use base64::Engine as _;
 use ring::rand;
 
 pub use auth::access::Access;
-pub use cluster::{Cluster, Coordinator, Target, topic_not_found};
+pub use cluster::{Cluster, Coordinator, Target, topic_names, topic_not_found};
 #[doc(hidden)]
 pub use compat::root::*;
 pub use connection::{Address, CLIENT_ID, Connection};

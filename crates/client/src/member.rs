@@ -18,7 +18,7 @@ use ottla_protocol::{ByteString, ErrorCode};
 #[allow(deprecated, reason = "a released name")]
 pub use crate::compat::read_blob;
 use crate::failure::{Failure, Outcome, check};
-use crate::partition::indexes_by_topic;
+use crate::partition::{expand, index_entries};
 use crate::{Cluster, Connection, Coordinator, RETRY_PAUSE, TopicPartition, is_retriable_code};
 
 /// Kafka's defaults: `session.timeout.ms`, `heartbeat.interval.ms`, `max.poll.interval.ms`.
@@ -171,11 +171,10 @@ impl Member {
         let assigned = range(&subscribers, &counts);
         let of = |member: &str| {
             let own = assigned.get(member).map_or(&[][..], Vec::as_slice);
-            let topics = indexes_by_topic(own).into_iter();
-            let topics =
-                topics.map(|(topic, partitions)| AssignedTopic { topic: topic.into(), partitions });
+            let assigned_partitions =
+                index_entries(own, |topic, partitions| AssignedTopic { topic, partitions });
             encode_embedded(&ConsumerProtocolAssignment {
-                assigned_partitions: topics.collect(),
+                assigned_partitions,
                 ..Default::default()
             })
         };
@@ -286,10 +285,8 @@ pub fn read_assignment(bytes: &Bytes) -> Outcome<Vec<TopicPartition>> {
         return Ok(Vec::new());
     }
     let assignment: ConsumerProtocolAssignment = decode_embedded(bytes)?;
-    let parts = assignment.assigned_partitions.iter().flat_map(|topic| {
-        topic.partitions.iter().map(|&index| TopicPartition::new(&*topic.topic, index))
-    });
-    Ok(parts.collect())
+    let topics = assignment.assigned_partitions.iter();
+    Ok(topics.flat_map(|topic| expand(&topic.topic, &topic.partitions)).collect())
 }
 
 /// The range assignor: splits each topic into equal ranges, and gives the remainder to the first members.

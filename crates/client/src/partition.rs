@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use ottla_protocol::ByteString;
+
 /// One partition of a topic.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct TopicPartition {
@@ -35,11 +37,26 @@ pub fn by_topic<'a, T>(
     topics
 }
 
-/// Groups partition indexes by topic.
-pub(crate) fn indexes_by_topic(partitions: &[TopicPartition]) -> BTreeMap<&str, Vec<i32>> {
-    let mut topics: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
-    for partition in partitions {
-        topics.entry(&partition.topic).or_default().push(partition.partition);
-    }
-    topics
+/// Builds the topic entries of a request that lists only partition indexes.
+pub(crate) fn index_entries<T>(
+    partitions: &[TopicPartition],
+    topic: impl Fn(ByteString, Vec<i32>) -> T,
+) -> Vec<T> {
+    topic_entries(partitions.iter().map(|p| (p, ())), |index, ()| index, topic)
+}
+
+/// Builds the nested lists of a request: one entry per topic, each with one entry per partition.
+pub(crate) fn topic_entries<'a, V, P, T>(
+    items: impl IntoIterator<Item = (&'a TopicPartition, V)>,
+    partition: impl Fn(i32, V) -> P,
+    topic: impl Fn(ByteString, Vec<P>) -> T,
+) -> Vec<T> {
+    let entries = items.into_iter().map(|(p, value)| (p, partition(p.partition, value)));
+    let strip = |parts: Vec<(i32, P)>| parts.into_iter().map(|(_, entry)| entry).collect();
+    by_topic(entries).into_iter().map(|(name, parts)| topic(name.into(), strip(parts))).collect()
+}
+
+/// Lists the given partitions of one topic.
+pub(crate) fn expand(topic: &str, indexes: &[i32]) -> Vec<TopicPartition> {
+    indexes.iter().map(|index| TopicPartition::new(topic, *index)).collect()
 }

@@ -15,8 +15,9 @@ use ottla_protocol::records::{BatchBuilder, BatchOptions, Compression, Record, s
 pub use crate::compat::Produce;
 use crate::failure::{ApiError, Failure, Outcome, check};
 use crate::murmur2::partition_of;
+use crate::partition::topic_entries;
 
-use crate::{Cluster, RETRY_PAUSE, TopicPartition, by_topic, is_retriable, is_retriable_code};
+use crate::{Cluster, RETRY_PAUSE, TopicPartition, is_retriable, is_retriable_code};
 
 /// The last version of Produce that names topics instead of using ids.
 const PRODUCE_MAX: i16 = 12;
@@ -237,22 +238,17 @@ impl Producer {
         cluster: &Cluster,
         batches: impl Iterator<Item = (&'a TopicPartition, &'a Batch)>,
     ) -> ProduceRequest {
-        let topics = by_topic(batches).into_iter().map(|(name, parts)| TopicProduceData {
-            name: name.into(),
-            partition_data: parts
-                .into_iter()
-                .map(|(index, batch)| PartitionProduceData {
-                    index,
-                    records: Some(Records::Bytes(batch.bytes.clone())),
-                    ..Default::default()
-                })
-                .collect(),
+        let partition = |index, batch: &Batch| PartitionProduceData {
+            index,
+            records: Some(Records::Bytes(batch.bytes.clone())),
             ..Default::default()
-        });
+        };
+        let topic =
+            |name, partition_data| TopicProduceData { name, partition_data, ..Default::default() };
         ProduceRequest {
             acks: self.config.acks,
             timeout_ms: cluster.timeout_ms(),
-            topic_data: topics.collect(),
+            topic_data: topic_entries(batches, partition, topic),
             ..Default::default()
         }
     }

@@ -5,6 +5,7 @@ use std::ffi::{OsStr, OsString};
 use clap::Parser;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use ottla_server::Options as Configuration;
+use strsim::levenshtein;
 
 use super::{Args, Command};
 
@@ -106,27 +107,7 @@ fn drop_distant_suggestion(error: &mut clap::Error) {
 /// Whether a third of the letters or fewer are wrong, missing or too many.
 fn is_typo(given: &str, meant: &str) -> bool {
     let (given, meant) = (given.trim_start_matches('-'), meant.trim_start_matches('-'));
-    distance(given, meant) <= (meant.chars().count() / 3).max(1)
-}
-
-/// How many letters have to be changed, added or left out (Levenshtein).
-fn distance(one: &str, other: &str) -> usize {
-    let other: Vec<char> = other.chars().collect();
-    let mut row: Vec<usize> = (0..=other.len()).collect();
-    for (line, letter) in one.chars().enumerate() {
-        let mut corner = line;
-        let mut left = line + 1;
-        for (cell, same) in row.iter_mut().skip(1).zip(other.iter().map(|other| *other == letter)) {
-            let above = *cell;
-            left = (corner + usize::from(!same)).min(above + 1).min(left + 1);
-            corner = above;
-            *cell = left;
-        }
-        if let Some(first) = row.first_mut() {
-            *first = line + 1;
-        }
-    }
-    row.last().copied().unwrap_or(0)
+    levenshtein(given, meant) <= (meant.chars().count() / 3).max(1)
 }
 
 /// `ottla start --num.partitions 3` means a setting.
@@ -166,9 +147,9 @@ mod tests {
 
     #[test]
     fn only_a_typo_gets_a_suggestion() {
-        assert_eq!(distance("kitten", "sitting"), 3);
-        assert_eq!(distance("", "abc"), 3);
-        assert_eq!(distance("abc", ""), 3);
+        assert_eq!(levenshtein("kitten", "sitting"), 3);
+        assert_eq!(levenshtein("", "abc"), 3);
+        assert_eq!(levenshtein("abc", ""), 3);
         for (given, meant, near) in [
             ("--fromat", "--format", true),
             ("--confg", "--config", true),

@@ -20,7 +20,7 @@ pub(crate) fn run(args: &HealthArgs) -> Outcome {
     let mut out = Out::new(args.output);
     let cluster = match block_on(connect)? {
         // It serves those who get in, and a health check need not be one of them.
-        Err(Failure::Access(why)) if !args.servers.has_settings() => {
+        Err(Failure::Access(why)) if args.servers.settings_path().is_none() => {
             let value = json!({"serving": true, "brokers": null, "controller": null});
             out.report(&value, || format!("serving authenticated clients: {why}"))?;
             return out.flush();

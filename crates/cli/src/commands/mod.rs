@@ -95,11 +95,6 @@ impl Common {
 }
 
 impl Servers {
-    /// Whether there are settings to get in with.
-    pub(crate) fn has_settings(&self) -> bool {
-        self.client_config.as_ref().is_some_and(|path| !path.as_os_str().is_empty())
-    }
-
     /// The file of `--client-config`.
     fn settings_path(&self) -> Option<&std::path::Path> {
         self.client_config.as_deref().filter(|path| !path.as_os_str().is_empty())
@@ -130,13 +125,8 @@ fn with_cluster(
 
 /// The first failure, after all were told on standard error where there are several.
 pub(crate) fn first_failure(failures: Vec<Failure>) -> Outcome {
-    let several = failures.len() > 1;
     let mut failures = failures.into_iter();
     let Some(first) = failures.next() else { return Ok(()) };
-    if several {
-        for failure in failures {
-            crate::failure::print_error(format_args!("ottla: {failure}"));
-        }
-    }
+    failures.for_each(|failure| crate::failure::print_error(format_args!("ottla: {failure}")));
     Err(first)
 }

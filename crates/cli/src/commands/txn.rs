@@ -178,11 +178,9 @@ fn row(found: &ActiveProducer) -> Value {
 }
 
 async fn hanging(topics: &[String], cluster: &mut Cluster, out: &mut Out) -> Outcome {
-    let topics = if topics.is_empty() {
-        let all = cluster.all_topics().await?;
-        all.iter().filter_map(|topic| topic.name.as_ref().map(ToString::to_string)).collect()
-    } else {
-        topics.to_vec()
+    let topics = match topics {
+        [] => crate::client::topic_names(&cluster.all_topics().await?),
+        named => named.to_vec(),
     };
     let partitions = cluster.partitions_of(&topics).await?;
     let open = cluster.describe_producers(&partitions, None, true).await?;

@@ -48,20 +48,20 @@ const INTERNAL_REPLICAS: [&str; 5] = [
 ];
 
 /// Completes settings. Returns them with a sentence for each value that is not used as it was set.
-pub(super) fn complete(settings: Settings, place: &HostInfo<'_>) -> (Settings, Vec<String>) {
+pub(super) fn complete(settings: Settings, host_info: &HostInfo<'_>) -> (Settings, Vec<String>) {
     let mut draft = Draft { settings, notes: Vec::new() };
     draft.drop_empty();
-    draft.identity(place);
+    draft.identity(host_info);
     draft.or("process.roles", "broker,controller");
     if !draft.settings.contains_key("log.dir") {
-        draft.or("log.dirs", place.data_dir);
+        draft.or("log.dirs", host_info.data_dir);
     }
     let old = draft.old_address();
     draft.listeners(&old);
     draft.advertised(&old);
     draft.protocols();
     draft.inter_broker();
-    if draft.quorum(place) {
+    if draft.quorum(host_info) {
         draft.replicas();
     }
     draft.names_of_listeners();
@@ -159,7 +159,7 @@ impl Draft {
     }
 
     /// One id under both its names: the one set, that of the data, that of the only voter, or 1.
-    fn identity(&mut self, place: &HostInfo<'_>) {
+    fn identity(&mut self, host_info: &HostInfo<'_>) {
         for key in ["node.id", "broker.id"] {
             if let Some(id) = self.settings.get_mut(key)
                 && let Some(ordinal) = ordinal(id)
@@ -174,7 +174,7 @@ impl Draft {
             [voter] => voter.split_once('@').map(|(id, _)| id.to_owned()),
             _ => None,
         };
-        let known = || place.node_id.map(|id| id.to_string());
+        let known = || host_info.node_id.map(|id| id.to_string());
         let id = set.or_else(known).or_else(voter).unwrap_or_else(|| "1".to_owned());
         if self.get("broker.id").trim().starts_with('-') {
             self.settings.remove("broker.id");
@@ -313,13 +313,13 @@ impl Draft {
 
     /// Returns whether the configuration names no other node. Without a quorum this node is the only
     /// voter of a fixed one, which is how Kafka's images begin.
-    fn quorum(&mut self, place: &HostInfo<'_>) -> bool {
+    fn quorum(&mut self, host_info: &HostInfo<'_>) -> bool {
         let id = self.get("node.id").to_owned();
         let voters = self.list("controller.quorum.voters");
         let servers = self.list("controller.quorum.bootstrap.servers");
         let is_local = |address: &String| {
             let (host, _) = address.rsplit_once(':').unwrap_or((address, ""));
-            (place.is_local)(host.trim_start_matches('[').trim_end_matches(']'))
+            (host_info.is_local)(host.trim_start_matches('[').trim_end_matches(']'))
         };
         if !voters.is_empty() {
             self.set("controller.quorum.voters", voters.join(","));
@@ -394,8 +394,8 @@ mod tests {
     fn completed(pairs: &[(&str, &str)]) -> (Settings, Vec<String>) {
         let settings = pairs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));
         let is_local = |host: &str| ["localhost", "kafka"].contains(&host);
-        let place = HostInfo { data_dir: "/data", node_id: None, is_local: &is_local };
-        complete(settings.collect(), &place)
+        let host_info = HostInfo { data_dir: "/data", node_id: None, is_local: &is_local };
+        complete(settings.collect(), &host_info)
     }
 
     /// What the modules of Testcontainers set, in all of them.

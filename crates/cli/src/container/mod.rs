@@ -149,11 +149,11 @@ fn configuration(environment: &Environment) -> Outcome<String> {
     let dirs = ["log.dirs", "log.dir"].map(|key| settings.get(key).cloned());
     let dirs = dirs.into_iter().flatten().find(|dirs| !dirs.trim().is_empty());
     let first = dirs.as_deref().and_then(|dirs| dirs.split(',').next()).unwrap_or(data_dir);
-    let place =
+    let host_info =
         HostInfo { data_dir, node_id: host::node_id(first.trim()), is_local: &host::is_local };
-    let (mut settings, notes) = complete(settings, &place);
+    let (mut settings, notes) = complete(settings, &host_info);
     check_id(&settings)
-        .map_err(|sentence| Failure::Failed(with_variables(&sentence, environment)))?;
+        .map_err(|message| Failure::Failed(with_variables(&message, environment)))?;
     let unused = security::complete(&mut settings, &environment.security, &Folders::default())?;
     for note in environment.notes.iter().chain(&unused) {
         println!("ottla: {note}");
@@ -199,9 +199,9 @@ fn check_id(settings: &Settings) -> Result<(), String> {
 
 fn launch(text: &str, environment: &Environment, started: Instant) -> Outcome {
     let (config, warnings) = load(text, environment)?;
-    let told = config.advertised_listeners();
+    let advertised = config.advertised_listeners();
     let gateway = host::gateway();
-    if let (Some(open), Some(_)) = (told.iter().find(|told| told.server.host.is_empty()), gateway) {
+    if let (Some(open), Some(_)) = (advertised.iter().find(|l| l.server.host.is_empty()), gateway) {
         println!(
             "ottla: advertising localhost:{0} to clients on the container's host; other \
              containers get the address that they connected to. If the host port is not {0}, or \
@@ -227,18 +227,17 @@ fn launch(text: &str, environment: &Environment, started: Instant) -> Outcome {
         ottla_server::format_for_start(&loaded, voters)
             .map_err(|error| Failure::Failed(with_variables(&error.to_string(), environment)))?;
     }
-    let told = ottla_server::run_loaded(&loaded, started, |node| {
+    let result = ottla_server::run_loaded(&loaded, started, |node| {
         topics::create(&environment.topics, node);
         print_ready_lines(node);
     });
-    told.map_err(|error| Failure::Failed(with_variables(&error.to_string(), environment)))
+    result.map_err(|error| Failure::Failed(with_variables(&error.to_string(), environment)))
 }
 
 /// A sentence about settings, with the variables that have them.
-fn with_variables(sentence: &str, environment: &Environment) -> String {
+fn with_variables(message: &str, environment: &Environment) -> String {
     let is_part = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
-    let words: Vec<_> =
-        sentence.split(|c| !is_part(c)).map(|word| word.trim_matches('.')).collect();
+    let words: Vec<_> = message.split(|c| !is_part(c)).map(|word| word.trim_matches('.')).collect();
     // What is said of one listener is said of those that are set.
     let is_named =
         |key: &str| words.contains(&key) || (key == "listeners" && words.contains(&"listener"));
@@ -246,8 +245,8 @@ fn with_variables(sentence: &str, environment: &Environment) -> String {
     let variables: BTreeSet<_> = named.map(|(_, (_, variable))| variable.as_str()).collect();
     let variables: Vec<_> = variables.into_iter().collect();
     match variables.is_empty() {
-        true => sentence.to_owned(),
-        false => format!("{sentence} (set by {})", variables.join(", ")),
+        true => message.to_owned(),
+        false => format!("{message} (set by {})", variables.join(", ")),
     }
 }
 
@@ -299,8 +298,8 @@ mod tests {
         }
         assert_eq!(refusal(&[("KAFKA_NUM_PARTITIONS", "3")]), None);
         let set = [("KAFKA_LISTENERS".to_owned(), "PLAINTEXT://:9092".to_owned())];
-        let told = with_variables("listener PLAINTEXT: no", &Environment::read(&set));
-        assert_eq!(told, "listener PLAINTEXT: no (set by KAFKA_LISTENERS)");
+        let result = with_variables("listener PLAINTEXT: no", &Environment::read(&set));
+        assert_eq!(result, "listener PLAINTEXT: no (set by KAFKA_LISTENERS)");
     }
 
     #[test]

@@ -10,6 +10,7 @@ use clap::ValueEnum;
 use serde_json::Value;
 
 use crate::client::text::{escape, escape_json, escape_lines};
+use crate::client::{TopicPartition, by_topic};
 use crate::failure::{Outcome, output_error};
 
 /// The form of the output.
@@ -109,9 +110,7 @@ impl Out {
             self.raw(line.as_bytes())?;
             return self.line("");
         }
-        let mut text = String::new();
-        yaml(&Value::Array(vec![value.clone()]), 0, &mut text);
-        self.text(&escape_json(&text))
+        self.value(&Value::Array(vec![value.clone()]))
     }
 
     fn value(&mut self, value: &Value) -> Outcome {
@@ -267,6 +266,18 @@ pub(crate) fn show_bytes(bytes: u64) -> String {
     }
     let name = units.get(unit).copied().unwrap_or_default();
     if unit == 0 { format!("{bytes} B") } else { format!("{value:.1} {name}") }
+}
+
+/// Formats partitions in order, as one `topic:0,1` per topic with `separator` between the indexes.
+pub(crate) fn partition_lists(partitions: &[TopicPartition], separator: &str) -> Vec<String> {
+    let mut partitions: Vec<_> = partitions.iter().collect();
+    partitions.sort();
+    let topics = by_topic(partitions.into_iter().map(|partition| (partition, ())));
+    let one = |(topic, parts): (&str, Vec<(i32, ())>)| {
+        let indexes: Vec<_> = parts.iter().map(|(index, ())| index.to_string()).collect();
+        format!("{topic}:{}", indexes.join(separator))
+    };
+    topics.into_iter().map(one).collect()
 }
 
 #[cfg(test)]

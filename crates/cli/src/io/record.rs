@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use ottla_protocol::ids::{Offset, Timestamp};
 use ottla_protocol::records::{Record, RecordHeader, TimestampType};
-use serde_json::{Map, Value};
+use serde_json::{Value, json};
 
 use crate::client::TopicPartition;
 use crate::time::show_millis;
@@ -26,30 +26,30 @@ pub(crate) struct Line {
 
 /// A record as one JSON object. What is read from it is the same record.
 pub(crate) fn to_json(partition: &TopicPartition, record: &Record<'_>) -> Value {
-    let mut line = Map::new();
-    line.insert("partition".into(), partition.partition.into());
-    line.insert("offset".into(), record.offset.0.into());
-    line.insert("timestamp".into(), record.timestamp.0.into());
-    line.insert("key".into(), bytes_value(record.key.as_deref()));
-    line.insert("value".into(), bytes_value(record.value.as_deref()));
-    if !record.headers.is_empty() {
-        let headers = record.headers.iter().map(|header| {
-            let mut pair = Map::new();
-            pair.insert("key".into(), bytes_value(Some(&header.key)));
-            pair.insert("value".into(), bytes_value(header.value.as_deref()));
-            Value::Object(pair)
-        });
-        line.insert("headers".into(), headers.collect());
+    let mut line = json!({
+        "partition": partition.partition,
+        "offset": record.offset.0,
+        "timestamp": record.timestamp.0,
+        "key": bytes_value(record.key.as_deref()),
+        "value": bytes_value(record.value.as_deref()),
+    });
+    if let (false, Some(members)) = (record.headers.is_empty(), line.as_object_mut()) {
+        members.insert("headers".into(), record.headers.iter().map(header_value).collect());
     }
-    Value::Object(line)
+    line
+}
+
+/// A record header as a JSON object.
+pub(crate) fn header_value(header: &RecordHeader<'_>) -> Value {
+    json!({"key": bytes_value(Some(&header.key)), "value": bytes_value(header.value.as_deref())})
 }
 
 /// Text as a string, other bytes as `{"base64": "..."}`, none as null.
-fn bytes_value(bytes: Option<&[u8]>) -> Value {
+pub(crate) fn bytes_value(bytes: Option<&[u8]>) -> Value {
     let Some(bytes) = bytes else { return Value::Null };
     match std::str::from_utf8(bytes) {
         Ok(text) => text.into(),
-        Err(_) => Value::Object(Map::from_iter([(BASE64.into(), STANDARD.encode(bytes).into())])),
+        Err(_) => json!({BASE64: STANDARD.encode(bytes)}),
     }
 }
 

@@ -73,7 +73,7 @@ type Acls = BTreeMap<Resource, BTreeSet<Entry>>;
 
 pub(super) fn main(arguments: &[String]) -> Exit {
     let options = parse(&SPEC, arguments)?;
-    validate(&SPEC, wrong(&options))?;
+    validate(&SPEC, usage_error(&options))?;
     match run(&options) {
         Ok(()) | Err(Failure::OutputClosed) => Ok(()),
         Err(Failure::Usage(error)) => usage(&SPEC, &error),
@@ -85,7 +85,7 @@ pub(super) fn main(arguments: &[String]) -> Exit {
     }
 }
 
-fn wrong(options: &Options) -> Option<String> {
+fn usage_error(options: &Options) -> Option<String> {
     if options.has("bootstrap-controller") == options.has("bootstrap-server") {
         let text = "One of --bootstrap-server or --bootstrap-controller must be specified";
         return Some(text.to_owned());
@@ -489,7 +489,7 @@ mod tests {
     #[test]
     fn options_that_do_not_fit_are_rejected() {
         let server = "--bootstrap-server h:1";
-        assert_eq!(wrong(&options(&format!("{server} --list"))), None);
+        assert_eq!(usage_error(&options(&format!("{server} --list"))), None);
         for line in [
             "--list",
             "--bootstrap-server h:1",
@@ -501,7 +501,7 @@ mod tests {
             "--bootstrap-server h:1 --add --consumer --topic t",
             "--bootstrap-server h:1 --add --consumer --topic t --group g --cluster",
         ] {
-            assert!(wrong(&options(line)).is_some(), "{line}");
+            assert!(usage_error(&options(line)).is_some(), "{line}");
         }
     }
 }

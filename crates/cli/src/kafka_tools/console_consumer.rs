@@ -66,7 +66,7 @@ pub(super) const SPEC: Spec = Spec {
 
 pub(super) fn main(arguments: &[String]) -> Exit {
     let options = parse(&SPEC, arguments)?;
-    validate(&SPEC, wrong(&options))?;
+    validate(&SPEC, usage_error(&options))?;
     exit(run(&options))
 }
 
@@ -88,7 +88,7 @@ fn run(options: &Options) -> Outcome {
     })
 }
 
-fn wrong(options: &Options) -> Option<String> {
+fn usage_error(options: &Options) -> Option<String> {
     let topics = ["topic", "include", "whitelist"].iter().filter(|name| options.has(name)).count();
     if topics != 1 {
         let text = "Exactly one of the following arguments is required: [topic], [include]";

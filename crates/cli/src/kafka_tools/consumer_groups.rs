@@ -168,23 +168,15 @@ const RESET_OPTIONS: [&str; 8] = [
 
 /// One place and one scope have to be there.
 fn reset_conflict(options: &Options) -> Option<String> {
-    let given: Vec<_> = RESET_OPTIONS.into_iter().filter(|name| options.has(name)).collect();
-    match *given {
-        [one, other, ..] => {
-            return Some(format!("Option \"[{one}]\" can't be used with option \"[{other}]\""));
-        }
-        [] => {
-            let all: Vec<_> = RESET_OPTIONS.iter().map(|name| format!("[{name}]")).collect();
-            return Some(format!(
-                "Option '[reset-offsets]' requires one of the following scenarios: [{}]",
-                all.join(", ")
-            ));
-        }
-        [_] => {}
+    if !RESET_OPTIONS.iter().any(|name| options.has(name)) {
+        let all = RESET_OPTIONS.map(|name| format!("[{name}]")).join(", ");
+        return Some(format!(
+            "Option '[reset-offsets]' requires one of the following scenarios: [{all}]"
+        ));
     }
     let scope = ["all-topics", "topic", "from-file"].iter().any(|name| options.has(name));
     let text = "One of the reset scopes should be defined: --all-topics, --topic.";
-    (!scope).then(|| text.to_owned())
+    options.exclusive(&RESET_OPTIONS).or_else(|| (!scope).then(|| text.to_owned()))
 }
 
 /// The groups that the options name.

@@ -29,25 +29,18 @@ const WIDTH: usize = 20;
 
 pub(super) fn main(arguments: &[String]) -> Exit {
     let options = parse(&SPEC, arguments)?;
-    validate(&SPEC, wrong(&options))?;
+    validate(&SPEC, usage_error(&options))?;
     exit(list(&options))
 }
 
-fn wrong(options: &Options) -> Option<String> {
+fn usage_error(options: &Options) -> Option<String> {
     if !options.has("bootstrap-server") {
         return Some("Missing required argument \"[bootstrap-server]\"".to_owned());
     }
     if !options.has("list") {
         return Some("Command must include exactly one action: --list.".to_owned());
     }
-    let filters = ["consumer", "share", "streams", "group-type"];
-    let mut given = filters.iter().filter(|name| options.has(name));
-    match (given.next(), given.next()) {
-        (Some(one), Some(other)) => {
-            Some(format!("Option \"[{one}]\" can't be used with option \"[{other}]\""))
-        }
-        _ => None,
-    }
+    options.exclusive(&["consumer", "share", "streams", "group-type"])
 }
 
 fn list(options: &Options) -> Outcome {

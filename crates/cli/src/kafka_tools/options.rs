@@ -230,6 +230,12 @@ impl Options {
         Some(format!("Option \"[{name}]\" can't be used with option \"[{other}]\""))
     }
 
+    /// Kafka's error message if more than one of these mutually exclusive options is given.
+    pub(super) fn exclusive(&self, names: &[&str]) -> Option<String> {
+        let mut given = names.iter().filter(|name| self.has(name));
+        self.conflict(&[(given.next()?, &[given.next()?])])
+    }
+
     /// The first option that was given more than once, but for those that may be.
     pub(super) fn repeated(&self, lists: &[&str]) -> Option<String> {
         let mut once = self.given.iter().filter(|(name, value)| {

@@ -286,8 +286,7 @@ async fn alter(options: &Options, cluster: &mut Cluster) -> Outcome {
 
 async fn delete(options: &Options, cluster: &mut Cluster) -> Outcome {
     let found = chosen(options, cluster).await?;
-    let names: Vec<_> =
-        found.iter().filter_map(|topic| topic.name.as_ref().map(ToString::to_string)).collect();
+    let names = crate::client::topic_names(&found);
     if names.is_empty() {
         return Ok(());
     }
@@ -325,8 +324,7 @@ async fn describe_topics(options: &Options, cluster: &mut Cluster, out: &mut Out
         at_min_isr: options.has("at-min-isr-partitions"),
     };
     let topics = chosen(options, cluster).await?;
-    let names: Vec<_> =
-        topics.iter().filter_map(|topic| topic.name.as_ref().map(ToString::to_string)).collect();
+    let names = crate::client::topic_names(&topics);
     let elr = if names.is_empty() { None } else { cluster.describe_elr(&names).await? };
     for topic in &topics {
         let name = topic.name.as_deref().unwrap_or_default();

@@ -17,12 +17,13 @@ use ottla_protocol::records::ControlType;
 use serde_json::{Map, Value, json};
 
 use super::Decode;
+use crate::io::record::bytes_value;
 
 /// Key and value of a record; what cannot be decoded says why.
 pub(crate) fn record(decode: Decode, key: Option<Bytes>, value: Option<Bytes>) -> (Value, Value) {
     macro_rules! coordinator {
         ($key_type:ident, $value_type:ident) => {{
-            let Some(key) = key else { return (Value::Null, plain(value.as_deref())) };
+            let Some(key) = key else { return (Value::Null, bytes_value(value.as_deref())) };
             let number = key_type(&key).unwrap_or(-1);
             let shown_key = match $key_type::decode(key.clone()) {
                 Ok(key) => named(key.name(), &key),
@@ -39,7 +40,7 @@ pub(crate) fn record(decode: Decode, key: Option<Bytes>, value: Option<Bytes>) -
         }};
     }
     match decode {
-        Decode::Plain => (plain(key.as_deref()), plain(value.as_deref())),
+        Decode::Plain => (bytes_value(key.as_deref()), bytes_value(value.as_deref())),
         Decode::Offsets => coordinator!(ConsumerOffsetsKey, ConsumerOffsetsValue),
         Decode::Transactions => coordinator!(TransactionStateKey, TransactionStateValue),
         Decode::ShareState => coordinator!(ShareGroupStateKey, ShareGroupStateValue),
@@ -48,7 +49,7 @@ pub(crate) fn record(decode: Decode, key: Option<Bytes>, value: Option<Bytes>) -
                 Ok((record, version)) => versioned(record.name(), version, &record),
                 Err(error) => unreadable(&error, &value),
             });
-            (plain(key.as_deref()), shown.unwrap_or_default())
+            (bytes_value(key.as_deref()), shown.unwrap_or_default())
         }
     }
 }
@@ -56,7 +57,7 @@ pub(crate) fn record(decode: Decode, key: Option<Bytes>, value: Option<Bytes>) -
 /// Key and value of a control record.
 pub(crate) fn control(key: Option<Bytes>, value: Option<Bytes>) -> (Value, Value) {
     let Some(kind) = key.as_deref().and_then(ControlType::from_key) else {
-        return (plain(key.as_deref()), plain(value.as_deref()));
+        return (bytes_value(key.as_deref()), bytes_value(value.as_deref()));
     };
     let name = format!("{kind:?}");
     let Some(value) = value else { return (name.into(), Value::Null) };
@@ -98,15 +99,6 @@ fn versioned(name: &str, version: i16, record: &dyn Inspect) -> Value {
 
 fn unreadable(error: &RecordError, bytes: &Bytes) -> Value {
     json!({"unreadable": error.to_string(), "base64": STANDARD.encode(bytes)})
-}
-
-/// Text, or base64, or null.
-pub(crate) fn plain(bytes: Option<&[u8]>) -> Value {
-    match bytes.map(std::str::from_utf8) {
-        None => Value::Null,
-        Some(Ok(text)) => text.into(),
-        Some(Err(_)) => json!({"base64": STANDARD.encode(bytes.unwrap_or_default())}),
-    }
 }
 
 /// A record as JSON, with Kafka's names.

@@ -173,10 +173,7 @@ impl Cluster {
     /// Lists the names of the resources of a type that have, or may have, a configuration.
     pub async fn list_config_resources(&mut self, kind: ConfigType) -> Outcome<Vec<String>> {
         let (resource_types, max) = match kind {
-            ConfigType::Topic => {
-                let names = self.all_topics().await?.into_iter().filter_map(|topic| topic.name);
-                return Ok(names.map(|name| name.to_string()).collect());
-            }
+            ConfigType::Topic => return Ok(crate::topic_names(&self.all_topics().await?)),
             ConfigType::Broker | ConfigType::BrokerLogger => {
                 return Ok(self.nodes.keys().map(ToString::to_string).collect());
             }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use ottla_protocol::codec::Request;
 use ottla_protocol::messages::consumer_group_describe_response::Assignment;
 use ottla_protocol::messages::list_groups_response::ListedGroup;
 use ottla_protocol::messages::offset_commit_request::{
@@ -19,7 +20,7 @@ use ottla_protocol::{ByteString, ErrorCode};
 
 use crate::failure::{Outcome, check};
 use crate::member::read_assignment;
-use crate::partition::{by_topic, indexes_by_topic};
+use crate::partition::{expand, topic_entries};
 use crate::{Cluster, Coordinator, TopicPartition};
 
 /// The last version of OffsetFetch for a single group. Both versions name topics instead of using ids.
@@ -76,21 +77,25 @@ pub struct CommittedOffset {
 }
 
 impl Cluster {
+    /// Sends a request to a group's coordinator, at the highest common version.
+    pub(super) async fn call_group<R: Request>(
+        &mut self,
+        group: &str,
+        request: &R,
+        error_code: fn(&R::Response) -> i16,
+    ) -> Outcome<R::Response> {
+        self.call_coordinator(Coordinator::Group, group, request, i16::MAX, error_code).await
+    }
+
     /// Lists the groups of all coordinators, sorted by id.
     pub async fn list_groups(&mut self) -> Outcome<Vec<ListedGroup>> {
         let ids: Vec<i32> = self.nodes.keys().copied().collect();
-        let mut groups = Vec::new();
+        let (request, mut groups) = (ListGroupsRequest::default(), Vec::new());
         for id in ids {
-            let deadline = self.deadline();
-            let response = crate::retry_until(deadline, async || {
-                let response =
-                    self.call_broker(id, &ListGroupsRequest::default(), i16::MAX).await?;
-                check(
-                    format_args!("failed to list the groups of broker {id}"),
-                    response.error_code,
-                    None,
-                )?;
-                Ok(response)
+            let response = crate::retry_until(self.deadline(), async || {
+                let response = self.call_broker(id, &request, i16::MAX).await?;
+                let what = format_args!("failed to list the groups of broker {id}");
+                check(what, response.error_code, None).map(|()| response)
             });
             groups.extend(response.await?.groups);
         }
@@ -115,13 +120,9 @@ impl Cluster {
         {
             return Ok(group);
         }
-        let request =
-            DescribeGroupsRequest { groups: vec![id.into()], ..DescribeGroupsRequest::default() };
-        let code = |groups: &DescribeGroupsResponse| {
-            groups.groups.first().map_or(0, |group| group.error_code)
-        };
-        let response =
-            self.call_coordinator(Coordinator::Group, id, &request, i16::MAX, code).await?;
+        let request = DescribeGroupsRequest { groups: vec![id.into()], ..Default::default() };
+        let code = |r: &DescribeGroupsResponse| r.groups.first().map_or(0, |g| g.error_code);
+        let response = self.call_group(id, &request, code).await?;
         let coordinator = self.coordinator(Coordinator::Group, id).await?;
         let mut group = Group {
             id: id.to_owned(),
@@ -157,15 +158,10 @@ impl Cluster {
 
     /// Describes a group of the consumer protocol (KIP-848); `None` if the id names no such group.
     async fn describe_consumer_group(&mut self, id: &str) -> Outcome<Option<Group>> {
-        let request = ConsumerGroupDescribeRequest {
-            group_ids: vec![id.into()],
-            ..ConsumerGroupDescribeRequest::default()
-        };
-        let code = |groups: &ConsumerGroupDescribeResponse| {
-            groups.groups.first().map_or(0, |group| group.error_code)
-        };
-        let response =
-            self.call_coordinator(Coordinator::Group, id, &request, i16::MAX, code).await?;
+        let request =
+            ConsumerGroupDescribeRequest { group_ids: vec![id.into()], ..Default::default() };
+        let code = |r: &ConsumerGroupDescribeResponse| r.groups.first().map_or(0, |g| g.error_code);
+        let response = self.call_group(id, &request, code).await?;
         let coordinator = self.coordinator(Coordinator::Group, id).await?;
         let Some(found) = response.groups.first().filter(|group| group.error_code == 0) else {
             return Ok(None);
@@ -173,10 +169,7 @@ impl Cluster {
 
         let partitions = |assignment: &Assignment| {
             let topics = assignment.topic_partitions.iter();
-            let parts = topics.flat_map(|topic| {
-                topic.partitions.iter().map(|&index| TopicPartition::new(&*topic.topic_name, index))
-            });
-            parts.collect::<Vec<_>>()
+            topics.flat_map(|topic| expand(&topic.topic_name, &topic.partitions)).collect()
         };
         let members = found.members.iter().map(|member| GroupMember {
             id: member.member_id.to_string(),
@@ -203,16 +196,10 @@ impl Cluster {
         &mut self,
         group: &str,
     ) -> Outcome<BTreeMap<TopicPartition, CommittedOffset>> {
-        let request = OffsetFetchRequest {
-            group_id: group.into(),
-            topics: None,
-            ..OffsetFetchRequest::default()
-        };
-        let response = self
-            .call_coordinator(Coordinator::Group, group, &request, OFFSET_FETCH_MAX, |r| {
-                r.error_code
-            })
-            .await?;
+        let request =
+            OffsetFetchRequest { group_id: group.into(), topics: None, ..Default::default() };
+        let (kind, max) = (Coordinator::Group, OFFSET_FETCH_MAX);
+        let response = self.call_coordinator(kind, group, &request, max, |r| r.error_code).await?;
         check(format_args!("offsets of group {group}"), response.error_code, None)?;
         let mut found = BTreeMap::new();
         for topic in &response.topics {
@@ -250,26 +237,19 @@ impl Cluster {
         if offsets.is_empty() {
             return Ok(());
         }
-        let topics = by_topic(offsets.iter().map(|(partition, offset)| (partition, *offset)))
-            .into_iter()
-            .map(|(name, parts)| OffsetCommitRequestTopic {
-                name: name.into(),
-                partitions: parts
-                    .into_iter()
-                    .map(|(partition_index, committed_offset)| OffsetCommitRequestPartition {
-                        partition_index,
-                        committed_offset,
-                        committed_metadata: Some(ByteString::new()),
-                        ..Default::default()
-                    })
-                    .collect(),
-                ..Default::default()
-            });
+        let partition = |partition_index, offset: &i64| OffsetCommitRequestPartition {
+            partition_index,
+            committed_offset: *offset,
+            committed_metadata: Some(ByteString::new()),
+            ..Default::default()
+        };
+        let topic =
+            |name, partitions| OffsetCommitRequestTopic { name, partitions, ..Default::default() };
         let request = OffsetCommitRequest {
             group_id: group.into(),
             generation_id_or_member_epoch: generation,
             member_id: member,
-            topics: topics.collect(),
+            topics: topic_entries(offsets, partition, topic),
             ..Default::default()
         };
         let first = |response: &OffsetCommitResponse| {
@@ -295,11 +275,8 @@ impl Cluster {
     pub async fn delete_group(&mut self, group: &str) -> Outcome {
         let request =
             DeleteGroupsRequest { groups_names: vec![group.into()], ..Default::default() };
-        let code = |response: &DeleteGroupsResponse| {
-            response.results.first().map_or(0, |result| result.error_code)
-        };
-        let response =
-            self.call_coordinator(Coordinator::Group, group, &request, i16::MAX, code).await?;
+        let code = |r: &DeleteGroupsResponse| r.results.first().map_or(0, |g| g.error_code);
+        let response = self.call_group(group, &request, code).await?;
         let result = response.results.first();
         let message = result.and_then(|result| result.error_message.as_deref());
         check(format_args!("group {group}"), code(&response), message)
@@ -311,17 +288,13 @@ impl Cluster {
         group: &str,
         partitions: &[TopicPartition],
     ) -> Outcome<BTreeMap<TopicPartition, i16>> {
-        let partition = |partition_index| OffsetDeleteRequestPartition { partition_index };
-        let topics = indexes_by_topic(partitions).into_iter().map(|(name, indexes)| {
-            OffsetDeleteRequestTopic {
-                name: name.into(),
-                partitions: indexes.into_iter().map(partition).collect(),
-            }
-        });
-        let request = OffsetDeleteRequest { group_id: group.into(), topics: topics.collect() };
-        let response = self
-            .call_coordinator(Coordinator::Group, group, &request, i16::MAX, |r| r.error_code)
-            .await?;
+        let topics = topic_entries(
+            partitions.iter().map(|partition| (partition, ())),
+            |partition_index, ()| OffsetDeleteRequestPartition { partition_index },
+            |name, partitions| OffsetDeleteRequestTopic { name, partitions },
+        );
+        let request = OffsetDeleteRequest { group_id: group.into(), topics };
+        let response = self.call_group(group, &request, |r| r.error_code).await?;
         check(format_args!("offsets of group {group}"), response.error_code, None)?;
         let codes = response.topics.iter().flat_map(|topic| {
             topic.partitions.iter().map(|part| {

@@ -16,7 +16,7 @@ use ottla_protocol::messages::{
 };
 
 use crate::failure::{Outcome, check};
-use crate::partition::indexes_by_topic;
+use crate::partition::index_entries;
 use crate::{Cluster, TopicPartition};
 
 /// A partition's replica on one broker. Sorts by broker first, as Kafka's tools list replicas.
@@ -61,12 +61,9 @@ impl Cluster {
         broker: i32,
         partitions: Option<&[TopicPartition]>,
     ) -> Outcome<DescribeLogDirsResponse> {
-        let topic = |(name, partitions): (&str, _)| DescribableLogDirTopic {
-            topic: name.into(),
-            partitions,
-            ..Default::default()
-        };
-        let topics = partitions.map(|all| indexes_by_topic(all).into_iter().map(topic).collect());
+        let topic =
+            |topic, partitions| DescribableLogDirTopic { topic, partitions, ..Default::default() };
+        let topics = partitions.map(|partitions| index_entries(partitions, topic));
         self.call_broker(broker, &DescribeLogDirsRequest { topics, ..Default::default() }, i16::MAX)
             .await
     }

@@ -7,7 +7,8 @@ use ottla_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListO
 use ottla_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
 
 use crate::failure::{ApiError, Failure, Outcome};
-use crate::{Cluster, RETRY_PAUSE, TopicPartition, by_topic, is_retriable, is_retriable_code};
+use crate::partition::topic_entries;
+use crate::{Cluster, RETRY_PAUSE, TopicPartition, is_retriable, is_retriable_code};
 
 /// Kafka's "debugging consumer" replica id, which may query followers and sees the log end offset.
 const DEBUGGING_REPLICA_ID: i32 = -2;
@@ -145,22 +146,16 @@ fn build_request<'a>(
     wanted: impl Iterator<Item = (&'a TopicPartition, OffsetSpec)>,
     isolation: IsolationLevel,
 ) -> ListOffsetsRequest {
-    let topics = by_topic(wanted).into_iter().map(|(name, parts)| ListOffsetsTopic {
-        name: name.into(),
-        partitions: parts
-            .into_iter()
-            .map(|(partition_index, at)| ListOffsetsPartition {
-                partition_index,
-                timestamp: at.timestamp(),
-                ..Default::default()
-            })
-            .collect(),
+    let partition = |partition_index, at: OffsetSpec| ListOffsetsPartition {
+        partition_index,
+        timestamp: at.timestamp(),
         ..Default::default()
-    });
+    };
+    let topic = |name, partitions| ListOffsetsTopic { name, partitions, ..Default::default() };
     ListOffsetsRequest {
         replica_id: -1,
         isolation_level: isolation as i8,
-        topics: topics.collect(),
+        topics: topic_entries(wanted, partition, topic),
         ..Default::default()
     }
 }

@@ -17,8 +17,8 @@ use ottla_protocol::messages::{
 };
 
 use crate::failure::{Failure, Outcome, check};
-use crate::partition::indexes_by_topic;
-use crate::{Cluster, TopicPartition, by_topic};
+use crate::partition::{index_entries, topic_entries};
+use crate::{Cluster, TopicPartition};
 
 /// The most partitions in one DescribeTopicPartitions response; Kafka's default.
 const PARTITIONS_PER_RESPONSE: i32 = 2000;
@@ -101,15 +101,10 @@ impl Cluster {
         election_type: ElectionType,
         partitions: Option<&[TopicPartition]>,
     ) -> Outcome<Vec<(TopicPartition, Outcome)>> {
-        let topic = |(name, partitions): (&str, _)| TopicPartitions {
-            topic: name.into(),
-            partitions,
-            ..Default::default()
-        };
-        let topics = partitions.map(indexes_by_topic);
+        let topic = |topic, partitions| TopicPartitions { topic, partitions, ..Default::default() };
         let request = ElectLeadersRequest {
             election_type: election_type as i8,
-            topic_partitions: topics.map(|topics| topics.into_iter().map(topic).collect()),
+            topic_partitions: partitions.map(|partitions| index_entries(partitions, topic)),
             timeout_ms: self.timeout_ms(),
             ..Default::default()
         };
@@ -149,17 +144,14 @@ impl Cluster {
             }
         }
         for (leader, offsets) in by_leader {
-            let partition = |(partition_index, offset)| DeleteRecordsPartition {
+            let partition = |partition_index, offset| DeleteRecordsPartition {
                 partition_index,
                 offset,
                 ..Default::default()
             };
-            let topic = |(name, parts): (&str, Vec<_>)| DeleteRecordsTopic {
-                name: name.into(),
-                partitions: parts.into_iter().map(partition).collect(),
-                ..Default::default()
-            };
-            let topics = by_topic(offsets.into_iter()).into_iter().map(topic).collect();
+            let topic =
+                |name, partitions| DeleteRecordsTopic { name, partitions, ..Default::default() };
+            let topics = topic_entries(offsets, partition, topic);
             let request = DeleteRecordsRequest {
                 topics,
                 timeout_ms: self.timeout_ms(),

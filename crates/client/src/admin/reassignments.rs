@@ -10,8 +10,8 @@ use ottla_protocol::messages::{
 };
 
 use crate::failure::{Failure, Outcome, check};
-
-use crate::{Cluster, TopicPartition, by_topic};
+use crate::partition::topic_entries;
+use crate::{Cluster, TopicPartition};
 
 /// The replica assignment of each partition.
 pub type Assignment = BTreeMap<TopicPartition, Vec<i32>>;
@@ -44,11 +44,8 @@ impl Cluster {
             ..Default::default()
         };
         let response = self.call_controller(&request, i16::MAX).await?;
-        check(
-            "ListPartitionReassignments",
-            response.error_code,
-            response.error_message.as_deref(),
-        )?;
+        let message = response.error_message.as_deref();
+        check("ListPartitionReassignments", response.error_code, message)?;
         let partitions = response.topics.into_iter().flat_map(|topic| {
             let name = topic.name.to_string();
             topic.partitions.into_iter().map(move |part| {
@@ -67,28 +64,21 @@ impl Cluster {
         wanted: &BTreeMap<TopicPartition, Option<Vec<i32>>>,
         allow_replication_factor_change: bool,
     ) -> Outcome<Vec<(TopicPartition, Failure)>> {
-        let partition = |(index, replicas): (i32, &Option<Vec<i32>>)| ReassignablePartition {
-            partition_index: index,
+        let partition = |partition_index, replicas: &Option<Vec<i32>>| ReassignablePartition {
+            partition_index,
             replicas: replicas.clone(),
             ..Default::default()
         };
-        let topics = by_topic(wanted.iter()).into_iter().map(|(name, parts)| ReassignableTopic {
-            name: name.into(),
-            partitions: parts.into_iter().map(partition).collect(),
-            ..Default::default()
-        });
+        let topic = |name, partitions| ReassignableTopic { name, partitions, ..Default::default() };
         let request = AlterPartitionReassignmentsRequest {
             timeout_ms: self.timeout_ms(),
             allow_replication_factor_change,
-            topics: topics.collect(),
+            topics: topic_entries(wanted, partition, topic),
             ..Default::default()
         };
         let response = self.call_controller(&request, i16::MAX).await?;
-        check(
-            "AlterPartitionReassignments",
-            response.error_code,
-            response.error_message.as_deref(),
-        )?;
+        let message = response.error_message.as_deref();
+        check("AlterPartitionReassignments", response.error_code, message)?;
         let mut rejected = Vec::new();
         for topic in &response.responses {
             for part in &topic.partitions {

@@ -15,8 +15,8 @@ use ottla_protocol::messages::{
 
 use crate::admin::groups::{Group, GroupMember};
 use crate::failure::{Outcome, check};
-
-use crate::{Cluster, Coordinator, TopicPartition, by_topic};
+use crate::partition::{expand, topic_entries};
+use crate::{Cluster, Coordinator, TopicPartition};
 
 /// A share group's position in one partition.
 #[derive(Debug, Clone, Copy)]
@@ -61,29 +61,20 @@ impl Cluster {
         group: &str,
         offsets: &BTreeMap<TopicPartition, i64>,
     ) -> Outcome {
-        let topics = by_topic(offsets.iter().map(|(partition, offset)| (partition, *offset)));
-        let topics = topics.into_iter().map(|(name, parts)| {
-            let parts = parts.into_iter().map(|(partition_index, start_offset)| {
-                AlterShareGroupOffsetsRequestPartition {
-                    partition_index,
-                    start_offset,
-                    ..Default::default()
-                }
-            });
-            AlterShareGroupOffsetsRequestTopic {
-                topic_name: name.into(),
-                partitions: parts.collect(),
-                ..Default::default()
-            }
-        });
-        let request = AlterShareGroupOffsetsRequest {
-            group_id: group.into(),
-            topics: topics.collect(),
+        let partition = |partition_index, offset: &i64| AlterShareGroupOffsetsRequestPartition {
+            partition_index,
+            start_offset: *offset,
             ..Default::default()
         };
-        let response = self
-            .call_coordinator(Coordinator::Group, group, &request, i16::MAX, |r| r.error_code)
-            .await?;
+        let topic = |topic_name, partitions| AlterShareGroupOffsetsRequestTopic {
+            topic_name,
+            partitions,
+            ..Default::default()
+        };
+        let topics = topic_entries(offsets, partition, topic);
+        let request =
+            AlterShareGroupOffsetsRequest { group_id: group.into(), topics, ..Default::default() };
+        let response = self.call_group(group, &request, |r| r.error_code).await?;
         let what = format_args!("failed to reset the offsets of share group {group}");
         check(what, response.error_code, response.error_message.as_deref())?;
         for topic in &response.responses {
@@ -105,44 +96,32 @@ impl Cluster {
         }
         let request =
             ShareGroupDescribeRequest { group_ids: vec![id.into()], ..Default::default() };
-        let response = self
-            .call_coordinator(Coordinator::Group, id, &request, i16::MAX, |r| {
-                r.groups.first().map_or(0, |g| g.error_code)
-            })
-            .await?;
+        let response =
+            self.call_group(id, &request, |r| r.groups.first().map_or(0, |g| g.error_code)).await?;
         let coordinator = self.coordinator(Coordinator::Group, id).await?;
-        let found = response.groups.into_iter().find(|group| group.error_code == 0);
-        Ok(found.map(|found| Group {
+        let Some(found) = response.groups.iter().find(|g| g.error_code == 0) else {
+            return Ok(None);
+        };
+        let members = found.members.iter().map(|member| {
+            let topics = member.assignment.topic_partitions.iter();
+            GroupMember {
+                id: member.member_id.to_string(),
+                instance: None,
+                client_id: member.client_id.to_string(),
+                host: member.client_host.to_string(),
+                partitions: topics.flat_map(|t| expand(&t.topic_name, &t.partitions)).collect(),
+                target: None,
+                epoch: Some(member.member_epoch),
+            }
+        });
+        Ok(Some(Group {
             id: id.to_owned(),
             state: found.group_state.to_string(),
             kind: "share",
             assignor: found.assignor_name.to_string(),
             coordinator,
             epochs: Some((found.group_epoch, found.assignment_epoch)),
-            members: found
-                .members
-                .iter()
-                .map(|member| GroupMember {
-                    id: member.member_id.to_string(),
-                    instance: None,
-                    client_id: member.client_id.to_string(),
-                    host: member.client_host.to_string(),
-                    partitions: member
-                        .assignment
-                        .topic_partitions
-                        .iter()
-                        .flat_map(|topic| {
-                            let name = &*topic.topic_name;
-                            topic
-                                .partitions
-                                .iter()
-                                .map(move |index| TopicPartition::new(name, *index))
-                        })
-                        .collect(),
-                    target: None,
-                    epoch: Some(member.member_epoch),
-                })
-                .collect(),
+            members: members.collect(),
         }))
     }
 
@@ -153,36 +132,29 @@ impl Cluster {
         }
         let request =
             StreamsGroupDescribeRequest { group_ids: vec![id.into()], ..Default::default() };
-        let response = self
-            .call_coordinator(Coordinator::Group, id, &request, i16::MAX, |r| {
-                r.groups.first().map_or(0, |g| g.error_code)
-            })
-            .await?;
+        let response =
+            self.call_group(id, &request, |r| r.groups.first().map_or(0, |g| g.error_code)).await?;
         let coordinator = self.coordinator(Coordinator::Group, id).await?;
         let found = response.groups.into_iter().find(|group| group.error_code == 0);
-        Ok(found.map(|found| {
-            let topology = found.topology.unwrap_or_default();
-            Group {
-                id: id.to_owned(),
-                state: found.group_state.to_string(),
-                kind: "streams",
-                assignor: found.assignor_name.as_deref().unwrap_or_default().to_owned(),
-                coordinator,
-                epochs: Some((found.group_epoch, found.assignment_epoch)),
-                members: found
-                    .members
-                    .iter()
-                    .map(|member| GroupMember {
-                        id: member.member_id.to_string(),
-                        instance: member.instance_id.as_ref().map(ToString::to_string),
-                        client_id: member.client_id.to_string(),
-                        host: member.client_host.to_string(),
-                        partitions: input_partitions(&topology, member),
-                        target: None,
-                        epoch: Some(member.member_epoch),
-                    })
-                    .collect(),
-            }
+        let Some(found) = found else { return Ok(None) };
+        let topology = found.topology.unwrap_or_default();
+        let members = found.members.iter().map(|member| GroupMember {
+            id: member.member_id.to_string(),
+            instance: member.instance_id.as_ref().map(ToString::to_string),
+            client_id: member.client_id.to_string(),
+            host: member.client_host.to_string(),
+            partitions: input_partitions(&topology, member),
+            target: None,
+            epoch: Some(member.member_epoch),
+        });
+        Ok(Some(Group {
+            id: id.to_owned(),
+            state: found.group_state.to_string(),
+            kind: "streams",
+            assignor: found.assignor_name.as_deref().unwrap_or_default().to_owned(),
+            coordinator,
+            epochs: Some((found.group_epoch, found.assignment_epoch)),
+            members: members.collect(),
         }))
     }
 
@@ -199,9 +171,7 @@ impl Cluster {
         let request =
             DescribeShareGroupOffsetsRequest { groups: vec![wanted], ..Default::default() };
         let response = self
-            .call_coordinator(Coordinator::Group, group, &request, i16::MAX, |r| {
-                r.groups.first().map_or(0, |g| g.error_code)
-            })
+            .call_group(group, &request, |r| r.groups.first().map_or(0, |g| g.error_code))
             .await?;
         let mut found = BTreeMap::new();
         for group in &response.groups {
@@ -226,10 +196,7 @@ fn input_partitions(topology: &Topology, member: &Member) -> Vec<TopicPartition>
         let topics: Vec<_> = sub.source_topics.iter().chain(repartitioned).collect();
         let tasks = member.assignment.active_tasks.iter();
         for task in tasks.filter(|task| task.subtopology_id == sub.subtopology_id) {
-            for topic in &topics {
-                let of_topic = task.partitions.iter();
-                partitions.extend(of_topic.map(|index| TopicPartition::new(&***topic, *index)));
-            }
+            partitions.extend(topics.iter().flat_map(|topic| expand(topic, &task.partitions)));
         }
     }
     partitions

@@ -16,7 +16,7 @@ use ottla_protocol::messages::{
 };
 
 use crate::failure::{Failure, Outcome, check};
-use crate::partition::indexes_by_topic;
+use crate::partition::index_entries;
 use crate::{Cluster, Coordinator, TopicPartition};
 
 /// An active producer of a partition, with its open transaction.
@@ -64,21 +64,16 @@ impl Cluster {
         };
         let mut all = Vec::new();
         for id in ids {
-            let deadline = self.deadline();
-            let response = crate::retry_until(deadline, async || {
+            let response = crate::retry_until(self.deadline(), async || {
                 let response = self.call_broker(id, &request, i16::MAX).await?;
-                check(
-                    format_args!("failed to list the transactions of broker {id}"),
-                    response.error_code,
-                    None,
-                )?;
-                Ok(response)
+                let what = format_args!("failed to list the transactions of broker {id}");
+                check(what, response.error_code, None).map(|()| response)
             });
             let response = response.await?;
             if let (Some(state), false) = (&state, response.unknown_state_filters.is_empty()) {
                 return Err(Failure::Usage(format!(
                     "unknown transaction state {state}: expected Empty, Ongoing, PrepareCommit, \
-                 PrepareAbort, CompleteCommit or CompleteAbort"
+                     PrepareAbort, CompleteCommit or CompleteAbort"
                 )));
             }
             all.extend(response.transaction_states.into_iter().map(|found| (id, found)));
@@ -93,7 +88,6 @@ impl Cluster {
             transactional_ids: vec![id.into()],
             ..Default::default()
         };
-
         let code = |response: &DescribeTransactionsResponse| {
             response.transaction_states.first().map_or(0, |state| state.error_code)
         };
@@ -120,25 +114,19 @@ impl Cluster {
             None => self.leaders(partitions).await?,
         };
         for (broker, partitions) in by_broker {
-            let topic = |(name, partition_indexes): (&str, _)| TopicRequest {
-                name: name.into(),
+            let topic = |name, partition_indexes| TopicRequest {
+                name,
                 partition_indexes,
                 ..Default::default()
             };
-            let request = DescribeProducersRequest {
-                topics: indexes_by_topic(&partitions).into_iter().map(topic).collect(),
-                ..Default::default()
-            };
+            let topics = index_entries(&partitions, topic);
+            let request = DescribeProducersRequest { topics, ..Default::default() };
             let response = self.call_broker(broker, &request, i16::MAX).await?;
             for topic in response.topics {
                 for part in topic.partitions {
                     let partition = TopicPartition::new(&*topic.name, part.partition_index);
-                    let message = part.error_message.as_deref();
-                    check(
-                        format_args!("failed to describe the producers of {partition}"),
-                        part.error_code,
-                        message,
-                    )?;
+                    let what = format_args!("failed to describe the producers of {partition}");
+                    check(what, part.error_code, part.error_message.as_deref())?;
                     for producer in part.active_producers {
                         if only_open && producer.current_txn_start_offset < 0 {
                             continue;
@@ -207,14 +195,10 @@ impl Cluster {
         let leaders = self.leaders(std::slice::from_ref(partition)).await?;
         for leader in leaders.into_keys() {
             let response = self.call_broker(leader, &request, i16::MAX).await?;
-            for marker in &response.markers {
-                for part in marker.topics.iter().flat_map(|topic| &topic.partitions) {
-                    check(
-                        format_args!("failed to abort the transaction in {partition}"),
-                        part.error_code,
-                        None,
-                    )?;
-                }
+            let topics = response.markers.iter().flat_map(|marker| &marker.topics);
+            for part in topics.flat_map(|topic| &topic.partitions) {
+                let what = format_args!("failed to abort the transaction in {partition}");
+                check(what, part.error_code, None)?;
             }
         }
         Ok(())

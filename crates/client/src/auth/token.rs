@@ -153,7 +153,8 @@ impl Grant {
                 http::without_credentials(url)
             ));
         };
-        // RFC 6749, section 2.3.1, requires the encoding. Not all providers decode it, so it is an option in Kafka.
+        // RFC 6749, section 2.3.1, requires the encoding. Not all providers decode it, so it is an option in
+        // Kafka.
         let encodes = settings.first(&["sasl.oauthbearer.header.urlencode"]);
         let encode = |text: &str| match encodes.is_some_and(|is| is.eq_ignore_ascii_case("true")) {
             true => form_urlencoded::byte_serialize(text.as_bytes()).collect(),
@@ -181,7 +182,8 @@ impl Grant {
         self.cache.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Requests a token, unless another caller just did or the backoff after a failure has not passed. Blocks.
+    /// Requests a token, unless another caller just did or the backoff after a failure has not passed.
+    /// Blocks.
     fn renew(&self) -> Result<Secret, String> {
         let _fetching = self.fetching.lock().unwrap_or_else(PoisonError::into_inner);
         let started = Instant::now();

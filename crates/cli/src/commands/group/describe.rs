@@ -3,11 +3,10 @@
 use serde_json::{Value, json};
 
 use super::group_not_found;
+use crate::client::Cluster;
 use crate::client::admin::groups::{Group, GroupMember};
-use crate::client::by_topic;
-use crate::client::{Cluster, TopicPartition};
 use crate::failure::Outcome;
-use crate::io::output::{Out, cell, table};
+use crate::io::output::{Out, cell, partition_lists, table};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
@@ -47,20 +46,8 @@ fn member(member: &GroupMember) -> Value {
         "instance": member.instance,
         "client_id": member.client_id,
         "host": member.host,
-        "partitions": texts(&member.partitions),
+        "partitions": partition_lists(&member.partitions, "+"),
     })
-}
-
-/// Partitions as `topic:0,1,2`.
-fn texts(partitions: &[TopicPartition]) -> Vec<String> {
-    let mut partitions: Vec<_> = partitions.iter().collect();
-    partitions.sort();
-    let topics = by_topic(partitions.into_iter().map(|partition| (partition, ())));
-    let one = |(topic, parts): (&str, Vec<(i32, ())>)| {
-        let indexes: Vec<_> = parts.iter().map(|(index, ())| index.to_string()).collect();
-        format!("{topic}:{}", indexes.join("+"))
-    };
-    topics.into_iter().map(one).collect()
 }
 
 fn text(group: &Value) -> String {

@@ -11,6 +11,7 @@ use crate::client::consume::LIMITS;
 use crate::failure::Outcome;
 use crate::io::output::{Format, Out};
 use crate::io::progress::Progress;
+use crate::io::record::{bytes_value, header_value};
 use crate::logdump::segment::Entries;
 use crate::logdump::{Decode, decode};
 use crate::time::show_millis;
@@ -111,10 +112,8 @@ fn show_record(
     decode: Decode,
     out: &mut Out,
 ) -> Outcome {
-    let own = |bytes: &Option<std::borrow::Cow<'_, [u8]>>| {
-        bytes.as_ref().map(|bytes| Bytes::copy_from_slice(bytes))
-    };
-    let (key, value) = (own(&record.key), own(&record.value));
+    let own = |bytes: Option<&[u8]>| bytes.map(Bytes::copy_from_slice);
+    let (key, value) = (own(record.key.as_deref()), own(record.value.as_deref()));
     let (key, value) = if header.is_control() {
         decode::control(key, value)
     } else {
@@ -125,22 +124,18 @@ fn show_record(
             format!("  {}  {}  {key}  {value}", record.offset, show_millis(record.timestamp.0));
         for header in &record.headers {
             let (name, value) =
-                (decode::plain(Some(&header.key)), decode::plain(header.value.as_deref()));
+                (bytes_value(Some(&header.key)), bytes_value(header.value.as_deref()));
             line.push_str(&format!("  {name}={value}"));
         }
         return out.line(&line);
     }
-    let headers = record.headers.iter().map(|header| {
-        let (key, value) =
-            (decode::plain(Some(&header.key)), decode::plain(header.value.as_deref()));
-        json!({"key": key, "value": value})
-    });
+
     out.item(&json!({
         "offset": record.offset.0,
         "timestamp": record.timestamp.0,
         "key": key,
         "value": value,
-        "headers": headers.collect::<Vec<_>>(),
+        "headers": record.headers.iter().map(header_value).collect::<Value>(),
         "control": header.is_control(),
         "file": location.path.display().to_string(),
     }))

@@ -106,8 +106,7 @@ async fn settings(cluster: &mut Cluster, id: i32) -> Outcome<Vec<Finding>> {
 async fn topics(cluster: &mut Cluster) -> Outcome<Finding> {
     const REMOTE: &str = "remote.storage.enable";
     let topics = cluster.all_topics().await?;
-    let names: Vec<String> =
-        topics.iter().filter_map(|topic| Some(topic.name.as_ref()?.to_string())).collect();
+    let names = crate::client::topic_names(&topics);
     let values = cluster.topic_config_values(&names, &[REMOTE]).await?;
     let mut remote =
         values.iter().filter(|(_, found)| found.get(REMOTE).is_some_and(|v| v == "true"));

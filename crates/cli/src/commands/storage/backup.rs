@@ -76,40 +76,40 @@ pub(super) fn backup(args: &BackupArgs, out: &mut Out) -> Outcome {
     fs::set_permissions(&args.to, only_owner).map_err(|error| file_error(&args.to, &error))?;
     let disk = RealDisk::new(std::slice::from_ref(&args.to));
     let mut files = Vec::new();
-    for (place, dir) in dirs.iter().enumerate() {
+    for (index, dir) in dirs.iter().enumerate() {
         for name in OF_DIRECTORY {
             match fs::read(dir.join(name)) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 read => {
                     let bytes = read.map_err(|error| file_error(&dir.join(name), &error))?;
-                    files.push((part(&args.to, place).join(name), bytes));
+                    files.push((backup_dir(&args.to, index).join(name), bytes));
                 }
             }
         }
     }
     let logs = capture::capture(&dirs)?;
     let made = now_millis();
-    let bytes = logs.iter().flat_map(|log| &log.files).map(|piece| piece.len).sum();
+    let bytes = logs.iter().flat_map(|log| &log.files).map(|segment| segment.len).sum();
     check_space(&args.to, bytes)?;
     let mut progress = Progress::of_bytes(bytes);
-    for (place, _) in dirs.iter().enumerate() {
-        make(&part(&args.to, place))?;
+    for (index, _) in dirs.iter().enumerate() {
+        make(&backup_dir(&args.to, index))?;
     }
     for (path, bytes) in files {
         write(&path, &bytes)?;
     }
     for log in &logs {
-        copy(log, &part(&args.to, log.dir), &mut progress)?;
+        copy(log, &backup_dir(&args.to, log.dir), &mut progress)?;
     }
-    for (place, _) in dirs.iter().enumerate() {
-        let points = logs.iter().filter(|log| log.dir == place).filter_map(|log| {
+    for (index, _) in dirs.iter().enumerate() {
+        let points = logs.iter().filter(|log| log.dir == index).filter_map(|log| {
             let found = parse_dir_name(&log.name)?;
             Some((found.topic, found.partition, log.recovery_point()?))
         });
         let points: Vec<_> = points.collect();
         let points = points.iter().map(|(topic, index, at)| (topic.as_str(), *index, *at));
         write(
-            &part(&args.to, place).join(checkpoint::RECOVERY_POINT),
+            &backup_dir(&args.to, index).join(checkpoint::RECOVERY_POINT),
             checkpoint::render(points).as_bytes(),
         )?;
     }
@@ -151,23 +151,24 @@ pub(super) fn restore(args: &RestoreArgs, out: &mut Out) -> Outcome {
             dirs.len()
         )));
     }
-    let parts: Vec<_> = (0..count).map(|place| part(&args.from, place)).collect();
+    let sources: Vec<_> = (0..count).map(|index| backup_dir(&args.from, index)).collect();
     let bytes = manifest.get("bytes").and_then(Value::as_u64).unwrap_or(0);
     let mut progress = Progress::of_bytes(bytes);
     dirs.iter().try_for_each(|dir| make_empty(dir))?;
     let mut needed: BTreeMap<u64, (&Path, u64)> = BTreeMap::new();
-    for (part, dir) in parts.iter().zip(&dirs) {
+    for (backup_dir, dir) in sources.iter().zip(&dirs) {
         let of = fs::metadata(dir).map_err(|error| file_error(dir, &error))?.dev();
-        needed.entry(of).or_insert((dir, 0)).1 += size(part)?;
+        needed.entry(of).or_insert((dir, 0)).1 += size(backup_dir)?;
     }
     needed.values().try_for_each(|(dir, bytes)| check_space(dir, *bytes))?;
     let disk = RealDisk::new(&dirs);
-    for (part, dir) in parts.iter().zip(&dirs) {
+    for (backup_dir, dir) in sources.iter().zip(&dirs) {
         // The identity last: without it no node starts on half of the files.
-        copy_tree(part, dir, &mut progress)?;
+        copy_tree(backup_dir, dir, &mut progress)?;
         sync(&disk, dir)?;
-        let identity = fs::read(part.join(META_PROPERTIES));
-        let identity = identity.map_err(|error| file_error(&part.join(META_PROPERTIES), &error))?;
+        let identity = fs::read(backup_dir.join(META_PROPERTIES));
+        let identity =
+            identity.map_err(|error| file_error(&backup_dir.join(META_PROPERTIES), &error))?;
         write(&dir.join(META_PROPERTIES), &identity)?;
         sync(&disk, dir)?;
     }
@@ -191,8 +192,8 @@ fn first(dirs: &[PathBuf]) -> &Path {
 }
 
 /// Where the copy of a data directory is, by its place in the configuration.
-fn part(backup: &Path, place: usize) -> PathBuf {
-    backup.join((place + 1).to_string())
+fn backup_dir(backup: &Path, index: usize) -> PathBuf {
+    backup.join((index + 1).to_string())
 }
 
 /// Copies what a log held at its moment.
@@ -202,16 +203,16 @@ fn copy(log: &Log, to: &Path, progress: &mut Progress) -> Outcome {
     for (name, bytes) in &log.small {
         write(&dir.join(name), bytes)?;
     }
-    for piece in &log.files {
-        let path = dir.join(&piece.name);
+    for segment in &log.files {
+        let path = dir.join(&segment.name);
         let copied = File::create_new(&path)
-            .and_then(|mut to| io::copy(&mut (&piece.file).take(piece.len), &mut to));
+            .and_then(|mut to| io::copy(&mut (&segment.file).take(segment.len), &mut to));
         let copied = copied.map_err(|error| file_error(&path, &error))?;
-        if copied < piece.len {
+        if copied < segment.len {
             return Err(Failure::Failed(format!(
                 "{}/{} was truncated from {} to {copied} bytes during the backup, which can \
                  happen on a follower after a leader change; try again",
-                log.name, piece.name, piece.len
+                log.name, segment.name, segment.len
             )));
         }
         progress.add(copied);

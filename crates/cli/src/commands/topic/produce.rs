@@ -86,7 +86,7 @@ enum Acks {
     #[value(name = "1")]
     Leader,
     #[value(name = "0")]
-    Nobody,
+    None,
 }
 
 impl From<Codec> for Compression {
@@ -114,7 +114,7 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
     let acks = match args.acks {
         Acks::All => -1,
         Acks::Leader => 1,
-        Acks::Nobody => 0,
+        Acks::None => 0,
     };
     let config = ProducerConfig { compression: args.compression.into(), acks };
     let mut producer = Producer::new(cluster, config).await?;
@@ -132,7 +132,8 @@ async fn read(args: &Args, cluster: &mut Cluster, producer: &mut Producer) -> Ou
         return lines(args, cluster, producer).await;
     }
     for value in &args.values {
-        add(args, cluster, producer, args.text(value.as_bytes())?).await?;
+        let line = args.text(value.as_bytes())?;
+        producer.append(cluster, &args.topic, line.partition, line.record).await?;
     }
     Ok(())
 }
@@ -156,7 +157,7 @@ async fn lines(args: &Args, cluster: &mut Cluster, producer: &mut Producer) -> O
                 args.json(text.and_then(from_json).map_err(wrong)?)
             }
         };
-        add(args, cluster, producer, parsed).await?;
+        producer.append(cluster, &args.topic, parsed.partition, parsed.record).await?;
         if input.has_to_wait() {
             producer.flush(cluster).await?;
         }
@@ -164,10 +165,6 @@ async fn lines(args: &Args, cluster: &mut Cluster, producer: &mut Producer) -> O
     }
     progress.finish();
     Ok(())
-}
-
-async fn add(args: &Args, cluster: &mut Cluster, producer: &mut Producer, line: Line) -> Outcome {
-    producer.append(cluster, &args.topic, line.partition, line.record).await
 }
 
 impl Args {

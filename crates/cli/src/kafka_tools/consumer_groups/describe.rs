@@ -4,9 +4,9 @@ use super::groups;
 use crate::client::Cluster;
 use crate::client::admin::groups::{Group, GroupMember};
 use crate::client::admin::lag::PartitionLag;
-use crate::client::by_topic;
+
 use crate::failure::{Outcome, print_tool_error};
-use crate::io::output::Out;
+use crate::io::output::{Out, partition_lists};
 use crate::kafka_tools::options::Options;
 
 /// What a cell says when there is nothing to say.
@@ -169,16 +169,10 @@ fn members(group: &Group, verbose: bool, out: &mut Out) -> Outcome {
 /// Partitions as `topic:0,1;other:2`.
 fn assignment(partitions: &[crate::client::TopicPartition]) -> String {
     if partitions.is_empty() {
-        return MISSING.to_owned();
+        MISSING.to_owned()
+    } else {
+        partition_lists(partitions, ",").join(";")
     }
-    let mut partitions: Vec<_> = partitions.iter().collect();
-    partitions.sort();
-    let topics = by_topic(partitions.into_iter().map(|partition| (partition, ())));
-    let one = |(topic, parts): (&str, Vec<(i32, ())>)| {
-        let indexes: Vec<_> = parts.iter().map(|(index, ())| index.to_string()).collect();
-        format!("{topic}:{}", indexes.join(","))
-    };
-    topics.into_iter().map(one).collect::<Vec<_>>().join(";")
 }
 
 fn state(group: &Group, address: &str, verbose: bool, out: &mut Out) -> Outcome {

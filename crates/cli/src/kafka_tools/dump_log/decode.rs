@@ -43,14 +43,9 @@ impl Decoder {
             ("share-group-state-decoder", Self::Coordinator(Decode::ShareState)),
             ("cluster-metadata-decoder", Self::Metadata),
         ];
-        let mut asked = known.into_iter().filter(|(name, _)| options.has(name));
-        match (asked.next(), asked.next()) {
-            (None, _) => Ok(Self::Text),
-            (Some((_, decoder)), None) => Ok(decoder),
-            (Some((one, _)), Some((other, _))) => {
-                Err(format!("Option \"[{one}]\" can't be used with option \"[{other}]\""))
-            }
-        }
+        let given = known.iter().find(|(name, _)| options.has(name));
+        let decoder = given.map_or(Self::Text, |(_, decoder)| *decoder);
+        options.exclusive(&known.map(|(name, _)| name)).map_or(Ok(decoder), Err)
     }
 
     /// ` key: K payload: V`, of what there is.

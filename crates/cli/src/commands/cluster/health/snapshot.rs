@@ -123,8 +123,7 @@ impl Snapshot {
 /// Asks everybody.
 pub(super) async fn take(cluster: &mut Cluster) -> Outcome<Snapshot> {
     let topics = cluster.all_topics().await?;
-    let names: Vec<String> =
-        topics.iter().filter_map(|t| Some(t.name.as_ref()?.to_string())).collect();
+    let names = crate::client::topic_names(&topics);
     let settings = cluster.topic_config_values(&names, &[MIN_ISR]).await?;
     let mut snapshot = Snapshot { topics: topics.len(), ..Snapshot::default() };
     let running: BTreeSet<i32> = cluster.nodes.keys().copied().collect();
