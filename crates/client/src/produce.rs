@@ -16,7 +16,6 @@ pub use crate::compat::Produce;
 use crate::failure::{ApiError, Failure, Outcome, check};
 use crate::murmur2::partition_of;
 use crate::partition::topic_entries;
-
 use crate::{Cluster, RETRY_PAUSE, TopicPartition, is_retriable, is_retriable_code};
 
 /// The last version of Produce that names topics instead of using ids.

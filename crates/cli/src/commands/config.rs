@@ -1,7 +1,6 @@
 //! `ottla config`: shows and changes the configuration of topics, brokers and other resources.
 
 use clap::{Args as ClapArgs, Subcommand, ValueEnum};
-
 use serde_json::{Value, json};
 
 use super::{Common, with_cluster};

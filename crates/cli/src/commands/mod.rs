@@ -20,7 +20,6 @@ pub(crate) mod txn;
 pub(crate) mod user;
 
 use std::path::PathBuf;
-
 use std::time::Duration;
 
 use clap::Args as ClapArgs;

@@ -11,8 +11,7 @@ use super::admin_listener::Admin;
 use crate::client::text::escape;
 use crate::failure::{Failure, Outcome};
 use crate::io::output::{Format, Out, table};
-use crate::runtime::block_on;
-use crate::runtime::until_signal;
+use crate::runtime::{block_on, until_signal};
 
 pub(crate) const EXAMPLES: &str =
     "Reads cluster-wide metrics from the console of one node. If the node requires authentication,

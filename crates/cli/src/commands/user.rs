@@ -12,11 +12,10 @@ use serde_json::json;
 use super::{Common, with_cluster};
 use crate::client::Cluster;
 use crate::client::text::{escape, shell_word};
-use crate::scram::{ITERATIONS, ITERATIONS_MAX, credential, parse_mechanism};
-
 use crate::failure::{Failure, Outcome, file_error};
 use crate::io::input::Lines;
 use crate::io::output::Out;
+use crate::scram::{ITERATIONS, ITERATIONS_MAX, credential, parse_mechanism};
 
 const EXAMPLES: &str = "On a terminal, the command prompts for the password; otherwise it reads the first line of standard
 input. The password is never an argument, because other local users could read it.

@@ -12,8 +12,7 @@ use super::{Exit, TIMEOUT, client_config, exit, parse, usage, validate, with_clu
 use crate::client::Cluster;
 use crate::client::produce::{Producer, ProducerConfig};
 use crate::failure::{Failure, Outcome};
-use crate::io::input::Lines;
-use crate::io::input::find_bytes;
+use crate::io::input::{Lines, find_bytes};
 use crate::pattern::Separator;
 use crate::properties::Properties;
 use crate::time::now_millis;

@@ -7,7 +7,6 @@ use serde_json::Value;
 use super::error::with_class;
 use super::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Spec};
 use super::{Exit, exit, parse, validate, with_cluster};
-
 use crate::client::TopicPartition;
 use crate::failure::{Failure, Outcome};
 

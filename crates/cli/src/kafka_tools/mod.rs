@@ -6,7 +6,6 @@
 //! Unsupported options that would change the result are rejected.
 
 mod acls;
-
 mod api_versions;
 mod client_config;
 mod client_metrics;

@@ -166,7 +166,6 @@ impl Cluster {
         let Some(found) = response.groups.first().filter(|group| group.error_code == 0) else {
             return Ok(None);
         };
-
         let partitions = |assignment: &Assignment| {
             let topics = assignment.topic_partitions.iter();
             topics.flat_map(|topic| expand(&topic.topic_name, &topic.partitions)).collect()

@@ -4,9 +4,8 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::str::FromStr;
 
-use crate::failure::{Failure, Outcome};
-
 use crate::admin::offsets::OffsetSpec;
+use crate::failure::{Failure, Outcome};
 use crate::time::{now_millis, parse_duration, parse_time};
 use crate::{Cluster, TopicPartition};
 

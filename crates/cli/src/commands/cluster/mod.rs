@@ -8,7 +8,6 @@ mod remove;
 use clap::{Args as ClapArgs, Subcommand};
 
 use super::{Common, with_cluster};
-
 use crate::failure::Outcome;
 
 #[derive(Debug, ClapArgs)]

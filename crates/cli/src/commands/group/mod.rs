@@ -4,7 +4,6 @@ mod delete;
 mod describe;
 mod lag;
 mod list;
-
 mod reset;
 
 use clap::{Args as ClapArgs, Subcommand};

@@ -129,7 +129,6 @@ fn show_record(
         }
         return out.line(&line);
     }
-
     out.item(&json!({
         "offset": record.offset.0,
         "timestamp": record.timestamp.0,

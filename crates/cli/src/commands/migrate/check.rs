@@ -6,7 +6,6 @@ use ottla_protocol::messages::describe_quorum_response::PartitionData;
 
 use crate::client::Cluster;
 use crate::client::admin::configs::ConfigResource;
-
 use crate::commands::cluster::health;
 use crate::commands::doctor::{Finding, Verdict, show};
 use crate::commands::{Common, with_cluster};

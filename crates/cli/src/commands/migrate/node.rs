@@ -7,8 +7,7 @@ use crate::commands::Common;
 use crate::commands::cluster::health::{self, Until};
 use crate::failure::{Failure, Outcome};
 use crate::io::output::Out;
-use crate::runtime::block_on;
-use crate::runtime::until_signal;
+use crate::runtime::{block_on, until_signal};
 use crate::time::{parse_timeout, show_duration};
 
 pub(super) const EXAMPLES: &str = "Waits until the node is safe to stop, runs --stop and then --start with sh, and waits until the

@@ -7,7 +7,6 @@ use std::path::{Path, PathBuf};
 
 use ottla_server::{Format, RealDisk};
 use ottla_storage::dirs::MetaProperties;
-
 use serde_json::json;
 
 use crate::args::{ConfigArgs, FormatArgs, StandaloneArgs, StorageArgs, StorageCommand};

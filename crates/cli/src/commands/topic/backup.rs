@@ -132,7 +132,6 @@ pub(super) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
 async fn describe_topic(cluster: &mut Cluster, name: &str) -> Outcome<Value> {
     let topic = cluster.topic(name).await?;
     let replicas = topic.partitions.iter().map(|part| part.replica_nodes.len()).max();
-
     let entries = cluster.describe_config(&ConfigResource::topic(name), false).await?;
     let set = entries.into_iter().filter(|entry| entry.is_set(ConfigType::Topic));
     let settings: BTreeMap<_, _> = set.map(|entry| (entry.name, entry.value)).collect();

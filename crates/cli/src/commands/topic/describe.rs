@@ -23,7 +23,6 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
     let partitions = cluster.partitions_of(&args.topics).await?;
     let starts = cluster.list_offsets_at(&partitions, OffsetSpec::Earliest).await?;
     let ends = cluster.list_offsets_at(&partitions, OffsetSpec::Latest).await?;
-
     let mut described = Vec::new();
     for (topic, name) in topics.iter().zip(&args.topics) {
         let configs = cluster.describe_config(&ConfigResource::topic(name), false).await?;

@@ -8,7 +8,6 @@ use serde_json::{Value, json};
 
 use super::backup::{manifest, segment};
 use crate::client::admin::configs::{AlterConfigOp, ConfigResource};
-
 use crate::client::admin::topics::NewTopic;
 use crate::client::consume::LIMITS;
 use crate::client::produce::{Producer, ProducerConfig};
@@ -114,7 +113,6 @@ pub(super) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
                 write(cluster, args, target, &partition, expected, offset_map, &mut progress);
             sent += until_signal(work).await?;
         }
-
         cluster.incremental_alter_configs(&ConfigResource::topic(target), settings).await?;
     }
     progress.finish();

@@ -4,7 +4,6 @@ use super::groups;
 use crate::client::Cluster;
 use crate::client::admin::groups::{Group, GroupMember};
 use crate::client::admin::lag::PartitionLag;
-
 use crate::failure::{Outcome, print_tool_error};
 use crate::io::output::{Out, partition_lists};
 use crate::kafka_tools::options::Options;

@@ -14,8 +14,7 @@ use crate::client::{Cluster, Target, is_retriable};
 use crate::commands::Common;
 use crate::failure::{Failure, Outcome};
 use crate::io::output::Out;
-use crate::runtime::block_on;
-use crate::runtime::until_signal;
+use crate::runtime::{block_on, until_signal};
 use crate::time::{parse_timeout, show_duration};
 
 pub(super) const EXAMPLES: &str = "\

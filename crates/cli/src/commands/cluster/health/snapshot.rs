@@ -8,7 +8,6 @@ use ottla_protocol::messages::describe_quorum_response::{PartitionData, ReplicaS
 
 use super::diagnose::explain;
 use crate::client::{Cluster, TopicPartition};
-
 use crate::failure::{Failure, Outcome};
 
 /// How long one node is waited for, unless `--timeout-ms` is less.
