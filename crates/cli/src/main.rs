@@ -1,25 +1,25 @@
-//! The `ottla` binary: starts a broker, and is the command for people.
+//! The `ottla` binary: the broker, the native commands (`commands`) and Kafka's tools (`kafka_tools`).
 //!
-//! Exit codes are in docs/CLI.md: 0 done, 1 failed, 2 wrong usage, 3 no broker reached, 4 not
-//! there, 70 a defect of the program, 128 and a signal's number when one ended it.
+//! The two command families do not import each other. They share the admin client of `ottla_client` and the
+//! other modules here.
+//!
+//! The exit codes are in docs/CLI.md: 0 success, 1 failure, 2 usage error, 3 no broker reachable, 4 not
+//! found, 70 internal error, and 128 plus the number of a terminating signal.
 #![allow(clippy::disallowed_methods, reason = "a command reads clocks and files")]
 
 mod args;
+mod commands;
 mod container;
 mod failure;
-mod health;
-mod input;
-mod kafka;
-mod manual;
+mod io;
+mod kafka_tools;
+mod logdump;
 #[cfg(all(target_env = "gnu", target_feature = "crt-static"))]
-mod names;
-mod output;
-mod progress;
-mod record;
+mod nss;
+mod runtime;
+mod scram;
 mod secrets;
-mod secure;
-mod storage;
-mod tool;
+mod storage_format;
 
 pub(crate) use ottla_client as client;
 pub(crate) use ottla_client::{pattern, properties, time};
@@ -34,20 +34,20 @@ use crate::failure::{Failure, Outcome};
 fn main() -> ExitCode {
     let started = Instant::now();
     #[cfg(all(target_env = "gnu", target_feature = "crt-static"))]
-    names::without_libraries();
-    failure::end_with_closed_output();
+    nss::use_builtin_services();
+    failure::install_panic_hook();
     let arguments: Vec<_> = std::env::args_os().collect();
     let words: Vec<_> = arguments.iter().map(|word| word.to_string_lossy().into_owned()).collect();
-    if let Some(code) = kafka::run(&words) {
+    if let Some(code) = kafka_tools::run(&words) {
         return ExitCode::from(code);
     }
     match run(args::parse(arguments).command, started) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
             if !matches!(failure, Failure::OutputClosed | Failure::Signal(_)) {
-                failure::tell(format_args!("ottla: {failure}"));
+                failure::print_error(format_args!("ottla: {failure}"));
             }
-            ExitCode::from(failure.exit_code())
+            ExitCode::from(failure::exit_code(&failure))
         }
     }
 }
@@ -55,33 +55,33 @@ fn main() -> ExitCode {
 fn run(command: Command, started: Instant) -> Outcome {
     match command {
         Command::Start(args) => {
-            failure::forget_closed_output();
+            failure::remove_panic_hook();
             ottla_server::run(&args.prepare()?, started).map_err(failed)
         }
         Command::Container(command) => {
-            failure::forget_closed_output();
+            failure::remove_panic_hook();
             container::run(command, started)
         }
-        Command::Storage(args) => storage::run(args),
-        Command::Health(args) => health::run(&args),
-        Command::Doctor(args) => tool::doctor::run(&args),
-        Command::Top(args) => tool::top::run(&args),
-        Command::Topic(args) => tool::topic::run(args),
-        Command::Group(args) => tool::group::run(args),
-        Command::Config(args) => tool::config::run(args),
-        Command::Quota(args) => tool::quota::run(args),
-        Command::User(args) => tool::user::run(&args),
-        Command::Acl(args) => tool::acl::run(&args),
-        Command::Txn(args) => tool::txn::run(args),
-        Command::Cluster(args) => tool::cluster::run(args),
-        Command::Migrate(args) => tool::migrate::run(&args),
-        Command::Debug(args) => tool::debug::run(&args),
-        Command::Log(args) => tool::log::run(args),
-        Command::Manual { folder } => manual::write(&folder),
+        Command::Storage(args) => commands::storage::run(args),
+        Command::Health(args) => commands::health::run(&args),
+        Command::Doctor(args) => commands::doctor::run(&args),
+        Command::Top(args) => commands::top::run(&args),
+        Command::Topic(args) => commands::topic::run(args),
+        Command::Group(args) => commands::group::run(args),
+        Command::Config(args) => commands::config::run(args),
+        Command::Quota(args) => commands::quota::run(args),
+        Command::User(args) => commands::user::run(&args),
+        Command::Acl(args) => commands::acl::run(&args),
+        Command::Txn(args) => commands::txn::run(args),
+        Command::Cluster(args) => commands::cluster::run(args),
+        Command::Migrate(args) => commands::migrate::run(&args),
+        Command::Debug(args) => commands::debug::run(&args),
+        Command::Log(args) => commands::log::run(args),
+        Command::Manual { folder } => commands::manual::write(&folder),
         Command::Completions { shell } => {
             let mut script = Vec::new();
             clap_complete::generate(shell, &mut Args::command(), "ottla", &mut script);
-            let mut out = output::Out::new(output::Format::Table);
+            let mut out = io::output::Out::new(io::output::Format::Table);
             out.raw(&script)?;
             out.flush()
         }
@@ -90,9 +90,4 @@ fn run(command: Command, started: Instant) -> Outcome {
 
 fn failed(error: impl std::fmt::Display) -> Failure {
     Failure::Failed(error.to_string())
-}
-
-/// An error as one sentence.
-pub(crate) fn text(error: impl std::fmt::Display) -> String {
-    error.to_string()
 }

@@ -1,0 +1,179 @@
+//! Parses the command line, and improves clap's errors for unknown arguments.
+
+use std::ffi::{OsStr, OsString};
+
+use clap::Parser;
+use clap::error::{ContextKind, ContextValue, ErrorKind};
+use ottla_server::Options as Configuration;
+use strsim::levenshtein;
+
+use super::{Args, Command};
+
+/// The exit code for wrong usage.
+const USAGE: i32 = 2;
+
+/// Options that may stand before the command, too: all take a value.
+const GLOBAL_OPTIONS: [&str; 9] = [
+    "-b",
+    "--brokers",
+    "--bootstrap-server",
+    "-C",
+    "--client-config",
+    "--command-config",
+    "-o",
+    "--output",
+    "--timeout-ms",
+];
+
+/// Reads the command line of this process; words that are not understood end it here.
+pub(crate) fn parse(words: Vec<OsString>) -> Args {
+    let words = command_first(words);
+    Args::try_parse_from(&words).unwrap_or_else(|error| exit_with_usage(error, &words))
+}
+
+/// What a command line starts a broker with, if it does that.
+pub(crate) fn started_with(words: &[OsString]) -> Option<Configuration> {
+    match Args::try_parse_from(words).ok()?.command {
+        Command::Start(start) => Some(start.options()),
+        _ => None,
+    }
+}
+
+/// `ottla -b HOST topic list` as `ottla topic -b HOST list`: the command knows whether it takes them.
+fn command_first(mut words: Vec<OsString>) -> Vec<OsString> {
+    let mut end = 1;
+    while let Some(word) = words.get(end).and_then(|word| word.to_str()) {
+        let joined = GLOBAL_OPTIONS.iter().any(|option| match option.strip_prefix("--") {
+            Some(_) => word.strip_prefix(option).is_some_and(|rest| rest.starts_with('=')),
+            None => word.len() > 2 && word.starts_with(option),
+        });
+        match joined {
+            true => end += 1,
+            false if GLOBAL_OPTIONS.contains(&word) => end += 2,
+            false => break,
+        }
+    }
+    // Without a command after them they stay, and are an error.
+    if words.get(end).is_some_and(|word| !word.as_encoded_bytes().starts_with(b"-")) {
+        words.get_mut(1..=end).unwrap_or_default().rotate_right(1);
+    }
+    words
+}
+
+/// Says what is wrong and what to do, and ends the process.
+fn exit_with_usage(mut error: clap::Error, words: &[OsString]) -> ! {
+    match error.kind() {
+        // With a broker in the environment there is an argument, and clap would not show the help.
+        ErrorKind::MissingSubcommand => {
+            let help = words.iter().map(OsString::as_os_str).chain([OsStr::new("-h")]);
+            if let Err(help) = Args::try_parse_from(help) {
+                let _ = std::io::Write::write_fmt(
+                    &mut std::io::stderr(),
+                    format_args!("{}", help.render()),
+                );
+            }
+            std::process::exit(USAGE)
+        }
+        ErrorKind::UnknownArgument => {
+            drop_distant_suggestion(&mut error);
+            if words.get(1).is_some_and(|command| command == "start") {
+                advise_settings(&mut error);
+            }
+            error.exit()
+        }
+        _ => error.exit(),
+    }
+}
+
+fn text(error: &clap::Error, kind: ContextKind) -> Option<String> {
+    match error.get(kind)? {
+        ContextValue::String(text) => Some(text.clone()),
+        _ => None,
+    }
+}
+
+/// Takes a suggestion away that is another word, not the same with a slip: after `--port` it would be
+/// `--format`, which formats disks.
+fn drop_distant_suggestion(error: &mut clap::Error) {
+    let (given, near) =
+        (text(error, ContextKind::InvalidArg), text(error, ContextKind::SuggestedArg));
+    if let (Some(given), Some(near)) = (given, near)
+        && !is_typo(&given, &near)
+    {
+        error.remove(ContextKind::SuggestedArg);
+    }
+}
+
+/// Whether a third of the letters or fewer are wrong, missing or too many.
+fn is_typo(given: &str, meant: &str) -> bool {
+    let (given, meant) = (given.trim_start_matches('-'), meant.trim_start_matches('-'));
+    levenshtein(given, meant) <= (meant.chars().count() / 3).max(1)
+}
+
+/// `ottla start --num.partitions 3` means a setting.
+fn advise_settings(error: &mut clap::Error) {
+    let given = text(error, ContextKind::InvalidArg).unwrap_or_default();
+    let key = given.trim_start_matches('-').split('=').next().unwrap_or_default();
+    let key = key.replace(['-', '_'], ".");
+    let tip = match ottla_config::Kind::Broker.find(&key).is_some() {
+        true => format!("to set this broker setting, use '--set {key}=VALUE'"),
+        false => "to set a broker setting, use '--set KEY=VALUE'".to_owned(),
+    };
+    error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn options_for_every_command_may_stand_before_it() {
+        for (line, want) in [
+            ("ottla -b h:1 topic list", "ottla topic -b h:1 list"),
+            ("ottla -bh:1 --output=json topic list", "ottla topic -bh:1 --output=json list"),
+            ("ottla --timeout-ms 5 -o json health", "ottla health --timeout-ms 5 -o json"),
+            ("ottla -C a.properties topic list", "ottla topic -C a.properties list"),
+            ("ottla topic -b h:1 list", "ottla topic -b h:1 list"),
+            ("ottla --help topic", "ottla --help topic"),
+            ("ottla -b", "ottla -b"),
+            ("ottla -b h:1", "ottla -b h:1"),
+            ("ottla", "ottla"),
+        ] {
+            let words = command_first(line.split(' ').map(OsString::from).collect());
+            let words: Vec<_> = words.iter().filter_map(|word| word.to_str()).collect();
+            assert_eq!(words.join(" "), want);
+        }
+    }
+
+    #[test]
+    fn only_a_typo_gets_a_suggestion() {
+        assert_eq!(levenshtein("kitten", "sitting"), 3);
+        assert_eq!(levenshtein("", "abc"), 3);
+        assert_eq!(levenshtein("abc", ""), 3);
+        for (given, meant, near) in [
+            ("--fromat", "--format", true),
+            ("--confg", "--config", true),
+            ("--jsn", "--json", true),
+            ("--port", "--format", false),
+            ("--format", "--port", false),
+        ] {
+            assert_eq!(is_typo(given, meant), near, "{given} {meant}");
+        }
+    }
+
+    #[test]
+    fn an_unknown_option_of_a_start_is_advised_well() {
+        let advised = |line: &str| {
+            let mut error = Args::try_parse_from(line.split(' ')).unwrap_err();
+            drop_distant_suggestion(&mut error);
+            advise_settings(&mut error);
+            error.to_string()
+        };
+        let text = advised("ottla start --num-partitions 3");
+        assert!(text.contains("--set num.partitions=VALUE"), "{text}");
+        let text = advised("ottla start --pot 3");
+        assert!(text.contains("'--port'") && !text.contains("--format"), "{text}");
+        let text = advised("ottla start --flavour x");
+        assert!(text.contains("--set KEY=VALUE"), "{text}");
+    }
+}

@@ -1,0 +1,207 @@
+//! `ottla config`: shows and changes the configuration of topics, brokers and other resources.
+
+use clap::{Args as ClapArgs, Subcommand, ValueEnum};
+use serde_json::{Value, json};
+
+use super::{Common, with_cluster};
+use crate::client::Cluster;
+use crate::client::admin::configs::{AlterConfigOp, ConfigEntry, ConfigResource, ConfigType};
+use crate::failure::{Failure, Outcome};
+use crate::io::input::key_value;
+use crate::io::output::Out;
+
+const EXAMPLES: &str = "Examples:
+  ottla config list topic orders              # overrides only
+  ottla config list topic orders --all        # including defaults
+  ottla config list broker 1
+  ottla config get topic orders retention.ms
+  ottla config set topic orders retention.ms=86400000 cleanup.policy=compact,delete
+  ottla config set broker default log.cleaner.threads=2
+  ottla config unset topic orders retention.ms
+  ottla config list client-metrics            # resource names";
+
+#[derive(Debug, ClapArgs)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct ConfigArgs {
+    #[command(flatten)]
+    common: Common,
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Debug, Subcommand)]
+enum Command {
+    /// List the configuration overrides of a resource, or all its settings
+    List {
+        /// Resource type
+        #[arg(value_enum, value_name = "TYPE")]
+        kind: TypeArg,
+        /// Resource name; omit it to list the resources of this type
+        name: Option<String>,
+        /// Include default values
+        #[arg(short, long)]
+        all: bool,
+        /// Include the documentation of each setting
+        #[arg(short, long)]
+        doc: bool,
+    },
+    /// Show the values of specific settings
+    Get {
+        /// Resource type
+        #[arg(value_enum, value_name = "TYPE")]
+        kind: TypeArg,
+        /// Resource name
+        name: String,
+        /// Setting names
+        #[arg(required = true, value_name = "KEY")]
+        keys: Vec<String>,
+    },
+    /// Set configuration values
+    Set {
+        /// Resource type
+        #[arg(value_enum, value_name = "TYPE")]
+        kind: TypeArg,
+        /// Resource name
+        name: String,
+        /// Settings to apply
+        #[arg(required = true, value_name = "KEY=VALUE", value_parser = key_value)]
+        settings: Vec<(String, String)>,
+    },
+    /// Reset settings to their defaults
+    Unset {
+        /// Resource type
+        #[arg(value_enum, value_name = "TYPE")]
+        kind: TypeArg,
+        /// Resource name
+        name: String,
+        /// Setting names
+        #[arg(required = true, value_name = "KEY")]
+        keys: Vec<String>,
+    },
+}
+
+/// [`ConfigType`] as a command-line value.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum TypeArg {
+    /// A topic
+    Topic,
+    /// A broker by ID, or "default" for the cluster-wide defaults
+    Broker,
+    /// The log levels of a broker, by ID
+    BrokerLogger,
+    /// A metrics subscription (KIP-714)
+    ClientMetrics,
+    /// A group
+    Group,
+}
+
+impl TypeArg {
+    const fn config_type(self) -> ConfigType {
+        match self {
+            Self::Topic => ConfigType::Topic,
+            Self::Broker => ConfigType::Broker,
+            Self::BrokerLogger => ConfigType::BrokerLogger,
+            Self::ClientMetrics => ConfigType::ClientMetrics,
+            Self::Group => ConfigType::Group,
+        }
+    }
+
+    fn resource(self, name: &str) -> ConfigResource {
+        let name = if self == Self::Broker && name == "default" { "" } else { name };
+        ConfigResource { kind: self.config_type(), name: name.to_owned() }
+    }
+}
+
+pub(crate) fn run(args: ConfigArgs) -> Outcome {
+    with_cluster(&args.common, async |cluster, out| match args.command {
+        Command::List { kind, name: None, .. } => names_of(kind, cluster, out).await,
+        Command::List { kind, name: Some(name), all, doc } => {
+            let resource = kind.resource(&name);
+            let entries = cluster.describe_config(&resource, doc).await?;
+            let wanted = |entry: &&ConfigEntry| all || entry.is_set(resource.kind);
+            let rows: Vec<_> = entries.iter().filter(wanted).map(row).collect();
+            if doc {
+                out.rows(&["key", "value", "source", "read_only", "doc"], rows)
+            } else {
+                out.rows(&["key", "value", "source", "read_only"], rows)
+            }
+        }
+        Command::Get { kind, name, keys } => get(kind, &name, &keys, cluster, out).await,
+        Command::Set { kind, name, settings } => {
+            let changes: Vec<_> =
+                settings.into_iter().map(|(key, value)| AlterConfigOp::Set(key, value)).collect();
+            change(kind, &name, &changes, cluster, out).await
+        }
+        Command::Unset { kind, name, keys } => {
+            let changes: Vec<_> = keys.into_iter().map(AlterConfigOp::Delete).collect();
+            change(kind, &name, &changes, cluster, out).await
+        }
+    })
+}
+
+async fn get(
+    kind: TypeArg,
+    name: &str,
+    keys: &[String],
+    cluster: &mut Cluster,
+    out: &mut Out,
+) -> Outcome {
+    let resource = kind.resource(name);
+    let entries = cluster.describe_config(&resource, false).await?;
+    let mut rows = Vec::new();
+    for key in keys {
+        let entry = entries.iter().find(|entry| entry.name == *key);
+        let entry = entry.ok_or_else(|| {
+            Failure::NotFound(format!(
+                "{resource} has no setting {key}; run `ottla config list --all` to list its \
+                 settings"
+            ))
+        })?;
+        rows.push(row(entry));
+    }
+    out.rows(&["key", "value", "source", "read_only"], rows)
+}
+
+async fn change(
+    kind: TypeArg,
+    name: &str,
+    changes: &[AlterConfigOp],
+    cluster: &mut Cluster,
+    out: &mut Out,
+) -> Outcome {
+    let resource = kind.resource(name);
+    if kind == TypeArg::Topic {
+        // The error of this says what there is; a broker's does not.
+        cluster.topic(name).await?;
+    }
+    cluster.incremental_alter_configs(&resource, changes).await?;
+    let value = json!({"type": resource.kind.label(), "name": name, "settings": changes.len()});
+    out.report(&value, || format!("Updated {} setting(s) of {resource}.", changes.len()))
+}
+
+async fn names_of(kind: TypeArg, cluster: &mut Cluster, out: &mut Out) -> Outcome {
+    let names = cluster.list_config_resources(kind.config_type()).await?;
+    let rows = names.into_iter().map(|name| json!({"name": name}));
+    out.rows(&["name"], rows.collect())
+}
+
+fn row(entry: &ConfigEntry) -> Value {
+    let source = match entry.source {
+        1 | 7 | 8 => "set",
+        2 | 6 => "set on this broker",
+        3 => "set for all brokers",
+        4 => "server.properties",
+        5 => "default",
+        _ => "unknown",
+    };
+    let mut row = json!({
+        "key": entry.name,
+        "value": if entry.sensitive { Some("(secret)") } else { entry.value.as_deref() },
+        "source": source,
+        "read_only": entry.read_only,
+    });
+    if let (Some(doc), Some(members)) = (&entry.documentation, row.as_object_mut()) {
+        members.insert("doc".into(), doc.as_str().into());
+    }
+    row
+}

@@ -1,0 +1,55 @@
+//! `ottla topic alter`.
+
+use serde_json::json;
+
+use crate::client::Cluster;
+use crate::client::admin::configs::{AlterConfigOp, ConfigResource};
+use crate::failure::{Failure, Outcome};
+use crate::io::input::key_value;
+use crate::io::output::Out;
+
+pub(crate) const EXAMPLES: &str = "Examples:
+  ottla topic alter orders -p 24
+  ottla topic alter orders -c retention.ms=86400000 --unset cleanup.policy";
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Args {
+    /// Topic name
+    topic: String,
+    /// New partition count; must be greater than the current count
+    ///
+    /// Adding partitions can change the partition that a key maps to.
+    #[arg(short, long, value_name = "COUNT")]
+    partitions: Option<i32>,
+    /// Topic setting to apply; may be repeated
+    #[arg(short, long = "config", value_name = "KEY=VALUE", value_parser = key_value)]
+    configs: Vec<(String, String)>,
+    /// Topic setting to reset to its default; may be repeated
+    #[arg(short, long, value_name = "KEY")]
+    unset: Vec<String>,
+}
+
+pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Outcome {
+    let set =
+        args.configs.iter().map(|(key, value)| AlterConfigOp::Set(key.clone(), value.clone()));
+    let unset = args.unset.iter().map(|key| AlterConfigOp::Delete(key.clone()));
+    let changes: Vec<AlterConfigOp> = set.chain(unset).collect();
+    if args.partitions.is_none() && changes.is_empty() {
+        return Err(Failure::Usage(
+            "nothing to change; specify --partitions, --config or --unset".into(),
+        ));
+    }
+    cluster.topic(&args.topic).await?;
+    if !changes.is_empty() {
+        cluster.incremental_alter_configs(&ConfigResource::topic(&args.topic), &changes).await?;
+    }
+    if let Some(count) = args.partitions {
+        cluster.create_partitions(&args.topic, count, None).await?;
+    }
+    let value = json!({
+        "topic": args.topic,
+        "partitions": args.partitions,
+        "settings": changes.len(),
+    });
+    out.report(&value, || format!("Topic {} altered.", args.topic))
+}

@@ -1,0 +1,75 @@
+//! `ottla topic`: manages topics, and produces and consumes records.
+
+mod alter;
+mod backup;
+mod consume;
+mod create;
+mod delete;
+mod describe;
+mod list;
+mod produce;
+mod replicas;
+mod restore;
+
+use clap::{Args as ClapArgs, Subcommand};
+
+use super::{Common, with_cluster};
+use crate::failure::Outcome;
+
+#[derive(Debug, ClapArgs)]
+pub(crate) struct TopicArgs {
+    #[command(flatten)]
+    common: Common,
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Debug, Subcommand)]
+enum Command {
+    /// List topics
+    List(list::Args),
+    /// Create a topic
+    #[command(after_help = create::EXAMPLES)]
+    Create(create::Args),
+    /// Show topics with their partitions and settings
+    Describe(describe::Args),
+    /// Add partitions or change topic settings
+    #[command(after_help = alter::EXAMPLES)]
+    Alter(alter::Args),
+    /// Increase the replication factor
+    #[command(after_help = replicas::EXAMPLES)]
+    Replicas(replicas::Args),
+    /// Delete topics and their records
+    #[command(after_help = delete::EXAMPLES)]
+    Delete(delete::Args),
+    /// Produce records from arguments or standard input
+    #[command(after_help = produce::EXAMPLES)]
+    Produce(produce::Args),
+    /// Consume records up to the current end offsets
+    #[command(after_help = consume::EXAMPLES)]
+    Consume(consume::Args),
+    /// Print the latest records and wait for new ones
+    Tail(consume::TailArgs),
+    /// Back up topics, their settings and committed group offsets to a directory
+    #[command(after_help = backup::EXAMPLES)]
+    Backup(backup::Args),
+    /// Restore topics from a backup
+    #[command(after_help = restore::EXAMPLES)]
+    Restore(restore::Args),
+}
+
+pub(crate) fn run(args: TopicArgs) -> Outcome {
+    with_cluster(&args.common, async |cluster, out| match args.command {
+        Command::List(args) => list::run(&args, cluster, out).await,
+        Command::Create(args) => create::run(&args, cluster, out).await,
+        Command::Describe(args) => describe::run(&args, cluster, out).await,
+        Command::Alter(args) => alter::run(&args, cluster, out).await,
+        Command::Replicas(args) => replicas::run(&args, cluster, out).await,
+        Command::Delete(args) => delete::run(&args, cluster, out).await,
+        Command::Produce(args) => produce::run(&args, cluster, out).await,
+        Command::Consume(args) => consume::run(args, cluster, out).await,
+        Command::Tail(args) => consume::tail(args, cluster, out).await,
+        Command::Backup(args) => backup::run(&args, cluster, out).await,
+        Command::Restore(args) => restore::run(&args, cluster, out).await,
+    })
+}

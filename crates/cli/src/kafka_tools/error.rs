@@ -1,0 +1,94 @@
+//! Formats failures with the exception names and messages of Kafka's Java clients.
+
+use ottla_protocol::ErrorCode;
+
+use crate::failure::{ApiError, Failure};
+
+/// A failure as `package.Class: message`, as a Java tool prints an exception.
+pub(super) fn with_class(failure: &Failure) -> String {
+    match failure {
+        Failure::Refused(error) => format!("{}: {}", class(error), message(error)),
+        // What scripts look for when a password is wrong.
+        Failure::Access(why) => format!("{EXCEPTIONS}.SaslAuthenticationException: {why}"),
+        other => other.to_string(),
+    }
+}
+
+/// Where Java's exceptions are.
+const EXCEPTIONS: &str = "org.apache.kafka.common.errors";
+
+/// The failure's message without its class.
+pub(super) fn message_of(failure: &Failure) -> String {
+    match failure {
+        Failure::Refused(error) => message(error),
+        other => other.to_string(),
+    }
+}
+
+/// The name of the exception that Java clients throw for a code.
+fn class(error: &ApiError) -> String {
+    let name = match error.error_code() {
+        None => "UnknownServerError".to_owned(),
+        Some(ErrorCode::TopicAlreadyExists) => "TopicExists".to_owned(),
+        Some(ErrorCode::InvalidConfig) => "InvalidConfiguration".to_owned(),
+        Some(ErrorCode::RequestTimedOut) => "Timeout".to_owned(),
+        Some(ErrorCode::NonEmptyGroup) => "GroupNotEmpty".to_owned(),
+        Some(ErrorCode::UnknownServerError) => "UnknownServer".to_owned(),
+        Some(code) => {
+            let name = format!("{code:?}");
+            let name = name.strip_suffix("Exception").map(str::to_owned).unwrap_or(name);
+            match name.strip_suffix("AuthorizationFailed") {
+                Some(start) => format!("{start}Authorization"),
+                None => name,
+            }
+        }
+    };
+    format!("{EXCEPTIONS}.{name}Exception")
+}
+
+/// The broker's message, or what Java's clients say for the code when it sent none.
+fn message(error: &ApiError) -> String {
+    if let Some(message) = error.message.as_deref().filter(|message| !message.is_empty()) {
+        return message.to_owned();
+    }
+    match error.error_code() {
+        Some(ErrorCode::UnknownTopicOrPartition) => {
+            "This server does not host this topic-partition.".to_owned()
+        }
+        Some(ErrorCode::OffsetOutOfRange) => {
+            "The requested offset is not within the range of offsets maintained by the server."
+                .to_owned()
+        }
+        Some(ErrorCode::GroupIdNotFound) => "The group id does not exist.".to_owned(),
+        Some(ErrorCode::NonEmptyGroup) => "The group is not empty.".to_owned(),
+        Some(ErrorCode::TopicAlreadyExists) => "Topic with this name already exists.".to_owned(),
+        Some(ErrorCode::UnknownMemberId) => {
+            "The coordinator is not aware of this member.".to_owned()
+        }
+        Some(ErrorCode::GroupSubscribedToTopic) => {
+            "The consumer group is actively subscribed to the topic.".to_owned()
+        }
+        _ => error.message_with_fallback(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::failure::check;
+
+    #[test]
+    fn scripts_find_the_names_of_javas_exceptions() {
+        for (code, want) in [
+            (36, "org.apache.kafka.common.errors.TopicExistsException: Topic 't' exists"),
+            (40, "org.apache.kafka.common.errors.InvalidConfigurationException: Topic 't' exists"),
+            (17, "org.apache.kafka.common.errors.InvalidTopicException: Topic 't' exists"),
+            (29, "org.apache.kafka.common.errors.TopicAuthorizationException: Topic 't' exists"),
+        ] {
+            let failure = check("x", code, Some("Topic 't' exists")).unwrap_err();
+            assert_eq!(with_class(&failure), want);
+        }
+        let failure = check("x", 69, None).unwrap_err();
+        assert_eq!(message_of(&failure), "The group id does not exist.");
+    }
+}

@@ -1,0 +1,237 @@
+//! Replacements for Kafka's command-line tools, with their usual arguments, their exit codes, and the output
+//! that scripts parse. Must not import `commands`.
+//!
+//! A tool is selected by the program's name (a link called `kafka-topics` or `kafka-topics.sh`) or by the
+//! first argument: `ottla kafka-topics ...`. Options that only tune a JVM client are accepted and ignored.
+//! Unsupported options that would change the result are rejected.
+
+mod acls;
+mod api_versions;
+mod client_config;
+mod client_metrics;
+mod cluster;
+mod configs;
+mod console_consumer;
+mod console_producer;
+mod consumer_groups;
+mod consumer_perf;
+mod delegation_tokens;
+mod delete_records;
+mod dump_log;
+mod error;
+mod features;
+mod formatter;
+mod get_offsets;
+mod groups;
+mod leader_election;
+mod log_dirs;
+mod options;
+mod producer_perf;
+mod quorum;
+mod quotas;
+mod reassign;
+mod scram;
+mod server_start;
+mod server_stop;
+mod storage;
+mod table;
+mod topics;
+mod transactions;
+
+use std::time::Duration;
+
+use crate::client::{Access, Cluster, Target};
+use crate::failure::{Failure, Outcome, exit_code, print_tool_error};
+use crate::io::output::Out;
+use crate::kafka_tools::options::Options;
+use crate::properties::Properties;
+use crate::runtime::with_connection;
+
+/// What a JVM client gives a request before it gives up: `default.api.timeout.ms`.
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+/// A tool: its name, its options, and what it does with its arguments.
+type Tool = (&'static str, &'static options::Spec, fn(&[String]) -> Exit);
+
+/// The result of a tool. `Err` holds the exit code of an early end, whose reason has been printed.
+type Exit<T = ()> = Result<T, u8>;
+
+/// The tools, by name.
+pub(crate) const TOOLS: &[Tool] = &[
+    ("kafka-acls", &acls::SPEC, acls::main),
+    ("kafka-broker-api-versions", &api_versions::SPEC, api_versions::main),
+    ("kafka-client-metrics", &client_metrics::SPEC, client_metrics::main),
+    ("kafka-cluster", &cluster::SPEC, cluster::main),
+    ("kafka-configs", &configs::SPEC, configs::main),
+    ("kafka-console-consumer", &console_consumer::SPEC, console_consumer::main),
+    ("kafka-console-producer", &console_producer::SPEC, console_producer::main),
+    ("kafka-consumer-groups", &consumer_groups::SPEC, consumer_groups::main),
+    ("kafka-consumer-perf-test", &consumer_perf::SPEC, consumer_perf::main),
+    ("kafka-delegation-tokens", &delegation_tokens::SPEC, delegation_tokens::main),
+    ("kafka-delete-records", &delete_records::SPEC, delete_records::main),
+    ("kafka-dump-log", &dump_log::SPEC, dump_log::main),
+    ("kafka-features", &features::SPEC, features::main),
+    ("kafka-get-offsets", &get_offsets::SPEC, get_offsets::main),
+    ("kafka-groups", &groups::SPEC, groups::main),
+    ("kafka-leader-election", &leader_election::SPEC, leader_election::main),
+    ("kafka-log-dirs", &log_dirs::SPEC, log_dirs::main),
+    ("kafka-metadata-quorum", &quorum::SPEC, quorum::main),
+    ("kafka-producer-perf-test", &producer_perf::SPEC, producer_perf::main),
+    ("kafka-reassign-partitions", &reassign::SPEC, reassign::main),
+    ("kafka-server-start", &server_start::SPEC, server_start::main),
+    ("kafka-server-stop", &server_stop::SPEC, server_stop::main),
+    ("kafka-storage", &storage::SPEC, storage::main),
+    ("kafka-topics", &topics::SPEC, topics::main),
+    ("kafka-transactions", &transactions::SPEC, transactions::main),
+];
+
+/// The exit code of the tool that the arguments call, if they do.
+///
+/// A name that begins as Kafka's tools do and is none of them ends here too: as a command of its own it
+/// would be told that some argument is unexpected.
+pub(crate) fn run(arguments: &[String]) -> Option<u8> {
+    let (name, rest) = called(arguments)?;
+    match TOOLS.iter().find(|(tool, ..)| *tool == name) {
+        Some((_, _, run)) => Some(run(rest).err().unwrap_or(0)),
+        None => {
+            print_tool_error(unknown(name));
+            Some(UNKNOWN_TOOL)
+        }
+    }
+}
+
+/// The tool's name that a command line calls, by a link or as the first argument, and its arguments.
+fn called(arguments: &[String]) -> Option<(&str, &[String])> {
+    let (program, rest) = arguments.split_first()?;
+    let program = tool_name(program);
+    if program.starts_with(PREFIX) {
+        return Some((program, rest));
+    }
+    let (first, rest) = rest.split_first()?;
+    let name = tool_name(first);
+    name.starts_with(PREFIX).then_some((name, rest))
+}
+
+/// What the names of Kafka's tools begin with.
+const PREFIX: &str = "kafka-";
+/// The exit code for a tool that is not there: wrong usage of `ottla`.
+const UNKNOWN_TOOL: u8 = 2;
+
+/// A program's or an argument's name without its directory and `.sh`.
+fn tool_name(name: &str) -> &str {
+    let name = name.rsplit('/').next().unwrap_or(name);
+    name.strip_suffix(".sh").unwrap_or(name)
+}
+
+/// Says which tools there are.
+fn unknown(name: &str) -> String {
+    let tools: Vec<_> = TOOLS.iter().map(|(tool, ..)| format!("  {tool}")).collect();
+    format!("ottla: {name} is none of the tools of Kafka that are here:\n{}", tools.join("\n"))
+}
+
+/// Connects and works; `--timeout` bounds each thing that is asked.
+fn with_cluster(
+    options: &Options,
+    work: impl AsyncFnOnce(&mut Cluster, &mut Out) -> Outcome,
+) -> Outcome {
+    let millis = options.value("timeout").and_then(|text| text.parse().ok());
+    with_cluster_timeout(options, millis.map_or(TIMEOUT, Duration::from_millis), work)
+}
+
+/// Connects to where `--bootstrap-server` or `--bootstrap-controller` points, with what `--command-config` says, and works; for
+/// tools whose `--timeout` is something else.
+fn with_cluster_timeout(
+    options: &Options,
+    timeout: Duration,
+    work: impl AsyncFnOnce(&mut Cluster, &mut Out) -> Outcome,
+) -> Outcome {
+    let controllers = options.value("bootstrap-controller");
+    let servers = controllers.or_else(|| options.value("bootstrap-server")).unwrap_or_default();
+    let target = target(servers, timeout, options.client()?)?;
+    let target = Target { are_controllers: controllers.is_some(), ..target };
+    with_connection(target, Out::for_kafka_tool(), work)
+}
+
+/// Some servers, and how a client with these properties is let in.
+fn target(servers: &str, timeout: Duration, client: &Properties) -> Outcome<Target> {
+    let access = Access::new(client).map_err(Failure::Failed)?;
+    Ok(Target::parse(servers, timeout).map_err(Failure::Usage)?.with_access(access))
+}
+
+/// Parses the arguments; usage errors, `--help` and `--version` end here, with an exit code.
+fn parse(spec: &options::Spec, arguments: &[String]) -> Exit<Options> {
+    let options = Options::parse(spec, arguments).or_else(|error| usage(spec, &error))?;
+    if options.has("help") {
+        println!("{}", spec.help());
+        return Err(0);
+    }
+    if options.has("version") {
+        println!("{} (ottla {})", KAFKA_VERSION, env!("CARGO_PKG_VERSION"));
+        return Err(0);
+    }
+    Ok(options)
+}
+
+/// The Kafka release whose tools these are like.
+const KAFKA_VERSION: &str = "4.4.0";
+
+/// Prints a usage error and the help. Kafka's tools exit with 1 then.
+fn usage<T>(spec: &options::Spec, error: &str) -> Exit<T> {
+    print_tool_error(format_args!("{error}\n{}", spec.help()));
+    Err(1)
+}
+
+/// Ends with [`usage`] if there is an error.
+fn validate(spec: &options::Spec, error: Option<String>) -> Exit {
+    error.map_or(Ok(()), |error| usage(spec, &error))
+}
+
+/// The exit code of what was done, after the failure was told on standard error.
+fn exit(done: Outcome) -> Exit {
+    match done {
+        Ok(()) | Err(Failure::OutputClosed) => Ok(()),
+        Err(failure @ Failure::Signal(_)) => Err(exit_code(&failure)),
+        Err(failure) => {
+            print_tool_error(error::with_class(&failure));
+            Err(1)
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn words(words: &[&str]) -> Vec<String> {
+        words.iter().map(ToString::to_string).collect()
+    }
+
+    #[test]
+    fn a_tool_is_called_by_a_link_or_as_the_first_argument() {
+        for name in ["kafka-topics", "/usr/bin/kafka-topics", "./kafka-topics.sh"] {
+            assert_eq!(run(&words(&[name, "--version"])), Some(0), "{name}");
+            assert_eq!(run(&words(&["ottla", name, "--version"])), Some(0), "{name}");
+        }
+        assert_eq!(run(&words(&["ottla", "topic"])), None);
+        assert_eq!(run(&words(&["ottla"])), None);
+    }
+
+    #[test]
+    fn an_unknown_tool_lists_the_known_ones() {
+        assert_eq!(run(&words(&["/usr/bin/kafka-topicss.sh", "--list"])), Some(UNKNOWN_TOOL));
+        assert_eq!(run(&words(&["ottla", "kafka-xyz"])), Some(UNKNOWN_TOOL));
+        let text = unknown("kafka-xyz");
+        assert!(text.starts_with("ottla: kafka-xyz is none"), "{text}");
+        assert!(TOOLS.iter().all(|(tool, ..)| text.contains(&format!("\n  {tool}"))), "{text}");
+    }
+
+    #[test]
+    fn every_option_of_every_tool_has_help_text() {
+        for (tool, spec, _) in TOOLS {
+            for ((name, words), _) in spec.words() {
+                let apart = words.len() > 4 && !words.ends_with('.') && words.trim() == words;
+                assert!(apart && words != name, "{tool} --{name}: {words:?}");
+            }
+        }
+    }
+}

@@ -1,0 +1,175 @@
+//! ListOffsets: the start and end offsets of partitions, and offsets by timestamp.
+
+use std::collections::BTreeMap;
+use std::time::Instant;
+
+use ottla_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use ottla_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
+
+use crate::failure::{ApiError, Failure, Outcome};
+use crate::partition::topic_entries;
+use crate::{Cluster, RETRY_PAUSE, TopicPartition, is_retriable, is_retriable_code};
+
+/// Kafka's "debugging consumer" replica id, which may query followers and sees the log end offset.
+const DEBUGGING_REPLICA_ID: i32 = -2;
+const NO_LEADER: i16 = ottla_protocol::ErrorCode::LeaderNotAvailable as i16;
+
+/// The offset of a partition to look up.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum OffsetSpec {
+    /// The log start offset.
+    Earliest,
+    /// The end for consumers: the high watermark, or the last stable offset with `ReadCommitted`.
+    Latest,
+    /// The first record whose timestamp, in epoch milliseconds, is at least this.
+    Time(i64),
+}
+
+impl OffsetSpec {
+    const fn timestamp(self) -> i64 {
+        match self {
+            Self::Latest => -1,
+            Self::Earliest => -2,
+            Self::Time(millis) => millis,
+        }
+    }
+}
+
+/// The consumer's `isolation.level`, with its wire value.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum IsolationLevel {
+    /// Every record below the high watermark.
+    #[default]
+    ReadUncommitted = 0,
+    /// Records below the last stable offset, except those of aborted transactions.
+    ReadCommitted = 1,
+}
+
+/// A partition with its offset or its error code.
+type PartitionResult = (TopicPartition, Result<Option<i64>, i16>);
+
+impl Cluster {
+    /// Looks up offsets, retrying leaderless partitions up to the deadline. An offset is `None` if no record
+    /// is as recent as the timestamp.
+    pub async fn list_offsets(
+        &mut self,
+        wanted: &[(TopicPartition, OffsetSpec)],
+        isolation: IsolationLevel,
+    ) -> Outcome<BTreeMap<TopicPartition, Option<i64>>> {
+        let (found, errors) = self.list_offsets_partial(wanted, isolation).await?;
+        match errors.into_iter().next() {
+            None => Ok(found),
+            Some((partition, code)) => {
+                let what = format!("failed to list the offsets of {partition}");
+                Err(Failure::Refused(ApiError { what, code, message: None }))
+            }
+        }
+    }
+
+    /// Like [`Self::list_offsets`], but returns the error codes of failed partitions beside the offsets.
+    pub async fn list_offsets_partial(
+        &mut self,
+        wanted: &[(TopicPartition, OffsetSpec)],
+        isolation: IsolationLevel,
+    ) -> Outcome<(BTreeMap<TopicPartition, Option<i64>>, BTreeMap<TopicPartition, i16>)> {
+        let deadline = self.deadline();
+        let mut pending: BTreeMap<TopicPartition, OffsetSpec> = wanted.iter().cloned().collect();
+        let mut found = BTreeMap::new();
+        loop {
+            let mut errors = BTreeMap::new();
+            let partitions: Vec<_> = pending.keys().cloned().collect();
+            for (leader, partitions) in self.leaders(&partitions).await? {
+                let specs = partitions.iter().filter_map(|p| Some((p, *pending.get(p)?)));
+                let request = build_request(specs, isolation);
+                if leader < 0 {
+                    errors.extend(partitions.into_iter().map(|p| (p, NO_LEADER)));
+                    continue;
+                }
+                match self.call_broker(leader, &request, i16::MAX).await {
+                    Ok(response) => {
+                        for (partition, offset) in partition_results(&response) {
+                            match offset {
+                                Ok(offset) => {
+                                    pending.remove(&partition);
+                                    found.insert(partition, offset);
+                                }
+                                Err(code) => {
+                                    errors.insert(partition, code);
+                                }
+                            }
+                        }
+                    }
+                    Err(failure) if is_retriable(&failure) && Instant::now() < deadline => {
+                        errors.extend(partitions.into_iter().map(|p| (p, NO_LEADER)));
+                    }
+                    Err(failure) => return Err(failure),
+                }
+            }
+            let should_retry = errors.values().any(|code| is_retriable_code(*code));
+            if !should_retry || Instant::now() >= deadline {
+                return Ok((found, errors));
+            }
+            tokio::time::sleep(RETRY_PAUSE).await;
+        }
+    }
+
+    /// Looks up the same spec in every partition. Omits partitions that have no such offset.
+    pub async fn list_offsets_at(
+        &mut self,
+        partitions: &[TopicPartition],
+        at: OffsetSpec,
+    ) -> Outcome<BTreeMap<TopicPartition, i64>> {
+        let wanted: Vec<_> = partitions.iter().map(|p| (p.clone(), at)).collect();
+        let found = self.list_offsets(&wanted, IsolationLevel::default()).await?;
+        Ok(found.into_iter().filter_map(|(p, offset)| Some((p, offset?))).collect())
+    }
+
+    /// Returns the log end offsets of replicas on one broker, whether leaders or followers. Omits partitions
+    /// that the broker does not have.
+    pub async fn list_log_end_offsets(
+        &mut self,
+        broker: i32,
+        partitions: &[TopicPartition],
+    ) -> Outcome<BTreeMap<TopicPartition, i64>> {
+        let wanted = partitions.iter().map(|partition| (partition, OffsetSpec::Latest));
+        let request = ListOffsetsRequest {
+            replica_id: DEBUGGING_REPLICA_ID,
+            ..build_request(wanted, IsolationLevel::default())
+        };
+        let response = self.call_broker(broker, &request, i16::MAX).await?;
+        let found = partition_results(&response).into_iter();
+        Ok(found.filter_map(|(partition, end)| Some((partition, end.ok()??))).collect())
+    }
+}
+
+fn build_request<'a>(
+    wanted: impl Iterator<Item = (&'a TopicPartition, OffsetSpec)>,
+    isolation: IsolationLevel,
+) -> ListOffsetsRequest {
+    let partition = |partition_index, at: OffsetSpec| ListOffsetsPartition {
+        partition_index,
+        timestamp: at.timestamp(),
+        ..Default::default()
+    };
+    let topic = |name, partitions| ListOffsetsTopic { name, partitions, ..Default::default() };
+    ListOffsetsRequest {
+        replica_id: -1,
+        isolation_level: isolation as i8,
+        topics: topic_entries(wanted, partition, topic),
+        ..Default::default()
+    }
+}
+
+fn partition_results(response: &ListOffsetsResponse) -> Vec<PartitionResult> {
+    let parts = response.topics.iter().flat_map(|topic| {
+        topic.partitions.iter().map(|part| {
+            let partition = TopicPartition::new(&*topic.name, part.partition_index);
+            let offset = match part.error_code {
+                0 => Ok((part.offset >= 0).then_some(part.offset)),
+                code => Err(code),
+            };
+            (partition, offset)
+        })
+    });
+    parts.collect()
+}
