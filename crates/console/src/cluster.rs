@@ -17,14 +17,14 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::oneshot;
 
-use crate::facts::clients::Client;
-use crate::facts::groups::{Commit, Group};
-use crate::facts::node::Node;
-use crate::facts::positions::{Place, Standing};
-use crate::facts::topics::Topics;
-use crate::facts::{Host, Question, answer};
-use crate::inside::{PATIENCE, unwrap};
-use crate::strangers::Strangers;
+use crate::reports::clients::Client;
+use crate::reports::groups::{Commit, Group};
+use crate::reports::node::Node;
+use crate::reports::positions::{Place, Standing};
+use crate::reports::topics::Topics;
+use crate::reports::{Host, Question, answer};
+use crate::transport::{PATIENCE, unwrap};
+use crate::unsupported_peers::Strangers;
 
 /// For how long an answer is as good as a new one, in milliseconds.
 const FRESH_MS: i64 = 2000;

@@ -1,6 +1,6 @@
 //! The console: the cluster as people see it, as JSON and as a page, on the admin listener.
 //!
-//! - [`facts`]: what one node tells of itself; `cluster`: what all nodes tell, put together.
+//! - `reports`: what one node tells of itself; `cluster`: what all nodes tell, put together.
 //! - `visitor`: who looks, and how people log in; `sessions`: for how long; `audit`: what is reported of them.
 //! - `inside`: Kafka requests in the name of a visitor.
 //! - `views`: what the API answers, one file for each view. `page`: files for browsers, which use nothing but
@@ -10,16 +10,16 @@
 //! checked by their access rules.
 
 mod audit;
+mod auth;
 mod cluster;
-mod facts;
-mod inside;
+mod error;
+mod handlers;
 mod page;
-mod problem;
+mod reports;
 mod schemas;
 mod sessions;
-mod strangers;
-mod views;
-mod visitor;
+mod transport;
+mod unsupported_peers;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -37,13 +37,13 @@ use ottla_config::keys;
 use ottla_security::{Operation, Resource};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+use crate::auth::{Door, Visitor};
 use crate::cluster::{Cluster, PAGE_TIME};
-use crate::problem::Problem;
+use crate::error::Problem;
+use crate::handlers::Asked;
 use crate::schemas::Registry;
-use crate::views::Asked;
-use crate::visitor::{Door, Visitor};
 
-pub use facts::{Host, Process, answer};
+pub use reports::{Host, Process, answer};
 
 /// Most bytes of a request: a record that somebody writes is the largest.
 const BODY_BYTES_MAX: usize = 2 << 20;
@@ -157,7 +157,7 @@ async fn serve(
     let work = tokio::task::spawn_blocking(move || {
         let _held = (turn, large);
         let runtime = tokio::runtime::Handle::current();
-        runtime.block_on(tokio::time::timeout(PAGE_TIME, views::answer(&console, &asked)))
+        runtime.block_on(tokio::time::timeout(PAGE_TIME, handlers::answer(&console, &asked)))
     });
     let answer = match work.await {
         Ok(Ok(answer)) => answer,

@@ -6,8 +6,8 @@ use ottla_security::{Operation, Resource};
 use serde_json::json;
 
 use super::{Answered, Look};
-use crate::facts::clients::Client;
-use crate::problem::Problem;
+use crate::error::Problem;
+use crate::reports::clients::Client;
 
 pub(super) async fn list(look: Look<'_>) -> Answered {
     look.check(Operation::Describe, Resource::Cluster)?;

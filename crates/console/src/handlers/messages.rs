@@ -20,7 +20,7 @@ use ottla_protocol::records::{BatchView, Record, TimestampType};
 use serde_json::{Value, json};
 
 use super::{Answered, Asked, Look};
-use crate::problem::Problem;
+use crate::error::Problem;
 use crate::schemas::{Described, Registry};
 
 /// Records of one answer.

@@ -7,7 +7,7 @@ use ottla_metadata::{Image, PartitionImage};
 use serde::Serialize;
 
 use crate::cluster::{ByNode, Silence};
-use crate::facts::node::Node;
+use crate::reports::node::Node;
 
 /// Something that somebody should know.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]

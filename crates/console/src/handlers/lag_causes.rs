@@ -10,9 +10,9 @@ use serde::Serialize;
 
 use super::Look;
 use super::group::Reading;
-use super::marks::why;
-use crate::facts::clients::Client;
-use crate::facts::groups::Commit;
+use super::health::why;
+use crate::reports::clients::Client;
+use crate::reports::groups::Commit;
 
 /// Most partitions whose transactions are looked up.
 const TRANSACTIONS_MAX: usize = 20;
@@ -70,7 +70,7 @@ pub(super) async fn find(
     let clients: Vec<Client> = clients.into_values().flatten().flatten().collect();
     let commits = cluster.commits(BrokerId(group.coordinator), &group.id).await;
     let looks = cluster.groups().await;
-    let lag_in = |told: &crate::cluster::ByNode<Vec<crate::facts::groups::Group>>| {
+    let lag_in = |told: &crate::cluster::ByNode<Vec<crate::reports::groups::Group>>| {
         let mut all = told.values().flatten().flatten();
         all.find(|one| one.id == group.id).map(|one| one.lag)
     };

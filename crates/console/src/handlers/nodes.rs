@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::{Answered, Look};
 use crate::cluster::{Looks, Silence, rate};
-use crate::facts::node::Node;
+use crate::reports::node::Node;
 
 /// The brokers, as one who may see the cluster sees them.
 pub(super) fn rows(look: Look<'_>, seen: &Looks<Node>) -> Vec<Value> {

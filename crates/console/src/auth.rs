@@ -23,10 +23,10 @@ use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 use crate::audit::{self, SessionEvent};
-use crate::facts::Host;
-use crate::inside::Inside;
-use crate::problem::Problem;
+use crate::error::Problem;
+use crate::reports::Host;
 use crate::sessions::{Ended, Password, Session, Sessions, key};
+use crate::transport::Inside;
 
 /// Headers that proxies add.
 const FORWARDED: [&str; 6] =

@@ -7,10 +7,10 @@ use ottla_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use ottla_security::{Operation, Resource};
 use serde_json::{Value, json};
 
-use super::marks::{Lack, lack, why};
+use super::health::{Lack, lack, why};
 use super::{Answered, Look};
-use crate::facts::positions::Place;
-use crate::problem::Problem;
+use crate::error::Problem;
+use crate::reports::positions::Place;
 
 /// The number of topics among resources with settings.
 const TOPIC: i8 = 2;

@@ -6,11 +6,11 @@ use ottla_metadata::names::is_internal_topic;
 use ottla_security::{Operation, Resource};
 use serde_json::{Value, json};
 
-use super::marks::{Lack, lack};
+use super::health::{Lack, lack};
 use super::{Answered, Look};
 use crate::cluster::rate;
-use crate::facts::topics::Topic;
-use crate::problem::Problem;
+use crate::error::Problem;
+use crate::reports::topics::Topic;
 
 /// A topic at a glance.
 #[derive(Debug, Clone, Default)]

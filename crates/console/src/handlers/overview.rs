@@ -4,7 +4,7 @@ use ottla_security::{Operation, Resource};
 use serde_json::{Value, json};
 
 use super::topics::Row;
-use super::{Answered, Look, marks, nodes, topics};
+use super::{Answered, Look, health, nodes, topics};
 
 /// Topics and groups that are shown here.
 const SHOWN: usize = 5;
@@ -16,7 +16,7 @@ pub(super) async fn show(look: Look<'_>) -> Answered {
     let may_see = look.may(Operation::Describe, Resource::Cluster);
     let seen = cluster.nodes().await;
     let marks = if may_see {
-        marks::find(&cluster.broker, &seen.now, |topic| look.may_describe_topic(topic))
+        health::find(&cluster.broker, &seen.now, |topic| look.may_describe_topic(topic))
     } else {
         Vec::new()
     };

@@ -9,10 +9,10 @@ use ottla_security::{Operation, Resource};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::{Answered, Look, holds};
+use super::{Answered, Look, lag_causes};
 use crate::audit::Action;
-use crate::facts::positions::{Place, Standing};
-use crate::problem::Problem;
+use crate::error::Problem;
+use crate::reports::positions::{Place, Standing};
 
 /// A partition of a group, with what its leader knows.
 #[derive(Debug, Clone)]
@@ -57,7 +57,7 @@ pub(super) async fn show(look: Look<'_>, id: &str) -> Answered {
     let readings: Vec<_> =
         rows.into_iter().zip(standings).map(|(row, standing)| Reading { row, standing }).collect();
     let now = cluster.broker.env().now().wall;
-    let holds = holds::find(look, &mut kafka, (&group, &readings)).await;
+    let holds = lag_causes::find(look, &mut kafka, (&group, &readings)).await;
     let mut lags: BTreeMap<&str, i64> = BTreeMap::new();
     for reading in &readings {
         if let Some(member) = &reading.row.member {

@@ -4,8 +4,8 @@ mod access;
 mod clients;
 mod group;
 mod groups;
-mod holds;
-mod marks;
+mod health;
+mod lag_causes;
 mod messages;
 mod nodes;
 mod overview;
@@ -30,9 +30,9 @@ use serde_json::{Value, json};
 
 use crate::Console;
 use crate::audit::{self, Action, Outcome};
-use crate::inside::Way;
-use crate::problem::Problem;
-use crate::visitor::Visitor;
+use crate::auth::Visitor;
+use crate::error::Problem;
+use crate::transport::Way;
 
 /// How long a request to the cluster may take.
 const TIMEOUT: Duration = Duration::from_secs(10);

@@ -5,7 +5,7 @@ use serde_json::json;
 
 use super::{Answer, Asked};
 use crate::Console;
-use crate::problem::Problem;
+use crate::error::Problem;
 
 /// A name with a password, or the token that the node told.
 #[derive(Deserialize)]

@@ -22,7 +22,7 @@ use ottla_protocol::ids::BrokerId;
 use ottla_protocol::messages::EnvelopeRequest;
 use tokio::sync::{Notify, oneshot};
 
-use crate::strangers::Strangers;
+use crate::unsupported_peers::Strangers;
 
 /// How long another node may take to answer.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(15);

@@ -6,8 +6,8 @@ use ottla_security::{Operation, Resource};
 use serde_json::json;
 
 use super::{Answered, Look};
-use crate::facts::groups::Group;
-use crate::problem::Problem;
+use crate::error::Problem;
+use crate::reports::groups::Group;
 
 /// The groups that the visitor may know of, by id, with only the topics that the visitor may describe.
 pub(super) async fn rows(look: Look<'_>) -> Vec<Group> {
