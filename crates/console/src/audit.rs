@@ -13,7 +13,7 @@ pub(crate) enum SessionEvent {
     LoggedIn,
     /// The principal is unverified.
     Rejected(&'static str),
-    Ended(&'static str),
+    EndedSession(&'static str),
 }
 
 /// A change requested through the console.
@@ -33,12 +33,12 @@ pub(crate) enum Outcome<'a> {
 }
 
 /// Reports a login, a rejected login or the end of a session.
-pub(crate) fn session(broker: &Broker, person: &Person, event: SessionEvent) {
+pub(crate) fn session(broker: &Broker, identity: &Person, event: SessionEvent) {
     let authenticated = |outcome, principal, detail| {
         broker.env().audit(&AuditEvent {
             kind: AuditKind::Authentication,
             outcome,
-            actor: actor(person, principal),
+            actor: actor(identity, principal),
             action: "CONSOLE",
             resource: None,
             detail,
@@ -46,26 +46,28 @@ pub(crate) fn session(broker: &Broker, person: &Person, event: SessionEvent) {
     };
     match event {
         SessionEvent::LoggedIn => {
-            authenticated(AuditOutcome::Success, Some(&*person.principal), "")
+            authenticated(AuditOutcome::Success, Some(&*identity.principal), "")
         }
-        SessionEvent::Rejected(why) => authenticated(AuditOutcome::Failure, None, why),
-        SessionEvent::Ended(_) => {}
+        SessionEvent::Rejected(reason) => authenticated(AuditOutcome::Failure, None, reason),
+        SessionEvent::EndedSession(_) => {}
     }
-    let who = Who(person);
+    let actor = Actor(identity);
     match event {
-        SessionEvent::LoggedIn => tracing::info!("{who} logged in to the console"),
+        SessionEvent::LoggedIn => tracing::info!("{actor} logged in to the console"),
         // Anybody can cause these. A wrong password is also a trouble, which is logged once.
-        SessionEvent::Rejected(why) => {
-            tracing::debug!("console authentication failed for {who}: {why}");
+        SessionEvent::Rejected(reason) => {
+            tracing::debug!("console authentication failed for {actor}: {reason}");
         }
-        SessionEvent::Ended(why) => tracing::info!("the console session of {who} ended: {why}"),
+        SessionEvent::EndedSession(reason) => {
+            tracing::info!("the console session of {actor} ended: {reason}")
+        }
     }
 }
 
 /// Reports an action once its outcome is known.
-pub(crate) fn action(broker: &Broker, person: &Person, action: Action<'_>, outcome: Outcome<'_>) {
-    broker.env().audit(&audit_event(person, action, outcome));
-    let who = Who(person);
+pub(crate) fn action(broker: &Broker, identity: &Person, action: Action<'_>, outcome: Outcome<'_>) {
+    broker.env().audit(&audit_event(identity, action, outcome));
+    let actor = Actor(identity);
     let (verb, done, object) = match action {
         Action::Produce { topic } => ("write", "wrote", format!("a record to topic {topic:?}")),
         Action::ResetOffsets { group, to } => {
@@ -73,40 +75,47 @@ pub(crate) fn action(broker: &Broker, person: &Person, action: Action<'_>, outco
         }
     };
     match outcome {
-        Outcome::Succeeded => tracing::info!("{who} {done} {object} from the console"),
-        Outcome::Denied(why) => {
+        Outcome::Succeeded => tracing::info!("{actor} {done} {object} from the console"),
+        Outcome::Denied(reason) => {
             tracing::info!(
-                "{who} is not allowed to {verb} {object} from the console: {}",
-                escape(why)
+                "{actor} is not allowed to {verb} {object} from the console: {}",
+                escape(reason)
             );
         }
-        Outcome::Failed(why) => {
-            tracing::info!("{who} failed to {verb} {object} from the console: {}", escape(why));
+        Outcome::Failed(reason) => {
+            tracing::info!(
+                "{actor} failed to {verb} {object} from the console: {}",
+                escape(reason)
+            );
         }
     }
 }
 
-fn audit_event<'a>(person: &'a Person, action: Action<'a>, outcome: Outcome<'a>) -> AuditEvent<'a> {
+fn audit_event<'a>(
+    identity: &'a Person,
+    action: Action<'a>,
+    outcome: Outcome<'a>,
+) -> AuditEvent<'a> {
     let (action, resource, change) = match action {
         Action::Produce { topic } => ("Produce", ("TOPIC", topic), ""),
         Action::ResetOffsets { group, to } => ("OffsetCommit", ("GROUP", group), to),
     };
     let (kind, outcome, detail) = match outcome {
         Outcome::Succeeded => (AuditKind::Change, AuditOutcome::Success, change),
-        Outcome::Denied(why) => (AuditKind::Authorization, AuditOutcome::Denied, why),
-        Outcome::Failed(why) => (AuditKind::Change, AuditOutcome::Failure, why),
+        Outcome::Denied(reason) => (AuditKind::Authorization, AuditOutcome::Denied, reason),
+        Outcome::Failed(reason) => (AuditKind::Change, AuditOutcome::Failure, reason),
     };
-    let actor = actor(person, Some(&person.principal));
+    let actor = actor(identity, Some(&identity.principal));
     AuditEvent { kind, outcome, actor, action, resource: Some(resource), detail }
 }
 
-fn actor<'a>(person: &Person, principal: Option<&'a str>) -> AuditActor<'a> {
-    AuditActor { principal, address: person.address, listener: "console", client_id: "" }
+fn actor<'a>(identity: &Person, principal: Option<&'a str>) -> AuditActor<'a> {
+    AuditActor { principal, address: identity.address, listener: "console", client_id: "" }
 }
 
-struct Who<'a>(&'a Person);
+struct Actor<'a>(&'a Person);
 
-impl fmt::Display for Who<'_> {
+impl fmt::Display for Actor<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} at {}", escape(&self.0.principal), self.0.address)
     }

@@ -23,10 +23,10 @@ use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 use crate::audit::{self, SessionEvent};
-use crate::error::Problem;
+use crate::error::ApiError;
 use crate::reports::Host;
-use crate::sessions::{Ended, Password, Session, Sessions, key};
-use crate::transport::Inside;
+use crate::sessions::{EndedSession, Password, Session, Sessions, key};
+use crate::transport::LocalConnection;
 
 /// Headers that proxies add.
 const FORWARDED: [&str; 6] =
@@ -37,16 +37,16 @@ const USER_CHARS_MAX: usize = 256;
 
 /// Somebody who looks at the console.
 #[derive(Debug, Clone)]
-pub(crate) struct Visitor {
-    pub(crate) person: Person,
+pub(crate) struct Caller {
+    pub(crate) identity: Person,
     /// With a log-in or the token; without, nothing may be changed.
-    pub(crate) is_known: bool,
+    pub(crate) is_logged_in: bool,
     /// Logged in with the node's token.
     has_token: bool,
 }
 
 /// The door.
-pub(crate) struct Door {
+pub(crate) struct Authenticator {
     broker: Arc<Broker>,
     host: Arc<dyn Host>,
     /// Where a password is all that a client needs.
@@ -62,15 +62,16 @@ pub(crate) struct Door {
     is_protected: bool,
     sessions: Mutex<Sessions>,
     /// Passwords are tried one after the other.
-    trying: Semaphore,
+    password_checks: Semaphore,
 }
 
-impl Door {
+impl Authenticator {
     pub(crate) fn new(
         broker: &Arc<Broker>,
         host: Arc<dyn Host>,
         mut listeners: Vec<Arc<Listener>>,
-        (names, port): (Vec<String>, u16),
+        names: Vec<String>,
+        port: u16,
     ) -> Self {
         let config = broker.config();
         // The console cannot check a client certificate, and a password alone must not do more here than there.
@@ -90,7 +91,7 @@ impl Door {
             // Cookies do not heed ports, and several nodes of one machine have a page each.
             cookie: format!("ottla-{port}"),
             sessions: Mutex::default(),
-            trying: Semaphore::new(1),
+            password_checks: Semaphore::new(1),
             broker: Arc::clone(broker),
             host,
         }
@@ -107,25 +108,25 @@ impl Door {
     }
 
     /// Who sends a request, if that person may look.
-    pub(crate) fn let_in(&self, peer: SocketAddr, head: &Parts) -> Result<Visitor, Problem> {
+    pub(crate) fn authenticate(&self, peer: SocketAddr, head: &Parts) -> Result<Caller, ApiError> {
         let headers = &head.headers;
-        let host = text(headers, header::HOST.as_str()).unwrap_or_default();
-        if !self.is_own_name(host) {
-            return Err(Problem::denied(format!(
+        let host = header_text(headers, header::HOST.as_str()).unwrap_or_default();
+        if !self.is_allowed_host(host) {
+            return Err(ApiError::denied(format!(
                 "Host header {host} is not allowed; use an IP address, localhost or a host name \
                  in advertised.listeners, or add the name to ottla.admin.host.names"
             )));
         }
-        if head.method != Method::GET && !is_of_own_page(headers, host, &self.proxies) {
-            return Err(Problem::denied(
+        if head.method != Method::GET && !is_same_origin(headers, host, &self.proxies) {
+            return Err(ApiError::denied(
                 "cross-origin request rejected; behind a proxy, add the host and port of the \
                  browser's URL to ottla.admin.host.names",
             ));
         }
         let address = peer.ip().to_canonical();
-        if let Some(Session { person, password, .. }) = self.session(headers) {
-            let person = Person { address, ..person };
-            return Ok(Visitor { person, is_known: true, has_token: password.is_none() });
+        if let Some(Session { identity, password, .. }) = self.session(headers) {
+            let identity = Person { address, ..identity };
+            return Ok(Caller { identity, is_logged_in: true, has_token: password.is_none() });
         }
         // nginx adds no header by default, but forwards in HTTP/1.0, which browsers do not speak.
         let is_direct = address.is_loopback()
@@ -133,25 +134,28 @@ impl Door {
             && head.version >= Version::HTTP_11
             && FORWARDED.iter().all(|name| !headers.contains_key(*name));
         if self.is_protected || !is_direct {
-            return Err(Problem::new(StatusCode::UNAUTHORIZED, self.advice()));
+            return Err(ApiError::new(StatusCode::UNAUTHORIZED, self.login_hint()));
         }
-        Ok(Visitor { person: person(ANONYMOUS, address), is_known: false, has_token: false })
+        Ok(Caller { identity: identity(ANONYMOUS, address), is_logged_in: false, has_token: false })
     }
 
     /// Rejects a visitor without a login, unless the peer's process could read the node's files.
     pub(crate) fn check_may_read_records(
         &self,
-        visitor: &Visitor,
+        caller: &Caller,
         peer: SocketAddr,
-    ) -> Result<(), Problem> {
-        if visitor.is_known || self.host.is_own_user(peer, self.port) {
+    ) -> Result<(), ApiError> {
+        if caller.is_logged_in || self.host.is_own_user(peer, self.port) {
             return Ok(());
         }
-        Err(Problem::new(StatusCode::UNAUTHORIZED, format!("to read records, {}", self.advice())))
+        Err(ApiError::new(
+            StatusCode::UNAUTHORIZED,
+            format!("to read records, {}", self.login_hint()),
+        ))
     }
 
     /// How somebody gets in.
-    pub(crate) fn advice(&self) -> String {
+    pub(crate) fn login_hint(&self) -> String {
         match self.token {
             Some(_) => "open the console link that the node logged at startup".to_owned(),
             None => "log in with a SASL username and password".to_owned(),
@@ -164,35 +168,41 @@ impl Door {
     }
 
     /// Lets somebody in who knows the token. Returns the cookie.
-    pub(crate) fn by_token(&self, address: IpAddr, token: &str) -> Result<String, Problem> {
-        let person = person(self.broker.config().get(keys::OTTLA_ADMIN_TOKEN_PRINCIPAL), address);
+    pub(crate) fn log_in_with_token(
+        &self,
+        address: IpAddr,
+        token: &str,
+    ) -> Result<String, ApiError> {
+        let identity =
+            identity(self.broker.config().get(keys::OTTLA_ADMIN_TOKEN_PRINCIPAL), address);
         if self.token.as_deref().map(key) != Some(key(token)) {
-            let why = "invalid token: it changes whenever the node starts; open the latest \
+            let reason = "invalid token: it changes whenever the node starts; open the latest \
                        link in the node's log";
-            return Err(self.reject(&person, why));
+            return Err(self.reject(&identity, reason));
         }
-        Ok(self.open(Session::new(person, None, self.broker.env().monotonic(), None)))
+        Ok(self.open(Session::new(identity, None, self.broker.env().monotonic(), None)))
     }
 
     /// Lets a user of the brokers in, as their listeners would. Returns the cookie.
-    pub(crate) async fn by_password(
+    pub(crate) async fn log_in_with_password(
         &self,
         address: IpAddr,
-        (user, password): (&str, &str),
-    ) -> Result<String, Problem> {
-        let _turn = self.trying.acquire().await;
+        user: &str,
+        password: &str,
+    ) -> Result<String, ApiError> {
+        let _permit = self.password_checks.acquire().await;
         // Taken first: a credential that changes during the exchange ends the session.
         let checked = Password::of(&self.broker.image(), user);
         let is_complete = !user.is_empty() && !password.is_empty();
         for listener in self.listeners.iter().filter(|_| is_complete) {
             for mechanism in password_mechanisms(listener) {
                 if let Some(login) =
-                    self.log_in((listener, mechanism), address, (user, password)).await
+                    self.sasl_exchange(listener, mechanism, address, user, password).await
                 {
-                    let person = person(&ottla_security::principal::user(user), address);
+                    let identity = identity(&ottla_security::principal::user(user), address);
                     let now = self.broker.env().monotonic();
                     return Ok(self.open(Session::new(
-                        person,
+                        identity,
                         Some(checked),
                         now,
                         login.lifetime_ms(),
@@ -201,22 +211,24 @@ impl Door {
             }
         }
         let claimed: String = user.chars().take(USER_CHARS_MAX).collect();
-        let why = match self.has_users() {
+        let reason = match self.has_users() {
             true => "invalid username or password",
             false => {
                 "no listener of this node supports password-only authentication; use the link in \
                  the node's log"
             }
         };
-        Err(self.reject(&person(&ottla_security::principal::user(&claimed), address), why))
+        Err(self.reject(&identity(&ottla_security::principal::user(&claimed), address), reason))
     }
 
     /// Tries a password as a client of a listener does. Returns the completed exchange.
-    async fn log_in(
+    async fn sasl_exchange(
         &self,
-        (listener, mechanism): (&Listener, Mechanism),
+        listener: &Listener,
+        mechanism: Mechanism,
         address: IpAddr,
-        (user, password): (&str, &str),
+        user: &str,
+        password: &str,
     ) -> Option<LoginRequests> {
         let credentials = Credentials::Password {
             user: user.to_owned(),
@@ -224,25 +236,26 @@ impl Door {
             is_token: false,
         };
         let mut connection =
-            Inside::new(&self.broker, &person(ANONYMOUS, address), listener.clone());
-        let chance = (secret(&self.broker), self.broker.env().now().wall.0);
-        let (mut login, mut frame) = LoginRequests::new(mechanism, &credentials, chance).ok()?;
+            LocalConnection::new(&self.broker, &identity(ANONYMOUS, address), listener.clone());
+        let nonce_and_time = (secret(&self.broker), self.broker.env().now().wall.0);
+        let (mut login, mut frame) =
+            LoginRequests::new(mechanism, &credentials, nonce_and_time).ok()?;
         loop {
-            match login.step(connection.ask(frame).await.ok()?).ok()? {
+            match login.step(connection.round_trip(frame).await.ok()?).ok()? {
                 Next::Send(next) => frame = next,
                 Next::Done => return Some(login),
             }
         }
     }
 
-    fn reject(&self, person: &Person, why: &'static str) -> Problem {
-        audit::session(&self.broker, person, SessionEvent::Rejected(why));
-        Problem::new(StatusCode::UNAUTHORIZED, why)
+    fn reject(&self, identity: &Person, reason: &'static str) -> ApiError {
+        audit::session(&self.broker, identity, SessionEvent::Rejected(reason));
+        ApiError::new(StatusCode::UNAUTHORIZED, reason)
     }
 
     fn open(&self, session: Session) -> String {
         let cookie = secret(&self.broker);
-        audit::session(&self.broker, &session.person, SessionEvent::LoggedIn);
+        audit::session(&self.broker, &session.identity, SessionEvent::LoggedIn);
         let ended = self.sessions.lock().open(&cookie, session, &self.broker.image());
         ended.into_iter().for_each(|ended| self.report_end(ended));
         format!("{}={cookie}; Path=/; HttpOnly; SameSite=Strict", self.cookie)
@@ -250,15 +263,15 @@ impl Door {
 
     fn session(&self, headers: &HeaderMap) -> Option<Session> {
         let (image, now) = (self.broker.image(), self.broker.env().monotonic());
-        let found = self.sessions.lock().find(self.cookie_of(headers)?, &image, now);
+        let found = self.sessions.lock().find(self.session_cookie(headers)?, &image, now);
         found.map_err(|ended| self.report_end(ended)).ok()?
     }
 
-    fn report_end(&self, (person, why): Ended) {
-        audit::session(&self.broker, &person, SessionEvent::Ended(why));
+    fn report_end(&self, (identity, reason): EndedSession) {
+        audit::session(&self.broker, &identity, SessionEvent::EndedSession(reason));
     }
 
-    fn cookie_of<'h>(&self, headers: &'h HeaderMap) -> Option<&'h str> {
+    fn session_cookie<'h>(&self, headers: &'h HeaderMap) -> Option<&'h str> {
         let all = headers.get_all(header::COOKIE).iter().filter_map(|line| line.to_str().ok());
         let mut pairs =
             all.flat_map(|line| line.split(';')).filter_map(|one| one.trim().split_once('='));
@@ -266,56 +279,57 @@ impl Door {
     }
 
     /// Ends a log-in.
-    pub(crate) fn leave(&self, headers: &HeaderMap) -> String {
-        let closed = self.cookie_of(headers).and_then(|cookie| self.sessions.lock().close(cookie));
-        if let Some(person) = closed {
-            self.report_end((person, "the user logged out"));
+    pub(crate) fn log_out(&self, headers: &HeaderMap) -> String {
+        let closed =
+            self.session_cookie(headers).and_then(|cookie| self.sessions.lock().close(cookie));
+        if let Some(identity) = closed {
+            self.report_end((identity, "the user logged out"));
         }
         format!("{}=; Path=/; HttpOnly; SameSite=Strict; Max-Age=0", self.cookie)
     }
 
     /// A name that somebody else's name server may give out for this address does not count.
-    fn is_own_name(&self, host: &str) -> bool {
-        let name = name_of(host);
+    fn is_allowed_host(&self, host: &str) -> bool {
+        let name = strip_port(host);
         let bare = name.trim_start_matches('[').trim_end_matches(']');
         bare.parse::<IpAddr>().is_ok()
             || name.eq_ignore_ascii_case("localhost")
             || self.names.iter().any(|own| own.eq_ignore_ascii_case(name))
-            || self.proxies.iter().any(|proxy| name_of(proxy).eq_ignore_ascii_case(name))
+            || self.proxies.iter().any(|proxy| strip_port(proxy).eq_ignore_ascii_case(name))
     }
 }
 
-impl Visitor {
+impl Caller {
     /// Refuses what the person may not do.
     pub(crate) fn check(
         &self,
         broker: &Broker,
         operation: Operation,
         resource: Resource<'_>,
-    ) -> Result<(), Problem> {
-        if broker.may(&self.person, operation, resource) {
+    ) -> Result<(), ApiError> {
+        if broker.may(&self.identity, operation, resource) {
             return Ok(());
         }
         let (kind, name) = (resource.kind(), resource.name());
-        let who = &self.person.principal;
-        Err(Problem::denied(format!(
-            "{who} is not authorized to {operation} the {kind} {name}; run `ottla acl why` to see \
+        let principal = &self.identity.principal;
+        Err(ApiError::denied(format!(
+            "{principal} is not authorized to {operation} the {kind} {name}; run `ottla acl why` to see \
              which ACL applies"
         )))
     }
 
     /// Adds to a denial how the node's token gets another principal.
-    pub(crate) fn explain(&self, mut problem: Problem) -> Problem {
-        if self.has_token && problem.status == StatusCode::FORBIDDEN {
-            problem.sentence.push_str(
+    pub(crate) fn explain(&self, mut error: ApiError) -> ApiError {
+        if self.has_token && error.status == StatusCode::FORBIDDEN {
+            error.message.push_str(
                 ". To change the principal of the login link, set ottla.admin.token.principal",
             );
         }
-        problem
+        error
     }
 }
 
-fn person(principal: &str, address: IpAddr) -> Person {
+fn identity(principal: &str, address: IpAddr) -> Person {
     Person { principal: principal.into(), is_by_token: false, address }
 }
 
@@ -343,7 +357,7 @@ fn requires_certificate(config: &BrokerConfig, listener: &str) -> bool {
 }
 
 /// A host without its port.
-fn name_of(host: &str) -> &str {
+fn strip_port(host: &str) -> &str {
     match host.rsplit_once(':') {
         Some((name, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => name,
         _ => host,
@@ -351,16 +365,16 @@ fn name_of(host: &str) -> &str {
 }
 
 /// Whether the browser says that the page itself sends the request; other programs say nothing.
-fn is_of_own_page(headers: &HeaderMap, host: &str, proxies: &[String]) -> bool {
-    let site = text(headers, "sec-fetch-site");
-    let origin = text(headers, header::ORIGIN.as_str());
+fn is_same_origin(headers: &HeaderMap, host: &str, proxies: &[String]) -> bool {
+    let site = header_text(headers, "sec-fetch-site");
+    let origin = header_text(headers, header::ORIGIN.as_str());
     let is_own =
         |from: &str| from == host || proxies.iter().any(|proxy| proxy.eq_ignore_ascii_case(from));
     let of = |origin: &str| origin.split_once("://").is_some_and(|(_, from)| is_own(from));
     site.is_none_or(|site| site == "same-origin" || site == "none") && origin.is_none_or(of)
 }
 
-fn text<'h>(headers: &'h HeaderMap, name: &str) -> Option<&'h str> {
+fn header_text<'h>(headers: &'h HeaderMap, name: &str) -> Option<&'h str> {
     headers.get(name)?.to_str().ok()
 }
 
@@ -378,7 +392,7 @@ mod tests {
     }
 
     #[test]
-    fn another_sites_page_is_told_from_the_own_one() {
+    fn a_cross_origin_request_is_detected() {
         for (pairs, want) in [
             (&[][..], true),
             (&[("origin", "http://localhost:9644"), ("sec-fetch-site", "same-origin")], true),
@@ -393,7 +407,7 @@ mod tests {
         ] {
             let proxies = ["Proxy.example".to_owned()];
             assert_eq!(
-                is_of_own_page(&headers(pairs), "localhost:9644", &proxies),
+                is_same_origin(&headers(pairs), "localhost:9644", &proxies),
                 want,
                 "{pairs:?}"
             );
@@ -423,7 +437,7 @@ mod tests {
         for (host, want) in
             [("a:1", "a"), ("a", "a"), ("[::1]:9644", "[::1]"), ("[::1]", "[::1]"), ("", "")]
         {
-            assert_eq!(name_of(host), want, "{host}");
+            assert_eq!(strip_port(host), want, "{host}");
         }
     }
 }

@@ -13,94 +13,97 @@ use ottla_broker::peers::{CallError, Person};
 use ottla_broker::{ANONYMOUS, peers};
 use ottla_protocol::ids::{BrokerId, Monotonic};
 use parking_lot::Mutex;
-use serde::Serialize;
+
 use serde::de::DeserializeOwned;
 use tokio::sync::oneshot;
 
 use crate::reports::clients::Client;
 use crate::reports::groups::{Commit, Group};
 use crate::reports::node::Node;
-use crate::reports::positions::{Place, Standing};
+use crate::reports::positions::{PartitionOffset, PartitionState};
 use crate::reports::topics::Topics;
-use crate::reports::{Host, Question, answer};
-use crate::transport::{PATIENCE, unwrap};
-use crate::unsupported_peers::Strangers;
+use crate::reports::{Host, Query, handle_query};
+use crate::transport::{PEER_TIMEOUT, open_envelope};
+use crate::unsupported_peers::UnsupportedPeers;
 
 /// For how long an answer is as good as a new one, in milliseconds.
 const FRESH_MS: i64 = 2000;
 
 /// Answers that take longer than this, in milliseconds, are renewed while people see the ones before.
-const LONG_MS: i64 = 50;
+const SLOW_MS: i64 = 50;
 
 /// How old the answers are at most that people see meanwhile, in milliseconds.
-const SEEN_MS: i64 = 10_000;
+const STALE_MS_MAX: i64 = 10_000;
 
 /// How many answers are kept, of which the oldest begins the time that rates are made over.
-const KEPT: usize = 6;
+const SAMPLES_MAX: usize = 6;
 
 /// Why a node does not tell.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "snake_case")]
-pub(crate) enum Silence {
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum ReportError {
     /// The controllers do not hear of it.
-    Down,
+    Fenced,
     /// It does not answer: why.
-    NoAnswer(String),
+    Failed(String),
     /// It runs Apache Kafka, or an older release.
-    Other,
+    Unsupported,
 }
 
 /// What each node answers.
-pub(crate) type ByNode<T> = BTreeMap<i32, Result<T, Silence>>;
+pub(crate) type ByNode<T> = BTreeMap<i32, Result<T, ReportError>>;
 
 /// Answers to one question over time.
-pub(crate) struct Kept<T> {
-    answers: Mutex<VecDeque<(Monotonic, Arc<ByNode<T>>)>>,
+pub(crate) struct ReportCache<T> {
+    reports: Mutex<VecDeque<(Monotonic, Arc<ByNode<T>>)>>,
     /// Whoever asks while somebody asks waits for the answer.
-    asking: Arc<tokio::sync::Mutex<()>>,
-    /// The latest answers took more than [`LONG_MS`].
-    is_long: AtomicBool,
+    refresh_lock: Arc<tokio::sync::Mutex<()>>,
+    /// The latest answers took more than [`SLOW_MS`].
+    is_slow: AtomicBool,
 }
 
-impl<T> Default for Kept<T> {
+impl<T> Default for ReportCache<T> {
     fn default() -> Self {
-        Self { answers: Mutex::default(), asking: Arc::default(), is_long: AtomicBool::default() }
+        Self {
+            reports: Mutex::default(),
+            refresh_lock: Arc::default(),
+            is_slow: AtomicBool::default(),
+        }
     }
 }
 
 /// Some answers, and earlier ones.
-pub(crate) struct Looks<T> {
-    pub(crate) now: Arc<ByNode<T>>,
+pub(crate) struct Samples<T> {
+    pub(crate) latest: Arc<ByNode<T>>,
     /// The oldest that are kept, if they are of another time, and so long ago in seconds.
     pub(crate) before: Option<(Arc<ByNode<T>>, f64)>,
 }
 
-impl<T> Kept<T> {
+impl<T> ReportCache<T> {
     /// The latest answers, if they are younger than `age_ms`.
-    fn latest(&self, now: Monotonic, age_ms: i64) -> Option<Looks<T>> {
-        let answers = self.answers.lock();
-        let (at, latest) = answers.back()?;
+    fn latest(&self, now: Monotonic, age_ms: i64) -> Option<Samples<T>> {
+        let reports = self.reports.lock();
+        let (at, latest) = reports.back()?;
         if now >= at.plus_millis(age_ms) {
             return None;
         }
-        let first = answers.front().filter(|(first, _)| first < at);
+        let first = reports.front().filter(|(first, _)| first < at);
         let before = first.map(|(first, old)| (Arc::clone(old), at.since(*first).as_secs_f64()));
-        Some(Looks { now: Arc::clone(latest), before })
+        Some(Samples { latest: Arc::clone(latest), before })
     }
 
     /// The latest answers, however old.
     fn newest(&self) -> Option<Arc<ByNode<T>>> {
-        self.answers.lock().back().map(|(_, latest)| Arc::clone(latest))
+        self.reports.lock().back().map(|(_, latest)| Arc::clone(latest))
     }
 
-    fn keep(&self, now: Monotonic, answers: ByNode<T>) {
-        let mut kept = self.answers.lock();
+    fn push(&self, now: Monotonic, reports: ByNode<T>) {
+        let mut cache = self.reports.lock();
         // A page that nobody looked at for long says nothing of now.
-        let is_old = |at: Monotonic| now >= at.plus_millis(FRESH_MS * 3 * KEPT as i64);
-        while kept.front().is_some_and(|(at, _)| is_old(*at)) || kept.len() >= KEPT {
-            kept.pop_front();
+        let is_old = |at: Monotonic| now >= at.plus_millis(FRESH_MS * 3 * SAMPLES_MAX as i64);
+        while cache.front().is_some_and(|(at, _)| is_old(*at)) || cache.len() >= SAMPLES_MAX {
+            cache.pop_front();
         }
-        kept.push_back((now, Arc::new(answers)));
+        cache.push_back((now, Arc::new(reports)));
     }
 }
 
@@ -108,60 +111,60 @@ impl<T> Kept<T> {
 pub(crate) struct Cluster {
     pub(crate) broker: Arc<Broker>,
     pub(crate) host: Arc<dyn Host>,
-    pub(crate) strangers: Arc<Strangers>,
-    pub(crate) nodes: Kept<Node>,
-    pub(crate) topics: Kept<Topics>,
-    pub(crate) groups: Kept<Vec<Group>>,
+    pub(crate) unsupported_peers: Arc<UnsupportedPeers>,
+    pub(crate) nodes: ReportCache<Node>,
+    pub(crate) topics: ReportCache<Topics>,
+    pub(crate) groups: ReportCache<Vec<Group>>,
     /// The epoch of each group some time ago.
     epochs: Mutex<BTreeMap<String, (Monotonic, i32)>>,
 }
 
 /// Over what time changes of groups are counted, in milliseconds.
-pub(crate) const EPOCHS_MS: i64 = 10 * 60_000;
+pub(crate) const EPOCH_WINDOW_MS: i64 = 10 * 60_000;
 
 impl Cluster {
     pub(crate) fn new(broker: &Arc<Broker>, host: Arc<dyn Host>) -> Arc<Self> {
         Arc::new(Self {
             broker: Arc::clone(broker),
             host,
-            strangers: Arc::default(),
-            nodes: Kept::default(),
-            topics: Kept::default(),
-            groups: Kept::default(),
+            unsupported_peers: Arc::default(),
+            nodes: ReportCache::default(),
+            topics: ReportCache::default(),
+            groups: ReportCache::default(),
             epochs: Mutex::default(),
         })
     }
 
     /// How the nodes are.
-    pub(crate) async fn nodes(self: &Arc<Self>) -> Looks<Node> {
-        self.look(|all| &all.nodes, Question::Node).await
+    pub(crate) async fn nodes(self: &Arc<Self>) -> Samples<Node> {
+        self.cached(|all| &all.nodes, Query::Node).await
     }
 
     /// What the partitions hold and do.
-    pub(crate) async fn topics(self: &Arc<Self>) -> Looks<Topics> {
-        self.look(|all| &all.topics, Question::Topics).await
+    pub(crate) async fn topics(self: &Arc<Self>) -> Samples<Topics> {
+        self.cached(|all| &all.topics, Query::Topics).await
     }
 
     /// The groups.
-    pub(crate) async fn groups(self: &Arc<Self>) -> Looks<Vec<Group>> {
-        let looks = self.look(|all| &all.groups, Question::Groups).await;
+    pub(crate) async fn groups(self: &Arc<Self>) -> Samples<Vec<Group>> {
+        let samples = self.cached(|all| &all.groups, Query::Groups).await;
         let now = self.broker.env().monotonic();
         let mut epochs = self.epochs.lock();
         let mut seen = BTreeMap::new();
-        for group in looks.now.values().flatten().flatten() {
-            let is_new = |(since, _): &(Monotonic, i32)| now < since.plus_millis(EPOCHS_MS);
+        for group in samples.latest.values().flatten().flatten() {
+            let is_new = |(since, _): &(Monotonic, i32)| now < since.plus_millis(EPOCH_WINDOW_MS);
             let known = epochs.remove(&group.id).filter(is_new);
             seen.insert(group.id.clone(), known.unwrap_or((now, group.epoch)));
         }
         *epochs = seen;
         drop(epochs);
-        looks
+        samples
     }
 
     /// How often the members of a group came, went or changed, and over how many seconds.
-    pub(crate) fn changes_of(&self, group: &str) -> (i32, i64) {
+    pub(crate) fn epoch_changes(&self, group: &str) -> (i32, i64) {
         let (now, latest) = (self.broker.env().monotonic(), self.groups.newest());
-        let mut all = latest.iter().flat_map(|told| told.values()).flatten().flatten();
+        let mut all = latest.iter().flat_map(|report| report.values()).flatten().flatten();
         let epoch = all.find(|one| one.id == group).map(|one| one.epoch);
         match self.epochs.lock().get(group) {
             Some((since, first)) => {
@@ -174,143 +177,158 @@ impl Cluster {
 
     /// When a group committed, as its coordinator knows.
     pub(crate) async fn commits(&self, coordinator: BrokerId, group: &str) -> Vec<Commit> {
-        self.ask(coordinator, &Question::Commits(group.to_owned())).await.unwrap_or_default()
+        self.query(coordinator, &Query::Commits(group.to_owned())).await.unwrap_or_default()
     }
 
     /// Who is connected.
     pub(crate) async fn clients(&self) -> ByNode<Vec<Client>> {
-        self.ask_all(&Question::Clients).await
+        self.query_all(&Query::Clients).await
     }
 
-    async fn look<T>(self: &Arc<Self>, kept: fn(&Self) -> &Kept<T>, question: Question) -> Looks<T>
+    async fn cached<T>(
+        self: &Arc<Self>,
+        cache: fn(&Self) -> &ReportCache<T>,
+        query: Query,
+    ) -> Samples<T>
     where
         T: DeserializeOwned + Send + Sync + 'static,
     {
         let now = self.broker.env().monotonic();
-        if let Some(looks) = kept(self).latest(now, FRESH_MS) {
-            return looks;
+        if let Some(samples) = cache(self).latest(now, FRESH_MS) {
+            return samples;
         }
-        if kept(self).is_long.load(Relaxed)
-            && let Some(looks) = kept(self).latest(now, SEEN_MS)
+        if cache(self).is_slow.load(Relaxed)
+            && let Some(samples) = cache(self).latest(now, STALE_MS_MAX)
         {
             // However many look, one thread renews.
-            if let Ok(turn) = Arc::clone(&kept(self).asking).try_lock_owned() {
+            if let Ok(guard) = Arc::clone(&cache(self).refresh_lock).try_lock_owned() {
                 let cluster = Arc::clone(self);
                 tokio::task::spawn_blocking(move || {
                     let runtime = tokio::runtime::Handle::current();
-                    let renewed = cluster.renew(kept(&cluster), &question);
-                    let _ = runtime.block_on(tokio::time::timeout(PAGE_TIME, renewed));
-                    drop(turn);
+                    let refreshed = cluster.refresh(cache(&cluster), &query);
+                    let _ = runtime.block_on(tokio::time::timeout(REQUEST_TIMEOUT, refreshed));
+                    drop(guard);
                 });
             }
-            return looks;
+            return samples;
         }
-        let _turn = kept(self).asking.lock().await;
-        match kept(self).latest(self.broker.env().monotonic(), FRESH_MS) {
-            Some(looks) => looks,
-            None => self.renew(kept(self), &question).await,
+        let _guard = cache(self).refresh_lock.lock().await;
+        match cache(self).latest(self.broker.env().monotonic(), FRESH_MS) {
+            Some(samples) => samples,
+            None => self.refresh(cache(self), &query).await,
         }
     }
 
     /// Asks; one at a time.
-    async fn renew<T: DeserializeOwned>(&self, kept: &Kept<T>, question: &Question) -> Looks<T> {
+    async fn refresh<T: DeserializeOwned>(
+        &self,
+        cache: &ReportCache<T>,
+        query: &Query,
+    ) -> Samples<T> {
         let now = || self.broker.env().monotonic();
-        let began = now();
-        let answers = self.ask_all(question).await;
+        let started = now();
+        let reports = self.query_all(query).await;
         let at = now();
-        kept.is_long.store(at >= began.plus_millis(LONG_MS), Relaxed);
-        kept.keep(at, answers);
-        kept.latest(at, FRESH_MS).unwrap_or_else(|| Looks { now: Arc::default(), before: None })
+        cache.is_slow.store(at >= started.plus_millis(SLOW_MS), Relaxed);
+        cache.push(at, reports);
+        cache
+            .latest(at, FRESH_MS)
+            .unwrap_or_else(|| Samples { latest: Arc::default(), before: None })
     }
 
     /// Asks every broker; all at once.
-    async fn ask_all<T: DeserializeOwned>(&self, question: &Question) -> ByNode<T> {
+    async fn query_all<T: DeserializeOwned>(&self, query: &Query) -> ByNode<T> {
         let ids: Vec<BrokerId> = self.broker.image().brokers().map(|broker| broker.id).collect();
-        let asked: Vec<_> = ids.iter().map(|id| (*id, self.ask(*id, question))).collect();
-        let mut answers = BTreeMap::new();
-        for (id, asked) in asked {
-            answers.insert(id.0, asked.await);
+        let pending: Vec<_> = ids.iter().map(|id| (*id, self.query(*id, query))).collect();
+        let mut reports = BTreeMap::new();
+        for (id, pending) in pending {
+            reports.insert(id.0, pending.await);
         }
-        answers
+        reports
     }
 
     /// Asks one node. The question is on its way when this returns.
-    pub(crate) fn ask<T: DeserializeOwned>(
+    pub(crate) fn query<T: DeserializeOwned>(
         &self,
         node: BrokerId,
-        question: &Question,
-    ) -> impl Future<Output = Result<T, Silence>> + use<T> {
-        let asked = self.send(node, question);
+        query: &Query,
+    ) -> impl Future<Output = Result<T, ReportError>> + use<T> {
+        let pending = self.send(node, query);
         async move {
             let read = |bytes: &[u8]| {
-                serde_json::from_slice(bytes).map_err(|error| Silence::NoAnswer(error.to_string()))
+                serde_json::from_slice(bytes)
+                    .map_err(|error| ReportError::Failed(error.to_string()))
             };
-            match asked {
-                Asked::Told(bytes) => read(&bytes),
-                Asked::Silent(why) => Err(why),
-                Asked::Sent(answer, strangers, broker) => match answer.await {
-                    Ok(Ok(answer)) => match unwrap(answer) {
+            match pending {
+                PendingReport::Local(bytes) => read(&bytes),
+                PendingReport::Failed(why) => Err(why),
+                PendingReport::Sent(response, unsupported_peers, broker) => match response.await {
+                    Ok(Ok(response)) => match open_envelope(response) {
                         Ok(bytes) => read(&bytes),
-                        Err(failure) => Err(Silence::NoAnswer(failure.to_string())),
+                        Err(failure) => Err(ReportError::Failed(failure.to_string())),
                     },
                     Ok(Err(CallError::Disconnected(_))) => {
-                        strangers.add(&broker, node);
-                        Err(Silence::Other)
+                        unsupported_peers.insert(&broker, node);
+                        Err(ReportError::Unsupported)
                     }
-                    Ok(Err(error)) => Err(Silence::NoAnswer(error.to_string())),
-                    Err(_) => Err(Silence::NoAnswer("this node is shutting down".to_owned())),
+                    Ok(Err(error)) => Err(ReportError::Failed(error.to_string())),
+                    Err(_) => Err(ReportError::Failed("this node is shutting down".to_owned())),
                 },
             }
         }
     }
 
-    fn send(&self, node: BrokerId, question: &Question) -> Asked {
-        let question = serde_json::to_vec(question).unwrap_or_default();
+    fn send(&self, node: BrokerId, query: &Query) -> PendingReport {
+        let query = serde_json::to_vec(query).unwrap_or_default();
         if node == self.broker.node_id() {
-            let told = answer(&self.broker, &*self.host, &question).unwrap_or_default();
-            return Asked::Told(told);
+            let report = handle_query(&self.broker, &*self.host, &query).unwrap_or_default();
+            return PendingReport::Local(report);
         }
         if !self.broker.image().is_alive(node) {
-            return Asked::Silent(Silence::Down);
+            return PendingReport::Failed(ReportError::Fenced);
         }
-        if self.strangers.has(&self.broker, node) {
-            return Asked::Silent(Silence::Other);
+        if self.unsupported_peers.contains(&self.broker, node) {
+            return PendingReport::Failed(ReportError::Unsupported);
         }
-        let frame = Bytes::from([&QUESTION[..], &question].concat());
-        let here = std::net::Ipv4Addr::LOCALHOST.into();
-        let nobody = Person { principal: ANONYMOUS.into(), is_by_token: false, address: here };
-        let (sender, answer) = oneshot::channel();
-        self.broker.ask_for((node, &nobody), frame, PATIENCE, |answer| {
-            let _ = sender.send(answer);
+        let frame = Bytes::from([&QUESTION[..], &query].concat());
+        let localhost = std::net::Ipv4Addr::LOCALHOST.into();
+        let anonymous =
+            Person { principal: ANONYMOUS.into(), is_by_token: false, address: localhost };
+        let (sender, response) = oneshot::channel();
+        self.broker.ask_for((node, &anonymous), frame, PEER_TIMEOUT, |response| {
+            let _ = sender.send(response);
         });
-        Asked::Sent(answer, Arc::clone(&self.strangers), Arc::clone(&self.broker))
+        PendingReport::Sent(response, Arc::clone(&self.unsupported_peers), Arc::clone(&self.broker))
     }
 
     /// How partitions stand, as their leaders tell, in the order of `places`. `None` where there is no leader,
     /// or it does not tell.
-    pub(crate) async fn positions(&self, places: &[Place]) -> Vec<Option<Standing>> {
+    pub(crate) async fn positions(
+        &self,
+        targets: &[PartitionOffset],
+    ) -> Vec<Option<PartitionState>> {
         let image = self.broker.image();
-        let leader = |place: &Place| {
-            let topic = image.topic(&place.topic)?;
-            topic.partition(ottla_protocol::ids::PartitionIndex(place.partition))?.leader()
+        let leader = |target: &PartitionOffset| {
+            let topic = image.topic(&target.topic)?;
+            topic.partition(ottla_protocol::ids::PartitionIndex(target.partition))?.leader()
         };
         let mut by_leader: BTreeMap<BrokerId, Vec<usize>> = BTreeMap::new();
-        for (index, place) in places.iter().enumerate() {
-            if let Some(leader) = leader(place) {
+        for (index, target) in targets.iter().enumerate() {
+            if let Some(leader) = leader(target) {
                 by_leader.entry(leader).or_default().push(index);
             }
         }
-        let mut asked = Vec::new();
+        let mut pending = Vec::new();
         for (leader, indexes) in by_leader {
-            let some = indexes.iter().filter_map(|index| places.get(*index).cloned()).collect();
-            let question = Question::Positions(some);
-            asked.push((indexes, self.ask::<Vec<Option<Standing>>>(leader, &question)));
+            let some = indexes.iter().filter_map(|index| targets.get(*index).cloned()).collect();
+            let query = Query::Positions(some);
+            pending.push((indexes, self.query::<Vec<Option<PartitionState>>>(leader, &query)));
         }
-        let mut found = vec![None; places.len()];
-        for (indexes, asked) in asked {
-            for (index, standing) in indexes.into_iter().zip(asked.await.unwrap_or_default()) {
+        let mut found = vec![None; targets.len()];
+        for (indexes, pending) in pending {
+            for (index, state) in indexes.into_iter().zip(pending.await.unwrap_or_default()) {
                 if let Some(slot) = found.get_mut(index) {
-                    *slot = standing;
+                    *slot = state;
                 }
             }
         }
@@ -318,17 +336,17 @@ impl Cluster {
     }
 }
 
-enum Asked {
-    Told(Bytes),
-    Silent(Silence),
-    Sent(oneshot::Receiver<Result<Bytes, peers::CallError>>, Arc<Strangers>, Arc<Broker>),
+enum PendingReport {
+    Local(Bytes),
+    Failed(ReportError),
+    Sent(oneshot::Receiver<Result<Bytes, peers::CallError>>, Arc<UnsupportedPeers>, Arc<Broker>),
 }
 
 /// How much a count grew in a second. `None` without an earlier count; a process that began anew counts from 0.
 pub(crate) fn rate(now: u64, before: Option<u64>, seconds: f64) -> Option<f64> {
-    let grown = now.checked_sub(before?)?;
-    (seconds > 0.0).then(|| grown as f64 / seconds)
+    let increase = now.checked_sub(before?)?;
+    (seconds > 0.0).then(|| increase as f64 / seconds)
 }
 
 /// How long people wait for a page at most.
-pub(crate) const PAGE_TIME: Duration = Duration::from_secs(20);
+pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);

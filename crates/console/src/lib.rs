@@ -12,6 +12,7 @@
 mod audit;
 mod auth;
 mod cluster;
+mod compat;
 mod error;
 mod handlers;
 mod page;
@@ -27,7 +28,7 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::body::{Body, Bytes, HttpBody, to_bytes};
-use axum::extract::{ConnectInfo, Request, State};
+use axum::extract::{ConnectInfo, State};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
@@ -37,13 +38,15 @@ use ottla_config::keys;
 use ottla_security::{Operation, Resource};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use crate::auth::{Door, Visitor};
-use crate::cluster::{Cluster, PAGE_TIME};
-use crate::error::Problem;
-use crate::handlers::Asked;
+use crate::auth::{Authenticator, Caller};
+use crate::cluster::{Cluster, REQUEST_TIMEOUT};
+use crate::error::ApiError;
+use crate::handlers::Request;
 use crate::schemas::Registry;
 
-pub use reports::{Host, Process, answer};
+#[allow(deprecated, reason = "a released path")]
+pub use compat::answer;
+pub use reports::{Host, Process, handle_query};
 
 /// Most bytes of a request: a record that somebody writes is the largest.
 const BODY_BYTES_MAX: usize = 2 << 20;
@@ -51,14 +54,14 @@ const BODY_BYTES_MAX: usize = 2 << 20;
 const SMALL_BODY_BYTES: u64 = 64 << 10;
 const LARGE_BODIES_MAX: usize = 8;
 /// How long a client may take to send a body.
-const BODY_TIME: Duration = Duration::from_secs(10);
+const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Most requests that are handled at once. The others wait in their connections, and end with them.
 const REQUESTS_MAX: usize = 8;
 
 /// The console of one node.
 pub struct Console {
     cluster: Arc<Cluster>,
-    door: Door,
+    authenticator: Authenticator,
     /// What knows the form of records.
     registry: Option<Registry>,
     large_bodies: Arc<Semaphore>,
@@ -77,14 +80,14 @@ impl Console {
         listeners: Vec<Arc<Listener>>,
         (names, port): (Vec<String>, u16),
     ) -> Arc<Self> {
-        let door = Door::new(broker, Arc::clone(&host), listeners, (names, port));
+        let authenticator = Authenticator::new(broker, Arc::clone(&host), listeners, names, port);
         let config = broker.config();
         let url = config.get(keys::OTTLA_SCHEMA_REGISTRY_URL).trim();
         let login = config.get(keys::OTTLA_SCHEMA_REGISTRY_LOGIN);
         let registry = (!url.is_empty()).then(|| Registry::new(url, login));
         Arc::new(Self {
             cluster: Cluster::new(broker, host),
-            door,
+            authenticator,
             registry,
             large_bodies: Arc::new(Semaphore::new(LARGE_BODIES_MAX)),
             requests: Arc::new(Semaphore::new(REQUESTS_MAX)),
@@ -95,17 +98,18 @@ impl Console {
     /// What lets the holder change things, at a node without users.
     #[must_use]
     pub fn token(&self) -> Option<&str> {
-        self.door.token()
+        self.authenticator.token()
     }
 
     /// Whether the response to a request may name the users, addresses and topics of the node's troubles. A node
     /// that authenticates clients or has an authorizer requires a session with Describe on the cluster.
     #[must_use]
-    pub fn may_see_troubles(&self, peer: SocketAddr, head: &Parts) -> bool {
-        let may_describe = |visitor: Visitor| {
-            self.cluster.broker.may(&visitor.person, Operation::Describe, Resource::Cluster)
+    pub fn may_see_health_issues(&self, peer: SocketAddr, head: &Parts) -> bool {
+        let may_describe = |caller: Caller| {
+            self.cluster.broker.may(&caller.identity, Operation::Describe, Resource::Cluster)
         };
-        !self.door.is_protected() || self.door.let_in(peer, head).is_ok_and(may_describe)
+        !self.authenticator.is_protected()
+            || self.authenticator.authenticate(peer, head).is_ok_and(may_describe)
     }
 
     /// The API and the page. The peer's address is taken from [`ConnectInfo`].
@@ -121,10 +125,10 @@ impl Console {
 async fn read_body(
     console: &Console,
     body: Body,
-) -> Result<(Bytes, Option<OwnedSemaphorePermit>), Problem> {
+) -> Result<(Bytes, Option<OwnedSemaphorePermit>), ApiError> {
     let too_large = || {
-        let sentence = format!("the request body exceeds the limit of {BODY_BYTES_MAX} bytes");
-        Problem::new(StatusCode::PAYLOAD_TOO_LARGE, sentence)
+        let message = format!("the request body exceeds the limit of {BODY_BYTES_MAX} bytes");
+        ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, message)
     };
     let size = body.size_hint().upper();
     let read = async {
@@ -134,47 +138,48 @@ async fn read_body(
         };
         Ok((to_bytes(body, BODY_BYTES_MAX).await.map_err(|_| too_large())?, permit))
     };
-    tokio::time::timeout(BODY_TIME, read).await.unwrap_or_else(|_| {
-        let sentence = format!("the request body did not arrive within {} s", BODY_TIME.as_secs());
-        Err(Problem::new(StatusCode::REQUEST_TIMEOUT, sentence))
+    tokio::time::timeout(BODY_TIMEOUT, read).await.unwrap_or_else(|_| {
+        let message =
+            format!("the request body did not arrive within {} s", BODY_TIMEOUT.as_secs());
+        Err(ApiError::new(StatusCode::REQUEST_TIMEOUT, message))
     })
 }
 
 async fn serve(
     State(console): State<Arc<Console>>,
     ConnectInfo(peer): ConnectInfo<SocketAddr>,
-    request: Request,
+    request: axum::extract::Request,
 ) -> Response {
     let (head, body) = request.into_parts();
-    let (body, large) = match read_body(&console, body).await {
+    let (body, body_permit) = match read_body(&console, body).await {
         Ok(read) => read,
-        Err(problem) => return problem.into_response(),
+        Err(error) => return error.into_response(),
     };
-    let asked = Asked::new(peer, head, body);
-    let queue = if asked.is_login() { &console.logins } else { &console.requests };
-    let turn = Arc::clone(queue).acquire_owned().await;
+    let request = Request::new(peer, head, body);
+    let queue = if request.is_login() { &console.logins } else { &console.requests };
+    let permit = Arc::clone(queue).acquire_owned().await;
     // Looking at a large cluster takes a while, and health checks use this thread, too.
     let work = tokio::task::spawn_blocking(move || {
-        let _held = (turn, large);
+        let _permits = (permit, body_permit);
         let runtime = tokio::runtime::Handle::current();
-        runtime.block_on(tokio::time::timeout(PAGE_TIME, handlers::answer(&console, &asked)))
+        runtime.block_on(tokio::time::timeout(REQUEST_TIMEOUT, handlers::route(&console, &request)))
     });
-    let answer = match work.await {
-        Ok(Ok(answer)) => answer,
+    let result = match work.await {
+        Ok(Ok(result)) => result,
         Ok(Err(_)) => {
-            Err(Problem::new(StatusCode::GATEWAY_TIMEOUT, "the cluster did not respond in time"))
+            Err(ApiError::new(StatusCode::GATEWAY_TIMEOUT, "the cluster did not respond in time"))
         }
-        Err(_) => Err(Problem::new(StatusCode::INTERNAL_SERVER_ERROR, "internal error")),
+        Err(_) => Err(ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, "internal error")),
     };
-    match answer {
-        Ok(answer) => {
+    match result {
+        Ok(result) => {
             let mut headers = HeaderMap::new();
             headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
             headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
-            let cookie = answer.cookie.and_then(|cookie| HeaderValue::from_str(&cookie).ok());
+            let cookie = result.cookie.and_then(|cookie| HeaderValue::from_str(&cookie).ok());
             headers.extend(cookie.map(|cookie| (header::SET_COOKIE, cookie)));
-            (headers, format!("{}\n", answer.body)).into_response()
+            (headers, format!("{}\n", result.body)).into_response()
         }
-        Err(problem) => problem.into_response(),
+        Err(error) => error.into_response(),
     }
 }

@@ -18,7 +18,7 @@ const LIFETIME_MS: i64 = 12 * 3600 * 1000;
 pub(crate) type Key = [u8; 32];
 
 /// A session that has ended, and why.
-pub(crate) type Ended = (Person, &'static str);
+pub(crate) type EndedSession = (Person, &'static str);
 
 /// What a user's password was checked against. The users of PLAIN change only with a restart.
 #[derive(Clone, PartialEq, Eq)]
@@ -29,10 +29,10 @@ pub(crate) struct Password {
 
 #[derive(Clone)]
 pub(crate) struct Session {
-    pub(crate) person: Person,
+    pub(crate) identity: Person,
     /// `None` after a login with the node's token.
     pub(crate) password: Option<Password>,
-    used: Monotonic,
+    last_used: Monotonic,
     expires: Monotonic,
 }
 
@@ -49,16 +49,16 @@ impl Password {
 impl Session {
     /// `reauth_ms` is the listener's `connections.max.reauth.ms`.
     pub(crate) fn new(
-        person: Person,
+        identity: Person,
         password: Option<Password>,
         now: Monotonic,
         reauth_ms: Option<i64>,
     ) -> Self {
         let expires = now.plus_millis(reauth_ms.unwrap_or(LIFETIME_MS).min(LIFETIME_MS));
-        Self { person, password, used: now, expires }
+        Self { identity, password, last_used: now, expires }
     }
 
-    fn why_over(&self, image: &Image, now: Monotonic) -> Option<&'static str> {
+    fn end_reason(&self, image: &Image, now: Monotonic) -> Option<&'static str> {
         let is_changed = |password: &Password| *password != Password::of(image, &password.user);
         if self.password.as_ref().is_some_and(is_changed) {
             return Some("the user's credential was changed or deleted");
@@ -69,17 +69,23 @@ impl Session {
 
 impl Sessions {
     /// Adds a session. Returns those that have ended meanwhile, or made room for it.
-    pub(crate) fn open(&mut self, cookie: &str, session: Session, image: &Image) -> Vec<Ended> {
+    pub(crate) fn open(
+        &mut self,
+        cookie: &str,
+        session: Session,
+        image: &Image,
+    ) -> Vec<EndedSession> {
         let mut ended = Vec::new();
-        self.0.retain(|_, known| {
-            let why = known.why_over(image, session.used);
-            ended.extend(why.map(|why| (known.person.clone(), why)));
-            why.is_none()
+        self.0.retain(|_, existing| {
+            let reason = existing.end_reason(image, session.last_used);
+            ended.extend(reason.map(|reason| (existing.identity.clone(), reason)));
+            reason.is_none()
         });
         if self.0.len() >= SESSIONS_MAX {
-            let oldest = self.0.iter().min_by_key(|(_, known)| known.used).map(|(key, _)| *key);
+            let oldest =
+                self.0.iter().min_by_key(|(_, existing)| existing.last_used).map(|(key, _)| *key);
             let oldest = oldest.and_then(|key| self.0.remove(&key));
-            ended.extend(oldest.map(|oldest| (oldest.person, "the node has too many sessions")));
+            ended.extend(oldest.map(|oldest| (oldest.identity, "the node has too many sessions")));
         }
         self.0.insert(key(cookie), session);
         ended
@@ -91,21 +97,21 @@ impl Sessions {
         cookie: &str,
         image: &Image,
         now: Monotonic,
-    ) -> Result<Option<Session>, Ended> {
+    ) -> Result<Option<Session>, EndedSession> {
         let Some(session) = self.0.get_mut(&key(cookie)) else { return Ok(None) };
-        session.used = now;
+        session.last_used = now;
         let session = session.clone();
-        match session.why_over(image, now) {
+        match session.end_reason(image, now) {
             None => Ok(Some(session)),
-            Some(why) => {
+            Some(reason) => {
                 self.close(cookie);
-                Err((session.person, why))
+                Err((session.identity, reason))
             }
         }
     }
 
     pub(crate) fn close(&mut self, cookie: &str) -> Option<Person> {
-        self.0.remove(&key(cookie)).map(|session| session.person)
+        self.0.remove(&key(cookie)).map(|session| session.identity)
     }
 }
 
@@ -121,15 +127,15 @@ mod tests {
     fn use_does_not_extend_a_session() {
         let (image, start) = (Image::default(), Monotonic(0));
         let address = [127, 0, 0, 1].into();
-        let person = Person { principal: "User:alice".into(), is_by_token: false, address };
+        let identity = Person { principal: "User:alice".into(), is_by_token: false, address };
         for (reauth_ms, lifetime_ms) in
             [(None, LIFETIME_MS), (Some(2000), 2000), (Some(i64::MAX), LIFETIME_MS)]
         {
             let mut sessions = Sessions::default();
-            sessions.open("c", Session::new(person.clone(), None, start, reauth_ms), &image);
+            sessions.open("c", Session::new(identity.clone(), None, start, reauth_ms), &image);
             let mut at = |millis| {
                 let found = sessions.find("c", &image, start.plus_millis(millis));
-                found.map(|session| session.is_some()).map_err(|(_, why)| why)
+                found.map(|session| session.is_some()).map_err(|(_, reason)| reason)
             };
             assert_eq!(at(lifetime_ms - 1), Ok(true), "{reauth_ms:?}");
             assert_eq!(at(lifetime_ms), Err("it expired"), "{reauth_ms:?}");

@@ -22,39 +22,39 @@ use ottla_protocol::ids::BrokerId;
 use ottla_protocol::messages::EnvelopeRequest;
 use tokio::sync::{Notify, oneshot};
 
-use crate::unsupported_peers::Strangers;
+use crate::unsupported_peers::UnsupportedPeers;
 
 /// How long another node may take to answer.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(15);
+pub(crate) const PEER_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// How this node is named to its own console; no listener has port 0.
-const SELF: &str = "this-node";
+const LOCAL_HOST: &str = "this-node";
 
 /// The way to the brokers for one person.
 #[derive(Clone)]
-pub(crate) struct Way {
+pub(crate) struct Dialer {
     pub(crate) broker: Arc<Broker>,
-    pub(crate) person: Person,
-    pub(crate) strangers: Arc<Strangers>,
+    pub(crate) identity: Person,
+    pub(crate) unsupported_peers: Arc<UnsupportedPeers>,
     /// Nodes of Apache Kafka do not take a person's name. They are asked in the name of this node, which only
     /// those may have done who may do everything.
-    pub(crate) may_borrow: bool,
+    pub(crate) may_use_node_identity: bool,
 }
 
-impl Way {
+impl Dialer {
     /// Where to begin.
-    pub(crate) fn home() -> Address {
-        Address { host: SELF.to_owned(), port: 0 }
+    pub(crate) fn bootstrap_address() -> Address {
+        Address { host: LOCAL_HOST.to_owned(), port: 0 }
     }
 
     /// A connection to this node, which tells the person the addresses of the listener between brokers.
-    fn inside(&self) -> Inside {
+    fn local(&self) -> LocalConnection {
         let name = self.broker.config().inter_broker_listener().to_owned();
-        let advertised = Some(Endpoint { host: SELF.to_owned(), port: 0 });
+        let advertised = Some(Endpoint { host: LOCAL_HOST.to_owned(), port: 0 });
         let kind = ListenerKind::Broker;
-        Inside::new(
+        LocalConnection::new(
             &self.broker,
-            &self.person,
+            &self.identity,
             Listener { name, kind, advertised, port: 0, gateway: None, sasl: None },
         )
     }
@@ -62,67 +62,67 @@ impl Way {
     /// The node that clients are told this address of.
     fn node(&self, address: &Address) -> Option<BrokerId> {
         let (image, config) = (self.broker.image(), self.broker.config());
-        let is_there = |broker: &&ottla_metadata::BrokerRegistration| {
+        let has_address = |broker: &&ottla_metadata::BrokerRegistration| {
             let listener = broker.listener(config.inter_broker_listener());
             listener.is_some_and(|l| (&l.host, l.port) == (&address.host, address.port))
         };
-        image.brokers().find(is_there).map(|broker| broker.id)
+        image.brokers().find(has_address).map(|broker| broker.id)
     }
 }
 
-impl fmt::Debug for Way {
+impl fmt::Debug for Dialer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Way").field("person", &self.person).finish_non_exhaustive()
+        f.debug_struct("Way").field("person", &self.identity).finish_non_exhaustive()
     }
 }
 
-impl Dial for Way {
+impl Dial for Dialer {
     fn dial(&self, address: &Address) -> Box<dyn Carrier> {
         match self.node(address) {
             Some(node) if node != self.broker.node_id() => {
-                Box::new(Other { way: self.clone(), node })
+                Box::new(PeerConnection { dialer: self.clone(), node })
             }
-            _ => Box::new(self.inside()),
+            _ => Box::new(self.local()),
         }
     }
 }
 
 /// A connection of this process to itself.
-pub(crate) struct Inside {
+pub(crate) struct LocalConnection {
     broker: Arc<Broker>,
     connection: Connection,
-    woken: Arc<Woken>,
+    notifier: Arc<Notifier>,
 }
 
 #[derive(Default)]
-struct Woken(Notify);
+struct Notifier(Notify);
 
-impl Wake for Woken {
+impl Wake for Notifier {
     fn wake(&self) {
         self.0.notify_one();
     }
 }
 
-impl Inside {
-    pub(crate) fn new(broker: &Arc<Broker>, person: &Person, listener: Listener) -> Self {
+impl LocalConnection {
+    pub(crate) fn new(broker: &Arc<Broker>, identity: &Person, listener: Listener) -> Self {
         let info = ConnectionInfo {
             id: INSIDE,
-            peer: SocketAddr::new(person.address, 0),
-            local: SocketAddr::new(person.address, 0),
+            peer: SocketAddr::new(identity.address, 0),
+            local: SocketAddr::new(identity.address, 0),
             listener: Arc::new(listener),
-            principal: person.principal.clone(),
-            is_by_token: person.is_by_token,
+            principal: identity.principal.clone(),
+            is_by_token: identity.is_by_token,
             software: Default::default(),
             broker: Default::default(),
             trail: Default::default(),
         };
-        let woken = Arc::new(Woken::default());
-        let connection = Connection::new(Arc::clone(broker), info, Arc::clone(&woken) as _);
-        Self { broker: Arc::clone(broker), connection, woken }
+        let notifier = Arc::new(Notifier::default());
+        let connection = Connection::new(Arc::clone(broker), info, Arc::clone(&notifier) as _);
+        Self { broker: Arc::clone(broker), connection, notifier }
     }
 
     /// Has a frame, given without its size, answered.
-    pub(crate) async fn ask(&mut self, frame: Bytes) -> Outcome<Bytes> {
+    pub(crate) async fn round_trip(&mut self, frame: Bytes) -> Outcome<Bytes> {
         while !self.connection.ready_for_frame() {
             self.wait().await?;
         }
@@ -136,32 +136,32 @@ impl Inside {
     }
 
     async fn wait(&mut self) -> Outcome {
-        if let Some(why) = self.connection.should_close() {
-            return Err(Failure::Failed(why.to_owned()));
+        if let Some(reason) = self.connection.should_close() {
+            return Err(Failure::Failed(reason.to_owned()));
         }
         let left = self.connection.deadline().since(self.broker.env().monotonic());
         // A deadline that never comes is more than a timer takes.
-        let _ = tokio::time::timeout(left.min(PATIENCE), self.woken.0.notified()).await;
+        let _ = tokio::time::timeout(left.min(PEER_TIMEOUT), self.notifier.0.notified()).await;
         self.connection.poll(self.broker.env().now());
         Ok(())
     }
 }
 
-impl Drop for Inside {
+impl Drop for LocalConnection {
     fn drop(&mut self) {
         self.connection.closed(self.broker.env().now());
     }
 }
 
-impl fmt::Debug for Inside {
+impl fmt::Debug for LocalConnection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Inside")
     }
 }
 
-impl Carrier for Inside {
+impl Carrier for LocalConnection {
     fn request(&mut self, frame: Bytes) -> Answer<'_> {
-        Box::pin(self.ask(frame))
+        Box::pin(self.round_trip(frame))
     }
 }
 
@@ -174,8 +174,8 @@ fn flatten(response: Response) -> Outcome<Bytes> {
             Part::Slice(slice) => {
                 let read = slice.read().map_err(|error| Failure::Failed(error.to_string()))?;
                 if !slice.is_intact() {
-                    let why = "the log was truncated during the read; try again";
-                    return Err(Failure::Failed(why.to_owned()));
+                    let reason = "the log was truncated during the read; try again";
+                    return Err(Failure::Failed(reason.to_owned()));
                 }
                 bytes.extend_from_slice(&read);
             }
@@ -186,23 +186,23 @@ fn flatten(response: Response) -> Outcome<Bytes> {
 
 /// Another node, which is asked in the person's name.
 #[derive(Debug)]
-struct Other {
-    way: Way,
+struct PeerConnection {
+    dialer: Dialer,
     node: BrokerId,
 }
 
-impl Other {
-    async fn ask(&mut self, frame: Bytes) -> Outcome<Bytes> {
-        let Way { broker, person, strangers, may_borrow } = &self.way;
+impl PeerConnection {
+    async fn round_trip(&mut self, frame: Bytes) -> Outcome<Bytes> {
+        let Dialer { broker, identity, unsupported_peers, may_use_node_identity } = &self.dialer;
         let node = self.node;
-        if !strangers.has(broker, node) {
-            let (sender, answer) = oneshot::channel();
-            broker.ask_for((node, person), frame.clone(), PATIENCE, |answer| {
-                let _ = sender.send(answer);
+        if !unsupported_peers.contains(broker, node) {
+            let (sender, response) = oneshot::channel();
+            broker.ask_for((node, identity), frame.clone(), PEER_TIMEOUT, |response| {
+                let _ = sender.send(response);
             });
-            match answer.await.unwrap_or_else(|_| Err(CallError::NoAnswer(gone(node)))) {
-                Ok(answer) => return unwrap(answer),
-                Err(CallError::Disconnected(_)) => strangers.add(broker, node),
+            match response.await.unwrap_or_else(|_| Err(CallError::NoAnswer(no_response(node)))) {
+                Ok(response) => return open_envelope(response),
+                Err(CallError::Disconnected(_)) => unsupported_peers.insert(broker, node),
                 Err(error) => {
                     return Err(Failure::Unreachable(format!(
                         "failed to query node {node}: {error}"
@@ -210,33 +210,34 @@ impl Other {
                 }
             }
         }
-        if !may_borrow {
+        if !may_use_node_identity {
             return Err(Failure::Access(format!(
                 "node {node} runs Apache Kafka or another Ottla release: the console cannot check \
                  its ACLs, so only administrators may query it"
             )));
         }
-        let (sender, answer) = oneshot::channel();
+        let (sender, response) = oneshot::channel();
         let mut sized = BytesMut::with_capacity(frame.len() + 4);
         sized.put_u32(u32::try_from(frame.len()).unwrap_or(u32::MAX));
         sized.extend_from_slice(&frame);
-        broker.ask_node(node, sized.freeze(), PATIENCE, |answer| {
-            let _ = sender.send(answer);
+        broker.ask_node(node, sized.freeze(), PEER_TIMEOUT, |response| {
+            let _ = sender.send(response);
         });
-        let answer = answer.await.unwrap_or_else(|_| Err(CallError::NoAnswer(gone(node))));
-        answer
+        let response =
+            response.await.unwrap_or_else(|_| Err(CallError::NoAnswer(no_response(node))));
+        response
             .map_err(|error| Failure::Unreachable(format!("failed to query node {node}: {error}")))
     }
 }
 
-fn gone(node: BrokerId) -> String {
+fn no_response(node: BrokerId) -> String {
     format!("node {node} did not respond")
 }
 
 /// What is in the answer to an Envelope.
-pub(crate) fn unwrap(answer: Bytes) -> Outcome<Bytes> {
+pub(crate) fn open_envelope(response: Bytes) -> Outcome<Bytes> {
     let version = *<EnvelopeRequest as ottla_protocol::codec::Message>::VERSIONS.end();
-    let (_, envelope) = decode_response::<EnvelopeRequest>(answer, version)
+    let (_, envelope) = decode_response::<EnvelopeRequest>(response, version)
         .map_err(|error| Failure::Failed(error.to_string()))?;
     if envelope.error_code != 0 {
         let code =
@@ -250,8 +251,8 @@ pub(crate) fn unwrap(answer: Bytes) -> Outcome<Bytes> {
         .ok_or_else(|| Failure::Failed("another node sent an empty response".to_owned()))
 }
 
-impl Carrier for Other {
+impl Carrier for PeerConnection {
     fn request(&mut self, frame: Bytes) -> Answer<'_> {
-        Box::pin(self.ask(frame))
+        Box::pin(self.round_trip(frame))
     }
 }

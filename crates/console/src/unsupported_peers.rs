@@ -8,15 +8,15 @@ use parking_lot::Mutex;
 
 /// Each with the epoch of its registration: after a restart it may be another program.
 #[derive(Debug, Default)]
-pub(crate) struct Strangers(Mutex<BTreeMap<BrokerId, i64>>);
+pub(crate) struct UnsupportedPeers(Mutex<BTreeMap<BrokerId, i64>>);
 
-impl Strangers {
-    pub(crate) fn has(&self, broker: &Broker, node: BrokerId) -> bool {
+impl UnsupportedPeers {
+    pub(crate) fn contains(&self, broker: &Broker, node: BrokerId) -> bool {
         epoch(broker, node).is_some_and(|epoch| self.0.lock().get(&node) == Some(&epoch))
     }
 
     /// It closed the connection at the question.
-    pub(crate) fn add(&self, broker: &Broker, node: BrokerId) {
+    pub(crate) fn insert(&self, broker: &Broker, node: BrokerId) {
         if let Some(epoch) = epoch(broker, node) {
             self.0.lock().insert(node, epoch);
         }

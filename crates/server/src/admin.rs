@@ -145,7 +145,7 @@ impl Pages {
         let mut troubles = self.observed.broker.current_troubles();
         let is_private = |trouble: &Trouble| !PUBLIC.contains(&trouble.cause);
         let is_redacted =
-            troubles.iter().any(is_private) && !self.console.may_see_troubles(peer, head);
+            troubles.iter().any(is_private) && !self.console.may_see_health_issues(peer, head);
         for trouble in troubles.iter_mut().filter(|trouble| is_redacted && is_private(trouble)) {
             trouble.subject.clear();
             trouble.sentence = format!(

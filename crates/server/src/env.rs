@@ -174,7 +174,7 @@ impl Env for RealEnv {
     }
 
     fn report(&self, broker: &Broker, question: &[u8]) -> Option<Bytes> {
-        ottla_console::answer(broker, &**self.host.get()?, question)
+        ottla_console::handle_query(broker, &**self.host.get()?, question)
     }
 
     fn limit_connections(&self, config: &BrokerConfig, rates: &IpRates) {

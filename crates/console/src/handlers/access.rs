@@ -4,11 +4,11 @@ use ottla_client::acls::EVERY;
 use ottla_client::{quotas, users};
 use serde_json::{Value, json};
 
-use super::{Answered, Look};
+use super::{Context, Handled};
 
-pub(super) async fn show(look: Look<'_>) -> Answered {
-    let mut kafka = look.kafka().await?;
-    let has_rules = look.console.cluster.broker.has_authorizer();
+pub(super) async fn get(ctx: Context<'_>) -> Handled {
+    let mut kafka = ctx.kafka().await?;
+    let has_rules = ctx.console.cluster.broker.has_authorizer();
     let users = users::describe(&mut kafka, None).await?.into_iter().map(|(name, credentials)| {
         let ways = credentials.iter().map(|credential| credential.name());
         json!({"name": name, "mechanisms": ways.collect::<Vec<_>>()})

@@ -5,27 +5,27 @@ use std::cmp::Reverse;
 use ottla_security::{Operation, Resource};
 use serde_json::json;
 
-use super::{Answered, Look};
-use crate::error::Problem;
+use super::{Context, Handled};
+use crate::error::ApiError;
 use crate::reports::clients::Client;
 
-pub(super) async fn list(look: Look<'_>) -> Answered {
-    look.check(Operation::Describe, Resource::Cluster)?;
-    let cluster = &look.console.cluster;
+pub(super) async fn list(ctx: Context<'_>) -> Handled {
+    ctx.check(Operation::Describe, Resource::Cluster)?;
+    let cluster = &ctx.console.cluster;
     let now = cluster.broker.env().now().wall.0;
     let mut rows: Vec<(i32, Client)> = Vec::new();
     let mut silent = Vec::new();
-    for (node, told) in cluster.clients().await {
-        match told {
+    for (node, reports) in cluster.clients().await {
+        match reports {
             Ok(clients) => rows.extend(clients.into_iter().map(|client| (node, client))),
             Err(_) => silent.push(node),
         }
     }
     rows.retain(|(_, client)| {
         let Client { client_id, user, address, software, .. } = client;
-        look.finds(&[client_id, user, address, software])
+        ctx.matches_search(&[client_id, user, address, software])
     });
-    match look.asked.text("sort").unwrap_or("traffic") {
+    match ctx.request.param("sort").unwrap_or("traffic") {
         "traffic" => rows.sort_by_key(|(_, client)| Reverse(client.received + client.sent)),
         "requests" => rows.sort_by_key(|(_, client)| Reverse(client.requests)),
         "client_id" => rows.sort_by(|a, b| a.1.client_id.cmp(&b.1.client_id)),
@@ -33,9 +33,9 @@ pub(super) async fn list(look: Look<'_>) -> Answered {
         "error" => {
             rows.sort_by_key(|(_, client)| Reverse(client.error.as_ref().map(|(at, _)| *at)));
         }
-        other => return Err(Problem::wrong(format!("unknown sort column {other}"))),
+        other => return Err(ApiError::bad_request(format!("unknown sort column {other}"))),
     }
-    let mut page = look.page(rows, |(node, client)| {
+    let mut page = ctx.page(rows, |(node, client)| {
         json!({
             "node": node,
             "id": client.id,
@@ -50,7 +50,7 @@ pub(super) async fn list(look: Look<'_>) -> Answered {
             "sent": client.sent,
             "requests": client.requests,
             "paused_ms": (client.paused_until - now).max(0),
-            "error": client.error.as_ref().map(|(_, why)| why),
+            "error": client.error.as_ref().map(|(_, describe_replicas)| describe_replicas),
             "error_at": client.error.as_ref().map(|(at, _)| at),
         })
     })?;

@@ -9,19 +9,19 @@ use ottla_security::{Operation, Resource};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::{Answered, Look, lag_causes};
+use super::{Context, Handled, lag_causes};
 use crate::audit::Action;
-use crate::error::Problem;
-use crate::reports::positions::{Place, Standing};
+use crate::error::ApiError;
+use crate::reports::positions::{PartitionOffset, PartitionState};
 
 /// A partition of a group, with what its leader knows.
 #[derive(Debug, Clone)]
-pub(super) struct Reading {
+pub(super) struct PartitionLag {
     pub(super) row: Row,
-    pub(super) standing: Option<Standing>,
+    pub(super) state: Option<PartitionState>,
 }
 
-impl Reading {
+impl PartitionLag {
     pub(super) fn lag(&self) -> i64 {
         self.row.lag().unwrap_or(0).max(0)
     }
@@ -31,37 +31,37 @@ impl Reading {
         if self.lag() == 0 {
             return Some(0);
         }
-        Some((now.0 - self.standing?.written?).max(0) / 1000)
+        Some((now.0 - self.state?.timestamp?).max(0) / 1000)
     }
 }
 
-pub(super) async fn show(look: Look<'_>, id: &str) -> Answered {
-    let cluster = &look.console.cluster;
-    let mut kafka = look.kafka().await?;
+pub(super) async fn get(ctx: Context<'_>, id: &str) -> Handled {
+    let cluster = &ctx.console.cluster;
+    let mut kafka = ctx.kafka().await?;
     let mut group = kafka.describe_any_group(id).await?;
     if group.state == "Dead" && group.members.is_empty() {
-        return Err(Problem::not_there(&format!("group {id}")));
+        return Err(ApiError::not_found(&format!("group {id}")));
     }
     // DescribeGroups returns assignments whatever the ACLs of their topics say.
     for member in &mut group.members {
-        member.partitions.retain(|partition| look.may_describe_topic(&partition.topic));
+        member.partitions.retain(|partition| ctx.may_describe_topic(&partition.topic));
     }
     let rows = rows(&mut kafka, &group).await?;
-    let place = |row: &Row| Place {
+    let place = |row: &Row| PartitionOffset {
         topic: row.partition.topic.clone(),
         partition: row.partition.partition,
         offset: row.committed.as_ref().map_or(-1, |committed| committed.offset),
     };
     let places: Vec<_> = rows.iter().map(place).collect();
-    let standings = cluster.positions(&places).await;
-    let readings: Vec<_> =
-        rows.into_iter().zip(standings).map(|(row, standing)| Reading { row, standing }).collect();
+    let states = cluster.positions(&places).await;
+    let partitions: Vec<_> =
+        rows.into_iter().zip(states).map(|(row, state)| PartitionLag { row, state }).collect();
     let now = cluster.broker.env().now().wall;
-    let holds = lag_causes::find(look, &mut kafka, (&group, &readings)).await;
+    let lag_causes = lag_causes::find(ctx, &mut kafka, &group, &partitions).await;
     let mut lags: BTreeMap<&str, i64> = BTreeMap::new();
-    for reading in &readings {
-        if let Some(member) = &reading.row.member {
-            *lags.entry(&member.id).or_default() += reading.lag();
+    for partition_lag in &partitions {
+        if let Some(member) = &partition_lag.row.member {
+            *lags.entry(&member.id).or_default() += partition_lag.lag();
         }
     }
     let members = group.members.iter().map(|member| {
@@ -74,15 +74,15 @@ pub(super) async fn show(look: Look<'_>, id: &str) -> Answered {
             "lag": lags.get(&*member.id).copied().unwrap_or(0),
         })
     });
-    let partitions = readings.iter().map(|reading| {
-        let Row { partition, committed, end, member, .. } = &reading.row;
+    let partitions = partitions.iter().map(|partition_lag| {
+        let Row { partition, committed, end, member, .. } = &partition_lag.row;
         json!({
             "topic": partition.topic,
             "partition": partition.partition,
             "committed": committed.as_ref().map(|committed| committed.offset),
             "end": end,
-            "lag": reading.row.lag(),
-            "seconds": reading.seconds(now),
+            "lag": partition_lag.row.lag(),
+            "seconds": partition_lag.seconds(now),
             "member": member.as_ref().map(|member| &member.id),
         })
     });
@@ -92,12 +92,12 @@ pub(super) async fn show(look: Look<'_>, id: &str) -> Answered {
         "state": group.state,
         "assignor": group.assignor,
         "coordinator": group.coordinator,
-        "lag": readings.iter().map(Reading::lag).sum::<i64>(),
-        "seconds": readings.iter().filter_map(|reading| reading.seconds(now)).max(),
-        "holds": holds,
+        "lag": partitions.iter().map(PartitionLag::lag).sum::<i64>(),
+        "seconds": partitions.iter().filter_map(|partition_lag| partition_lag.seconds(now)).max(),
+        "holds": lag_causes,
         "members": members.collect::<Vec<Value>>(),
         "partitions": partitions.collect::<Vec<Value>>(),
-        "may_reset": look.may(Operation::Read, Resource::Group(id)),
+        "may_reset": ctx.may(Operation::Read, Resource::Group(id)),
     }))
 }
 
@@ -114,23 +114,23 @@ struct Reset {
     apply: bool,
 }
 
-pub(super) async fn reset(look: Look<'_>, id: &str) -> Answered {
-    let reset: Reset = look.asked.read()?;
+pub(super) async fn reset(ctx: Context<'_>, id: &str) -> Handled {
+    let reset: Reset = ctx.request.json()?;
     if reset.to.starts_with("file") {
-        return Err(Problem::wrong("to reset offsets from a file, use `ottla group reset`"));
+        return Err(ApiError::bad_request("to reset offsets from a file, use `ottla group reset`"));
     }
-    let to: To = reset.to.parse().map_err(Problem::wrong)?;
-    let work = plan_and_apply(look, id, &reset, &to);
+    let to: To = reset.to.parse().map_err(ApiError::bad_request)?;
+    let work = plan_and_apply(ctx, id, &reset, &to);
     match reset.apply {
-        true => look.change(Action::ResetOffsets { group: id, to: &reset.to }, work).await,
+        true => ctx.change(Action::ResetOffsets { group: id, to: &reset.to }, work).await,
         false => work.await,
     }
 }
 
-async fn plan_and_apply(look: Look<'_>, id: &str, reset: &Reset, to: &To) -> Answered {
+async fn plan_and_apply(ctx: Context<'_>, id: &str, reset: &Reset, to: &To) -> Handled {
     let topic = reset.topic.clone().filter(|topic| !topic.is_empty());
     let scopes: Vec<Scope> = topic.into_iter().map(Scope::of).collect();
-    let mut kafka = look.kafka().await?;
+    let mut kafka = ctx.kafka().await?;
     let moves = plan(&mut kafka, id, (&scopes, to), None).await?;
     if reset.apply {
         apply(&mut kafka, id, &moves).await?;

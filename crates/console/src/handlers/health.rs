@@ -6,15 +6,17 @@ use ottla_broker::Broker;
 use ottla_metadata::{Image, PartitionImage};
 use serde::Serialize;
 
-use crate::cluster::{ByNode, Silence};
+use crate::cluster::{ByNode, ReportError};
 use crate::reports::node::Node;
 
 /// Something that somebody should know.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub(super) struct Mark {
+pub(super) struct HealthIssue {
     /// Clients are kept from working.
-    pub(super) grave: bool,
-    pub(super) sentence: String,
+    #[serde(rename = "grave")]
+    pub(super) critical: bool,
+    #[serde(rename = "sentence")]
+    pub(super) message: String,
     /// The node that tells it.
     pub(super) node: Option<i32>,
     /// Milliseconds since 1970.
@@ -23,23 +25,24 @@ pub(super) struct Mark {
 
 /// What is the matter with a partition.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Lack {
+pub(super) enum Degraded {
     /// Nobody leads it; the nodes that could.
-    Leader(BTreeSet<i32>),
+    Offline(BTreeSet<i32>),
     /// These nodes lack its newest records.
-    Copies(BTreeSet<i32>),
+    UnderReplicated(BTreeSet<i32>),
 }
 
 /// What is the matter with a partition, if anything is. What a reassignment adds does not lack yet.
-pub(super) fn lack(image: &Image, partition: &PartitionImage) -> Option<Lack> {
+pub(super) fn degradation(image: &Image, partition: &PartitionImage) -> Option<Degraded> {
     if partition.leader().is_none_or(|leader| !image.is_alive(leader)) {
-        return Some(Lack::Leader(partition.replicas.iter().map(|id| id.0).collect()));
+        return Some(Degraded::Offline(partition.replicas.iter().map(|id| id.0).collect()));
     }
-    let lacks = |id: &&ottla_protocol::ids::BrokerId| {
+    let degraded = |id: &&ottla_protocol::ids::BrokerId| {
         !partition.isr.contains(id) && !partition.adding.contains(id)
     };
-    let missing: BTreeSet<i32> = partition.replicas.iter().filter(lacks).map(|id| id.0).collect();
-    (!missing.is_empty()).then_some(Lack::Copies(missing))
+    let missing: BTreeSet<i32> =
+        partition.replicas.iter().filter(degraded).map(|id| id.0).collect();
+    (!missing.is_empty()).then_some(Degraded::UnderReplicated(missing))
 }
 
 /// All marks, the grave ones first. Partitions count only if their topic `is_visible`.
@@ -47,62 +50,65 @@ pub(super) fn find(
     broker: &Broker,
     nodes: &ByNode<Node>,
     is_visible: impl Fn(&str) -> bool,
-) -> Vec<Mark> {
+) -> Vec<HealthIssue> {
     let image = broker.image();
-    let mut marks = Vec::new();
-    let mut lacks: BTreeMap<Lack, (usize, String)> = BTreeMap::new();
+    let mut issues = Vec::new();
+    let mut degraded: BTreeMap<Degraded, (usize, String)> = BTreeMap::new();
     for topic in image.topics().filter(|topic| is_visible(&topic.name)) {
         for (index, partition) in topic.partitions() {
-            if let Some(lack) = lack(&image, partition) {
+            if let Some(degradation) = degradation(&image, partition) {
                 let first = || (0, format!("{}-{index}", topic.name));
-                lacks.entry(lack).or_insert_with(first).0 += 1;
+                degraded.entry(degradation).or_insert_with(first).0 += 1;
             }
         }
     }
     let down = |id: i32| !image.is_alive(ottla_protocol::ids::BrokerId(id));
-    for (lack, (count, example)) in lacks {
+    for (degradation, (count, example)) in degraded {
         let what = match count {
             1 => format!("partition {example}"),
             _ => format!("{count} partitions, including {example},"),
         };
         let verb = if count == 1 { "is" } else { "are" };
-        let (grave, sentence) = match &lack {
-            Lack::Leader(nodes) => (true, format!("{what} {verb} offline: {}", why(nodes, down))),
-            Lack::Copies(nodes) => {
-                (false, format!("{what} {verb} under-replicated: {}", why(nodes, down)))
+        let (critical, message) = match &degradation {
+            Degraded::Offline(nodes) => {
+                (true, format!("{what} {verb} offline: {}", describe_replicas(nodes, down)))
             }
+            Degraded::UnderReplicated(nodes) => (
+                false,
+                format!("{what} {verb} under-replicated: {}", describe_replicas(nodes, down)),
+            ),
         };
-        marks.push(Mark { grave, sentence, node: None, since: None });
+        issues.push(HealthIssue { critical, message, node: None, since: None });
     }
-    for (id, told) in nodes {
-        match told {
-            Ok(node) => marks.extend(node.troubles.iter().map(|trouble| Mark {
-                grave: trouble.grave,
-                sentence: trouble.sentence.clone(),
+    for (id, reports) in nodes {
+        match reports {
+            Ok(node) => issues.extend(node.health_issues.iter().map(|issue| HealthIssue {
+                critical: issue.critical,
+                message: issue.message.clone(),
                 node: Some(*id),
-                since: Some(trouble.since),
+                since: Some(issue.since),
             })),
-            Err(Silence::Down) => marks.push(Mark {
-                grave: false,
-                sentence: format!("node {id} is down or cannot reach the controllers"),
+            Err(ReportError::Fenced) => issues.push(HealthIssue {
+                critical: false,
+                message: format!("node {id} is down or cannot reach the controllers"),
                 node: None,
                 since: None,
             }),
-            Err(Silence::NoAnswer(error)) => marks.push(Mark {
-                grave: false,
-                sentence: format!("node {id} is not responding: {error}"),
+            Err(ReportError::Failed(error)) => issues.push(HealthIssue {
+                critical: false,
+                message: format!("node {id} is not responding: {error}"),
                 node: None,
                 since: None,
             }),
-            Err(Silence::Other) => {}
+            Err(ReportError::Unsupported) => {}
         }
     }
-    marks.sort_by_key(|mark| !mark.grave);
-    marks
+    issues.sort_by_key(|issue| !issue.critical);
+    issues
 }
 
 /// Why these nodes do not have what they should.
-pub(super) fn why(nodes: &BTreeSet<i32>, is_down: impl Fn(i32) -> bool) -> String {
+pub(super) fn describe_replicas(nodes: &BTreeSet<i32>, is_down: impl Fn(i32) -> bool) -> String {
     let (down, up): (Vec<i32>, Vec<i32>) = nodes.iter().copied().partition(|id| is_down(*id));
     let list = |ids: &[i32]| {
         let ids: Vec<_> = ids.iter().map(ToString::to_string).collect();
@@ -127,9 +133,10 @@ mod tests {
 
     #[test]
     fn the_reason_names_the_nodes() {
-        let why = |nodes: &[i32]| why(&nodes.iter().copied().collect(), |id| id < 3);
-        assert_eq!(why(&[1]), "node 1 is down");
-        assert_eq!(why(&[1, 2]), "nodes 1, 2 are down");
-        assert_eq!(why(&[2, 3]), "node 2 is down, and node 3 has not caught up yet");
+        let describe_replicas =
+            |nodes: &[i32]| describe_replicas(&nodes.iter().copied().collect(), |id| id < 3);
+        assert_eq!(describe_replicas(&[1]), "node 1 is down");
+        assert_eq!(describe_replicas(&[1, 2]), "nodes 1, 2 are down");
+        assert_eq!(describe_replicas(&[2, 3]), "node 2 is down, and node 3 has not caught up yet");
     }
 }

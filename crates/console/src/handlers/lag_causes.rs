@@ -8,9 +8,9 @@ use ottla_client::{Cluster as Kafka, TopicPartition};
 use ottla_protocol::ids::{BrokerId, PartitionIndex};
 use serde::Serialize;
 
-use super::Look;
-use super::group::Reading;
-use super::health::why;
+use super::Context;
+use super::group::PartitionLag;
+use super::health::describe_replicas;
 use crate::reports::clients::Client;
 use crate::reports::groups::Commit;
 
@@ -21,22 +21,23 @@ const STUCK_MS: i64 = 60_000;
 /// A client that a quota kept waiting so lately is slowed down by it, in milliseconds.
 const THROTTLED_MS: i64 = 10_000;
 /// A group whose members come and go so often in [`crate::cluster::EPOCHS_MS`] does not come to read.
-const RESTLESS: i32 = 3;
+const FREQUENT_REBALANCES: i32 = 3;
 /// What one member has to read, of all that the group has: more shows that it is slower than the others.
 const SLOW_SHARE: f64 = 0.8;
 
 /// One cause.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub(super) struct Hold {
+pub(super) struct LagCause {
     /// node, transaction, throttle, member, rebalance, nobody or pace.
     pub(super) cause: &'static str,
-    pub(super) sentence: String,
+    #[serde(rename = "sentence")]
+    pub(super) message: String,
 }
 
 /// What is known of a group that has records to read.
-struct Facts<'a> {
+struct Evidence<'a> {
     group: &'a Group,
-    readings: &'a [Reading],
+    partitions: &'a [PartitionLag],
     now: i64,
     transactions: Vec<Found>,
     clients: Vec<Client>,
@@ -49,125 +50,130 @@ struct Facts<'a> {
 
 /// Finds the causes, the first one that explains most.
 pub(super) async fn find(
-    look: Look<'_>,
+    ctx: Context<'_>,
     kafka: &mut Kafka,
-    (group, readings): (&Group, &[Reading]),
-) -> Vec<Hold> {
-    let cluster = &look.console.cluster;
-    let mut holds = leaderless(look, readings);
-    let held: Vec<TopicPartition> = readings
+    group: &Group,
+    partitions: &[PartitionLag],
+) -> Vec<LagCause> {
+    let cluster = &ctx.console.cluster;
+    let mut causes = offline(ctx, partitions);
+    let blocked: Vec<TopicPartition> = partitions
         .iter()
-        .filter(|reading| is_held(reading))
+        .filter(|entry| is_blocked_by_transaction(entry))
         .take(TRANSACTIONS_MAX)
-        .map(|reading| reading.row.partition.clone())
+        .map(|entry| entry.row.partition.clone())
         .collect();
-    let transactions = match held.is_empty() {
+    let transactions = match blocked.is_empty() {
         true => Vec::new(),
         // Who may not see producers is told of the other causes.
-        false => find_transactions(kafka, &held, (None, true)).await.unwrap_or_default(),
+        false => find_transactions(kafka, &blocked, (None, true)).await.unwrap_or_default(),
     };
     let clients = cluster.clients().await;
     let clients: Vec<Client> = clients.into_values().flatten().flatten().collect();
     let commits = cluster.commits(BrokerId(group.coordinator), &group.id).await;
-    let looks = cluster.groups().await;
-    let lag_in = |told: &crate::cluster::ByNode<Vec<crate::reports::groups::Group>>| {
-        let mut all = told.values().flatten().flatten();
+    let samples = cluster.groups().await;
+    let lag_in = |reports: &crate::cluster::ByNode<Vec<crate::reports::groups::Group>>| {
+        let mut all = reports.values().flatten().flatten();
         all.find(|one| one.id == group.id).map(|one| one.lag)
     };
-    let before = looks.before.as_ref().and_then(|(old, seconds)| Some((lag_in(old)?, *seconds)));
-    let growth = lag_in(&looks.now).zip(before);
-    let facts = Facts {
+    let before = samples.before.as_ref().and_then(|(old, seconds)| Some((lag_in(old)?, *seconds)));
+    let growth = lag_in(&samples.latest).zip(before);
+    let evidence = Evidence {
         group,
-        readings,
+        partitions,
         now: cluster.broker.env().now().wall.0,
         transactions,
         clients,
         commits,
-        changes: cluster.changes_of(&group.id),
+        changes: cluster.epoch_changes(&group.id),
         growth: growth.map(|(now, (then, seconds))| (now - then, seconds)),
     };
-    holds.extend(facts.holds());
-    holds
+    causes.extend(evidence.causes());
+    causes
 }
 
 /// Partitions that nobody leads: their readers wait.
-fn leaderless(look: Look<'_>, readings: &[Reading]) -> Vec<Hold> {
-    let image = look.console.cluster.broker.image();
+fn offline(ctx: Context<'_>, partitions: &[PartitionLag]) -> Vec<LagCause> {
+    let image = ctx.console.cluster.broker.image();
     let is_down = |id: i32| !image.is_alive(BrokerId(id));
-    let mut lost: BTreeMap<BTreeSet<i32>, Vec<String>> = BTreeMap::new();
-    for reading in readings {
-        let TopicPartition { topic, partition } = &reading.row.partition;
+    let mut by_replicas: BTreeMap<BTreeSet<i32>, Vec<String>> = BTreeMap::new();
+    for entry in partitions {
+        let TopicPartition { topic, partition } = &entry.row.partition;
         let Some(topic) = image.topic(topic) else { continue };
         let Some(found) = topic.partition(PartitionIndex(*partition)) else { continue };
         if found.leader().is_none_or(|leader| !image.is_alive(leader)) {
             let nodes = found.replicas.iter().map(|id| id.0).collect();
-            lost.entry(nodes).or_default().push(reading.row.partition.to_string());
+            by_replicas.entry(nodes).or_default().push(entry.row.partition.to_string());
         }
     }
-    let hold = |(nodes, names): (BTreeSet<i32>, Vec<String>)| Hold {
+    let cause = |(nodes, names): (BTreeSet<i32>, Vec<String>)| LagCause {
         cause: "node",
-        sentence: format!("{} cannot be read: {}", some(&names), why(&nodes, is_down)),
+        message: format!(
+            "{} cannot be read: {}",
+            abbreviate(&names),
+            describe_replicas(&nodes, is_down)
+        ),
     };
-    lost.into_iter().map(hold).collect()
+    by_replicas.into_iter().map(cause).collect()
 }
 
 /// Whether the group stands where an open transaction begins.
-fn is_held(reading: &Reading) -> bool {
-    let (Some(standing), Some(committed)) = (&reading.standing, &reading.row.committed) else {
+fn is_blocked_by_transaction(entry: &PartitionLag) -> bool {
+    let (Some(state), Some(committed)) = (&entry.state, &entry.row.committed) else {
         return false;
     };
-    standing.stable < standing.end && committed.offset == standing.stable
+    state.last_stable_offset < state.high_watermark && committed.offset == state.last_stable_offset
 }
 
-impl Facts<'_> {
-    fn holds(&self) -> Vec<Hold> {
-        let lag: i64 = self.readings.iter().map(Reading::lag).sum();
-        let mut holds = Vec::new();
+impl Evidence<'_> {
+    fn causes(&self) -> Vec<LagCause> {
+        let lag: i64 = self.partitions.iter().map(PartitionLag::lag).sum();
+        let mut causes = Vec::new();
         if lag == 0 {
-            return holds;
+            return causes;
         }
-        holds.extend(self.transactions.iter().map(|found| self.transaction(found)));
+        causes.extend(self.transactions.iter().map(|found| self.transaction(found)));
         let members = &self.group.members;
-        holds.extend(members.iter().filter_map(|member| self.throttle(member)));
+        causes.extend(members.iter().filter_map(|member| self.throttle(member)));
         let changing = ["PreparingRebalance", "CompletingRebalance", "Assigning", "Reconciling"];
         let (changes, seconds) = self.changes;
-        if changes >= RESTLESS {
-            let sentence = format!(
+        if changes >= FREQUENT_REBALANCES {
+            let message = format!(
                 "group membership changed {changes} times in the last {}, and each rebalance \
                  interrupts consumption; look for members that restart or time out \
                  (max.poll.interval.ms, session.timeout.ms)",
-                span(seconds * 1000)
+                format_duration(seconds * 1000)
             );
-            holds.push(Hold { cause: "rebalance", sentence });
+            causes.push(LagCause { cause: "rebalance", message });
         } else if changing.contains(&&*self.group.state) {
-            let sentence =
+            let message =
                 "the group is rebalancing: its members are waiting for each other".to_owned();
-            holds.push(Hold { cause: "rebalance", sentence });
+            causes.push(LagCause { cause: "rebalance", message });
         }
         if members.is_empty() {
-            let sentence = "the group has no active members".to_owned();
-            holds.push(Hold { cause: "nobody", sentence });
+            let message = "the group has no active members".to_owned();
+            causes.push(LagCause { cause: "nobody", message });
         }
-        if holds.is_empty() {
-            holds.extend(members.iter().filter_map(|member| self.member(member, lag)));
+        if causes.is_empty() {
+            causes.extend(members.iter().filter_map(|member| self.member(member, lag)));
         }
         if let Some((growth, seconds)) = self.growth.filter(|(growth, _)| *growth > 0)
-            && holds.is_empty()
+            && causes.is_empty()
         {
-            let sentence = format!(
+            let message = format!(
                 "producers are faster than the consumers: lag grew by {growth} records in {}; add \
                  consumers, up to one per partition",
-                span((seconds * 1000.0) as i64)
+                format_duration((seconds * 1000.0) as i64)
             );
-            holds.push(Hold { cause: "pace", sentence });
+            causes.push(LagCause { cause: "pace", message });
         }
-        holds
+        causes
     }
 
-    fn transaction(&self, found: &Found) -> Hold {
+    fn transaction(&self, found: &Found) -> LagCause {
         let Found { partition, producer, transaction } = found;
         let (start, id) = (producer.current_txn_start_offset, producer.producer_id);
-        let who = match transaction {
+        let owner = match transaction {
             Some(known) => format!("{:?} (producer {id})", &*known.transactional_id),
             None => format!("producer {id}"),
         };
@@ -181,17 +187,17 @@ impl Facts<'_> {
             ),
             false => "Consumers with isolation.level=read_committed wait until it ends".to_owned(),
         };
-        let age = span(self.now - since);
-        Hold {
+        let age = format_duration(self.now - since);
+        LagCause {
             cause: "transaction",
-            sentence: format!(
-                "an open transaction of {who} has blocked {partition} at offset {start} for \
+            message: format!(
+                "an open transaction of {owner} has blocked {partition} at offset {start} for \
                  {age}. {end}"
             ),
         }
     }
 
-    fn throttle(&self, member: &GroupMember) -> Option<Hold> {
+    fn throttle(&self, member: &GroupMember) -> Option<LagCause> {
         let host = member.host.trim_start_matches('/');
         let is_of = |client: &&Client| {
             let address = client.address.rsplit_once(':').map_or("", |(address, _)| address);
@@ -199,9 +205,9 @@ impl Facts<'_> {
         };
         let mut clients = self.clients.iter().filter(is_of);
         clients.find(|client| client.paused_until > self.now - THROTTLED_MS)?;
-        Some(Hold {
+        Some(LagCause {
             cause: "throttle",
-            sentence: format!(
+            message: format!(
                 "a quota throttles {}; run `ottla quota list` to see the quotas",
                 name(member)
             ),
@@ -209,30 +215,30 @@ impl Facts<'_> {
     }
 
     /// A member that does not go on, or has to read most of what is to be read.
-    fn member(&self, member: &GroupMember, all: i64) -> Option<Hold> {
-        let is_its = |reading: &&Reading| {
-            reading.row.member.as_ref().is_some_and(|reader| reader.id == member.id)
+    fn member(&self, member: &GroupMember, all: i64) -> Option<LagCause> {
+        let is_assigned = |entry: &&PartitionLag| {
+            entry.row.member.as_ref().is_some_and(|reader| reader.id == member.id)
         };
-        let behind: Vec<&Reading> =
-            self.readings.iter().filter(is_its).filter(|reading| reading.lag() > 0).collect();
-        let lag: i64 = behind.iter().map(|reading| reading.lag()).sum();
+        let lagging: Vec<&PartitionLag> =
+            self.partitions.iter().filter(is_assigned).filter(|entry| entry.lag() > 0).collect();
+        let lag: i64 = lagging.iter().map(|entry| entry.lag()).sum();
         let is_in = |commit: &&Commit| {
-            let of = |reading: &&Reading| {
-                let partition = &reading.row.partition;
+            let of = |entry: &&PartitionLag| {
+                let partition = &entry.row.partition;
                 (&*partition.topic, partition.partition) == (&*commit.topic, commit.partition)
             };
-            behind.iter().any(of)
+            lagging.iter().any(of)
         };
         let last = self.commits.iter().filter(is_in).map(|commit| commit.at).max();
-        let quiet = last.map(|last| self.now - last).filter(|quiet| *quiet >= STUCK_MS);
+        let idle = last.map(|last| self.now - last).filter(|idle| *idle >= STUCK_MS);
         let share = lag as f64 / all as f64;
         let name = name(member);
-        let sentence = match quiet {
+        let message = match idle {
             _ if lag == 0 => return None,
-            Some(quiet) => format!(
+            Some(idle) => format!(
                 "{name} has a lag of {lag} records and has committed nothing for {}: it is stuck, \
                  or takes that long to process a batch",
-                span(quiet)
+                format_duration(idle)
             ),
             None if self.group.members.len() > 1 && share >= SLOW_SHARE => {
                 format!(
@@ -242,7 +248,7 @@ impl Facts<'_> {
             }
             None => return None,
         };
-        Some(Hold { cause: "member", sentence })
+        Some(LagCause { cause: "member", message })
     }
 }
 
@@ -250,7 +256,7 @@ fn name(member: &GroupMember) -> String {
     format!("member {:?} at {}", member.client_id, member.host.trim_start_matches('/'))
 }
 
-fn some(names: &[String]) -> String {
+fn abbreviate(names: &[String]) -> String {
     match names {
         [one] => one.clone(),
         [first, ..] => format!("{first} and {} more partitions", names.len() - 1),
@@ -259,7 +265,7 @@ fn some(names: &[String]) -> String {
 }
 
 /// A time for people.
-fn span(millis: i64) -> String {
+fn format_duration(millis: i64) -> String {
     match millis.max(0) / 1000 {
         seconds @ ..120 => format!("{seconds} s"),
         seconds @ ..7200 => format!("{} min", seconds / 60),
@@ -288,7 +294,7 @@ mod tests {
         }
     }
 
-    fn reading(partition: i32, member: &GroupMember, lag: i64) -> Reading {
+    fn entry(partition: i32, member: &GroupMember, lag: i64) -> PartitionLag {
         let committed = Committed { offset: 100, leader_epoch: None, metadata: String::new() };
         let row = Row {
             partition: TopicPartition::new("t", partition),
@@ -297,7 +303,7 @@ mod tests {
             member: Some(member.clone()),
             told_lag: None,
         };
-        Reading { row, standing: None }
+        PartitionLag { row, state: None }
     }
 
     fn group(members: &[GroupMember]) -> Group {
@@ -312,14 +318,14 @@ mod tests {
         }
     }
 
-    fn holds(change: impl FnOnce(&mut Facts<'_>), lags: [i64; 2]) -> Vec<Hold> {
+    fn causes(change: impl FnOnce(&mut Evidence<'_>), lags: [i64; 2]) -> Vec<LagCause> {
         let members = [member("a"), member("b")];
         let [a, b] = &members;
         let group = group(&members);
-        let readings = [reading(0, a, lags[0]), reading(1, b, lags[1])];
-        let mut facts = Facts {
+        let partitions = [entry(0, a, lags[0]), entry(1, b, lags[1])];
+        let mut evidence = Evidence {
             group: &group,
-            readings: &readings,
+            partitions: &partitions,
             now: NOW,
             transactions: Vec::new(),
             clients: Vec::new(),
@@ -327,20 +333,20 @@ mod tests {
             changes: (0, 60),
             growth: None,
         };
-        change(&mut facts);
-        facts.holds()
+        change(&mut evidence);
+        evidence.causes()
     }
 
     #[test]
     fn each_cause_is_named() {
-        assert_eq!(holds(|_| (), [0, 0]), []);
-        assert_eq!(holds(|_| (), [10, 10]), []);
-        let slow = holds(|_| (), [95, 5]);
-        assert!(slow[0].sentence.contains("\"client-a\" at 10.0.0.1 is slower"), "{slow:?}");
+        assert_eq!(causes(|_| (), [0, 0]), []);
+        assert_eq!(causes(|_| (), [10, 10]), []);
+        let slow = causes(|_| (), [95, 5]);
+        assert!(slow[0].message.contains("\"client-a\" at 10.0.0.1 is slower"), "{slow:?}");
         let commit = |partition, ago: i64| Commit { topic: "t".into(), partition, at: NOW - ago };
         let commits = [commit(0, 200_000), commit(1, 5)];
-        let stuck = holds(|facts| facts.commits = commits.to_vec(), [50, 50]);
-        assert!(stuck[0].sentence.contains("committed nothing for 3 min"), "{stuck:?}");
+        let stuck = causes(|evidence| evidence.commits = commits.to_vec(), [50, 50]);
+        assert!(stuck[0].message.contains("committed nothing for 3 min"), "{stuck:?}");
         let client = |client_id: &str, until| Client {
             client_id: client_id.to_owned(),
             address: "10.0.0.1:5".to_owned(),
@@ -348,12 +354,12 @@ mod tests {
             ..Client::default()
         };
         let clients = [client("client-a", 0), client("client-b", NOW + 100)];
-        let throttled = holds(|facts| facts.clients = clients.to_vec(), [10, 10]);
+        let throttled = causes(|evidence| evidence.clients = clients.to_vec(), [10, 10]);
         assert_eq!(throttled.len(), 1);
-        assert!(throttled[0].sentence.contains("throttles member \"client-b\""), "{throttled:?}");
-        let restless = holds(|facts| facts.changes = (7, 300), [10, 10]);
-        assert!(restless[0].sentence.contains("7 times in the last 5 min"), "{restless:?}");
-        let pace = holds(|facts| facts.growth = Some((500, 10.0)), [10, 10]);
+        assert!(throttled[0].message.contains("throttles member \"client-b\""), "{throttled:?}");
+        let rebalancing = causes(|evidence| evidence.changes = (7, 300), [10, 10]);
+        assert!(rebalancing[0].message.contains("7 times in the last 5 min"), "{rebalancing:?}");
+        let pace = causes(|evidence| evidence.growth = Some((500, 10.0)), [10, 10]);
         assert_eq!(pace[0].cause, "pace");
     }
 }

@@ -19,8 +19,8 @@ use ottla_protocol::ids::Offset;
 use ottla_protocol::records::{BatchView, Record, TimestampType};
 use serde_json::{Value, json};
 
-use super::{Answered, Asked, Look};
-use crate::error::Problem;
+use super::{Context, Handled, Request};
+use crate::error::ApiError;
 use crate::schemas::{Described, Registry};
 
 /// Records of one answer.
@@ -30,10 +30,10 @@ const RECORDS_MAX: usize = 1000;
 const SCANNED_MAX: usize = 100_000;
 const TIME_MAX_MS: i64 = 2000;
 /// Bytes of a key, a value or a header that are shown; one record alone is shown whole.
-const SHOWN_BYTES: usize = 4 << 10;
-const WHOLE_BYTES: usize = 4 << 20;
+const PREVIEW_BYTES: usize = 4 << 10;
+const WHOLE_BYTES_MAX: usize = 4 << 20;
 /// Bytes of one answer, about; a record that goes beyond is the last one.
-const ANSWER_BYTES: usize = 32 << 20;
+const RESPONSE_BYTES_MAX: usize = 32 << 20;
 /// The memory of a key, a value or a header's part as JSON, beside its bytes.
 const PART_BYTES: usize = 1200;
 /// The most headers of a record that a response shows.
@@ -42,44 +42,44 @@ const HEADERS_MAX: usize = 1000;
 const INFLATED_BYTES_MAX: u64 = 32 << 20;
 
 /// Offsets of partitions.
-type Places = BTreeMap<TopicPartition, i64>;
+type Offsets = BTreeMap<TopicPartition, i64>;
 
 /// What is looked for in a record.
 struct Search {
-    wanted: Option<Vec<u8>>,
+    needle: Option<Vec<u8>>,
     /// key, value, headers, or everywhere.
     within: String,
 }
 
 /// What is to be read.
 struct Range {
-    from: Places,
+    from: Offsets,
     /// Where the partitions end now: what comes later is for the next answer.
-    ends: Places,
+    ends: Offsets,
     isolation: Isolation,
     /// The newest records of all partitions together.
     is_newest: bool,
     limit: usize,
 }
 
-pub(super) async fn read(look: Look<'_>, topic: &str) -> Answered {
-    let (asked, broker) = (look.asked, &look.console.cluster.broker);
-    look.console.door.check_may_read_records(look.visitor, asked.peer)?;
-    let mut kafka = look.kafka().await?;
-    let range = range(&mut kafka, asked, topic).await?;
+pub(super) async fn read(ctx: Context<'_>, topic: &str) -> Handled {
+    let (request, broker) = (ctx.request, &ctx.console.cluster.broker);
+    ctx.console.authenticator.check_may_read_records(ctx.caller, request.peer)?;
+    let mut kafka = ctx.kafka().await?;
+    let range = range(&mut kafka, request, topic).await?;
     let Range { ends, isolation, is_newest, limit, .. } = range;
-    let wanted = asked.text("search").map(|text| text.as_bytes().to_ascii_lowercase());
-    let within = asked.text("in").unwrap_or("everywhere").to_owned();
-    let is_whole = asked.text("whole") == Some("true");
-    let mut found = Collected {
-        search: Search { wanted, within },
+    let needle = request.param("search").map(|text| text.as_bytes().to_ascii_lowercase());
+    let within = request.param("in").unwrap_or("everywhere").to_owned();
+    let is_whole = request.param("whole") == Some("true");
+    let mut found = Collector {
+        search: Search { needle, within },
         rows: Vec::new(),
         size: 0,
         limit,
         is_newest,
-        bytes: if is_whole { WHOLE_BYTES } else { SHOWN_BYTES },
+        bytes: if is_whole { WHOLE_BYTES_MAX } else { PREVIEW_BYTES },
         scanned: 0,
-        registry: look.console.registry.as_ref(),
+        registry: ctx.console.registry.as_ref(),
         until: broker.env().monotonic().plus_millis(TIME_MAX_MS),
         broker,
         ends: &ends,
@@ -92,7 +92,7 @@ pub(super) async fn read(look: Look<'_>, topic: &str) -> Answered {
             break;
         }
     }
-    let mut next: Places = ends.clone();
+    let mut next: Offsets = ends.clone();
     next.extend(fetcher.positions.iter().map(|(partition, offset)| (partition.clone(), *offset)));
     let scanned = found.scanned;
     if is_newest {
@@ -110,7 +110,7 @@ pub(super) async fn read(look: Look<'_>, topic: &str) -> Answered {
 }
 
 /// How many offsets are between positions and ends.
-fn left(positions: &Places, ends: &Places) -> i64 {
+fn left(positions: &Offsets, ends: &Offsets) -> i64 {
     let left = |(partition, end): (&TopicPartition, &i64)| {
         positions.get(partition).map_or(0, |offset| (end - offset).max(0))
     };
@@ -118,29 +118,29 @@ fn left(positions: &Places, ends: &Places) -> i64 {
 }
 
 /// What the query wants to be read.
-async fn range(kafka: &mut Kafka, asked: &Asked, topic: &str) -> Result<Range, Problem> {
+async fn range(kafka: &mut Kafka, request: &Request, topic: &str) -> Result<Range, ApiError> {
     let mut partitions = kafka.partitions_of(&[topic.to_owned()]).await?;
-    if let Some(only) = asked.number::<i32>("partition")? {
+    if let Some(only) = request.number::<i32>("partition")? {
         partitions.retain(|partition| partition.partition == only);
         if partitions.is_empty() {
-            return Err(Problem::not_there(&format!("partition {only} of topic {topic}")));
+            return Err(ApiError::not_found(&format!("partition {only} of topic {topic}")));
         }
     }
-    let isolation = match asked.text("isolation") {
+    let isolation = match request.param("isolation") {
         Some("committed") => Isolation::ReadCommitted,
         _ => Isolation::ReadUncommitted,
     };
     let starts = kafka.offsets_at(&partitions, At::Earliest).await?;
     let all: Vec<_> = partitions.iter().map(|partition| (partition.clone(), At::Latest)).collect();
     let ends = kafka.offsets(&all, isolation).await?;
-    let ends: Places = ends.into_iter().filter_map(|(p, end)| Some((p, end?))).collect();
-    let limit = asked.number("limit")?.unwrap_or(RECORDS).min(RECORDS_MAX);
+    let ends: Offsets = ends.into_iter().filter_map(|(p, end)| Some((p, end?))).collect();
+    let limit = request.number("limit")?.unwrap_or(RECORDS).min(RECORDS_MAX);
     let is_newest =
-        asked.text("at").is_none() && asked.text("from").is_none_or(|from| from == "newest");
-    let from = match asked.text("at") {
-        Some(places) => read_places(topic, places)?,
+        request.param("at").is_none() && request.param("from").is_none_or(|from| from == "newest");
+    let from = match request.param("at") {
+        Some(offsets) => parse_offsets(topic, offsets)?,
         None if is_newest => before_end(&starts, &ends, limit),
-        None => begin(kafka, (asked, &partitions), (&starts, &ends)).await?,
+        None => start_offsets(kafka, request, &partitions, &starts, &ends).await?,
     };
     let clamp = |(partition, offset): (TopicPartition, i64)| {
         let start = starts.get(&partition).copied()?;
@@ -151,23 +151,27 @@ async fn range(kafka: &mut Kafka, asked: &Asked, topic: &str) -> Result<Range, P
 }
 
 /// Where the last records of each partition begin.
-fn before_end(starts: &Places, ends: &Places, count: usize) -> Places {
+fn before_end(starts: &Offsets, ends: &Offsets, count: usize) -> Offsets {
     let count = i64::try_from(count).unwrap_or(i64::MAX);
     let start = |partition: &TopicPartition| starts.get(partition).copied().unwrap_or(0);
     ends.iter().map(|(p, end)| (p.clone(), end.saturating_sub(count).max(start(p)))).collect()
 }
 
 /// Where the query wants to begin: start, end, offset:N, time:MS.
-async fn begin(
+async fn start_offsets(
     kafka: &mut Kafka,
-    (asked, partitions): (&Asked, &[TopicPartition]),
-    (starts, ends): (&Places, &Places),
-) -> Result<Places, Problem> {
-    let from = asked.text("from").unwrap_or_default();
+    request: &Request,
+    partitions: &[TopicPartition],
+    starts: &Offsets,
+    ends: &Offsets,
+) -> Result<Offsets, ApiError> {
+    let from = request.param("from").unwrap_or_default();
     let (kind, value) = from.split_once(':').unwrap_or((from, ""));
-    let number = || -> Result<i64, Problem> {
+    let number = || -> Result<i64, ApiError> {
         value.parse().map_err(|_| {
-            Problem::wrong(format!("invalid from={from}: expected {kind}:N, where N is a number"))
+            ApiError::bad_request(format!(
+                "invalid from={from}: expected {kind}:N, where N is a number"
+            ))
         })
     };
     match kind {
@@ -179,39 +183,39 @@ async fn begin(
         }
         "time" => {
             let found = kafka.offsets_at(partitions, At::Time(number()?)).await?;
-            let mut places = ends.clone();
-            places.extend(found);
-            Ok(places)
+            let mut offsets = ends.clone();
+            offsets.extend(found);
+            Ok(offsets)
         }
-        _ => Err(Problem::wrong(format!(
+        _ => Err(ApiError::bad_request(format!(
             "invalid from={from}: expected newest, start, end, offset:N or time:MS"
         ))),
     }
 }
 
 /// Reads what an answer said to go on with.
-fn read_places(topic: &str, text: &str) -> Result<Places, Problem> {
+fn parse_offsets(topic: &str, text: &str) -> Result<Offsets, ApiError> {
     let one = |part: &str| {
         let (partition, offset) = part.split_once(':')?;
         Some((TopicPartition::new(topic, partition.parse().ok()?), offset.parse().ok()?))
     };
-    let places: Option<Places> = text.split(',').map(one).collect();
-    places.ok_or_else(|| {
-        Problem::wrong(format!("invalid at={text}: expected the `next` value of a response"))
+    let offsets: Option<Offsets> = text.split(',').map(one).collect();
+    offsets.ok_or_else(|| {
+        ApiError::bad_request(format!("invalid at={text}: expected the `next` value of a response"))
     })
 }
 
 /// A record as it is shown.
-struct Found {
+struct Match {
     /// Its time, offset and partition.
     order: (i64, i64, i32),
     row: Value,
     size: usize,
 }
 
-struct Collected<'a> {
+struct Collector<'a> {
     search: Search,
-    rows: Vec<Found>,
+    rows: Vec<Match>,
     /// Of all rows together.
     size: usize,
     limit: usize,
@@ -223,18 +227,18 @@ struct Collected<'a> {
     until: Monotonic,
     broker: &'a Broker,
     /// What came later is for the next answer.
-    ends: &'a Places,
+    ends: &'a Offsets,
 }
 
-impl Collected<'_> {
+impl Collector<'_> {
     fn is_done(&self) -> bool {
         (self.rows.len() >= self.limit && !self.is_newest)
-            || self.size >= ANSWER_BYTES
+            || self.size >= RESPONSE_BYTES_MAX
             || self.scanned >= SCANNED_MAX
             || self.broker.env().monotonic() >= self.until
     }
 
-    fn show(
+    fn render(
         &self,
         partition: &TopicPartition,
         record: &Record<'_>,
@@ -272,7 +276,7 @@ impl Collected<'_> {
     }
 }
 
-impl Sink for Collected<'_> {
+impl Sink for Collector<'_> {
     fn record(
         &mut self,
         partition: &TopicPartition,
@@ -283,12 +287,12 @@ impl Sink for Collected<'_> {
             return Ok(Next::More);
         }
         self.scanned += 1;
-        if self.search.finds(record) {
-            let row = self.show(partition, record, timestamp_type);
+        if self.search.matches(record) {
+            let row = self.render(partition, record, timestamp_type);
             let order = (record.timestamp.0, record.offset.0, partition.partition);
             let size = shown_bytes(record, self.bytes) + decoded_bytes(&row);
             self.size += size;
-            self.rows.push(Found { order, row, size });
+            self.rows.push(Match { order, row, size });
             if self.is_newest && self.rows.len() >= 2 * self.limit {
                 self.keep_newest();
             }
@@ -314,23 +318,23 @@ impl Sink for Collected<'_> {
         let (header, offset) = (batch.header(), Offset(offset));
         let timestamp = header.max_timestamp;
         let record = Record { offset, timestamp, key: None, value: None, headers: Vec::new() };
-        let mut row = self.show(partition, &record, header.timestamp_type());
+        let mut row = self.render(partition, &record, header.timestamp_type());
         if let Some(row) = row.as_object_mut() {
             row.insert("too_large_until".to_owned(), (header.next_offset().0 - 1).into());
         }
         self.size += PART_BYTES;
         let order = (timestamp.0, offset.0, partition.partition);
-        self.rows.push(Found { order, row, size: PART_BYTES });
+        self.rows.push(Match { order, row, size: PART_BYTES });
         true
     }
 }
 
 impl Search {
-    fn finds(&self, record: &Record<'_>) -> bool {
-        let Some(wanted) = &self.wanted else { return true };
+    fn matches(&self, record: &Record<'_>) -> bool {
+        let Some(needle) = &self.needle else { return true };
         let has = |bytes: Option<&[u8]>| {
-            let mut windows = bytes.unwrap_or_default().windows(wanted.len().max(1));
-            windows.any(|window| window.eq_ignore_ascii_case(wanted))
+            let mut windows = bytes.unwrap_or_default().windows(needle.len().max(1));
+            windows.any(|window| window.eq_ignore_ascii_case(needle))
         };
         let (key, value) = (record.key.as_deref(), record.value.as_deref());
         let in_headers = || {
@@ -363,32 +367,32 @@ fn decoded_bytes(row: &Value) -> usize {
 
 /// The bytes, and what a schema makes of them.
 fn with_schema(data: &[u8], described: Described, bytes: usize) -> Value {
-    let cut = STANDARD.encode(data.get(..bytes).unwrap_or(data));
+    let prefix = STANDARD.encode(data.get(..bytes).unwrap_or(data));
     let (size, schema) = (data.len(), described.schema);
     match described.value {
         Ok(mut text) => {
             text.truncate(text.floor_char_boundary(bytes));
-            json!({"text": text, "base64": cut, "size": size, "schema": schema})
+            json!({"text": text, "base64": prefix, "size": size, "schema": schema})
         }
-        Err(why) => json!({"base64": cut, "size": size, "schema": schema, "problem": why}),
+        Err(error) => json!({"base64": prefix, "size": size, "schema": schema, "problem": error}),
     }
 }
 
 /// Bytes as text where they are text, else in base64; the first of many.
 fn part(data: Option<&[u8]>, bytes: usize) -> Value {
     let Some(data) = data else { return Value::Null };
-    let cut = data.get(..bytes).unwrap_or(data);
-    let text = match std::str::from_utf8(cut) {
+    let prefix = data.get(..bytes).unwrap_or(data);
+    let text = match std::str::from_utf8(prefix) {
         Ok(text) => Some(text),
         // Cut in the middle of a letter.
-        Err(error) if error.error_len().is_none() && cut.len() < data.len() => {
-            std::str::from_utf8(cut.get(..error.valid_up_to()).unwrap_or_default()).ok()
+        Err(error) if error.error_len().is_none() && prefix.len() < data.len() => {
+            std::str::from_utf8(prefix.get(..error.valid_up_to()).unwrap_or_default()).ok()
         }
         Err(_) => None,
     };
     match text {
         Some(text) => json!({"text": text, "size": data.len()}),
-        None => json!({"base64": STANDARD.encode(cut), "size": data.len()}),
+        None => json!({"base64": STANDARD.encode(prefix), "size": data.len()}),
     }
 }
 
@@ -397,7 +401,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bytes_are_shown_as_text_where_they_are() {
+    fn utf8_is_shown_as_text_and_other_bytes_as_base64() {
         assert_eq!(part(None, 9), Value::Null);
         assert_eq!(part(Some(b"ab"), 9), json!({"text": "ab", "size": 2}));
         assert_eq!(part(Some("aä".as_bytes()), 2), json!({"text": "a", "size": 3}));
@@ -413,9 +417,9 @@ mod tests {
     }
 
     #[test]
-    fn places_are_read_as_they_are_told() {
-        let places = read_places("t", "0:5,3:7").unwrap();
-        assert_eq!(places.get(&TopicPartition::new("t", 3)), Some(&7));
-        assert!(read_places("t", "0").is_err());
+    fn the_next_value_of_a_response_is_parsed() {
+        let offsets = parse_offsets("t", "0:5,3:7").unwrap();
+        assert_eq!(offsets.get(&TopicPartition::new("t", 3)), Some(&7));
+        assert!(parse_offsets("t", "0").is_err());
     }
 }

@@ -30,9 +30,9 @@ use serde_json::{Value, json};
 
 use crate::Console;
 use crate::audit::{self, Action, Outcome};
-use crate::auth::Visitor;
-use crate::error::Problem;
-use crate::transport::Way;
+use crate::auth::Caller;
+use crate::error::ApiError;
+use crate::transport::Dialer;
 
 /// How long a request to the cluster may take.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -42,7 +42,7 @@ const ROWS: usize = 50;
 const ROWS_MAX: usize = 500;
 
 /// A request to the API.
-pub(crate) struct Asked {
+pub(crate) struct Request {
     peer: SocketAddr,
     head: Parts,
     /// What follows `/api/v1/`.
@@ -52,35 +52,35 @@ pub(crate) struct Asked {
 }
 
 /// What is answered.
-pub(crate) struct Answer {
+pub(crate) struct Response {
     pub(crate) body: Value,
     /// What the browser is to keep.
     pub(crate) cookie: Option<String>,
 }
 
-impl From<Value> for Answer {
+impl From<Value> for Response {
     fn from(body: Value) -> Self {
         Self { body, cookie: None }
     }
 }
 
-type Answered = Result<Value, Problem>;
+type Handled = Result<Value, ApiError>;
 
 /// A visitor's look at the cluster.
 #[derive(Clone, Copy)]
-struct Look<'a> {
+struct Context<'a> {
     console: &'a Console,
-    visitor: &'a Visitor,
-    asked: &'a Asked,
+    caller: &'a Caller,
+    request: &'a Request,
 }
 
 /// Reports an action as failed if its request times out before the outcome is known.
-struct Unfinished<'a>(Look<'a>, Option<Action<'a>>);
+struct Unfinished<'a>(Context<'a>, Option<Action<'a>>);
 
 impl Unfinished<'_> {
     fn report(&mut self, outcome: Outcome<'_>) {
         if let Some(action) = self.1.take() {
-            audit::action(&self.0.console.cluster.broker, &self.0.visitor.person, action, outcome);
+            audit::action(&self.0.console.cluster.broker, &self.0.caller.identity, action, outcome);
         }
     }
 }
@@ -93,7 +93,7 @@ impl Drop for Unfinished<'_> {
     }
 }
 
-impl Asked {
+impl Request {
     pub(crate) fn is_login(&self) -> bool {
         self.head.method == "POST" && self.path == ["session"]
     }
@@ -107,41 +107,41 @@ impl Asked {
         Self { peer, head, path, query, body }
     }
 
-    fn text(&self, name: &str) -> Option<&str> {
+    fn param(&self, name: &str) -> Option<&str> {
         self.query.get(name).map(String::as_str).filter(|text| !text.is_empty())
     }
 
     /// A number of the query.
-    fn number<T: std::str::FromStr>(&self, name: &str) -> Result<Option<T>, Problem> {
-        let wrong =
-            |text: &str| Problem::wrong(format!("invalid {name}={text}: expected a number"));
-        self.text(name).map(|text| text.parse().map_err(|_| wrong(text))).transpose()
+    fn number<T: std::str::FromStr>(&self, name: &str) -> Result<Option<T>, ApiError> {
+        let invalid =
+            |text: &str| ApiError::bad_request(format!("invalid {name}={text}: expected a number"));
+        self.param(name).map(|text| text.parse().map_err(|_| invalid(text))).transpose()
     }
 
     /// The body, as a change has it.
-    fn read<T: DeserializeOwned>(&self) -> Result<T, Problem> {
+    fn json<T: DeserializeOwned>(&self) -> Result<T, ApiError> {
         serde_json::from_slice(&self.body)
-            .map_err(|error| Problem::wrong(format!("invalid request body: {error}")))
+            .map_err(|error| ApiError::bad_request(format!("invalid request body: {error}")))
     }
 }
 
-impl Look<'_> {
+impl Context<'_> {
     /// The cluster, asked in the visitor's name.
-    async fn kafka(&self) -> Result<Kafka, Problem> {
+    async fn kafka(&self) -> Result<Kafka, ApiError> {
         let broker = &self.console.cluster.broker;
-        let way = Way {
+        let dialer = Dialer {
             broker: broker.clone(),
-            person: self.visitor.person.clone(),
-            strangers: self.console.cluster.strangers.clone(),
-            may_borrow: broker.may(
-                &self.visitor.person,
+            identity: self.caller.identity.clone(),
+            unsupported_peers: self.console.cluster.unsupported_peers.clone(),
+            may_use_node_identity: broker.may(
+                &self.caller.identity,
                 Operation::ClusterAction,
                 Resource::Cluster,
             ),
         };
-        let access = Access::by(std::sync::Arc::new(way));
+        let access = Access::by(std::sync::Arc::new(dialer));
         let target = Target {
-            brokers: vec![Way::home()],
+            brokers: vec![Dialer::bootstrap_address()],
             timeout: TIMEOUT,
             access: access.into(),
             are_controllers: false,
@@ -150,29 +150,29 @@ impl Look<'_> {
     }
 
     fn may(&self, operation: Operation, resource: Resource<'_>) -> bool {
-        self.console.cluster.broker.may(&self.visitor.person, operation, resource)
+        self.console.cluster.broker.may(&self.caller.identity, operation, resource)
     }
 
-    fn check(&self, operation: Operation, resource: Resource<'_>) -> Result<(), Problem> {
-        self.visitor.check(&self.console.cluster.broker, operation, resource)
+    fn check(&self, operation: Operation, resource: Resource<'_>) -> Result<(), ApiError> {
+        self.caller.check(&self.console.cluster.broker, operation, resource)
     }
 
     /// Makes a change if the visitor has logged in, and reports its outcome.
-    async fn change(&self, action: Action<'_>, work: impl Future<Output = Answered>) -> Answered {
+    async fn change(&self, action: Action<'_>, work: impl Future<Output = Handled>) -> Handled {
         let mut unfinished = Unfinished(*self, Some(action));
-        let done = match self.visitor.is_known {
+        let done = match self.caller.is_logged_in {
             true => work.await,
             false => {
-                let how = self.console.door.advice();
-                Err(Problem::new(StatusCode::UNAUTHORIZED, format!("to make changes, {how}")))
+                let how = self.console.authenticator.login_hint();
+                Err(ApiError::new(StatusCode::UNAUTHORIZED, format!("to make changes, {how}")))
             }
         };
         unfinished.report(match &done {
             Ok(_) => Outcome::Succeeded,
-            Err(Problem { status: StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN, sentence }) => {
-                Outcome::Denied(sentence)
+            Err(ApiError { status: StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN, message }) => {
+                Outcome::Denied(message)
             }
-            Err(problem) => Outcome::Failed(&problem.sentence),
+            Err(error) => Outcome::Failed(&error.message),
         });
         done
     }
@@ -182,44 +182,44 @@ impl Look<'_> {
     }
 
     /// The rows that the query wants, with how many there are.
-    fn page<T>(&self, rows: Vec<T>, show: impl FnMut(T) -> Value) -> Answered {
+    fn page<T>(&self, rows: Vec<T>, get: impl FnMut(T) -> Value) -> Handled {
         let total = rows.len();
-        let from = self.asked.number("from")?.unwrap_or(0_usize);
-        let limit = self.asked.number("limit")?.unwrap_or(ROWS).min(ROWS_MAX);
-        let shown: Vec<Value> = rows.into_iter().skip(from).take(limit).map(show).collect();
+        let from = self.request.number("from")?.unwrap_or(0_usize);
+        let limit = self.request.number("limit")?.unwrap_or(ROWS).min(ROWS_MAX);
+        let shown: Vec<Value> = rows.into_iter().skip(from).take(limit).map(get).collect();
         Ok(json!({"total": total, "from": from, "rows": shown}))
     }
 
     /// Whether a name has what is searched for in it, in any case.
-    fn finds(&self, texts: &[&str]) -> bool {
-        let Some(wanted) = self.asked.text("search") else { return true };
+    fn matches_search(&self, texts: &[&str]) -> bool {
+        let Some(wanted) = self.request.param("search") else { return true };
         let wanted = wanted.to_lowercase();
         texts.iter().any(|text| text.to_lowercase().contains(&wanted))
     }
 }
 
 /// Answers a request.
-pub(crate) async fn answer(console: &Console, asked: &Asked) -> Result<Answer, Problem> {
-    let (method, path) = (asked.head.method.as_str(), asked.path.iter().map(String::as_str));
+pub(crate) async fn route(console: &Console, request: &Request) -> Result<Response, ApiError> {
+    let (method, path) = (request.head.method.as_str(), request.path.iter().map(String::as_str));
     let path: Vec<&str> = path.collect();
     if path == ["session"] {
-        return session::answer(console, asked).await;
+        return session::handle(console, request).await;
     }
-    let visitor = console.door.let_in(asked.peer, &asked.head)?;
-    let look = Look { console, visitor: &visitor, asked };
+    let caller = console.authenticator.authenticate(request.peer, &request.head)?;
+    let ctx = Context { console, caller: &caller, request };
     let body = match (method, &path[..]) {
-        ("GET", ["overview"]) => overview::show(look).await,
-        ("GET", ["topics"]) => topics::list(look).await,
-        ("GET", ["topics", topic]) => topic::show(look, topic).await,
-        ("GET", ["topics", topic, "messages"]) => messages::read(look, topic).await,
-        ("POST", ["topics", topic, "messages"]) => produce::write(look, topic).await,
-        ("GET", ["groups"]) => groups::list(look).await,
-        ("GET", ["groups", group]) => group::show(look, group).await,
-        ("POST", ["groups", group, "offsets"]) => group::reset(look, group).await,
-        ("GET", ["nodes"]) => nodes::list(look).await,
-        ("GET", ["clients"]) => clients::list(look).await,
-        ("GET", ["access"]) => access::show(look).await,
-        _ => Err(Problem::not_there(&format!("{method} /api/v1/{}", path.join("/")))),
+        ("GET", ["overview"]) => overview::get(ctx).await,
+        ("GET", ["topics"]) => topics::list(ctx).await,
+        ("GET", ["topics", topic]) => topic::get(ctx, topic).await,
+        ("GET", ["topics", topic, "messages"]) => messages::read(ctx, topic).await,
+        ("POST", ["topics", topic, "messages"]) => produce::write(ctx, topic).await,
+        ("GET", ["groups"]) => groups::list(ctx).await,
+        ("GET", ["groups", group]) => group::get(ctx, group).await,
+        ("POST", ["groups", group, "offsets"]) => group::reset(ctx, group).await,
+        ("GET", ["nodes"]) => nodes::list(ctx).await,
+        ("GET", ["clients"]) => clients::list(ctx).await,
+        ("GET", ["access"]) => access::get(ctx).await,
+        _ => Err(ApiError::not_found(&format!("{method} /api/v1/{}", path.join("/")))),
     };
-    body.map(Answer::from).map_err(|problem| visitor.explain(problem))
+    body.map(Response::from).map_err(|error| caller.explain(error))
 }

@@ -5,13 +5,13 @@ use ottla_protocol::ids::BrokerId;
 use ottla_security::{Operation, Resource};
 use serde_json::{Value, json};
 
-use super::{Answered, Look};
-use crate::cluster::{Looks, Silence, rate};
+use super::{Context, Handled};
+use crate::cluster::{ReportError, Samples, rate};
 use crate::reports::node::Node;
 
 /// The brokers, as one who may see the cluster sees them.
-pub(super) fn rows(look: Look<'_>, seen: &Looks<Node>) -> Vec<Value> {
-    let broker = &look.console.cluster.broker;
+pub(super) fn rows(ctx: Context<'_>, seen: &Samples<Node>) -> Vec<Value> {
+    let broker = &ctx.console.cluster.broker;
     let image = broker.image();
     let controller = broker.quorum.leader("").id;
     let mut led: std::collections::BTreeMap<BrokerId, usize> = Default::default();
@@ -20,14 +20,14 @@ pub(super) fn rows(look: Look<'_>, seen: &Looks<Node>) -> Vec<Value> {
     }
     let row = |registration: &BrokerRegistration| {
         let id = registration.id;
-        let told = seen.now.get(&id.0);
-        let node = told.and_then(|told| told.as_ref().ok());
-        let state = match told {
+        let reports = seen.latest.get(&id.0);
+        let node = reports.and_then(|reports| reports.as_ref().ok());
+        let state = match reports {
             Some(Ok(node)) if node.ready => "up",
             Some(Ok(_)) => "starting",
-            Some(Err(Silence::Down)) | None => "down",
-            Some(Err(Silence::NoAnswer(_))) => "silent",
-            Some(Err(Silence::Other)) => "up",
+            Some(Err(ReportError::Fenced)) | None => "down",
+            Some(Err(ReportError::Failed(_))) => "silent",
+            Some(Err(ReportError::Unsupported)) => "up",
         };
         let before = seen
             .before
@@ -45,7 +45,7 @@ pub(super) fn rows(look: Look<'_>, seen: &Looks<Node>) -> Vec<Value> {
         json!({
             "id": id.0,
             "state": state,
-            "is_ottla": !matches!(told, Some(Err(Silence::Other))),
+            "is_ottla": !matches!(reports, Some(Err(ReportError::Unsupported))),
             "is_controller": controller == id,
             "rack": registration.rack,
             "leads": led.get(&id).copied().unwrap_or(0),
@@ -62,9 +62,9 @@ pub(super) fn rows(look: Look<'_>, seen: &Looks<Node>) -> Vec<Value> {
     image.brokers().map(row).collect()
 }
 
-pub(super) async fn list(look: Look<'_>) -> Answered {
-    look.check(Operation::Describe, Resource::Cluster)?;
-    let seen = look.console.cluster.nodes().await;
-    let rows = rows(look, &seen);
+pub(super) async fn list(ctx: Context<'_>) -> Handled {
+    ctx.check(Operation::Describe, Resource::Cluster)?;
+    let seen = ctx.console.cluster.nodes().await;
+    let rows = rows(ctx, &seen);
     Ok(json!({"total": rows.len(), "from": 0, "rows": rows}))
 }

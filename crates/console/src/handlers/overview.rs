@@ -4,24 +4,24 @@ use ottla_security::{Operation, Resource};
 use serde_json::{Value, json};
 
 use super::topics::Row;
-use super::{Answered, Look, health, nodes, topics};
+use super::{Context, Handled, health, nodes, topics};
 
 /// Topics and groups that are shown here.
 const SHOWN: usize = 5;
 
-pub(super) async fn show(look: Look<'_>) -> Answered {
-    let cluster = &look.console.cluster;
+pub(super) async fn get(ctx: Context<'_>) -> Handled {
+    let cluster = &ctx.console.cluster;
     let image = cluster.broker.image();
     // About nodes those are told who may see the cluster.
-    let may_see = look.may(Operation::Describe, Resource::Cluster);
+    let may_see = ctx.may(Operation::Describe, Resource::Cluster);
     let seen = cluster.nodes().await;
     let marks = if may_see {
-        health::find(&cluster.broker, &seen.now, |topic| look.may_describe_topic(topic))
+        health::find(&cluster.broker, &seen.latest, |topic| ctx.may_describe_topic(topic))
     } else {
         Vec::new()
     };
-    let nodes: Vec<Value> = if may_see { nodes::rows(look, &seen) } else { Vec::new() };
-    let mut rows = topics::rows(look).await;
+    let nodes: Vec<Value> = if may_see { nodes::rows(ctx, &seen) } else { Vec::new() };
+    let mut rows = topics::rows(ctx).await;
     let partitions: usize = rows.iter().map(|row| row.partitions).sum();
     let sum = |of: fn(&Row) -> Option<f64>| {
         rows.iter()
@@ -37,7 +37,7 @@ pub(super) async fn show(look: Look<'_>) -> Answered {
     let traffic_of = |row: &Row| row.bytes_in.unwrap_or(0.0) + row.bytes_out.unwrap_or(0.0);
     rows.retain(|row| traffic_of(row) > 0.0);
     rows.sort_by(|a, b| traffic_of(b).total_cmp(&traffic_of(a)));
-    let mut groups = super::groups::rows(look).await;
+    let mut groups = super::groups::rows(ctx).await;
     let group_count = groups.len();
     groups.retain(|group| group.lag > 0);
     groups.sort_by_key(|group| std::cmp::Reverse(group.lag));
@@ -53,7 +53,7 @@ pub(super) async fn show(look: Look<'_>) -> Answered {
         "partitions": partitions,
         "groups": group_count,
         "traffic": traffic,
-        "busiest": rows.iter().take(SHOWN).map(Row::show).collect::<Vec<_>>(),
+        "busiest": rows.iter().take(SHOWN).map(Row::get).collect::<Vec<_>>(),
         "behind": groups.iter().take(SHOWN).collect::<Vec<_>>(),
     }))
 }

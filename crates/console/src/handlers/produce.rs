@@ -8,7 +8,7 @@ use ottla_protocol::records::{Compression, Record, RecordHeader};
 use serde::Deserialize;
 use serde_json::json;
 
-use super::{Answered, Look};
+use super::{Context, Handled};
 use crate::audit::Action;
 
 /// A record as somebody writes it.
@@ -25,13 +25,13 @@ struct Draft {
     headers: Vec<(String, String)>,
 }
 
-pub(super) async fn write(look: Look<'_>, topic: &str) -> Answered {
-    let draft: Draft = look.asked.read()?;
-    look.change(Action::Produce { topic }, produce(look, topic, draft)).await
+pub(super) async fn write(ctx: Context<'_>, topic: &str) -> Handled {
+    let draft: Draft = ctx.request.json()?;
+    ctx.change(Action::Produce { topic }, produce(ctx, topic, draft)).await
 }
 
-async fn produce(look: Look<'_>, topic: &str, draft: Draft) -> Answered {
-    let mut kafka = look.kafka().await?;
+async fn produce(ctx: Context<'_>, topic: &str, draft: Draft) -> Handled {
+    let mut kafka = ctx.kafka().await?;
     let bytes = |text: &String| Cow::Owned(text.clone().into_bytes());
     let header = |(key, value): &(String, String)| RecordHeader {
         key: bytes(key),
@@ -39,7 +39,7 @@ async fn produce(look: Look<'_>, topic: &str, draft: Draft) -> Answered {
     };
     let record = Record {
         offset: Offset::ZERO,
-        timestamp: Timestamp(look.console.cluster.broker.env().now().wall.0),
+        timestamp: Timestamp(ctx.console.cluster.broker.env().now().wall.0),
         key: draft.key.as_ref().map(bytes),
         value: draft.value.as_ref().map(bytes),
         headers: draft.headers.iter().map(header).collect(),

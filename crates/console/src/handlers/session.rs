@@ -3,9 +3,9 @@
 use serde::Deserialize;
 use serde_json::json;
 
-use super::{Answer, Asked};
+use super::{Request, Response};
 use crate::Console;
-use crate::error::Problem;
+use crate::error::ApiError;
 
 /// A name with a password, or the token that the node told.
 #[derive(Deserialize)]
@@ -17,45 +17,50 @@ struct LogIn {
     token: String,
 }
 
-pub(super) async fn answer(console: &Console, asked: &Asked) -> Result<Answer, Problem> {
-    let (broker, door) = (&console.cluster.broker, &console.door);
-    let visitor = door.let_in(asked.peer, &asked.head);
-    match asked.head.method.as_str() {
+pub(super) async fn handle(console: &Console, request: &Request) -> Result<Response, ApiError> {
+    let (broker, authenticator) = (&console.cluster.broker, &console.authenticator);
+    let caller = authenticator.authenticate(request.peer, &request.head);
+    match request.head.method.as_str() {
         "GET" => {
             // A name that is not this node's own, or another page, is told nothing.
             let denied = axum::http::StatusCode::FORBIDDEN;
-            let visitor = match visitor {
-                Err(problem) if problem.status == denied => return Err(problem),
-                visitor => visitor.ok(),
+            let caller = match caller {
+                Err(error) if error.status == denied => return Err(error),
+                caller => caller.ok(),
             };
-            Ok(Answer::from(json!({
-                "node": visitor.as_ref().map(|_| broker.node_id().0),
-                "cluster": visitor.as_ref().map(|_| broker.cluster_id()),
-                "user": visitor.as_ref().map(|visitor| &*visitor.person.principal),
-                "may_look": visitor.is_some(),
-                "may_change": visitor.as_ref().is_some_and(|visitor| visitor.is_known),
-                "has_users": door.has_users(),
-                "advice": door.advice(),
+            Ok(Response::from(json!({
+                "node": caller.as_ref().map(|_| broker.node_id().0),
+                "cluster": caller.as_ref().map(|_| broker.cluster_id()),
+                "user": caller.as_ref().map(|caller| &*caller.identity.principal),
+                "may_look": caller.is_some(),
+                "may_change": caller.as_ref().is_some_and(|caller| caller.is_logged_in),
+                "has_users": authenticator.has_users(),
+                "advice": authenticator.login_hint(),
             })))
         }
         "POST" => {
             // Whoever logs in is not known yet, but comes from this page.
-            if let Err(problem) = visitor
-                && problem.status != axum::http::StatusCode::UNAUTHORIZED
+            if let Err(error) = caller
+                && error.status != axum::http::StatusCode::UNAUTHORIZED
             {
-                return Err(problem);
+                return Err(error);
             }
-            let log_in: LogIn = asked.read()?;
+            let log_in: LogIn = request.json()?;
+            let address = request.peer.ip().to_canonical();
             let cookie = match log_in.token.is_empty() {
-                false => door.by_token(asked.peer.ip().to_canonical(), &log_in.token)?,
+                false => authenticator.log_in_with_token(address, &log_in.token)?,
                 true => {
-                    let who = (&*log_in.user, &*log_in.password);
-                    door.by_password(asked.peer.ip().to_canonical(), who).await?
+                    authenticator
+                        .log_in_with_password(address, &log_in.user, &log_in.password)
+                        .await?
                 }
             };
-            Ok(Answer { body: json!({}), cookie: Some(cookie) })
+            Ok(Response { body: json!({}), cookie: Some(cookie) })
         }
-        "DELETE" => Ok(Answer { body: json!({}), cookie: Some(door.leave(&asked.head.headers)) }),
-        method => Err(Problem::not_there(&format!("{method} /api/v1/session"))),
+        "DELETE" => Ok(Response {
+            body: json!({}),
+            cookie: Some(authenticator.log_out(&request.head.headers)),
+        }),
+        method => Err(ApiError::not_found(&format!("{method} /api/v1/session"))),
     }
 }

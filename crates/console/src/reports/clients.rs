@@ -30,13 +30,13 @@ pub(crate) struct Client {
 }
 
 /// Looks at the connections that are open here.
-pub(crate) fn look(broker: &Broker) -> Vec<Client> {
+pub(crate) fn collect(broker: &Broker) -> Vec<Client> {
     let mut clients = broker.clients.all();
     if clients.len() > CLIENTS_MAX {
         clients.sort_unstable_by_key(|client| std::cmp::Reverse(client.last));
         clients.truncate(CLIENTS_MAX);
     }
-    let one = |client: ottla_broker::clients::Client| {
+    let convert = |client: ottla_broker::clients::Client| {
         let (name, version) = client.software.get();
         Client {
             id: client.id,
@@ -51,8 +51,8 @@ pub(crate) fn look(broker: &Broker) -> Vec<Client> {
             sent: client.sent,
             requests: client.requests,
             paused_until: client.paused_until.0,
-            error: client.error.map(|(at, why)| (at.0, why)),
+            error: client.error.map(|(at, reason)| (at.0, reason)),
         }
     };
-    clients.into_iter().map(one).collect()
+    clients.into_iter().map(convert).collect()
 }

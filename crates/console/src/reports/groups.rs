@@ -23,13 +23,14 @@ pub(crate) struct Group {
     /// Records that it has not read, of partitions with a replica on its coordinator.
     pub(crate) lag: i64,
     /// Partitions that have none there.
-    pub(crate) unknown: usize,
+    #[serde(rename = "unknown")]
+    pub(crate) unknown_lag_partitions: usize,
     /// The topics that it reads, with its lag in each.
     pub(crate) topics: BTreeMap<String, i64>,
 }
 
 /// Looks at the groups that are coordinated here.
-pub(crate) fn look(broker: &Broker) -> Vec<Group> {
+pub(crate) fn collect(broker: &Broker) -> Vec<Group> {
     let mut groups: BTreeMap<ByteString, Group> = BTreeMap::new();
     let mut positions = Vec::new();
     // Shards are looked at one by one, and partitions afterwards: no lock is held while another one is taken.
@@ -45,17 +46,18 @@ pub(crate) fn look(broker: &Broker) -> Vec<Group> {
             };
             groups.insert(group.id, summary);
         }
-        let room = POSITIONS_MAX - positions.len();
-        let committed = shard.committed().take(room);
+        let remaining = POSITIONS_MAX - positions.len();
+        let committed = shard.committed().take(remaining);
         positions.extend(committed.map(|(g, t, index, at)| (g.clone(), t.clone(), index, at)));
     });
     let mut ends: BTreeMap<(ByteString, i32), Option<(i64, i64)>> = BTreeMap::new();
     for (id, topic, index, offset) in positions {
         let Some(group) = groups.get_mut(&id) else { continue };
-        let end =
-            ends.entry((topic.clone(), index)).or_insert_with(|| ends_of(broker, &topic, index));
+        let end = ends
+            .entry((topic.clone(), index))
+            .or_insert_with(|| offset_range(broker, &topic, index));
         let lag = end.map(|(start, end)| (end - offset.max(start)).max(0));
-        group.unknown += usize::from(lag.is_none());
+        group.unknown_lag_partitions += usize::from(lag.is_none());
         group.lag += lag.unwrap_or(0);
         match group.topics.get_mut(&*topic) {
             Some(of_topic) => *of_topic += lag.unwrap_or(0),
@@ -68,12 +70,13 @@ pub(crate) fn look(broker: &Broker) -> Vec<Group> {
 }
 
 /// Where a partition that is here begins and ends for consumers.
-fn ends_of(broker: &Broker, topic: &str, index: i32) -> Option<(i64, i64)> {
+fn offset_range(broker: &Broker, topic: &str, index: i32) -> Option<(i64, i64)> {
     let image = broker.image();
     let found = image.topic(topic).filter(|t| t.partition(PartitionIndex(index)).is_some())?;
     let partition = broker.partitions.get(found.id, index)?;
-    let look = partition.with_replica(|_, offsets| (offsets.log_start.0, offsets.high_watermark.0));
-    look.ok()
+    let range =
+        partition.with_replica(|_, offsets| (offsets.log_start.0, offsets.high_watermark.0));
+    range.ok()
 }
 
 /// When a group committed an offset.
@@ -89,10 +92,10 @@ pub(crate) struct Commit {
 /// Looks at the offsets of a group that is coordinated here.
 pub(crate) fn commits(broker: &Broker, group: &str) -> Vec<Commit> {
     let found = broker.groups.look(|shard| shard.committed_by(group)).into_iter().flatten();
-    let one = |commit: ottla_coordinator::CommittedAt| Commit {
+    let convert = |commit: ottla_coordinator::CommittedAt| Commit {
         topic: commit.topic.to_string(),
         partition: commit.partition,
         at: commit.at.0,
     };
-    found.map(one).collect()
+    found.map(convert).collect()
 }

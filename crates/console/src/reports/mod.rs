@@ -1,4 +1,4 @@
-//! What one node tells of itself. Nodes ask each other with a [`Question`], and it is answered as JSON in the
+//! What one node tells of itself. Nodes ask each other with a [`Query`], and it is answered as JSON in the
 //! same shapes that a node has for its own page.
 //!
 //! Nodes of neighbouring releases ask each other: members may be added to answers, and none may go.
@@ -36,7 +36,7 @@ pub trait Host: Send + Sync + 'static {
 
 /// What one node asks another.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) enum Question {
+pub(crate) enum Query {
     /// How the node is.
     Node,
     /// What the partitions hold and do that are here.
@@ -48,19 +48,19 @@ pub(crate) enum Question {
     /// The connections that are open here.
     Clients,
     /// Where partitions stand that are led here.
-    Positions(Vec<positions::Place>),
+    Positions(Vec<positions::PartitionOffset>),
 }
 
 /// Answers a question of another node. `None`: this release does not know it.
 #[must_use]
-pub fn answer(broker: &Broker, host: &dyn Host, question: &[u8]) -> Option<Bytes> {
-    let answer = match serde_json::from_slice(question).ok()? {
-        Question::Node => serde_json::to_vec(&node::look(broker, host)),
-        Question::Topics => serde_json::to_vec(&topics::look(broker)),
-        Question::Groups => serde_json::to_vec(&groups::look(broker)),
-        Question::Commits(group) => serde_json::to_vec(&groups::commits(broker, &group)),
-        Question::Clients => serde_json::to_vec(&clients::look(broker)),
-        Question::Positions(places) => serde_json::to_vec(&positions::look(broker, &places)),
+pub fn handle_query(broker: &Broker, host: &dyn Host, query: &[u8]) -> Option<Bytes> {
+    let report = match serde_json::from_slice(query).ok()? {
+        Query::Node => serde_json::to_vec(&node::collect(broker, host)),
+        Query::Topics => serde_json::to_vec(&topics::collect(broker)),
+        Query::Groups => serde_json::to_vec(&groups::collect(broker)),
+        Query::Commits(group) => serde_json::to_vec(&groups::commits(broker, &group)),
+        Query::Clients => serde_json::to_vec(&clients::collect(broker)),
+        Query::Positions(targets) => serde_json::to_vec(&positions::collect(broker, &targets)),
     };
-    answer.ok().map(Bytes::from)
+    report.ok().map(Bytes::from)
 }

@@ -11,7 +11,8 @@ use super::Host;
 pub(crate) struct Node {
     pub(crate) version: String,
     pub(crate) ready: bool,
-    pub(crate) troubles: Vec<Trouble>,
+    #[serde(rename = "troubles")]
+    pub(crate) health_issues: Vec<HealthIssue>,
     pub(crate) directories: Vec<Directory>,
     pub(crate) process: Process,
     /// In how many days the certificate of each listener ends.
@@ -24,13 +25,15 @@ pub(crate) struct Node {
 /// Something that does not work.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Trouble {
+pub(crate) struct HealthIssue {
     pub(crate) cause: String,
-    pub(crate) grave: bool,
+    #[serde(rename = "grave")]
+    pub(crate) critical: bool,
     /// Milliseconds since 1970.
     pub(crate) since: i64,
     pub(crate) count: u64,
-    pub(crate) sentence: String,
+    #[serde(rename = "sentence")]
+    pub(crate) message: String,
 }
 
 /// A log directory.
@@ -63,13 +66,13 @@ pub struct Process {
 }
 
 /// Looks at this node.
-pub(crate) fn look(broker: &Broker, host: &dyn Host) -> Node {
-    let troubles = broker.current_troubles().into_iter().map(|trouble| Trouble {
-        cause: trouble.cause.name().to_owned(),
-        grave: trouble.is_grave(),
-        since: trouble.since.0,
-        count: trouble.count,
-        sentence: trouble.sentence,
+pub(crate) fn collect(broker: &Broker, host: &dyn Host) -> Node {
+    let issues = broker.current_troubles().into_iter().map(|issue| HealthIssue {
+        cause: issue.cause.name().to_owned(),
+        critical: issue.is_grave(),
+        since: issue.since.0,
+        count: issue.count,
+        message: issue.sentence,
     });
     let spaces = broker.spaces();
     let directories = broker.directories().iter().map(|directory| {
@@ -78,13 +81,13 @@ pub(crate) fn look(broker: &Broker, host: &dyn Host) -> Node {
             path: directory.path.display().to_string(),
             free: space.map_or(0, |space| space.available),
             size: space.map_or(0, |space| space.total),
-            offline: directory.offline().map(|why| why.to_string()),
+            offline: directory.offline().map(|reason| reason.to_string()),
         }
     });
     Node {
         version: env!("CARGO_PKG_VERSION").to_owned(),
         ready: host.is_ready(),
-        troubles: troubles.collect(),
+        health_issues: issues.collect(),
         directories: directories.collect(),
         process: host.process(),
         certificates: host.certificates(),

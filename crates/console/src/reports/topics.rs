@@ -23,7 +23,7 @@ pub(crate) struct Topic {
 pub(crate) type Topics = BTreeMap<String, Topic>;
 
 /// Looks at the partitions that are here.
-pub(crate) fn look(broker: &Broker) -> Topics {
+pub(crate) fn collect(broker: &Broker) -> Topics {
     let mut topics = Topics::new();
     for partition in broker.partitions.all() {
         let bytes = partition.with_replica(|log, _| log.size_bytes()).unwrap_or(0);

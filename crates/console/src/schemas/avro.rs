@@ -124,13 +124,13 @@ impl Reader<'_> {
                     InnerDecimalSchema::Bytes => self.bytes()?,
                     InnerDecimalSchema::Fixed(fixed) => self.take(fixed.size)?,
                 };
-                number(digits, decimal.scale).into()
+                format_decimal(digits, decimal.scale).into()
             }
             Avro::Enum(symbols) => {
                 let at = usize::try_from(self.long()?).ok()?;
                 symbols.symbols.get(at)?.clone().into()
             }
-            _ => moment(schema, self.long()?)?.into(),
+            _ => iso_8601(schema, self.long()?)?.into(),
         })
     }
 
@@ -199,7 +199,7 @@ fn uuid(bytes: &[u8]) -> String {
 }
 
 /// A number of any size with decimal places; one of more than 16 bytes in base64.
-fn number(digits: &[u8], scale: usize) -> String {
+fn format_decimal(digits: &[u8], scale: usize) -> String {
     if digits.len() > 16 || scale > SCALE_MAX {
         return STANDARD.encode(digits);
     }
@@ -214,7 +214,7 @@ fn number(digits: &[u8], scale: usize) -> String {
 }
 
 /// A number that stands for a date or a time, as ISO 8601 has it.
-fn moment(schema: &Avro, count: i64) -> Option<String> {
+fn iso_8601(schema: &Avro, count: i64) -> Option<String> {
     let (per_second, zone) = match schema {
         Avro::Date => {
             let day = NaiveDate::default().checked_add_signed(TimeDelta::try_days(count)?)?;
@@ -230,10 +230,10 @@ fn moment(schema: &Avro, count: i64) -> Option<String> {
     };
     let nanos = count.rem_euclid(per_second) * (1_000_000_000 / per_second);
     let nanos = u32::try_from(nanos).ok()?;
-    let moment = DateTime::from_timestamp(count.div_euclid(per_second), nanos)?;
+    let time = DateTime::from_timestamp(count.div_euclid(per_second), nanos)?;
     let is_time = matches!(schema, Avro::TimeMillis | Avro::TimeMicros);
     let format = if is_time { "%H:%M:%S%.f" } else { "%Y-%m-%dT%H:%M:%S%.f" };
-    Some(format!("{}{zone}", moment.format(format)))
+    Some(format!("{}{zone}", time.format(format)))
 }
 
 #[cfg(test)]
@@ -268,7 +268,7 @@ mod tests {
     ];
 
     #[test]
-    fn a_record_is_shown_as_people_write_it() {
+    fn a_record_is_decoded_to_json_with_its_logical_types() {
         let record = &RECORD[..29];
         let value: Value = serde_json::from_str(&schema().read(record).unwrap()).unwrap();
         assert_eq!(
@@ -286,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_costs_no_more_than_it_is_worth() {
+    fn depth_and_output_size_are_bounded() {
         let nested = Schema::new(
             r#"{"type": "record", "name": "A", "fields": [{"name": "a", "type": ["null", "A"]}]}"#,
             &[],
@@ -307,20 +307,20 @@ mod tests {
     }
 
     #[test]
-    fn times_are_those_of_the_calendar() {
+    fn dates_and_times_are_formatted_as_iso_8601() {
         for (schema, count, want) in [
             (Avro::Date, -1, "1969-12-31"),
             (Avro::TimeMillis, 3_723_004, "01:02:03.004"),
             (Avro::TimestampMicros, -1, "1969-12-31T23:59:59.999999Z"),
             (Avro::LocalTimestampMillis, 1000, "1970-01-01T00:00:01"),
         ] {
-            assert_eq!(moment(&schema, count).as_deref(), Some(want));
+            assert_eq!(iso_8601(&schema, count).as_deref(), Some(want));
         }
-        assert_eq!(moment(&Avro::Date, i64::MAX), None);
+        assert_eq!(iso_8601(&Avro::Date, i64::MAX), None);
     }
 
     #[test]
-    fn decimals_have_their_point() {
+    fn decimals_are_formatted_with_their_scale() {
         for (digits, scale, want) in [
             (&[0x05][..], 0, "5"),
             (&[0x05], 2, "0.05"),
@@ -329,7 +329,7 @@ mod tests {
             (&[], 2, "0.00"),
             (&[1], usize::MAX, "AQ=="),
         ] {
-            assert_eq!(number(digits, scale), want);
+            assert_eq!(format_decimal(digits, scale), want);
         }
         assert_eq!(uuid(&[0x12; 16]), "12121212-1212-1212-1212-121212121212");
     }

@@ -17,13 +17,13 @@ use parking_lot::Mutex;
 use serde::Deserialize;
 
 /// How long a registry may take. Whoever looks at records waits for it.
-const WITHIN: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 const SCHEMA_BYTES_MAX: u64 = 4 << 20;
 /// Most schemas that are remembered, and that one refers to.
 const SCHEMAS_MAX: usize = 1000;
 const REFERENCES_MAX: usize = 100;
 /// For how long the registry is not asked again for what it did not give.
-const PATIENCE_MS: i64 = 10_000;
+const RETRY_BACKOFF_MS: i64 = 10_000;
 
 /// A registry as Confluent's, and what it said.
 pub(crate) struct Registry {
@@ -31,13 +31,13 @@ pub(crate) struct Registry {
     /// `USER:PASSWORD`.
     login: Option<String>,
     agent: ureq::Agent,
-    known: Mutex<BTreeMap<u32, Known>>,
+    cache: Mutex<BTreeMap<u32, Cached>>,
 }
 
 #[derive(Clone)]
-enum Known {
+enum Cached {
     Schema(Arc<Schema>),
-    Problem(String, Monotonic),
+    Failed(String, Monotonic),
 }
 
 enum Schema {
@@ -50,7 +50,7 @@ enum Schema {
 /// What a registry answers.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Told {
+struct SchemaResponse {
     schema: String,
     schema_type: Option<String>,
     #[serde(default)]
@@ -73,9 +73,9 @@ pub(crate) struct Described {
 
 impl Registry {
     pub(crate) fn new(url: &str, login: Option<&str>) -> Self {
-        let (url, own) = without_login(url.trim().trim_end_matches('/'));
+        let (url, own) = split_credentials(url.trim().trim_end_matches('/'));
         let login = login.map(str::to_owned).or(own);
-        Self { url, login, agent: http::agent(WITHIN), known: Mutex::default() }
+        Self { url, login, agent: http::agent(TIMEOUT), cache: Mutex::default() }
     }
 
     /// Reads a key or a value. `None`: it has no schema.
@@ -91,30 +91,30 @@ impl Registry {
     }
 
     fn schema(&self, id: u32, now: Monotonic) -> Result<Arc<Schema>, String> {
-        match self.known.lock().get(&id).cloned() {
-            Some(Known::Schema(schema)) => return Ok(schema),
-            Some(Known::Problem(why, until)) if now < until => return Err(why),
+        match self.cache.lock().get(&id).cloned() {
+            Some(Cached::Schema(schema)) => return Ok(schema),
+            Some(Cached::Failed(error, until)) if now < until => return Err(error),
             _ => {}
         }
         let found = self.fetch(id).map(Arc::new);
-        let kept = match &found {
-            Ok(schema) => Known::Schema(Arc::clone(schema)),
-            Err(why) => Known::Problem(why.clone(), now.plus_millis(PATIENCE_MS)),
+        let entry = match &found {
+            Ok(schema) => Cached::Schema(Arc::clone(schema)),
+            Err(error) => Cached::Failed(error.clone(), now.plus_millis(RETRY_BACKOFF_MS)),
         };
-        let mut known = self.known.lock();
-        if known.len() >= SCHEMAS_MAX {
-            known.clear();
+        let mut cache = self.cache.lock();
+        if cache.len() >= SCHEMAS_MAX {
+            cache.clear();
         }
-        known.insert(id, kept);
+        cache.insert(id, entry);
         found
     }
 
     fn fetch(&self, id: u32) -> Result<Schema, String> {
-        let told = self.ask(&format!("schemas/ids/{id}"))?;
+        let response = self.get(&format!("schemas/ids/{id}"))?;
         // What others are made of comes first.
         let mut parts: Vec<(String, String)> = Vec::new();
-        let mut wanted = vec![told.references];
-        while let Some(references) = wanted.pop() {
+        let mut pending = vec![response.references];
+        while let Some(references) = pending.pop() {
             for Reference { name, subject, version } in references {
                 if parts.iter().any(|(known, _)| *known == name) {
                     continue;
@@ -128,32 +128,32 @@ impl Registry {
                     &subject,
                     percent_encoding::NON_ALPHANUMERIC,
                 );
-                let part = self.ask(&format!("subjects/{subject}/versions/{version}"))?;
+                let part = self.get(&format!("subjects/{subject}/versions/{version}"))?;
                 parts.push((name, part.schema));
-                wanted.push(part.references);
+                pending.push(part.references);
             }
         }
-        let failed = |why: String| format!("failed to parse schema {id}: {why}");
-        match told.schema_type.as_deref().unwrap_or("AVRO") {
-            "AVRO" => avro::Schema::new(&told.schema, &parts).map(Schema::Avro).map_err(failed),
+        let failed = |error: String| format!("failed to parse schema {id}: {error}");
+        match response.schema_type.as_deref().unwrap_or("AVRO") {
+            "AVRO" => avro::Schema::new(&response.schema, &parts).map(Schema::Avro).map_err(failed),
             "PROTOBUF" => {
-                protobuf::Schema::new(told.schema, parts).map(Schema::Protobuf).map_err(failed)
+                protobuf::Schema::new(response.schema, parts).map(Schema::Protobuf).map_err(failed)
             }
             "JSON" => Ok(Schema::Json),
             other => Err(format!("schema {id} has the unsupported type {other}")),
         }
     }
 
-    fn ask(&self, path: &str) -> Result<Told, String> {
+    fn get(&self, path: &str) -> Result<SchemaResponse, String> {
         let url = format!("{}/{path}", self.url);
-        let answer = http::get(&self.agent, &url, self.login.as_deref(), SCHEMA_BYTES_MAX)?;
-        serde_json::from_slice(&answer).map_err(|error| format!("{url}: {error}"))
+        let body = http::get(&self.agent, &url, self.login.as_deref(), SCHEMA_BYTES_MAX)?;
+        serde_json::from_slice(&body).map_err(|error| format!("{url}: {error}"))
     }
 }
 
 /// An address, and the user and password that people write into it: who looks at records is told the address when
 /// it does not answer.
-fn without_login(url: &str) -> (String, Option<String>) {
+fn split_credentials(url: &str) -> (String, Option<String>) {
     let Some((scheme, rest)) = url.split_once("://") else { return (url.to_owned(), None) };
     let host_ends = rest.find('/').unwrap_or(rest.len());
     match rest.split_at(host_ends).0.rsplit_once('@') {
@@ -170,13 +170,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_password_in_an_address_is_told_to_nobody() {
+    fn credentials_are_removed_from_the_url() {
         for (url, want, login) in [
             ("http://me:p@ss@host:81/a@b", "http://host:81/a@b", Some("me:p@ss")),
             ("https://host/a@b", "https://host/a@b", None),
             ("host", "host", None),
         ] {
-            let (url, found) = without_login(url);
+            let (url, found) = split_credentials(url);
             assert_eq!((url.as_str(), found.as_deref()), (want, login));
         }
     }

@@ -8,7 +8,7 @@ use super::json::Text;
 use super::protobuf_limits::decode;
 
 /// The name of a schema among those it refers to.
-const OWN: &str = "schema.proto";
+const ROOT_FILE: &str = "schema.proto";
 
 /// How records of one kind are written: a file may have several.
 pub(super) struct Schema {
@@ -28,13 +28,13 @@ impl FileResolver for Files {
 
 impl Schema {
     pub(super) fn new(schema: String, mut parts: Vec<(String, String)>) -> Result<Self, String> {
-        parts.push((OWN.to_owned(), schema));
+        parts.push((ROOT_FILE.to_owned(), schema));
         let mut files = ChainFileResolver::new();
         files.add(Files(parts));
         files.add(GoogleFileResolver::new());
         let mut compiler = Compiler::with_file_resolver(files);
         compiler.include_imports(true);
-        compiler.open_file(OWN).map_err(|error| error.to_string())?;
+        compiler.open_file(ROOT_FILE).map_err(|error| error.to_string())?;
         Ok(Self { pool: compiler.descriptor_pool() })
     }
 
@@ -53,17 +53,17 @@ impl Schema {
 
     /// Which message it is comes first: its place in the file, and that of messages within messages.
     fn message(&self, record: &mut &[u8]) -> Option<MessageDescriptor> {
-        let count = number(record)?;
-        let mut places = (0..count).map(|_| number(record)).collect::<Option<Vec<_>>>()?;
+        let count = varint(record)?;
+        let mut indexes = (0..count).map(|_| varint(record)).collect::<Option<Vec<_>>>()?;
         // The first message is told by a zero alone.
-        if places.is_empty() {
-            places.push(0);
+        if indexes.is_empty() {
+            indexes.push(0);
         }
-        let (first, inner) = places.split_first()?;
-        let file = self.pool.get_file_by_name(OWN)?;
+        let (first, inner) = indexes.split_first()?;
+        let file = self.pool.get_file_by_name(ROOT_FILE)?;
         let mut message = file.messages().nth(*first)?;
-        for place in inner {
-            let next = message.child_messages().nth(*place)?;
+        for index in inner {
+            let next = message.child_messages().nth(*index)?;
             message = next;
         }
         Some(message)
@@ -71,7 +71,7 @@ impl Schema {
 }
 
 /// A number of variable length, none below zero.
-fn number(rest: &mut &[u8]) -> Option<usize> {
+fn varint(rest: &mut &[u8]) -> Option<usize> {
     let mut number = 0;
     for shift in [0, 7, 14] {
         let (byte, after) = rest.split_first()?;

@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn damaged_records_decode_to_json_or_fail() {
+    fn corrupt_records_decode_to_json_or_fail() {
         let seeds = seeds();
         for seed in &seeds {
             assert!(decode(seed).is_ok(), "{seed:?}: {:?}", decode(seed));
