@@ -2,24 +2,24 @@
 //! than one, and the ones before them, from which rates are made.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::fmt::Display;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use bytes::Bytes;
-use ottla_broker::Broker;
 use ottla_broker::api::envelope::QUESTION;
 use ottla_broker::peers::{CallError, Person};
-use ottla_broker::{ANONYMOUS, peers};
+use ottla_broker::{ANONYMOUS, Broker};
 use ottla_protocol::ids::{BrokerId, Monotonic};
 use parking_lot::Mutex;
-
 use serde::de::DeserializeOwned;
 use tokio::sync::oneshot;
 
-use crate::reports::clients::Client;
-use crate::reports::groups::{Commit, Group};
-use crate::reports::node::Node;
+use crate::api::GroupSummary;
+use crate::reports::clients::ClientReport;
+use crate::reports::groups::Commit;
+use crate::reports::node::NodeReport;
 use crate::reports::positions::{PartitionOffset, PartitionState};
 use crate::reports::topics::Topics;
 use crate::reports::{Host, Query, handle_query};
@@ -53,7 +53,7 @@ pub(crate) enum ReportError {
 pub(crate) type ByNode<T> = BTreeMap<i32, Result<T, ReportError>>;
 
 /// Answers to one question over time.
-pub(crate) struct ReportCache<T> {
+struct ReportCache<T> {
     reports: Mutex<VecDeque<(Monotonic, Arc<ByNode<T>>)>>,
     /// Whoever asks while somebody asks waits for the answer.
     refresh_lock: Arc<tokio::sync::Mutex<()>>,
@@ -110,11 +110,11 @@ impl<T> ReportCache<T> {
 /// The nodes, seen from this one.
 pub(crate) struct Cluster {
     pub(crate) broker: Arc<Broker>,
-    pub(crate) host: Arc<dyn Host>,
+    host: Arc<dyn Host>,
     pub(crate) unsupported_peers: Arc<UnsupportedPeers>,
-    pub(crate) nodes: ReportCache<Node>,
-    pub(crate) topics: ReportCache<Topics>,
-    pub(crate) groups: ReportCache<Vec<Group>>,
+    nodes: ReportCache<NodeReport>,
+    topics: ReportCache<Topics>,
+    groups: ReportCache<Vec<GroupSummary>>,
     /// The epoch of each group some time ago.
     epochs: Mutex<BTreeMap<String, (Monotonic, i32)>>,
 }
@@ -136,7 +136,7 @@ impl Cluster {
     }
 
     /// How the nodes are.
-    pub(crate) async fn nodes(self: &Arc<Self>) -> Samples<Node> {
+    pub(crate) async fn nodes(self: &Arc<Self>) -> Samples<NodeReport> {
         self.cached(|all| &all.nodes, Query::Node).await
     }
 
@@ -146,7 +146,7 @@ impl Cluster {
     }
 
     /// The groups.
-    pub(crate) async fn groups(self: &Arc<Self>) -> Samples<Vec<Group>> {
+    pub(crate) async fn groups(self: &Arc<Self>) -> Samples<Vec<GroupSummary>> {
         let samples = self.cached(|all| &all.groups, Query::Groups).await;
         let now = self.broker.env().monotonic();
         let mut epochs = self.epochs.lock();
@@ -181,7 +181,7 @@ impl Cluster {
     }
 
     /// Who is connected.
-    pub(crate) async fn clients(&self) -> ByNode<Vec<Client>> {
+    pub(crate) async fn clients(&self) -> ByNode<Vec<ClientReport>> {
         self.query_all(&Query::Clients).await
     }
 
@@ -248,47 +248,41 @@ impl Cluster {
     }
 
     /// Asks one node. The question is on its way when this returns.
-    pub(crate) fn query<T: DeserializeOwned>(
+    fn query<T: DeserializeOwned>(
         &self,
         node: BrokerId,
         query: &Query,
-    ) -> impl Future<Output = Result<T, ReportError>> + use<T> {
+    ) -> impl Future<Output = Result<T, ReportError>> + use<'_, T> {
         let pending = self.send(node, query);
+        let failed = |error: &dyn Display| ReportError::Failed(error.to_string());
         async move {
-            let read = |bytes: &[u8]| {
-                serde_json::from_slice(bytes)
-                    .map_err(|error| ReportError::Failed(error.to_string()))
-            };
-            match pending {
-                PendingReport::Local(bytes) => read(&bytes),
-                PendingReport::Failed(why) => Err(why),
-                PendingReport::Sent(response, unsupported_peers, broker) => match response.await {
-                    Ok(Ok(response)) => match open_envelope(response) {
-                        Ok(bytes) => read(&bytes),
-                        Err(failure) => Err(ReportError::Failed(failure.to_string())),
-                    },
+            let json = match pending? {
+                PendingReport::Local(json) => json,
+                PendingReport::Sent(response) => match response.await {
+                    Ok(Ok(response)) => open_envelope(response).map_err(|error| failed(&error))?,
                     Ok(Err(CallError::Disconnected(_))) => {
-                        unsupported_peers.insert(&broker, node);
-                        Err(ReportError::Unsupported)
+                        self.unsupported_peers.insert(&self.broker, node);
+                        return Err(ReportError::Unsupported);
                     }
-                    Ok(Err(error)) => Err(ReportError::Failed(error.to_string())),
-                    Err(_) => Err(ReportError::Failed("this node is shutting down".to_owned())),
+                    Ok(Err(error)) => return Err(failed(&error)),
+                    Err(_) => return Err(failed(&"this node is shutting down")),
                 },
-            }
+            };
+            serde_json::from_slice(&json).map_err(|error| failed(&error))
         }
     }
 
-    fn send(&self, node: BrokerId, query: &Query) -> PendingReport {
+    fn send(&self, node: BrokerId, query: &Query) -> Result<PendingReport, ReportError> {
         let query = serde_json::to_vec(query).unwrap_or_default();
         if node == self.broker.node_id() {
             let report = handle_query(&self.broker, &*self.host, &query).unwrap_or_default();
-            return PendingReport::Local(report);
+            return Ok(PendingReport::Local(report));
         }
         if !self.broker.image().is_alive(node) {
-            return PendingReport::Failed(ReportError::Fenced);
+            return Err(ReportError::Fenced);
         }
         if self.unsupported_peers.contains(&self.broker, node) {
-            return PendingReport::Failed(ReportError::Unsupported);
+            return Err(ReportError::Unsupported);
         }
         let frame = Bytes::from([&QUESTION[..], &query].concat());
         let localhost = std::net::Ipv4Addr::LOCALHOST.into();
@@ -298,7 +292,7 @@ impl Cluster {
         self.broker.ask_for((node, &anonymous), frame, PEER_TIMEOUT, |response| {
             let _ = sender.send(response);
         });
-        PendingReport::Sent(response, Arc::clone(&self.unsupported_peers), Arc::clone(&self.broker))
+        Ok(PendingReport::Sent(response))
     }
 
     /// How partitions stand, as their leaders tell, in the order of `places`. `None` where there is no leader,
@@ -320,8 +314,8 @@ impl Cluster {
         }
         let mut pending = Vec::new();
         for (leader, indexes) in by_leader {
-            let some = indexes.iter().filter_map(|index| targets.get(*index).cloned()).collect();
-            let query = Query::Positions(some);
+            let led = indexes.iter().filter_map(|index| targets.get(*index).cloned()).collect();
+            let query = Query::Positions(led);
             pending.push((indexes, self.query::<Vec<Option<PartitionState>>>(leader, &query)));
         }
         let mut found = vec![None; targets.len()];
@@ -338,8 +332,7 @@ impl Cluster {
 
 enum PendingReport {
     Local(Bytes),
-    Failed(ReportError),
-    Sent(oneshot::Receiver<Result<Bytes, peers::CallError>>, Arc<UnsupportedPeers>, Arc<Broker>),
+    Sent(oneshot::Receiver<Result<Bytes, CallError>>),
 }
 
 /// How much a count grew in a second. `None` without an earlier count; a process that began anew counts from 0.

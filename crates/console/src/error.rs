@@ -4,7 +4,6 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use ottla_client::failure::Failure;
 use ottla_protocol::ErrorCode;
-use serde_json::json;
 
 /// A status, and a sentence for people.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -56,7 +55,8 @@ impl From<Failure> for ApiError {
 impl IntoResponse for ApiError {
     fn into_response(self) -> Response {
         let kind = [(header::CONTENT_TYPE, "application/json")];
-        let body = json!({"error": self.message}).to_string();
+        let body =
+            serde_json::to_string(&crate::api::Error { error: self.message }).unwrap_or_default();
         (self.status, kind, body).into_response()
     }
 }

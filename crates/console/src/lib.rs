@@ -9,6 +9,7 @@
 //! What is absent: rights of its own. Whatever a person sees or changes is asked of brokers as that person, or
 //! checked by their access rules.
 
+pub mod api;
 mod audit;
 mod auth;
 mod cluster;
@@ -172,13 +173,13 @@ async fn serve(
         Err(_) => Err(ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, "internal error")),
     };
     match result {
-        Ok(result) => {
+        Ok(response) => {
             let mut headers = HeaderMap::new();
             headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
             headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
-            let cookie = result.cookie.and_then(|cookie| HeaderValue::from_str(&cookie).ok());
+            let cookie = response.cookie.and_then(|cookie| HeaderValue::from_str(&cookie).ok());
             headers.extend(cookie.map(|cookie| (header::SET_COOKIE, cookie)));
-            (headers, format!("{}\n", result.body)).into_response()
+            (headers, response.body + "\n").into_response()
         }
         Err(error) => error.into_response(),
     }

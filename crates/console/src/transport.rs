@@ -195,19 +195,18 @@ impl PeerConnection {
     async fn round_trip(&mut self, frame: Bytes) -> Outcome<Bytes> {
         let Dialer { broker, identity, unsupported_peers, may_use_node_identity } = &self.dialer;
         let node = self.node;
+        let unreachable =
+            |error| Failure::Unreachable(format!("failed to query node {node}: {error}"));
+        let no_response = |_| Err(CallError::NoAnswer(format!("node {node} did not respond")));
         if !unsupported_peers.contains(broker, node) {
             let (sender, response) = oneshot::channel();
             broker.ask_for((node, identity), frame.clone(), PEER_TIMEOUT, |response| {
                 let _ = sender.send(response);
             });
-            match response.await.unwrap_or_else(|_| Err(CallError::NoAnswer(no_response(node)))) {
+            match response.await.unwrap_or_else(no_response) {
                 Ok(response) => return open_envelope(response),
                 Err(CallError::Disconnected(_)) => unsupported_peers.insert(broker, node),
-                Err(error) => {
-                    return Err(Failure::Unreachable(format!(
-                        "failed to query node {node}: {error}"
-                    )));
-                }
+                Err(error) => return Err(unreachable(error)),
             }
         }
         if !may_use_node_identity {
@@ -223,15 +222,8 @@ impl PeerConnection {
         broker.ask_node(node, sized.freeze(), PEER_TIMEOUT, |response| {
             let _ = sender.send(response);
         });
-        let response =
-            response.await.unwrap_or_else(|_| Err(CallError::NoAnswer(no_response(node))));
-        response
-            .map_err(|error| Failure::Unreachable(format!("failed to query node {node}: {error}")))
+        response.await.unwrap_or_else(no_response).map_err(unreachable)
     }
-}
-
-fn no_response(node: BrokerId) -> String {
-    format!("node {node} did not respond")
 }
 
 /// What is in the answer to an Envelope.

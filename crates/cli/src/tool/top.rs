@@ -1,11 +1,12 @@
-//! `ottla top`: what the console shows first, in a terminal.
+//! `ottla top`: the console's overview in a terminal.
 
 use std::io::IsTerminal;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args as ClapArgs;
-use serde_json::{Value, json};
+use ottla_console::api::{Client, Overview, Page};
+use serde_json::{Value, from_value, json};
 
 use super::admin::Admin;
 use super::block_on;
@@ -25,8 +26,8 @@ Examples:
   ottla top --once -o json";
 
 const CLEAR_SCREEN: &str = "\x1b[H\x1b[2J";
-/// Clients that are shown.
-const CLIENTS: usize = 5;
+/// The most clients that the table lists.
+const CLIENTS_MAX: usize = 5;
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct TopArgs {
@@ -48,86 +49,91 @@ pub(crate) struct TopArgs {
 }
 
 pub(crate) fn run(args: &TopArgs) -> Outcome {
-    let every = Duration::try_from_secs_f64(args.interval).map_err(|_| {
+    let interval = Duration::try_from_secs_f64(args.interval).map_err(|_| {
         Failure::Usage(format!("--interval {} is not a valid duration", args.interval))
     })?;
     let settings = args.client_config.as_deref().filter(|path| !path.as_os_str().is_empty());
     let mut console = Admin::new(&args.admin, settings)?;
     let mut out = Out::new(args.output);
-    let screen = args.output == Format::Table && std::io::stdout().is_terminal();
-    if args.once || !screen {
-        // Rates are made of two looks.
-        look(&mut console)?;
-        std::thread::sleep(every);
-        return show(&mut out, &look(&mut console)?);
+    let is_interactive = args.output == Format::Table && std::io::stdout().is_terminal();
+    if args.once || !is_interactive {
+        // The node needs two samples to compute rates.
+        fetch(&mut console)?;
+        std::thread::sleep(interval);
+        let (overview, clients) = fetch(&mut console)?;
+        return show(&mut out, overview, clients);
     }
     block_on(until_signal(async {
         loop {
-            let seen = look(&mut console)?;
+            let (overview, clients) = fetch(&mut console)?;
             out.raw(CLEAR_SCREEN.as_bytes())?;
-            show(&mut out, &seen)?;
+            show(&mut out, overview, clients)?;
             out.flush()?;
-            tokio::time::sleep(every).await;
+            tokio::time::sleep(interval).await;
         }
     }))?
 }
 
-fn look(console: &mut Admin) -> Outcome<Value> {
-    let mut seen = console.view("overview")?;
-    // Who may not see the cluster sees the topics all the same.
-    let clients = console.view(&format!("clients?limit={CLIENTS}"));
-    let clients = clients
-        .map_or(Value::Null, |mut page| page.get_mut("rows").map_or(Value::Null, Value::take));
-    if let Some(members) = seen.as_object_mut() {
-        members.insert("clients".to_owned(), clients);
+/// The overview and the busiest clients, as the node sent them.
+fn fetch(console: &mut Admin) -> Outcome<(Value, Option<Vec<Value>>)> {
+    let overview = console.view("overview")?;
+    // Listing clients needs Describe on the cluster; the overview does not.
+    let clients = console.view(&format!("clients?limit={CLIENTS_MAX}")).ok();
+    let clients = clients.and_then(|page| from_value::<Page<Value>>(page).ok());
+    Ok((overview, clients.map(|page| page.rows)))
+}
+
+fn show(out: &mut Out, mut overview: Value, clients: Option<Vec<Value>>) -> Outcome {
+    if out.format == Format::Table {
+        let invalid = |_| Failure::Failed("the server is not an Ottla console".to_owned());
+        let clients: Option<Vec<Client>> = from_value(clients.into()).map_err(invalid)?;
+        let overview = from_value(overview).map_err(invalid)?;
+        return out.text(&text(&overview, &clients.unwrap_or_default()));
     }
-    Ok(seen)
+    // JSON and YAML have exactly the fields that the node sent, whatever its release.
+    if let Some(fields) = overview.as_object_mut() {
+        fields.insert("clients".to_owned(), clients.into());
+    }
+    out.report(&overview, String::new)
 }
 
-fn show(out: &mut Out, seen: &Value) -> Outcome {
-    out.report(seen, || text(seen))
-}
-
-fn text(seen: &Value) -> String {
-    let list = |name: &str| seen.get(name).and_then(Value::as_array).cloned().unwrap_or_default();
-    let traffic = at(seen, "/traffic");
+fn text(overview: &Overview, clients: &[Client]) -> String {
     let mut text = format!(
         "Cluster {}: {} brokers, {} topics, {} groups. In {}, {} records/s; out {}\n\n",
-        at(seen, "/cluster").as_str().unwrap_or_default(),
-        at(seen, "/brokers"),
-        at(seen, "/topics"),
-        at(seen, "/groups"),
-        rate(at(traffic, "/bytes_in")),
-        number(at(traffic, "/records_in")),
-        rate(at(traffic, "/bytes_out")),
+        overview.cluster,
+        overview.brokers,
+        overview.topics,
+        overview.groups,
+        rate(overview.traffic.bytes_in),
+        number(overview.traffic.records_in),
+        rate(overview.traffic.bytes_out),
     );
-    for mark in list("marks") {
-        let sign = if at(&mark, "/grave") == &Value::Bool(true) { 'X' } else { '!' };
-        let sentence = escape(at(&mark, "/sentence").as_str().unwrap_or_default());
-        text.push_str(&format!("{sign} {sentence}\n"));
+    for issue in &overview.health_issues {
+        let sign = if issue.critical { 'X' } else { '!' };
+        text.push_str(&format!("{sign} {}\n", escape(&issue.message)));
     }
-    let nodes = list("nodes").into_iter().map(|node| {
-        let cpu = at(&node, "/cpu").as_f64().map(|cpu| format!("{:.1} %", cpu * 100.0));
+    let nodes = overview.nodes.iter().map(|node| {
         json!({
-            "node": at(&node, "/id"), "state": at(&node, "/state"), "leads": at(&node, "/leads"), "cpu": cpu,
-            "requests/s": number(at(&node, "/requests")),
-            "memory": size(at(&node, "/process/resident_bytes")),
+            "node": node.id, "state": node.state, "leads": node.leader_count,
+            "cpu": node.cpu.map(|cpu| format!("{:.1} %", cpu * 100.0)),
+            "requests/s": number(node.request_rate),
+            "memory": node.process.as_ref().map(|process| size(process.resident_bytes as f64)),
         })
     });
-    let topics = list("busiest").into_iter().map(|topic| {
+    let topics = overview.busiest.iter().map(|topic| {
         json!({
-            "topic": at(&topic, "/name"), "records/s": number(at(&topic, "/records_in")),
-            "in": rate(at(&topic, "/bytes_in")), "out": rate(at(&topic, "/bytes_out")),
+            "topic": topic.name, "records/s": number(topic.traffic.records_in),
+            "in": rate(topic.traffic.bytes_in), "out": rate(topic.traffic.bytes_out),
         })
     });
-    let groups = list("behind").into_iter().map(
-        |group| json!({"group": at(&group, "/id"), "state": at(&group, "/state"), "behind": at(&group, "/lag")}),
-    );
-    let clients = list("clients").into_iter().map(|client| {
+    let groups = (overview.lagging_groups.iter())
+        .map(|group| json!({"group": group.id, "state": group.state, "behind": group.lag}));
+    // The node counts bytes from the broker's side; the table shows them from the client's.
+    let clients = clients.iter().map(|Client { connection, error, .. }| {
         json!({
-            "client": at(&client, "/client_id"), "address": at(&client, "/address"),
-            "sent": size(at(&client, "/received")), "received": size(at(&client, "/sent")),
-            "refused": at(&client, "/error"),
+            "client": connection.client_id, "address": connection.address,
+            "sent": size(connection.received as f64), "received": size(connection.sent as f64),
+            "refused": error,
         })
     });
     for (columns, rows) in [
@@ -144,22 +150,16 @@ fn text(seen: &Value) -> String {
     text
 }
 
-/// A member, which may be missing.
-fn at<'a>(value: &'a Value, path: &str) -> &'a Value {
-    value.pointer(path).unwrap_or(&Value::Null)
+fn number(value: Option<f64>) -> String {
+    value.map_or_else(|| "-".to_owned(), |number| format!("{number:.0}"))
 }
 
-fn number(value: &Value) -> String {
-    value.as_f64().map_or_else(|| "-".to_owned(), |number| format!("{number:.0}"))
+fn rate(bytes: Option<f64>) -> String {
+    format!("{}/s", bytes.map_or_else(|| "-".to_owned(), size))
 }
 
-fn rate(value: &Value) -> String {
-    format!("{}/s", size(value))
-}
-
-/// Bytes for people.
-fn size(value: &Value) -> String {
-    let Some(mut number) = value.as_f64() else { return "-".to_owned() };
+/// Formats a number of bytes with a binary unit.
+fn size(mut number: f64) -> String {
     for unit in ["B", "KiB", "MiB", "GiB"] {
         if number < 1024.0 {
             return format!("{number:.0} {unit}");
@@ -174,14 +174,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_node_tells_is_shown_in_tables() {
-        let seen = json!({
+    fn an_overview_with_missing_fields_is_shown_in_tables() {
+        let snapshot = json!({
             "cluster": "c", "brokers": 1, "topics": 2, "groups": 1,
             "traffic": {"bytes_in": 2048.0, "records_in": 9.6, "bytes_out": null},
             "marks": [{"grave": true, "sentence": "the disk is full"}],
             "behind": [{"id": "g", "state": "Stable", "lag": 7}],
         });
-        let text = text(&seen);
+        let text = text(&from_value(snapshot).unwrap(), &[]);
         for want in
             ["In 2 KiB/s, 10 records/s; out -/s", "X the disk is full", "g      Stable    7"]
         {

@@ -1,34 +1,24 @@
-//! Users, access rules and quotas.
+//! `GET access`: SCRAM users, ACLs and quotas.
 
 use ottla_client::acls::EVERY;
 use ottla_client::{quotas, users};
-use serde_json::{Value, json};
 
 use super::{Context, Handled};
+use crate::api::{Access, Quota, QuotaComponent, QuotaValue, ScramUser};
 
-pub(super) async fn get(ctx: Context<'_>) -> Handled {
+pub(super) async fn get(ctx: Context<'_>) -> Handled<Access> {
     let mut kafka = ctx.kafka().await?;
-    let has_rules = ctx.console.cluster.broker.has_authorizer();
+    let has_authorizer = ctx.console.cluster.broker.has_authorizer();
     let users = users::describe(&mut kafka, None).await?.into_iter().map(|(name, credentials)| {
-        let ways = credentials.iter().map(|credential| credential.name());
-        json!({"name": name, "mechanisms": ways.collect::<Vec<_>>()})
+        ScramUser { name, mechanisms: credentials.iter().map(|one| one.name()).collect() }
     });
-    let users: Vec<Value> = users.collect();
-    let rules = if has_rules { kafka.acls(&EVERY).await? } else { Vec::new() };
-    let rules = rules.iter().map(|rule| rule.to_string());
-    let rules: Vec<String> = rules.collect();
-    let quotas = quotas::describe(&mut kafka, &[], false).await?.into_iter().map(|quota| {
-        let part = |(kind, name): (String, Option<String>)| json!({"kind": kind, "name": name});
-        let value = |(key, value): (String, f64)| json!({"key": key, "value": value});
-        json!({
-            "of": quota.entity.into_iter().map(part).collect::<Vec<_>>(),
-            "values": quota.values.into_iter().map(value).collect::<Vec<_>>(),
-        })
+    let users = users.collect();
+    let acls = if has_authorizer { kafka.acls(&EVERY).await? } else { Vec::new() };
+    let acls = acls.iter().map(ToString::to_string).collect();
+    let component = |(kind, name)| QuotaComponent { kind, name };
+    let quotas = quotas::describe(&mut kafka, &[], false).await?.into_iter().map(|quota| Quota {
+        entity: quota.entity.into_iter().map(component).collect(),
+        values: quota.values.into_iter().map(|(key, value)| QuotaValue { key, value }).collect(),
     });
-    Ok(json!({
-        "has_rules": has_rules,
-        "users": users,
-        "rules": rules,
-        "quotas": quotas.collect::<Vec<_>>(),
-    }))
+    Ok(Access { has_authorizer, users, acls, quotas: quotas.collect() })
 }

@@ -1,62 +1,40 @@
-//! Who is connected.
+//! `GET clients`: the open connections of all brokers.
 
 use std::cmp::Reverse;
 
 use ottla_security::{Operation, Resource};
-use serde_json::json;
 
 use super::{Context, Handled};
+use crate::api::{Client, Clients, Connection};
 use crate::error::ApiError;
-use crate::reports::clients::Client;
+use crate::reports::clients::ClientReport;
 
-pub(super) async fn list(ctx: Context<'_>) -> Handled {
+pub(super) async fn list(ctx: Context<'_>) -> Handled<Clients> {
     ctx.check(Operation::Describe, Resource::Cluster)?;
     let cluster = &ctx.console.cluster;
     let now = cluster.broker.env().now().wall.0;
-    let mut rows: Vec<(i32, Client)> = Vec::new();
-    let mut silent = Vec::new();
-    for (node, reports) in cluster.clients().await {
-        match reports {
-            Ok(clients) => rows.extend(clients.into_iter().map(|client| (node, client))),
-            Err(_) => silent.push(node),
+    let row = |node, ClientReport { connection, throttled_until, error }| {
+        let (error_at, error) = error.unzip();
+        Client { node, connection, throttle_ms: (throttled_until - now).max(0), error, error_at }
+    };
+    let (mut rows, mut missing_nodes) = (Vec::new(), Vec::new());
+    for (node, report) in cluster.clients().await {
+        match report {
+            Ok(clients) => rows.extend(clients.into_iter().map(|client| row(node, client))),
+            Err(_) => missing_nodes.push(node),
         }
     }
-    rows.retain(|(_, client)| {
-        let Client { client_id, user, address, software, .. } = client;
+    rows.retain(|row| {
+        let Connection { client_id, user, address, software, .. } = &row.connection;
         ctx.matches_search(&[client_id, user, address, software])
     });
     match ctx.request.param("sort").unwrap_or("traffic") {
-        "traffic" => rows.sort_by_key(|(_, client)| Reverse(client.received + client.sent)),
-        "requests" => rows.sort_by_key(|(_, client)| Reverse(client.requests)),
-        "client_id" => rows.sort_by(|a, b| a.1.client_id.cmp(&b.1.client_id)),
-        "last" => rows.sort_by_key(|(_, client)| Reverse(client.last)),
-        "error" => {
-            rows.sort_by_key(|(_, client)| Reverse(client.error.as_ref().map(|(at, _)| *at)));
-        }
+        "traffic" => rows.sort_by_key(|row| Reverse(row.connection.received + row.connection.sent)),
+        "requests" => rows.sort_by_key(|row| Reverse(row.connection.requests)),
+        "client_id" => rows.sort_by(|a, b| a.connection.client_id.cmp(&b.connection.client_id)),
+        "last" => rows.sort_by_key(|row| Reverse(row.connection.last)),
+        "error" => rows.sort_by_key(|row| Reverse(row.error_at)),
         other => return Err(ApiError::bad_request(format!("unknown sort column {other}"))),
     }
-    let mut page = ctx.page(rows, |(node, client)| {
-        json!({
-            "node": node,
-            "id": client.id,
-            "address": client.address,
-            "listener": client.listener,
-            "user": client.user,
-            "client_id": client.client_id,
-            "software": client.software,
-            "since": client.since,
-            "last": client.last,
-            "received": client.received,
-            "sent": client.sent,
-            "requests": client.requests,
-            "paused_ms": (client.paused_until - now).max(0),
-            "error": client.error.as_ref().map(|(_, describe_replicas)| describe_replicas),
-            "error_at": client.error.as_ref().map(|(at, _)| at),
-        })
-    })?;
-    if let Some(members) = page.as_object_mut() {
-        // Their connections are not told.
-        members.insert("silent".into(), silent.into());
-    }
-    Ok(page)
+    Ok(Clients { page: ctx.page(rows, |row| row)?, missing_nodes })
 }

@@ -7,9 +7,9 @@ use ottla_client::reset::{Scope, To, apply, plan};
 use ottla_protocol::ids::Timestamp;
 use ottla_security::{Operation, Resource};
 use serde::Deserialize;
-use serde_json::{Value, json};
 
 use super::{Context, Handled, lag_causes};
+use crate::api::{GroupDetail, GroupPartition, Member, OffsetChange, OffsetReset};
 use crate::audit::Action;
 use crate::error::ApiError;
 use crate::reports::positions::{PartitionOffset, PartitionState};
@@ -27,7 +27,7 @@ impl PartitionLag {
     }
 
     /// How old the first record is that was not read, in seconds.
-    fn seconds(&self, now: Timestamp) -> Option<i64> {
+    fn lag_seconds(&self, now: Timestamp) -> Option<i64> {
         if self.lag() == 0 {
             return Some(0);
         }
@@ -35,7 +35,7 @@ impl PartitionLag {
     }
 }
 
-pub(super) async fn get(ctx: Context<'_>, id: &str) -> Handled {
+pub(super) async fn get(ctx: Context<'_>, id: &str) -> Handled<GroupDetail> {
     let cluster = &ctx.console.cluster;
     let mut kafka = ctx.kafka().await?;
     let mut group = kafka.describe_any_group(id).await?;
@@ -47,58 +47,53 @@ pub(super) async fn get(ctx: Context<'_>, id: &str) -> Handled {
         member.partitions.retain(|partition| ctx.may_describe_topic(&partition.topic));
     }
     let rows = rows(&mut kafka, &group).await?;
-    let place = |row: &Row| PartitionOffset {
+    let target = |row: &Row| PartitionOffset {
         topic: row.partition.topic.clone(),
         partition: row.partition.partition,
         offset: row.committed.as_ref().map_or(-1, |committed| committed.offset),
     };
-    let places: Vec<_> = rows.iter().map(place).collect();
-    let states = cluster.positions(&places).await;
+    let targets: Vec<_> = rows.iter().map(target).collect();
+    let states = cluster.positions(&targets).await;
     let partitions: Vec<_> =
         rows.into_iter().zip(states).map(|(row, state)| PartitionLag { row, state }).collect();
     let now = cluster.broker.env().now().wall;
     let lag_causes = lag_causes::find(ctx, &mut kafka, &group, &partitions).await;
     let mut lags: BTreeMap<&str, i64> = BTreeMap::new();
-    for partition_lag in &partitions {
-        if let Some(member) = &partition_lag.row.member {
-            *lags.entry(&member.id).or_default() += partition_lag.lag();
+    for entry in &partitions {
+        if let Some(member) = &entry.row.member {
+            *lags.entry(&member.id).or_default() += entry.lag();
         }
     }
-    let members = group.members.iter().map(|member| {
-        json!({
-            "id": member.id,
-            "client_id": member.client_id,
-            "host": member.host.trim_start_matches('/'),
-            "instance": member.instance,
-            "partitions": member.partitions.len(),
-            "lag": lags.get(&*member.id).copied().unwrap_or(0),
-        })
+    let members = group.members.into_iter().map(|member| Member {
+        lag: lags.get(&*member.id).copied().unwrap_or(0),
+        id: member.id,
+        client_id: member.client_id,
+        host: member.host.trim_start_matches('/').to_owned(),
+        instance: member.instance,
+        partitions: member.partitions.len(),
     });
-    let partitions = partitions.iter().map(|partition_lag| {
-        let Row { partition, committed, end, member, .. } = &partition_lag.row;
-        json!({
-            "topic": partition.topic,
-            "partition": partition.partition,
-            "committed": committed.as_ref().map(|committed| committed.offset),
-            "end": end,
-            "lag": partition_lag.row.lag(),
-            "seconds": partition_lag.seconds(now),
-            "member": member.as_ref().map(|member| &member.id),
-        })
+    let rows = partitions.iter().map(|entry @ PartitionLag { row, .. }| GroupPartition {
+        topic: row.partition.topic.clone(),
+        partition: row.partition.partition,
+        committed: row.committed.as_ref().map(|committed| committed.offset),
+        end: row.end,
+        lag: row.lag(),
+        lag_seconds: entry.lag_seconds(now),
+        member: row.member.as_ref().map(|member| member.id.clone()),
     });
-    Ok(json!({
-        "id": group.id,
-        "kind": group.kind,
-        "state": group.state,
-        "assignor": group.assignor,
-        "coordinator": group.coordinator,
-        "lag": partitions.iter().map(PartitionLag::lag).sum::<i64>(),
-        "seconds": partitions.iter().filter_map(|partition_lag| partition_lag.seconds(now)).max(),
-        "holds": lag_causes,
-        "members": members.collect::<Vec<Value>>(),
-        "partitions": partitions.collect::<Vec<Value>>(),
-        "may_reset": ctx.may(Operation::Read, Resource::Group(id)),
-    }))
+    Ok(GroupDetail {
+        id: group.id,
+        kind: group.kind,
+        state: group.state,
+        assignor: group.assignor,
+        coordinator: group.coordinator,
+        lag: partitions.iter().map(PartitionLag::lag).sum(),
+        lag_seconds: partitions.iter().filter_map(|entry| entry.lag_seconds(now)).max(),
+        lag_causes,
+        members: members.collect(),
+        partitions: rows.collect(),
+        may_reset: ctx.may(Operation::Read, Resource::Group(id)),
+    })
 }
 
 /// Where a group is to go on.
@@ -114,7 +109,7 @@ struct Reset {
     apply: bool,
 }
 
-pub(super) async fn reset(ctx: Context<'_>, id: &str) -> Handled {
+pub(super) async fn reset(ctx: Context<'_>, id: &str) -> Handled<OffsetReset> {
     let reset: Reset = ctx.request.json()?;
     if reset.to.starts_with("file") {
         return Err(ApiError::bad_request("to reset offsets from a file, use `ottla group reset`"));
@@ -127,22 +122,25 @@ pub(super) async fn reset(ctx: Context<'_>, id: &str) -> Handled {
     }
 }
 
-async fn plan_and_apply(ctx: Context<'_>, id: &str, reset: &Reset, to: &To) -> Handled {
+async fn plan_and_apply(
+    ctx: Context<'_>,
+    id: &str,
+    reset: &Reset,
+    to: &To,
+) -> Handled<OffsetReset> {
     let topic = reset.topic.clone().filter(|topic| !topic.is_empty());
     let scopes: Vec<Scope> = topic.into_iter().map(Scope::of).collect();
     let mut kafka = ctx.kafka().await?;
-    let moves = plan(&mut kafka, id, (&scopes, to), None).await?;
+    let changes = plan(&mut kafka, id, (&scopes, to), None).await?;
     if reset.apply {
-        apply(&mut kafka, id, &moves).await?;
+        apply(&mut kafka, id, &changes).await?;
     }
-    let rows = moves.iter().map(|one| {
-        json!({
-            "topic": one.partition.topic,
-            "partition": one.partition.partition,
-            "from": one.from,
-            "to": one.to,
-            "note": one.note(),
-        })
+    let rows = changes.into_iter().map(|change| OffsetChange {
+        note: change.note(),
+        topic: change.partition.topic,
+        partition: change.partition.partition,
+        from: change.from,
+        to: change.to,
     });
-    Ok(json!({"applied": reset.apply, "rows": rows.collect::<Vec<Value>>()}))
+    Ok(OffsetReset { applied: reset.apply, rows: rows.collect() })
 }

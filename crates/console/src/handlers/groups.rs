@@ -1,22 +1,22 @@
-//! The groups.
+//! `GET groups`: the list of groups, from the coordinators' reports.
 
 use std::cmp::Reverse;
 
 use ottla_security::{Operation, Resource};
-use serde_json::json;
 
 use super::{Context, Handled};
+use crate::api::{GroupRow, GroupSummary, Page};
 use crate::error::ApiError;
-use crate::reports::groups::Group;
 
-/// The groups that the visitor may know of, by id, with only the topics that the visitor may describe.
-pub(super) async fn rows(ctx: Context<'_>) -> Vec<Group> {
-    let reports = ctx.console.cluster.groups().await;
-    let all = reports.latest.values().flatten().flatten();
-    let seen = all.filter(|group| ctx.may(Operation::Describe, Resource::Group(&group.id)));
-    let mut groups: Vec<Group> = seen.cloned().collect();
+/// The groups that the caller may describe, sorted by id. Topics that the caller may not describe are
+/// removed, along with their share of the lag.
+pub(super) async fn visible(ctx: Context<'_>) -> Vec<GroupSummary> {
+    let samples = ctx.console.cluster.groups().await;
+    let all = samples.latest.values().flatten().flatten();
+    let visible = all.filter(|group| ctx.may(Operation::Describe, Resource::Group(&group.id)));
+    let mut groups: Vec<_> = visible.cloned().collect();
     groups.sort_by(|a, b| a.id.cmp(&b.id));
-    // While a coordinator moves both nodes may tell of its groups.
+    // While a coordinator moves, both nodes may report its groups.
     groups.dedup_by(|a, b| a.id == b.id);
     for group in &mut groups {
         let hidden = group.topics.extract_if(.., |topic, _| !ctx.may_describe_topic(topic));
@@ -25,8 +25,8 @@ pub(super) async fn rows(ctx: Context<'_>) -> Vec<Group> {
     groups
 }
 
-pub(super) async fn list(ctx: Context<'_>) -> Handled {
-    let mut groups = rows(ctx).await;
+pub(super) async fn list(ctx: Context<'_>) -> Handled<Page<GroupRow>> {
+    let mut groups = visible(ctx).await;
     groups.retain(|group| ctx.matches_search(&[&group.id]));
     match ctx.request.param("sort").unwrap_or("id") {
         "id" => {}
@@ -36,14 +36,8 @@ pub(super) async fn list(ctx: Context<'_>) -> Handled {
         other => return Err(ApiError::bad_request(format!("unknown sort column {other}"))),
     }
     ctx.page(groups, |group| {
-        json!({
-            "id": group.id,
-            "kind": group.kind,
-            "state": group.state,
-            "members": group.members,
-            "lag": group.lag,
-            "unknown": group.unknown_lag_partitions,
-            "topics": group.topics.len(),
-        })
+        let GroupSummary { id, kind, state, members, lag, unknown_lag_partitions, .. } = group;
+        let topics = group.topics.len();
+        GroupRow { id, kind, state, members, lag, unknown_lag_partitions, topics }
     })
 }

@@ -1,17 +1,18 @@
 //! What holds a group back.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use ottla_client::group::{Group, GroupMember};
 use ottla_client::transactions::{Found, find as find_transactions, hangs};
 use ottla_client::{Cluster as Kafka, TopicPartition};
 use ottla_protocol::ids::{BrokerId, PartitionIndex};
-use serde::Serialize;
 
 use super::Context;
 use super::group::PartitionLag;
-use super::health::describe_replicas;
-use crate::reports::clients::Client;
+use super::health::{Degraded, degradation, describe_replicas};
+use crate::api::{GroupSummary, LagCause};
+use crate::cluster::ByNode;
+use crate::reports::clients::ClientReport;
 use crate::reports::groups::Commit;
 
 /// Most partitions whose transactions are looked up.
@@ -25,22 +26,13 @@ const FREQUENT_REBALANCES: i32 = 3;
 /// What one member has to read, of all that the group has: more shows that it is slower than the others.
 const SLOW_SHARE: f64 = 0.8;
 
-/// One cause.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub(super) struct LagCause {
-    /// node, transaction, throttle, member, rebalance, nobody or pace.
-    pub(super) cause: &'static str,
-    #[serde(rename = "sentence")]
-    pub(super) message: String,
-}
-
 /// What is known of a group that has records to read.
 struct Evidence<'a> {
     group: &'a Group,
     partitions: &'a [PartitionLag],
     now: i64,
     transactions: Vec<Found>,
-    clients: Vec<Client>,
+    clients: Vec<ClientReport>,
     commits: Vec<Commit>,
     /// Changes of its members, and over how many seconds.
     changes: (i32, i64),
@@ -56,7 +48,7 @@ pub(super) async fn find(
     partitions: &[PartitionLag],
 ) -> Vec<LagCause> {
     let cluster = &ctx.console.cluster;
-    let mut causes = offline(ctx, partitions);
+    let mut causes = offline_partitions(ctx, partitions);
     let blocked: Vec<TopicPartition> = partitions
         .iter()
         .filter(|entry| is_blocked_by_transaction(entry))
@@ -69,10 +61,10 @@ pub(super) async fn find(
         false => find_transactions(kafka, &blocked, (None, true)).await.unwrap_or_default(),
     };
     let clients = cluster.clients().await;
-    let clients: Vec<Client> = clients.into_values().flatten().flatten().collect();
+    let clients: Vec<ClientReport> = clients.into_values().flatten().flatten().collect();
     let commits = cluster.commits(BrokerId(group.coordinator), &group.id).await;
     let samples = cluster.groups().await;
-    let lag_in = |reports: &crate::cluster::ByNode<Vec<crate::reports::groups::Group>>| {
+    let lag_in = |reports: &ByNode<Vec<GroupSummary>>| {
         let mut all = reports.values().flatten().flatten();
         all.find(|one| one.id == group.id).map(|one| one.lag)
     };
@@ -93,28 +85,23 @@ pub(super) async fn find(
 }
 
 /// Partitions that nobody leads: their readers wait.
-fn offline(ctx: Context<'_>, partitions: &[PartitionLag]) -> Vec<LagCause> {
+fn offline_partitions(ctx: Context<'_>, partitions: &[PartitionLag]) -> Vec<LagCause> {
     let image = ctx.console.cluster.broker.image();
-    let is_down = |id: i32| !image.is_alive(BrokerId(id));
-    let mut by_replicas: BTreeMap<BTreeSet<i32>, Vec<String>> = BTreeMap::new();
+    let mut by_replicas: BTreeMap<_, Vec<String>> = BTreeMap::new();
     for entry in partitions {
         let TopicPartition { topic, partition } = &entry.row.partition;
         let Some(topic) = image.topic(topic) else { continue };
         let Some(found) = topic.partition(PartitionIndex(*partition)) else { continue };
-        if found.leader().is_none_or(|leader| !image.is_alive(leader)) {
-            let nodes = found.replicas.iter().map(|id| id.0).collect();
+        if let Some(Degraded::Offline(nodes)) = degradation(&image, found) {
             by_replicas.entry(nodes).or_default().push(entry.row.partition.to_string());
         }
     }
-    let cause = |(nodes, names): (BTreeSet<i32>, Vec<String>)| LagCause {
-        cause: "node",
-        message: format!(
-            "{} cannot be read: {}",
-            abbreviate(&names),
-            describe_replicas(&nodes, is_down)
-        ),
-    };
-    by_replicas.into_iter().map(cause).collect()
+    let causes = by_replicas.iter().map(|(nodes, names)| {
+        let reason = describe_replicas(nodes, |id| image.is_alive(id));
+        let message = format!("{} cannot be read: {reason}", abbreviate(names));
+        LagCause { cause: "node", message }
+    });
+    causes.collect()
 }
 
 /// Whether the group stands where an open transaction begins.
@@ -199,12 +186,12 @@ impl Evidence<'_> {
 
     fn throttle(&self, member: &GroupMember) -> Option<LagCause> {
         let host = member.host.trim_start_matches('/');
-        let is_of = |client: &&Client| {
+        let is_member = |ClientReport { connection: client, .. }: &&ClientReport| {
             let address = client.address.rsplit_once(':').map_or("", |(address, _)| address);
             client.client_id == member.client_id && address.trim_matches(['[', ']']) == host
         };
-        let mut clients = self.clients.iter().filter(is_of);
-        clients.find(|client| client.paused_until > self.now - THROTTLED_MS)?;
+        let mut clients = self.clients.iter().filter(is_member);
+        clients.find(|client| client.throttled_until > self.now - THROTTLED_MS)?;
         Some(LagCause {
             cause: "throttle",
             message: format!(
@@ -347,11 +334,14 @@ mod tests {
         let commits = [commit(0, 200_000), commit(1, 5)];
         let stuck = causes(|evidence| evidence.commits = commits.to_vec(), [50, 50]);
         assert!(stuck[0].message.contains("committed nothing for 3 min"), "{stuck:?}");
-        let client = |client_id: &str, until| Client {
-            client_id: client_id.to_owned(),
-            address: "10.0.0.1:5".to_owned(),
-            paused_until: until,
-            ..Client::default()
+        let client = |client_id: &str, until| ClientReport {
+            connection: crate::api::Connection {
+                client_id: client_id.to_owned(),
+                address: "10.0.0.1:5".to_owned(),
+                ..Default::default()
+            },
+            throttled_until: until,
+            ..ClientReport::default()
         };
         let clients = [client("client-a", 0), client("client-b", NOW + 100)];
         let throttled = causes(|evidence| evidence.clients = clients.to_vec(), [10, 10]);

@@ -14,12 +14,11 @@ use ottla_client::consume::{Fetcher, Next, Sink};
 use ottla_client::failure::Outcome;
 use ottla_client::offsets::{At, Isolation};
 use ottla_client::{Cluster as Kafka, TopicPartition};
-use ottla_protocol::ids::Monotonic;
-use ottla_protocol::ids::Offset;
+use ottla_protocol::ids::{Monotonic, Offset};
 use ottla_protocol::records::{BatchView, Record, TimestampType};
-use serde_json::{Value, json};
 
 use super::{Context, Handled, Request};
+use crate::api::{self, Header, Payload, Records};
 use crate::error::ApiError;
 use crate::schemas::{Described, Registry};
 
@@ -62,7 +61,7 @@ struct Range {
     limit: usize,
 }
 
-pub(super) async fn read(ctx: Context<'_>, topic: &str) -> Handled {
+pub(super) async fn read(ctx: Context<'_>, topic: &str) -> Handled<Records> {
     let (request, broker) = (ctx.request, &ctx.console.cluster.broker);
     ctx.console.authenticator.check_may_read_records(ctx.caller, request.peer)?;
     let mut kafka = ctx.kafka().await?;
@@ -85,7 +84,7 @@ pub(super) async fn read(ctx: Context<'_>, topic: &str) -> Handled {
         ends: &ends,
     };
     let mut fetcher = Fetcher::new(range.from, isolation);
-    while left(&fetcher.positions, &ends) > 0 && !found.is_done() {
+    while remaining(&fetcher.positions, &ends) > 0 && !found.is_done() {
         // What is done is not fetched again.
         fetcher.forget(|partition, offset| ends.get(partition).is_none_or(|end| offset >= *end));
         if fetcher.poll(&mut kafka, Duration::ZERO, &mut found).await? == Next::Enough {
@@ -94,31 +93,25 @@ pub(super) async fn read(ctx: Context<'_>, topic: &str) -> Handled {
     }
     let mut next: Offsets = ends.clone();
     next.extend(fetcher.positions.iter().map(|(partition, offset)| (partition.clone(), *offset)));
-    let scanned = found.scanned;
     if is_newest {
         found.keep_newest();
     }
-    let rows = found.rows;
-    let left = left(&next, &ends);
+    let remaining = remaining(&next, &ends);
     let next: Vec<_> = next.iter().map(|(p, offset)| format!("{}:{offset}", p.partition)).collect();
-    Ok(json!({
-        "records": rows.into_iter().map(|found| found.row).collect::<Vec<Value>>(),
-        "next": next.join(","),
-        "scanned": scanned,
-        "left": left,
-    }))
+    let records = found.rows.into_iter().map(|found| found.row).collect();
+    Ok(Records { records, next: next.join(","), scanned: found.scanned, remaining })
 }
 
 /// How many offsets are between positions and ends.
-fn left(positions: &Offsets, ends: &Offsets) -> i64 {
-    let left = |(partition, end): (&TopicPartition, &i64)| {
+fn remaining(positions: &Offsets, ends: &Offsets) -> i64 {
+    let count = |(partition, end): (&TopicPartition, &i64)| {
         positions.get(partition).map_or(0, |offset| (end - offset).max(0))
     };
-    ends.iter().map(left).sum()
+    ends.iter().map(count).sum()
 }
 
 /// What the query wants to be read.
-async fn range(kafka: &mut Kafka, request: &Request, topic: &str) -> Result<Range, ApiError> {
+async fn range(kafka: &mut Kafka, request: &Request, topic: &str) -> Handled<Range> {
     let mut partitions = kafka.partitions_of(&[topic.to_owned()]).await?;
     if let Some(only) = request.number::<i32>("partition")? {
         partitions.retain(|partition| partition.partition == only);
@@ -164,10 +157,10 @@ async fn start_offsets(
     partitions: &[TopicPartition],
     starts: &Offsets,
     ends: &Offsets,
-) -> Result<Offsets, ApiError> {
+) -> Handled<Offsets> {
     let from = request.param("from").unwrap_or_default();
     let (kind, value) = from.split_once(':').unwrap_or((from, ""));
-    let number = || -> Result<i64, ApiError> {
+    let number = || -> Handled<i64> {
         value.parse().map_err(|_| {
             ApiError::bad_request(format!(
                 "invalid from={from}: expected {kind}:N, where N is a number"
@@ -194,7 +187,7 @@ async fn start_offsets(
 }
 
 /// Reads what an answer said to go on with.
-fn parse_offsets(topic: &str, text: &str) -> Result<Offsets, ApiError> {
+fn parse_offsets(topic: &str, text: &str) -> Handled<Offsets> {
     let one = |part: &str| {
         let (partition, offset) = part.split_once(':')?;
         Some((TopicPartition::new(topic, partition.parse().ok()?), offset.parse().ok()?))
@@ -207,9 +200,7 @@ fn parse_offsets(topic: &str, text: &str) -> Result<Offsets, ApiError> {
 
 /// A record as it is shown.
 struct Match {
-    /// Its time, offset and partition.
-    order: (i64, i64, i32),
-    row: Value,
+    row: api::Record,
     size: usize,
 }
 
@@ -243,34 +234,34 @@ impl Collector<'_> {
         partition: &TopicPartition,
         record: &Record<'_>,
         timestamp_type: TimestampType,
-    ) -> Value {
-        let shown = |data: Option<&[u8]>| part(data, self.bytes);
-        let read = |data: Option<&[u8]>| match (data, self.registry) {
-            (Some(data), Some(registry)) => {
-                match registry.describe(data, self.broker.env().monotonic()) {
-                    Some(described) => with_schema(data, described, self.bytes),
-                    None => shown(Some(data)),
-                }
+    ) -> api::Record {
+        let raw = |data: &[u8]| raw_payload(data, self.bytes);
+        let decode = |data: &[u8]| {
+            let now = || self.broker.env().monotonic();
+            match self.registry.and_then(|registry| registry.describe(data, now())) {
+                Some(described) => with_schema(data, described, self.bytes),
+                None => raw(data),
             }
-            _ => shown(data),
         };
-        let headers = record.headers.iter().take(HEADERS_MAX).map(|header| {
-            json!({"key": shown(Some(&header.key)), "value": shown(header.value.as_deref())})
-        });
-        json!({
-            "partition": partition.partition,
-            "offset": record.offset.0,
-            "timestamp": record.timestamp.0,
-            "by_broker": timestamp_type == TimestampType::LogAppendTime,
-            "key": read(record.key.as_deref()),
-            "value": read(record.value.as_deref()),
-            "headers": headers.collect::<Vec<Value>>(),
-            "headers_omitted": record.headers.len().saturating_sub(HEADERS_MAX),
-        })
+        let headers = record.headers.iter().take(HEADERS_MAX);
+        let headers =
+            headers.map(|h| Header { key: raw(&h.key), value: h.value.as_deref().map(raw) });
+        api::Record {
+            partition: partition.partition,
+            offset: record.offset.0,
+            timestamp: record.timestamp.0,
+            is_log_append_time: timestamp_type == TimestampType::LogAppendTime,
+            key: record.key.as_deref().map(decode),
+            value: record.value.as_deref().map(decode),
+            headers: headers.collect(),
+            headers_omitted: record.headers.len().saturating_sub(HEADERS_MAX),
+            too_large_until: None,
+        }
     }
 
     fn keep_newest(&mut self) {
-        self.rows.sort_by_key(|found| Reverse(found.order));
+        self.rows
+            .sort_by_key(|Match { row, .. }| Reverse((row.timestamp, row.offset, row.partition)));
         self.rows.truncate(self.limit);
         self.size = self.rows.iter().map(|found| found.size).sum();
     }
@@ -289,10 +280,9 @@ impl Sink for Collector<'_> {
         self.scanned += 1;
         if self.search.matches(record) {
             let row = self.render(partition, record, timestamp_type);
-            let order = (record.timestamp.0, record.offset.0, partition.partition);
             let size = shown_bytes(record, self.bytes) + decoded_bytes(&row);
             self.size += size;
-            self.rows.push(Match { order, row, size });
+            self.rows.push(Match { row, size });
             if self.is_newest && self.rows.len() >= 2 * self.limit {
                 self.keep_newest();
             }
@@ -319,12 +309,9 @@ impl Sink for Collector<'_> {
         let timestamp = header.max_timestamp;
         let record = Record { offset, timestamp, key: None, value: None, headers: Vec::new() };
         let mut row = self.render(partition, &record, header.timestamp_type());
-        if let Some(row) = row.as_object_mut() {
-            row.insert("too_large_until".to_owned(), (header.next_offset().0 - 1).into());
-        }
+        row.too_large_until = Some(header.next_offset().0 - 1);
         self.size += PART_BYTES;
-        let order = (timestamp.0, offset.0, partition.partition);
-        self.rows.push(Match { order, row, size: PART_BYTES });
+        self.rows.push(Match { row, size: PART_BYTES });
         true
     }
 }
@@ -358,50 +345,51 @@ fn shown_bytes(record: &Record<'_>, bytes: usize) -> usize {
     part(record.key.as_deref()) + part(record.value.as_deref()) + headers.sum::<usize>()
 }
 
-/// What schemas add to a row, which the size of the record does not bound.
-fn decoded_bytes(row: &Value) -> usize {
-    let parts = ["key", "value"].into_iter().filter_map(|name| row.get(name));
-    let decoded = parts.filter(|part| part.get("schema").is_some());
-    decoded.filter_map(|part| part.get("text")?.as_str()).map(str::len).sum()
+/// The bytes of text that schemas add to a row. The size of the record does not bound them.
+fn decoded_bytes(row: &api::Record) -> usize {
+    let decoded = row.key.iter().chain(&row.value).filter(|payload| payload.schema.is_some());
+    decoded.filter_map(|payload| payload.text.as_deref()).map(str::len).sum()
 }
 
-/// The bytes, and what a schema makes of them.
-fn with_schema(data: &[u8], described: Described, bytes: usize) -> Value {
-    let prefix = STANDARD.encode(data.get(..bytes).unwrap_or(data));
-    let (size, schema) = (data.len(), described.schema);
-    match described.value {
+/// The data in base64 and as its schema decodes it, both truncated to `bytes`.
+fn with_schema(data: &[u8], described: Described, bytes: usize) -> Payload {
+    let base64 = Some(STANDARD.encode(data.get(..bytes).unwrap_or(data)));
+    let (text, decode_error) = match described.value {
         Ok(mut text) => {
             text.truncate(text.floor_char_boundary(bytes));
-            json!({"text": text, "base64": prefix, "size": size, "schema": schema})
+            // The size limit of a response counts only the truncated text.
+            text.shrink_to_fit();
+            (Some(text), None)
         }
-        Err(error) => json!({"base64": prefix, "size": size, "schema": schema, "problem": error}),
-    }
+        Err(error) => (None, Some(error)),
+    };
+    Payload { text, base64, size: data.len(), schema: Some(described.schema), decode_error }
 }
 
-/// Bytes as text where they are text, else in base64; the first of many.
-fn part(data: Option<&[u8]>, bytes: usize) -> Value {
-    let Some(data) = data else { return Value::Null };
+/// The first `bytes` of the data: as text if they are UTF-8, otherwise in base64.
+fn raw_payload(data: &[u8], bytes: usize) -> Payload {
     let prefix = data.get(..bytes).unwrap_or(data);
     let text = match std::str::from_utf8(prefix) {
         Ok(text) => Some(text),
-        // Cut in the middle of a letter.
+        // The limit splits a character.
         Err(error) if error.error_len().is_none() && prefix.len() < data.len() => {
             std::str::from_utf8(prefix.get(..error.valid_up_to()).unwrap_or_default()).ok()
         }
         Err(_) => None,
     };
-    match text {
-        Some(text) => json!({"text": text, "size": data.len()}),
-        None => json!({"base64": STANDARD.encode(prefix), "size": data.len()}),
-    }
+    let base64 = text.is_none().then(|| STANDARD.encode(prefix));
+    Payload { text: text.map(str::to_owned), base64, size: data.len(), ..Payload::default() }
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::{Value, json};
+
     use super::*;
 
     #[test]
     fn utf8_is_shown_as_text_and_other_bytes_as_base64() {
+        let part = |data: Option<&[u8]>, bytes| json!(data.map(|data| raw_payload(data, bytes)));
         assert_eq!(part(None, 9), Value::Null);
         assert_eq!(part(Some(b"ab"), 9), json!({"text": "ab", "size": 2}));
         assert_eq!(part(Some("aä".as_bytes()), 2), json!({"text": "a", "size": 3}));
@@ -411,8 +399,8 @@ mod tests {
     #[test]
     fn decoded_text_counts_towards_the_size_of_a_response() {
         let described = Described { schema: 1, value: Ok("x".repeat(5000)) };
-        let row =
-            json!({"key": part(Some(b"k"), 9), "value": with_schema(b"tiny", described, 4096)});
+        let (key, value) = (raw_payload(b"k", 9), with_schema(b"tiny", described, 4096));
+        let row = api::Record { key: Some(key), value: Some(value), ..Default::default() };
         assert_eq!(decoded_bytes(&row), 4096);
     }
 

@@ -21,14 +21,14 @@ use std::time::Duration;
 use axum::http::StatusCode;
 use axum::http::request::Parts;
 use bytes::Bytes;
-use ottla_client::Target;
-use ottla_client::{Access, Cluster as Kafka};
+use ottla_client::{Access, Cluster as Kafka, Target};
 use ottla_security::{Operation, Resource};
 use percent_encoding::percent_decode_str;
+use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde_json::{Value, json};
 
 use crate::Console;
+use crate::api::Page;
 use crate::audit::{self, Action, Outcome};
 use crate::auth::Caller;
 use crate::error::ApiError;
@@ -53,18 +53,12 @@ pub(crate) struct Request {
 
 /// What is answered.
 pub(crate) struct Response {
-    pub(crate) body: Value,
+    pub(crate) body: String,
     /// What the browser is to keep.
     pub(crate) cookie: Option<String>,
 }
 
-impl From<Value> for Response {
-    fn from(body: Value) -> Self {
-        Self { body, cookie: None }
-    }
-}
-
-type Handled = Result<Value, ApiError>;
+type Handled<T> = Result<T, ApiError>;
 
 /// A visitor's look at the cluster.
 #[derive(Clone, Copy)]
@@ -112,14 +106,14 @@ impl Request {
     }
 
     /// A number of the query.
-    fn number<T: std::str::FromStr>(&self, name: &str) -> Result<Option<T>, ApiError> {
+    fn number<T: std::str::FromStr>(&self, name: &str) -> Handled<Option<T>> {
         let invalid =
             |text: &str| ApiError::bad_request(format!("invalid {name}={text}: expected a number"));
         self.param(name).map(|text| text.parse().map_err(|_| invalid(text))).transpose()
     }
 
     /// The body, as a change has it.
-    fn json<T: DeserializeOwned>(&self) -> Result<T, ApiError> {
+    fn json<T: DeserializeOwned>(&self) -> Handled<T> {
         serde_json::from_slice(&self.body)
             .map_err(|error| ApiError::bad_request(format!("invalid request body: {error}")))
     }
@@ -127,17 +121,13 @@ impl Request {
 
 impl Context<'_> {
     /// The cluster, asked in the visitor's name.
-    async fn kafka(&self) -> Result<Kafka, ApiError> {
+    async fn kafka(&self) -> Handled<Kafka> {
         let broker = &self.console.cluster.broker;
         let dialer = Dialer {
             broker: broker.clone(),
             identity: self.caller.identity.clone(),
             unsupported_peers: self.console.cluster.unsupported_peers.clone(),
-            may_use_node_identity: broker.may(
-                &self.caller.identity,
-                Operation::ClusterAction,
-                Resource::Cluster,
-            ),
+            may_use_node_identity: self.may(Operation::ClusterAction, Resource::Cluster),
         };
         let access = Access::by(std::sync::Arc::new(dialer));
         let target = Target {
@@ -153,12 +143,16 @@ impl Context<'_> {
         self.console.cluster.broker.may(&self.caller.identity, operation, resource)
     }
 
-    fn check(&self, operation: Operation, resource: Resource<'_>) -> Result<(), ApiError> {
+    fn check(&self, operation: Operation, resource: Resource<'_>) -> Handled<()> {
         self.caller.check(&self.console.cluster.broker, operation, resource)
     }
 
     /// Makes a change if the visitor has logged in, and reports its outcome.
-    async fn change(&self, action: Action<'_>, work: impl Future<Output = Handled>) -> Handled {
+    async fn change<T>(
+        &self,
+        action: Action<'_>,
+        work: impl Future<Output = Handled<T>>,
+    ) -> Handled<T> {
         let mut unfinished = Unfinished(*self, Some(action));
         let done = match self.caller.is_logged_in {
             true => work.await,
@@ -182,12 +176,11 @@ impl Context<'_> {
     }
 
     /// The rows that the query wants, with how many there are.
-    fn page<T>(&self, rows: Vec<T>, get: impl FnMut(T) -> Value) -> Handled {
-        let total = rows.len();
+    fn page<T, R>(&self, items: Vec<T>, row: impl FnMut(T) -> R) -> Handled<Page<R>> {
+        let total = items.len();
         let from = self.request.number("from")?.unwrap_or(0_usize);
         let limit = self.request.number("limit")?.unwrap_or(ROWS).min(ROWS_MAX);
-        let shown: Vec<Value> = rows.into_iter().skip(from).take(limit).map(get).collect();
-        Ok(json!({"total": total, "from": from, "rows": shown}))
+        Ok(Page { total, from, rows: items.into_iter().skip(from).take(limit).map(row).collect() })
     }
 
     /// Whether a name has what is searched for in it, in any case.
@@ -199,7 +192,7 @@ impl Context<'_> {
 }
 
 /// Answers a request.
-pub(crate) async fn route(console: &Console, request: &Request) -> Result<Response, ApiError> {
+pub(crate) async fn route(console: &Console, request: &Request) -> Handled<Response> {
     let (method, path) = (request.head.method.as_str(), request.path.iter().map(String::as_str));
     let path: Vec<&str> = path.collect();
     if path == ["session"] {
@@ -207,19 +200,23 @@ pub(crate) async fn route(console: &Console, request: &Request) -> Result<Respon
     }
     let caller = console.authenticator.authenticate(request.peer, &request.head)?;
     let ctx = Context { console, caller: &caller, request };
-    let body = match (method, &path[..]) {
-        ("GET", ["overview"]) => overview::get(ctx).await,
-        ("GET", ["topics"]) => topics::list(ctx).await,
-        ("GET", ["topics", topic]) => topic::get(ctx, topic).await,
-        ("GET", ["topics", topic, "messages"]) => messages::read(ctx, topic).await,
-        ("POST", ["topics", topic, "messages"]) => produce::write(ctx, topic).await,
-        ("GET", ["groups"]) => groups::list(ctx).await,
-        ("GET", ["groups", group]) => group::get(ctx, group).await,
-        ("POST", ["groups", group, "offsets"]) => group::reset(ctx, group).await,
-        ("GET", ["nodes"]) => nodes::list(ctx).await,
-        ("GET", ["clients"]) => clients::list(ctx).await,
-        ("GET", ["access"]) => access::get(ctx).await,
+    let response = match (method, &path[..]) {
+        ("GET", ["overview"]) => overview::get(ctx).await.map(respond),
+        ("GET", ["topics"]) => topics::list(ctx).await.map(respond),
+        ("GET", ["topics", topic]) => topic::get(ctx, topic).await.map(respond),
+        ("GET", ["topics", topic, "messages"]) => messages::read(ctx, topic).await.map(respond),
+        ("POST", ["topics", topic, "messages"]) => produce::write(ctx, topic).await.map(respond),
+        ("GET", ["groups"]) => groups::list(ctx).await.map(respond),
+        ("GET", ["groups", group]) => group::get(ctx, group).await.map(respond),
+        ("POST", ["groups", group, "offsets"]) => group::reset(ctx, group).await.map(respond),
+        ("GET", ["nodes"]) => nodes::list(ctx).await.map(respond),
+        ("GET", ["clients"]) => clients::list(ctx).await.map(respond),
+        ("GET", ["access"]) => access::get(ctx).await.map(respond),
         _ => Err(ApiError::not_found(&format!("{method} /api/v1/{}", path.join("/")))),
     };
-    body.map(Response::from).map_err(|error| caller.explain(error))
+    response.map_err(|error| caller.explain(error))
+}
+
+fn respond(body: impl Serialize) -> Response {
+    Response { body: serde_json::to_string(&body).unwrap_or_default(), cookie: None }
 }

@@ -6,9 +6,9 @@ use ottla_client::produce::{Produce, Producer};
 use ottla_protocol::ids::{Offset, Timestamp};
 use ottla_protocol::records::{Compression, Record, RecordHeader};
 use serde::Deserialize;
-use serde_json::json;
 
 use super::{Context, Handled};
+use crate::api::Produced;
 use crate::audit::Action;
 
 /// A record as somebody writes it.
@@ -25,12 +25,12 @@ struct Draft {
     headers: Vec<(String, String)>,
 }
 
-pub(super) async fn write(ctx: Context<'_>, topic: &str) -> Handled {
+pub(super) async fn write(ctx: Context<'_>, topic: &str) -> Handled<Produced> {
     let draft: Draft = ctx.request.json()?;
     ctx.change(Action::Produce { topic }, produce(ctx, topic, draft)).await
 }
 
-async fn produce(ctx: Context<'_>, topic: &str, draft: Draft) -> Handled {
+async fn produce(ctx: Context<'_>, topic: &str, draft: Draft) -> Handled<Produced> {
     let mut kafka = ctx.kafka().await?;
     let bytes = |text: &String| Cow::Owned(text.clone().into_bytes());
     let header = |(key, value): &(String, String)| RecordHeader {
@@ -48,5 +48,5 @@ async fn produce(ctx: Context<'_>, topic: &str, draft: Draft) -> Handled {
     let mut producer = Producer::new(&mut kafka, how).await?;
     producer.add(&mut kafka, (topic, draft.partition), record).await?;
     producer.flush(&mut kafka).await?;
-    Ok(json!({"written": producer.sent}))
+    Ok(Produced { written: producer.sent })
 }

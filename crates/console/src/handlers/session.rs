@@ -1,47 +1,46 @@
 //! Who looks, and the log-in.
 
+use axum::http::StatusCode;
 use serde::Deserialize;
-use serde_json::json;
 
-use super::{Request, Response};
+use super::{Handled, Request, Response, respond};
 use crate::Console;
+use crate::api::Session;
 use crate::error::ApiError;
 
 /// A name with a password, or the token that the node told.
-#[derive(Deserialize)]
+#[derive(Default, Deserialize)]
 #[serde(default)]
-#[derive(Default)]
 struct LogIn {
     user: String,
     password: String,
     token: String,
 }
 
-pub(super) async fn handle(console: &Console, request: &Request) -> Result<Response, ApiError> {
+pub(super) async fn handle(console: &Console, request: &Request) -> Handled<Response> {
     let (broker, authenticator) = (&console.cluster.broker, &console.authenticator);
     let caller = authenticator.authenticate(request.peer, &request.head);
     match request.head.method.as_str() {
         "GET" => {
             // A name that is not this node's own, or another page, is told nothing.
-            let denied = axum::http::StatusCode::FORBIDDEN;
             let caller = match caller {
-                Err(error) if error.status == denied => return Err(error),
+                Err(error) if error.status == StatusCode::FORBIDDEN => return Err(error),
                 caller => caller.ok(),
             };
-            Ok(Response::from(json!({
-                "node": caller.as_ref().map(|_| broker.node_id().0),
-                "cluster": caller.as_ref().map(|_| broker.cluster_id()),
-                "user": caller.as_ref().map(|caller| &*caller.identity.principal),
-                "may_look": caller.is_some(),
-                "may_change": caller.as_ref().is_some_and(|caller| caller.is_logged_in),
-                "has_users": authenticator.has_users(),
-                "advice": authenticator.login_hint(),
-            })))
+            Ok(respond(Session {
+                node: caller.as_ref().map(|_| broker.node_id().0),
+                cluster: caller.as_ref().map(|_| broker.cluster_id().to_owned()),
+                user: caller.as_ref().map(|caller| caller.identity.principal.to_string()),
+                may_view: caller.is_some(),
+                may_change: caller.is_some_and(|caller| caller.is_logged_in),
+                has_users: authenticator.has_users(),
+                login_hint: authenticator.login_hint(),
+            }))
         }
         "POST" => {
             // Whoever logs in is not known yet, but comes from this page.
             if let Err(error) = caller
-                && error.status != axum::http::StatusCode::UNAUTHORIZED
+                && error.status != StatusCode::UNAUTHORIZED
             {
                 return Err(error);
             }
@@ -55,10 +54,10 @@ pub(super) async fn handle(console: &Console, request: &Request) -> Result<Respo
                         .await?
                 }
             };
-            Ok(Response { body: json!({}), cookie: Some(cookie) })
+            Ok(Response { body: "{}".to_owned(), cookie: Some(cookie) })
         }
         "DELETE" => Ok(Response {
-            body: json!({}),
+            body: "{}".to_owned(),
             cookie: Some(authenticator.log_out(&request.head.headers)),
         }),
         method => Err(ApiError::not_found(&format!("{method} /api/v1/session"))),

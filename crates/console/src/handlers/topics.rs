@@ -1,73 +1,34 @@
-//! The topics.
+//! `GET topics`: the list of topics, from the metadata image and the brokers' reports.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use ottla_metadata::names::is_internal_topic;
-use ottla_security::{Operation, Resource};
-use serde_json::{Value, json};
 
 use super::health::{Degraded, degradation};
 use super::{Context, Handled};
+use crate::api::{Page, Topic, TopicRow};
 use crate::cluster::rate;
 use crate::error::ApiError;
-use crate::reports::topics::Topic;
+use crate::reports::topics::TopicStats;
 
-/// A topic at a glance.
-#[derive(Debug, Clone, Default)]
-pub(super) struct Row {
-    pub(super) name: String,
-    pub(super) partitions: usize,
-    replicas: usize,
-    /// On all nodes together.
-    bytes: u64,
-    /// Per second.
-    pub(super) records_in: Option<f64>,
-    pub(super) bytes_in: Option<f64>,
-    pub(super) bytes_out: Option<f64>,
-    /// Groups that have committed offsets in it.
-    readers: usize,
-    offline: usize,
-    under_replicated: usize,
-}
-
-impl Row {
-    pub(super) fn get(&self) -> Value {
-        json!({
-            "name": self.name,
-            "internal": is_internal_topic(&self.name),
-            "partitions": self.partitions,
-            "replicas": self.replicas,
-            "bytes": self.bytes,
-            "records_in": self.records_in,
-            "bytes_in": self.bytes_in,
-            "bytes_out": self.bytes_out,
-            "readers": self.readers,
-            "leaderless": self.offline,
-            "lacking": self.under_replicated,
-        })
-    }
-}
-
-/// The topics that the visitor may know of, by name.
-pub(super) async fn rows(ctx: Context<'_>) -> Vec<Row> {
+/// The topics that the caller may describe, sorted by name.
+pub(super) async fn visible(ctx: Context<'_>) -> Vec<Topic> {
     let cluster = &ctx.console.cluster;
-    let reports = cluster.topics().await;
+    let samples = cluster.topics().await;
     let groups = cluster.groups().await;
-    let mut readers: BTreeMap<&str, usize> = BTreeMap::new();
-    for group in groups.latest.values().flatten().flatten() {
-        for topic in group.topics.keys() {
-            *readers.entry(topic).or_default() += 1;
-        }
+    let mut group_counts: BTreeMap<&str, usize> = BTreeMap::new();
+    for topic in groups.latest.values().flatten().flatten().flat_map(|group| group.topics.keys()) {
+        *group_counts.entry(topic).or_default() += 1;
     }
     let image = cluster.broker.image();
-    let seen =
-        image.topics().filter(|topic| ctx.may(Operation::Describe, Resource::Topic(&topic.name)));
     let row = |topic: &ottla_metadata::TopicImage| {
-        let mut row = Row {
+        let mut row = Topic {
             name: topic.name.to_string(),
+            internal: is_internal_topic(&topic.name),
             partitions: topic.partition_count(),
-            readers: readers.get(&*topic.name).copied().unwrap_or(0),
-            ..Row::default()
+            groups: group_counts.get(&*topic.name).copied().unwrap_or(0),
+            ..Topic::default()
         };
         for (_, partition) in topic.partitions() {
             row.replicas = row.replicas.max(partition.replicas.len());
@@ -77,58 +38,56 @@ pub(super) async fn rows(ctx: Context<'_>) -> Vec<Row> {
                 None => {}
             }
         }
-        for (node, topics) in &*reports.latest {
+        for (node, topics) in &*samples.latest {
             let Some(now) = topics.as_ref().ok().and_then(|topics| topics.get(&*topic.name)) else {
                 continue;
             };
             row.bytes += now.bytes;
-            let Some((before, seconds)) = &reports.before else { continue };
+            let Some((before, seconds)) = &samples.before else { continue };
             let before = before.get(node).and_then(|topics| topics.as_ref().ok());
-            // A topic that was not there then began with nothing.
+            // The counters of a topic that is missing from the earlier report started at zero.
             let before = before.map(|topics| topics.get(&*topic.name).copied().unwrap_or_default());
-            let grown = |of: fn(&Topic) -> u64| rate(of(now), before.as_ref().map(of), *seconds);
-            for (sum, rate) in [
-                (&mut row.records_in, grown(|topic| topic.records_in)),
-                (&mut row.bytes_in, grown(|topic| topic.bytes_in)),
-                (&mut row.bytes_out, grown(|topic| topic.bytes_out)),
-            ] {
+            let add = |sum: &mut Option<f64>, counter: fn(&TopicStats) -> u64| {
+                let rate = rate(counter(now), before.as_ref().map(counter), *seconds);
                 *sum = sum.map_or(rate, |sum| Some(sum + rate.unwrap_or(0.0)));
-            }
+            };
+            add(&mut row.traffic.records_in, |stats| stats.records_in);
+            add(&mut row.traffic.bytes_in, |stats| stats.bytes_in);
+            add(&mut row.traffic.bytes_out, |stats| stats.bytes_out);
         }
         row
     };
-    seen.map(row).collect()
+    image.topics().filter(|topic| ctx.may_describe_topic(&topic.name)).map(row).collect()
 }
 
-pub(super) async fn list(ctx: Context<'_>) -> Handled {
-    let mut rows = rows(ctx).await;
-    let internal = ctx.request.param("internal") == Some("true");
-    rows.retain(|row| {
-        (internal || !is_internal_topic(&row.name)) && ctx.matches_search(&[&row.name])
-    });
-    let by = |of: fn(&Row) -> f64| move |a: &Row, b: &Row| of(b).total_cmp(&of(a));
+pub(super) async fn list(ctx: Context<'_>) -> Handled<Page<TopicRow>> {
+    let mut rows = visible(ctx).await;
+    let with_internal = ctx.request.param("internal") == Some("true");
+    rows.retain(|row| (with_internal || !row.internal) && ctx.matches_search(&[&row.name]));
+    let by = |rate: fn(&Topic) -> Option<f64>| {
+        move |a: &Topic, b: &Topic| rate(b).unwrap_or(0.0).total_cmp(&rate(a).unwrap_or(0.0))
+    };
     match ctx.request.param("sort").unwrap_or("name") {
         "name" => {}
-        "partitions" => rows.sort_by(by(|row| row.partitions as f64)),
-        "bytes" => rows.sort_by(by(|row| row.bytes as f64)),
-        "records_in" => rows.sort_by(by(|row| row.records_in.unwrap_or(0.0))),
-        "bytes_in" => rows.sort_by(by(|row| row.bytes_in.unwrap_or(0.0))),
-        "bytes_out" => rows.sort_by(by(|row| row.bytes_out.unwrap_or(0.0))),
-        "readers" => rows.sort_by(by(|row| row.readers as f64)),
-        "lacking" => rows.sort_by(by(|row| (row.offline * 1000 + row.under_replicated) as f64)),
+        "partitions" => rows.sort_by_key(|row| Reverse(row.partitions)),
+        "bytes" => rows.sort_by_key(|row| Reverse(row.bytes)),
+        "records_in" => rows.sort_by(by(|row| row.traffic.records_in)),
+        "bytes_in" => rows.sort_by(by(|row| row.traffic.bytes_in)),
+        "bytes_out" => rows.sort_by(by(|row| row.traffic.bytes_out)),
+        "readers" => rows.sort_by_key(|row| Reverse(row.groups)),
+        "lacking" => rows.sort_by_key(|row| Reverse(row.offline * 1000 + row.under_replicated)),
         other => return Err(ApiError::bad_request(format!("unknown sort column {other}"))),
     }
     let broker = &ctx.console.cluster.broker;
     let (image, config) = (broker.image(), broker.config());
-    ctx.page(rows, |row| {
-        let settings = ottla_broker::topics::config(&image, &config, &row.name);
-        let mut shown = row.get();
-        if let Some(members) = shown.as_object_mut() {
-            members.insert("retention_ms".into(), settings.retention_ms.into());
-            members.insert("retention_bytes".into(), settings.retention_bytes.into());
-            members.insert("compacts".into(), settings.compact.into());
-            members.insert("deletes".into(), settings.delete.into());
+    ctx.page(rows, |topic| {
+        let settings = ottla_broker::topics::config(&image, &config, &topic.name);
+        TopicRow {
+            topic,
+            retention_ms: settings.retention_ms,
+            retention_bytes: settings.retention_bytes,
+            compacts: settings.compact,
+            deletes: settings.delete,
         }
-        shown
     })
 }

@@ -3,34 +3,26 @@
 use ottla_broker::Broker;
 use serde::{Deserialize, Serialize};
 
-/// Most connections that are told: those that did something last.
+use crate::api::Connection;
+
+/// The most connections in a report. Those with the most recent requests are kept.
 const CLIENTS_MAX: usize = 10_000;
 
-/// A connection.
+/// One connection in a node's report.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Client {
-    pub(crate) id: u64,
-    pub(crate) address: String,
-    pub(crate) listener: String,
-    pub(crate) user: String,
-    pub(crate) client_id: String,
-    /// The library and its version.
-    pub(crate) software: String,
-    pub(crate) since: i64,
-    /// When its last request came.
-    pub(crate) last: i64,
-    pub(crate) received: u64,
-    pub(crate) sent: u64,
-    pub(crate) requests: u64,
-    /// Until when a quota keeps it waiting; 0 if none ever did.
-    pub(crate) paused_until: i64,
-    /// What it was refused last, and when.
+pub(crate) struct ClientReport {
+    #[serde(flatten)]
+    pub(crate) connection: Connection,
+    /// The end of the latest quota throttle; 0 if the connection was never throttled.
+    #[serde(rename = "paused_until")]
+    pub(crate) throttled_until: i64,
+    /// The time of the latest rejected request, and the reason.
     pub(crate) error: Option<(i64, String)>,
 }
 
 /// Looks at the connections that are open here.
-pub(crate) fn collect(broker: &Broker) -> Vec<Client> {
+pub(crate) fn collect(broker: &Broker) -> Vec<ClientReport> {
     let mut clients = broker.clients.all();
     if clients.len() > CLIENTS_MAX {
         clients.sort_unstable_by_key(|client| std::cmp::Reverse(client.last));
@@ -38,7 +30,7 @@ pub(crate) fn collect(broker: &Broker) -> Vec<Client> {
     }
     let convert = |client: ottla_broker::clients::Client| {
         let (name, version) = client.software.get();
-        Client {
+        let connection = Connection {
             id: client.id,
             address: client.address.to_string(),
             listener: client.listener.to_string(),
@@ -50,9 +42,9 @@ pub(crate) fn collect(broker: &Broker) -> Vec<Client> {
             received: client.received,
             sent: client.sent,
             requests: client.requests,
-            paused_until: client.paused_until.0,
-            error: client.error.map(|(at, reason)| (at.0, reason)),
-        }
+        };
+        let error = client.error.map(|(at, reason)| (at.0, reason));
+        ClientReport { connection, throttled_until: client.paused_until.0, error }
     };
     clients.into_iter().map(convert).collect()
 }

@@ -7,42 +7,25 @@ use ottla_broker::Broker;
 use ottla_protocol::ids::PartitionIndex;
 use serde::{Deserialize, Serialize};
 
+use crate::api::GroupSummary;
+
 /// Most committed offsets that are looked at.
 const POSITIONS_MAX: usize = 1_000_000;
 
-/// A group at a glance.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
-#[serde(default)]
-pub(crate) struct Group {
-    pub(crate) id: String,
-    /// classic, consumer, share or streams.
-    pub(crate) kind: String,
-    pub(crate) state: String,
-    pub(crate) members: usize,
-    pub(crate) epoch: i32,
-    /// Records that it has not read, of partitions with a replica on its coordinator.
-    pub(crate) lag: i64,
-    /// Partitions that have none there.
-    #[serde(rename = "unknown")]
-    pub(crate) unknown_lag_partitions: usize,
-    /// The topics that it reads, with its lag in each.
-    pub(crate) topics: BTreeMap<String, i64>,
-}
-
 /// Looks at the groups that are coordinated here.
-pub(crate) fn collect(broker: &Broker) -> Vec<Group> {
-    let mut groups: BTreeMap<ByteString, Group> = BTreeMap::new();
+pub(crate) fn collect(broker: &Broker) -> Vec<GroupSummary> {
+    let mut groups: BTreeMap<ByteString, GroupSummary> = BTreeMap::new();
     let mut positions = Vec::new();
     // Shards are looked at one by one, and partitions afterwards: no lock is held while another one is taken.
     broker.groups.look(|shard| {
         for group in shard.summaries() {
-            let summary = Group {
+            let summary = GroupSummary {
                 id: group.id.to_string(),
                 kind: group.kind.to_owned(),
                 state: group.state.to_owned(),
                 members: group.members,
                 epoch: group.epoch,
-                ..Group::default()
+                ..GroupSummary::default()
             };
             groups.insert(group.id, summary);
         }
@@ -92,10 +75,10 @@ pub(crate) struct Commit {
 /// Looks at the offsets of a group that is coordinated here.
 pub(crate) fn commits(broker: &Broker, group: &str) -> Vec<Commit> {
     let found = broker.groups.look(|shard| shard.committed_by(group)).into_iter().flatten();
-    let convert = |commit: ottla_coordinator::CommittedAt| Commit {
+    let commits = found.map(|commit| Commit {
         topic: commit.topic.to_string(),
         partition: commit.partition,
         at: commit.at.0,
-    };
-    found.map(convert).collect()
+    });
+    commits.collect()
 }

@@ -4,16 +4,17 @@ use ottla_broker::Broker;
 use serde::{Deserialize, Serialize};
 
 use super::Host;
+use crate::api::LogDir;
 
 /// How a node is.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Node {
+pub(crate) struct NodeReport {
     pub(crate) version: String,
     pub(crate) ready: bool,
     #[serde(rename = "troubles")]
     pub(crate) health_issues: Vec<HealthIssue>,
-    pub(crate) directories: Vec<Directory>,
+    pub(crate) directories: Vec<LogDir>,
     pub(crate) process: Process,
     /// In how many days the certificate of each listener ends.
     pub(crate) certificates: Vec<(String, i64)>,
@@ -36,17 +37,6 @@ pub(crate) struct HealthIssue {
     pub(crate) message: String,
 }
 
-/// A log directory.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
-#[serde(default)]
-pub(crate) struct Directory {
-    pub(crate) path: String,
-    pub(crate) free: u64,
-    pub(crate) size: u64,
-    /// Why it is out of use.
-    pub(crate) offline: Option<String>,
-}
-
 /// What a process uses.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -66,7 +56,7 @@ pub struct Process {
 }
 
 /// Looks at this node.
-pub(crate) fn collect(broker: &Broker, host: &dyn Host) -> Node {
+pub(crate) fn collect(broker: &Broker, host: &dyn Host) -> NodeReport {
     let issues = broker.current_troubles().into_iter().map(|issue| HealthIssue {
         cause: issue.cause.name().to_owned(),
         critical: issue.is_grave(),
@@ -77,14 +67,14 @@ pub(crate) fn collect(broker: &Broker, host: &dyn Host) -> Node {
     let spaces = broker.spaces();
     let directories = broker.directories().iter().map(|directory| {
         let space = spaces.iter().find(|space| space.path == directory.path);
-        Directory {
+        LogDir {
             path: directory.path.display().to_string(),
             free: space.map_or(0, |space| space.available),
             size: space.map_or(0, |space| space.total),
             offline: directory.offline().map(|reason| reason.to_string()),
         }
     });
-    Node {
+    NodeReport {
         version: env!("CARGO_PKG_VERSION").to_owned(),
         ready: host.is_ready(),
         health_issues: issues.collect(),

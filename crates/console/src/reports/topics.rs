@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 /// Of the partitions of a topic that are on one node.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Topic {
+pub(crate) struct TopicStats {
     /// Bytes of their logs.
     pub(crate) bytes: u64,
     /// Records that producers wrote since the logs were opened.
@@ -20,7 +20,7 @@ pub(crate) struct Topic {
 }
 
 /// All of them, by name.
-pub(crate) type Topics = BTreeMap<String, Topic>;
+pub(crate) type Topics = BTreeMap<String, TopicStats>;
 
 /// Looks at the partitions that are here.
 pub(crate) fn collect(broker: &Broker) -> Topics {

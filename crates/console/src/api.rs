@@ -1,0 +1,459 @@
+//! The response bodies of the JSON API under `/api/v1/`.
+//!
+//! The JSON names are released: a field may be added, but not renamed or removed. The public types are those
+//! that `ottla top` reads. They ignore unknown fields and default missing ones, so that it can read a node of
+//! another release. Timestamps are milliseconds since the Unix epoch; rates are per second, and `None` until
+//! the node has two samples.
+#![allow(missing_docs, reason = "a field has a comment only where its name is not enough")]
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use crate::Process;
+
+/// One page of a list.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct Page<T> {
+    /// The length of the whole list.
+    #[serde(default)]
+    pub total: usize,
+    /// The index of the first of `rows` in the whole list.
+    #[serde(default)]
+    pub from: usize,
+    pub rows: Vec<T>,
+}
+
+/// `GET overview`. It covers only the topics and groups that the caller may describe.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Overview {
+    pub cluster: String,
+    /// The node that responds.
+    pub node: i32,
+    pub version: String,
+    /// Whether the caller has Describe on the cluster. If not, `health_issues` and `nodes` are empty.
+    pub may_see_nodes: bool,
+    #[serde(rename = "marks")]
+    pub health_issues: Vec<HealthIssue>,
+    pub nodes: Vec<Node>,
+    pub brokers: usize,
+    pub topics: usize,
+    pub partitions: usize,
+    pub groups: usize,
+    pub traffic: Traffic,
+    /// The topics with the highest byte rates.
+    pub busiest: Vec<Topic>,
+    #[serde(rename = "behind")]
+    pub lagging_groups: Vec<GroupSummary>,
+}
+
+/// A health issue of the cluster or of one node.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct HealthIssue {
+    /// Whether the issue makes client requests fail.
+    #[serde(rename = "grave")]
+    pub critical: bool,
+    #[serde(rename = "sentence")]
+    pub message: String,
+    /// The node that reports the issue; `None` if the console found it.
+    pub node: Option<i32>,
+    pub since: Option<i64>,
+}
+
+/// The produce and fetch rates of a topic or of the cluster.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Traffic {
+    pub records_in: Option<f64>,
+    pub bytes_in: Option<f64>,
+    pub bytes_out: Option<f64>,
+}
+
+/// A row of `GET nodes`: a registered broker. The fields from `version` on are `None` without its report.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Node {
+    pub id: i32,
+    /// `up`, `starting`, `down` (fenced) or `silent` (not responding).
+    pub state: String,
+    pub is_ottla: bool,
+    pub is_controller: bool,
+    pub rack: Option<String>,
+    #[serde(rename = "leads")]
+    pub leader_count: usize,
+    pub listeners: Vec<Listener>,
+    pub version: Option<String>,
+    /// CPU usage, in cores.
+    pub cpu: Option<f64>,
+    #[serde(rename = "requests")]
+    pub request_rate: Option<f64>,
+    pub process: Option<Process>,
+    pub connections: Option<usize>,
+    pub directories: Option<Vec<LogDir>>,
+    /// The days until each listener's certificate expires.
+    pub certificates: Option<Vec<(String, i64)>>,
+}
+
+/// An advertised listener of a broker.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Listener {
+    pub name: String,
+    pub host: String,
+    pub port: u16,
+}
+
+/// A log directory, with the free and total bytes of its file system. Also part of a node's report.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct LogDir {
+    pub path: String,
+    pub free: u64,
+    pub size: u64,
+    /// The error that took the directory offline.
+    pub offline: Option<String>,
+}
+
+/// The totals of a topic.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Topic {
+    pub name: String,
+    pub internal: bool,
+    pub partitions: usize,
+    /// The highest replication factor among the partitions.
+    pub replicas: usize,
+    /// The size of all replicas together.
+    pub bytes: u64,
+    #[serde(flatten)]
+    pub traffic: Traffic,
+    /// The number of groups with committed offsets in the topic.
+    #[serde(rename = "readers")]
+    pub groups: usize,
+    #[serde(rename = "leaderless")]
+    pub offline: usize,
+    #[serde(rename = "lacking")]
+    pub under_replicated: usize,
+}
+
+/// A group as its coordinator reports it, to the API and to other nodes.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct GroupSummary {
+    pub id: String,
+    /// `classic`, `consumer`, `share` or `streams`.
+    pub kind: String,
+    pub state: String,
+    pub members: usize,
+    pub epoch: i32,
+    /// The lag in the partitions that have a replica on the coordinator.
+    pub lag: i64,
+    /// The number of partitions without such a replica.
+    #[serde(rename = "unknown")]
+    pub unknown_lag_partitions: usize,
+    /// The lag in each topic that has committed offsets.
+    pub topics: BTreeMap<String, i64>,
+}
+
+/// A row of `GET clients`.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Client {
+    pub node: i32,
+    #[serde(flatten)]
+    pub connection: Connection,
+    /// The remaining throttle time.
+    #[serde(rename = "paused_ms")]
+    pub throttle_ms: i64,
+    /// The reason for the latest rejected request.
+    pub error: Option<String>,
+    pub error_at: Option<i64>,
+}
+
+/// A client connection, with the bytes that the broker received and sent. Also part of a node's report.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Connection {
+    pub id: u64,
+    pub address: String,
+    pub listener: String,
+    pub user: String,
+    pub client_id: String,
+    /// The client library and its version (KIP-511).
+    pub software: String,
+    pub since: i64,
+    /// The time of the latest request.
+    pub last: i64,
+    pub received: u64,
+    pub sent: u64,
+    pub requests: u64,
+}
+
+/// `GET clients`.
+#[derive(Serialize)]
+pub(crate) struct Clients {
+    #[serde(flatten)]
+    pub(crate) page: Page<Client>,
+    /// The nodes that sent no report, and whose connections are therefore missing.
+    #[serde(rename = "silent")]
+    pub(crate) missing_nodes: Vec<i32>,
+}
+
+/// A row of `GET topics`.
+#[derive(Serialize)]
+pub(crate) struct TopicRow {
+    #[serde(flatten)]
+    pub(crate) topic: Topic,
+    pub(crate) retention_ms: i64,
+    pub(crate) retention_bytes: i64,
+    pub(crate) compacts: bool,
+    pub(crate) deletes: bool,
+}
+
+/// `GET topics/{topic}`.
+#[derive(Serialize)]
+pub(crate) struct TopicDetail {
+    /// `None` if the topic was deleted during the request.
+    pub(crate) topic: Option<Topic>,
+    pub(crate) id: String,
+    pub(crate) partitions: Page<Partition>,
+    #[serde(rename = "readers")]
+    pub(crate) groups: Vec<TopicGroup>,
+    /// `None` if DescribeConfigs was denied or failed.
+    pub(crate) settings: Option<Vec<Setting>>,
+    pub(crate) may_read: bool,
+    pub(crate) may_write: bool,
+}
+
+/// A partition of a topic. The offsets and the size are `None` without a report from the leader.
+#[derive(Serialize)]
+pub(crate) struct Partition {
+    pub(crate) partition: i32,
+    pub(crate) leader: Option<i32>,
+    pub(crate) replicas: Vec<i32>,
+    pub(crate) in_sync: Vec<i32>,
+    #[serde(rename = "start")]
+    pub(crate) log_start_offset: Option<i64>,
+    #[serde(rename = "end")]
+    pub(crate) high_watermark: Option<i64>,
+    #[serde(rename = "stable")]
+    pub(crate) last_stable_offset: Option<i64>,
+    pub(crate) bytes: Option<u64>,
+    #[serde(rename = "trouble")]
+    pub(crate) health_issue: Option<String>,
+}
+
+/// A group with committed offsets in a topic, and its lag in that topic.
+#[derive(Serialize)]
+pub(crate) struct TopicGroup {
+    pub(crate) id: String,
+    pub(crate) state: String,
+    pub(crate) members: usize,
+    pub(crate) lag: i64,
+}
+
+#[derive(Serialize)]
+pub(crate) struct Setting {
+    pub(crate) name: String,
+    pub(crate) value: Option<String>,
+    /// `topic`, `broker` or `default`.
+    pub(crate) source: &'static str,
+    #[serde(rename = "meaning")]
+    pub(crate) documentation: Option<String>,
+}
+
+/// `GET topics/{topic}/messages`.
+#[derive(Serialize)]
+pub(crate) struct Records {
+    pub(crate) records: Vec<Record>,
+    /// The `at` parameter that continues the scan.
+    pub(crate) next: String,
+    pub(crate) scanned: usize,
+    /// The number of offsets between `next` and the end offsets.
+    #[serde(rename = "left")]
+    pub(crate) remaining: i64,
+}
+
+#[derive(Default, Serialize)]
+pub(crate) struct Record {
+    pub(crate) partition: i32,
+    pub(crate) offset: i64,
+    pub(crate) timestamp: i64,
+    #[serde(rename = "by_broker")]
+    pub(crate) is_log_append_time: bool,
+    pub(crate) key: Option<Payload>,
+    pub(crate) value: Option<Payload>,
+    pub(crate) headers: Vec<Header>,
+    pub(crate) headers_omitted: usize,
+    /// Set on the placeholder for a batch that is too large to decompress: the batch's last offset.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) too_large_until: Option<i64>,
+}
+
+#[derive(Serialize)]
+pub(crate) struct Header {
+    pub(crate) key: Payload,
+    pub(crate) value: Option<Payload>,
+}
+
+/// A key or value of a record or header. `text` and `base64` may be truncated; `size` is the full size.
+#[derive(Default, Serialize)]
+pub(crate) struct Payload {
+    /// The bytes if they are UTF-8, or the JSON that `schema` decodes them to.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) text: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) base64: Option<String>,
+    pub(crate) size: usize,
+    /// The schema's id in the registry.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) schema: Option<u32>,
+    #[serde(rename = "problem", skip_serializing_if = "Option::is_none")]
+    pub(crate) decode_error: Option<String>,
+}
+
+/// `POST topics/{topic}/messages`.
+#[derive(Serialize)]
+pub(crate) struct Produced {
+    pub(crate) written: u64,
+}
+
+/// A row of `GET groups`: a [`GroupSummary`] with only the number of its topics.
+#[derive(Serialize)]
+pub(crate) struct GroupRow {
+    pub(crate) id: String,
+    pub(crate) kind: String,
+    pub(crate) state: String,
+    pub(crate) members: usize,
+    pub(crate) lag: i64,
+    #[serde(rename = "unknown")]
+    pub(crate) unknown_lag_partitions: usize,
+    pub(crate) topics: usize,
+}
+
+/// `GET groups/{group}`.
+#[derive(Serialize)]
+pub(crate) struct GroupDetail {
+    pub(crate) id: String,
+    pub(crate) kind: &'static str,
+    pub(crate) state: String,
+    pub(crate) assignor: String,
+    pub(crate) coordinator: i32,
+    pub(crate) lag: i64,
+    /// The age of the oldest unconsumed record.
+    #[serde(rename = "seconds")]
+    pub(crate) lag_seconds: Option<i64>,
+    #[serde(rename = "holds")]
+    pub(crate) lag_causes: Vec<LagCause>,
+    pub(crate) members: Vec<Member>,
+    pub(crate) partitions: Vec<GroupPartition>,
+    pub(crate) may_reset: bool,
+}
+
+#[derive(Debug, PartialEq, Eq, Serialize)]
+pub(crate) struct LagCause {
+    /// `node`, `transaction`, `throttle`, `member`, `rebalance`, `nobody` or `pace`.
+    pub(crate) cause: &'static str,
+    #[serde(rename = "sentence")]
+    pub(crate) message: String,
+}
+
+#[derive(Serialize)]
+pub(crate) struct Member {
+    pub(crate) id: String,
+    pub(crate) client_id: String,
+    pub(crate) host: String,
+    /// The `group.instance.id` of a static member.
+    pub(crate) instance: Option<String>,
+    pub(crate) partitions: usize,
+    pub(crate) lag: i64,
+}
+
+#[derive(Serialize)]
+pub(crate) struct GroupPartition {
+    pub(crate) topic: String,
+    pub(crate) partition: i32,
+    pub(crate) committed: Option<i64>,
+    pub(crate) end: Option<i64>,
+    pub(crate) lag: Option<i64>,
+    #[serde(rename = "seconds")]
+    pub(crate) lag_seconds: Option<i64>,
+    pub(crate) member: Option<String>,
+}
+
+/// `POST groups/{group}/offsets`.
+#[derive(Serialize)]
+pub(crate) struct OffsetReset {
+    pub(crate) applied: bool,
+    pub(crate) rows: Vec<OffsetChange>,
+}
+
+#[derive(Serialize)]
+pub(crate) struct OffsetChange {
+    pub(crate) topic: String,
+    pub(crate) partition: i32,
+    pub(crate) from: Option<i64>,
+    pub(crate) to: i64,
+    /// Why `to` is not the requested offset.
+    pub(crate) note: Option<String>,
+}
+
+/// `GET access`.
+#[derive(Serialize)]
+pub(crate) struct Access {
+    #[serde(rename = "has_rules")]
+    pub(crate) has_authorizer: bool,
+    pub(crate) users: Vec<ScramUser>,
+    #[serde(rename = "rules")]
+    pub(crate) acls: Vec<String>,
+    pub(crate) quotas: Vec<Quota>,
+}
+
+#[derive(Serialize)]
+pub(crate) struct ScramUser {
+    pub(crate) name: String,
+    pub(crate) mechanisms: Vec<&'static str>,
+}
+
+#[derive(Serialize)]
+pub(crate) struct Quota {
+    #[serde(rename = "of")]
+    pub(crate) entity: Vec<QuotaComponent>,
+    pub(crate) values: Vec<QuotaValue>,
+}
+
+#[derive(Serialize)]
+pub(crate) struct QuotaComponent {
+    pub(crate) kind: String,
+    /// `None` for the default entity.
+    pub(crate) name: Option<String>,
+}
+
+#[derive(Serialize)]
+pub(crate) struct QuotaValue {
+    pub(crate) key: String,
+    pub(crate) value: f64,
+}
+
+/// `GET session`. The first three fields are `None` unless the caller `may_view`.
+#[derive(Serialize)]
+pub(crate) struct Session {
+    pub(crate) node: Option<i32>,
+    pub(crate) cluster: Option<String>,
+    pub(crate) user: Option<String>,
+    #[serde(rename = "may_look")]
+    pub(crate) may_view: bool,
+    pub(crate) may_change: bool,
+    /// Whether a login takes a username and password, as opposed to the node's token.
+    pub(crate) has_users: bool,
+    #[serde(rename = "advice")]
+    pub(crate) login_hint: String,
+}
+
+/// The body of every response with an error status.
+#[derive(Serialize)]
+pub(crate) struct Error {
+    pub(crate) error: String,
+}
