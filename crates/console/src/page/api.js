@@ -1,10 +1,10 @@
 // The API of the node that serves this page.
 
-/** Why a request failed, in a sentence for people. */
-export class Refusal extends Error {
-  /** @param {number} status @param {string} sentence */
-  constructor(status, sentence) {
-    super(sentence);
+/** A failed request, with its HTTP status (0 without a response) and an error message for the user. */
+export class ApiError extends Error {
+  /** @param {number} status @param {string} message */
+  constructor(status, message) {
+    super(message);
     this.status = status;
   }
 }
@@ -17,19 +17,19 @@ export class Refusal extends Error {
  */
 async function send(method, path, body) {
   const headers = body === undefined ? undefined : { "Content-Type": "application/json" };
-  let answer;
+  let response;
   try {
-    answer = await fetch(`/api/v1/${path}`, { method, headers, body: JSON.stringify(body) });
+    response = await fetch(`/api/v1/${path}`, { method, headers, body: JSON.stringify(body) });
   } catch {
-    throw new Refusal(0, "Failed to reach the node; check that it is running.");
+    throw new ApiError(0, "Failed to reach the node; check that it is running.");
   }
-  const told = await answer.json().catch(() => ({}));
-  if (!answer.ok) throw new Refusal(answer.status, told.error ?? `Request failed with HTTP status ${answer.status}.`);
-  return told;
+  const data = await response.json().catch(() => ({}));
+  if (!response.ok) throw new ApiError(response.status, data.error ?? `Request failed with HTTP status ${response.status}.`);
+  return data;
 }
 
 /**
- * Asks for something.
+ * Sends a GET request. Query parameters that are null, empty or false are omitted.
  * @param {string} path
  * @param {Record<string, string | number | boolean | null | undefined>} [query]
  */
@@ -39,11 +39,11 @@ export function get(path, query = {}) {
   return send("GET", text ? `${path}?${text}` : path);
 }
 
-/** Changes something. @param {string} path @param {any} body */
+/** Sends a POST request. @param {string} path @param {any} body */
 export const post = (path, body) => send("POST", path, body);
 
-/** Ends something. @param {string} path */
+/** Sends a DELETE request. @param {string} path */
 export const remove = (path) => send("DELETE", path);
 
-/** A name as a part of a path. @param {string} name */
+/** Encodes a name as a path segment. @param {string} name */
 export const part = (name) => encodeURIComponent(name);

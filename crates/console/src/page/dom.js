@@ -1,13 +1,13 @@
-// Elements for the page. What users wrote is always text: there is no way from here to markup.
+// DOM helpers. They insert every string as text, so that user data can never become markup.
 
 /** @typedef {Node | string | number | null | undefined | false | Child[]} Child */
 
-/** Characters that would change how the text around them reads, or that cannot be seen. */
-// eslint-disable-next-line no-control-regex -- these are looked for
+/** Control, invisible and bidirectional formatting characters. */
+// eslint-disable-next-line no-control-regex -- the pattern must match them
 const HIDDEN = /[\u0000-\u0008\u000b-\u001f\u007f-\u009f\u00ad\u061c\u200b-\u200f\u2028-\u202e\u2060-\u206f\ufeff]/g;
 
 /**
- * Text with such characters as their numbers.
+ * Replaces each HIDDEN character with its code point.
  * @param {string} text
  */
 export function plain(text) {
@@ -15,7 +15,7 @@ export function plain(text) {
 }
 
 /**
- * Makes an element. Attributes that are functions are listeners, those that are false or null are left out.
+ * Creates an element. A function attribute becomes an event listener; a false or null one is omitted.
  * @param {string} name
  * @param {Record<string, any> | null} [attributes]
  * @param {...Child} children
@@ -46,7 +46,7 @@ export function add(parent, ...children) {
 }
 
 /**
- * Puts other children into an element.
+ * Replaces the children of an element.
  * @param {Element | null} element
  * @param {...Child} children
  */

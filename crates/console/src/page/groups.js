@@ -1,4 +1,4 @@
-// Groups, and what holds one back.
+// The views of consumer groups and of one group, with the causes of its lag.
 
 import { get, part, post } from "./api.js";
 import { fill, h } from "./dom.js";
@@ -33,13 +33,13 @@ function reset(group, mayChange) {
   const topic = h("input", { name: "topic", placeholder: "all consumed topics", autocomplete: "off" });
   const ask = async (/** @type {boolean} */ apply) => {
     try {
-      const told = await post(`groups/${part(group)}/offsets`, { to: to.value, topic: topic.value || null, apply });
-      fill(plan, told.applied && notice("Offsets reset."), table([
+      const data = await post(`groups/${part(group)}/offsets`, { to: to.value, topic: topic.value || null, apply });
+      fill(plan, data.applied && notice("Offsets reset."), table([
         { name: "Partition", show: (row) => `${row.topic}-${row.partition}` },
         { name: "Current offset", number: true, show: (row) => count(row.from) },
         { name: "New offset", number: true, show: (row) => count(row.to) },
         { name: "Note", show: (row) => row.note },
-      ], told.rows, { empty: "The group has no committed offsets; enter a topic." }));
+      ], data.rows, { empty: "The group has no committed offsets; enter a topic." }));
     } catch (error) {
       fill(plan, notice(/** @type {Error} */ (error).message, true));
     }
@@ -60,29 +60,29 @@ function reset(group, mayChange) {
 export async function oneGroup(place, session, id) {
   const [top, rest] = [h("div"), h("div")];
   const refresh = async () => {
-    const told = await get(`groups/${part(id)}`);
-    fill(top, h("h1", null, id), figures([["State", told.state], ["Type", told.kind], ["Members", count(told.members.length)],
-      ["Lag", count(told.lag)], ["Time lag", told.lag === 0 ? "none" : span(told.seconds == null ? null : told.seconds * 1000)],
-      ["Coordinator", `node ${told.coordinator}`]]),
-    h("h2", null, "Causes of lag"), h("ul", { class: "marks" }, told.holds.length > 0
-      ? told.holds.map((/** @type {any} */ hold) => h("li", null, h("span", { class: "sign warn" }, "▲"), h("span", null, hold.sentence)))
-      : h("li", null, told.lag === 0 ? sign("good", "No lag.") : "No cause detected: the group is consuming.")));
+    const data = await get(`groups/${part(id)}`);
+    fill(top, h("h1", null, id), figures([["State", data.state], ["Type", data.kind], ["Members", count(data.members.length)],
+      ["Lag", count(data.lag)], ["Time lag", data.lag === 0 ? "none" : span(data.seconds == null ? null : data.seconds * 1000)],
+      ["Coordinator", `node ${data.coordinator}`]]),
+    h("h2", null, "Causes of lag"), h("ul", { class: "marks" }, data.holds.length > 0
+      ? data.holds.map((/** @type {any} */ hold) => h("li", null, h("span", { class: "sign warn" }, "▲"), h("span", null, hold.sentence)))
+      : h("li", null, data.lag === 0 ? sign("good", "No lag.") : "No cause detected: the group is consuming.")));
     fill(rest, h("h2", null, "Members"), table([
       { name: "Client ID", show: (row) => [row.client_id, row.instance && h("span", { class: "soft" }, ` ${row.instance}`)] },
       { name: "Host", show: (row) => row.host },
       { name: "Partitions", number: true, show: (row) => count(row.partitions) },
       { name: "Lag", number: true, show: (row) => count(row.lag) },
       { name: "Member ID", wide: true, show: (row) => h("code", { class: "soft" }, row.id) },
-    ], told.members, { empty: "No active members." }), h("h2", null, "Partitions"), table([
+    ], data.members, { empty: "No active members." }), h("h2", null, "Partitions"), table([
       { name: "Partition", show: (row) => [link(`topics/${part(row.topic)}`, row.topic), `-${row.partition}`] },
       { name: "Committed offset", number: true, show: (row) => count(row.committed) },
       { name: "Log end offset", number: true, wide: true, show: (row) => count(row.end) },
       { name: "Lag", number: true, show: (row) => count(row.lag) },
       { name: "Time lag", number: true, show: (row) => span(row.seconds ? row.seconds * 1000 : null) },
-    ], told.partitions, { empty: "No committed offsets." }));
-    return told;
+    ], data.partitions, { empty: "No committed offsets." }));
+    return data;
   };
-  const told = await refresh();
-  place.append(top, h("div", { class: "bar" }, told.may_reset && reset(id, session.may_change)), rest);
+  const data = await refresh();
+  place.append(top, h("div", { class: "bar" }, data.may_reset && reset(id, session.may_change)), rest);
   return async () => void (await refresh());
 }

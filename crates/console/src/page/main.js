@@ -1,6 +1,6 @@
-// The page: finds the view of the address, and looks again while somebody looks at it.
+// The page's entry point: routes the URL to a view, and refreshes the view while the tab is visible.
 
-import { get, part, post, Refusal, remove } from "./api.js";
+import { get, part, post, ApiError, remove } from "./api.js";
 import { fill, h } from "./dom.js";
 import { groups, oneGroup } from "./groups.js";
 import { messages } from "./messages.js";
@@ -9,10 +9,10 @@ import { overview } from "./overview.js";
 import { notice } from "./show.js";
 import { oneTopic, topics } from "./topics.js";
 
-/** Time between two looks, in milliseconds. */
-const EVERY = 4000;
+/** The refresh interval, in milliseconds. */
+const REFRESH_MS = 4000;
 
-/** The views that are always one step away; their numbers are keys. */
+/** The views in the navigation bar. Their positions are their keyboard shortcuts. */
 const VIEWS = [["", "Overview"], ["topics", "Topics"], ["groups", "Consumer groups"], ["nodes", "Nodes"],
   ["clients", "Clients"], ["access", "Access control"]];
 
@@ -21,7 +21,7 @@ const nav = document.querySelector("nav");
 const who = document.querySelector(".who");
 
 /**
- * Draws a view into an element. Returns what looks again, if the view changes by itself.
+ * Draws a view into an element. Returns a refresh function if the view updates periodically.
  * @typedef {(place: HTMLElement, session: any, ...names: string[]) => Promise<(() => Promise<void>) | void>} View
  */
 
@@ -49,28 +49,28 @@ async function draw() {
   const place = h("div");
   try {
     const session = await get("session");
-    fill(who, session.user, session.may_change && [" ", h("button", { click: leave }, "Log out")]);
+    fill(who, session.user, session.may_change && [" ", h("button", { click: logOut }, "Log out")]);
     if (!session.may_look) return logIn(session);
     const [view, names] = find(path);
     const again = await view(place, session, ...names);
     if (mine === turn) refresh = again;
   } catch (error) {
-    fill(place, notice(sentence(error), true));
+    fill(place, notice(errorMessage(error), true));
   }
   if (mine === turn) fill(main, place);
 }
 
 /** @param {unknown} error */
-const sentence = (error) => (error instanceof Refusal ? error.message : `Internal error in the console: ${error}`);
+const errorMessage = (error) => (error instanceof ApiError ? error.message : `Internal error in the console: ${error}`);
 
-async function leave() {
+async function logOut() {
   await remove("session");
   await draw();
 }
 
 /** @param {any} session */
 function logIn(session) {
-  const said = h("div");
+  const status = h("div");
   const enter = async (/** @type {SubmitEvent} */ event) => {
     event.preventDefault();
     const form = new FormData(/** @type {HTMLFormElement} */ (event.target));
@@ -78,7 +78,7 @@ function logIn(session) {
       await post("session", Object.fromEntries(form));
       await draw();
     } catch (error) {
-      fill(said, notice(sentence(error), true));
+      fill(status, notice(errorMessage(error), true));
     }
   };
   fill(main, h("h1", null, "Log in"), session.has_users
@@ -87,15 +87,15 @@ function logIn(session) {
       h("label", null, "Password",
         h("input", { name: "password", type: "password", autocomplete: "current-password", required: true })),
       h("button", { class: "main" }, "Log in"))
-    : notice(`To log in, ${session.advice}.`), said);
+    : notice(`To log in, ${session.advice}.`), status);
 }
 
-/** The link that the node wrote into its log has a token behind the #, where no log of a server has it. */
+/** Logs in with the token of the node's link. It is in the fragment, which reaches no server's access log. */
 async function useToken() {
   const token = /^#token=(\w+)$/.exec(location.hash)?.[1];
   if (!token) return;
   history.replaceState(null, "", "#/");
-  await post("session", { token }).catch((error) => fill(main, notice(sentence(error), true)));
+  await post("session", { token }).catch((error) => fill(main, notice(errorMessage(error), true)));
 }
 
 addEventListener("hashchange", async () => {
@@ -117,14 +117,14 @@ addEventListener("keydown", (event) => {
 });
 
 setInterval(() => {
-  // Nothing is replaced under somebody who marks text.
+  // A refresh would discard the user's text selection.
   if (document.visibilityState === "visible" && getSelection()?.isCollapsed !== false) {
     refresh?.().catch((error) => {
-      const hasSessionEnded = error instanceof Refusal && error.status === 401;
-      return hasSessionEnded ? draw() : fill(document.querySelector("footer"), sentence(error));
+      const hasSessionEnded = error instanceof ApiError && error.status === 401;
+      return hasSessionEnded ? draw() : fill(document.querySelector("footer"), errorMessage(error));
     });
   }
-}, EVERY);
+}, REFRESH_MS);
 
 await useToken();
 await draw();

@@ -1,12 +1,11 @@
-// The records of a topic: the newest, those from a place on, those that have something in them, and new ones as
-// they come.
+// The view of a topic's records: the newest, from an offset or time, filtered, or as a live tail.
 
 import { get, part } from "./api.js";
 import { add, fill, h, plain } from "./dom.js";
 import { bytes, count, link, moment, notice, table } from "./show.js";
 
-/** Most records that stay on the page. */
-const KEPT = 1000;
+/** The most records on the page. */
+const RECORDS_MAX = 1000;
 
 /** @param {Uint8Array} data */
 function hex(data) {
@@ -20,7 +19,7 @@ function hex(data) {
   return lines.join("\n");
 }
 
-/** JSON in lines. Its numbers stay as they are, however long. @param {string} text */
+/** Indents JSON without parsing it, so that long numbers keep their precision. @param {string} text */
 function indented(text) {
   let [depth, last, lines] = [0, "", ""];
   for (const [token] of text.matchAll(/"(?:[^"\\]|\\.)*"|[{}[\],:]|[^\s{}[\],:"]+/g)) {
@@ -34,14 +33,14 @@ function indented(text) {
   return lines;
 }
 
-/** What bytes show, as JSON, text or hexadecimal numbers. @param {any} data @param {string} form */
+/** Formats a key or value as JSON, text or hex. @param {any} data @param {string} form */
 function shown(data, form) {
   if (data == null) return "null";
   const raw = () => Uint8Array.from(atob(data.base64), (letter) => letter.charCodeAt(0));
   if (form === "hex") return hex(data.base64 == null ? new TextEncoder().encode(data.text) : raw());
   if (data.text == null) {
     const all = raw();
-    // What serializers for a schema registry put first: 0, and the schema's number.
+    // The schema registry's wire format starts with a zero byte and the schema id.
     const schema = all.length > 5 && all[0] === 0 ? new DataView(all.buffer).getUint32(1) : null;
     const why = data.problem == null ? "" : `: ${data.problem}`;
     return `${schema == null ? "" : `schema ${schema}${why}\n`}${hex(all)}`;
@@ -55,7 +54,7 @@ function shown(data, form) {
   }
 }
 
-/** The start of a text in one line. @param {any} data */
+/** The start of a key or value, on one line. @param {any} data */
 const line = (data) => (data == null ? "null" : plain((data.text ?? `${data.base64}`).slice(0, 300).replace(/\s+/g, " ")));
 
 /** @param {any} record @param {string} form @param {string} topic */
@@ -68,7 +67,7 @@ function one(record, form, topic) {
     h("span", { class: "soft" }, `${record.partition}:${record.offset}`),
     h("span", { class: "soft time" }, moment(record.timestamp)),
     h("code", { class: "key" }, line(record.key)), h("code", { class: "one" }, tooLarge || line(record.value))));
-  // Most records are never opened.
+  // Render the details on demand: most records are never expanded.
   details.addEventListener("toggle", () => add(details,
     h("pre", null, tooLarge || plain(shown(record.value, form))),
     record.headers.length > 0 && table([
@@ -84,7 +83,7 @@ function one(record, form, topic) {
 
 /** @type {import("./main.js").View} */
 export async function messages(place, _session, topic) {
-  const [list, said, bar] = [h("div", { class: "scroll" }), h("div"), h("progress", { max: 1, value: 0, hidden: true })];
+  const [list, status, bar] = [h("div", { class: "scroll" }), h("div"), h("progress", { max: 1, value: 0, hidden: true })];
   const more = h("button", { type: "button", hidden: true }, "Load more");
   /** @type {any[]} */
   let records = [];
@@ -102,54 +101,54 @@ export async function messages(place, _session, topic) {
     h("label", null, "Format", choose("form", [["json", "JSON"], ["text", "Text"], ["hex", "Hex"]])),
     h("button", { class: "main" }, "Search"));
 
-  const wish = (/** @type {string} */ name) => String(new FormData(form).get(name) ?? "");
+  const field = (/** @type {string} */ name) => String(new FormData(form).get(name) ?? "");
   const draw = () => fill(list, records.length === 0 ? h("p", { class: "empty" }, "No records found.")
-    : records.map((record) => one(record, wish("form"), topic)));
+    : records.map((record) => one(record, field("form"), topic)));
 
   function place_() {
-    const [from, at] = [wish("from"), wish("at")];
+    const [from, at] = [field("from"), field("at")];
     if (from === "offset") return `offset:${at || 0}`;
     if (from === "time") return `time:${Date.parse(at) || 0}`;
     return from;
   }
 
-  /** Goes on until there is a page full, or nothing left. @param {boolean} isFirst */
+  /** Scans until a page is full or no records remain. @param {boolean} isFirst */
   async function go(isFirst) {
     const mine = ++turn;
     const want = records.length + 50;
-    const isLive = wish("from") === "end";
+    const isLive = field("from") === "end";
     do {
-      const query = { partition: wish("partition"), search: wish("search"), in: wish("in"), limit: 50,
+      const query = { partition: field("partition"), search: field("search"), in: field("in"), limit: 50,
         ...(isFirst ? { from: place_() } : { at: next }) };
-      const told = await get(`topics/${part(topic)}/messages`, query);
+      const page = await get(`topics/${part(topic)}/messages`, query);
       if (mine !== turn) return;
-      records = isLive ? [...told.records.reverse(), ...records] : [...records, ...told.records];
-      records = records.slice(0, KEPT);
-      next = told.next;
-      total += told.scanned;
+      records = isLive ? [...page.records.reverse(), ...records] : [...records, ...page.records];
+      records = records.slice(0, RECORDS_MAX);
+      next = page.next;
+      total += page.scanned;
       isFirst = false;
-      bar.hidden = told.left === 0;
-      bar.value = total / Math.max(1, total + told.left);
-      more.hidden = isLive || told.left === 0 || wish("from") === "newest";
-      fill(said, h("p", { class: "soft" }, `${count(records.length)} shown, ${count(total)} scanned`
-        + (told.left > 0 ? `, ${count(told.left)} remaining` : "")));
+      bar.hidden = page.left === 0;
+      bar.value = total / Math.max(1, total + page.left);
+      more.hidden = isLive || page.left === 0 || field("from") === "newest";
+      fill(status, h("p", { class: "soft" }, `${count(records.length)} shown, ${count(total)} scanned`
+        + (page.left > 0 ? `, ${count(page.left)} remaining` : "")));
       draw();
-      if (told.left === 0) return;
-    } while (!isLive && wish("from") !== "newest" && records.length < want);
+      if (page.left === 0) return;
+    } while (!isLive && field("from") !== "newest" && records.length < want);
   }
 
   async function begin() {
     [records, next, total] = [[], "", 0];
-    await go(true).catch((error) => fill(said, notice(error.message, true)));
+    await go(true).catch((error) => fill(status, notice(error.message, true)));
   }
 
   more.addEventListener("click", () => void go(false));
   form.elements.form.addEventListener("change", draw);
   form.elements.from.addEventListener("change", () => void begin());
-  place.append(h("h1", null, link(`topics/${part(topic)}`, topic), " ", h("small", null, "messages")), form, bar, said,
+  place.append(h("h1", null, link(`topics/${part(topic)}`, topic), " ", h("small", null, "messages")), form, bar, status,
     list, h("div", { class: "pager" }, more));
   await begin();
   return async () => {
-    if (wish("from") === "end") await go(false);
+    if (field("from") === "end") await go(false);
   };
 }

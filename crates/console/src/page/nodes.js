@@ -1,4 +1,4 @@
-// Nodes with their disks, who is connected, and who may do what.
+// The views of nodes and their disks, client connections, and access control.
 
 import { get } from "./api.js";
 import { fill, h } from "./dom.js";
@@ -80,17 +80,17 @@ export async function clients(place) {
 
 /** @type {import("./main.js").View} */
 export async function access(place) {
-  const told = await get("access");
+  const data = await get("access");
   fill(place, h("h1", null, "Access control"), h("h2", null, "SCRAM users"), table([
     { name: "User", show: (row) => row.name },
     { name: "SASL mechanisms", show: (row) => row.mechanisms.join(", ") },
-  ], told.users, { empty: "No SCRAM users. Create one with “ottla user add NAME”." }),
-  h("h2", null, "ACLs"), told.has_rules
-    ? table([{ name: "ACL", show: (row) => h("code", null, row) }], told.rules,
+  ], data.users, { empty: "No SCRAM users. Create one with “ottla user add NAME”." }),
+  h("h2", null, "ACLs"), data.has_rules
+    ? table([{ name: "ACL", show: (row) => h("code", null, row) }], data.rules,
       { empty: "No ACLs: only super users have access. Create one with “ottla acl add”." })
     : notice("Authorization is disabled: all operations are allowed."),
   h("h2", null, "Quotas"), table([
     { name: "Entity", show: (row) => row.of.map((/** @type {any} */ one) => `${one.kind} ${one.name ?? "(default)"}`).join(", ") },
     { name: "Quota", show: (row) => row.values.map((/** @type {any} */ one) => h("div", null, `${one.key} = ${count(one.value)}`)) },
-  ], told.quotas, { empty: "No quotas. Set one with “ottla quota set”." }));
+  ], data.quotas, { empty: "No quotas. Set one with “ottla quota set”." }));
 }

@@ -1,11 +1,11 @@
-// How the cluster is, and what is going on.
+// The overview: cluster health, traffic and consumer lag.
 
 import { get, part } from "./api.js";
 import { fill, h } from "./dom.js";
 import { nodeColumns } from "./nodes.js";
 import { ago, bytes, count, figures, link, rate, sign, table } from "./show.js";
 
-/** @param {any} told */
+/** @param {any} data */
 function marks({ marks, may_see_nodes: maySee }) {
   if (!maySee) return null;
   if (marks.length === 0) return h("ul", { class: "marks" }, h("li", null, sign("good", "No health issues.")));
@@ -16,24 +16,24 @@ function marks({ marks, may_see_nodes: maySee }) {
       mark.node != null && `Node ${mark.node}`, mark.since && `, ${ago(mark.since)}`)))));
 }
 
-/** @param {any} told @param {number} most */
-const share = (told, most) => {
+/** @param {any} data @param {number} most */
+const share = (data, most) => {
   const bar = h("i");
-  bar.style.width = `${(100 * ((told.bytes_in ?? 0) + (told.bytes_out ?? 0))) / Math.max(1, most)}%`;
+  bar.style.width = `${(100 * ((data.bytes_in ?? 0) + (data.bytes_out ?? 0))) / Math.max(1, most)}%`;
   return h("div", { class: "fill", "aria-hidden": "true" }, bar);
 };
 
 /** @type {import("./main.js").View} */
 export async function overview(place) {
   const refresh = async () => {
-    const told = await get("overview");
-    const { traffic, busiest, behind } = told;
+    const data = await get("overview");
+    const { traffic, busiest, behind } = data;
     const most = Math.max(...busiest.map((/** @type {any} */ one) => (one.bytes_in ?? 0) + (one.bytes_out ?? 0)));
     const isFirst = traffic.records_in == null;
-    fill(place, h("h1", null, "Cluster ", h("small", null, told.cluster)),
-      marks(told),
-      figures([["Brokers", count(told.brokers)], ["Topics", count(told.topics)], ["Partitions", count(told.partitions)],
-        ["Consumer groups", count(told.groups)], ["Records in", rate(traffic.records_in)],
+    fill(place, h("h1", null, "Cluster ", h("small", null, data.cluster)),
+      marks(data),
+      figures([["Brokers", count(data.brokers)], ["Topics", count(data.topics)], ["Partitions", count(data.partitions)],
+        ["Consumer groups", count(data.groups)], ["Records in", rate(traffic.records_in)],
         ["Bytes in", rate(traffic.bytes_in, bytes)], ["Bytes out", rate(traffic.bytes_out, bytes)]]),
       h("div", { class: "columns" },
         h("section", null, h("h2", null, "Busiest topics"), table([
@@ -47,7 +47,7 @@ export async function overview(place) {
           { name: "State", show: (row) => row.state },
           { name: "Lag", number: true, show: (row) => count(row.lag) },
         ], behind, { empty: "No consumer group has lag." }))),
-      told.may_see_nodes && [h("h2", null, "Nodes"), table(nodeColumns, told.nodes)]);
+      data.may_see_nodes && [h("h2", null, "Nodes"), table(nodeColumns, data.nodes)]);
   };
   await refresh();
   return refresh;

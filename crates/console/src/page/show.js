@@ -1,4 +1,4 @@
-// Figures, times and tables for people.
+// Formatting of numbers and times, and shared components such as tables.
 
 import { fill, h } from "./dom.js";
 
@@ -23,7 +23,7 @@ export function bytes(value) {
 /** @param {number | null | undefined} value @param {(value: number) => string} [form] */
 export const rate = (value, form = (number) => (number < 10 ? tenths : whole).format(number)) => (value == null ? NONE : `${form(value)}/s`);
 
-/** A length of time. @param {number | null | undefined} millis */
+/** Formats a duration. @param {number | null | undefined} millis */
 export function span(millis) {
   if (millis == null) return NONE;
   if (millis < 0) return "unlimited";
@@ -33,17 +33,20 @@ export function span(millis) {
   return `${whole.format(millis / size)} ${name}`;
 }
 
-/** How long ago something was. @param {number | null | undefined} time */
+/** Formats the time since a timestamp. @param {number | null | undefined} time */
 export const ago = (time) => (time ? `${span(Math.max(0, Date.now() - time))} ago` : NONE);
 
-/** A moment. @param {number} time */
+/** Formats a timestamp in UTC. @param {number} time */
 export function moment(time) {
   if (time < 0) return "no timestamp";
   const date = new Date(time);
   return Number.isNaN(date.getTime()) ? String(time) : date.toISOString().replace("T", " ").replace("Z", "");
 }
 
-/** A sign with a word, for those who see no colours. @param {"good" | "warn" | "bad"} kind @param {Child} text */
+/**
+ * A status label with a symbol, so that it does not depend on colour alone.
+ * @param {"good" | "warn" | "bad"} kind @param {Child} text
+ */
 export function sign(kind, text) {
   const shape = { good: "✓", warn: "▲", bad: "✕" }[kind];
   return h("span", { class: kind }, `${shape} `, text);
@@ -52,15 +55,15 @@ export function sign(kind, text) {
 /** A link to another view. @param {string} path @param {Child} text */
 export const link = (path, text) => h("a", { href: `#/${path}` }, text);
 
-/** Figures with their names. @param {[string, Child][]} pairs */
+/** A row of labelled values. @param {[string, Child][]} pairs */
 export const figures = (pairs) =>
   h("dl", { class: "figures" }, pairs.map(([name, value]) => h("div", null, h("dt", null, name), h("dd", null, value))));
 
-/** A note, or why something failed. @param {Child} text @param {boolean} [isBad] */
+/** A notice or an error message. @param {Child} text @param {boolean} [isBad] */
 export const notice = (text, isBad) => h("p", { class: isBad ? "notice bad" : "notice", role: "status" }, text);
 
 /**
- * A column of a table: what it is called, what a row shows there, and how.
+ * A table column: its heading, the renderer of its cells, its layout and its sort key.
  * @typedef {{name: string, show: (row: any) => Child, number?: boolean, wide?: boolean, sort?: string}} Column
  */
 
@@ -84,7 +87,7 @@ export function table(columns, rows, options = {}) {
 }
 
 /**
- * A list that is searched, sorted and paged by the node. Returns what looks again.
+ * A list that the node searches, sorts and pages. Returns its refresh function.
  * @param {Element} place
  * @param {{load: (query: any) => Promise<any>, columns: Column[], sorted: string, search: string, empty: string,
  *   more?: Child, extra?: () => Record<string, any>, above?: (page: any) => Child}} list
@@ -106,7 +109,7 @@ export function listing(place, list) {
     const mine = ++turn;
     const query = { search: search.value, sort: sorted, from, limit: SIZE, ...list.extra?.() };
     const page = await list.load(query);
-    // A slow answer to an older question would replace the newer one.
+    // Discard a slow response if a newer request has been sent.
     if (mine !== turn) return;
     const sort = (/** @type {string} */ by) => { sorted = by; from = 0; void refresh(); };
     const empty = search.value ? `No results for “${search.value}”.` : list.empty;

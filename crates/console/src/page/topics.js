@@ -1,4 +1,4 @@
-// Topics, and one topic.
+// The views of the topic list and of one topic.
 
 import { get, part, post } from "./api.js";
 import { fill, h } from "./dom.js";
@@ -64,7 +64,7 @@ function settingsOf(settings) {
 
 /** @param {string} topic */
 function writeRecord(topic) {
-  const said = h("div");
+  const status = h("div");
   const submit = async (/** @type {SubmitEvent} */ event) => {
     event.preventDefault();
     const form = new FormData(/** @type {HTMLFormElement} */ (event.target));
@@ -75,9 +75,9 @@ function writeRecord(topic) {
     const value = form.get("none") ? null : text("value");
     try {
       await post(`topics/${part(topic)}/messages`, { partition, key: text("key") || null, value, headers });
-      fill(said, notice("Record produced."));
+      fill(status, notice("Record produced."));
     } catch (error) {
-      fill(said, notice(String(/** @type {Error} */ (error).message), true));
+      fill(status, notice(String(/** @type {Error} */ (error).message), true));
     }
   };
   return h("details", null, h("summary", null, "Produce a record"), h("form", { submit },
@@ -86,17 +86,17 @@ function writeRecord(topic) {
     h("label", null, "Value", h("textarea", { name: "value" })),
     h("label", null, "Headers (one “name: value” per line)", h("textarea", { name: "headers", rows: 2 })),
     h("label", { class: "check" }, h("input", { type: "checkbox", name: "none" }), "Tombstone (null value; deletes the key in a compacted topic)"),
-    h("button", { class: "main" }, "Produce"), said));
+    h("button", { class: "main" }, "Produce"), status));
 }
 
 /** @type {import("./main.js").View} */
 export async function oneTopic(place, session, name) {
   const [top, rest] = [h("div"), h("div")];
   const refresh = async () => {
-    const told = await get(`topics/${part(name)}`);
-    const { topic, partitions, readers } = told;
+    const data = await get(`topics/${part(name)}`);
+    const { topic, partitions, readers } = data;
     fill(top, h("h1", null, name), h("div", { class: "bar" },
-      told.may_read && h("a", { class: "button", href: `#/topics/${part(name)}/messages` }, "Messages")),
+      data.may_read && h("a", { class: "button", href: `#/topics/${part(name)}/messages` }, "Messages")),
     figures([["Partitions", count(topic.partitions)], ["Replication factor", count(topic.replicas)],
       ["Status", health(topic)], ["Size", bytes(topic.bytes)], ["Records in", rate(topic.records_in)],
       ["Bytes in", rate(topic.bytes_in, bytes)], ["Bytes out", rate(topic.bytes_out, bytes)]]));
@@ -119,12 +119,12 @@ export async function oneTopic(place, session, name) {
     ], partitions.rows),
     partitions.total > partitions.rows.length
       && h("p", { class: "soft" }, `Showing the first ${partitions.rows.length} of ${count(partitions.total)} partitions.`),
-    settingsOf(told.settings));
+    settingsOf(data.settings));
     const details = rest.querySelector("details");
     if (details && isOpen) details.open = true;
-    return told;
+    return data;
   };
-  const told = await refresh();
-  place.append(top, ...(session.may_change && told.may_write ? [writeRecord(name)] : []), rest);
+  const data = await refresh();
+  place.append(top, ...(session.may_change && data.may_write ? [writeRecord(name)] : []), rest);
   return async () => void (await refresh());
 }
