@@ -1,4 +1,5 @@
-//! The two places through which every login result and every action of the console is reported.
+//! Audit and log output of the console. Every login result goes through [`session`], and every change through
+//! [`action`].
 
 use std::fmt;
 
@@ -11,7 +12,7 @@ use ottla_client::text::escape;
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum SessionEvent {
     LoggedIn,
-    /// The principal is unverified.
+    /// A failed login. Its principal is only what the client claimed.
     Rejected(&'static str),
     EndedSession(&'static str),
 }
@@ -27,7 +28,7 @@ pub(crate) enum Action<'a> {
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Outcome<'a> {
     Succeeded,
-    /// There was no login, or the ACLs deny it.
+    /// The caller has not logged in, or the ACLs deny the action.
     Denied(&'a str),
     Failed(&'a str),
 }
@@ -54,7 +55,8 @@ pub(crate) fn session(broker: &Broker, identity: &Person, event: SessionEvent) {
     let actor = Actor(identity);
     match event {
         SessionEvent::LoggedIn => tracing::info!("{actor} logged in to the console"),
-        // Anybody can cause these. A wrong password is also a trouble, which is logged once.
+        // Unauthenticated clients can cause these. A wrong password is also a health issue, which is logged
+        // once.
         SessionEvent::Rejected(reason) => {
             tracing::debug!("console authentication failed for {actor}: {reason}");
         }

@@ -1,11 +1,11 @@
-//! Who looks at the console, and what that person may do.
+//! Authentication of console requests and logins.
 //!
-//! A node that authenticates its clients or has an authorizer shows nothing without a login. Any other node shows its
-//! views to a direct request from this machine. A loopback peer may be a proxy that gives no sign of it, so records
-//! are shown without a login only to a process that could read the node's files anyway.
+//! A node that authenticates its clients or has an authorizer shows nothing without a login. Any other node
+//! allows reads by a direct request from this machine. A loopback peer may be a proxy that gives no sign of
+//! it, so records are shown without a login only to a process that could read the node's files anyway.
 //!
-//! A login takes a user of the brokers, or the token that a node without such users logs at its start. Changes always
-//! need one, and never come from the page of another site.
+//! A login takes a SASL username and password, or the token that a node without password authentication logs
+//! at startup. Changes always need a login, and cross-origin changes are rejected.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -32,36 +32,36 @@ use crate::transport::LocalConnection;
 const FORWARDED: [&str; 6] =
     ["forwarded", "via", "x-forwarded-for", "x-forwarded-host", "x-forwarded-proto", "x-real-ip"];
 
-/// Most characters of a rejected user's name that are reported.
+/// The most characters of a rejected username that are logged.
 const USER_CHARS_MAX: usize = 256;
 
-/// Somebody who looks at the console.
+/// The sender of an accepted request.
 #[derive(Debug, Clone)]
 pub(crate) struct Caller {
     pub(crate) identity: Person,
-    /// With a log-in or the token; without, nothing may be changed.
+    /// Whether the request has a session. Changes require one.
     pub(crate) is_logged_in: bool,
-    /// Logged in with the node's token.
+    /// Whether the session was opened with the node's token.
     has_token: bool,
 }
 
-/// The door.
+/// Checks the origin and session of each request, and opens and closes sessions.
 pub(crate) struct Authenticator {
     broker: Arc<Broker>,
     host: Arc<dyn Host>,
-    /// Where a password is all that a client needs.
+    /// The listeners at which a password alone authenticates a client.
     listeners: Vec<Arc<Listener>>,
-    /// By which this node is called, besides its addresses.
+    /// The host names of this node that a Host header may have, besides IP addresses and `localhost`.
     names: Vec<String>,
     /// `ottla.admin.host.names`: the hosts of proxies, with their ports.
     proxies: Vec<String>,
     port: u16,
     cookie: String,
-    /// Of a node without users.
+    /// The login token; `Some` only if `listeners` is empty.
     token: Option<String>,
     is_protected: bool,
     sessions: Mutex<Sessions>,
-    /// Passwords are tried one after the other.
+    /// Allows one password check at a time.
     password_checks: Semaphore,
 }
 
@@ -74,7 +74,8 @@ impl Authenticator {
         port: u16,
     ) -> Self {
         let config = broker.config();
-        // The console cannot check a client certificate, and a password alone must not do more here than there.
+        // The console cannot check a client certificate, so it must not accept a password alone for a
+        // listener that requires one.
         listeners.retain(|listener| {
             password_mechanisms(listener).next().is_some()
                 && !requires_certificate(&config, &listener.name)
@@ -88,7 +89,7 @@ impl Authenticator {
             names,
             proxies: config.get(keys::OTTLA_ADMIN_HOST_NAMES).to_vec(),
             port,
-            // Cookies do not heed ports, and several nodes of one machine have a page each.
+            // Cookies are not scoped by port, and several nodes may share a host.
             cookie: format!("ottla-{port}"),
             sessions: Mutex::default(),
             password_checks: Semaphore::new(1),
@@ -97,7 +98,7 @@ impl Authenticator {
         }
     }
 
-    /// The token of a node without users.
+    /// The login token, if no listener supports password authentication.
     pub(crate) fn token(&self) -> Option<&str> {
         self.token.as_deref()
     }
@@ -107,7 +108,8 @@ impl Authenticator {
         self.is_protected
     }
 
-    /// Who sends a request, if that person may look.
+    /// Identifies the sender of a request. Fails with 403 for a foreign Host header or a cross-origin change,
+    /// and with 401 if a login is required.
     pub(crate) fn authenticate(&self, peer: SocketAddr, head: &Parts) -> Result<Caller, ApiError> {
         let headers = &head.headers;
         let host = header_text(headers, header::HOST.as_str()).unwrap_or_default();
@@ -139,7 +141,7 @@ impl Authenticator {
         Ok(Caller { identity: identity(ANONYMOUS, address), is_logged_in: false, has_token: false })
     }
 
-    /// Rejects a visitor without a login, unless the peer's process could read the node's files.
+    /// Rejects a caller without a login, unless the peer's process could read the node's files.
     pub(crate) fn check_may_read_records(
         &self,
         caller: &Caller,
@@ -154,7 +156,7 @@ impl Authenticator {
         ))
     }
 
-    /// How somebody gets in.
+    /// Instructions for logging in, as part of a message.
     pub(crate) fn login_hint(&self) -> String {
         match self.token {
             Some(_) => "open the console link that the node logged at startup".to_owned(),
@@ -162,12 +164,12 @@ impl Authenticator {
         }
     }
 
-    /// Whether somebody may log in with a name and a password.
+    /// Whether a login takes a username and password, as opposed to the token.
     pub(crate) fn has_users(&self) -> bool {
         self.token.is_none()
     }
 
-    /// Lets somebody in who knows the token. Returns the cookie.
+    /// Opens a session if `token` is the node's token. Returns the Set-Cookie header.
     pub(crate) fn log_in_with_token(
         &self,
         address: IpAddr,
@@ -183,7 +185,7 @@ impl Authenticator {
         Ok(self.open(Session::new(identity, None, self.broker.env().monotonic(), None)))
     }
 
-    /// Lets a user of the brokers in, as their listeners would. Returns the cookie.
+    /// Opens a session if one of the listeners accepts the password. Returns the Set-Cookie header.
     pub(crate) async fn log_in_with_password(
         &self,
         address: IpAddr,
@@ -191,7 +193,7 @@ impl Authenticator {
         password: &str,
     ) -> Result<String, ApiError> {
         let _permit = self.password_checks.acquire().await;
-        // Taken first: a credential that changes during the exchange ends the session.
+        // Read before the SASL exchange, so that a credential change during the exchange ends the session.
         let checked = Password::of(&self.broker.image(), user);
         let is_complete = !user.is_empty() && !password.is_empty();
         for listener in self.listeners.iter().filter(|_| is_complete) {
@@ -221,7 +223,8 @@ impl Authenticator {
         Err(self.reject(&identity(&ottla_security::principal::user(&claimed), address), reason))
     }
 
-    /// Tries a password as a client of a listener does. Returns the completed exchange.
+    /// Authenticates at `listener` as a Kafka client would. Returns the completed exchange, or `None` on
+    /// failure.
     async fn sasl_exchange(
         &self,
         listener: &Listener,
@@ -278,7 +281,7 @@ impl Authenticator {
         pairs.find(|(name, _)| *name == self.cookie).map(|(_, value)| value)
     }
 
-    /// Ends a log-in.
+    /// Ends the request's session. Returns the Set-Cookie header that deletes the cookie.
     pub(crate) fn log_out(&self, headers: &HeaderMap) -> String {
         let closed =
             self.session_cookie(headers).and_then(|cookie| self.sessions.lock().close(cookie));
@@ -288,7 +291,8 @@ impl Authenticator {
         format!("{}=; Path=/; HttpOnly; SameSite=Strict; Max-Age=0", self.cookie)
     }
 
-    /// A name that somebody else's name server may give out for this address does not count.
+    /// Whether a Host header names this node or a configured proxy. Rejecting other names prevents DNS
+    /// rebinding.
     fn is_allowed_host(&self, host: &str) -> bool {
         let name = strip_port(host);
         let bare = name.trim_start_matches('[').trim_end_matches(']');
@@ -300,7 +304,7 @@ impl Authenticator {
 }
 
 impl Caller {
-    /// Refuses what the person may not do.
+    /// Fails with 403 unless the ACLs allow the operation.
     pub(crate) fn check(
         &self,
         broker: &Broker,
@@ -318,7 +322,7 @@ impl Caller {
         )))
     }
 
-    /// Adds to a denial how the node's token gets another principal.
+    /// If a session of the node's token is denied, adds to the error how to change the token's principal.
     pub(crate) fn explain(&self, mut error: ApiError) -> ApiError {
         if self.has_token && error.status == StatusCode::FORBIDDEN {
             error.message.push_str(
@@ -356,7 +360,7 @@ fn requires_certificate(config: &BrokerConfig, listener: &str) -> bool {
     value.is_some_and(|value| value.trim().eq_ignore_ascii_case("required"))
 }
 
-/// A host without its port.
+/// The host name or address in a Host header.
 fn strip_port(host: &str) -> &str {
     match host.rsplit_once(':') {
         Some((name, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => name,
@@ -364,7 +368,8 @@ fn strip_port(host: &str) -> &str {
     }
 }
 
-/// Whether the browser says that the page itself sends the request; other programs say nothing.
+/// Whether the browser marks the request as coming from the console's own page. Other HTTP clients send
+/// neither header, and pass.
 fn is_same_origin(headers: &HeaderMap, host: &str, proxies: &[String]) -> bool {
     let site = header_text(headers, "sec-fetch-site");
     let origin = header_text(headers, header::ORIGIN.as_str());
@@ -378,7 +383,7 @@ fn header_text<'h>(headers: &'h HeaderMap, name: &str) -> Option<&'h str> {
     headers.get(name)?.to_str().ok()
 }
 
-/// 256 bits that nobody can guess.
+/// 256 random bits, in hexadecimal.
 fn secret(broker: &Broker) -> String {
     (0..4).map(|_| format!("{:016x}", broker.env().random())).collect()
 }

@@ -1,5 +1,5 @@
-//! What all nodes tell, put together. Answers are kept for a moment, so that many people who look cost no more
-//! than one, and the ones before them, from which rates are made.
+//! Gathers the reports of all brokers. Reports are cached briefly, so that many users cost no more than one,
+//! and earlier samples are kept to compute rates.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Display;
@@ -26,38 +26,39 @@ use crate::reports::{Host, Query, handle_query};
 use crate::transport::{PEER_TIMEOUT, open_envelope};
 use crate::unsupported_peers::UnsupportedPeers;
 
-/// For how long an answer is as good as a new one, in milliseconds.
+/// How long cached reports are served without a refresh.
 const FRESH_MS: i64 = 2000;
 
-/// Answers that take longer than this, in milliseconds, are renewed while people see the ones before.
+/// After a refresh that took at least this long, the next one runs in the background while requests get the
+/// cached reports.
 const SLOW_MS: i64 = 50;
 
-/// How old the answers are at most that people see meanwhile, in milliseconds.
+/// The maximum age of the reports that are served during a background refresh.
 const STALE_MS_MAX: i64 = 10_000;
 
-/// How many answers are kept, of which the oldest begins the time that rates are made over.
+/// The most samples in a cache. Rates cover the time from the oldest to the latest.
 const SAMPLES_MAX: usize = 6;
 
-/// Why a node does not tell.
+/// The reason why a broker's report is missing.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum ReportError {
-    /// The controllers do not hear of it.
+    /// The broker is fenced or no longer registered.
     Fenced,
-    /// It does not answer: why.
+    /// The query failed, with this error message.
     Failed(String),
-    /// It runs Apache Kafka, or an older release.
+    /// The broker runs Apache Kafka or an older release.
     Unsupported,
 }
 
-/// What each node answers.
+/// The report of each broker, by node id.
 pub(crate) type ByNode<T> = BTreeMap<i32, Result<T, ReportError>>;
 
-/// Answers to one question over time.
+/// Recent samples of all brokers' reports for one [`Query`], oldest first.
 struct ReportCache<T> {
     reports: Mutex<VecDeque<(Monotonic, Arc<ByNode<T>>)>>,
-    /// Whoever asks while somebody asks waits for the answer.
+    /// Held during a refresh, so that concurrent requests share one refresh.
     refresh_lock: Arc<tokio::sync::Mutex<()>>,
-    /// The latest answers took more than [`SLOW_MS`].
+    /// Whether the latest refresh took at least [`SLOW_MS`].
     is_slow: AtomicBool,
 }
 
@@ -71,15 +72,15 @@ impl<T> Default for ReportCache<T> {
     }
 }
 
-/// Some answers, and earlier ones.
+/// The latest reports, with earlier ones to compute rates from.
 pub(crate) struct Samples<T> {
     pub(crate) latest: Arc<ByNode<T>>,
-    /// The oldest that are kept, if they are of another time, and so long ago in seconds.
+    /// The oldest cached reports and the seconds from them to `latest`; `None` if there is only one sample.
     pub(crate) before: Option<(Arc<ByNode<T>>, f64)>,
 }
 
 impl<T> ReportCache<T> {
-    /// The latest answers, if they are younger than `age_ms`.
+    /// The cached samples, if the latest is younger than `age_ms`.
     fn latest(&self, now: Monotonic, age_ms: i64) -> Option<Samples<T>> {
         let reports = self.reports.lock();
         let (at, latest) = reports.back()?;
@@ -91,14 +92,14 @@ impl<T> ReportCache<T> {
         Some(Samples { latest: Arc::clone(latest), before })
     }
 
-    /// The latest answers, however old.
+    /// The latest reports, however old.
     fn newest(&self) -> Option<Arc<ByNode<T>>> {
         self.reports.lock().back().map(|(_, latest)| Arc::clone(latest))
     }
 
     fn push(&self, now: Monotonic, reports: ByNode<T>) {
         let mut cache = self.reports.lock();
-        // A page that nobody looked at for long says nothing of now.
+        // Samples from before an idle period would distort the current rates.
         let is_old = |at: Monotonic| now >= at.plus_millis(FRESH_MS * 3 * SAMPLES_MAX as i64);
         while cache.front().is_some_and(|(at, _)| is_old(*at)) || cache.len() >= SAMPLES_MAX {
             cache.pop_front();
@@ -107,7 +108,7 @@ impl<T> ReportCache<T> {
     }
 }
 
-/// The nodes, seen from this one.
+/// Queries the brokers for their reports, and caches them.
 pub(crate) struct Cluster {
     pub(crate) broker: Arc<Broker>,
     host: Arc<dyn Host>,
@@ -115,11 +116,11 @@ pub(crate) struct Cluster {
     nodes: ReportCache<NodeReport>,
     topics: ReportCache<Topics>,
     groups: ReportCache<Vec<GroupSummary>>,
-    /// The epoch of each group some time ago.
+    /// The start of each group's current [`EPOCH_WINDOW_MS`] window, and the group epoch at that time.
     epochs: Mutex<BTreeMap<String, (Monotonic, i32)>>,
 }
 
-/// Over what time changes of groups are counted, in milliseconds.
+/// The window in which a group's epoch changes are counted.
 pub(crate) const EPOCH_WINDOW_MS: i64 = 10 * 60_000;
 
 impl Cluster {
@@ -135,17 +136,17 @@ impl Cluster {
         })
     }
 
-    /// How the nodes are.
+    /// The health and resource usage of each broker.
     pub(crate) async fn nodes(self: &Arc<Self>) -> Samples<NodeReport> {
         self.cached(|all| &all.nodes, Query::Node).await
     }
 
-    /// What the partitions hold and do.
+    /// The topic sizes and traffic counters of each broker.
     pub(crate) async fn topics(self: &Arc<Self>) -> Samples<Topics> {
         self.cached(|all| &all.topics, Query::Topics).await
     }
 
-    /// The groups.
+    /// The groups of each coordinator. Also starts a new epoch window for each group that needs one.
     pub(crate) async fn groups(self: &Arc<Self>) -> Samples<Vec<GroupSummary>> {
         let samples = self.cached(|all| &all.groups, Query::Groups).await;
         let now = self.broker.env().monotonic();
@@ -161,7 +162,7 @@ impl Cluster {
         samples
     }
 
-    /// How often the members of a group came, went or changed, and over how many seconds.
+    /// By how much a group's epoch has grown in its current window, and the window's age in seconds.
     pub(crate) fn epoch_changes(&self, group: &str) -> (i32, i64) {
         let (now, latest) = (self.broker.env().monotonic(), self.groups.newest());
         let mut all = latest.iter().flat_map(|report| report.values()).flatten().flatten();
@@ -175,12 +176,12 @@ impl Cluster {
         }
     }
 
-    /// When a group committed, as its coordinator knows.
+    /// The commit times of a group's offsets; empty if the coordinator sends no report.
     pub(crate) async fn commits(&self, coordinator: BrokerId, group: &str) -> Vec<Commit> {
         self.query(coordinator, &Query::Commits(group.to_owned())).await.unwrap_or_default()
     }
 
-    /// Who is connected.
+    /// The open connections of each broker. They are not cached.
     pub(crate) async fn clients(&self) -> ByNode<Vec<ClientReport>> {
         self.query_all(&Query::Clients).await
     }
@@ -200,7 +201,7 @@ impl Cluster {
         if cache(self).is_slow.load(Relaxed)
             && let Some(samples) = cache(self).latest(now, STALE_MS_MAX)
         {
-            // However many look, one thread renews.
+            // At most one background refresh runs per cache.
             if let Ok(guard) = Arc::clone(&cache(self).refresh_lock).try_lock_owned() {
                 let cluster = Arc::clone(self);
                 tokio::task::spawn_blocking(move || {
@@ -219,7 +220,7 @@ impl Cluster {
         }
     }
 
-    /// Asks; one at a time.
+    /// Queries all brokers and caches the reports. The caller holds `refresh_lock`.
     async fn refresh<T: DeserializeOwned>(
         &self,
         cache: &ReportCache<T>,
@@ -236,7 +237,7 @@ impl Cluster {
             .unwrap_or_else(|| Samples { latest: Arc::default(), before: None })
     }
 
-    /// Asks every broker; all at once.
+    /// Queries all registered brokers concurrently.
     async fn query_all<T: DeserializeOwned>(&self, query: &Query) -> ByNode<T> {
         let ids: Vec<BrokerId> = self.broker.image().brokers().map(|broker| broker.id).collect();
         let pending: Vec<_> = ids.iter().map(|id| (*id, self.query(*id, query))).collect();
@@ -247,7 +248,7 @@ impl Cluster {
         reports
     }
 
-    /// Asks one node. The question is on its way when this returns.
+    /// Queries one broker. The request is sent before the future is polled, so that several can be in flight.
     fn query<T: DeserializeOwned>(
         &self,
         node: BrokerId,
@@ -295,8 +296,8 @@ impl Cluster {
         Ok(PendingReport::Sent(response))
     }
 
-    /// How partitions stand, as their leaders tell, in the order of `places`. `None` where there is no leader,
-    /// or it does not tell.
+    /// Queries the partitions' leaders. The results are in the order of `targets`, with `None` for a
+    /// partition that has no leader or whose leader sends no report.
     pub(crate) async fn positions(
         &self,
         targets: &[PartitionOffset],
@@ -335,11 +336,12 @@ enum PendingReport {
     Sent(oneshot::Receiver<Result<Bytes, CallError>>),
 }
 
-/// How much a count grew in a second. `None` without an earlier count; a process that began anew counts from 0.
+/// The increase of a counter per second. `None` without an earlier value, or if a restart has lowered the
+/// counter.
 pub(crate) fn rate(now: u64, before: Option<u64>, seconds: f64) -> Option<f64> {
     let increase = now.checked_sub(before?)?;
     (seconds > 0.0).then(|| increase as f64 / seconds)
 }
 
-/// How long people wait for a page at most.
+/// The time limit of an API request, and of a background refresh.
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);

@@ -1,11 +1,11 @@
-//! Why the console does not do what it was asked for.
+//! The errors of the API, and their HTTP statuses.
 
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use ottla_client::failure::Failure;
 use ottla_protocol::ErrorCode;
 
-/// A status, and a sentence for people.
+/// An HTTP status with an error message for the user.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct ApiError {
     pub(crate) status: StatusCode,
@@ -17,7 +17,6 @@ impl ApiError {
         Self { status, message: message.into() }
     }
 
-    /// What was asked for is not understood.
     pub(crate) fn bad_request(message: impl Into<String>) -> Self {
         Self::new(StatusCode::BAD_REQUEST, message)
     }

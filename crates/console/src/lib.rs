@@ -1,13 +1,15 @@
-//! The console: the cluster as people see it, as JSON and as a page, on the admin listener.
+//! The web console: a JSON API and a browser page, both on the admin listener.
 //!
-//! - `reports`: what one node tells of itself; `cluster`: what all nodes tell, put together.
-//! - `visitor`: who looks, and how people log in; `sessions`: for how long; `audit`: what is reported of them.
-//! - `inside`: Kafka requests in the name of a visitor.
-//! - `views`: what the API answers, one file for each view. `page`: files for browsers, which use nothing but
-//!   the API.
+//! - `handlers` implement the API, and [`api`] defines its responses. `page` serves the browser's files,
+//!   which use only that API.
+//! - `auth` authenticates requests and logins, `sessions` holds the sessions, and `audit` reports logins and
+//!   changes.
+//! - `transport` sends Kafka requests as the authenticated user.
+//! - `reports` collects the data that only one node has; `cluster` gathers and caches it from all brokers.
+//! - `schemas` decodes records with a schema registry.
 //!
-//! What is absent: rights of its own. Whatever a person sees or changes is asked of brokers as that person, or
-//! checked by their access rules.
+//! The console has no permissions of its own. Every read and change is either a Kafka request in the user's
+//! name or checked against the brokers' ACLs.
 
 pub mod api;
 mod audit;
@@ -49,21 +51,22 @@ use crate::schemas::Registry;
 pub use compat::answer;
 pub use reports::{Host, Process, handle_query};
 
-/// Most bytes of a request: a record that somebody writes is the largest.
+/// The maximum size of a request body. A record to produce is the largest body.
 const BODY_BYTES_MAX: usize = 2 << 20;
-/// Bodies above this size, or of unknown size, take turns: [`LARGE_BODIES_MAX`] are in memory at most.
+/// A body above this size, or of unknown size, needs one of [`LARGE_BODIES_MAX`] permits, which bounds
+/// memory.
 const SMALL_BODY_BYTES: u64 = 64 << 10;
 const LARGE_BODIES_MAX: usize = 8;
 /// How long a client may take to send a body.
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
-/// Most requests that are handled at once. The others wait in their connections, and end with them.
+/// The most requests that are handled at once. The others wait, and are dropped if their connection closes.
 const REQUESTS_MAX: usize = 8;
 
 /// The console of one node.
 pub struct Console {
     cluster: Arc<Cluster>,
     authenticator: Authenticator,
-    /// What knows the form of records.
+    /// The schema registry, if `ottla.schema.registry.url` is set.
     registry: Option<Registry>,
     large_bodies: Arc<Semaphore>,
     requests: Arc<Semaphore>,
@@ -72,8 +75,8 @@ pub struct Console {
 }
 
 impl Console {
-    /// A console. `listeners` are those where users can log in; `names` those by which this node is called,
-    /// besides its addresses; `port` is that of the page.
+    /// Creates a console. `listeners` are the listeners whose users can log in, `names` the host names of
+    /// this node that a Host header may have, and `port` is the port of the admin listener.
     #[must_use]
     pub fn new(
         broker: &Arc<Broker>,
@@ -96,14 +99,15 @@ impl Console {
         })
     }
 
-    /// What lets the holder change things, at a node without users.
+    /// The login token, if no listener of this node supports password authentication.
     #[must_use]
     pub fn token(&self) -> Option<&str> {
         self.authenticator.token()
     }
 
-    /// Whether the response to a request may name the users, addresses and topics of the node's troubles. A node
-    /// that authenticates clients or has an authorizer requires a session with Describe on the cluster.
+    /// Whether the response to a request may name the users, addresses and topics in the node's health
+    /// issues. A node that authenticates clients or has an authorizer requires a session with Describe on the
+    /// cluster.
     #[must_use]
     pub fn may_see_health_issues(&self, peer: SocketAddr, head: &Parts) -> bool {
         let may_describe = |caller: Caller| {
@@ -113,7 +117,7 @@ impl Console {
             || self.authenticator.authenticate(peer, head).is_ok_and(may_describe)
     }
 
-    /// The API and the page. The peer's address is taken from [`ConnectInfo`].
+    /// The routes of the API and the page. The peer's address is taken from [`ConnectInfo`].
     pub fn routes(self: &Arc<Self>) -> Router {
         Router::new()
             .route("/api/v1/{*path}", any(serve))
@@ -122,7 +126,8 @@ impl Console {
     }
 }
 
-/// Reads a body within the limits of size and time. A large one comes with its share of the memory.
+/// Reads a body within the size and time limits. A large body comes with its permit, which the caller must
+/// hold for as long as the body is in memory.
 async fn read_body(
     console: &Console,
     body: Body,
@@ -159,7 +164,7 @@ async fn serve(
     let request = Request::new(peer, head, body);
     let queue = if request.is_login() { &console.logins } else { &console.requests };
     let permit = Arc::clone(queue).acquire_owned().await;
-    // Looking at a large cluster takes a while, and health checks use this thread, too.
+    // A request about a large cluster is slow, and must not block the thread that also serves health checks.
     let work = tokio::task::spawn_blocking(move || {
         let _permits = (permit, body_permit);
         let runtime = tokio::runtime::Handle::current();

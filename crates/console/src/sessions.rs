@@ -1,4 +1,4 @@
-//! The sessions of the console: who is logged in, and until when.
+//! The console's login sessions and their expiry.
 
 use std::collections::BTreeMap;
 
@@ -8,19 +8,20 @@ use ottla_protocol::ids::Monotonic;
 use ottla_security::sasl::Hash;
 use ring::digest::{SHA256, digest};
 
-/// Most sessions of one node; the least recently used one ends first.
+/// The most sessions of one node. Beyond it, the least recently used session is evicted.
 const SESSIONS_MAX: usize = 1000;
 
-/// Longest life of a session, however much it is used, in milliseconds.
+/// The maximum lifetime of a session. Use does not extend it.
 const LIFETIME_MS: i64 = 12 * 3600 * 1000;
 
-/// The hash of a secret: the time that a comparison takes reveals nothing about the secret.
+/// The SHA-256 hash of a secret. Comparing hashes keeps timing from revealing the secret.
 pub(crate) type Key = [u8; 32];
 
-/// A session that has ended, and why.
+/// The user of a session that has ended, and the reason.
 pub(crate) type EndedSession = (Person, &'static str);
 
-/// What a user's password was checked against. The users of PLAIN change only with a restart.
+/// The SCRAM credentials of a user at login; the session ends when they change. PLAIN credentials need no
+/// such check, because they change only with a restart.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct Password {
     user: String,
@@ -68,7 +69,8 @@ impl Session {
 }
 
 impl Sessions {
-    /// Adds a session. Returns those that have ended meanwhile, or made room for it.
+    /// Adds a session. Returns the sessions that it removed because they had ended, or to stay within the
+    /// limit.
     pub(crate) fn open(
         &mut self,
         cookie: &str,
@@ -91,7 +93,7 @@ impl Sessions {
         ended
     }
 
-    /// The session of a cookie; an error, once, if it turns out to have ended.
+    /// Looks up the session of a cookie. A session that has ended is removed and returned as the error, once.
     pub(crate) fn find(
         &mut self,
         cookie: &str,

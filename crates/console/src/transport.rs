@@ -1,6 +1,8 @@
-//! Kafka requests of somebody at the console. Those for this node are handled in this process, as if they had
-//! come over a connection on which the person had logged in; those for other nodes go there with the person's
-//! name. So the brokers' access rules decide, and nothing here can forget to ask.
+//! Sends Kafka requests in the name of a console user.
+//!
+//! Requests for this node are handled in process, as if they came over a connection that the user had
+//! authenticated. Requests for other nodes travel in an Envelope with the user's principal. The brokers'
+//! handlers therefore apply the ACLs, and the console cannot forget a check.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -24,30 +26,31 @@ use tokio::sync::{Notify, oneshot};
 
 use crate::unsupported_peers::UnsupportedPeers;
 
-/// How long another node may take to answer.
+/// How long another node may take to respond.
 pub(crate) const PEER_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// How this node is named to its own console; no listener has port 0.
+/// The host in the address of the local connection. Its port is 0, which no real listener has.
 const LOCAL_HOST: &str = "this-node";
 
-/// The way to the brokers for one person.
+/// Opens the Kafka client's connections for one user.
 #[derive(Clone)]
 pub(crate) struct Dialer {
     pub(crate) broker: Arc<Broker>,
     pub(crate) identity: Person,
     pub(crate) unsupported_peers: Arc<UnsupportedPeers>,
-    /// Nodes of Apache Kafka do not take a person's name. They are asked in the name of this node, which only
-    /// those may have done who may do everything.
+    /// Whether requests to unsupported peers, which reject the Envelope, may be sent with this node's own
+    /// identity. That bypasses the user's ACLs, so it requires ClusterAction.
     pub(crate) may_use_node_identity: bool,
 }
 
 impl Dialer {
-    /// Where to begin.
+    /// The bootstrap address, which resolves to the local connection.
     pub(crate) fn bootstrap_address() -> Address {
         Address { host: LOCAL_HOST.to_owned(), port: 0 }
     }
 
-    /// A connection to this node, which tells the person the addresses of the listener between brokers.
+    /// Connects to this node. Metadata responses on the connection have the inter-broker listener's
+    /// addresses.
     fn local(&self) -> LocalConnection {
         let name = self.broker.config().inter_broker_listener().to_owned();
         let advertised = Some(Endpoint { host: LOCAL_HOST.to_owned(), port: 0 });
@@ -59,7 +62,7 @@ impl Dialer {
         )
     }
 
-    /// The node that clients are told this address of.
+    /// The broker whose inter-broker listener advertises `address`.
     fn node(&self, address: &Address) -> Option<BrokerId> {
         let (image, config) = (self.broker.image(), self.broker.config());
         let has_address = |broker: &&ottla_metadata::BrokerRegistration| {
@@ -72,7 +75,7 @@ impl Dialer {
 
 impl fmt::Debug for Dialer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Way").field("person", &self.identity).finish_non_exhaustive()
+        f.debug_struct("Dialer").field("identity", &self.identity).finish_non_exhaustive()
     }
 }
 
@@ -87,7 +90,7 @@ impl Dial for Dialer {
     }
 }
 
-/// A connection of this process to itself.
+/// An in-process connection to this node's broker.
 pub(crate) struct LocalConnection {
     broker: Arc<Broker>,
     connection: Connection,
@@ -121,7 +124,7 @@ impl LocalConnection {
         Self { broker: Arc::clone(broker), connection, notifier }
     }
 
-    /// Has a frame, given without its size, answered.
+    /// Sends a request and returns its response. Neither frame has a size prefix.
     pub(crate) async fn round_trip(&mut self, frame: Bytes) -> Outcome<Bytes> {
         while !self.connection.ready_for_frame() {
             self.wait().await?;
@@ -140,7 +143,7 @@ impl LocalConnection {
             return Err(Failure::Failed(reason.to_owned()));
         }
         let left = self.connection.deadline().since(self.broker.env().monotonic());
-        // A deadline that never comes is more than a timer takes.
+        // The deadline may be infinite, which a timer cannot represent.
         let _ = tokio::time::timeout(left.min(PEER_TIMEOUT), self.notifier.0.notified()).await;
         self.connection.poll(self.broker.env().now());
         Ok(())
@@ -155,7 +158,7 @@ impl Drop for LocalConnection {
 
 impl fmt::Debug for LocalConnection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Inside")
+        f.write_str("LocalConnection")
     }
 }
 
@@ -165,7 +168,7 @@ impl Carrier for LocalConnection {
     }
 }
 
-/// The bytes of an answer without its size, records included.
+/// Copies a response into one buffer without the size prefix, reading its records from the log.
 fn flatten(response: Response) -> Outcome<Bytes> {
     let mut bytes = BytesMut::new();
     for part in response.parts {
@@ -184,7 +187,7 @@ fn flatten(response: Response) -> Outcome<Bytes> {
     Ok(bytes.freeze().split_off(4))
 }
 
-/// Another node, which is asked in the person's name.
+/// A connection to another broker, over this node's inter-broker channel.
 #[derive(Debug)]
 struct PeerConnection {
     dialer: Dialer,
@@ -226,7 +229,7 @@ impl PeerConnection {
     }
 }
 
-/// What is in the answer to an Envelope.
+/// Extracts the inner response from an Envelope response.
 pub(crate) fn open_envelope(response: Bytes) -> Outcome<Bytes> {
     let version = *<EnvelopeRequest as ottla_protocol::codec::Message>::VERSIONS.end();
     let (_, envelope) = decode_response::<EnvelopeRequest>(response, version)

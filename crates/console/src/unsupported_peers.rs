@@ -1,4 +1,4 @@
-//! Nodes that do not take the questions of a console: those of Apache Kafka, and of older releases.
+//! The brokers that do not accept the console's Envelope requests: Apache Kafka and older Ottla releases.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,8 @@ use ottla_broker::Broker;
 use ottla_protocol::ids::BrokerId;
 use parking_lot::Mutex;
 
-/// Each with the epoch of its registration: after a restart it may be another program.
+/// The unsupported brokers with their broker epochs. An entry lapses when the epoch changes, because a
+/// restarted broker may run other software.
 #[derive(Debug, Default)]
 pub(crate) struct UnsupportedPeers(Mutex<BTreeMap<BrokerId, i64>>);
 
@@ -15,7 +16,7 @@ impl UnsupportedPeers {
         epoch(broker, node).is_some_and(|epoch| self.0.lock().get(&node) == Some(&epoch))
     }
 
-    /// It closed the connection at the question.
+    /// Records that `node` closed the connection on an Envelope request.
     pub(crate) fn insert(&self, broker: &Broker, node: BrokerId) {
         if let Some(epoch) = epoch(broker, node) {
             self.0.lock().insert(node, epoch);

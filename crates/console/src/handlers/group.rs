@@ -1,4 +1,4 @@
-//! One group: who is in it, how far it has read, what holds it back, and moving it.
+//! `GET groups/{group}` and `POST groups/{group}/offsets`: a group's members and lag, and offset resets.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ use crate::audit::Action;
 use crate::error::ApiError;
 use crate::reports::positions::{PartitionOffset, PartitionState};
 
-/// A partition of a group, with what its leader knows.
+/// A group's position in one partition, with the state that the partition's leader reports.
 #[derive(Debug, Clone)]
 pub(super) struct PartitionLag {
     pub(super) row: Row,
@@ -26,7 +26,7 @@ impl PartitionLag {
         self.row.lag().unwrap_or(0).max(0)
     }
 
-    /// How old the first record is that was not read, in seconds.
+    /// The age of the oldest unconsumed record: 0 without lag, `None` if the leader reports no timestamp.
     fn lag_seconds(&self, now: Timestamp) -> Option<i64> {
         if self.lag() == 0 {
             return Some(0);
@@ -42,7 +42,7 @@ pub(super) async fn get(ctx: Context<'_>, id: &str) -> Handled<GroupDetail> {
     if group.state == "Dead" && group.members.is_empty() {
         return Err(ApiError::not_found(&format!("group {id}")));
     }
-    // DescribeGroups returns assignments whatever the ACLs of their topics say.
+    // DescribeGroups returns assignments regardless of the ACLs of their topics.
     for member in &mut group.members {
         member.partitions.retain(|partition| ctx.may_describe_topic(&partition.topic));
     }
@@ -96,15 +96,15 @@ pub(super) async fn get(ctx: Context<'_>, id: &str) -> Handled<GroupDetail> {
     })
 }
 
-/// Where a group is to go on.
+/// The request body of an offset reset.
 #[derive(Deserialize)]
 struct Reset {
-    /// As `ottla group reset --to` takes it.
+    /// The target, in the syntax of `ottla group reset --to`.
     to: String,
-    /// One topic; all that the group has read without.
+    /// The topic to reset; by default, all that the group has offsets for.
     #[serde(default)]
     topic: Option<String>,
-    /// Without it, only what would be done is told.
+    /// Whether to commit the new offsets. If false, the request is a dry run.
     #[serde(default)]
     apply: bool,
 }

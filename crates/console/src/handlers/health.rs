@@ -1,4 +1,5 @@
-//! What is wrong in the cluster, each with its reason.
+//! The cluster's health issues: offline and under-replicated partitions, unreachable brokers, and the issues
+//! that each broker reports.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,16 +11,16 @@ use crate::api::HealthIssue;
 use crate::cluster::{ByNode, ReportError};
 use crate::reports::node::NodeReport;
 
-/// What is the matter with a partition.
+/// The way in which a partition is unhealthy.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Degraded {
-    /// Nobody leads it; the nodes that could.
+    /// The partition has no unfenced leader. The set holds all its replicas.
     Offline(BTreeSet<BrokerId>),
-    /// These nodes lack its newest records.
+    /// The replicas in the set are not in the ISR.
     UnderReplicated(BTreeSet<BrokerId>),
 }
 
-/// What is the matter with a partition, if anything is. What a reassignment adds does not lack yet.
+/// Returns `None` for a healthy partition. Replicas that a reassignment is adding do not count as missing.
 pub(super) fn degradation(image: &Image, partition: &PartitionImage) -> Option<Degraded> {
     if partition.leader().is_none_or(|leader| !image.is_alive(leader)) {
         return Some(Degraded::Offline(partition.replicas.iter().copied().collect()));
@@ -29,7 +30,7 @@ pub(super) fn degradation(image: &Image, partition: &PartitionImage) -> Option<D
     (!missing.is_empty()).then_some(Degraded::UnderReplicated(missing))
 }
 
-/// All marks, the grave ones first. Partitions count only if their topic `is_visible`.
+/// Lists the health issues, critical ones first. A partition counts only if its topic `is_visible`.
 pub(super) fn find(
     broker: &Broker,
     nodes: &ByNode<NodeReport>,
@@ -79,7 +80,7 @@ pub(super) fn find(
     issues
 }
 
-/// Why these nodes do not have what they should.
+/// Says which of `nodes` are down and which are still catching up.
 pub(super) fn describe_replicas(
     nodes: &BTreeSet<BrokerId>,
     is_alive: impl Fn(BrokerId) -> bool,

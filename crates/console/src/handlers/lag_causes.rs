@@ -1,4 +1,4 @@
-//! What holds a group back.
+//! Diagnoses why a group has consumer lag.
 
 use std::collections::BTreeMap;
 
@@ -15,18 +15,18 @@ use crate::cluster::ByNode;
 use crate::reports::clients::ClientReport;
 use crate::reports::groups::Commit;
 
-/// Most partitions whose transactions are looked up.
+/// The most partitions whose open transactions are looked up.
 const TRANSACTIONS_MAX: usize = 20;
-/// A member that has records to read and has committed nothing for so long is stuck, in milliseconds.
+/// A member with lag counts as stuck after this long without an offset commit.
 const STUCK_MS: i64 = 60_000;
-/// A client that a quota kept waiting so lately is slowed down by it, in milliseconds.
+/// A client counts as throttled for this long after its latest quota throttle ended.
 const THROTTLED_MS: i64 = 10_000;
-/// A group whose members come and go so often in [`crate::cluster::EPOCHS_MS`] does not come to read.
+/// This many epoch changes within [`crate::cluster::EPOCH_WINDOW_MS`] count as a cause of lag.
 const FREQUENT_REBALANCES: i32 = 3;
-/// What one member has to read, of all that the group has: more shows that it is slower than the others.
+/// A member with at least this share of the group's lag counts as slower than the others.
 const SLOW_SHARE: f64 = 0.8;
 
-/// What is known of a group that has records to read.
+/// The data that the diagnosis of a group is based on.
 struct Evidence<'a> {
     group: &'a Group,
     partitions: &'a [PartitionLag],
@@ -34,13 +34,13 @@ struct Evidence<'a> {
     transactions: Vec<Found>,
     clients: Vec<ClientReport>,
     commits: Vec<Commit>,
-    /// Changes of its members, and over how many seconds.
+    /// The number of group epoch changes, and the seconds in which they happened.
     changes: (i32, i64),
-    /// By how many records its lag grew, and over how many seconds.
+    /// The increase of the lag in records, and the seconds in which it happened.
     growth: Option<(i64, f64)>,
 }
 
-/// Finds the causes, the first one that explains most.
+/// Finds the causes of a group's lag, the most significant first.
 pub(super) async fn find(
     ctx: Context<'_>,
     kafka: &mut Kafka,
@@ -57,7 +57,7 @@ pub(super) async fn find(
         .collect();
     let transactions = match blocked.is_empty() {
         true => Vec::new(),
-        // Who may not see producers is told of the other causes.
+        // If the lookup is denied or fails, the caller still gets the other causes.
         false => find_transactions(kafka, &blocked, (None, true)).await.unwrap_or_default(),
     };
     let clients = cluster.clients().await;
@@ -84,7 +84,7 @@ pub(super) async fn find(
     causes
 }
 
-/// Partitions that nobody leads: their readers wait.
+/// Reports the group's offline partitions, as one cause for each set of replicas.
 fn offline_partitions(ctx: Context<'_>, partitions: &[PartitionLag]) -> Vec<LagCause> {
     let image = ctx.console.cluster.broker.image();
     let mut by_replicas: BTreeMap<_, Vec<String>> = BTreeMap::new();
@@ -104,7 +104,7 @@ fn offline_partitions(ctx: Context<'_>, partitions: &[PartitionLag]) -> Vec<LagC
     causes.collect()
 }
 
-/// Whether the group stands where an open transaction begins.
+/// Whether the group has committed up to the last stable offset, where an open transaction begins.
 fn is_blocked_by_transaction(entry: &PartitionLag) -> bool {
     let (Some(state), Some(committed)) = (&entry.state, &entry.row.committed) else {
         return false;
@@ -201,8 +201,8 @@ impl Evidence<'_> {
         })
     }
 
-    /// A member that does not go on, or has to read most of what is to be read.
-    fn member(&self, member: &GroupMember, all: i64) -> Option<LagCause> {
+    /// Reports a member that is stuck, or that has most of the group's lag.
+    fn member(&self, member: &GroupMember, group_lag: i64) -> Option<LagCause> {
         let is_assigned = |entry: &&PartitionLag| {
             entry.row.member.as_ref().is_some_and(|reader| reader.id == member.id)
         };
@@ -218,7 +218,7 @@ impl Evidence<'_> {
         };
         let last = self.commits.iter().filter(is_in).map(|commit| commit.at).max();
         let idle = last.map(|last| self.now - last).filter(|idle| *idle >= STUCK_MS);
-        let share = lag as f64 / all as f64;
+        let share = lag as f64 / group_lag as f64;
         let name = name(member);
         let message = match idle {
             _ if lag == 0 => return None,
@@ -230,7 +230,7 @@ impl Evidence<'_> {
             None if self.group.members.len() > 1 && share >= SLOW_SHARE => {
                 format!(
                     "{name} is slower than the others: it accounts for {lag} of the group's lag \
-                     of {all} records"
+                     of {group_lag} records"
                 )
             }
             None => return None,
@@ -251,7 +251,7 @@ fn abbreviate(names: &[String]) -> String {
     }
 }
 
-/// A time for people.
+/// Formats a duration in whole seconds, minutes or hours.
 fn format_duration(millis: i64) -> String {
     match millis.max(0) / 1000 {
         seconds @ ..120 => format!("{seconds} s"),

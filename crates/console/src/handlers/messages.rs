@@ -1,7 +1,7 @@
-//! Records of a topic: from a place on, or the newest.
+//! `GET topics/{topic}/messages`: reads and searches records, from a given position or the newest.
 //!
-//! A search may have to go through a whole topic. Each answer goes through a part of it, and says where to go
-//! on and how much is left, so that a page can show how far it has got and be left at any time.
+//! A search may have to scan a whole topic. Each request scans a bounded part and returns where to continue
+//! and how much remains, so that the page can show progress and stop at any time.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -22,41 +22,40 @@ use crate::api::{self, Header, Payload, Records};
 use crate::error::ApiError;
 use crate::schemas::{Described, Registry};
 
-/// Records of one answer.
+/// The default number of records in a response.
 const RECORDS: usize = 50;
 const RECORDS_MAX: usize = 1000;
-/// What one answer goes through at most.
+/// The most records that one request scans.
 const SCANNED_MAX: usize = 100_000;
 const TIME_MAX_MS: i64 = 2000;
-/// Bytes of a key, a value or a header that are shown; one record alone is shown whole.
+/// The bytes shown of each key, value and header, unless the request has `whole=true`.
 const PREVIEW_BYTES: usize = 4 << 10;
 const WHOLE_BYTES_MAX: usize = 4 << 20;
-/// Bytes of one answer, about; a record that goes beyond is the last one.
+/// The approximate size limit of a response. The record that exceeds it is the last one.
 const RESPONSE_BYTES_MAX: usize = 32 << 20;
-/// The memory of a key, a value or a header's part as JSON, beside its bytes.
+/// The size charged for each key, value, header key and header value, in addition to its bytes.
 const PART_BYTES: usize = 1200;
 /// The most headers of a record that a response shows.
 const HEADERS_MAX: usize = 1000;
 /// The most bytes that a batch may decompress to. The console runs inside the broker.
 const INFLATED_BYTES_MAX: u64 = 32 << 20;
 
-/// Offsets of partitions.
 type Offsets = BTreeMap<TopicPartition, i64>;
 
-/// What is looked for in a record.
+/// A substring search in records, ignoring ASCII case. Without a `needle`, every record matches.
 struct Search {
     needle: Option<Vec<u8>>,
-    /// key, value, headers, or everywhere.
+    /// `key`, `value` or `headers`; any other text means all three.
     within: String,
 }
 
-/// What is to be read.
+/// The offsets that a request scans.
 struct Range {
     from: Offsets,
-    /// Where the partitions end now: what comes later is for the next answer.
+    /// The end offsets at the start of the request. Later records are left for the next request.
     ends: Offsets,
     isolation: Isolation,
-    /// The newest records of all partitions together.
+    /// Whether the request is for the newest `limit` records across all partitions.
     is_newest: bool,
     limit: usize,
 }
@@ -85,7 +84,7 @@ pub(super) async fn read(ctx: Context<'_>, topic: &str) -> Handled<Records> {
     };
     let mut fetcher = Fetcher::new(range.from, isolation);
     while remaining(&fetcher.positions, &ends) > 0 && !found.is_done() {
-        // What is done is not fetched again.
+        // Stop fetching partitions that have reached their end offset.
         fetcher.forget(|partition, offset| ends.get(partition).is_none_or(|end| offset >= *end));
         if fetcher.poll(&mut kafka, Duration::ZERO, &mut found).await? == Next::Enough {
             break;
@@ -102,7 +101,7 @@ pub(super) async fn read(ctx: Context<'_>, topic: &str) -> Handled<Records> {
     Ok(Records { records, next: next.join(","), scanned: found.scanned, remaining })
 }
 
-/// How many offsets are between positions and ends.
+/// The number of offsets from `positions` to `ends`, summed over the partitions.
 fn remaining(positions: &Offsets, ends: &Offsets) -> i64 {
     let count = |(partition, end): (&TopicPartition, &i64)| {
         positions.get(partition).map_or(0, |offset| (end - offset).max(0))
@@ -110,7 +109,7 @@ fn remaining(positions: &Offsets, ends: &Offsets) -> i64 {
     ends.iter().map(count).sum()
 }
 
-/// What the query wants to be read.
+/// Resolves the query parameters to the offsets to scan.
 async fn range(kafka: &mut Kafka, request: &Request, topic: &str) -> Handled<Range> {
     let mut partitions = kafka.partitions_of(&[topic.to_owned()]).await?;
     if let Some(only) = request.number::<i32>("partition")? {
@@ -143,14 +142,14 @@ async fn range(kafka: &mut Kafka, request: &Request, topic: &str) -> Handled<Ran
     Ok(Range { from, ends, isolation, is_newest, limit })
 }
 
-/// Where the last records of each partition begin.
+/// The offset `count` before the end of each partition, but not below its log start offset.
 fn before_end(starts: &Offsets, ends: &Offsets, count: usize) -> Offsets {
     let count = i64::try_from(count).unwrap_or(i64::MAX);
     let start = |partition: &TopicPartition| starts.get(partition).copied().unwrap_or(0);
     ends.iter().map(|(p, end)| (p.clone(), end.saturating_sub(count).max(start(p)))).collect()
 }
 
-/// Where the query wants to begin: start, end, offset:N, time:MS.
+/// Resolves the `from` parameter: `start`, `end`, `offset:N` or `time:MS`.
 async fn start_offsets(
     kafka: &mut Kafka,
     request: &Request,
@@ -186,7 +185,7 @@ async fn start_offsets(
     }
 }
 
-/// Reads what an answer said to go on with.
+/// Parses the `at` parameter, which is the `next` value of an earlier response.
 fn parse_offsets(topic: &str, text: &str) -> Handled<Offsets> {
     let one = |part: &str| {
         let (partition, offset) = part.split_once(':')?;
@@ -198,7 +197,7 @@ fn parse_offsets(topic: &str, text: &str) -> Handled<Offsets> {
     })
 }
 
-/// A record as it is shown.
+/// A matching record, with its estimated size in the response.
 struct Match {
     row: api::Record,
     size: usize,
@@ -207,17 +206,17 @@ struct Match {
 struct Collector<'a> {
     search: Search,
     rows: Vec<Match>,
-    /// Of all rows together.
+    /// The estimated size of all `rows`.
     size: usize,
     limit: usize,
-    /// The newest of all partitions are chosen as they come.
+    /// Whether to keep the newest `limit` rows across partitions, instead of stopping after `limit` rows.
     is_newest: bool,
     bytes: usize,
     scanned: usize,
     registry: Option<&'a Registry>,
     until: Monotonic,
     broker: &'a Broker,
-    /// What came later is for the next answer.
+    /// The end offsets of the scan; later records are skipped.
     ends: &'a Offsets,
 }
 
@@ -298,7 +297,8 @@ impl Sink for Collector<'_> {
         INFLATED_BYTES_MAX
     }
 
-    /// Shows one placeholder for the rest of the batch, also in a search, which could not look at it.
+    /// Adds one placeholder for the rest of the batch. A search gets it too, because the batch may have
+    /// matches.
     fn skips_large_batch(
         &mut self,
         partition: &TopicPartition,
@@ -337,7 +337,7 @@ impl Search {
     }
 }
 
-/// What a record takes in an answer, about.
+/// The estimated size of a record in a response, with each part truncated to `bytes`.
 fn shown_bytes(record: &Record<'_>, bytes: usize) -> usize {
     let part = |data: Option<&[u8]>| data.map_or(0, |data| data.len().min(bytes)) + PART_BYTES;
     let headers = record.headers.iter().take(HEADERS_MAX);

@@ -1,4 +1,4 @@
-//! What the API answers.
+//! The API's router and handlers, and the helpers that the handlers share.
 
 mod access;
 mod clients;
@@ -34,10 +34,10 @@ use crate::auth::Caller;
 use crate::error::ApiError;
 use crate::transport::Dialer;
 
-/// How long a request to the cluster may take.
+/// The timeout of the handlers' Kafka client.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Rows of one answer.
+/// The default number of rows in a page.
 const ROWS: usize = 50;
 const ROWS_MAX: usize = 500;
 
@@ -45,22 +45,22 @@ const ROWS_MAX: usize = 500;
 pub(crate) struct Request {
     peer: SocketAddr,
     head: Parts,
-    /// What follows `/api/v1/`.
+    /// The percent-decoded path segments after `/api/v1/`.
     path: Vec<String>,
     query: BTreeMap<String, String>,
     body: Bytes,
 }
 
-/// What is answered.
+/// A successful response, with its body as JSON text.
 pub(crate) struct Response {
     pub(crate) body: String,
-    /// What the browser is to keep.
+    /// The Set-Cookie header.
     pub(crate) cookie: Option<String>,
 }
 
 type Handled<T> = Result<T, ApiError>;
 
-/// A visitor's look at the cluster.
+/// An authenticated request, as a handler receives it.
 #[derive(Clone, Copy)]
 struct Context<'a> {
     console: &'a Console,
@@ -69,9 +69,9 @@ struct Context<'a> {
 }
 
 /// Reports an action as failed if its request times out before the outcome is known.
-struct Unfinished<'a>(Context<'a>, Option<Action<'a>>);
+struct AuditGuard<'a>(Context<'a>, Option<Action<'a>>);
 
-impl Unfinished<'_> {
+impl AuditGuard<'_> {
     fn report(&mut self, outcome: Outcome<'_>) {
         if let Some(action) = self.1.take() {
             audit::action(&self.0.console.cluster.broker, &self.0.caller.identity, action, outcome);
@@ -79,7 +79,7 @@ impl Unfinished<'_> {
     }
 }
 
-impl Drop for Unfinished<'_> {
+impl Drop for AuditGuard<'_> {
     fn drop(&mut self) {
         self.report(Outcome::Failed(
             "the cluster did not respond in time; the change may still take effect",
@@ -105,14 +105,14 @@ impl Request {
         self.query.get(name).map(String::as_str).filter(|text| !text.is_empty())
     }
 
-    /// A number of the query.
+    /// Parses a numeric query parameter; `None` if it is absent or empty.
     fn number<T: std::str::FromStr>(&self, name: &str) -> Handled<Option<T>> {
         let invalid =
             |text: &str| ApiError::bad_request(format!("invalid {name}={text}: expected a number"));
         self.param(name).map(|text| text.parse().map_err(|_| invalid(text))).transpose()
     }
 
-    /// The body, as a change has it.
+    /// Parses the request body.
     fn json<T: DeserializeOwned>(&self) -> Handled<T> {
         serde_json::from_slice(&self.body)
             .map_err(|error| ApiError::bad_request(format!("invalid request body: {error}")))
@@ -120,7 +120,7 @@ impl Request {
 }
 
 impl Context<'_> {
-    /// The cluster, asked in the visitor's name.
+    /// Connects a Kafka client that acts as the caller.
     async fn kafka(&self) -> Handled<Kafka> {
         let broker = &self.console.cluster.broker;
         let dialer = Dialer {
@@ -147,35 +147,35 @@ impl Context<'_> {
         self.caller.check(&self.console.cluster.broker, operation, resource)
     }
 
-    /// Makes a change if the visitor has logged in, and reports its outcome.
+    /// Runs a change if the caller has logged in, and audits its outcome.
     async fn change<T>(
         &self,
         action: Action<'_>,
         work: impl Future<Output = Handled<T>>,
     ) -> Handled<T> {
-        let mut unfinished = Unfinished(*self, Some(action));
-        let done = match self.caller.is_logged_in {
+        let mut guard = AuditGuard(*self, Some(action));
+        let result = match self.caller.is_logged_in {
             true => work.await,
             false => {
-                let how = self.console.authenticator.login_hint();
-                Err(ApiError::new(StatusCode::UNAUTHORIZED, format!("to make changes, {how}")))
+                let hint = self.console.authenticator.login_hint();
+                Err(ApiError::new(StatusCode::UNAUTHORIZED, format!("to make changes, {hint}")))
             }
         };
-        unfinished.report(match &done {
+        guard.report(match &result {
             Ok(_) => Outcome::Succeeded,
             Err(ApiError { status: StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN, message }) => {
                 Outcome::Denied(message)
             }
             Err(error) => Outcome::Failed(&error.message),
         });
-        done
+        result
     }
 
     fn may_describe_topic(&self, topic: &str) -> bool {
         self.may(Operation::Describe, Resource::Topic(topic))
     }
 
-    /// The rows that the query wants, with how many there are.
+    /// Selects the items of the `from` and `limit` parameters, and converts only those to rows.
     fn page<T, R>(&self, items: Vec<T>, row: impl FnMut(T) -> R) -> Handled<Page<R>> {
         let total = items.len();
         let from = self.request.number("from")?.unwrap_or(0_usize);
@@ -183,15 +183,15 @@ impl Context<'_> {
         Ok(Page { total, from, rows: items.into_iter().skip(from).take(limit).map(row).collect() })
     }
 
-    /// Whether a name has what is searched for in it, in any case.
+    /// Whether one of `texts` contains the `search` parameter, ignoring case. True if there is no search.
     fn matches_search(&self, texts: &[&str]) -> bool {
-        let Some(wanted) = self.request.param("search") else { return true };
-        let wanted = wanted.to_lowercase();
-        texts.iter().any(|text| text.to_lowercase().contains(&wanted))
+        let Some(needle) = self.request.param("search") else { return true };
+        let needle = needle.to_lowercase();
+        texts.iter().any(|text| text.to_lowercase().contains(&needle))
     }
 }
 
-/// Answers a request.
+/// Authenticates a request and runs its handler. The session handler does its own authentication.
 pub(crate) async fn route(console: &Console, request: &Request) -> Handled<Response> {
     let (method, path) = (request.head.method.as_str(), request.path.iter().map(String::as_str));
     let path: Vec<&str> = path.collect();

@@ -1,4 +1,4 @@
-//! Writing one record.
+//! `POST topics/{topic}/messages`: produces one record.
 
 use std::borrow::Cow;
 
@@ -11,14 +11,14 @@ use super::{Context, Handled};
 use crate::api::Produced;
 use crate::audit::Action;
 
-/// A record as somebody writes it.
+/// The request body: the record to produce.
 #[derive(Deserialize)]
 struct Draft {
     #[serde(default)]
     partition: Option<i32>,
     #[serde(default)]
     key: Option<String>,
-    /// `null` deletes the key from a compacted topic.
+    /// `null` is a tombstone, which deletes the key from a compacted topic.
     #[serde(default)]
     value: Option<String>,
     #[serde(default)]

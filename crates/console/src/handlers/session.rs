@@ -1,4 +1,4 @@
-//! Who looks, and the log-in.
+//! `GET`, `POST` and `DELETE session`: the current session, login and logout.
 
 use axum::http::StatusCode;
 use serde::Deserialize;
@@ -8,7 +8,7 @@ use crate::Console;
 use crate::api::Session;
 use crate::error::ApiError;
 
-/// A name with a password, or the token that the node told.
+/// The body of a login: a username and password, or the node's token.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct LogIn {
@@ -22,7 +22,7 @@ pub(super) async fn handle(console: &Console, request: &Request) -> Handled<Resp
     let caller = authenticator.authenticate(request.peer, &request.head);
     match request.head.method.as_str() {
         "GET" => {
-            // A name that is not this node's own, or another page, is told nothing.
+            // A request with a foreign Host header gets no information; one that only lacks a login does.
             let caller = match caller {
                 Err(error) if error.status == StatusCode::FORBIDDEN => return Err(error),
                 caller => caller.ok(),
@@ -38,7 +38,7 @@ pub(super) async fn handle(console: &Console, request: &Request) -> Handled<Resp
             }))
         }
         "POST" => {
-            // Whoever logs in is not known yet, but comes from this page.
+            // A login needs no session, but must pass the Host and origin checks.
             if let Err(error) = caller
                 && error.status != StatusCode::UNAUTHORIZED
             {

@@ -1,10 +1,10 @@
-//! The page: a few files, which are in the binary. They come from here alone, and load nothing from elsewhere.
+//! The browser page. Its files are embedded in the binary and load nothing from other origins.
 
 use axum::Router;
 use axum::http::header;
 use axum::routing::get;
 
-/// The files by their paths, with their types.
+/// The path, content type and content of each file.
 const FILES: [(&str, &str, &str); 11] = [
     ("/", "text/html; charset=utf-8", include_str!("index.html")),
     ("/console/style.css", "text/css; charset=utf-8", include_str!("style.css")),
@@ -19,11 +19,10 @@ const FILES: [(&str, &str, &str); 11] = [
     ("/console/nodes.js", "text/javascript; charset=utf-8", include_str!("nodes.js")),
 ];
 
-/// Nothing from elsewhere, nothing in line, and in no other site's frame.
+/// The Content-Security-Policy: no other origins, no inline scripts or styles, and no framing.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; \
     img-src 'self' data:; form-action 'self'; base-uri 'none'; frame-ancestors 'none'";
 
-/// The routes.
 pub(crate) fn routes() -> Router {
     let mut router = Router::new();
     for (path, kind, text) in FILES {
@@ -32,7 +31,7 @@ pub(crate) fn routes() -> Router {
             (header::CONTENT_SECURITY_POLICY, POLICY),
             (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
             (header::REFERRER_POLICY, "no-referrer"),
-            // Another release may be behind the same address.
+            // An upgrade changes the files without changing their URLs.
             (header::CACHE_CONTROL, "no-cache"),
         ];
         router = router.route(path, get(move || async move { (headers, text) }));

@@ -1,4 +1,4 @@
-//! Who is connected.
+//! The report of a node's client connections.
 
 use ottla_broker::Broker;
 use serde::{Deserialize, Serialize};
@@ -21,7 +21,6 @@ pub(crate) struct ClientReport {
     pub(crate) error: Option<(i64, String)>,
 }
 
-/// Looks at the connections that are open here.
 pub(crate) fn collect(broker: &Broker) -> Vec<ClientReport> {
     let mut clients = broker.clients.all();
     if clients.len() > CLIENTS_MAX {

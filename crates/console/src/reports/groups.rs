@@ -1,4 +1,4 @@
-//! Groups at a glance.
+//! The reports of a group coordinator: group summaries and commit times.
 
 use std::collections::BTreeMap;
 
@@ -9,14 +9,15 @@ use serde::{Deserialize, Serialize};
 
 use crate::api::GroupSummary;
 
-/// Most committed offsets that are looked at.
+/// The most committed offsets that count towards the lag in one report.
 const POSITIONS_MAX: usize = 1_000_000;
 
-/// Looks at the groups that are coordinated here.
+/// Summarizes the groups that this node coordinates.
 pub(crate) fn collect(broker: &Broker) -> Vec<GroupSummary> {
     let mut groups: BTreeMap<ByteString, GroupSummary> = BTreeMap::new();
     let mut positions = Vec::new();
-    // Shards are looked at one by one, and partitions afterwards: no lock is held while another one is taken.
+    // The offsets are copied shard by shard and the partitions are read afterwards, so that no lock is taken
+    // while another is held.
     broker.groups.look(|shard| {
         for group in shard.summaries() {
             let summary = GroupSummary {
@@ -52,7 +53,7 @@ pub(crate) fn collect(broker: &Broker) -> Vec<GroupSummary> {
     groups.into_values().collect()
 }
 
-/// Where a partition that is here begins and ends for consumers.
+/// The log start offset and high watermark of this node's replica; `None` if it has none.
 fn offset_range(broker: &Broker, topic: &str, index: i32) -> Option<(i64, i64)> {
     let image = broker.image();
     let found = image.topic(topic).filter(|t| t.partition(PartitionIndex(index)).is_some())?;
@@ -62,17 +63,17 @@ fn offset_range(broker: &Broker, topic: &str, index: i32) -> Option<(i64, i64)> 
     range.ok()
 }
 
-/// When a group committed an offset.
+/// The time of a group's latest offset commit for a partition.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Commit {
     pub(crate) topic: String,
     pub(crate) partition: i32,
-    /// Milliseconds since 1970.
+    /// Milliseconds since the Unix epoch.
     pub(crate) at: i64,
 }
 
-/// Looks at the offsets of a group that is coordinated here.
+/// The commit times of a group; empty unless this node coordinates it.
 pub(crate) fn commits(broker: &Broker, group: &str) -> Vec<Commit> {
     let found = broker.groups.look(|shard| shard.committed_by(group)).into_iter().flatten();
     let commits = found.map(|commit| Commit {

@@ -1,7 +1,8 @@
-//! What one node tells of itself. Nodes ask each other with a [`Query`], and it is answered as JSON in the
-//! same shapes that a node has for its own page.
+//! Reports: the data that only one node has. A console sends a [`Query`] to each broker, including its own,
+//! and gets the report as JSON.
 //!
-//! Nodes of neighbouring releases ask each other: members may be added to answers, and none may go.
+//! Nodes of adjacent releases query each other during a rolling upgrade. A report may gain fields, but the
+//! JSON names of queries and fields must not change or disappear.
 
 pub(crate) mod clients;
 pub(crate) mod groups;
@@ -17,15 +18,15 @@ use serde::{Deserialize, Serialize};
 
 pub use node::Process;
 
-/// What the process knows that the broker does not.
+/// The information about the server process that the console needs and the broker does not have.
 pub trait Host: Send + Sync + 'static {
-    /// Whether clients are served.
+    /// Whether the node is ready to serve clients.
     fn is_ready(&self) -> bool;
 
-    /// What the process uses.
+    /// The resource usage of the process.
     fn process(&self) -> Process;
 
-    /// In how many days the certificate of each listener ends.
+    /// The days until each listener's certificate expires, by listener name.
     fn certificates(&self) -> Vec<(String, i64)>;
 
     /// Whether the process that connects from `peer` to the local `port` runs as root or as this node's user.
@@ -34,24 +35,24 @@ pub trait Host: Send + Sync + 'static {
     }
 }
 
-/// What one node asks another.
+/// A request for one of a node's reports. The variant names are part of the wire format.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) enum Query {
-    /// How the node is.
+    /// The node's health and resource usage.
     Node,
-    /// What the partitions hold and do that are here.
+    /// The size and traffic of the node's replicas, by topic.
     Topics,
-    /// The groups that are coordinated here.
+    /// The groups that the node coordinates.
     Groups,
-    /// When a group that is coordinated here committed.
+    /// The commit times of the offsets of a group that the node coordinates.
     Commits(String),
-    /// The connections that are open here.
+    /// The node's open connections.
     Clients,
-    /// Where partitions stand that are led here.
+    /// The offsets of partitions that the node leads.
     Positions(Vec<positions::PartitionOffset>),
 }
 
-/// Answers a question of another node. `None`: this release does not know it.
+/// Returns the report for a JSON query from a console; `None` if this release does not know the query.
 #[must_use]
 pub fn handle_query(broker: &Broker, host: &dyn Host, query: &[u8]) -> Option<Bytes> {
     let report = match serde_json::from_slice(query).ok()? {

@@ -1,4 +1,4 @@
-//! How a node is.
+//! The report of a node's health and resource usage.
 
 use ottla_broker::Broker;
 use serde::{Deserialize, Serialize};
@@ -6,7 +6,6 @@ use serde::{Deserialize, Serialize};
 use super::Host;
 use crate::api::LogDir;
 
-/// How a node is.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct NodeReport {
@@ -16,46 +15,45 @@ pub(crate) struct NodeReport {
     pub(crate) health_issues: Vec<HealthIssue>,
     pub(crate) directories: Vec<LogDir>,
     pub(crate) process: Process,
-    /// In how many days the certificate of each listener ends.
+    /// The days until each listener's certificate expires.
     pub(crate) certificates: Vec<(String, i64)>,
     pub(crate) connections: usize,
-    /// Since the process began.
+    /// The number of requests since the process started.
     pub(crate) requests: u64,
 }
 
-/// Something that does not work.
+/// A current health issue of the node.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct HealthIssue {
     pub(crate) cause: String,
     #[serde(rename = "grave")]
     pub(crate) critical: bool,
-    /// Milliseconds since 1970.
+    /// The start of the issue, in milliseconds since the Unix epoch.
     pub(crate) since: i64,
     pub(crate) count: u64,
     #[serde(rename = "sentence")]
     pub(crate) message: String,
 }
 
-/// What a process uses.
+/// The resource usage of a node's process.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Process {
-    /// CPU time since its start, in seconds.
+    /// The CPU time since the process started.
     pub cpu_seconds: f64,
-    /// Resident memory.
+    /// The resident set size.
     pub resident_bytes: u64,
-    /// Address space.
+    /// The size of the virtual address space.
     pub virtual_bytes: u64,
-    /// Threads.
+    /// The number of threads.
     pub threads: u64,
-    /// Open descriptors.
+    /// The number of open file descriptors.
     pub descriptors: u64,
-    /// When it began, in milliseconds since 1970.
+    /// The start time of the process, in milliseconds since the Unix epoch.
     pub started: i64,
 }
 
-/// Looks at this node.
 pub(crate) fn collect(broker: &Broker, host: &dyn Host) -> NodeReport {
     let issues = broker.current_troubles().into_iter().map(|issue| HealthIssue {
         cause: issue.cause.name().to_owned(),

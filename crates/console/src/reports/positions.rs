@@ -1,10 +1,10 @@
-//! Where partitions stand, and when a record was written.
+//! The report of a partition leader: log offsets, and the timestamp of the record at a given offset.
 
 use ottla_broker::Broker;
 use ottla_protocol::ids::Offset;
 use serde::{Deserialize, Serialize};
 
-/// An offset in a partition.
+/// A partition to report on, and the offset whose timestamp is wanted; -1 for none.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct PartitionOffset {
     pub(crate) topic: String,
@@ -12,7 +12,7 @@ pub(crate) struct PartitionOffset {
     pub(crate) offset: i64,
 }
 
-/// How a partition stands, as its leader knows.
+/// The state of a partition on its leader.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct PartitionState {
@@ -22,15 +22,15 @@ pub(crate) struct PartitionState {
     pub(crate) high_watermark: i64,
     #[serde(rename = "stable")]
     pub(crate) last_stable_offset: i64,
-    /// Bytes of its log.
+    /// The size of the log.
     pub(crate) bytes: u64,
-    /// When the record at the offset was written, in milliseconds since 1970. `None` at the end, and where the
-    /// disk would have to be waited for.
+    /// The timestamp of the record at the requested offset, in milliseconds since the Unix epoch. `None` from
+    /// the high watermark on, and if reading the record would block on the disk.
     #[serde(rename = "written")]
     pub(crate) timestamp: Option<i64>,
 }
 
-/// Looks at each place. `None` for partitions that are not led here.
+/// The state of each target, in order; `None` for a partition that this node does not lead.
 pub(crate) fn collect(broker: &Broker, targets: &[PartitionOffset]) -> Vec<Option<PartitionState>> {
     targets.iter().map(|target| partition_state(broker, target)).collect()
 }

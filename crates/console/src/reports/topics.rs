@@ -1,28 +1,27 @@
-//! What partitions hold and do.
+//! The report of a node's topic sizes and traffic counters.
 
 use std::collections::BTreeMap;
 
 use ottla_broker::Broker;
 use serde::{Deserialize, Serialize};
 
-/// Of the partitions of a topic that are on one node.
+/// The totals of a topic's replicas on one node.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct TopicStats {
-    /// Bytes of their logs.
+    /// The size of the logs.
     pub(crate) bytes: u64,
-    /// Records that producers wrote since the logs were opened.
+    /// The records produced since the logs were opened.
     pub(crate) records_in: u64,
-    /// Their bytes.
+    /// The bytes produced since the logs were opened.
     pub(crate) bytes_in: u64,
-    /// Bytes that were read.
+    /// The bytes fetched since the logs were opened.
     pub(crate) bytes_out: u64,
 }
 
-/// All of them, by name.
+/// A node's report, by topic name.
 pub(crate) type Topics = BTreeMap<String, TopicStats>;
 
-/// Looks at the partitions that are here.
 pub(crate) fn collect(broker: &Broker) -> Topics {
     let mut topics = Topics::new();
     for partition in broker.partitions.all() {

@@ -1,5 +1,5 @@
-//! Records in Avro, as JSON. The schema is read by a library, the records here: what anybody may write must not take
-//! more memory or depth than it is worth, and numbers of days are no dates to people.
+//! Decodes Avro records to JSON. A library parses the schema, but decoding is done here: records are
+//! untrusted, so memory and depth must be bounded, and logical types such as dates should be readable.
 
 use std::collections::BTreeMap;
 
@@ -12,10 +12,10 @@ use serde_json::Value;
 
 use super::json::{DEPTH_MAX, Text, too_deep};
 
-/// Most decimal places that are written out: the schema chooses their number.
+/// The largest scale of a decimal that is formatted. The schema sets the scale, so it needs a bound.
 const SCALE_MAX: usize = 1000;
 
-/// How records of one kind are written.
+/// A parsed schema, with the named types that it can reference.
 pub(super) struct Schema {
     schema: Avro,
     names: BTreeMap<String, Avro>,
@@ -24,7 +24,8 @@ pub(super) struct Schema {
 struct Reader<'a> {
     names: &'a BTreeMap<String, Avro>,
     rest: &'a [u8],
-    /// Every value adds to it, also one that takes no bytes in the record: its limit bounds the work.
+    /// The output. Every value adds to it, even one that takes no bytes in the record, so its size limit
+    /// bounds the work.
     out: Text,
     is_too_deep: bool,
 }
@@ -42,7 +43,7 @@ impl Schema {
         Ok(Self { schema, names })
     }
 
-    /// The record as JSON text.
+    /// Decodes a record to JSON text.
     pub(super) fn read(&self, record: &[u8]) -> Result<String, String> {
         let mut reader =
             Reader { names: &self.names, rest: record, out: Text::default(), is_too_deep: false };
@@ -134,7 +135,7 @@ impl Reader<'_> {
         })
     }
 
-    /// A number of variable length.
+    /// Reads a zigzag varint.
     fn long(&mut self) -> Option<i64> {
         let mut number = 0u64;
         for shift in (0..64).step_by(7) {
@@ -162,14 +163,14 @@ impl Reader<'_> {
         String::from_utf8(self.bytes()?.to_vec()).ok()
     }
 
-    /// Items in blocks, each after their number; the last one has none.
+    /// Reads the blocks of an array or map. Each starts with its item count, and a count of 0 ends them.
     fn blocks(&mut self, mut item: impl FnMut(&mut Self) -> Option<()>) -> Option<()> {
         loop {
             let mut count = self.long()?;
             if count == 0 {
                 return Some(());
             }
-            // Then the size of the block follows.
+            // A negative count is followed by the block's size in bytes.
             if count < 0 {
                 count = count.checked_neg()?;
                 self.long()?;
@@ -181,7 +182,8 @@ impl Reader<'_> {
     }
 }
 
-/// A small float has fewer digits than the same number in twice the bytes.
+/// Converts through the shortest decimal form, because a plain cast to `f64` would show 0.1 with excess
+/// digits.
 fn shortest(number: f32) -> Value {
     number.to_string().parse::<f64>().map_or(Value::Null, Value::from)
 }
@@ -198,7 +200,7 @@ fn uuid(bytes: &[u8]) -> String {
     parts.join("-")
 }
 
-/// A number of any size with decimal places; one of more than 16 bytes in base64.
+/// Formats a big-endian two's-complement decimal. Uses base64 beyond 16 bytes or [`SCALE_MAX`].
 fn format_decimal(digits: &[u8], scale: usize) -> String {
     if digits.len() > 16 || scale > SCALE_MAX {
         return STANDARD.encode(digits);
@@ -213,7 +215,7 @@ fn format_decimal(digits: &[u8], scale: usize) -> String {
     if is_negative { format!("-{text}") } else { text }
 }
 
-/// A number that stands for a date or a time, as ISO 8601 has it.
+/// Formats a date, time or timestamp; `None` for another type or a value out of range.
 fn iso_8601(schema: &Avro, count: i64) -> Option<String> {
     let (per_second, zone) = match schema {
         Avro::Date => {

@@ -6,10 +6,10 @@ use std::io;
 use serde::Serialize;
 use serde::de::IgnoredAny;
 
-/// Most levels of values within values, as Protobuf's own parsers allow.
+/// The maximum nesting depth, which is the limit of Protobuf's own parsers.
 pub(super) const DEPTH_MAX: usize = 100;
 
-/// Most bytes of one key or value as JSON.
+/// The maximum size of one key or value as JSON.
 pub(super) const TEXT_BYTES_MAX: usize = 8 << 20;
 
 /// JSON text that rejects writes beyond [`TEXT_BYTES_MAX`].
@@ -34,14 +34,14 @@ impl Text {
         if matches!(self.bytes.last(), Some(b'[' | b'{')) { Some(()) } else { self.raw(",") }
     }
 
-    /// Begins a member of an object.
+    /// Appends an object key, with the comma before it and the colon after it.
     pub(super) fn key(&mut self, key: &str) -> Option<()> {
         self.separate()?;
         self.value(key)?;
         self.raw(":")
     }
 
-    /// The text. The size limit takes precedence over the decoder's error, which it causes.
+    /// Returns the text. The size limit's error takes precedence over the decoder's error, which it causes.
     pub(super) fn finish(self, decoded: Result<(), String>) -> Result<String, String> {
         if self.is_full {
             return Err(format!("the record is larger than {} MiB as JSON", TEXT_BYTES_MAX >> 20));
@@ -70,7 +70,8 @@ pub(super) fn too_deep() -> String {
     format!("the record is nested more than {DEPTH_MAX} levels deep")
 }
 
-/// A record that is JSON already, without its white space. No tree is built: that takes 100 times the bytes.
+/// Validates a JSON record and removes its white space. It builds no tree, which could take 100 times the
+/// bytes.
 pub(super) fn read(record: &[u8]) -> Result<String, String> {
     serde_json::from_slice::<IgnoredAny>(record).map_err(|error| error.to_string())?;
     let mut text = Text::default();

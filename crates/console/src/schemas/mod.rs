@@ -1,4 +1,5 @@
-//! Records whose form a schema registry knows: a zero and the schema's number come before them.
+//! Decodes keys and values in the schema registry's wire format: a zero byte, a four-byte schema id, the
+//! data.
 
 mod avro;
 mod json;
@@ -16,16 +17,17 @@ use ottla_protocol::ids::Monotonic;
 use parking_lot::Mutex;
 use serde::Deserialize;
 
-/// How long a registry may take. Whoever looks at records waits for it.
+/// The timeout of a registry request. The API request that reads the records waits for it.
 const TIMEOUT: Duration = Duration::from_secs(2);
 const SCHEMA_BYTES_MAX: u64 = 4 << 20;
-/// Most schemas that are remembered, and that one refers to.
+/// The most schemas in the cache, which is cleared when full.
 const SCHEMAS_MAX: usize = 1000;
+/// The most schemas that one schema may reference, directly or indirectly.
 const REFERENCES_MAX: usize = 100;
-/// For how long the registry is not asked again for what it did not give.
+/// How long a failure to fetch a schema is cached.
 const RETRY_BACKOFF_MS: i64 = 10_000;
 
-/// A registry as Confluent's, and what it said.
+/// A client of a Confluent-compatible schema registry, with a cache of its schemas.
 pub(crate) struct Registry {
     url: String,
     /// `USER:PASSWORD`.
@@ -43,11 +45,11 @@ enum Cached {
 enum Schema {
     Avro(avro::Schema),
     Protobuf(protobuf::Schema),
-    /// The records are JSON, and the schema says what is in them.
+    /// JSON Schema: the data is JSON already, and decoding does not need the schema.
     Json,
 }
 
-/// What a registry answers.
+/// The registry's response to a lookup by id, or by subject and version.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct SchemaResponse {
@@ -64,10 +66,10 @@ struct Reference {
     version: u32,
 }
 
-/// A record that has a schema.
+/// A key or value in the registry's wire format, with its schema id.
 pub(crate) struct Described {
     pub(crate) schema: u32,
-    /// The record as JSON text, or why it is not readable.
+    /// The data as JSON text, or the reason why decoding failed.
     pub(crate) value: Result<String, String>,
 }
 
@@ -78,7 +80,7 @@ impl Registry {
         Self { url, login, agent: http::agent(TIMEOUT), cache: Mutex::default() }
     }
 
-    /// Reads a key or a value. `None`: it has no schema.
+    /// Decodes a key or value; `None` if it is not in the registry's wire format.
     pub(crate) fn describe(&self, data: &[u8], now: Monotonic) -> Option<Described> {
         let [0, a, b, c, d, rest @ ..] = data else { return None };
         let schema = u32::from_be_bytes([*a, *b, *c, *d]);
@@ -111,7 +113,7 @@ impl Registry {
 
     fn fetch(&self, id: u32) -> Result<Schema, String> {
         let response = self.get(&format!("schemas/ids/{id}"))?;
-        // What others are made of comes first.
+        // Parsing needs all referenced schemas, including indirect ones.
         let mut parts: Vec<(String, String)> = Vec::new();
         let mut pending = vec![response.references];
         while let Some(references) = pending.pop() {
@@ -151,8 +153,7 @@ impl Registry {
     }
 }
 
-/// An address, and the user and password that people write into it: who looks at records is told the address when
-/// it does not answer.
+/// Splits `USER:PASSWORD` from a URL, because console users see the URL in error messages.
 fn split_credentials(url: &str) -> (String, Option<String>) {
     let Some((scheme, rest)) = url.split_once("://") else { return (url.to_owned(), None) };
     let host_ends = rest.find('/').unwrap_or(rest.len());

@@ -1,4 +1,4 @@
-//! Records in Protobuf, as JSON.
+//! Decodes Protobuf records to JSON.
 
 use prost_reflect::{DescriptorPool, MessageDescriptor, SerializeOptions};
 use protox::Compiler;
@@ -7,15 +7,15 @@ use protox::file::{ChainFileResolver, File, FileResolver, GoogleFileResolver};
 use super::json::Text;
 use super::protobuf_limits::decode;
 
-/// The name of a schema among those it refers to.
+/// The file name under which the schema is compiled, next to the files that it imports.
 const ROOT_FILE: &str = "schema.proto";
 
-/// How records of one kind are written: a file may have several.
+/// A compiled schema file, which may define several message types.
 pub(super) struct Schema {
     pool: DescriptorPool,
 }
 
-/// The files that a registry has.
+/// The names and sources of the files from the registry.
 struct Files(Vec<(String, String)>);
 
 impl FileResolver for Files {
@@ -38,7 +38,7 @@ impl Schema {
         Ok(Self { pool: compiler.descriptor_pool() })
     }
 
-    /// The record as JSON text.
+    /// Decodes a record to JSON text.
     pub(super) fn read(&self, mut record: &[u8]) -> Result<String, String> {
         let message = self.message(&mut record);
         let message = message
@@ -51,11 +51,12 @@ impl Schema {
         text.finish(written.map_err(|error| error.to_string()))
     }
 
-    /// Which message it is comes first: its place in the file, and that of messages within messages.
+    /// Reads the message indexes that precede the data: the index of a message in the file, then those of
+    /// nested messages.
     fn message(&self, record: &mut &[u8]) -> Option<MessageDescriptor> {
         let count = varint(record)?;
         let mut indexes = (0..count).map(|_| varint(record)).collect::<Option<Vec<_>>>()?;
-        // The first message is told by a zero alone.
+        // An empty list is the short form of `[0]`, the first message.
         if indexes.is_empty() {
             indexes.push(0);
         }
@@ -70,7 +71,7 @@ impl Schema {
     }
 }
 
-/// A number of variable length, none below zero.
+/// Reads a zigzag varint of up to three bytes; `None` if it is negative.
 fn varint(rest: &mut &[u8]) -> Option<usize> {
     let mut number = 0;
     for shift in [0, 7, 14] {

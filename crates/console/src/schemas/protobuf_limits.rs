@@ -1,7 +1,7 @@
 //! Protobuf decoding with bounded depth and memory.
 //!
-//! The library bounds the depth of one decoding only. It decodes the payload of each `Any` anew when it writes JSON,
-//! and it turns two bytes of a record into a message of several hundred.
+//! The library limits the depth of a single decode only, and decodes the payload of each `Any` separately
+//! when it writes JSON. It can also turn two bytes of a record into a message of several hundred bytes.
 
 use prost_reflect::prost::encoding::{WireType, decode_key, decode_varint};
 use prost_reflect::prost_types::Any;
@@ -9,11 +9,11 @@ use prost_reflect::{DynamicMessage, Kind, MessageDescriptor, ReflectMessage, Val
 
 use super::json::{DEPTH_MAX, too_deep};
 
-/// Most memory of one decoded record, as estimated here.
+/// The memory limit of one decoded record, as estimated here.
 const MEMORY_BYTES_MAX: usize = 32 << 20;
-/// A value in a list that doubles as it grows.
+/// The estimated memory of a value, allowing for a list that doubles as it grows.
 const VALUE_BYTES: usize = 128;
-/// The first node of the B-tree that holds a message's fields.
+/// The estimated memory of a message: the first node of the B-tree that holds its fields.
 const MESSAGE_BYTES: usize = 768;
 
 const MALFORMED: &str = "the record does not match its Protobuf schema";
@@ -52,8 +52,9 @@ impl Budget {
         Ok(())
     }
 
-    /// Pays for the fields of an encoded message, or of a group up to its end, without allocating. The library
-    /// rejects a group's end that has no beginning, so it never decodes bytes that were not measured.
+    /// Charges the budget for the fields of an encoded message, or of a group up to its end tag, without
+    /// allocating. The library rejects an unmatched end tag, so it never decodes bytes that were not
+    /// measured.
     fn measure(
         &mut self,
         descriptor: Option<&MessageDescriptor>,
@@ -88,8 +89,8 @@ impl Budget {
         Ok(())
     }
 
-    /// Decodes the payload of every `Any` as the library will. This needs the decoded message: a field that occurs
-    /// twice is merged, so the type and the payload may come from different places of the record.
+    /// Decodes the payload of every `Any` as the library will. This needs the decoded message: a field that
+    /// occurs twice is merged, so the type and the payload may come from different parts of the record.
     fn check_payloads(&mut self, message: &DynamicMessage, depth: usize) -> Result<(), String> {
         let descriptor = message.descriptor();
         if descriptor.full_name() == "google.protobuf.Any" {
@@ -124,7 +125,7 @@ fn kind_of(descriptor: &MessageDescriptor, number: u32) -> Option<Kind> {
     field.or_else(|| descriptor.get_extension(number).map(|extension| extension.kind()))
 }
 
-/// How many numbers a length-delimited field holds.
+/// The number of packed values in a length-delimited field.
 fn packed_values(kind: Option<&Kind>, bytes: &[u8]) -> usize {
     match kind {
         None | Some(Kind::String | Kind::Bytes | Kind::Message(_)) => 0,

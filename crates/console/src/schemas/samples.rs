@@ -29,7 +29,8 @@ const PROTOBUF: &str = r#"syntax = "proto2";
     }
     extend Node { optional google.protobuf.Any extra = 9; }"#;
 
-/// Decodes `format, record` and checks what comes out. The format is Avro, Protobuf or JSON.
+/// Decodes a format byte (Avro, Protobuf or JSON) followed by a record, and asserts that the output is valid
+/// JSON within the size limit.
 pub(super) fn decode(input: &[u8]) -> Result<String, String> {
     static SCHEMAS: LazyLock<(avro::Schema, protobuf::Schema)> = LazyLock::new(|| {
         let protobuf = protobuf::Schema::new(PROTOBUF.to_owned(), Vec::new());
@@ -46,7 +47,7 @@ pub(super) fn decode(input: &[u8]) -> Result<String, String> {
     Ok(text)
 }
 
-/// Inputs that decode.
+/// Valid inputs for [`decode`].
 pub(super) fn seeds() -> Vec<Vec<u8>> {
     let free = field(6, &field(1, &[field(1, b"k"), field(2, &field(3, b"v"))].concat()));
     let times = [field(7, &[8, 1, 16, 1]), field(8, &[8, 1]), field(4, &[1, 2, 3])].concat();
