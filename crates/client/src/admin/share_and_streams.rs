@@ -1,0 +1,236 @@
+//! Share and streams groups, as the commands for groups show them.
+
+use std::collections::BTreeMap;
+
+use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::alter_share_group_offsets_request::{
+    AlterShareGroupOffsetsRequestPartition, AlterShareGroupOffsetsRequestTopic,
+};
+use ottla_protocol::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup;
+use ottla_protocol::messages::streams_group_describe_response::{Member, Topology};
+use ottla_protocol::messages::{
+    AlterShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequest, ShareGroupDescribeRequest,
+    StreamsGroupDescribeRequest,
+};
+
+use crate::admin::groups::{Group, GroupMember};
+use crate::failure::{Outcome, check};
+
+use crate::{Cluster, Coordinator, TopicPartition, by_topic};
+
+/// Where a share group stands in a partition.
+#[derive(Debug, Clone, Copy)]
+pub struct SharePartitionOffset {
+    /// The first record that is not done with.
+    pub start: i64,
+    /// Records that are not done with, if the broker knows.
+    pub lag: Option<i64>,
+}
+
+impl Cluster {
+    /// A group of any kind with its members; one that nobody knows has the state Dead.
+    pub async fn describe_any_group(&mut self, id: &str) -> Outcome<Group> {
+        let failure = match self.describe_group(id).await {
+            Err(failure) if failure.code() == Some(ErrorCode::GroupIdNotFound) => failure,
+            other => return other,
+        };
+        if let Some(group) = self.describe_share_group(id).await? {
+            return Ok(group);
+        }
+        self.describe_streams_group(id).await?.ok_or(failure)
+    }
+
+    /// Where a group of any kind stands, and whether it is a share group.
+    pub(crate) async fn current_group_offsets(
+        &mut self,
+        group: &str,
+    ) -> Outcome<(BTreeMap<TopicPartition, i64>, bool)> {
+        if self.describe_share_group(group).await?.is_some() {
+            let shared = self.list_share_group_offsets(group).await?;
+            let starts = shared.into_iter().map(|(partition, shared)| (partition, shared.start));
+            return Ok((starts.collect(), true));
+        }
+        let committed = self.list_consumer_group_offsets(group).await?;
+        let offsets = committed.into_iter().map(|(partition, one)| (partition, one.offset));
+        Ok((offsets.collect(), false))
+    }
+
+    /// Has a share group without members go on from other offsets.
+    pub(crate) async fn alter_share_group_offsets(
+        &mut self,
+        group: &str,
+        offsets: &BTreeMap<TopicPartition, i64>,
+    ) -> Outcome {
+        let topics = by_topic(offsets.iter().map(|(partition, offset)| (partition, *offset)));
+        let topics = topics.into_iter().map(|(name, parts)| {
+            let parts = parts.into_iter().map(|(partition_index, start_offset)| {
+                AlterShareGroupOffsetsRequestPartition {
+                    partition_index,
+                    start_offset,
+                    ..Default::default()
+                }
+            });
+            AlterShareGroupOffsetsRequestTopic {
+                topic_name: name.into(),
+                partitions: parts.collect(),
+                ..Default::default()
+            }
+        });
+        let request = AlterShareGroupOffsetsRequest {
+            group_id: group.into(),
+            topics: topics.collect(),
+            ..Default::default()
+        };
+        let response = self
+            .call_coordinator(Coordinator::Group, group, &request, i16::MAX, |r| r.error_code)
+            .await?;
+        let what = format_args!("failed to reset the offsets of share group {group}");
+        check(what, response.error_code, response.error_message.as_deref())?;
+        for topic in &response.responses {
+            for part in &topic.partitions {
+                let what = format_args!(
+                    "failed to reset the offset of share group {group} in {}-{}",
+                    topic.topic_name, part.partition_index
+                );
+                check(what, part.error_code, part.error_message.as_deref())?;
+            }
+        }
+        Ok(())
+    }
+
+    /// A share group; `None` if this is none.
+    async fn describe_share_group(&mut self, id: &str) -> Outcome<Option<Group>> {
+        if !self.supports::<ShareGroupDescribeRequest>().await {
+            return Ok(None);
+        }
+        let request =
+            ShareGroupDescribeRequest { group_ids: vec![id.into()], ..Default::default() };
+        let response = self
+            .call_coordinator(Coordinator::Group, id, &request, i16::MAX, |r| {
+                r.groups.first().map_or(0, |g| g.error_code)
+            })
+            .await?;
+        let coordinator = self.coordinator(Coordinator::Group, id).await?;
+        let found = response.groups.into_iter().find(|group| group.error_code == 0);
+        Ok(found.map(|found| Group {
+            id: id.to_owned(),
+            state: found.group_state.to_string(),
+            kind: "share",
+            assignor: found.assignor_name.to_string(),
+            coordinator,
+            epochs: Some((found.group_epoch, found.assignment_epoch)),
+            members: found
+                .members
+                .iter()
+                .map(|member| GroupMember {
+                    id: member.member_id.to_string(),
+                    instance: None,
+                    client_id: member.client_id.to_string(),
+                    host: member.client_host.to_string(),
+                    partitions: member
+                        .assignment
+                        .topic_partitions
+                        .iter()
+                        .flat_map(|topic| {
+                            let name = &*topic.topic_name;
+                            topic
+                                .partitions
+                                .iter()
+                                .map(move |index| TopicPartition::new(name, *index))
+                        })
+                        .collect(),
+                    target: None,
+                    epoch: Some(member.member_epoch),
+                })
+                .collect(),
+        }))
+    }
+
+    /// A streams group; `None` if this is none.
+    async fn describe_streams_group(&mut self, id: &str) -> Outcome<Option<Group>> {
+        if !self.supports::<StreamsGroupDescribeRequest>().await {
+            return Ok(None);
+        }
+        let request =
+            StreamsGroupDescribeRequest { group_ids: vec![id.into()], ..Default::default() };
+        let response = self
+            .call_coordinator(Coordinator::Group, id, &request, i16::MAX, |r| {
+                r.groups.first().map_or(0, |g| g.error_code)
+            })
+            .await?;
+        let coordinator = self.coordinator(Coordinator::Group, id).await?;
+        let found = response.groups.into_iter().find(|group| group.error_code == 0);
+        Ok(found.map(|found| {
+            let topology = found.topology.unwrap_or_default();
+            Group {
+                id: id.to_owned(),
+                state: found.group_state.to_string(),
+                kind: "streams",
+                assignor: found.assignor_name.as_deref().unwrap_or_default().to_owned(),
+                coordinator,
+                epochs: Some((found.group_epoch, found.assignment_epoch)),
+                members: found
+                    .members
+                    .iter()
+                    .map(|member| GroupMember {
+                        id: member.member_id.to_string(),
+                        instance: member.instance_id.as_ref().map(ToString::to_string),
+                        client_id: member.client_id.to_string(),
+                        host: member.client_host.to_string(),
+                        partitions: input_partitions(&topology, member),
+                        target: None,
+                        epoch: Some(member.member_epoch),
+                    })
+                    .collect(),
+            }
+        }))
+    }
+
+    /// Where a share group stands.
+    pub async fn list_share_group_offsets(
+        &mut self,
+        group: &str,
+    ) -> Outcome<BTreeMap<TopicPartition, SharePartitionOffset>> {
+        let wanted = DescribeShareGroupOffsetsRequestGroup {
+            group_id: group.into(),
+            topics: None,
+            ..Default::default()
+        };
+        let request =
+            DescribeShareGroupOffsetsRequest { groups: vec![wanted], ..Default::default() };
+        let response = self
+            .call_coordinator(Coordinator::Group, group, &request, i16::MAX, |r| {
+                r.groups.first().map_or(0, |g| g.error_code)
+            })
+            .await?;
+        let mut found = BTreeMap::new();
+        for group in &response.groups {
+            check(format_args!("offsets of group {}", group.group_id), group.error_code, None)?;
+            for topic in &group.topics {
+                for part in topic.partitions.iter().filter(|part| part.start_offset >= 0) {
+                    let lag = Some(part.lag).filter(|lag| *lag >= 0);
+                    let partition = TopicPartition::new(&*topic.topic_name, part.partition_index);
+                    found.insert(partition, SharePartitionOffset { start: part.start_offset, lag });
+                }
+            }
+        }
+        Ok(found)
+    }
+}
+
+/// The partitions that a member's active tasks read.
+fn input_partitions(topology: &Topology, member: &Member) -> Vec<TopicPartition> {
+    let mut partitions = Vec::new();
+    for sub in topology.subtopologies.iter().flatten() {
+        let repartitioned = sub.repartition_source_topics.iter().map(|topic| &topic.name);
+        let topics: Vec<_> = sub.source_topics.iter().chain(repartitioned).collect();
+        let tasks = member.assignment.active_tasks.iter();
+        for task in tasks.filter(|task| task.subtopology_id == sub.subtopology_id) {
+            for topic in &topics {
+                let of_topic = task.partitions.iter();
+                partitions.extend(of_topic.map(|index| TopicPartition::new(&***topic, *index)));
+            }
+        }
+    }
+    partitions
+}

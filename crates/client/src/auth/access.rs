@@ -1,0 +1,275 @@
+//! How servers let a client in: what its settings say about TLS and its log-in.
+//!
+//! The names are those of Kafka's Java clients and of librdkafka: people have files for both.
+
+use std::sync::Arc;
+
+use ottla_security::jaas::{Module, Section};
+use ottla_security::sasl::Mechanism;
+use ottla_security::sasl::client::Credentials;
+use rustls::ClientConfig;
+
+use crate::auth::token::Provider;
+use crate::auth::{kerberos, tls};
+use crate::failure::{Failure, Outcome};
+use crate::java;
+use crate::properties::Properties;
+use crate::transport::Connector;
+
+/// How a client is let in. The default is as anybody, in the clear.
+#[derive(Debug, Default)]
+pub struct Access {
+    pub(crate) login: Option<Login>,
+    /// Whom to trust, and what to show.
+    pub(crate) tls: Option<Arc<ClientConfig>>,
+    /// Another way to the brokers than sockets.
+    pub(crate) dial: Option<Arc<dyn Connector>>,
+}
+
+/// With what a client logs in.
+#[derive(Debug)]
+pub(crate) struct Login {
+    pub(crate) mechanism: Mechanism,
+    source: Source,
+}
+
+#[derive(Debug)]
+enum Source {
+    Static(Credentials),
+    /// Who gives bearer tokens.
+    Provider(Provider),
+    /// Who has tickets.
+    Kerberos(kerberos::User),
+}
+
+impl Access {
+    /// Goes another way, where others see to the log-in.
+    #[must_use]
+    pub fn with_connector(dial: Arc<dyn Connector>) -> Self {
+        Self { dial: Some(dial), ..Self::default() }
+    }
+
+    /// From a client's settings.
+    ///
+    /// # Errors
+    /// A sentence about what is wrong or missing.
+    pub fn new(settings: &Properties) -> Result<Self, String> {
+        let protocol = settings.first(&["security.protocol"]).unwrap_or("PLAINTEXT");
+        let (has_tls, has_login) = match protocol.to_ascii_uppercase().as_str() {
+            "PLAINTEXT" => (false, false),
+            "SSL" => (true, false),
+            "SASL_PLAINTEXT" => (false, true),
+            "SASL_SSL" => (true, true),
+            _ => {
+                return Err(format!(
+                    "invalid security.protocol={protocol}: expected PLAINTEXT, SSL, \
+                     SASL_PLAINTEXT or SASL_SSL"
+                ));
+            }
+        };
+        let login = has_login.then(|| Login::new(settings)).transpose()?;
+        Ok(Self { login, tls: has_tls.then(|| tls::config(settings)).transpose()?, dial: None })
+    }
+
+    /// The same without a log-in.
+    pub(crate) fn without_sasl(&self) -> Self {
+        Self { login: None, tls: self.tls.clone(), dial: self.dial.clone() }
+    }
+
+    /// Whether connections are encrypted.
+    pub fn has_tls(&self) -> bool {
+        self.tls.is_some()
+    }
+
+    /// As whom the client logs in, and how.
+    pub fn describe_login(&self) -> Option<String> {
+        self.login.as_ref().map(|login| format!("{} with {}", login.principal(), login.mechanism))
+    }
+}
+
+impl Login {
+    fn new(settings: &Properties) -> Result<Self, String> {
+        let names: Vec<_> = Mechanism::ALL.iter().map(|mechanism| mechanism.name()).collect();
+        let names = names.join(", ");
+        let name = settings.first(&["sasl.mechanism", "sasl.mechanisms"]).ok_or_else(|| {
+            format!("sasl.mechanism is missing; set it to the server's mechanism, one of {names}")
+        })?;
+        let mechanism = Mechanism::from_name(name)
+            .ok_or_else(|| format!("unsupported sasl.mechanism={name}: expected one of {names}"))?;
+        let source = match mechanism {
+            Mechanism::OauthBearer => bearer(settings)?,
+            Mechanism::Gssapi => Source::Kerberos(kerberos_user(settings)?),
+            _ => Source::Static(password(mechanism, settings)?),
+        };
+        Ok(Self { mechanism, source })
+    }
+
+    /// What proves at this moment to a server who the client is.
+    ///
+    /// # Errors
+    /// [`Failure::Access`]: there is no token or ticket.
+    pub(crate) async fn credentials(&self, host: &str) -> Outcome<Credentials> {
+        let token = match &self.source {
+            Source::Static(credentials) => return Ok(credentials.clone()),
+            Source::Provider(provider) => provider.token().await,
+            Source::Kerberos(user) => {
+                return user.credentials(host).await.map_err(Failure::Access);
+            }
+        };
+        token.map(Credentials::Bearer).map_err(Failure::Access)
+    }
+
+    /// A server did not let the client in.
+    pub(crate) fn rejected(&self) {
+        match &self.source {
+            Source::Kerberos(user) => user.clear_tickets(),
+            Source::Provider(provider) => provider.rejected(),
+            Source::Static(_) => {}
+        }
+    }
+
+    /// As whom, for messages.
+    pub(crate) fn principal(&self) -> &str {
+        match &self.source {
+            Source::Static(Credentials::Password { user, .. } | Credentials::Unsecured(user)) => {
+                user
+            }
+            Source::Provider(provider) => provider.client(),
+            Source::Kerberos(user) => user.name(),
+            _ => "the token's principal",
+        }
+    }
+}
+
+fn password(mechanism: Mechanism, settings: &Properties) -> Result<Credentials, String> {
+    if let Some(module) = module(mechanism, settings)? {
+        return Credentials::from_module(mechanism, &module).map_err(|error| {
+            format!("sasl.jaas.config: {error}: add {}=\"...\" before the semicolon", error.option)
+        });
+    }
+    let of_librdkafka = |name: &str| settings.get(name).filter(|text| !text.is_empty());
+    match (of_librdkafka("sasl.username"), of_librdkafka("sasl.password")) {
+        (Some(user), Some(password)) => Ok(Credentials::Password {
+            user: user.to_owned(),
+            password: password.into(),
+            is_token: false,
+        }),
+        (Some(_), None) => Err("sasl.password is missing; sasl.username requires it".to_owned()),
+        (None, Some(_)) => Err("sasl.username is missing; sasl.password requires it".to_owned()),
+        (None, None) => Err(format!(
+            "{mechanism} authentication requires a username and a password; set sasl.username and \
+             sasl.password, or sasl.jaas.config as for Java clients"
+        )),
+    }
+}
+
+fn bearer(settings: &Properties) -> Result<Source, String> {
+    if let Some(url) = settings.first(&["sasl.oauthbearer.token.endpoint.url"]) {
+        let module = module(Mechanism::OauthBearer, settings)?;
+        return Provider::new(url, settings, module.as_ref()).map(Source::Provider);
+    }
+    if let Some(module) = module(Mechanism::OauthBearer, settings)? {
+        let credentials = Credentials::from_module(Mechanism::OauthBearer, &module);
+        return credentials.map(Source::Static).map_err(|_| NO_TOKEN.to_owned());
+    }
+    let unsecured = settings.first(&["sasl.oauthbearer.config"]).and_then(|config| {
+        let mut words = config.split_whitespace();
+        words.find_map(|word| word.strip_prefix("principal="))
+    });
+    let user = unsecured.ok_or(NO_TOKEN)?;
+    Ok(Source::Static(Credentials::Unsecured(user.to_owned())))
+}
+
+/// Somebody with a keytab or with tickets, from the settings of Java's clients or of librdkafka.
+fn kerberos_user(settings: &Properties) -> Result<kerberos::User, String> {
+    let service = settings.first(&["sasl.kerberos.service.name"]);
+    let tickets = Arc::default();
+    if let Some(module) = module(Mechanism::Gssapi, settings)? {
+        let user = kerberos::User::from_module(&module, service, tickets);
+        return user.map_err(|error| format!("sasl.jaas.config: {error}"));
+    }
+    match (settings.get("sasl.kerberos.keytab"), settings.get("sasl.kerberos.principal")) {
+        (Some(keytab), Some(principal)) => {
+            Ok(kerberos::User::from_keytab(Some(keytab), principal, service, tickets))
+        }
+        (Some(_), None) => {
+            Err("sasl.kerberos.principal is missing; a keytab requires it".to_owned())
+        }
+        _ => kerberos::User::from_cache(None, service, tickets),
+    }
+}
+
+const NO_TOKEN: &str = "OAUTHBEARER authentication requires a token; write it to a file and set \
+     sasl.oauthbearer.token.endpoint.url=file:///PATH";
+
+/// The login module that the settings have, or that Java's clients are pointed to.
+fn module(mechanism: Mechanism, settings: &Properties) -> Result<Option<Module>, String> {
+    if let Some(text) = settings.first(&["sasl.jaas.config"]) {
+        return Module::parse(text).map(Some).map_err(|error| format!("sasl.jaas.config: {error}"));
+    }
+    if settings.first(&["sasl.username", "sasl.oauthbearer.config"]).is_some() {
+        return Ok(None);
+    }
+    let Some(path) = java::file("java.security.auth.login.config") else { return Ok(None) };
+    let wrong = |why: &dyn std::fmt::Display| format!("{}: {why}", path.display());
+    let text = std::fs::read_to_string(&path).map_err(|error| wrong(&error))?;
+    let section = Section::find_in_file(&text, &["KafkaClient"], &java::property);
+    let section = section.map_err(|error| wrong(&error))?;
+    Ok(section.and_then(|section| section.for_client(mechanism).cloned()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const PLAIN: &str = "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\n";
+
+    fn access(text: &str) -> Result<Access, String> {
+        Access::new(&Properties::from(text))
+    }
+
+    #[tokio::test]
+    async fn java_and_librdkafka_settings_authenticate() {
+        let module = "org.apache.kafka.common.security.plain.PlainLoginModule";
+        for text in [
+            format!("{PLAIN}sasl.jaas.config={module} required username=\"alice\" password=\"p\";\n"),
+            format!("{PLAIN}sasl.username=alice\nsasl.password=p\n"),
+            "security.protocol=sasl_plaintext\nsasl.mechanisms=SCRAM-SHA-512\nsasl.username=alice\n\
+             sasl.password=p\n"
+                .to_owned(),
+            "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=OAUTHBEARER\n\
+             sasl.oauthbearer.config=scope=x principal=alice\n"
+                .to_owned(),
+        ] {
+            let login = access(&text).unwrap().login.unwrap();
+            assert_eq!(login.principal(), "alice", "{text}");
+            assert!(login.credentials("host").await.is_ok(), "{text}");
+        }
+        for text in ["", "security.protocol=PLAINTEXT\nsasl.mechanism=X\n"] {
+            assert!(access(text).unwrap().login.is_none(), "{text}");
+        }
+    }
+
+    #[test]
+    fn invalid_settings_are_named_with_a_remedy() {
+        let oauth = "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=OAUTHBEARER\n";
+        for (text, want) in [
+            ("security.protocol=TLS\n".to_owned(), "PLAINTEXT, SSL"),
+            ("security.protocol=SASL_PLAINTEXT\n".to_owned(), "sasl.mechanism is missing"),
+            (PLAIN.replace("=PLAIN\n", "=DIGEST\n"), "SCRAM-SHA-512, OAUTHBEARER, GSSAPI"),
+            (
+                PLAIN.replace("=PLAIN\n", "=GSSAPI\nsasl.kerberos.keytab=/k\n"),
+                "sasl.kerberos.principal",
+            ),
+            (PLAIN.to_owned(), "requires a username and a password"),
+            (format!("{PLAIN}sasl.username=a\n"), "sasl.password is missing"),
+            (format!("{PLAIN}sasl.jaas.config=X required username=hidden;\n"), "add password="),
+            (format!("{PLAIN}sasl.jaas.config=X required password=hidden\n"), "expected ;"),
+            (oauth.to_owned(), "file:///PATH"),
+            (format!("{oauth}sasl.oauthbearer.token.endpoint.url=https://h/t\n"), "client.secret"),
+        ] {
+            let error = access(&text).unwrap_err();
+            assert!(error.contains(want) && !error.contains("hidden"), "{text}: {error}");
+        }
+    }
+}
