@@ -38,10 +38,10 @@ impl From<Failure> for ApiError {
             Failure::NotFound(_) => StatusCode::NOT_FOUND,
             Failure::Access(_) => StatusCode::FORBIDDEN,
             Failure::Unreachable(_) => StatusCode::SERVICE_UNAVAILABLE,
-            Failure::Refused(refusal) if refusal.known().is_some_and(denied) => {
+            Failure::Refused(error) if error.error_code().is_some_and(denied) => {
                 StatusCode::FORBIDDEN
             }
-            Failure::Refused(_) if failure.exit_code() == 4 => StatusCode::NOT_FOUND,
+            Failure::Refused(_) if failure.is_not_found() => StatusCode::NOT_FOUND,
             Failure::Refused(_) => StatusCode::CONFLICT,
             Failure::Failed(_) | Failure::OutputClosed | Failure::Signal(_) => {
                 StatusCode::BAD_GATEWAY

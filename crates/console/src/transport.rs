@@ -16,8 +16,8 @@ use ottla_broker::{
     Broker, Connection, ConnectionInfo, Endpoint, INSIDE, Listener, ListenerKind, Part, Response,
 };
 use ottla_client::Address;
-use ottla_client::carrier::{Answer, Carrier, Dial};
 use ottla_client::failure::{Failure, Outcome};
+use ottla_client::transport::{Connector, ResponseFuture, Transport};
 use ottla_protocol::ErrorCode;
 use ottla_protocol::frame::decode_response;
 use ottla_protocol::ids::BrokerId;
@@ -79,8 +79,8 @@ impl fmt::Debug for Dialer {
     }
 }
 
-impl Dial for Dialer {
-    fn dial(&self, address: &Address) -> Box<dyn Carrier> {
+impl Connector for Dialer {
+    fn dial(&self, address: &Address) -> Box<dyn Transport> {
         match self.node(address) {
             Some(node) if node != self.broker.node_id() => {
                 Box::new(PeerConnection { dialer: self.clone(), node })
@@ -162,8 +162,8 @@ impl fmt::Debug for LocalConnection {
     }
 }
 
-impl Carrier for LocalConnection {
-    fn request(&mut self, frame: Bytes) -> Answer<'_> {
+impl Transport for LocalConnection {
+    fn request(&mut self, frame: Bytes) -> ResponseFuture<'_> {
         Box::pin(self.round_trip(frame))
     }
 }
@@ -246,8 +246,8 @@ pub(crate) fn open_envelope(response: Bytes) -> Outcome<Bytes> {
         .ok_or_else(|| Failure::Failed("another node sent an empty response".to_owned()))
 }
 
-impl Carrier for PeerConnection {
-    fn request(&mut self, frame: Bytes) -> Answer<'_> {
+impl Transport for PeerConnection {
+    fn request(&mut self, frame: Bytes) -> ResponseFuture<'_> {
         Box::pin(self.round_trip(frame))
     }
 }

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use ottla_client::lag::{Row, rows};
-use ottla_client::reset::{Scope, To, apply, plan};
+use ottla_client::admin::lag::PartitionLag;
+use ottla_client::admin::reset::{ResetTarget, TopicScope};
 use ottla_protocol::ids::Timestamp;
 use ottla_security::{Operation, Resource};
 use serde::Deserialize;
@@ -16,12 +16,12 @@ use crate::reports::positions::{PartitionOffset, PartitionState};
 
 /// A group's position in one partition, with the state that the partition's leader reports.
 #[derive(Debug, Clone)]
-pub(super) struct PartitionLag {
-    pub(super) row: Row,
+pub(super) struct Position {
+    pub(super) row: PartitionLag,
     pub(super) state: Option<PartitionState>,
 }
 
-impl PartitionLag {
+impl Position {
     pub(super) fn lag(&self) -> i64 {
         self.row.lag().unwrap_or(0).max(0)
     }
@@ -46,8 +46,8 @@ pub(super) async fn get(ctx: Context<'_>, id: &str) -> Handled<GroupDetail> {
     for member in &mut group.members {
         member.partitions.retain(|partition| ctx.may_describe_topic(&partition.topic));
     }
-    let rows = rows(&mut kafka, &group).await?;
-    let target = |row: &Row| PartitionOffset {
+    let rows = kafka.describe_group_lag(&group).await?;
+    let target = |row: &PartitionLag| PartitionOffset {
         topic: row.partition.topic.clone(),
         partition: row.partition.partition,
         offset: row.committed.as_ref().map_or(-1, |committed| committed.offset),
@@ -55,7 +55,7 @@ pub(super) async fn get(ctx: Context<'_>, id: &str) -> Handled<GroupDetail> {
     let targets: Vec<_> = rows.iter().map(target).collect();
     let states = cluster.positions(&targets).await;
     let partitions: Vec<_> =
-        rows.into_iter().zip(states).map(|(row, state)| PartitionLag { row, state }).collect();
+        rows.into_iter().zip(states).map(|(row, state)| Position { row, state }).collect();
     let now = cluster.broker.env().now().wall;
     let lag_causes = lag_causes::find(ctx, &mut kafka, &group, &partitions).await;
     let mut lags: BTreeMap<&str, i64> = BTreeMap::new();
@@ -72,7 +72,7 @@ pub(super) async fn get(ctx: Context<'_>, id: &str) -> Handled<GroupDetail> {
         instance: member.instance,
         partitions: member.partitions.len(),
     });
-    let rows = partitions.iter().map(|entry @ PartitionLag { row, .. }| GroupPartition {
+    let rows = partitions.iter().map(|entry @ Position { row, .. }| GroupPartition {
         topic: row.partition.topic.clone(),
         partition: row.partition.partition,
         committed: row.committed.as_ref().map(|committed| committed.offset),
@@ -87,7 +87,7 @@ pub(super) async fn get(ctx: Context<'_>, id: &str) -> Handled<GroupDetail> {
         state: group.state,
         assignor: group.assignor,
         coordinator: group.coordinator,
-        lag: partitions.iter().map(PartitionLag::lag).sum(),
+        lag: partitions.iter().map(Position::lag).sum(),
         lag_seconds: partitions.iter().filter_map(|entry| entry.lag_seconds(now)).max(),
         lag_causes,
         members: members.collect(),
@@ -114,7 +114,7 @@ pub(super) async fn reset(ctx: Context<'_>, id: &str) -> Handled<OffsetReset> {
     if reset.to.starts_with("file") {
         return Err(ApiError::bad_request("to reset offsets from a file, use `ottla group reset`"));
     }
-    let to: To = reset.to.parse().map_err(ApiError::bad_request)?;
+    let to: ResetTarget = reset.to.parse().map_err(ApiError::bad_request)?;
     let work = plan_and_apply(ctx, id, &reset, &to);
     match reset.apply {
         true => ctx.change(Action::ResetOffsets { group: id, to: &reset.to }, work).await,
@@ -126,14 +126,14 @@ async fn plan_and_apply(
     ctx: Context<'_>,
     id: &str,
     reset: &Reset,
-    to: &To,
+    to: &ResetTarget,
 ) -> Handled<OffsetReset> {
     let topic = reset.topic.clone().filter(|topic| !topic.is_empty());
-    let scopes: Vec<Scope> = topic.into_iter().map(Scope::of).collect();
+    let scopes: Vec<TopicScope> = topic.into_iter().map(TopicScope::whole_topic).collect();
     let mut kafka = ctx.kafka().await?;
-    let changes = plan(&mut kafka, id, (&scopes, to), None).await?;
+    let changes = kafka.plan_offset_reset(id, &scopes, to, None).await?;
     if reset.apply {
-        apply(&mut kafka, id, &changes).await?;
+        kafka.apply_offset_reset(id, &changes).await?;
     }
     let rows = changes.into_iter().map(|change| OffsetChange {
         note: change.note(),

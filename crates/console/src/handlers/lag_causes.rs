@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use ottla_client::group::{Group, GroupMember};
-use ottla_client::transactions::{Found, find as find_transactions, hangs};
+use ottla_client::admin::groups::{Group, GroupMember};
+use ottla_client::admin::transactions::ActiveProducer;
 use ottla_client::{Cluster as Kafka, TopicPartition};
 use ottla_protocol::ids::{BrokerId, PartitionIndex};
 
 use super::Context;
-use super::group::PartitionLag;
+use super::group::Position;
 use super::health::{Degraded, degradation, describe_replicas};
 use crate::api::{GroupSummary, LagCause};
 use crate::cluster::ByNode;
@@ -29,9 +29,9 @@ const SLOW_SHARE: f64 = 0.8;
 /// The data that the diagnosis of a group is based on.
 struct Evidence<'a> {
     group: &'a Group,
-    partitions: &'a [PartitionLag],
+    partitions: &'a [Position],
     now: i64,
-    transactions: Vec<Found>,
+    transactions: Vec<ActiveProducer>,
     clients: Vec<ClientReport>,
     commits: Vec<Commit>,
     /// The number of group epoch changes, and the seconds in which they happened.
@@ -45,7 +45,7 @@ pub(super) async fn find(
     ctx: Context<'_>,
     kafka: &mut Kafka,
     group: &Group,
-    partitions: &[PartitionLag],
+    partitions: &[Position],
 ) -> Vec<LagCause> {
     let cluster = &ctx.console.cluster;
     let mut causes = offline_partitions(ctx, partitions);
@@ -58,7 +58,7 @@ pub(super) async fn find(
     let transactions = match blocked.is_empty() {
         true => Vec::new(),
         // If the lookup is denied or fails, the caller still gets the other causes.
-        false => find_transactions(kafka, &blocked, (None, true)).await.unwrap_or_default(),
+        false => kafka.describe_producers(&blocked, None, true).await.unwrap_or_default(),
     };
     let clients = cluster.clients().await;
     let clients: Vec<ClientReport> = clients.into_values().flatten().flatten().collect();
@@ -85,7 +85,7 @@ pub(super) async fn find(
 }
 
 /// Reports the group's offline partitions, as one cause for each set of replicas.
-fn offline_partitions(ctx: Context<'_>, partitions: &[PartitionLag]) -> Vec<LagCause> {
+fn offline_partitions(ctx: Context<'_>, partitions: &[Position]) -> Vec<LagCause> {
     let image = ctx.console.cluster.broker.image();
     let mut by_replicas: BTreeMap<_, Vec<String>> = BTreeMap::new();
     for entry in partitions {
@@ -105,7 +105,7 @@ fn offline_partitions(ctx: Context<'_>, partitions: &[PartitionLag]) -> Vec<LagC
 }
 
 /// Whether the group has committed up to the last stable offset, where an open transaction begins.
-fn is_blocked_by_transaction(entry: &PartitionLag) -> bool {
+fn is_blocked_by_transaction(entry: &Position) -> bool {
     let (Some(state), Some(committed)) = (&entry.state, &entry.row.committed) else {
         return false;
     };
@@ -114,7 +114,7 @@ fn is_blocked_by_transaction(entry: &PartitionLag) -> bool {
 
 impl Evidence<'_> {
     fn causes(&self) -> Vec<LagCause> {
-        let lag: i64 = self.partitions.iter().map(PartitionLag::lag).sum();
+        let lag: i64 = self.partitions.iter().map(Position::lag).sum();
         let mut causes = Vec::new();
         if lag == 0 {
             return causes;
@@ -157,8 +157,8 @@ impl Evidence<'_> {
         causes
     }
 
-    fn transaction(&self, found: &Found) -> LagCause {
-        let Found { partition, producer, transaction } = found;
+    fn transaction(&self, found: &ActiveProducer) -> LagCause {
+        let ActiveProducer { partition, producer, transaction } = found;
         let (start, id) = (producer.current_txn_start_offset, producer.producer_id);
         let owner = match transaction {
             Some(known) => format!("{:?} (producer {id})", &*known.transactional_id),
@@ -166,7 +166,7 @@ impl Evidence<'_> {
         };
         let begun = transaction.as_ref().map(|known| known.transaction_start_time_ms);
         let since = begun.filter(|begun| *begun >= 0).unwrap_or(producer.last_timestamp);
-        let end = match hangs(found) {
+        let end = match found.is_hanging() {
             true => format!(
                 "It is a hanging transaction that no coordinator will end; abort it with `ottla \
                  txn abort {}:{} --start-offset {start}`",
@@ -203,14 +203,14 @@ impl Evidence<'_> {
 
     /// Reports a member that is stuck, or that has most of the group's lag.
     fn member(&self, member: &GroupMember, group_lag: i64) -> Option<LagCause> {
-        let is_assigned = |entry: &&PartitionLag| {
+        let is_assigned = |entry: &&Position| {
             entry.row.member.as_ref().is_some_and(|reader| reader.id == member.id)
         };
-        let lagging: Vec<&PartitionLag> =
+        let lagging: Vec<&Position> =
             self.partitions.iter().filter(is_assigned).filter(|entry| entry.lag() > 0).collect();
         let lag: i64 = lagging.iter().map(|entry| entry.lag()).sum();
         let is_in = |commit: &&Commit| {
-            let of = |entry: &&PartitionLag| {
+            let of = |entry: &&Position| {
                 let partition = &entry.row.partition;
                 (&*partition.topic, partition.partition) == (&*commit.topic, commit.partition)
             };
@@ -262,8 +262,8 @@ fn format_duration(millis: i64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use ottla_client::group::Committed;
-    use ottla_client::lag::Row;
+    use ottla_client::admin::groups::CommittedOffset;
+    use ottla_client::admin::lag::PartitionLag;
 
     use super::*;
 
@@ -281,16 +281,17 @@ mod tests {
         }
     }
 
-    fn entry(partition: i32, member: &GroupMember, lag: i64) -> PartitionLag {
-        let committed = Committed { offset: 100, leader_epoch: None, metadata: String::new() };
-        let row = Row {
+    fn entry(partition: i32, member: &GroupMember, lag: i64) -> Position {
+        let committed =
+            CommittedOffset { offset: 100, leader_epoch: None, metadata: String::new() };
+        let row = PartitionLag {
             partition: TopicPartition::new("t", partition),
             committed: Some(committed),
             end: Some(100 + lag),
             member: Some(member.clone()),
             told_lag: None,
         };
-        PartitionLag { row, state: None }
+        Position { row, state: None }
     }
 
     fn group(members: &[GroupMember]) -> Group {

@@ -10,9 +10,9 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use ottla_broker::Broker;
+use ottla_client::admin::offsets::{IsolationLevel, OffsetSpec};
 use ottla_client::consume::{Fetcher, Next, Sink};
 use ottla_client::failure::Outcome;
-use ottla_client::offsets::{At, Isolation};
 use ottla_client::{Cluster as Kafka, TopicPartition};
 use ottla_protocol::ids::{Monotonic, Offset};
 use ottla_protocol::records::{BatchView, Record, TimestampType};
@@ -54,7 +54,7 @@ struct Range {
     from: Offsets,
     /// The end offsets at the start of the request. Later records are left for the next request.
     ends: Offsets,
-    isolation: Isolation,
+    isolation: IsolationLevel,
     /// Whether the request is for the newest `limit` records across all partitions.
     is_newest: bool,
     limit: usize,
@@ -85,7 +85,9 @@ pub(super) async fn read(ctx: Context<'_>, topic: &str) -> Handled<Records> {
     let mut fetcher = Fetcher::new(range.from, isolation);
     while remaining(&fetcher.positions, &ends) > 0 && !found.is_done() {
         // Stop fetching partitions that have reached their end offset.
-        fetcher.forget(|partition, offset| ends.get(partition).is_none_or(|end| offset >= *end));
+        fetcher.remove_finished(|partition, offset| {
+            ends.get(partition).is_none_or(|end| offset >= *end)
+        });
         if fetcher.poll(&mut kafka, Duration::ZERO, &mut found).await? == Next::Enough {
             break;
         }
@@ -119,12 +121,13 @@ async fn range(kafka: &mut Kafka, request: &Request, topic: &str) -> Handled<Ran
         }
     }
     let isolation = match request.param("isolation") {
-        Some("committed") => Isolation::ReadCommitted,
-        _ => Isolation::ReadUncommitted,
+        Some("committed") => IsolationLevel::ReadCommitted,
+        _ => IsolationLevel::ReadUncommitted,
     };
-    let starts = kafka.offsets_at(&partitions, At::Earliest).await?;
-    let all: Vec<_> = partitions.iter().map(|partition| (partition.clone(), At::Latest)).collect();
-    let ends = kafka.offsets(&all, isolation).await?;
+    let starts = kafka.list_offsets_at(&partitions, OffsetSpec::Earliest).await?;
+    let all: Vec<_> =
+        partitions.iter().map(|partition| (partition.clone(), OffsetSpec::Latest)).collect();
+    let ends = kafka.list_offsets(&all, isolation).await?;
     let ends: Offsets = ends.into_iter().filter_map(|(p, end)| Some((p, end?))).collect();
     let limit = request.number("limit")?.unwrap_or(RECORDS).min(RECORDS_MAX);
     let is_newest =
@@ -174,7 +177,7 @@ async fn start_offsets(
             Ok(partitions.iter().map(|partition| (partition.clone(), offset)).collect())
         }
         "time" => {
-            let found = kafka.offsets_at(partitions, At::Time(number()?)).await?;
+            let found = kafka.list_offsets_at(partitions, OffsetSpec::Time(number()?)).await?;
             let mut offsets = ends.clone();
             offsets.extend(found);
             Ok(offsets)

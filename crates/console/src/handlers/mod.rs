@@ -129,7 +129,7 @@ impl Context<'_> {
             unsupported_peers: self.console.cluster.unsupported_peers.clone(),
             may_use_node_identity: self.may(Operation::ClusterAction, Resource::Cluster),
         };
-        let access = Access::by(std::sync::Arc::new(dialer));
+        let access = Access::with_connector(std::sync::Arc::new(dialer));
         let target = Target {
             brokers: vec![Dialer::bootstrap_address()],
             timeout: TIMEOUT,

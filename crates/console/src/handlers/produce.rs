@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use ottla_client::produce::{Produce, Producer};
+use ottla_client::produce::{Producer, ProducerConfig};
 use ottla_protocol::ids::{Offset, Timestamp};
 use ottla_protocol::records::{Compression, Record, RecordHeader};
 use serde::Deserialize;
@@ -44,9 +44,9 @@ async fn produce(ctx: Context<'_>, topic: &str, draft: Draft) -> Handled<Produce
         value: draft.value.as_ref().map(bytes),
         headers: draft.headers.iter().map(header).collect(),
     };
-    let how = Produce { compression: Compression::None, acks: -1 };
-    let mut producer = Producer::new(&mut kafka, how).await?;
-    producer.add(&mut kafka, (topic, draft.partition), record).await?;
+    let config = ProducerConfig { compression: Compression::None, acks: -1 };
+    let mut producer = Producer::new(&mut kafka, config).await?;
+    producer.append(&mut kafka, topic, draft.partition, record).await?;
     producer.flush(&mut kafka).await?;
     Ok(Produced { written: producer.sent })
 }

@@ -1,9 +1,8 @@
 //! `GET topics/{topic}`: a topic's partitions, settings and consumer groups.
 
+use ottla_client::admin::configs::{ConfigResource, DescribeConfigsOptions};
 use ottla_client::failure::check;
 use ottla_protocol::ids::BrokerId;
-use ottla_protocol::messages::DescribeConfigsRequest;
-use ottla_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use ottla_security::{Operation, Resource};
 
 use super::health::{Degraded, degradation, describe_replicas};
@@ -11,9 +10,6 @@ use super::{Context, Handled, ROWS_MAX, groups, topics};
 use crate::api::{Page, Partition, Setting, TopicDetail, TopicGroup};
 use crate::error::ApiError;
 use crate::reports::positions::PartitionOffset;
-
-/// The resource type of a topic in DescribeConfigs.
-const TOPIC: i8 = 2;
 
 pub(super) async fn get(ctx: Context<'_>, name: &str) -> Handled<TopicDetail> {
     ctx.check(Operation::Describe, Resource::Topic(name))?;
@@ -59,19 +55,10 @@ pub(super) async fn get(ctx: Context<'_>, name: &str) -> Handled<TopicDetail> {
 }
 
 async fn settings(ctx: Context<'_>, topic: &str) -> Handled<Vec<Setting>> {
-    let resource = DescribeConfigsResource {
-        resource_type: TOPIC,
-        resource_name: topic.into(),
-        configuration_keys: None,
-        ..Default::default()
-    };
-    let request = DescribeConfigsRequest {
-        resources: vec![resource],
-        include_documentation: true,
-        ..Default::default()
-    };
-    let response = ctx.kafka().await?.any(&request).await?;
-    let result = response.results.into_iter().next().unwrap_or_default();
+    let options = DescribeConfigsOptions { include_documentation: true, ..Default::default() };
+    let mut kafka = ctx.kafka().await?;
+    let results = kafka.describe_configs(&[ConfigResource::topic(topic)], options).await?;
+    let result = results.into_iter().next().unwrap_or_default();
     check("settings", result.error_code, result.error_message.as_deref())?;
     let settings = result.configs.into_iter().map(|config| Setting {
         name: config.name.to_string(),
