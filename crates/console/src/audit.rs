@@ -14,7 +14,7 @@ pub(crate) enum SessionEvent {
     LoggedIn,
     /// A failed login. Its principal is only what the client claimed.
     Rejected(&'static str),
-    EndedSession(&'static str),
+    Ended(&'static str),
 }
 
 /// A change requested through the console.
@@ -50,7 +50,7 @@ pub(crate) fn session(broker: &Broker, identity: &Person, event: SessionEvent) {
             authenticated(AuditOutcome::Success, Some(&*identity.principal), "")
         }
         SessionEvent::Rejected(reason) => authenticated(AuditOutcome::Failure, None, reason),
-        SessionEvent::EndedSession(_) => {}
+        SessionEvent::Ended(_) => {}
     }
     let actor = Actor(identity);
     match event {
@@ -60,7 +60,7 @@ pub(crate) fn session(broker: &Broker, identity: &Person, event: SessionEvent) {
         SessionEvent::Rejected(reason) => {
             tracing::debug!("console authentication failed for {actor}: {reason}");
         }
-        SessionEvent::EndedSession(reason) => {
+        SessionEvent::Ended(reason) => {
             tracing::info!("the console session of {actor} ended: {reason}")
         }
     }

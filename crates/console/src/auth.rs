@@ -203,12 +203,8 @@ impl Authenticator {
                 {
                     let identity = identity(&ottla_security::principal::user(user), address);
                     let now = self.broker.env().monotonic();
-                    return Ok(self.open(Session::new(
-                        identity,
-                        Some(checked),
-                        now,
-                        login.lifetime_ms(),
-                    )));
+                    let session = Session::new(identity, Some(checked), now, login.lifetime_ms());
+                    return Ok(self.open(session));
                 }
             }
         }
@@ -271,7 +267,7 @@ impl Authenticator {
     }
 
     fn report_end(&self, (identity, reason): EndedSession) {
-        audit::session(&self.broker, &identity, SessionEvent::EndedSession(reason));
+        audit::session(&self.broker, &identity, SessionEvent::Ended(reason));
     }
 
     fn session_cookie<'h>(&self, headers: &'h HeaderMap) -> Option<&'h str> {

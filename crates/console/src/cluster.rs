@@ -92,11 +92,6 @@ impl<T> ReportCache<T> {
         Some(Samples { latest: Arc::clone(latest), before })
     }
 
-    /// The latest reports, however old.
-    fn newest(&self) -> Option<Arc<ByNode<T>>> {
-        self.reports.lock().back().map(|(_, latest)| Arc::clone(latest))
-    }
-
     fn push(&self, now: Monotonic, reports: ByNode<T>) {
         let mut cache = self.reports.lock();
         // Samples from before an idle period would distort the current rates.
@@ -164,7 +159,8 @@ impl Cluster {
 
     /// By how much a group's epoch has grown in its current window, and the window's age in seconds.
     pub(crate) fn epoch_changes(&self, group: &str) -> (i32, i64) {
-        let (now, latest) = (self.broker.env().monotonic(), self.groups.newest());
+        let now = self.broker.env().monotonic();
+        let latest = self.groups.reports.lock().back().map(|(_, latest)| Arc::clone(latest));
         let mut all = latest.iter().flat_map(|report| report.values()).flatten().flatten();
         let epoch = all.find(|one| one.id == group).map(|one| one.epoch);
         match self.epochs.lock().get(group) {

@@ -20,6 +20,7 @@ struct LogIn {
 pub(super) async fn handle(console: &Console, request: &Request) -> Handled<Response> {
     let (broker, authenticator) = (&console.cluster.broker, &console.authenticator);
     let caller = authenticator.authenticate(request.peer, &request.head);
+    let set_cookie = |cookie| Ok(Response { body: "{}".to_owned(), cookie: Some(cookie) });
     match request.head.method.as_str() {
         "GET" => {
             // A request with a foreign Host header gets no information; one that only lacks a login does.
@@ -44,22 +45,15 @@ pub(super) async fn handle(console: &Console, request: &Request) -> Handled<Resp
             {
                 return Err(error);
             }
-            let log_in: LogIn = request.json()?;
+            let LogIn { user, password, token } = request.json()?;
             let address = request.peer.ip().to_canonical();
-            let cookie = match log_in.token.is_empty() {
-                false => authenticator.log_in_with_token(address, &log_in.token)?,
-                true => {
-                    authenticator
-                        .log_in_with_password(address, &log_in.user, &log_in.password)
-                        .await?
-                }
+            let cookie = match token.is_empty() {
+                false => authenticator.log_in_with_token(address, &token)?,
+                true => authenticator.log_in_with_password(address, &user, &password).await?,
             };
-            Ok(Response { body: "{}".to_owned(), cookie: Some(cookie) })
+            set_cookie(cookie)
         }
-        "DELETE" => Ok(Response {
-            body: "{}".to_owned(),
-            cookie: Some(authenticator.log_out(&request.head.headers)),
-        }),
+        "DELETE" => set_cookie(authenticator.log_out(&request.head.headers)),
         method => Err(ApiError::not_found(&format!("{method} /api/v1/session"))),
     }
 }
