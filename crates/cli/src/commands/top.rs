@@ -9,10 +9,10 @@ use ottla_console::api::{Client, Overview, Page};
 use serde_json::{Value, from_value, json};
 
 use super::admin_listener::Admin;
-use super::block_on;
 use crate::client::text::escape;
 use crate::failure::{Failure, Outcome};
 use crate::io::output::{Format, Out, table};
+use crate::runtime::block_on;
 use crate::runtime::until_signal;
 
 pub(crate) const EXAMPLES: &str =

@@ -1,5 +1,5 @@
-//! Text that people, spreadsheets and other systems saved: UTF-8 with or without a byte order mark, or
-//! UTF-16 with one.
+//! Reads text input in the encodings that editors and spreadsheets save: UTF-8 with or without a byte order
+//! mark, or UTF-16 with one.
 
 use std::io::{BufRead, BufReader, Read};
 use std::path::Path;
@@ -167,6 +167,23 @@ impl<R: Read> Lines<R> {
     }
 }
 
+/// Reads `KEY=VALUE`.
+pub(crate) fn key_value(text: &str) -> Result<(String, String), String> {
+    let (key, value) = text.split_once('=').ok_or("expected KEY=VALUE")?;
+    if key.trim().is_empty() {
+        return Err("expected KEY=VALUE with a non-empty key".to_owned());
+    }
+    Ok((key.trim().to_owned(), value.to_owned()))
+}
+
+/// Where `part` begins in `whole`.
+pub(crate) fn find_bytes(whole: &[u8], part: &[u8]) -> Option<usize> {
+    if part.is_empty() {
+        return None;
+    }
+    whole.windows(part.len()).position(|window| window == part)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -198,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_that_are_no_text_stay_in_a_line_and_are_refused_in_a_file() {
+    fn bytes_that_are_no_text_stay_in_a_line_and_are_rejected_in_a_file() {
         let mut lines = Lines::new(&b"\xff\x00a\nb"[..]);
         assert_eq!(lines.next().unwrap().unwrap().text, b"\xff\x00a");
         assert_eq!(Encoding::Utf8.decode(b"a\nb\xfc\n").unwrap_err(), {

@@ -1,4 +1,5 @@
-//! Offsets in a file: CSV as Kafka's tool exports and spreadsheets save it, or what `-o json` printed.
+//! Reads group offsets from a file: CSV as `kafka-consumer-groups` exports and spreadsheets save it, or the
+//! JSON that `-o json` prints.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -7,6 +8,7 @@ use csv::{ReaderBuilder, StringRecord, Trim};
 use serde_json::Value;
 
 use crate::client::TopicPartition;
+use crate::client::admin::reset::ResetTarget;
 use crate::failure::{Failure, Outcome};
 use crate::io::input::read_text;
 
@@ -206,6 +208,26 @@ fn from_json(text: &str) -> Result<OffsetsFile, String> {
     if file.groups.is_empty() { Err("no offsets found".to_owned()) } else { Ok(file) }
 }
 
+/// What the file holds, if a file says where to move to.
+pub(crate) fn file_of(to: &ResetTarget) -> Outcome<Option<OffsetsFile>> {
+    match to {
+        ResetTarget::File(path) => OffsetsFile::read(path).map(Some),
+        _ => Ok(None),
+    }
+}
+
+/// The offsets of a group in that file.
+///
+/// # Errors
+/// [`Failure::NotFound`] if there are none.
+pub(crate) fn offsets_of<'f>(
+    file: Option<&'f OffsetsFile>,
+    group: &str,
+) -> Outcome<Option<&'f Offsets>> {
+    let none = || Failure::NotFound(format!("the file has no offsets for group {group}"));
+    file.map(|file| file.of(group).ok_or_else(none)).transpose()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -243,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn what_could_mean_something_else_is_refused_with_its_line() {
+    fn what_could_mean_something_else_is_rejected_with_its_line() {
         for (text, want) in [
             (
                 "t,0\n",

@@ -1,10 +1,8 @@
 //! `kafka-cluster`.
 
-use ottla_protocol::messages::{DescribeClusterRequest, UnregisterBrokerRequest};
-
 use super::options::{BOOTSTRAP_CONTROLLER, BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec};
-use super::{exit, usage, with_cluster};
-use crate::failure::{Failure, check};
+use super::{Exit, exit, usage, with_cluster};
+use crate::client::admin::cluster::EndpointType;
 
 pub(super) const SPEC: Spec = Spec {
     about: "usage: kafka-cluster {cluster-id,unregister,list-endpoints} ...",
@@ -18,12 +16,8 @@ pub(super) const SPEC: Spec = Spec {
     optional: &[],
 };
 
-pub(super) fn main(arguments: &[String]) -> u8 {
-    let arguments: Vec<_> = arguments.iter().map(|word| long(word)).collect();
-    let options = match super::parse(&SPEC, &arguments) {
-        Ok(options) => options,
-        Err(code) => return code,
-    };
+pub(super) fn main(arguments: &[String]) -> Exit {
+    let options = super::parse(&SPEC, &super::options::long_names(arguments, &ALIASES))?;
     let wrong = |text: &str| usage(&SPEC, &format!("kafka-cluster: error: {text}"));
     let Some(command) = options.words.first() else { return wrong("too few arguments") };
     if options.has("bootstrap-controller") == options.has("bootstrap-server") {
@@ -45,53 +39,44 @@ pub(super) fn main(arguments: &[String]) -> u8 {
     }
 }
 
-/// The long name of a short option, or of an older one.
-fn long(word: &str) -> String {
-    match word {
-        "-b" => "--bootstrap-server",
-        "-C" => "--bootstrap-controller",
-        "-c" | "--config" => "--command-config",
-        "-i" => "--id",
-        "-h" => "--help",
-        other => other,
-    }
-    .to_owned()
-}
+/// The short and the older names of options.
+const ALIASES: [(&str, &str); 6] = [
+    ("-b", "--bootstrap-server"),
+    ("-C", "--bootstrap-controller"),
+    ("-c", "--command-config"),
+    ("--config", "--command-config"),
+    ("-i", "--id"),
+    ("-h", "--help"),
+];
 
-fn cluster_id(options: &Options) -> u8 {
+fn cluster_id(options: &Options) -> Exit {
     exit(with_cluster(options, async |cluster, out| match &cluster.id {
         Some(id) => out.line(&format!("Cluster ID: {id}")),
         None => out.line("No cluster ID found. The Kafka version is probably too old."),
     }))
 }
 
-fn unregister(options: &Options, id: i32) -> u8 {
+fn unregister(options: &Options, id: i32) -> Exit {
     exit(with_cluster(options, async |cluster, out| {
-        let request = UnregisterBrokerRequest { broker_id: id, ..Default::default() };
-        let answer = cluster.controller(&request, i16::MAX).await?;
-        check(format_args!("broker {id}"), answer.error_code, answer.error_message.as_deref())?;
+        cluster.unregister_broker(id).await?;
         out.line(&format!("Broker {id} is no longer registered."))
     }))
 }
 
-fn list_endpoints(options: &Options) -> u8 {
+fn list_endpoints(options: &Options) -> Exit {
     let fenced = options.has("include-fenced-brokers");
-    let (kind, name) =
-        if options.has("bootstrap-controller") { (2, "controller") } else { (1, "broker") };
+    let (kind, name) = match options.has("bootstrap-controller") {
+        true => (EndpointType::Controller, "controller"),
+        false => (EndpointType::Broker, "broker"),
+    };
     exit(with_cluster(options, async |cluster, out| {
-        let request = DescribeClusterRequest {
-            include_fenced_brokers: fenced,
-            endpoint_type: kind,
-            ..Default::default()
-        };
-        let answer = cluster.any(&request).await?;
-        check("DescribeCluster", answer.error_code, answer.error_message.as_deref())?;
+        let response = cluster.describe_cluster(kind, fenced).await?;
         let width = |texts: &mut dyn Iterator<Item = usize>, least: usize| {
             texts.max().unwrap_or(0).max(least)
         };
-        let host = width(&mut answer.brokers.iter().map(|b| b.host.len()), 9);
+        let host = width(&mut response.brokers.iter().map(|b| b.host.len()), 9);
         let rack = |rack: Option<&str>| rack.map_or_else(|| "null".to_owned(), str::to_owned);
-        let racks = width(&mut answer.brokers.iter().map(|b| rack(b.rack.as_deref()).len()), 10);
+        let racks = width(&mut response.brokers.iter().map(|b| rack(b.rack.as_deref()).len()), 10);
         let mut line = |cells: [&str; 6]| {
             let [id, name, port, rack, state, kind] = cells;
             out.line(&format!(
@@ -99,12 +84,12 @@ fn list_endpoints(options: &Options) -> u8 {
             ))
         };
         line(["ID", "HOST", "PORT", "RACK", "STATE", "ENDPOINT_TYPE"])?;
-        for broker in &answer.brokers {
+        for broker in &response.brokers {
             let state = if broker.is_fenced { "fenced" } else { "unfenced" };
             let (id, port) = (broker.broker_id.to_string(), broker.port.to_string());
             let rack = rack(broker.rack.as_deref());
             line([&id, &broker.host, &port, &rack, state, name])?;
         }
-        Ok::<(), Failure>(())
+        Ok(())
     }))
 }

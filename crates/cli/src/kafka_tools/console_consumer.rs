@@ -6,12 +6,11 @@ use ottla_protocol::records::{Record, TimestampType};
 
 use super::formatter::Formatter;
 use super::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec};
-use super::{exit, parse, usage, with_cluster};
+use super::{Exit, client_config, exit, parse, validate, with_cluster};
 use crate::client::consume::{Next, Sink};
-use crate::client::offsets::Isolation;
 use crate::client::{Cluster, TopicPartition};
-use crate::commands::topic::{Reading, Start, Stop, read_topics};
 use crate::failure::{Failure, Outcome};
+use crate::io::consume::{ReadOptions, Start, Stop, read_topics};
 use crate::io::output::Out;
 use crate::pattern::Pattern;
 use crate::properties::Properties;
@@ -65,14 +64,9 @@ pub(super) const SPEC: Spec = Spec {
     optional: &[],
 };
 
-pub(super) fn main(arguments: &[String]) -> u8 {
-    let options = match parse(&SPEC, arguments) {
-        Ok(options) => options,
-        Err(code) => return code,
-    };
-    if let Some(error) = wrong(&options) {
-        return usage(&SPEC, &error);
-    }
+pub(super) fn main(arguments: &[String]) -> Exit {
+    let options = parse(&SPEC, arguments)?;
+    validate(&SPEC, wrong(&options))?;
     exit(run(&options))
 }
 
@@ -83,7 +77,7 @@ fn run(options: &Options) -> Outcome {
     let left = options.number::<i32>("max-messages").map_err(Failure::Usage)?;
     let left = left.filter(|left| *left != -1).map(|left| u64::try_from(left).unwrap_or(0));
     with_cluster(options, async |cluster, out| {
-        let reading = Reading { topics: topics(options, cluster).await?, ..reading };
+        let reading = ReadOptions { topics: topics(options, cluster).await?, ..reading };
         let mut printer = Printer { out, formatter, left, count: 0 };
         let done = match left {
             Some(0) => Ok(()),
@@ -135,13 +129,9 @@ async fn topics(options: &Options, cluster: &mut Cluster) -> Outcome<Vec<String>
 }
 
 /// What to read; the topics come later.
-fn reading(options: &Options, client: &Properties) -> Result<Reading, String> {
+fn reading(options: &Options, client: &Properties) -> Result<ReadOptions, String> {
     let isolation = options.value("isolation-level").or_else(|| client.get("isolation.level"));
-    let isolation = match isolation {
-        None | Some("read_uncommitted") => Isolation::ReadUncommitted,
-        Some("read_committed") => Isolation::ReadCommitted,
-        Some(other) => return Err(format!("isolation level {other} is not known")),
-    };
+    let isolation = client_config::isolation_level(isolation)?;
     let group = group(options, client)?;
     let partition = options.number("partition")?;
     if group.is_some() && partition.is_some() {
@@ -149,7 +139,7 @@ fn reading(options: &Options, client: &Properties) -> Result<Reading, String> {
     }
     // Below zero: as long as it takes.
     let idle = options.number::<i64>("timeout-ms")?.and_then(|millis| u64::try_from(millis).ok());
-    Ok(Reading {
+    Ok(ReadOptions {
         topics: Vec::new(),
         partitions: partition.into_iter().collect(),
         start: start(options, client)?,

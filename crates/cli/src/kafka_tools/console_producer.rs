@@ -8,12 +8,12 @@ use ottla_protocol::ids::{Offset, Timestamp};
 use ottla_protocol::records::{Compression, Record, RecordHeader};
 
 use super::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec};
-use super::{TIMEOUT, exit, parse, usage, within};
+use super::{Exit, TIMEOUT, client_config, exit, parse, usage, validate, with_cluster_timeout};
 use crate::client::Cluster;
-use crate::client::produce::{Produce, Producer};
-use crate::commands::topic::find;
+use crate::client::produce::{Producer, ProducerConfig};
 use crate::failure::{Failure, Outcome};
 use crate::io::input::Lines;
+use crate::io::input::find_bytes;
 use crate::pattern::Separator;
 use crate::properties::Properties;
 use crate::time::now_millis;
@@ -53,23 +53,16 @@ pub(super) const SPEC: Spec = Spec {
     optional: &[("compression-codec", "none, gzip, snappy, lz4 or zstd; gzip without a value")],
 };
 
-pub(super) fn main(arguments: &[String]) -> u8 {
-    let options = match parse(&SPEC, arguments) {
-        Ok(options) => options,
-        Err(code) => return code,
-    };
-    if !options.has("topic") {
-        return usage(&SPEC, "Missing required argument \"[topic]\"");
-    }
+pub(super) fn main(arguments: &[String]) -> Exit {
+    let options = parse(&SPEC, arguments)?;
+    validate(&SPEC, options.missing(&["topic"]))?;
     if !options.has("bootstrap-server") {
         return usage(&SPEC, "Error while validating the bootstrap address\n");
     }
     if options.has("line-reader") {
         return usage(&SPEC, "--line-reader names a Java class: only the usual reader is there");
     }
-    if let Some(error) = wrong_value(&options) {
-        return usage(&SPEC, &error);
-    }
+    validate(&SPEC, wrong_value(&options))?;
     exit(run(&options))
 }
 
@@ -93,20 +86,20 @@ fn wrong_value(options: &Options) -> Option<String> {
 }
 
 fn run(options: &Options) -> Outcome {
-    let how = how(options)?;
+    let producer_config = producer_config(options)?;
     let reader = Reader::new(options)?;
     // `--timeout` is how long a batch waits for more.
-    within(options, TIMEOUT, async |cluster, _| {
+    with_cluster_timeout(options, TIMEOUT, async |cluster, _| {
         let topic = options.value("topic").unwrap_or_default();
         cluster.topic_or_create(topic).await?;
-        let mut producer = Producer::new(cluster, how).await?;
+        let mut producer = Producer::new(cluster, producer_config).await?;
         let done = lines(&reader, topic, cluster, &mut producer).await;
         // What was read before a wrong line is sent.
         producer.flush(cluster).await.and(done)
     })
 }
 
-fn how(options: &Options) -> Outcome<Produce> {
+fn producer_config(options: &Options) -> Outcome<ProducerConfig> {
     let client = options.client()?;
     let codec = match options.has("compression-codec") {
         true => {
@@ -115,19 +108,11 @@ fn how(options: &Options) -> Outcome<Produce> {
         false => client.get("compression.type").unwrap_or("none"),
     };
     let compression = Compression::ALL.into_iter().find(|known| known.name() == codec);
-    let compression = compression.ok_or_else(|| invalid("compression.type", codec))?;
+    let compression = compression.ok_or_else(|| {
+        Failure::Usage(format!("Invalid value {codec} for configuration compression.type"))
+    })?;
     let acks = options.value("request-required-acks").or_else(|| client.get("acks"));
-    let acks = match acks.unwrap_or("all") {
-        "all" | "-1" => -1,
-        "1" => 1,
-        "0" => 0,
-        other => return Err(invalid("acks", other)),
-    };
-    Ok(Produce { compression, acks })
-}
-
-fn invalid(name: &str, value: &str) -> Failure {
-    Failure::Usage(format!("Invalid value {value} for configuration {name}"))
+    Ok(ProducerConfig { compression, acks: client_config::acks(acks)? })
 }
 
 /// Makes records of lines, as Kafka's `LineMessageReader`.
@@ -144,14 +129,10 @@ struct Reader {
 
 impl Reader {
     fn new(options: &Options) -> Outcome<Self> {
-        let mut pairs = Vec::new();
-        if let Some(path) = options.value("reader-config") {
-            pairs.extend(Properties::read(Path::new(path))?);
-        }
+        let file = options.value("reader-config").map(|path| Properties::read(Path::new(path)));
+        let mut pairs = file.transpose()?.unwrap_or_default();
         pairs.extend(options.pairs(&["property", "reader-property"]));
-        let find = |name: &str| pairs.iter().rev().find(|(key, _)| key == name);
-        let get =
-            |name: &str, default: &str| find(name).map_or(default, |(_, value)| value).to_owned();
+        let get = |name: &str, default: &str| pairs.get(name).unwrap_or(default).to_owned();
         let yes = |name: &str| get(name, "false").trim().eq_ignore_ascii_case("true");
         let separators = [
             ("headers.delimiter", unescape(get("headers.delimiter", "\t"))),
@@ -159,9 +140,9 @@ impl Reader {
             ("headers.key.separator", unescape(get("headers.key.separator", ":"))),
             ("key.separator", unescape(get("key.separator", "\t"))),
         ];
-        let null_marker = find("null.marker").map(|(_, value)| value.clone());
+        let null_marker = pairs.get("null.marker").map(str::to_owned);
         if let Some((one, other)) = equal(&separators, null_marker.as_ref()) {
-            return Err(refused(&format!("{one} and {other} may not be equal")));
+            return Err(parse_error(&format!("{one} and {other} may not be equal")));
         }
         let [headers_delimiter, headers_separator, headers_key_separator, key_separator] =
             separators.map(|(_, value)| value);
@@ -182,13 +163,13 @@ impl Reader {
         let mut headers = Vec::new();
         if self.parse_headers {
             let part =
-                self.part(&mut rest, ("headers delimiter", &self.headers_delimiter), number)?;
+                self.part(&mut rest, "headers delimiter", &self.headers_delimiter, number)?;
             if let Some(part) = part {
                 headers = self.headers(part, number)?;
             }
         }
         let key = match self.parse_key {
-            true => self.part(&mut rest, ("key separator", &self.key_separator), number)?,
+            true => self.part(&mut rest, "key separator", &self.key_separator, number)?,
             false => None,
         };
         let marked = |bytes: &[u8]| {
@@ -208,11 +189,13 @@ impl Reader {
     fn part<'a>(
         &self,
         rest: &mut &'a [u8],
-        (what, separator): (&str, &str),
+        what: &str,
+        separator: &str,
         number: u64,
     ) -> Outcome<Option<&'a [u8]>> {
         // Before an empty separator stands nothing.
-        let at = if separator.is_empty() { Some(0) } else { find(rest, separator.as_bytes()) };
+        let at =
+            if separator.is_empty() { Some(0) } else { find_bytes(rest, separator.as_bytes()) };
         match at {
             Some(at) => {
                 let (part, tail) = rest.split_at(at);
@@ -222,7 +205,7 @@ impl Reader {
             None if self.ignore_error => Ok(None),
             None => {
                 let rest = String::from_utf8_lossy(rest);
-                Err(refused(&format!("No {what} found on line number {number}: '{rest}'")))
+                Err(parse_error(&format!("No {what} found on line number {number}: '{rest}'")))
             }
         }
     }
@@ -237,14 +220,14 @@ impl Reader {
                 Some((key, value)) => (key, Some(value)),
                 None if self.ignore_error => (pair, None),
                 None => {
-                    return Err(refused(&format!(
+                    return Err(parse_error(&format!(
                         "No header key separator found in pair '{pair}' on line number {number}"
                     )));
                 }
             };
             let marked = |text: &str| self.null_marker.as_deref() == Some(text);
             if value.is_some() && marked(key) {
-                return Err(refused(&format!(
+                return Err(parse_error(&format!(
                     "Header keys should not be equal to the null marker '{key}' as they can't be null"
                 )));
             }
@@ -259,7 +242,7 @@ impl Reader {
 }
 
 /// What the reader of Kafka's tool refuses.
-fn refused(text: &str) -> Failure {
+fn parse_error(text: &str) -> Failure {
     Failure::Failed(format!("org.apache.kafka.common.KafkaException: {text}"))
 }
 
@@ -305,7 +288,7 @@ async fn lines(
         // To Java a CR alone ends a line, too.
         for text in line.text.split(|byte| *byte == b'\r') {
             number += 1;
-            producer.add(cluster, (topic, None), reader.record(number, text)?).await?;
+            producer.append(cluster, topic, None, reader.record(number, text)?).await?;
         }
         if input.has_to_wait() {
             producer.flush(cluster).await?;
@@ -377,7 +360,7 @@ mod tests {
     }
 
     #[test]
-    fn equal_separators_are_refused() {
+    fn equal_separators_are_rejected() {
         let made = |line: &str| {
             let words: Vec<_> = line.split(' ').map(str::to_owned).collect();
             Reader::new(&Options::parse(&SPEC, &words).unwrap()).map(|_| ())

@@ -5,12 +5,11 @@ use std::time::{Duration, Instant};
 use ottla_protocol::records::{Record, TimestampType};
 
 use super::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec};
-use super::{TIMEOUT, exit, parse, usage, within};
+use super::{Exit, TIMEOUT, client_config, exit, parse, usage, with_cluster_timeout};
 use crate::client::consume::{Next, Sink};
-use crate::client::offsets::Isolation;
 use crate::client::{Cluster, TopicPartition};
-use crate::commands::topic::{Reading, Start, Stop, read_topics};
 use crate::failure::{Failure, Outcome};
+use crate::io::consume::{ReadOptions, Start, Stop, read_topics};
 use crate::io::output::Out;
 use crate::pattern::Pattern;
 use crate::time::{now_millis, show_millis};
@@ -44,26 +43,23 @@ pub(super) const SPEC: Spec = Spec {
     )],
 };
 
-pub(super) fn main(arguments: &[String]) -> u8 {
-    let options = match parse(&SPEC, arguments) {
-        Ok(options) => options,
-        Err(code) => return code,
-    };
+pub(super) fn main(arguments: &[String]) -> Exit {
+    let options = parse(&SPEC, arguments)?;
     let (reading, meter) = match plan(&options) {
         Ok(plan) => plan,
         Err(Failure::Usage(error)) => return usage(&SPEC, &error),
         Err(failure) => return exit(Err(failure)),
     };
-    exit(within(&options, TIMEOUT, async |cluster, out| {
+    exit(with_cluster_timeout(&options, TIMEOUT, async |cluster, out| {
         let topics = topics(&options, cluster).await?;
         let mut meter = Meter { out: Some(out), ..meter };
         meter.header(options.has("hide-header"))?;
-        read_topics(cluster, &Reading { topics, ..reading }, &mut meter).await?;
+        read_topics(cluster, &ReadOptions { topics, ..reading }, &mut meter).await?;
         meter.finish(options.value("timeout").unwrap_or("10000"))
     }))
 }
 
-fn plan<'a>(options: &Options) -> Outcome<(Reading, Meter<'a>)> {
+fn plan<'a>(options: &Options) -> Outcome<(ReadOptions, Meter<'a>)> {
     let wrong = |text: &str| Err(Failure::Usage(text.to_owned()));
     let number = |name: &str| options.number::<u64>(name).map_err(Failure::Usage);
     if !options.has("bootstrap-server") {
@@ -81,12 +77,9 @@ fn plan<'a>(options: &Options) -> Outcome<(Reading, Meter<'a>)> {
         return wrong("--date-format is not there: times are yyyy-MM-dd HH:mm:ss:SSS, in UTC");
     }
     let client = options.client()?;
-    let isolation = match client.get("isolation.level") {
-        None | Some("read_uncommitted") => Isolation::ReadUncommitted,
-        Some("read_committed") => Isolation::ReadCommitted,
-        Some(other) => return wrong(&format!("isolation level {other} is not known")),
-    };
-    let reading = Reading {
+    let isolation = client_config::isolation_level(client.get("isolation.level"));
+    let isolation = isolation.map_err(Failure::Usage)?;
+    let reading = ReadOptions {
         topics: Vec::new(),
         partitions: Vec::new(),
         start: if options.has("from-latest") { Start::Latest } else { Start::Earliest },
@@ -123,7 +116,7 @@ struct Meter<'a> {
     wanted: u64,
     /// How often to print a line; else there is one at the end.
     detailed: Option<Duration>,
-    begun_millis: i64,
+    started_ms: i64,
     all: Count,
     window: Count,
     /// When the first record came: what was before is finding partitions and joining a group.
@@ -133,8 +126,8 @@ struct Meter<'a> {
 impl Meter<'_> {
     fn new(wanted: u64, detailed: Option<Duration>) -> Self {
         let none = Count { since: Instant::now(), records: 0, bytes: 0 };
-        let begun_millis = now_millis();
-        Self { out: None, wanted, detailed, begun_millis, all: none, window: none, first: None }
+        let started_ms = now_millis();
+        Self { out: None, wanted, detailed, started_ms, all: none, window: none, first: None }
     }
 
     fn line(&mut self, text: &str) -> Outcome {
@@ -182,7 +175,7 @@ impl Meter<'_> {
         }
         let joining = self.first.map_or(Duration::ZERO, |first| first - self.all.since);
         let rates = self.rates(self.all, joining);
-        self.line(&format!("{}, {}, {rates}", date(self.begun_millis), date(now_millis())))
+        self.line(&format!("{}, {}, {rates}", date(self.started_ms), date(now_millis())))
     }
 }
 

@@ -3,18 +3,12 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use ottla_protocol::messages::create_delegation_token_request::CreatableRenewers;
-use ottla_protocol::messages::describe_delegation_token_request::DescribeDelegationTokenOwner;
 use ottla_protocol::messages::describe_delegation_token_response::DescribedDelegationToken;
-use ottla_protocol::messages::{
-    CreateDelegationTokenRequest, DescribeDelegationTokenRequest, ExpireDelegationTokenRequest,
-    RenewDelegationTokenRequest,
-};
 
 use super::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec};
-use super::{error, parse, usage, with_cluster};
+use super::{Exit, error, parse, usage, with_cluster};
 use crate::client::Cluster;
-use crate::failure::{Failure, Outcome, check};
+use crate::failure::{Failure, Outcome};
 use crate::io::output::Out;
 use crate::time::show_millis;
 
@@ -64,15 +58,9 @@ const CONFLICTS: &[(&str, &[&str])] = &[
     ("describe", &["renew-time-period", "max-life-time-period", "hmac", "expiry-time-period"]),
 ];
 
-pub(super) fn main(arguments: &[String]) -> u8 {
-    let options = match parse(&SPEC, arguments) {
-        Ok(options) => options,
-        Err(code) => return code,
-    };
-    let action = match action(&options) {
-        Ok(action) => action,
-        Err(error) => return usage(&SPEC, &error),
-    };
+pub(super) fn main(arguments: &[String]) -> Exit {
+    let options = parse(&SPEC, arguments)?;
+    let action = action(&options).or_else(|error| usage(&SPEC, &error))?;
     let done = with_cluster(&options, async |cluster, out| match action {
         "create" => create(&options, cluster, out).await,
         "renew" => renew(&options, cluster, out).await,
@@ -80,10 +68,10 @@ pub(super) fn main(arguments: &[String]) -> u8 {
         _ => describe(&options, cluster, out).await,
     });
     match done {
-        Ok(()) | Err(Failure::OutputClosed) => 0,
+        Ok(()) | Err(Failure::OutputClosed) => Ok(()),
         Err(failure) => {
             eprintln!("{}", error::with_class(&failure));
-            1
+            Err(1)
         }
     }
 }
@@ -94,14 +82,9 @@ fn action(options: &Options) -> Result<&'static str, String> {
     )?;
     let of_action =
         NEEDED.iter().find(|(name, _)| *name == action).map_or(&[][..], |(_, all)| *all);
-    let mut needed = ["bootstrap-server", "command-config"].iter().chain(of_action);
-    if let Some(missing) = needed.find(|name| !options.has(name)) {
-        return Err(format!("Missing required argument \"[{missing}]\""));
-    }
-    match options.conflict(CONFLICTS) {
-        Some(conflict) => Err(conflict),
-        None => Ok(action),
-    }
+    let missing = options.missing(&["bootstrap-server", "command-config"]);
+    let error = missing.or_else(|| options.missing(of_action));
+    error.or_else(|| options.conflict(CONFLICTS)).map_or(Ok(action), Err)
 }
 
 fn show(principals: &[(String, String)]) -> String {
@@ -132,21 +115,7 @@ async fn create(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Outc
         "Calling create token operation with renewers :{} , max-life-time-period :{max_lifetime_ms}",
         show(&renewers)
     ))?;
-    let renewer = |(kind, name): &(String, String)| CreatableRenewers {
-        principal_type: kind.as_str().into(),
-        principal_name: name.as_str().into(),
-        ..Default::default()
-    };
-    let (owner_type, owner_name) = owner.unzip();
-    let request = CreateDelegationTokenRequest {
-        owner_principal_type: owner_type.map(Into::into),
-        owner_principal_name: owner_name.map(Into::into),
-        renewers: renewers.iter().map(renewer).collect(),
-        max_lifetime_ms,
-        ..Default::default()
-    };
-    let made = cluster.controller(&request, i16::MAX).await?;
-    check("the token", made.error_code, None)?;
+    let made = cluster.create_delegation_token(owner, &renewers, max_lifetime_ms).await?;
     out.line(&format!("Created delegation token with tokenId : {}", made.token_id))?;
     header(out)?;
     let owner = format!("{}:{}", made.principal_type, made.principal_name);
@@ -167,11 +136,7 @@ async fn renew(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Outco
     out.line(&format!(
         "Calling renew token operation with hmac :[hidden] , renew-time-period :{renew_period_ms}"
     ))?;
-    let request =
-        RenewDelegationTokenRequest { hmac: hmac(options)?, renew_period_ms, ..Default::default() };
-    let answer = cluster.controller(&request, i16::MAX).await?;
-    check("the token", answer.error_code, None)?;
-    let until = minute(answer.expiry_timestamp_ms);
+    let until = minute(cluster.renew_delegation_token(hmac(options)?, renew_period_ms).await?);
     out.line(&format!("Completed renew operation. New expiry date : {until}"))
 }
 
@@ -180,14 +145,8 @@ async fn expire(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Outc
     out.line(&format!(
         "Calling expire token operation with hmac :[hidden] , expire-time-period :{expiry_time_period_ms}"
     ))?;
-    let request = ExpireDelegationTokenRequest {
-        hmac: hmac(options)?,
-        expiry_time_period_ms,
-        ..Default::default()
-    };
-    let answer = cluster.controller(&request, i16::MAX).await?;
-    check("the token", answer.error_code, None)?;
-    let until = minute(answer.expiry_timestamp_ms);
+    let expiry = cluster.expire_delegation_token(hmac(options)?, expiry_time_period_ms).await?;
+    let until = minute(expiry);
     out.line(&format!("Completed expire operation. New expiry date : {until}"))
 }
 
@@ -197,20 +156,11 @@ async fn describe(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Ou
         [] => "Calling describe token operation for current user.".to_owned(),
         owners => format!("Calling describe token operation for owners: {}", show(owners)),
     })?;
-    let owner = |(kind, name): &(String, String)| DescribeDelegationTokenOwner {
-        principal_type: kind.as_str().into(),
-        principal_name: name.as_str().into(),
-        ..Default::default()
-    };
-    // No list asks for every token that one may see, an empty one for none.
-    let owners = (!owners.is_empty()).then(|| owners.iter().map(owner).collect());
-    let request = DescribeDelegationTokenRequest { owners, ..Default::default() };
-    let answer = cluster.any(&request).await?;
-    check("tokens", answer.error_code, None)?;
+    let tokens = cluster.describe_delegation_tokens(&owners).await?;
     // The header begins with the end of this line.
-    out.raw(format!("Total number of tokens : {}", answer.tokens.len()).as_bytes())?;
+    out.raw(format!("Total number of tokens : {}", tokens.len()).as_bytes())?;
     header(out)?;
-    answer.tokens.iter().try_for_each(|token| described(token, out))
+    tokens.iter().try_for_each(|token| described(token, out))
 }
 
 fn described(token: &DescribedDelegationToken, out: &mut Out) -> Outcome {

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use super::error::with_class;
 use super::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec};
-use super::{parse, usage, with_cluster};
-use crate::client::offsets::{At, Isolation};
+use super::{Exit, parse, validate, with_cluster};
+use crate::client::admin::offsets::{IsolationLevel, OffsetSpec};
 use crate::client::{Cluster, TopicPartition};
 use crate::failure::{Failure, Outcome, check};
 use crate::io::output::Out;
@@ -44,28 +44,23 @@ const NAMED: [(&str, i64); 6] = [
     ("earliest-pending-upload", -6),
 ];
 
-pub(super) fn main(arguments: &[String]) -> u8 {
-    let options = match parse(&SPEC, arguments) {
-        Ok(options) => options,
-        Err(code) => return code,
-    };
-    if !options.has("bootstrap-server") {
-        return usage(&SPEC, "Missing required argument \"[bootstrap-server]\"");
-    }
+pub(super) fn main(arguments: &[String]) -> Exit {
+    let options = parse(&SPEC, arguments)?;
+    validate(&SPEC, options.missing(&["bootstrap-server"]))?;
     let done = time(&options).and_then(|at| {
         let rules = Rules::new(&options)?;
         with_cluster(&options, async |cluster, out| print(cluster, at, &rules, out).await)
     });
     match done {
-        Ok(()) | Err(Failure::OutputClosed) => 0,
+        Ok(()) | Err(Failure::OutputClosed) => Ok(()),
         Err(failure) => {
             eprintln!("Error occurred: {}", with_class(&failure));
-            1
+            Err(1)
         }
     }
 }
 
-fn time(options: &Options) -> Outcome<At> {
+fn time(options: &Options) -> Outcome<OffsetSpec> {
     let text = options.value("time").unwrap_or("latest");
     let named = NAMED.iter().find(|(name, _)| *name == text).map(|(_, number)| *number);
     let number = named.or_else(|| text.parse().ok()).ok_or_else(|| {
@@ -74,7 +69,7 @@ fn time(options: &Options) -> Outcome<At> {
             "Malformed time argument {text}. Please use {names}, or a specified long format timestamp"
         ))
     })?;
-    Ok(if number == -1 { At::Latest } else { At::Time(number) })
+    Ok(if number == -1 { OffsetSpec::Latest } else { OffsetSpec::Time(number) })
 }
 
 /// Which partitions are meant: any of these.
@@ -159,7 +154,7 @@ fn pattern(text: &str) -> Outcome<Pattern> {
     Pattern::topics(if text.is_empty() { ".*" } else { text })
 }
 
-async fn print(cluster: &mut Cluster, at: At, rules: &Rules, out: &mut Out) -> Outcome {
+async fn print(cluster: &mut Cluster, at: OffsetSpec, rules: &Rules, out: &mut Out) -> Outcome {
     let mut wanted = Vec::new();
     for topic in cluster.all_topics().await? {
         if topic.is_internal && !rules.internal {
@@ -176,14 +171,14 @@ async fn print(cluster: &mut Cluster, at: At, rules: &Rules, out: &mut Out) -> O
         let text = "Could not match any topic-partitions with the specified filters";
         return Err(Failure::NotFound(text.to_owned()));
     }
-    let (found, refused) = cluster.offsets_each(&wanted, Isolation::default()).await?;
+    let (found, errors) = cluster.list_offsets_partial(&wanted, IsolationLevel::default()).await?;
     for (partition, offset) in found {
         if let Some(offset) = offset {
             out.line(&format!("{}:{}:{offset}", partition.topic, partition.partition))?;
         }
     }
     out.flush()?;
-    for (partition, code) in refused {
+    for (partition, code) in errors {
         if let Err(failure) = check("", code, None) {
             let why = with_class(&failure);
             eprintln!("Skip getting offsets for topic-partition {partition} due to error: {why}");

@@ -1,13 +1,13 @@
 //! `kafka-log-dirs`.
 
-use ottla_protocol::messages::DescribeLogDirsRequest;
 use ottla_protocol::messages::describe_log_dirs_response::DescribeLogDirsResult;
 use serde_json::{Value, json};
 
 use super::error::with_class;
 use super::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec};
-use super::{exit, parse, usage, with_cluster};
+use super::{Exit, exit, parse, validate, with_cluster};
 use crate::client::Cluster;
+use crate::client::admin::log_dirs::logs_in;
 use crate::failure::{Failure, Outcome, check};
 
 pub(super) const SPEC: Spec = Spec {
@@ -22,26 +22,18 @@ pub(super) const SPEC: Spec = Spec {
     optional: &[],
 };
 
-pub(super) fn main(arguments: &[String]) -> u8 {
-    let options = match parse(&SPEC, arguments) {
-        Ok(options) => options,
-        Err(code) => return code,
-    };
-    for name in ["bootstrap-server", "describe"] {
-        if !options.has(name) {
-            return usage(&SPEC, &format!("Missing required argument \"[{name}]\""));
-        }
-    }
+pub(super) fn main(arguments: &[String]) -> Exit {
+    let options = parse(&SPEC, arguments)?;
+    validate(&SPEC, options.missing(&["bootstrap-server", "describe"]))?;
     exit(with_cluster(&options, async |cluster, out| {
         let brokers = brokers(&options, cluster)?;
         let topics = list(&options, "topic-list");
         out.line("Querying brokers for log directories information")?;
         let mut rows = Vec::new();
         for broker in &brokers {
-            let request = DescribeLogDirsRequest { topics: None, ..Default::default() };
-            let answer = cluster.broker(*broker, &request, i16::MAX).await?;
-            check(format_args!("log directories of broker {broker}"), answer.error_code, None)?;
-            let dirs: Vec<_> = answer.results.iter().map(|dir| row(dir, &topics)).collect();
+            let response = cluster.describe_log_dirs(*broker, None).await?;
+            check(format_args!("log directories of broker {broker}"), response.error_code, None)?;
+            let dirs: Vec<_> = response.results.iter().map(|dir| row(dir, &topics)).collect();
             rows.push(json!({"broker": broker, "logDirs": dirs}));
         }
         let names: Vec<_> = brokers.iter().map(ToString::to_string).collect();
@@ -77,16 +69,13 @@ fn brokers(options: &Options, cluster: &Cluster) -> Outcome<Vec<i32>> {
 }
 
 fn row(dir: &DescribeLogDirsResult, wanted: &[&str]) -> Value {
-    let topics =
-        dir.topics.iter().filter(|topic| wanted.is_empty() || wanted.contains(&&*topic.name));
-    let partitions = topics.flat_map(|topic| {
-        topic.partitions.iter().map(|part| {
-            json!({
-                "partition": format!("{}-{}", &*topic.name, part.partition_index),
-                "size": part.partition_size,
-                "offsetLag": part.offset_lag,
-                "isFuture": part.is_future_key,
-            })
+    let logs = logs_in(dir).filter(|(p, _)| wanted.is_empty() || wanted.contains(&&*p.topic));
+    let partitions = logs.map(|(partition, log)| {
+        json!({
+            "partition": partition.to_string(),
+            "size": log.partition_size,
+            "offsetLag": log.offset_lag,
+            "isFuture": log.is_future_key,
         })
     });
     let error = check("", dir.error_code, None).err();

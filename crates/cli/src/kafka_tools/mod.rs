@@ -1,9 +1,9 @@
-//! Kafka's own tools by their names: their usual arguments, what scripts read from their output, and
-//! their exit codes.
+//! Replacements for Kafka's command-line tools, with their usual arguments, their exit codes, and the output
+//! that scripts parse. Must not import `commands`.
 //!
-//! Chosen by the name of the program (a link called `kafka-topics` or `kafka-topics.sh`), or as the
-//! first argument: `ottla kafka-topics ...`. Arguments that only tune a JVM client are taken and have no
-//! effect; those that would change what happens and are not there are refused.
+//! A tool is selected by the program's name (a link called `kafka-topics` or `kafka-topics.sh`) or by the
+//! first argument: `ottla kafka-topics ...`. Options that only tune a JVM client are accepted and ignored.
+//! Unsupported options that would change the result are rejected.
 
 mod acls;
 
@@ -30,7 +30,7 @@ mod options;
 mod producer_perf;
 mod quorum;
 mod quotas;
-pub(crate) mod reassign;
+mod reassign;
 mod scram;
 mod server_start;
 mod server_stop;
@@ -42,17 +42,20 @@ mod transactions;
 use std::time::Duration;
 
 use crate::client::{Access, Cluster, Target};
-use crate::commands::block_on;
-use crate::failure::{Failure, Outcome, tell_as_kafka};
+use crate::failure::{Failure, Outcome, exit_code, print_tool_error};
 use crate::io::output::Out;
 use crate::kafka_tools::options::Options;
 use crate::properties::Properties;
+use crate::runtime::with_connection;
 
 /// What a JVM client gives a request before it gives up: `default.api.timeout.ms`.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A tool: its name, its options, and what it does with its arguments.
-type Tool = (&'static str, &'static options::Spec, fn(&[String]) -> u8);
+type Tool = (&'static str, &'static options::Spec, fn(&[String]) -> Exit);
+
+/// The result of a tool. `Err` holds the exit code of an early end, whose reason has been printed.
+type Exit<T = ()> = Result<T, u8>;
 
 /// The tools, by name.
 pub(crate) const TOOLS: &[Tool] = &[
@@ -90,9 +93,9 @@ pub(crate) const TOOLS: &[Tool] = &[
 pub(crate) fn run(arguments: &[String]) -> Option<u8> {
     let (name, rest) = called(arguments)?;
     match TOOLS.iter().find(|(tool, ..)| *tool == name) {
-        Some((_, _, run)) => Some(run(rest)),
+        Some((_, _, run)) => Some(run(rest).err().unwrap_or(0)),
         None => {
-            tell_as_kafka(unknown(name));
+            print_tool_error(unknown(name));
             Some(UNKNOWN_TOOL)
         }
     }
@@ -133,12 +136,12 @@ fn with_cluster(
     work: impl AsyncFnOnce(&mut Cluster, &mut Out) -> Outcome,
 ) -> Outcome {
     let millis = options.value("timeout").and_then(|text| text.parse().ok());
-    within(options, millis.map_or(TIMEOUT, Duration::from_millis), work)
+    with_cluster_timeout(options, millis.map_or(TIMEOUT, Duration::from_millis), work)
 }
 
 /// Connects to where `--bootstrap-server` or `--bootstrap-controller` points, with what `--command-config` says, and works; for
 /// tools whose `--timeout` is something else.
-fn within(
+fn with_cluster_timeout(
     options: &Options,
     timeout: Duration,
     work: impl AsyncFnOnce(&mut Cluster, &mut Out) -> Outcome,
@@ -146,29 +149,19 @@ fn within(
     let controllers = options.value("bootstrap-controller");
     let servers = controllers.or_else(|| options.value("bootstrap-server")).unwrap_or_default();
     let target = target(servers, timeout, options.client()?)?;
-    at(Target { are_controllers: controllers.is_some(), ..target }, work)
+    let target = Target { are_controllers: controllers.is_some(), ..target };
+    with_connection(target, Out::for_kafka_tool(), work)
 }
 
 /// Some servers, and how a client with these properties is let in.
 fn target(servers: &str, timeout: Duration, client: &Properties) -> Outcome<Target> {
     let access = Access::new(client).map_err(Failure::Failed)?;
-    Ok(Target::parse(servers, timeout).map_err(Failure::Usage)?.with(access))
-}
-
-/// Connects to the first server that answers, and works.
-fn at(target: Target, work: impl AsyncFnOnce(&mut Cluster, &mut Out) -> Outcome) -> Outcome {
-    let mut out = Out::of_kafka_tool();
-    block_on(async {
-        let mut cluster = Cluster::connect(target).await?;
-        let done = work(&mut cluster, &mut out).await;
-        out.flush()?;
-        done
-    })?
+    Ok(Target::parse(servers, timeout).map_err(Failure::Usage)?.with_access(access))
 }
 
 /// Parses the arguments; usage errors, `--help` and `--version` end here, with an exit code.
-fn parse(spec: &options::Spec, arguments: &[String]) -> Result<Options, u8> {
-    let options = Options::parse(spec, arguments).map_err(|error| usage(spec, &error))?;
+fn parse(spec: &options::Spec, arguments: &[String]) -> Exit<Options> {
+    let options = Options::parse(spec, arguments).or_else(|error| usage(spec, &error))?;
     if options.has("help") {
         println!("{}", spec.help());
         return Err(0);
@@ -183,20 +176,25 @@ fn parse(spec: &options::Spec, arguments: &[String]) -> Result<Options, u8> {
 /// The Kafka release whose tools these are like.
 const KAFKA_VERSION: &str = "4.4.0";
 
-/// Tells a usage error. Kafka's tools exit with 1 then.
-fn usage(spec: &options::Spec, error: &str) -> u8 {
-    tell_as_kafka(format_args!("{error}\n{}", spec.help()));
-    1
+/// Prints a usage error and the help. Kafka's tools exit with 1 then.
+fn usage<T>(spec: &options::Spec, error: &str) -> Exit<T> {
+    print_tool_error(format_args!("{error}\n{}", spec.help()));
+    Err(1)
+}
+
+/// Ends with [`usage`] if there is an error.
+fn validate(spec: &options::Spec, error: Option<String>) -> Exit {
+    error.map_or(Ok(()), |error| usage(spec, &error))
 }
 
 /// The exit code of what was done, after the failure was told on standard error.
-fn exit(done: Outcome) -> u8 {
+fn exit(done: Outcome) -> Exit {
     match done {
-        Ok(()) | Err(Failure::OutputClosed) => 0,
-        Err(failure @ Failure::Signal(_)) => failure.exit_code(),
+        Ok(()) | Err(Failure::OutputClosed) => Ok(()),
+        Err(failure @ Failure::Signal(_)) => Err(exit_code(&failure)),
         Err(failure) => {
-            tell_as_kafka(error::with_class(&failure));
-            1
+            print_tool_error(error::with_class(&failure));
+            Err(1)
         }
     }
 }
@@ -220,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn a_tool_that_is_not_there_is_answered_with_those_that_are() {
+    fn an_unknown_tool_lists_the_known_ones() {
         assert_eq!(run(&words(&["/usr/bin/kafka-topicss.sh", "--list"])), Some(UNKNOWN_TOOL));
         assert_eq!(run(&words(&["ottla", "kafka-xyz"])), Some(UNKNOWN_TOOL));
         let text = unknown("kafka-xyz");
@@ -229,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn every_option_of_every_tool_has_its_words() {
+    fn every_option_of_every_tool_has_help_text() {
         for (tool, spec, _) in TOOLS {
             for ((name, words), _) in spec.words() {
                 let apart = words.len() > 4 && !words.ends_with('.') && words.trim() == words;

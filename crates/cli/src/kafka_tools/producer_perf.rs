@@ -10,8 +10,8 @@ use ottla_protocol::records::{Compression, Record};
 
 use self::meter::Meter;
 use super::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec, long_names};
-use super::{TIMEOUT, at, exit, parse, target, usage};
-use crate::client::produce::{Produce, Producer};
+use super::{Exit, TIMEOUT, client_config, exit, parse, target, usage};
+use crate::client::produce::{Producer, ProducerConfig};
 use crate::client::{Cluster, Target};
 use crate::failure::{Failure, Outcome};
 use crate::io::output::Out;
@@ -51,11 +51,8 @@ pub(super) const SPEC: Spec = Spec {
     optional: &[],
 };
 
-pub(super) fn main(arguments: &[String]) -> u8 {
-    let options = match parse(&SPEC, &long_names(arguments, &[("-h", "--help")])) {
-        Ok(options) => options,
-        Err(code) => return code,
-    };
+pub(super) fn main(arguments: &[String]) -> Exit {
+    let options = parse(&SPEC, &long_names(arguments, &[("-h", "--help")]))?;
     let plan = match Plan::new(&options) {
         Ok(plan) => plan,
         Err(Failure::Usage(error)) => {
@@ -63,7 +60,8 @@ pub(super) fn main(arguments: &[String]) -> u8 {
         }
         Err(failure) => return exit(Err(failure)),
     };
-    exit(at(plan.target.clone(), async |cluster, out| run(&plan, cluster, out).await))
+    let work = async |cluster: &mut Cluster, out: &mut Out| run(&plan, cluster, out).await;
+    exit(crate::runtime::with_connection(plan.target.clone(), Out::for_kafka_tool(), work))
 }
 
 /// What a record holds.
@@ -76,14 +74,14 @@ enum Payload {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Keys {
     None,
-    InTurn(u64),
+    Sequential(u64),
     Random(u64),
 }
 
 struct Plan {
     target: Target,
     topic: String,
-    how: Produce,
+    producer_config: ProducerConfig,
     records: u64,
     warmup: u64,
     /// Records a second.
@@ -132,7 +130,7 @@ impl Plan {
         Ok(Self {
             target: settings.target(options)?,
             topic,
-            how: settings.how()?,
+            producer_config: settings.producer_config()?,
             records,
             warmup,
             throughput: (throughput > 0.0).then_some(throughput),
@@ -170,22 +168,12 @@ impl Settings {
         target(servers, TIMEOUT, &self.0)
     }
 
-    fn how(&self) -> Outcome<Produce> {
+    fn producer_config(&self) -> Outcome<ProducerConfig> {
         let codec = self.0.get("compression.type").unwrap_or("none");
         let compression = Compression::ALL.into_iter().find(|known| known.name() == codec);
         let compression = compression
             .ok_or_else(|| Failure::Usage(format!("Unknown compression name: {codec}")))?;
-        let acks = match self.0.get("acks").unwrap_or("all") {
-            "all" | "-1" => -1,
-            "1" => 1,
-            "0" => 0,
-            other => {
-                return Err(Failure::Usage(format!(
-                    "Invalid value {other} for configuration acks"
-                )));
-            }
-        };
-        Ok(Produce { compression, acks })
+        Ok(ProducerConfig { compression, acks: client_config::acks(self.0.get("acks"))? })
     }
 }
 
@@ -221,7 +209,7 @@ fn keys(options: &Options) -> Outcome<Keys> {
     let range = options.number::<u64>("record-key-range").map_err(Failure::Usage)?;
     match (options.value("key-distribution").unwrap_or("none"), range) {
         ("none", _) => Ok(Keys::None),
-        ("range", Some(range)) if range > 0 => Ok(Keys::InTurn(range)),
+        ("range", Some(range)) if range > 0 => Ok(Keys::Sequential(range)),
         ("random", Some(range)) if range > 0 => Ok(Keys::Random(range)),
         ("range" | "random", _) => {
             let text = "--record-key-range must be greater than zero with --key-distribution";
@@ -234,9 +222,9 @@ fn keys(options: &Options) -> Outcome<Keys> {
 }
 
 /// Numbers that are the same in each run with the same seed (SplitMix64).
-struct Numbers(u64);
+struct SplitMix64(u64);
 
-impl Numbers {
+impl SplitMix64 {
     fn next(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -256,7 +244,7 @@ impl Numbers {
 
 async fn run(plan: &Plan, cluster: &mut Cluster, out: &mut Out) -> Outcome {
     cluster.topic_or_create(&plan.topic).await?;
-    let mut producer = Producer::new(cluster, plan.how).await?;
+    let mut producer = Producer::new(cluster, plan.producer_config).await?;
     if plan.warmup > 0 {
         out.line(&format!(
             "Warmup first {} records. Steady state results will print after the complete test summary.",
@@ -264,24 +252,24 @@ async fn run(plan: &Plan, cluster: &mut Cluster, out: &mut Out) -> Outcome {
         ))?;
         out.flush()?;
     }
-    let mut numbers = Numbers(plan.seed);
+    let mut random = SplitMix64(plan.seed);
     let mut meter = Meter::new(plan);
     let mut buffer = Vec::new();
     for number in 0..plan.records {
         let key = match plan.keys {
             Keys::None => None,
-            Keys::InTurn(range) => Some(number % range),
-            Keys::Random(range) => Some(numbers.next() % range),
+            Keys::Sequential(range) => Some(number % range),
+            Keys::Random(range) => Some(random.next() % range),
         };
         let value = match &plan.payload {
             Payload::Random(size) => {
                 buffer.resize(*size, 0);
-                numbers.letters(&mut buffer);
+                random.letters(&mut buffer);
                 Cow::Borrowed(&buffer[..])
             }
             Payload::OneOf(values) => {
-                let place = numbers.next() % values.len() as u64;
-                let value = values.get(usize::try_from(place).unwrap_or(0));
+                let index = random.next() % values.len() as u64;
+                let value = values.get(usize::try_from(index).unwrap_or(0));
                 Cow::Borrowed(value.map(Vec::as_slice).unwrap_or_default())
             }
             Payload::Counting => Cow::Owned(number.to_string().into_bytes()),
@@ -294,7 +282,7 @@ async fn run(plan: &Plan, cluster: &mut Cluster, out: &mut Out) -> Outcome {
             value: Some(value),
             headers: Vec::new(),
         };
-        producer.add(cluster, (&plan.topic, None), record).await?;
+        producer.append(cluster, &plan.topic, None, record).await?;
         meter.acknowledged(producer.sent, out)?;
         if let Some(pause) = meter.ahead(number + 1, plan.throughput) {
             producer.flush(cluster).await?;
@@ -322,8 +310,8 @@ mod tests {
         let line = "--topic t --num-records 5 --throughput -1 --record-size 9 --producer-props \
                     bootstrap.servers=h:1 acks=1 compression.type=lz4";
         let plan = plan(line).unwrap();
-        assert_eq!((plan.target.brokers.len(), plan.how.acks), (1, 1));
-        assert_eq!((plan.how.compression, plan.throughput), (Compression::Lz4, None));
+        assert_eq!((plan.target.brokers.len(), plan.producer_config.acks), (1, 1));
+        assert_eq!((plan.producer_config.compression, plan.throughput), (Compression::Lz4, None));
     }
 
     #[test]

@@ -4,11 +4,7 @@ use std::path::{Path, PathBuf};
 
 use ottla_protocol::Uuid;
 use ottla_protocol::messages::add_raft_voter_request::Listener;
-use ottla_protocol::messages::describe_quorum_request;
 use ottla_protocol::messages::describe_quorum_response::{Node, PartitionData, ReplicaState};
-use ottla_protocol::messages::{
-    AddRaftVoterRequest, DescribeQuorumRequest, RemoveRaftVoterRequest, UnregisterBrokerRequest,
-};
 use ottla_server::{Options as Configuration, RealDisk};
 use ottla_storage::dirs::MetaProperties;
 
@@ -16,9 +12,9 @@ use super::options::{
     BOOTSTRAP_CONTROLLER, BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec, long_names,
 };
 use super::table::tabs;
-use super::{exit, parse, usage, with_cluster};
-use crate::client::{Address, Cluster};
-use crate::failure::{Failure, Outcome, check};
+use super::{Exit, exit, parse, usage, with_cluster};
+use crate::client::Address;
+use crate::failure::{Failure, Outcome};
 use crate::io::output::Out;
 use crate::time::now_millis;
 
@@ -48,11 +44,8 @@ pub(super) const SPEC: Spec = Spec {
 const SHORT: [(&str, &str); 3] =
     [("-h", "--help"), ("-i", "--controller-id"), ("-d", "--controller-directory-id")];
 
-pub(super) fn main(arguments: &[String]) -> u8 {
-    let options = match parse(&SPEC, &long_names(arguments, &SHORT)) {
-        Ok(options) => options,
-        Err(code) => return code,
-    };
+pub(super) fn main(arguments: &[String]) -> Exit {
+    let options = parse(&SPEC, &long_names(arguments, &SHORT))?;
     let wrong = |text: &str| usage(&SPEC, &format!("kafka-metadata-quorum: error: {text}"));
     if options.has("bootstrap-controller") == options.has("bootstrap-server") {
         return wrong("one of the arguments --bootstrap-server --bootstrap-controller is required");
@@ -85,32 +78,14 @@ fn describe(options: &Options) -> Outcome {
         return wrong("The option --human-readable is only supported along with --replication");
     }
     with_cluster(options, async |cluster, out| {
-        let (part, nodes) = quorum(cluster).await?;
+        let (part, nodes) = cluster.describe_metadata_quorum().await?.ok_or_else(|| {
+            Failure::Failed("the broker tells nothing about __cluster_metadata".to_owned())
+        })?;
         if replication {
             return out.text(&replicas(&part, options.has("human-readable")));
         }
         print_status(cluster.id.as_deref().unwrap_or_default(), &part, &nodes, out)
     })
-}
-
-/// The state of the quorum's only partition, and how its nodes are reached.
-async fn quorum(cluster: &mut Cluster) -> Outcome<(PartitionData, Vec<Node>)> {
-    let request = DescribeQuorumRequest {
-        topics: vec![describe_quorum_request::TopicData {
-            topic_name: "__cluster_metadata".into(),
-            partitions: vec![describe_quorum_request::PartitionData::default()],
-            ..Default::default()
-        }],
-        ..Default::default()
-    };
-    let answer = cluster.any(&request).await?;
-    check("DescribeQuorum", answer.error_code, answer.error_message.as_deref())?;
-    let part = answer.topics.into_iter().flat_map(|topic| topic.partitions).next();
-    let part = part.ok_or_else(|| {
-        Failure::Failed("the broker tells nothing about __cluster_metadata".to_owned())
-    })?;
-    check("DescribeQuorum", part.error_code, part.error_message.as_deref())?;
-    Ok((part, answer.nodes))
 }
 
 fn print_status(id: &str, part: &PartitionData, nodes: &[Node], out: &mut Out) -> Outcome {
@@ -229,16 +204,7 @@ fn add(options: &Options) -> Outcome {
         return print(&format!("DRY RUN of adding {what}"));
     }
     with_cluster(options, async |cluster, out| {
-        let request = AddRaftVoterRequest {
-            cluster_id: None,
-            timeout_ms: cluster.timeout_ms(),
-            voter_id: new.id,
-            voter_directory_id: new.directory,
-            listeners: new.listeners.clone(),
-            ..Default::default()
-        };
-        let answer = cluster.controller(&request, i16::MAX).await?;
-        check(&what, answer.error_code, answer.error_message.as_deref())?;
+        cluster.add_raft_voter(new.id, new.directory, new.listeners).await?;
         out.line(&format!("Added {what}"))
     })
 }
@@ -260,9 +226,10 @@ fn controller(path: &Path) -> Outcome<Controller> {
         .and_then(|meta| meta.directory_id)
         .ok_or_else(|| failed(format!("{} has no directory id: format it first", dir.display())))?;
     let names: Vec<_> = text("controller.listener.names").split(',').map(str::trim).collect();
-    let told = text("advertised.listeners").split(',');
-    let all =
-        told.chain(text("listeners").split(',')).filter_map(|one| one.trim().split_once("://"));
+    let advertised = text("advertised.listeners").split(',');
+    let all = advertised
+        .chain(text("listeners").split(','))
+        .filter_map(|one| one.trim().split_once("://"));
     let mut listeners: Vec<Listener> = Vec::new();
     for (name, address) in all.filter(|(name, _)| names.contains(name)) {
         if listeners.iter().any(|known| &*known.name == name) {
@@ -304,19 +271,10 @@ fn remove(options: &Options) -> Outcome {
         return print(&format!("DRY RUN of removing {what}"));
     }
     with_cluster(options, async |cluster, out| {
-        let request = RemoveRaftVoterRequest {
-            cluster_id: None,
-            voter_id: id,
-            voter_directory_id: directory,
-            ..Default::default()
-        };
-        let answer = cluster.controller(&request, i16::MAX).await?;
-        check(&what, answer.error_code, answer.error_message.as_deref())?;
+        cluster.remove_raft_voter(id, directory).await?;
         out.line(&format!("Removed {what}"))?;
         if options.has("unregister") {
-            let request = UnregisterBrokerRequest { broker_id: id, ..Default::default() };
-            let answer = cluster.controller(&request, i16::MAX).await?;
-            check(format_args!("node {id}"), answer.error_code, answer.error_message.as_deref())?;
+            cluster.unregister_broker(id).await?;
             out.line(&format!("Unregistered node {id}"))?;
         }
         Ok(())
@@ -325,7 +283,7 @@ fn remove(options: &Options) -> Outcome {
 
 /// Prints one line, of a command that asks nobody.
 fn print(line: &str) -> Outcome {
-    let mut out = Out::of_kafka_tool();
+    let mut out = Out::for_kafka_tool();
     out.line(line)?;
     out.flush()
 }

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use ottla_server::Options as Configuration;
 
 use super::options::{Options, Spec};
-use super::{exit, parse, usage};
+use super::{Exit, exit, parse, usage};
 use crate::failure::{Failure, Outcome, file_error};
 
 pub(super) const SPEC: Spec = Spec {
@@ -25,12 +25,9 @@ pub(super) const SPEC: Spec = Spec {
 /// How long a start in the background is watched: one that cannot work ends at once.
 const WATCHED: Duration = Duration::from_millis(500);
 
-pub(super) fn main(arguments: &[String]) -> u8 {
+pub(super) fn main(arguments: &[String]) -> Exit {
     let (in_background, arguments) = background(arguments);
-    let options = match parse(&SPEC, arguments) {
-        Ok(options) => options,
-        Err(code) => return code,
-    };
+    let options = parse(&SPEC, arguments)?;
     let file = match options.words.as_slice() {
         [file] => file,
         [] => return usage(&SPEC, "server.properties is missing"),
@@ -39,17 +36,15 @@ pub(super) fn main(arguments: &[String]) -> u8 {
             return usage(&SPEC, &format!("Found non argument parameters: {rest}"));
         }
     };
-    let configuration = match configuration(file, &options) {
-        Ok(configuration) => configuration,
-        Err(error) => return usage(&SPEC, &error),
-    };
+    let configuration = configuration(file, &options).or_else(|error| usage(&SPEC, &error))?;
     if in_background {
         return exit(daemon(&configuration, file, &options));
     }
-    crate::failure::forget_closed_output();
+    crate::failure::remove_panic_hook();
     let started = Instant::now();
     // Scripts wait for the lines that Kafka logs then.
-    let run = |loaded| ottla_server::run_loaded(&loaded, started, crate::container::tell_ready);
+    let run =
+        |loaded| ottla_server::run_loaded(&loaded, started, crate::container::print_ready_lines);
     exit(configuration.load().and_then(run).map_err(crate::failed))
 }
 
@@ -74,7 +69,7 @@ pub(super) fn started_with(arguments: &[String]) -> Option<Configuration> {
 
 fn configuration(file: &str, options: &Options) -> Result<Configuration, String> {
     let pair = |text: &str| {
-        let (key, value) = ottla_config::parse_override(text).map_err(crate::text)?;
+        let (key, value) = ottla_config::parse_override(text).map_err(|error| error.to_string())?;
         Ok((key.to_owned(), value.to_owned()))
     };
     Ok(Configuration {
@@ -118,8 +113,8 @@ fn daemon(configuration: &Configuration, file: &str, options: &Options) -> Outco
 
 /// Whether the process ends while it is watched.
 fn ended(child: &mut Child) -> bool {
-    let begun = Instant::now();
-    while begun.elapsed() < WATCHED {
+    let started = Instant::now();
+    while started.elapsed() < WATCHED {
         if child.try_wait().is_ok_and(|status| status.is_some()) {
             return true;
         }
@@ -162,7 +157,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_argument_alone_asks_for_the_background() {
+    fn the_first_argument_alone_selects_the_background() {
         let words = |line: &str| line.split(' ').map(str::to_owned).collect::<Vec<_>>();
         for (line, want) in [
             ("-daemon f --override a=b", (true, "f --override a=b")),

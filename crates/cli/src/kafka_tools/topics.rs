@@ -9,10 +9,11 @@ use ottla_protocol::messages::metadata_response::{
 use ottla_protocol::{ErrorCode, Uuid};
 
 use super::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec};
-use super::{error, parse, usage, with_cluster};
+use super::{Exit, error, parse, usage, validate, with_cluster};
+use crate::client::admin::configs::ConfigResource;
+use crate::client::admin::partitions::Elr;
+use crate::client::admin::topics::NewTopic;
 use crate::client::{Cluster, TopicPartition};
-use crate::commands::config::{Resource, describe};
-use crate::commands::topic::{Elr, NewTopic, add_partitions, create_topic, delete_topics, elr};
 use crate::failure::{Failure, Outcome, check};
 use crate::io::output::Out;
 use crate::pattern::Pattern;
@@ -91,18 +92,12 @@ const REPORT: &[&str] = &["topics-with-overrides", "alter", "create", "list", "d
 const COLLISION: &str = "WARNING: Due to limitations in metric names, topics with a period ('.') or \
     underscore ('_') could collide. To avoid issues it is best to use either, but not both.";
 
-pub(super) fn main(arguments: &[String]) -> u8 {
-    let options = match parse(&SPEC, arguments) {
-        Ok(options) => options,
-        Err(code) => return code,
-    };
-    let action = match options.action(&["list", "describe", "create", "alter", "delete"]) {
-        Ok(action) => action,
-        Err(error) => return usage(&SPEC, &error.replace(", --delete", " or --delete")),
-    };
-    if let Some(error) = missing(&options, action) {
-        return usage(&SPEC, &error);
-    }
+pub(super) fn main(arguments: &[String]) -> Exit {
+    let options = parse(&SPEC, arguments)?;
+    let action = options
+        .action(&["list", "describe", "create", "alter", "delete"])
+        .or_else(|error| usage(&SPEC, &error.replace(", --delete", " or --delete")))?;
+    validate(&SPEC, missing(&options, action))?;
     let work = async |cluster: &mut Cluster, out: &mut Out| match action {
         "list" => list(&options, cluster, out).await,
         "describe" => describe_topics(&options, cluster, out).await,
@@ -115,25 +110,22 @@ pub(super) fn main(arguments: &[String]) -> u8 {
         None => with_cluster(&options, work),
     };
     match done {
-        Ok(()) | Err(Failure::OutputClosed) => 0,
+        Ok(()) | Err(Failure::OutputClosed) => Ok(()),
         Err(failure) => {
             println!("Error while executing topic command : {}", error::message_of(&failure));
             eprintln!("ERROR {}", error::with_class(&failure));
-            1
+            Err(1)
         }
     }
 }
 
 fn missing(options: &Options, action: &str) -> Option<String> {
-    let need = |name: &str| {
-        (!options.has(name)).then(|| format!("Missing required argument \"[{name}]\""))
-    };
     if !options.has("bootstrap-server") {
         return Some("--bootstrap-server must be specified".to_owned());
     }
     let missing = match action {
-        "create" | "delete" => need("topic"),
-        "alter" => need("topic").or_else(|| need("partitions")),
+        "create" | "delete" => options.missing(&["topic"]),
+        "alter" => options.missing(&["topic", "partitions"]),
         "describe"
             if options.has("if-exists") && !options.has("topic") && !options.has("topic-id") =>
         {
@@ -220,7 +212,7 @@ async fn create(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Outc
         configs: &configs,
         validate_only: false,
     };
-    let made = create_topic(cluster, &new).await?;
+    let made = cluster.create_topic(&new).await?;
     if made.error_code == ErrorCode::TopicAlreadyExists as i16 && options.has("if-not-exists") {
         return Ok(());
     }
@@ -287,7 +279,7 @@ async fn alter(options: &Options, cluster: &mut Cluster) -> Outcome {
         // The brokers of the partitions that are there come first.
         let new = assignment.get(topic.partitions.len()..).unwrap_or_default();
         let brokers = (!assignment.is_empty()).then_some(new);
-        add_partitions(cluster, (name, count), brokers).await?;
+        cluster.create_partitions(name, count, brokers).await?;
     }
     Ok(())
 }
@@ -299,7 +291,7 @@ async fn delete(options: &Options, cluster: &mut Cluster) -> Outcome {
     if names.is_empty() {
         return Ok(());
     }
-    delete_topics(cluster, &names).await?.into_iter().try_for_each(|(_, done)| done)
+    cluster.delete_topics(&names).await?.into_iter().try_for_each(|(_, done)| done)
 }
 
 /// Which partitions `--describe` shows.
@@ -335,10 +327,10 @@ async fn describe_topics(options: &Options, cluster: &mut Cluster, out: &mut Out
     let topics = chosen(options, cluster).await?;
     let names: Vec<_> =
         topics.iter().filter_map(|topic| topic.name.as_ref().map(ToString::to_string)).collect();
-    let elr = if names.is_empty() { None } else { elr(cluster, &names).await? };
+    let elr = if names.is_empty() { None } else { cluster.describe_elr(&names).await? };
     for topic in &topics {
         let name = topic.name.as_deref().unwrap_or_default();
-        let configs = describe(cluster, &Resource::topic(name), false).await?.entries;
+        let configs = cluster.describe_config(&ConfigResource::topic(name), false).await?;
         let min_isr = configs.iter().find(|entry| entry.name == "min.insync.replicas");
         let min_isr = min_isr.and_then(|entry| entry.value.as_ref()?.parse().ok()).unwrap_or(1);
         let own: Vec<_> = configs

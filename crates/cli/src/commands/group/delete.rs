@@ -1,12 +1,12 @@
-//! `ottla group delete`.
+//! `ottla group delete`: deletes groups, or only their committed offsets for some topics.
 
 use ottla_protocol::ErrorCode;
 use serde_json::json;
 
-use super::no_group;
+use super::group_not_found;
 use crate::client::Cluster;
-use crate::client::reset::{Scope, partitions};
-use crate::commands::first_of;
+use crate::client::admin::reset::TopicScope;
+use crate::commands::first_failure;
 use crate::failure::{Outcome, check};
 use crate::io::output::Out;
 
@@ -17,7 +17,7 @@ pub(crate) struct Args {
     groups: Vec<String>,
     /// Delete only the committed offsets of this topic or these partitions; may be repeated
     #[arg(short, long = "topic", value_name = "TOPIC[:0,1]")]
-    topics: Vec<Scope>,
+    topics: Vec<TopicScope>,
 }
 
 pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Outcome {
@@ -32,7 +32,7 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
         match done {
             Ok(()) => rows.push(json!({"group": group, "state": "deleted"})),
             Err(failure) if failure.code() == Some(ErrorCode::GroupIdNotFound) => {
-                failures.push(no_group(group));
+                failures.push(group_not_found(group));
             }
             Err(failure) => failures.push(failure),
         }
@@ -40,12 +40,12 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
     if !rows.is_empty() {
         out.rows(&["group", "state"], rows)?;
     }
-    first_of(failures)
+    first_failure(failures)
 }
 
-async fn delete_offsets(cluster: &mut Cluster, group: &str, scopes: &[Scope]) -> Outcome {
-    let partitions = partitions(cluster, group, scopes).await?;
-    for (partition, code) in cluster.delete_offsets(group, &partitions).await? {
+async fn delete_offsets(cluster: &mut Cluster, group: &str, scopes: &[TopicScope]) -> Outcome {
+    let partitions = cluster.resolve_scopes(group, scopes).await?;
+    for (partition, code) in cluster.delete_consumer_group_offsets(group, &partitions).await? {
         check(format_args!("{partition} of group {group}"), code, None)?;
     }
     Ok(())

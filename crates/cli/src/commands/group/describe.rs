@@ -1,10 +1,10 @@
-//! `ottla group describe`.
+//! `ottla group describe`: shows a group's state and members.
 
 use serde_json::{Value, json};
 
-use super::no_group;
-use crate::client::group::{Group, GroupMember};
-use crate::client::offsets::by_topic;
+use super::group_not_found;
+use crate::client::admin::groups::{Group, GroupMember};
+use crate::client::by_topic;
 use crate::client::{Cluster, TopicPartition};
 use crate::failure::Outcome;
 use crate::io::output::{Out, cell, table};
@@ -21,7 +21,7 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
     for name in &args.groups {
         let group = cluster.describe_any_group(name).await?;
         if group.state == "Dead" {
-            return Err(no_group(name));
+            return Err(group_not_found(name));
         }
         described.push(value(&group));
     }

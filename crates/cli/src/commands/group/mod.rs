@@ -1,15 +1,15 @@
-//! `ottla group`.
+//! `ottla group`: inspects, resets and deletes groups.
 
 mod delete;
 mod describe;
 mod lag;
 mod list;
 
-pub(crate) mod reset;
+mod reset;
 
 use clap::{Args as ClapArgs, Subcommand};
 
-use super::{Common, run as with_cluster};
+use super::{Common, with_cluster};
 use crate::failure::Outcome;
 
 #[derive(Debug, ClapArgs)]
@@ -47,7 +47,7 @@ pub(crate) fn run(args: GroupArgs) -> Outcome {
 }
 
 /// The failure for a group that is not there.
-pub(crate) fn no_group(name: &str) -> crate::failure::Failure {
+pub(crate) fn group_not_found(name: &str) -> crate::failure::Failure {
     crate::failure::Failure::NotFound(format!(
         "group {name} does not exist; run `ottla group list` to list groups"
     ))

@@ -1,14 +1,15 @@
-//! `ottla migrate node`.
+//! `ottla migrate node`: restarts one node with the other broker software, once it is safe to stop.
 
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
+use crate::commands::Common;
 use crate::commands::cluster::health::{self, Until};
-use crate::commands::{Common, block_on};
 use crate::failure::{Failure, Outcome};
 use crate::io::output::Out;
+use crate::runtime::block_on;
 use crate::runtime::until_signal;
-use crate::time::{patience, show_duration};
+use crate::time::{parse_timeout, show_duration};
 
 pub(super) const EXAMPLES: &str = "Waits until the node is safe to stop, runs --stop and then --start with sh, and waits until the
 node has caught up. If --start fails, the node stays stopped; restart it with its previous start
@@ -30,7 +31,7 @@ pub(super) struct Args {
     #[arg(long, value_name = "COMMAND")]
     start: String,
     /// Timeout for each wait: until the node is safe to stop, and until it has caught up
-    #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = patience)]
+    #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = parse_timeout)]
     wait: Duration,
 }
 
@@ -46,7 +47,7 @@ pub(super) fn run(args: &Args, common: &Common) -> Outcome {
         command(&args.stop)?;
         say("Starting it.".to_owned())?;
         command(&args.start)?;
-        until_signal(health::wait_for(Until::Back(node), target, args.wait)).await?;
+        until_signal(health::wait_for(Until::CaughtUp(node), target, args.wait)).await?;
         let took = i64::try_from(stopped.elapsed().as_millis()).unwrap_or(i64::MAX);
         say(format!("Node {node} caught up after {}.", show_duration(took)))
     })?

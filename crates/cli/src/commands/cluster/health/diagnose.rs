@@ -1,74 +1,68 @@
-//! Why replicas are missing.
+//! Finds out why each out-of-sync replica is not in the ISR.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ottla_protocol::messages::DescribeLogDirsRequest;
-use ottla_protocol::messages::describe_log_dirs_request::DescribableLogDirTopic;
-
-use super::snapshot::{Broker, Look, Missing, Partition, Why, ask};
-use crate::client::offsets::by_topic;
-use crate::client::reassignments::Ongoing;
+use super::snapshot::{Broker, Cause, MissingReplica, Partition, Snapshot, describe_log_dirs};
+use crate::client::admin::configs::ConfigResource;
+use crate::client::admin::log_dirs::logs_in;
+use crate::client::admin::reassignments::PartitionReassignment;
+use crate::client::admin::throttles::{RATE_KEYS, REPLICA_KEYS};
 use crate::client::{Cluster, TopicPartition};
-use crate::commands::config::{Kind, Resource, describe, topic_values};
 use crate::failure::{Outcome, check};
-
-/// Replicas of a topic that are throttled, and the rate, on the leader and on the follower.
-const THROTTLES: [(&str, &str); 2] = [
-    ("leader.replication.throttled.replicas", "leader.replication.throttled.rate"),
-    ("follower.replication.throttled.replicas", "follower.replication.throttled.rate"),
-];
 
 /// What is asked for once replicas are missing.
 #[derive(Debug, Default)]
-struct Facts {
+struct Details {
     /// What each broker that answers has of the replicas that are missing on it.
     present: BTreeMap<i32, BTreeSet<TopicPartition>>,
     /// Where the logs of missing replicas end, and those of their leaders.
     ends: BTreeMap<i32, BTreeMap<TopicPartition, i64>>,
-    moving: BTreeMap<TopicPartition, Ongoing>,
-    /// The lists of [`THROTTLES`] of topics that have any.
+    moving: BTreeMap<TopicPartition, PartitionReassignment>,
+    /// The lists of [`REPLICA_KEYS`] of topics that have any.
     throttled: BTreeMap<String, BTreeMap<String, String>>,
     /// The rates of brokers that have any, by key.
     rates: BTreeMap<(i32, &'static str), i64>,
 }
 
 /// Finds the missing replicas of every partition, and asks their nodes and leaders why.
-pub(super) async fn explain(cluster: &mut Cluster, look: &mut Look) -> Outcome {
-    let mut lacking: BTreeMap<i32, Vec<TopicPartition>> = BTreeMap::new();
-    for part in &look.partitions {
-        for node in missing(part, look) {
-            lacking.entry(node).or_default().push(part.name.clone());
+pub(super) async fn explain(cluster: &mut Cluster, snapshot: &mut Snapshot) -> Outcome {
+    let mut by_broker: BTreeMap<i32, Vec<TopicPartition>> = BTreeMap::new();
+    for part in &snapshot.partitions {
+        for node in missing(part, snapshot) {
+            by_broker.entry(node).or_default().push(part.name.clone());
         }
     }
-    let mut facts = Facts::default();
+    let mut details = Details::default();
     for id in cluster.nodes.keys().copied().collect::<Vec<_>>() {
-        let wanted = lacking.get(&id).map_or(&[][..], Vec::as_slice);
-        let state = directories(cluster, id, wanted, &mut facts).await?;
-        if let Some(node) = look.nodes.get_mut(&id) {
+        let wanted = by_broker.get(&id).map_or(&[][..], Vec::as_slice);
+        let state = directories(cluster, id, wanted, &mut details).await?;
+        if let Some(node) = snapshot.nodes.get_mut(&id) {
             node.broker = Some(state);
         }
     }
-    if !lacking.is_empty() {
-        let topics: BTreeSet<_> = lacking.values().flatten().map(|part| &part.topic).collect();
+    if !by_broker.is_empty() {
+        let topics: BTreeSet<_> = by_broker.values().flatten().map(|part| &part.topic).collect();
         let topics: Vec<_> = topics.into_iter().cloned().collect();
-        facts.throttled = topic_values(cluster, &topics, &THROTTLES.map(|(list, _)| list)).await?;
-        facts.throttled.retain(|_, lists| lists.values().any(|list| !list.is_empty()));
+        details.throttled = cluster.topic_config_values(&topics, &REPLICA_KEYS).await?;
+        details.throttled.retain(|_, lists| lists.values().any(|list| !list.is_empty()));
         // Controllers without a leader do not tell, and that is told already.
-        facts.moving = cluster.reassignments().await.unwrap_or_default();
-        log_ends(cluster, look, &mut facts).await;
-        rates(cluster, look, &mut facts).await?;
+        details.moving = cluster.list_partition_reassignments().await.unwrap_or_default();
+        log_ends(cluster, snapshot, &mut details).await;
+        rates(cluster, snapshot, &mut details).await?;
     }
-    let mut parts = std::mem::take(&mut look.partitions);
+    let mut parts = std::mem::take(&mut snapshot.partitions);
     for part in &mut parts {
-        part.missing = missing(part, look).map(|node| one(part, node, look, &facts)).collect();
+        part.missing = missing(part, snapshot)
+            .map(|node| missing_replica(part, node, snapshot, &details))
+            .collect();
     }
-    look.partitions = parts;
+    snapshot.partitions = parts;
     Ok(())
 }
 
 /// The nodes whose replica is not in sync, or that are down.
-fn missing<'a>(part: &'a Partition, look: &'a Look) -> impl Iterator<Item = i32> + 'a {
-    let is_missing = |node: &i32| !part.isr.contains(node) || look.is_down(*node);
+fn missing<'a>(part: &'a Partition, snapshot: &'a Snapshot) -> impl Iterator<Item = i32> + 'a {
+    let is_missing = |node: &i32| !part.isr.contains(node) || snapshot.is_down(*node);
     part.replicas.iter().copied().filter(is_missing)
 }
 
@@ -77,109 +71,103 @@ async fn directories(
     cluster: &mut Cluster,
     broker: i32,
     wanted: &[TopicPartition],
-    facts: &mut Facts,
+    details: &mut Details,
 ) -> Outcome<Broker> {
-    let topics = by_topic(wanted.iter().map(|partition| (partition, ()))).into_iter();
-    let topics = topics.map(|(name, partitions)| DescribableLogDirTopic {
-        topic: name.into(),
-        partitions: partitions.into_iter().map(|(index, ())| index).collect(),
-        ..Default::default()
-    });
-    let request = DescribeLogDirsRequest { topics: Some(topics.collect()), ..Default::default() };
-    let answer = match ask(cluster, broker, &request).await {
-        Ok(answer) => answer,
-        Err(failure) if super::may_pass(&failure) => {
-            return Ok(Broker::Silent(failure.to_string()));
+    let response = match describe_log_dirs(cluster, broker, wanted).await {
+        Ok(response) => response,
+        Err(failure) if super::is_transient(&failure) => {
+            return Ok(Broker::Unresponsive(failure.to_string()));
         }
         Err(failure) => return Err(failure),
     };
-    check(format_args!("DescribeLogDirs of broker {broker}"), answer.error_code, None)?;
+    check(format_args!("DescribeLogDirs of broker {broker}"), response.error_code, None)?;
     let mut failed = Vec::new();
     let mut present = BTreeSet::new();
-    for directory in &answer.results {
+    for directory in &response.results {
         if directory.error_code != 0 {
             failed.push(directory.log_dir.to_string());
         }
-        for topic in &directory.topics {
-            let here = topic.partitions.iter().filter(|part| !part.is_future_key);
-            present
-                .extend(here.map(|part| TopicPartition::new(&*topic.name, part.partition_index)));
-        }
+        let current = logs_in(directory).filter(|(_, log)| !log.is_future_key);
+        present.extend(current.map(|(partition, _)| partition));
     }
-    facts.present.insert(broker, present);
+    details.present.insert(broker, present);
     Ok(Broker::Up(failed))
 }
 
 /// How far the missing replicas and their leaders are. Who does not answer leaves that open.
-async fn log_ends(cluster: &mut Cluster, look: &Look, facts: &mut Facts) {
+async fn log_ends(cluster: &mut Cluster, snapshot: &Snapshot, details: &mut Details) {
     let mut wanted: BTreeMap<i32, Vec<TopicPartition>> = BTreeMap::new();
-    for part in look.partitions.iter().filter(|part| part.leader >= 0) {
-        let here = |node: &i32| facts.present.get(node).is_some_and(|all| all.contains(&part.name));
-        let behind: Vec<_> = missing(part, look).filter(here).collect();
+    for part in snapshot.partitions.iter().filter(|part| part.leader >= 0) {
+        let here =
+            |node: &i32| details.present.get(node).is_some_and(|all| all.contains(&part.name));
+        let behind: Vec<_> = missing(part, snapshot).filter(here).collect();
         if !behind.is_empty() {
             for node in behind.into_iter().chain([part.leader]) {
                 wanted.entry(node).or_default().push(part.name.clone());
             }
         }
     }
-    for (node, partitions) in wanted.into_iter().filter(|(node, _)| look.is_up(*node)) {
-        if let Ok(ends) = cluster.log_ends(node, &partitions).await {
-            facts.ends.insert(node, ends);
+    for (node, partitions) in wanted.into_iter().filter(|(node, _)| snapshot.is_up(*node)) {
+        if let Ok(ends) = cluster.list_log_end_offsets(node, &partitions).await {
+            details.ends.insert(node, ends);
         }
     }
 }
 
 /// The rates of brokers, once there are replicas that they are for.
-async fn rates(cluster: &mut Cluster, look: &Look, facts: &mut Facts) -> Outcome {
-    if facts.throttled.is_empty() {
+async fn rates(cluster: &mut Cluster, snapshot: &Snapshot, details: &mut Details) -> Outcome {
+    if details.throttled.is_empty() {
         return Ok(());
     }
-    for id in look.nodes.keys().copied().filter(|id| look.is_up(*id)) {
-        let resource = Resource { kind: Kind::Broker, name: id.to_string() };
-        let entries = describe(cluster, &resource, false).await?.entries;
-        for (_, key) in THROTTLES {
+    for id in snapshot.nodes.keys().copied().filter(|id| snapshot.is_up(*id)) {
+        let entries = cluster.describe_config(&ConfigResource::broker(id), false).await?;
+        for key in RATE_KEYS {
             let entry = entries.iter().find(|entry| entry.name == key);
             let rate = entry.and_then(|entry| entry.value.as_ref()?.parse().ok());
             if let Some(rate) = rate.filter(|rate| *rate < i64::MAX) {
-                facts.rates.insert((id, key), rate);
+                details.rates.insert((id, key), rate);
             }
         }
     }
     Ok(())
 }
 
-fn one(part: &Partition, node: i32, look: &Look, facts: &Facts) -> Missing {
-    let end = |node: i32| facts.ends.get(&node)?.get(&part.name).copied();
+fn missing_replica(
+    part: &Partition,
+    node: i32,
+    snapshot: &Snapshot,
+    details: &Details,
+) -> MissingReplica {
+    let end = |node: i32| details.ends.get(&node)?.get(&part.name).copied();
     let behind = end(part.leader).zip(end(node)).map(|(leader, here)| (leader - here).max(0));
-    let moving = facts.moving.get(&part.name);
-    let is_there = facts.present.get(&node).is_some_and(|all| all.contains(&part.name));
-    let why = match look.nodes.get(&node).and_then(|node| node.broker.as_ref()) {
-        None | Some(Broker::Down) => Why::NodeDown,
-        Some(Broker::Silent(_)) => Why::NoAnswer,
-        Some(Broker::Up(failed)) if !is_there && !failed.is_empty() => {
-            Why::Directory(failed.clone())
+    let moving = details.moving.get(&part.name);
+    let is_present = details.present.get(&node).is_some_and(|all| all.contains(&part.name));
+    let why = match snapshot.nodes.get(&node).and_then(|node| node.broker.as_ref()) {
+        None | Some(Broker::Down) => Cause::NodeDown,
+        Some(Broker::Unresponsive(_)) => Cause::NoResponse,
+        Some(Broker::Up(failed)) if !is_present && !failed.is_empty() => {
+            Cause::Directory(failed.clone())
         }
-        Some(Broker::Up(_)) if !is_there => Why::NoReplica,
-        Some(Broker::Up(_)) => match throttle(part, node, facts).filter(|_| behind != Some(0)) {
-            Some(rate) => Why::Throttled(rate),
-            None => Why::Lag,
+        Some(Broker::Up(_)) if !is_present => Cause::NoReplica,
+        Some(Broker::Up(_)) => match throttle(part, node, details).filter(|_| behind != Some(0)) {
+            Some(rate) => Cause::Throttled(rate),
+            None => Cause::Lag,
         },
     };
     let is_moving = moving.is_some_and(|moving| moving.adding.contains(&node));
-    Missing { node, why, is_moving, behind }
+    MissingReplica { node, why, is_moving, behind }
 }
 
 /// The lowest rate that applies to what a node gets of the partition's leader.
-fn throttle(part: &Partition, follower: i32, facts: &Facts) -> Option<i64> {
-    let lists = facts.throttled.get(&part.name.topic)?;
-    let rate = |(list, rate): (&str, &'static str), node: i32| {
+fn throttle(part: &Partition, follower: i32, details: &Details) -> Option<i64> {
+    let lists = details.throttled.get(&part.name.topic)?;
+    let rate = |((list, rate), node): ((&str, &'static str), i32)| {
         let replica = format!("{}:{node}", part.name.partition);
         let is_listed = |one: &str| one.trim() == "*" || one.trim() == replica;
         let is_throttled = lists.get(list)?.split(',').any(is_listed);
-        facts.rates.get(&(node, rate)).copied().filter(|_| is_throttled)
+        details.rates.get(&(node, rate)).copied().filter(|_| is_throttled)
     };
-    let [leaders, followers] = THROTTLES;
-    rate(leaders, part.leader).into_iter().chain(rate(followers, follower)).min()
+    REPLICA_KEYS.into_iter().zip(RATE_KEYS).zip([part.leader, follower]).filter_map(rate).min()
 }
 
 #[cfg(test)]
@@ -194,13 +182,13 @@ mod tests {
         let nodes = [
             broker(1, Broker::Up(Vec::new())),
             broker(2, Broker::Down),
-            broker(3, Broker::Silent("refused".into())),
+            broker(3, Broker::Unresponsive("refused".into())),
             broker(4, Broker::Up(vec!["/d".into()])),
             broker(5, Broker::Up(Vec::new())),
             broker(6, Broker::Up(vec!["/d".into()])),
             broker(7, Broker::Up(Vec::new())),
         ];
-        let look = Look { nodes: nodes.into(), ..Look::default() };
+        let snapshot = Snapshot { nodes: nodes.into(), ..Snapshot::default() };
         let part = Partition {
             name: name.clone(),
             leader: 1,
@@ -211,25 +199,29 @@ mod tests {
         };
         let here = || BTreeSet::from([name.clone()]);
         let end = |end: i64| BTreeMap::from([(name.clone(), end)]);
-        let [_, (list, rate)] = THROTTLES;
-        let mut facts = Facts {
+        let ([_, list], [_, rate]) = (REPLICA_KEYS, RATE_KEYS);
+        let mut details = Details {
             present: [(6, here()), (7, here())].into(),
             ends: [(1, end(100)), (6, end(90)), (7, end(40))].into(),
             throttled: [("t".into(), [(list.into(), "3:6,4:7".into())].into())].into(),
             rates: [((6, rate), 10), ((7, rate), 1000)].into(),
-            ..Facts::default()
+            ..Details::default()
         };
-        facts.moving.insert(name, Ongoing { adding: vec![5], ..Ongoing::default() });
-        let found: Vec<_> =
-            missing(&part, &look).map(|node| one(&part, node, &look, &facts)).collect();
+        details.moving.insert(
+            name,
+            PartitionReassignment { adding: vec![5], ..PartitionReassignment::default() },
+        );
+        let found: Vec<_> = missing(&part, &snapshot)
+            .map(|node| missing_replica(&part, node, &snapshot, &details))
+            .collect();
         let whys: Vec<_> = found.iter().map(|one| one.why.clone()).collect();
         let want = [
-            Why::NodeDown,
-            Why::NoAnswer,
-            Why::Directory(vec!["/d".into()]),
-            Why::NoReplica,
-            Why::Lag,
-            Why::Throttled(1000),
+            Cause::NodeDown,
+            Cause::NoResponse,
+            Cause::Directory(vec!["/d".into()]),
+            Cause::NoReplica,
+            Cause::Lag,
+            Cause::Throttled(1000),
         ];
         assert_eq!(whys, want);
         let behind: Vec<_> = found.iter().map(|one| one.behind).collect();
