@@ -147,7 +147,7 @@ impl AdminState {
         let mut issues = self.status.broker.health_issues();
         let is_private = |issue: &HealthIssue| !PUBLIC.contains(&issue.cause);
         let is_redacted =
-            issues.iter().any(is_private) && !self.console.may_see_troubles(peer, head);
+            issues.iter().any(is_private) && !self.console.may_see_health_issues(peer, head);
         for issue in issues.iter_mut().filter(|issue| is_redacted && is_private(issue)) {
             issue.subject.clear();
             issue.sentence = format!(

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use ottla_client::auth::token::Provider;
 use ottla_client::properties::Properties;
-use ottla_client::token::Provider;
 use ottla_config::BrokerConfig;
 use ottla_security::jaas::Module;
 use ottla_security::sasl::Mechanism;

@@ -1,38 +1,36 @@
-//! Why the console does not do what it was asked for.
+//! The errors of the API, and their HTTP statuses.
 
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use ottla_client::failure::Failure;
 use ottla_protocol::ErrorCode;
-use serde_json::json;
 
-/// A status, and a sentence for people.
+/// An HTTP status with an error message for the user.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Problem {
+pub(crate) struct ApiError {
     pub(crate) status: StatusCode,
-    pub(crate) sentence: String,
+    pub(crate) message: String,
 }
 
-impl Problem {
-    pub(crate) fn new(status: StatusCode, sentence: impl Into<String>) -> Self {
-        Self { status, sentence: sentence.into() }
+impl ApiError {
+    pub(crate) fn new(status: StatusCode, message: impl Into<String>) -> Self {
+        Self { status, message: message.into() }
     }
 
-    /// What was asked for is not understood.
-    pub(crate) fn wrong(sentence: impl Into<String>) -> Self {
-        Self::new(StatusCode::BAD_REQUEST, sentence)
+    pub(crate) fn bad_request(message: impl Into<String>) -> Self {
+        Self::new(StatusCode::BAD_REQUEST, message)
     }
 
-    pub(crate) fn not_there(what: &str) -> Self {
+    pub(crate) fn not_found(what: &str) -> Self {
         Self::new(StatusCode::NOT_FOUND, format!("{what} does not exist"))
     }
 
-    pub(crate) fn denied(sentence: impl Into<String>) -> Self {
-        Self::new(StatusCode::FORBIDDEN, sentence)
+    pub(crate) fn denied(message: impl Into<String>) -> Self {
+        Self::new(StatusCode::FORBIDDEN, message)
     }
 }
 
-impl From<Failure> for Problem {
+impl From<Failure> for ApiError {
     fn from(failure: Failure) -> Self {
         let denied = |code: ErrorCode| code.name().ends_with("_AUTHORIZATION_FAILED");
         let status = match &failure {
@@ -40,10 +38,10 @@ impl From<Failure> for Problem {
             Failure::NotFound(_) => StatusCode::NOT_FOUND,
             Failure::Access(_) => StatusCode::FORBIDDEN,
             Failure::Unreachable(_) => StatusCode::SERVICE_UNAVAILABLE,
-            Failure::Refused(refusal) if refusal.known().is_some_and(denied) => {
+            Failure::Refused(error) if error.error_code().is_some_and(denied) => {
                 StatusCode::FORBIDDEN
             }
-            Failure::Refused(_) if failure.exit_code() == 4 => StatusCode::NOT_FOUND,
+            Failure::Refused(_) if failure.is_not_found() => StatusCode::NOT_FOUND,
             Failure::Refused(_) => StatusCode::CONFLICT,
             Failure::Failed(_) | Failure::OutputClosed | Failure::Signal(_) => {
                 StatusCode::BAD_GATEWAY
@@ -53,10 +51,11 @@ impl From<Failure> for Problem {
     }
 }
 
-impl IntoResponse for Problem {
+impl IntoResponse for ApiError {
     fn into_response(self) -> Response {
         let kind = [(header::CONTENT_TYPE, "application/json")];
-        let body = json!({"error": self.sentence}).to_string();
+        let body =
+            serde_json::to_string(&crate::api::Error { error: self.message }).unwrap_or_default();
         (self.status, kind, body).into_response()
     }
 }

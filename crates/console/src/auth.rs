@@ -1,11 +1,11 @@
-//! Who looks at the console, and what that person may do.
+//! Authentication of console requests and logins.
 //!
-//! A node that authenticates its clients or has an authorizer shows nothing without a login. Any other node shows its
-//! views to a direct request from this machine. A loopback peer may be a proxy that gives no sign of it, so records
-//! are shown without a login only to a process that could read the node's files anyway.
+//! A node that authenticates its clients or has an authorizer shows nothing without a login. Any other node
+//! allows reads by a direct request from this machine. A loopback peer may be a proxy that gives no sign of
+//! it, so records are shown without a login only to a process that could read the node's files anyway.
 //!
-//! A login takes a user of the brokers, or the token that a node without such users logs at its start. Changes always
-//! need one, and never come from the page of another site.
+//! A login takes a SASL username and password, or the token that a node without password authentication logs
+//! at startup. Changes always need a login, and cross-origin changes are rejected.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -22,57 +22,59 @@ use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 use crate::audit::{self, SessionEvent};
-use crate::facts::Host;
-use crate::inside::Inside;
-use crate::problem::Problem;
-use crate::sessions::{Ended, Password, Session, Sessions, key};
+use crate::error::ApiError;
+use crate::reports::Host;
+use crate::sessions::{EndedSession, Password, Session, Sessions, key};
+use crate::transport::LocalConnection;
 
 /// Headers that proxies add.
 const FORWARDED: [&str; 6] =
     ["forwarded", "via", "x-forwarded-for", "x-forwarded-host", "x-forwarded-proto", "x-real-ip"];
 
-/// Most characters of a rejected user's name that are reported.
+/// The most characters of a rejected username that are logged.
 const USER_CHARS_MAX: usize = 256;
 
-/// Somebody who looks at the console.
+/// The sender of an accepted request.
 #[derive(Debug, Clone)]
-pub(crate) struct Visitor {
-    pub(crate) person: ForwardedClient,
-    /// With a log-in or the token; without, nothing may be changed.
-    pub(crate) is_known: bool,
-    /// Logged in with the node's token.
+pub(crate) struct Caller {
+    pub(crate) identity: ForwardedClient,
+    /// Whether the request has a session. Changes require one.
+    pub(crate) is_logged_in: bool,
+    /// Whether the session was opened with the node's token.
     has_token: bool,
 }
 
-/// The door.
-pub(crate) struct Door {
+/// Checks the origin and session of each request, and opens and closes sessions.
+pub(crate) struct Authenticator {
     broker: Arc<Broker>,
     host: Arc<dyn Host>,
-    /// Where a password is all that a client needs.
+    /// The listeners at which a password alone authenticates a client.
     listeners: Vec<Arc<Listener>>,
-    /// By which this node is called, besides its addresses.
+    /// The host names of this node that a Host header may have, besides IP addresses and `localhost`.
     names: Vec<String>,
     /// `ottla.admin.host.names`: the hosts of proxies, with their ports.
     proxies: Vec<String>,
     port: u16,
     cookie: String,
-    /// Of a node without users.
+    /// The login token; `Some` only if `listeners` is empty.
     token: Option<String>,
     is_protected: bool,
     sessions: Mutex<Sessions>,
-    /// Passwords are tried one after the other.
-    trying: Semaphore,
+    /// Allows one password check at a time.
+    password_checks: Semaphore,
 }
 
-impl Door {
+impl Authenticator {
     pub(crate) fn new(
         broker: &Arc<Broker>,
         host: Arc<dyn Host>,
         mut listeners: Vec<Arc<Listener>>,
-        (names, port): (Vec<String>, u16),
+        names: Vec<String>,
+        port: u16,
     ) -> Self {
         let config = broker.config();
-        // The console cannot check a client certificate, and a password alone must not do more here than there.
+        // The console cannot check a client certificate, so it must not accept a password alone for a
+        // listener that requires one.
         listeners.retain(|listener| {
             password_mechanisms(listener).next().is_some()
                 && !requires_certificate(&config, &listener.name)
@@ -86,16 +88,16 @@ impl Door {
             names,
             proxies: config.get(keys::OTTLA_ADMIN_HOST_NAMES).to_vec(),
             port,
-            // Cookies do not heed ports, and several nodes of one machine have a page each.
+            // Cookies are not scoped by port, and several nodes may share a host.
             cookie: format!("ottla-{port}"),
             sessions: Mutex::default(),
-            trying: Semaphore::new(1),
+            password_checks: Semaphore::new(1),
             broker: Arc::clone(broker),
             host,
         }
     }
 
-    /// The token of a node without users.
+    /// The login token, if no listener supports password authentication.
     pub(crate) fn token(&self) -> Option<&str> {
         self.token.as_deref()
     }
@@ -105,26 +107,27 @@ impl Door {
         self.is_protected
     }
 
-    /// Who sends a request, if that person may look.
-    pub(crate) fn let_in(&self, peer: SocketAddr, head: &Parts) -> Result<Visitor, Problem> {
+    /// Identifies the sender of a request. Fails with 403 for a foreign Host header or a cross-origin change,
+    /// and with 401 if a login is required.
+    pub(crate) fn authenticate(&self, peer: SocketAddr, head: &Parts) -> Result<Caller, ApiError> {
         let headers = &head.headers;
-        let host = text(headers, header::HOST.as_str()).unwrap_or_default();
-        if !self.is_own_name(host) {
-            return Err(Problem::denied(format!(
+        let host = header_text(headers, header::HOST.as_str()).unwrap_or_default();
+        if !self.is_allowed_host(host) {
+            return Err(ApiError::denied(format!(
                 "Host header {host} is not allowed; use an IP address, localhost or a host name \
                  in advertised.listeners, or add the name to ottla.admin.host.names"
             )));
         }
-        if head.method != Method::GET && !is_of_own_page(headers, host, &self.proxies) {
-            return Err(Problem::denied(
+        if head.method != Method::GET && !is_same_origin(headers, host, &self.proxies) {
+            return Err(ApiError::denied(
                 "cross-origin request rejected; behind a proxy, add the host and port of the \
                  browser's URL to ottla.admin.host.names",
             ));
         }
         let address = peer.ip().to_canonical();
-        if let Some(Session { person, password, .. }) = self.session(headers) {
-            let person = ForwardedClient { address, ..person };
-            return Ok(Visitor { person, is_known: true, has_token: password.is_none() });
+        if let Some(Session { identity, password, .. }) = self.session(headers) {
+            let identity = ForwardedClient { address, ..identity };
+            return Ok(Caller { identity, is_logged_in: true, has_token: password.is_none() });
         }
         // nginx adds no header by default, but forwards in HTTP/1.0, which browsers do not speak.
         let is_direct = address.is_loopback()
@@ -132,90 +135,98 @@ impl Door {
             && head.version >= Version::HTTP_11
             && FORWARDED.iter().all(|name| !headers.contains_key(*name));
         if self.is_protected || !is_direct {
-            return Err(Problem::new(StatusCode::UNAUTHORIZED, self.advice()));
+            return Err(ApiError::new(StatusCode::UNAUTHORIZED, self.login_hint()));
         }
-        Ok(Visitor { person: person(ANONYMOUS, address), is_known: false, has_token: false })
+        Ok(Caller { identity: identity(ANONYMOUS, address), is_logged_in: false, has_token: false })
     }
 
-    /// Rejects a visitor without a login, unless the peer's process could read the node's files.
+    /// Rejects a caller without a login, unless the peer's process could read the node's files.
     pub(crate) fn check_may_read_records(
         &self,
-        visitor: &Visitor,
+        caller: &Caller,
         peer: SocketAddr,
-    ) -> Result<(), Problem> {
-        if visitor.is_known || self.host.is_own_user(peer, self.port) {
+    ) -> Result<(), ApiError> {
+        if caller.is_logged_in || self.host.is_own_user(peer, self.port) {
             return Ok(());
         }
-        Err(Problem::new(StatusCode::UNAUTHORIZED, format!("to read records, {}", self.advice())))
+        Err(ApiError::new(
+            StatusCode::UNAUTHORIZED,
+            format!("to read records, {}", self.login_hint()),
+        ))
     }
 
-    /// How somebody gets in.
-    pub(crate) fn advice(&self) -> String {
+    /// Instructions for logging in, as part of a message.
+    pub(crate) fn login_hint(&self) -> String {
         match self.token {
             Some(_) => "open the console link that the node logged at startup".to_owned(),
             None => "log in with a SASL username and password".to_owned(),
         }
     }
 
-    /// Whether somebody may log in with a name and a password.
+    /// Whether a login takes a username and password, as opposed to the token.
     pub(crate) fn has_users(&self) -> bool {
         self.token.is_none()
     }
 
-    /// Lets somebody in who knows the token. Returns the cookie.
-    pub(crate) fn by_token(&self, address: IpAddr, token: &str) -> Result<String, Problem> {
-        let person = person(self.broker.config().get(keys::OTTLA_ADMIN_TOKEN_PRINCIPAL), address);
-        if self.token.as_deref().map(key) != Some(key(token)) {
-            let why = "invalid token: it changes whenever the node starts; open the latest \
-                       link in the node's log";
-            return Err(self.reject(&person, why));
-        }
-        Ok(self.open(Session::new(person, None, self.broker.env().monotonic(), None)))
-    }
-
-    /// Lets a user of the brokers in, as their listeners would. Returns the cookie.
-    pub(crate) async fn by_password(
+    /// Opens a session if `token` is the node's token. Returns the Set-Cookie header.
+    pub(crate) fn log_in_with_token(
         &self,
         address: IpAddr,
-        (user, password): (&str, &str),
-    ) -> Result<String, Problem> {
-        let _turn = self.trying.acquire().await;
-        // Taken first: a credential that changes during the exchange ends the session.
+        token: &str,
+    ) -> Result<String, ApiError> {
+        let identity =
+            identity(self.broker.config().get(keys::OTTLA_ADMIN_TOKEN_PRINCIPAL), address);
+        if self.token.as_deref().map(key) != Some(key(token)) {
+            let reason = "invalid token: it changes whenever the node starts; open the latest \
+                       link in the node's log";
+            return Err(self.reject(&identity, reason));
+        }
+        Ok(self.open(Session::new(identity, None, self.broker.env().monotonic(), None)))
+    }
+
+    /// Opens a session if one of the listeners accepts the password. Returns the Set-Cookie header.
+    pub(crate) async fn log_in_with_password(
+        &self,
+        address: IpAddr,
+        user: &str,
+        password: &str,
+    ) -> Result<String, ApiError> {
+        let _permit = self.password_checks.acquire().await;
+        // Read before the SASL exchange, so that a credential change during the exchange ends the session.
         let checked = Password::of(&self.broker.image(), user);
         let is_complete = !user.is_empty() && !password.is_empty();
         for listener in self.listeners.iter().filter(|_| is_complete) {
             for mechanism in password_mechanisms(listener) {
                 if let Some(login) =
-                    self.log_in((listener, mechanism), address, (user, password)).await
+                    self.sasl_exchange(listener, mechanism, address, user, password).await
                 {
-                    let person = person(&ottla_security::principal::user(user), address);
+                    let identity = identity(&ottla_security::principal::user(user), address);
                     let now = self.broker.env().monotonic();
-                    return Ok(self.open(Session::new(
-                        person,
-                        Some(checked),
-                        now,
-                        login.lifetime_ms(),
-                    )));
+                    let session = Session::new(identity, Some(checked), now, login.lifetime_ms());
+                    return Ok(self.open(session));
                 }
             }
         }
         let claimed: String = user.chars().take(USER_CHARS_MAX).collect();
-        let why = match self.has_users() {
+        let reason = match self.has_users() {
             true => "invalid username or password",
             false => {
                 "no listener of this node supports password-only authentication; use the link in \
                  the node's log"
             }
         };
-        Err(self.reject(&person(&ottla_security::principal::user(&claimed), address), why))
+        Err(self.reject(&identity(&ottla_security::principal::user(&claimed), address), reason))
     }
 
-    /// Tries a password as a client of a listener does. Returns the completed exchange.
-    async fn log_in(
+    /// Authenticates at `listener` as a Kafka client would. Returns the completed exchange, or `None` on
+    /// failure.
+    async fn sasl_exchange(
         &self,
-        (listener, mechanism): (&Listener, Mechanism),
+        listener: &Listener,
+        mechanism: Mechanism,
         address: IpAddr,
-        (user, password): (&str, &str),
+        user: &str,
+        password: &str,
     ) -> Option<LoginRequests> {
         let credentials = Credentials::Password {
             user: user.to_owned(),
@@ -223,25 +234,26 @@ impl Door {
             is_token: false,
         };
         let mut connection =
-            Inside::new(&self.broker, &person(ANONYMOUS, address), listener.clone());
-        let chance = (secret(&self.broker), self.broker.env().now().wall.0);
-        let (mut login, mut frame) = LoginRequests::new(mechanism, &credentials, chance).ok()?;
+            LocalConnection::new(&self.broker, &identity(ANONYMOUS, address), listener.clone());
+        let nonce_and_time = (secret(&self.broker), self.broker.env().now().wall.0);
+        let (mut login, mut frame) =
+            LoginRequests::new(mechanism, &credentials, nonce_and_time).ok()?;
         loop {
-            match login.step(connection.ask(frame).await.ok()?).ok()? {
+            match login.step(connection.round_trip(frame).await.ok()?).ok()? {
                 Next::Send(next) => frame = next,
                 Next::Done => return Some(login),
             }
         }
     }
 
-    fn reject(&self, person: &ForwardedClient, why: &'static str) -> Problem {
-        audit::session(&self.broker, person, SessionEvent::Rejected(why));
-        Problem::new(StatusCode::UNAUTHORIZED, why)
+    fn reject(&self, identity: &ForwardedClient, reason: &'static str) -> ApiError {
+        audit::session(&self.broker, identity, SessionEvent::Rejected(reason));
+        ApiError::new(StatusCode::UNAUTHORIZED, reason)
     }
 
     fn open(&self, session: Session) -> String {
         let cookie = secret(&self.broker);
-        audit::session(&self.broker, &session.person, SessionEvent::LoggedIn);
+        audit::session(&self.broker, &session.identity, SessionEvent::LoggedIn);
         let ended = self.sessions.lock().open(&cookie, session, &self.broker.image());
         ended.into_iter().for_each(|ended| self.report_end(ended));
         format!("{}={cookie}; Path=/; HttpOnly; SameSite=Strict", self.cookie)
@@ -249,72 +261,74 @@ impl Door {
 
     fn session(&self, headers: &HeaderMap) -> Option<Session> {
         let (image, now) = (self.broker.image(), self.broker.env().monotonic());
-        let found = self.sessions.lock().find(self.cookie_of(headers)?, &image, now);
+        let found = self.sessions.lock().find(self.session_cookie(headers)?, &image, now);
         found.map_err(|ended| self.report_end(ended)).ok()?
     }
 
-    fn report_end(&self, (person, why): Ended) {
-        audit::session(&self.broker, &person, SessionEvent::Ended(why));
+    fn report_end(&self, (identity, reason): EndedSession) {
+        audit::session(&self.broker, &identity, SessionEvent::Ended(reason));
     }
 
-    fn cookie_of<'h>(&self, headers: &'h HeaderMap) -> Option<&'h str> {
+    fn session_cookie<'h>(&self, headers: &'h HeaderMap) -> Option<&'h str> {
         let all = headers.get_all(header::COOKIE).iter().filter_map(|line| line.to_str().ok());
         let mut pairs =
             all.flat_map(|line| line.split(';')).filter_map(|one| one.trim().split_once('='));
         pairs.find(|(name, _)| *name == self.cookie).map(|(_, value)| value)
     }
 
-    /// Ends a log-in.
-    pub(crate) fn leave(&self, headers: &HeaderMap) -> String {
-        let closed = self.cookie_of(headers).and_then(|cookie| self.sessions.lock().close(cookie));
-        if let Some(person) = closed {
-            self.report_end((person, "the user logged out"));
+    /// Ends the request's session. Returns the Set-Cookie header that deletes the cookie.
+    pub(crate) fn log_out(&self, headers: &HeaderMap) -> String {
+        let closed =
+            self.session_cookie(headers).and_then(|cookie| self.sessions.lock().close(cookie));
+        if let Some(identity) = closed {
+            self.report_end((identity, "the user logged out"));
         }
         format!("{}=; Path=/; HttpOnly; SameSite=Strict; Max-Age=0", self.cookie)
     }
 
-    /// A name that somebody else's name server may give out for this address does not count.
-    fn is_own_name(&self, host: &str) -> bool {
-        let name = name_of(host);
+    /// Whether a Host header names this node or a configured proxy. Rejecting other names prevents DNS
+    /// rebinding.
+    fn is_allowed_host(&self, host: &str) -> bool {
+        let name = strip_port(host);
         let bare = name.trim_start_matches('[').trim_end_matches(']');
         bare.parse::<IpAddr>().is_ok()
             || name.eq_ignore_ascii_case("localhost")
             || self.names.iter().any(|own| own.eq_ignore_ascii_case(name))
-            || self.proxies.iter().any(|proxy| name_of(proxy).eq_ignore_ascii_case(name))
+            || self.proxies.iter().any(|proxy| strip_port(proxy).eq_ignore_ascii_case(name))
     }
 }
 
-impl Visitor {
-    /// Refuses what the person may not do.
+impl Caller {
+    /// Fails with 403 unless the ACLs allow the operation.
     pub(crate) fn check(
         &self,
         broker: &Broker,
         operation: Operation,
         resource: Resource<'_>,
-    ) -> Result<(), Problem> {
-        if broker.may(&self.person, operation, resource) {
+    ) -> Result<(), ApiError> {
+        if broker.may(&self.identity, operation, resource) {
             return Ok(());
         }
         let (kind, name) = (resource.kind(), resource.name());
-        let who = &self.person.principal;
-        Err(Problem::denied(format!(
-            "{who} is not authorized to {operation} the {kind} {name}; run `ottla acl why` to see \
+        let principal = &self.identity.principal;
+        Err(ApiError::denied(format!(
+            "{principal} is not authorized to {operation} the {kind} {name}; run `ottla acl why` to see \
              which ACL applies"
         )))
     }
 
-    /// Adds to a denial how the node's token gets another principal.
-    pub(crate) fn explain(&self, mut problem: Problem) -> Problem {
-        if self.has_token && problem.status == StatusCode::FORBIDDEN {
-            problem.sentence.push_str(
+    /// If a session of the node's token is denied, adds to the error how to change the token's principal.
+    pub(crate) fn explain(&self, mut error: ApiError) -> ApiError {
+        if self.has_token && error.status == StatusCode::FORBIDDEN {
+            error.message.push_str(
                 ". To change the principal of the login link, set ottla.admin.token.principal",
             );
         }
-        problem
+        error
     }
 }
 
-fn person(principal: &str, address: IpAddr) -> ForwardedClient {
+fn identity(principal: &str, address: IpAddr) -> ForwardedClient {
     ForwardedClient { principal: principal.into(), is_by_token: false, address }
 }
 
@@ -341,29 +355,30 @@ fn requires_certificate(config: &BrokerConfig, listener: &str) -> bool {
     value.is_some_and(|value| value.trim().eq_ignore_ascii_case("required"))
 }
 
-/// A host without its port.
-fn name_of(host: &str) -> &str {
+/// The host name or address in a Host header.
+fn strip_port(host: &str) -> &str {
     match host.rsplit_once(':') {
         Some((name, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => name,
         _ => host,
     }
 }
 
-/// Whether the browser says that the page itself sends the request; other programs say nothing.
-fn is_of_own_page(headers: &HeaderMap, host: &str, proxies: &[String]) -> bool {
-    let site = text(headers, "sec-fetch-site");
-    let origin = text(headers, header::ORIGIN.as_str());
+/// Whether the browser marks the request as coming from the console's own page. Other HTTP clients send
+/// neither header, and pass.
+fn is_same_origin(headers: &HeaderMap, host: &str, proxies: &[String]) -> bool {
+    let site = header_text(headers, "sec-fetch-site");
+    let origin = header_text(headers, header::ORIGIN.as_str());
     let is_own =
         |from: &str| from == host || proxies.iter().any(|proxy| proxy.eq_ignore_ascii_case(from));
     let of = |origin: &str| origin.split_once("://").is_some_and(|(_, from)| is_own(from));
     site.is_none_or(|site| site == "same-origin" || site == "none") && origin.is_none_or(of)
 }
 
-fn text<'h>(headers: &'h HeaderMap, name: &str) -> Option<&'h str> {
+fn header_text<'h>(headers: &'h HeaderMap, name: &str) -> Option<&'h str> {
     headers.get(name)?.to_str().ok()
 }
 
-/// 256 bits that nobody can guess.
+/// 256 random bits, in hexadecimal.
 fn secret(broker: &Broker) -> String {
     (0..4).map(|_| format!("{:016x}", broker.env().random())).collect()
 }
@@ -377,7 +392,7 @@ mod tests {
     }
 
     #[test]
-    fn another_sites_page_is_told_from_the_own_one() {
+    fn a_cross_origin_request_is_detected() {
         for (pairs, want) in [
             (&[][..], true),
             (&[("origin", "http://localhost:9644"), ("sec-fetch-site", "same-origin")], true),
@@ -392,7 +407,7 @@ mod tests {
         ] {
             let proxies = ["Proxy.example".to_owned()];
             assert_eq!(
-                is_of_own_page(&headers(pairs), "localhost:9644", &proxies),
+                is_same_origin(&headers(pairs), "localhost:9644", &proxies),
                 want,
                 "{pairs:?}"
             );
@@ -422,7 +437,7 @@ mod tests {
         for (host, want) in
             [("a:1", "a"), ("a", "a"), ("[::1]:9644", "[::1]"), ("[::1]", "[::1]"), ("", "")]
         {
-            assert_eq!(name_of(host), want, "{host}");
+            assert_eq!(strip_port(host), want, "{host}");
         }
     }
 }

@@ -1,90 +1,81 @@
-//! How a node is.
+//! The report of a node's health and resource usage.
 
 use ottla_broker::Broker;
 use serde::{Deserialize, Serialize};
 
 use super::Host;
+use crate::api::LogDir;
 
-/// How a node is.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Node {
+pub(crate) struct NodeReport {
     pub(crate) version: String,
     pub(crate) ready: bool,
-    pub(crate) troubles: Vec<Trouble>,
-    pub(crate) directories: Vec<Directory>,
+    #[serde(rename = "troubles")]
+    pub(crate) health_issues: Vec<HealthIssue>,
+    pub(crate) directories: Vec<LogDir>,
     pub(crate) process: Process,
-    /// In how many days the certificate of each listener ends.
+    /// The days until each listener's certificate expires.
     pub(crate) certificates: Vec<(String, i64)>,
     pub(crate) connections: usize,
-    /// Since the process began.
+    /// The number of requests since the process started.
     pub(crate) requests: u64,
 }
 
-/// Something that does not work.
+/// A current health issue of the node.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Trouble {
+pub(crate) struct HealthIssue {
     pub(crate) cause: String,
-    pub(crate) grave: bool,
-    /// Milliseconds since 1970.
+    #[serde(rename = "grave")]
+    pub(crate) critical: bool,
+    /// The start of the issue, in milliseconds since the Unix epoch.
     pub(crate) since: i64,
     pub(crate) count: u64,
-    pub(crate) sentence: String,
+    #[serde(rename = "sentence")]
+    pub(crate) message: String,
 }
 
-/// A log directory.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
-#[serde(default)]
-pub(crate) struct Directory {
-    pub(crate) path: String,
-    pub(crate) free: u64,
-    pub(crate) size: u64,
-    /// Why it is out of use.
-    pub(crate) offline: Option<String>,
-}
-
-/// What a process uses.
+/// The resource usage of a node's process.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Process {
-    /// CPU time since its start, in seconds.
+    /// The CPU time since the process started.
     pub cpu_seconds: f64,
-    /// Resident memory.
+    /// The resident set size.
     pub resident_bytes: u64,
-    /// Address space.
+    /// The size of the virtual address space.
     pub virtual_bytes: u64,
-    /// Threads.
+    /// The number of threads.
     pub threads: u64,
-    /// Open descriptors.
+    /// The number of open file descriptors.
     pub descriptors: u64,
-    /// When it began, in milliseconds since 1970.
+    /// The start time of the process, in milliseconds since the Unix epoch.
     pub started: i64,
 }
 
-/// Looks at this node.
-pub(crate) fn look(broker: &Broker, host: &dyn Host) -> Node {
-    let troubles = broker.health_issues().into_iter().map(|trouble| Trouble {
-        cause: trouble.cause.name().to_owned(),
-        grave: trouble.is_critical(),
-        since: trouble.since.0,
-        count: trouble.count,
-        sentence: trouble.sentence,
+pub(crate) fn collect(broker: &Broker, host: &dyn Host) -> NodeReport {
+    let issues = broker.health_issues().into_iter().map(|issue| HealthIssue {
+        cause: issue.cause.name().to_owned(),
+        critical: issue.is_critical(),
+        since: issue.since.0,
+        count: issue.count,
+        message: issue.sentence,
     });
     let spaces = broker.disk_usage();
     let directories = broker.directories().iter().map(|directory| {
         let space = spaces.iter().find(|space| space.path == directory.path);
-        Directory {
+        LogDir {
             path: directory.path.display().to_string(),
             free: space.map_or(0, |space| space.available),
             size: space.map_or(0, |space| space.total),
-            offline: directory.offline().map(|why| why.to_string()),
+            offline: directory.offline().map(|reason| reason.to_string()),
         }
     });
-    Node {
+    NodeReport {
         version: env!("CARGO_PKG_VERSION").to_owned(),
         ready: host.is_ready(),
-        troubles: troubles.collect(),
+        health_issues: issues.collect(),
         directories: directories.collect(),
         process: host.process(),
         certificates: host.certificates(),

@@ -1,0 +1,222 @@
+//! The API's router and handlers, and the helpers that the handlers share.
+
+mod access;
+mod clients;
+mod group;
+mod groups;
+mod health;
+mod lag_causes;
+mod messages;
+mod nodes;
+mod overview;
+mod produce;
+mod session;
+mod topic;
+mod topics;
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use axum::http::StatusCode;
+use axum::http::request::Parts;
+use bytes::Bytes;
+use ottla_client::{Access, Cluster as Kafka, Target};
+use ottla_security::{Operation, Resource};
+use percent_encoding::percent_decode_str;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::Console;
+use crate::api::Page;
+use crate::audit::{self, Action, Outcome};
+use crate::auth::Caller;
+use crate::error::ApiError;
+use crate::transport::Dialer;
+
+/// The timeout of the handlers' Kafka client.
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The default number of rows in a page.
+const ROWS: usize = 50;
+const ROWS_MAX: usize = 500;
+
+/// A request to the API.
+pub(crate) struct Request {
+    peer: SocketAddr,
+    head: Parts,
+    /// The percent-decoded path segments after `/api/v1/`.
+    path: Vec<String>,
+    query: BTreeMap<String, String>,
+    body: Bytes,
+}
+
+/// A successful response, with its body as JSON text.
+pub(crate) struct Response {
+    pub(crate) body: String,
+    /// The Set-Cookie header.
+    pub(crate) cookie: Option<String>,
+}
+
+type Handled<T> = Result<T, ApiError>;
+
+/// An authenticated request, as a handler receives it.
+#[derive(Clone, Copy)]
+struct Context<'a> {
+    console: &'a Console,
+    caller: &'a Caller,
+    request: &'a Request,
+}
+
+/// Reports an action as failed if its request times out before the outcome is known.
+struct AuditGuard<'a>(Context<'a>, Option<Action<'a>>);
+
+impl AuditGuard<'_> {
+    fn report(&mut self, outcome: Outcome<'_>) {
+        if let Some(action) = self.1.take() {
+            audit::action(&self.0.console.cluster.broker, &self.0.caller.identity, action, outcome);
+        }
+    }
+}
+
+impl Drop for AuditGuard<'_> {
+    fn drop(&mut self) {
+        self.report(Outcome::Failed(
+            "the cluster did not respond in time; the change may still take effect",
+        ));
+    }
+}
+
+impl Request {
+    pub(crate) fn is_login(&self) -> bool {
+        self.head.method == "POST" && self.path == ["session"]
+    }
+
+    pub(crate) fn new(peer: SocketAddr, head: Parts, body: Bytes) -> Self {
+        let path = head.uri.path().trim_start_matches("/api/v1/").split('/');
+        let path = path.map(|part| percent_decode_str(part).decode_utf8_lossy().into_owned());
+        let query = head.uri.query().unwrap_or_default().as_bytes();
+        let query = form_urlencoded::parse(query).into_owned().collect();
+        let path = path.collect();
+        Self { peer, head, path, query, body }
+    }
+
+    fn param(&self, name: &str) -> Option<&str> {
+        self.query.get(name).map(String::as_str).filter(|text| !text.is_empty())
+    }
+
+    /// Parses a numeric query parameter; `None` if it is absent or empty.
+    fn number<T: std::str::FromStr>(&self, name: &str) -> Handled<Option<T>> {
+        let invalid =
+            |text: &str| ApiError::bad_request(format!("invalid {name}={text}: expected a number"));
+        self.param(name).map(|text| text.parse().map_err(|_| invalid(text))).transpose()
+    }
+
+    /// Parses the request body.
+    fn json<T: DeserializeOwned>(&self) -> Handled<T> {
+        serde_json::from_slice(&self.body)
+            .map_err(|error| ApiError::bad_request(format!("invalid request body: {error}")))
+    }
+}
+
+impl Context<'_> {
+    /// Connects a Kafka client that acts as the caller.
+    async fn kafka(&self) -> Handled<Kafka> {
+        let broker = &self.console.cluster.broker;
+        let dialer = Dialer {
+            broker: broker.clone(),
+            identity: self.caller.identity.clone(),
+            unsupported_peers: self.console.cluster.unsupported_peers.clone(),
+            may_use_node_identity: self.may(Operation::ClusterAction, Resource::Cluster),
+        };
+        let access = Access::with_connector(std::sync::Arc::new(dialer));
+        let target = Target {
+            brokers: vec![Dialer::bootstrap_address()],
+            timeout: TIMEOUT,
+            access: access.into(),
+            are_controllers: false,
+        };
+        Ok(Kafka::connect(target).await?)
+    }
+
+    fn may(&self, operation: Operation, resource: Resource<'_>) -> bool {
+        self.console.cluster.broker.may(&self.caller.identity, operation, resource)
+    }
+
+    fn check(&self, operation: Operation, resource: Resource<'_>) -> Handled<()> {
+        self.caller.check(&self.console.cluster.broker, operation, resource)
+    }
+
+    /// Runs a change if the caller has logged in, and audits its outcome.
+    async fn change<T>(
+        &self,
+        action: Action<'_>,
+        work: impl Future<Output = Handled<T>>,
+    ) -> Handled<T> {
+        let mut guard = AuditGuard(*self, Some(action));
+        let result = match self.caller.is_logged_in {
+            true => work.await,
+            false => {
+                let hint = self.console.authenticator.login_hint();
+                Err(ApiError::new(StatusCode::UNAUTHORIZED, format!("to make changes, {hint}")))
+            }
+        };
+        guard.report(match &result {
+            Ok(_) => Outcome::Succeeded,
+            Err(ApiError { status: StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN, message }) => {
+                Outcome::Denied(message)
+            }
+            Err(error) => Outcome::Failed(&error.message),
+        });
+        result
+    }
+
+    fn may_describe_topic(&self, topic: &str) -> bool {
+        self.may(Operation::Describe, Resource::Topic(topic))
+    }
+
+    /// Selects the items of the `from` and `limit` parameters, and converts only those to rows.
+    fn page<T, R>(&self, items: Vec<T>, row: impl FnMut(T) -> R) -> Handled<Page<R>> {
+        let total = items.len();
+        let from = self.request.number("from")?.unwrap_or(0_usize);
+        let limit = self.request.number("limit")?.unwrap_or(ROWS).min(ROWS_MAX);
+        Ok(Page { total, from, rows: items.into_iter().skip(from).take(limit).map(row).collect() })
+    }
+
+    /// Whether one of `texts` contains the `search` parameter, ignoring case. True if there is no search.
+    fn matches_search(&self, texts: &[&str]) -> bool {
+        let Some(needle) = self.request.param("search") else { return true };
+        let needle = needle.to_lowercase();
+        texts.iter().any(|text| text.to_lowercase().contains(&needle))
+    }
+}
+
+/// Authenticates a request and runs its handler. The session handler does its own authentication.
+pub(crate) async fn route(console: &Console, request: &Request) -> Handled<Response> {
+    let (method, path) = (request.head.method.as_str(), request.path.iter().map(String::as_str));
+    let path: Vec<&str> = path.collect();
+    if path == ["session"] {
+        return session::handle(console, request).await;
+    }
+    let caller = console.authenticator.authenticate(request.peer, &request.head)?;
+    let ctx = Context { console, caller: &caller, request };
+    let response = match (method, &path[..]) {
+        ("GET", ["overview"]) => overview::get(ctx).await.map(respond),
+        ("GET", ["topics"]) => topics::list(ctx).await.map(respond),
+        ("GET", ["topics", topic]) => topic::get(ctx, topic).await.map(respond),
+        ("GET", ["topics", topic, "messages"]) => messages::read(ctx, topic).await.map(respond),
+        ("POST", ["topics", topic, "messages"]) => produce::write(ctx, topic).await.map(respond),
+        ("GET", ["groups"]) => groups::list(ctx).await.map(respond),
+        ("GET", ["groups", group]) => group::get(ctx, group).await.map(respond),
+        ("POST", ["groups", group, "offsets"]) => group::reset(ctx, group).await.map(respond),
+        ("GET", ["nodes"]) => nodes::list(ctx).await.map(respond),
+        ("GET", ["clients"]) => clients::list(ctx).await.map(respond),
+        ("GET", ["access"]) => access::get(ctx).await.map(respond),
+        _ => Err(ApiError::not_found(&format!("{method} /api/v1/{}", path.join("/")))),
+    };
+    response.map_err(|error| caller.explain(error))
+}
+
+fn respond(body: impl Serialize) -> Response {
+    Response { body: serde_json::to_string(&body).unwrap_or_default(), cookie: None }
+}

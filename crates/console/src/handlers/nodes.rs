@@ -1,0 +1,63 @@
+//! `GET nodes`: the brokers with their resource usage and log directories.
+
+use std::collections::BTreeMap;
+
+use ottla_metadata::BrokerRegistration;
+use ottla_security::{Operation, Resource};
+
+use super::{Context, Handled};
+use crate::api::{Listener, Node, Page};
+use crate::cluster::{ReportError, Samples, rate};
+use crate::reports::node::NodeReport;
+
+/// Describes every registered broker. The caller must have Describe on the cluster.
+pub(super) fn rows(ctx: Context<'_>, samples: &Samples<NodeReport>) -> Vec<Node> {
+    let broker = &ctx.console.cluster.broker;
+    let image = broker.image();
+    let controller = broker.quorum.leader("").id;
+    let mut leader_counts = BTreeMap::new();
+    for (_, partition) in image.topics().flat_map(|topic| topic.partitions()) {
+        *leader_counts.entry(partition.leader).or_default() += 1;
+    }
+    let row = |registration: &BrokerRegistration| {
+        let id = registration.id;
+        let result = samples.latest.get(&id.0);
+        let report = result.and_then(|result| result.as_ref().ok());
+        let state = match result {
+            Some(Ok(report)) if !report.ready => "starting",
+            Some(Ok(_) | Err(ReportError::Unsupported)) => "up",
+            Some(Err(ReportError::Fenced)) | None => "down",
+            Some(Err(ReportError::Failed(_))) => "silent",
+        };
+        let interval = (samples.before.as_ref())
+            .and_then(|(old, seconds)| Some((report?, old.get(&id.0)?.as_ref().ok()?, *seconds)));
+        let listeners = registration.listeners.iter().cloned();
+        let listeners = listeners.map(|l| Listener { name: l.name, host: l.host, port: l.port });
+        Node {
+            id: id.0,
+            state: state.to_owned(),
+            is_ottla: !matches!(result, Some(Err(ReportError::Unsupported))),
+            is_controller: controller == id,
+            rack: registration.rack.clone(),
+            leader_count: leader_counts.get(&id).copied().unwrap_or(0),
+            listeners: listeners.collect(),
+            version: report.map(|report| report.version.clone()),
+            cpu: interval.map(|(now, then, seconds)| {
+                (now.process.cpu_seconds - then.process.cpu_seconds).max(0.0) / seconds.max(0.001)
+            }),
+            request_rate: interval
+                .and_then(|(now, then, seconds)| rate(now.requests, Some(then.requests), seconds)),
+            process: report.map(|report| report.process.clone()),
+            connections: report.map(|report| report.connections),
+            directories: report.map(|report| report.directories.clone()),
+            certificates: report.map(|report| report.certificates.clone()),
+        }
+    };
+    image.brokers().map(row).collect()
+}
+
+pub(super) async fn list(ctx: Context<'_>) -> Handled<Page<Node>> {
+    ctx.check(Operation::Describe, Resource::Cluster)?;
+    let rows = rows(ctx, &ctx.console.cluster.nodes().await);
+    Ok(Page { total: rows.len(), from: 0, rows })
+}

@@ -1,0 +1,59 @@
+//! `GET`, `POST` and `DELETE session`: the current session, login and logout.
+
+use axum::http::StatusCode;
+use serde::Deserialize;
+
+use super::{Handled, Request, Response, respond};
+use crate::Console;
+use crate::api::Session;
+use crate::error::ApiError;
+
+/// The body of a login: a username and password, or the node's token.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct LogIn {
+    user: String,
+    password: String,
+    token: String,
+}
+
+pub(super) async fn handle(console: &Console, request: &Request) -> Handled<Response> {
+    let (broker, authenticator) = (&console.cluster.broker, &console.authenticator);
+    let caller = authenticator.authenticate(request.peer, &request.head);
+    let set_cookie = |cookie| Ok(Response { body: "{}".to_owned(), cookie: Some(cookie) });
+    match request.head.method.as_str() {
+        "GET" => {
+            // A request with a foreign Host header gets no information; one that only lacks a login does.
+            let caller = match caller {
+                Err(error) if error.status == StatusCode::FORBIDDEN => return Err(error),
+                caller => caller.ok(),
+            };
+            Ok(respond(Session {
+                node: caller.as_ref().map(|_| broker.node_id().0),
+                cluster: caller.as_ref().map(|_| broker.cluster_id().to_owned()),
+                user: caller.as_ref().map(|caller| caller.identity.principal.to_string()),
+                may_view: caller.is_some(),
+                may_change: caller.is_some_and(|caller| caller.is_logged_in),
+                has_users: authenticator.has_users(),
+                login_hint: authenticator.login_hint(),
+            }))
+        }
+        "POST" => {
+            // A login needs no session, but must pass the Host and origin checks.
+            if let Err(error) = caller
+                && error.status != StatusCode::UNAUTHORIZED
+            {
+                return Err(error);
+            }
+            let LogIn { user, password, token } = request.json()?;
+            let address = request.peer.ip().to_canonical();
+            let cookie = match token.is_empty() {
+                false => authenticator.log_in_with_token(address, &token)?,
+                true => authenticator.log_in_with_password(address, &user, &password).await?,
+            };
+            set_cookie(cookie)
+        }
+        "DELETE" => set_cookie(authenticator.log_out(&request.head.headers)),
+        method => Err(ApiError::not_found(&format!("{method} /api/v1/session"))),
+    }
+}

@@ -1,0 +1,93 @@
+//! `GET topics`: the list of topics, from the metadata image and the brokers' reports.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use ottla_metadata::names::is_internal_topic;
+
+use super::health::{Degraded, degradation};
+use super::{Context, Handled};
+use crate::api::{Page, Topic, TopicRow};
+use crate::cluster::rate;
+use crate::error::ApiError;
+use crate::reports::topics::TopicStats;
+
+/// The topics that the caller may describe, sorted by name.
+pub(super) async fn visible(ctx: Context<'_>) -> Vec<Topic> {
+    let cluster = &ctx.console.cluster;
+    let samples = cluster.topics().await;
+    let groups = cluster.groups().await;
+    let mut group_counts: BTreeMap<&str, usize> = BTreeMap::new();
+    for topic in groups.latest.values().flatten().flatten().flat_map(|group| group.topics.keys()) {
+        *group_counts.entry(topic).or_default() += 1;
+    }
+    let image = cluster.broker.image();
+    let row = |topic: &ottla_metadata::TopicImage| {
+        let mut row = Topic {
+            name: topic.name.to_string(),
+            internal: is_internal_topic(&topic.name),
+            partitions: topic.partition_count(),
+            groups: group_counts.get(&*topic.name).copied().unwrap_or(0),
+            ..Topic::default()
+        };
+        for (_, partition) in topic.partitions() {
+            row.replicas = row.replicas.max(partition.replicas.len());
+            match degradation(&image, partition) {
+                Some(Degraded::Offline(_)) => row.offline += 1,
+                Some(Degraded::UnderReplicated(_)) => row.under_replicated += 1,
+                None => {}
+            }
+        }
+        for (node, topics) in &*samples.latest {
+            let Some(now) = topics.as_ref().ok().and_then(|topics| topics.get(&*topic.name)) else {
+                continue;
+            };
+            row.bytes += now.bytes;
+            let Some((before, seconds)) = &samples.before else { continue };
+            let before = before.get(node).and_then(|topics| topics.as_ref().ok());
+            // The counters of a topic that is missing from the earlier report started at zero.
+            let before = before.map(|topics| topics.get(&*topic.name).copied().unwrap_or_default());
+            let add = |sum: &mut Option<f64>, counter: fn(&TopicStats) -> u64| {
+                let rate = rate(counter(now), before.as_ref().map(counter), *seconds);
+                *sum = sum.map_or(rate, |sum| Some(sum + rate.unwrap_or(0.0)));
+            };
+            add(&mut row.traffic.records_in, |stats| stats.records_in);
+            add(&mut row.traffic.bytes_in, |stats| stats.bytes_in);
+            add(&mut row.traffic.bytes_out, |stats| stats.bytes_out);
+        }
+        row
+    };
+    image.topics().filter(|topic| ctx.may_describe_topic(&topic.name)).map(row).collect()
+}
+
+pub(super) async fn list(ctx: Context<'_>) -> Handled<Page<TopicRow>> {
+    let mut rows = visible(ctx).await;
+    let with_internal = ctx.request.param("internal") == Some("true");
+    rows.retain(|row| (with_internal || !row.internal) && ctx.matches_search(&[&row.name]));
+    let by = |rate: fn(&Topic) -> Option<f64>| {
+        move |a: &Topic, b: &Topic| rate(b).unwrap_or(0.0).total_cmp(&rate(a).unwrap_or(0.0))
+    };
+    match ctx.request.param("sort").unwrap_or("name") {
+        "name" => {}
+        "partitions" => rows.sort_by_key(|row| Reverse(row.partitions)),
+        "bytes" => rows.sort_by_key(|row| Reverse(row.bytes)),
+        "records_in" => rows.sort_by(by(|row| row.traffic.records_in)),
+        "bytes_in" => rows.sort_by(by(|row| row.traffic.bytes_in)),
+        "bytes_out" => rows.sort_by(by(|row| row.traffic.bytes_out)),
+        "readers" => rows.sort_by_key(|row| Reverse(row.groups)),
+        "lacking" => rows.sort_by_key(|row| Reverse(row.offline * 1000 + row.under_replicated)),
+        other => return Err(ApiError::bad_request(format!("unknown sort column {other}"))),
+    }
+    let broker = &ctx.console.cluster.broker;
+    let (image, config) = (broker.image(), broker.config());
+    ctx.page(rows, |topic| {
+        let settings = ottla_broker::log::topic_config::config(&image, &config, &topic.name);
+        TopicRow {
+            topic,
+            retention_ms: settings.retention_ms,
+            retention_bytes: settings.retention_bytes,
+            compacts: settings.compact,
+            deletes: settings.delete,
+        }
+    })
+}

@@ -1,0 +1,67 @@
+//! Reports: the data that only one node has. A console sends a [`Query`] to each broker, including its own,
+//! and gets the report as JSON.
+//!
+//! Nodes of adjacent releases query each other during a rolling upgrade. A report may gain fields, but the
+//! JSON names of queries and fields must not change or disappear.
+
+pub(crate) mod clients;
+pub(crate) mod groups;
+pub(crate) mod node;
+pub(crate) mod positions;
+pub(crate) mod topics;
+
+use std::net::SocketAddr;
+
+use bytes::Bytes;
+use ottla_broker::Broker;
+use serde::{Deserialize, Serialize};
+
+pub use node::Process;
+
+/// The information about the server process that the console needs and the broker does not have.
+pub trait Host: Send + Sync + 'static {
+    /// Whether the node is ready to serve clients.
+    fn is_ready(&self) -> bool;
+
+    /// The resource usage of the process.
+    fn process(&self) -> Process;
+
+    /// The days until each listener's certificate expires, by listener name.
+    fn certificates(&self) -> Vec<(String, i64)>;
+
+    /// Whether the process that connects from `peer` to the local `port` runs as root or as this node's user.
+    fn is_own_user(&self, _peer: SocketAddr, _port: u16) -> bool {
+        false
+    }
+}
+
+/// A request for one of a node's reports. The variant names are part of the wire format.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) enum Query {
+    /// The node's health and resource usage.
+    Node,
+    /// The size and traffic of the node's replicas, by topic.
+    Topics,
+    /// The groups that the node coordinates.
+    Groups,
+    /// The commit times of the offsets of a group that the node coordinates.
+    Commits(String),
+    /// The node's open connections.
+    Clients,
+    /// The offsets of partitions that the node leads.
+    Positions(Vec<positions::PartitionOffset>),
+}
+
+/// Returns the report for a JSON query from a console; `None` if this release does not know the query.
+#[must_use]
+pub fn handle_query(broker: &Broker, host: &dyn Host, query: &[u8]) -> Option<Bytes> {
+    let report = match serde_json::from_slice(query).ok()? {
+        Query::Node => serde_json::to_vec(&node::collect(broker, host)),
+        Query::Topics => serde_json::to_vec(&topics::collect(broker)),
+        Query::Groups => serde_json::to_vec(&groups::collect(broker)),
+        Query::Commits(group) => serde_json::to_vec(&groups::commits(broker, &group)),
+        Query::Clients => serde_json::to_vec(&clients::collect(broker)),
+        Query::Positions(targets) => serde_json::to_vec(&positions::collect(broker, &targets)),
+    };
+    report.ok().map(Bytes::from)
+}

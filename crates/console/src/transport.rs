@@ -1,0 +1,257 @@
+//! Sends Kafka requests in the name of a console user.
+//!
+//! Requests for this node are handled in process, as if they came over a connection that the user had
+//! authenticated. Requests for other nodes travel in an Envelope with the user's principal. The brokers'
+//! handlers therefore apply the ACLs, and the console cannot forget a check.
+
+use std::fmt;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::{BufMut, Bytes, BytesMut};
+use ottla_broker::wait::Wake;
+use ottla_broker::{
+    Broker, CallError, Connection, ConnectionInfo, Endpoint, ForwardedClient, INSIDE, Listener,
+    ListenerKind, Part, Response,
+};
+use ottla_client::Address;
+use ottla_client::failure::{Failure, Outcome};
+use ottla_client::transport::{Connector, ResponseFuture, Transport};
+use ottla_protocol::ErrorCode;
+use ottla_protocol::frame::decode_response;
+use ottla_protocol::ids::BrokerId;
+use ottla_protocol::messages::EnvelopeRequest;
+use tokio::sync::{Notify, oneshot};
+
+use crate::unsupported_peers::UnsupportedPeers;
+
+/// How long another node may take to respond.
+pub(crate) const PEER_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// The host in the address of the local connection. Its port is 0, which no real listener has.
+const LOCAL_HOST: &str = "this-node";
+
+/// Opens the Kafka client's connections for one user.
+#[derive(Clone)]
+pub(crate) struct Dialer {
+    pub(crate) broker: Arc<Broker>,
+    pub(crate) identity: ForwardedClient,
+    pub(crate) unsupported_peers: Arc<UnsupportedPeers>,
+    /// Whether requests to unsupported peers, which reject the Envelope, may be sent with this node's own
+    /// identity. That bypasses the user's ACLs, so it requires ClusterAction.
+    pub(crate) may_use_node_identity: bool,
+}
+
+impl Dialer {
+    /// The bootstrap address, which resolves to the local connection.
+    pub(crate) fn bootstrap_address() -> Address {
+        Address { host: LOCAL_HOST.to_owned(), port: 0 }
+    }
+
+    /// Connects to this node. Metadata responses on the connection have the inter-broker listener's
+    /// addresses.
+    fn local(&self) -> LocalConnection {
+        let name = self.broker.config().inter_broker_listener().to_owned();
+        let advertised = Some(Endpoint { host: LOCAL_HOST.to_owned(), port: 0 });
+        let kind = ListenerKind::Broker;
+        LocalConnection::new(
+            &self.broker,
+            &self.identity,
+            Listener { name, kind, advertised, port: 0, gateway: None, sasl: None },
+        )
+    }
+
+    /// The broker whose inter-broker listener advertises `address`.
+    fn node(&self, address: &Address) -> Option<BrokerId> {
+        let (image, config) = (self.broker.image(), self.broker.config());
+        let has_address = |broker: &&ottla_metadata::BrokerRegistration| {
+            let listener = broker.listener(config.inter_broker_listener());
+            listener.is_some_and(|l| (&l.host, l.port) == (&address.host, address.port))
+        };
+        image.brokers().find(has_address).map(|broker| broker.id)
+    }
+}
+
+impl fmt::Debug for Dialer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Dialer").field("identity", &self.identity).finish_non_exhaustive()
+    }
+}
+
+impl Connector for Dialer {
+    fn dial(&self, address: &Address) -> Box<dyn Transport> {
+        match self.node(address) {
+            Some(node) if node != self.broker.node_id() => {
+                Box::new(PeerConnection { dialer: self.clone(), node })
+            }
+            _ => Box::new(self.local()),
+        }
+    }
+}
+
+/// An in-process connection to this node's broker.
+pub(crate) struct LocalConnection {
+    broker: Arc<Broker>,
+    connection: Connection,
+    notifier: Arc<Notifier>,
+}
+
+#[derive(Default)]
+struct Notifier(Notify);
+
+impl Wake for Notifier {
+    fn wake(&self) {
+        self.0.notify_one();
+    }
+}
+
+impl LocalConnection {
+    pub(crate) fn new(
+        broker: &Arc<Broker>,
+        identity: &ForwardedClient,
+        listener: Listener,
+    ) -> Self {
+        let info = ConnectionInfo {
+            id: INSIDE,
+            peer: SocketAddr::new(identity.address, 0),
+            local: SocketAddr::new(identity.address, 0),
+            listener: Arc::new(listener),
+            principal: identity.principal.clone(),
+            is_by_token: identity.is_by_token,
+            software: Default::default(),
+            broker: Default::default(),
+            trail: Default::default(),
+        };
+        let notifier = Arc::new(Notifier::default());
+        let connection = Connection::new(Arc::clone(broker), info, Arc::clone(&notifier) as _);
+        Self { broker: Arc::clone(broker), connection, notifier }
+    }
+
+    /// Sends a request and returns its response. Neither frame has a size prefix.
+    pub(crate) async fn round_trip(&mut self, frame: Bytes) -> Outcome<Bytes> {
+        while !self.connection.ready_for_frame() {
+            self.wait().await?;
+        }
+        self.connection.frame(frame, self.broker.env().now());
+        loop {
+            if let Some(response) = self.connection.take_response() {
+                return flatten(response);
+            }
+            self.wait().await?;
+        }
+    }
+
+    async fn wait(&mut self) -> Outcome {
+        if let Some(reason) = self.connection.should_close() {
+            return Err(Failure::Failed(reason.to_owned()));
+        }
+        let left = self.connection.deadline().since(self.broker.env().monotonic());
+        // The deadline may be infinite, which a timer cannot represent.
+        let _ = tokio::time::timeout(left.min(PEER_TIMEOUT), self.notifier.0.notified()).await;
+        self.connection.poll(self.broker.env().now());
+        Ok(())
+    }
+}
+
+impl Drop for LocalConnection {
+    fn drop(&mut self) {
+        self.connection.closed(self.broker.env().now());
+    }
+}
+
+impl fmt::Debug for LocalConnection {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("LocalConnection")
+    }
+}
+
+impl Transport for LocalConnection {
+    fn request(&mut self, frame: Bytes) -> ResponseFuture<'_> {
+        Box::pin(self.round_trip(frame))
+    }
+}
+
+/// Copies a response into one buffer without the size prefix, reading its records from the log.
+fn flatten(response: Response) -> Outcome<Bytes> {
+    let mut bytes = BytesMut::new();
+    for part in response.parts {
+        match part {
+            Part::Bytes(part) => bytes.extend_from_slice(&part),
+            Part::Slice(slice) => {
+                let read = slice.read().map_err(|error| Failure::Failed(error.to_string()))?;
+                if !slice.is_intact() {
+                    let reason = "the log was truncated during the read; try again";
+                    return Err(Failure::Failed(reason.to_owned()));
+                }
+                bytes.extend_from_slice(&read);
+            }
+        }
+    }
+    Ok(bytes.freeze().split_off(4))
+}
+
+/// A connection to another broker, over this node's inter-broker channel.
+#[derive(Debug)]
+struct PeerConnection {
+    dialer: Dialer,
+    node: BrokerId,
+}
+
+impl PeerConnection {
+    async fn round_trip(&mut self, frame: Bytes) -> Outcome<Bytes> {
+        let Dialer { broker, identity, unsupported_peers, may_use_node_identity } = &self.dialer;
+        let node = self.node;
+        let unreachable =
+            |error| Failure::Unreachable(format!("failed to query node {node}: {error}"));
+        let no_response = |_| Err(CallError::NoAnswer(format!("node {node} did not respond")));
+        if !unsupported_peers.contains(broker, node) {
+            let (sender, response) = oneshot::channel();
+            broker.forward_to_broker(node, identity, frame.clone(), PEER_TIMEOUT, |response| {
+                let _ = sender.send(response);
+            });
+            match response.await.unwrap_or_else(no_response) {
+                Ok(response) => return open_envelope(response),
+                Err(CallError::Disconnected(_)) => unsupported_peers.insert(broker, node),
+                Err(error) => return Err(unreachable(error)),
+            }
+        }
+        if !may_use_node_identity {
+            return Err(Failure::Access(format!(
+                "node {node} runs Apache Kafka or another Ottla release: the console cannot check \
+                 its ACLs, so only administrators may query it"
+            )));
+        }
+        let (sender, response) = oneshot::channel();
+        let mut sized = BytesMut::with_capacity(frame.len() + 4);
+        sized.put_u32(u32::try_from(frame.len()).unwrap_or(u32::MAX));
+        sized.extend_from_slice(&frame);
+        broker.send_to_node(node, sized.freeze(), PEER_TIMEOUT, |response| {
+            let _ = sender.send(response);
+        });
+        response.await.unwrap_or_else(no_response).map_err(unreachable)
+    }
+}
+
+/// Extracts the inner response from an Envelope response.
+pub(crate) fn open_envelope(response: Bytes) -> Outcome<Bytes> {
+    let version = *<EnvelopeRequest as ottla_protocol::codec::Message>::VERSIONS.end();
+    let (_, envelope) = decode_response::<EnvelopeRequest>(response, version)
+        .map_err(|error| Failure::Failed(error.to_string()))?;
+    if envelope.error_code != 0 {
+        let code =
+            ErrorCode::from_code(envelope.error_code).unwrap_or(ErrorCode::UnknownServerError);
+        return Err(Failure::Failed(format!(
+            "another node rejected the forwarded request: {code}"
+        )));
+    }
+    envelope
+        .response_data
+        .ok_or_else(|| Failure::Failed("another node sent an empty response".to_owned()))
+}
+
+impl Transport for PeerConnection {
+    fn request(&mut self, frame: Bytes) -> ResponseFuture<'_> {
+        Box::pin(self.round_trip(frame))
+    }
+}
