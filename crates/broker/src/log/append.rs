@@ -1,4 +1,4 @@
-//! A client's batch on its way into a partition: validated, appended, counted.
+//! Validates produced batches, appends them to their partition and updates the traffic metrics.
 
 use std::sync::Arc;
 
@@ -8,27 +8,27 @@ use ottla_replication::partition::{AppendOutcome, Partition, PartitionError};
 use ottla_runtime::Runtime;
 use ottla_storage::{ProduceError, ProduceRules, ValidatedBatch, VerificationGuard, validate};
 
-use super::LogManager;
-use crate::log::LogJob;
+use super::{LogJob, LogManager};
 
-/// A batch was refused.
+/// The reason why a batch was not appended.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Failure {
-    /// It must not be in the log.
+    /// The batch failed validation.
     #[error(transparent)]
     Invalid(ProduceError),
-    /// The partition cannot take it now.
+    /// The partition rejected the append.
     #[error(transparent)]
-    Refused(PartitionError),
+    Rejected(PartitionError),
 }
 
-/// The decompressed bytes that one request or burst may validate on its network thread: some tens of milliseconds.
+/// The decompressed bytes that a request or burst may validate on its network thread (tens of milliseconds).
 const INLINE_INFLATED_BYTES_MAX: u64 = 64 << 20;
 
 /// Validates the batches of one request or burst.
 ///
-/// A megabyte of zstd can decompress to gigabytes. Once the batches exceed [`INLINE_INFLATED_BYTES_MAX`], other threads
-/// take over this thread's connections. The result is the same either way, and so is the order of the batches.
+/// A megabyte of zstd can decompress to gigabytes. Once the batches exceed [`INLINE_INFLATED_BYTES_MAX`],
+/// other threads take over this thread's connections. The result is the same either way, and so is the order
+/// of the batches.
 #[derive(Default)]
 pub(crate) struct BatchValidator {
     inflated_bytes: u64,
@@ -37,36 +37,37 @@ pub(crate) struct BatchValidator {
 impl BatchValidator {
     fn validate<'a>(
         &mut self,
-        env: &dyn Runtime,
+        runtime: &dyn Runtime,
         bytes: &'a [u8],
         rules: &ProduceRules,
         now: Now,
     ) -> Result<ValidatedBatch<'a>, ProduceError> {
-        let rules = &within_memory(rules, env);
-        let left = INLINE_INFLATED_BYTES_MAX.saturating_sub(self.inflated_bytes);
-        if left > 0 {
-            let inflated_bytes_max = rules.inflated_bytes_max.min(left);
+        let rules = &within_memory(rules, runtime);
+        let remaining = INLINE_INFLATED_BYTES_MAX.saturating_sub(self.inflated_bytes);
+        if remaining > 0 {
+            let inflated_bytes_max = rules.inflated_bytes_max.min(remaining);
             let result = validate(bytes, &ProduceRules { inflated_bytes_max, ..*rules }, now);
-            // A rejected batch does not report what it cost.
-            self.inflated_bytes += result.as_ref().map_or(left, ValidatedBatch::inflated_bytes);
+            // The decompressed size of a rejected batch is unknown, so it uses up the remaining budget.
+            self.inflated_bytes +=
+                result.as_ref().map_or(remaining, ValidatedBatch::inflated_bytes);
             if !matches!(result, Err(ProduceError::Records(RecordError::InflatedTooLarge { .. }))) {
                 return result;
             }
         }
         let mut result = Err(ProduceError::NoBatch);
-        env.run_blocking(&mut || result = validate(bytes, rules, now));
+        runtime.run_blocking(&mut || result = validate(bytes, rules, now));
         result
     }
 }
 
-/// Lowers the default decompression limit to what the node can hold: the cleaner and ListOffsets read whole records.
-fn within_memory(rules: &ProduceRules, env: &dyn Runtime) -> ProduceRules {
+/// Caps the default decompression limit by the node's memory: the cleaner and ListOffsets read whole records.
+fn within_memory(rules: &ProduceRules, runtime: &dyn Runtime) -> ProduceRules {
     /// Kafka's default of `max.decompressed.message.bytes`.
     const DEFAULT: u64 = i32::MAX as u64 - 8;
     if rules.inflated_bytes_max != DEFAULT {
         return *rules;
     }
-    let fits = (env.memory().request_bytes() as u64).max(rules.max_message_bytes.into());
+    let fits = (runtime.memory().request_bytes() as u64).max(rules.max_message_bytes.into());
     ProduceRules { inflated_bytes_max: fits.min(DEFAULT), ..*rules }
 }
 
@@ -82,23 +83,25 @@ impl LogManager {
         validator.validate(&*self.runtime, bytes, rules, now)
     }
 
-    /// Appends a batch as a Produce request of this version brings it.
+    /// Validates and appends a batch, under the rules of Produce version `version`.
     pub(crate) fn append_batch(
         &self,
         validator: &mut BatchValidator,
         partition: &Arc<Partition>,
-        (bytes, version, guard): (&[u8], i16, Option<VerificationGuard>),
+        bytes: &[u8],
+        version: i16,
+        guard: Option<VerificationGuard>,
         now: Now,
     ) -> Result<AppendOutcome, Failure> {
         let rules = partition.produce_rules(version);
         let batch =
             validator.validate(&*self.runtime, bytes, &rules, now).map_err(Failure::Invalid)?;
-        let outcome = partition.append(&batch, guard, now).map_err(Failure::Refused)?;
+        let outcome = partition.append(&batch, guard, now).map_err(Failure::Rejected)?;
         self.after_append(partition, bytes.len(), &outcome);
         Ok(outcome)
     }
 
-    /// Counts a batch of `bytes`, and submits the flush that it needs.
+    /// Adds an appended batch of `bytes` to the traffic metrics, and submits a flush if it needs one.
     pub(crate) fn after_append(
         &self,
         partition: &Arc<Partition>,

@@ -1,5 +1,4 @@
-//! Tells the controller in which directories the replicas of this broker are (KIP-858), and which
-//! directories get no new ones (KIP-1066).
+//! Reports the replicas' log directories (KIP-858) and the cordoned directories (KIP-1066) to the controller.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,14 +19,14 @@ use super::LogManager;
 /// The backoff after a failed AssignReplicasToDirs request, in milliseconds.
 const RETRY_BACKOFF_MS: i64 = 500;
 
-/// Sends AssignReplicasToDirs until it succeeds: without the assignment, the controller cannot tell which leaderships
-/// to move when a directory fails.
+/// Sends AssignReplicasToDirs until it succeeds: without the assignment, the controller cannot tell which
+/// leaderships to move when a directory fails.
 #[derive(Default)]
-pub(crate) struct Assignments {
+pub(super) struct Assignments {
     retry: Arc<Mutex<Option<Retry>>>,
 }
 
-/// The topics of failed requests.
+/// The topics of failed requests, and the time to retry them.
 struct Retry {
     at: Monotonic,
     topics: BTreeSet<Uuid>,
@@ -37,19 +36,19 @@ impl Assignments {
     fn send(&self, logs: &LogManager, request: AssignReplicasToDirsRequest) {
         let topics = request.directories.iter().flat_map(|directory| &directory.topics);
         let topics: Vec<_> = topics.map(|topic| topic.topic_id).collect();
-        let (retry, env) = (Arc::clone(&self.retry), Arc::clone(&logs.runtime));
-        logs.controller.send_command(env.now(), Command::AssignReplicasToDirs(request)).on_complete(move |result| {
-            // An error for one partition is final: it was deleted or reassigned.
-            if !matches!(result, Ok(Response::AssignReplicasToDirs(done)) if done.error_code == 0) {
-                let at = env.monotonic().plus_millis(RETRY_BACKOFF_MS);
+        let (retry, runtime) = (Arc::clone(&self.retry), Arc::clone(&logs.runtime));
+        logs.controller.send_command(runtime.now(), Command::AssignReplicasToDirs(request)).on_complete(move |result| {
+            // A partition-level error is not retried: the partition was deleted or reassigned.
+            if !matches!(result, Ok(Response::AssignReplicasToDirs(response)) if response.error_code == 0) {
+                let at = runtime.monotonic().plus_millis(RETRY_BACKOFF_MS);
                 retry.lock().get_or_insert(Retry { at, topics: BTreeSet::new() }).topics.extend(topics);
-                env.schedule(at);
+                runtime.schedule(at);
             }
         });
     }
 
-    /// Retries with the replicas' current directories. Returns when to be called again.
-    pub(crate) fn tick(&self, logs: &LogManager, now: Monotonic) -> Monotonic {
+    /// Retries failed requests with the replicas' current directories. Returns the time of the next retry.
+    pub(super) fn tick(&self, logs: &LogManager, now: Monotonic) -> Monotonic {
         let due = self.retry.lock().take_if(|retry| retry.at <= now);
         if let Some(Retry { topics, .. }) = due {
             let image = logs.cache.image();
@@ -60,7 +59,7 @@ impl Assignments {
 }
 
 impl LogManager {
-    /// Tells the directories of the replicas of these topics, where the metadata names others.
+    /// Sends AssignReplicasToDirs for the replicas of these topics whose directory differs from the metadata.
     pub(crate) fn assign_directories<'a>(
         &self,
         image: &Image,
@@ -71,7 +70,7 @@ impl LogManager {
         }
         let mut by_directory: BTreeMap<Uuid, Vec<TopicData>> = BTreeMap::new();
         for topic in topics {
-            for (directory_id, partitions) in self.misplaced(topic) {
+            for (directory_id, partitions) in self.unreported_replicas(topic) {
                 let topic = TopicData { topic_id: topic.id, partitions, ..TopicData::default() };
                 by_directory.entry(directory_id).or_default().push(topic);
             }
@@ -90,31 +89,31 @@ impl LogManager {
         self.assignments.send(self, request);
     }
 
-    /// The replicas of a topic here of which the metadata names another directory, by directory.
-    fn misplaced(&self, topic: &TopicImage) -> BTreeMap<Uuid, Vec<PartitionData>> {
-        let mut found: BTreeMap<Uuid, Vec<PartitionData>> = BTreeMap::new();
+    /// Returns a topic's local replicas whose directory differs from the metadata, grouped by directory.
+    fn unreported_replicas(&self, topic: &TopicImage) -> BTreeMap<Uuid, Vec<PartitionData>> {
+        let mut by_directory: BTreeMap<Uuid, Vec<PartitionData>> = BTreeMap::new();
         for (index, partition) in topic.partitions() {
-            let Some(named) = partition.directory_of(self.cache.node_id()) else { continue };
-            let is_at = || Some(self.partitions.get(topic.id, index.0)?.directory().id);
-            let wanted = self.moves.assigned((topic.id, index)).or_else(is_at);
-            if let Some(wanted) = wanted.filter(|wanted| *wanted != named) {
+            let Some(assigned) = partition.directory_of(self.cache.node_id()) else { continue };
+            let current = || Some(self.partitions.get(topic.id, index.0)?.directory().id);
+            let actual = self.moves.assigned((topic.id, index)).or_else(current);
+            if let Some(actual) = actual.filter(|actual| *actual != assigned) {
                 let data = PartitionData { partition_index: index.0, ..PartitionData::default() };
-                found.entry(wanted).or_default().push(data);
+                by_directory.entry(actual).or_default().push(data);
             }
         }
-        found
+        by_directory
     }
 
-    /// Whether the directory gets no new replicas.
+    /// Whether `cordoned.log.dirs` excludes the directory from new replicas.
     pub(crate) fn is_cordoned(&self, directory: &Directory) -> bool {
         let config = self.cache.config();
         let cordoned = config.get(keys::CORDONED_LOG_DIRS);
         cordoned.iter().any(|path| path == "*" || *directory.path == *path.as_str())
     }
 
-    /// The directories that get no new replicas, if the controller knows of others.
+    /// Returns the cordoned directories, if they differ from those in the broker's registration.
     pub(crate) fn unreported_cordoned_dirs(&self, image: &Image) -> Option<Vec<Uuid>> {
-        let known =
+        let reported =
             image.broker(self.cache.node_id())?.cordoned_dirs.as_deref().unwrap_or_default();
         let cordoned = self
             .directories
@@ -122,6 +121,6 @@ impl LogManager {
             .filter(|dir| dir.holds_replicas() && is_directory_id(dir.id) && self.is_cordoned(dir));
         let mut ids: Vec<_> = cordoned.map(|directory| directory.id).collect();
         ids.sort_unstable();
-        (ids != known && image.metadata_version().has_cordoned_dirs()).then_some(ids)
+        (ids != reported && image.metadata_version().has_cordoned_dirs()).then_some(ids)
     }
 }

@@ -1,4 +1,4 @@
-//! Checkpoint files: recovery points, high watermarks and log start offsets, per directory.
+//! Writes each log directory's checkpoint files, and closes its logs at shutdown.
 
 use std::sync::Arc;
 
@@ -10,15 +10,15 @@ use ottla_storage::{StorageError, checkpoint};
 
 use super::LogManager;
 
-/// How long a stop syncs one log after the other, in milliseconds: a supervisor may end the process some
-/// seconds after it asked for the stop.
-const CLOSE_MS: i64 = 4000;
+/// The time limit for syncing a directory's logs one by one at shutdown: a supervisor may kill the process a
+/// few seconds after its stop signal.
+const CLOSE_TIMEOUT_MS: i64 = 4000;
 
 impl LogManager {
-    /// Writes `replication-offset-checkpoint` in every directory where one moved.
+    /// Writes `replication-offset-checkpoint` in every directory where a high watermark changed.
     pub(crate) fn checkpoint_high_watermarks(&self) {
-        let moved = |directory: &Directory| directory.changed.take_high_watermarks();
-        for directory in self.directories.iter().filter(|directory| moved(directory)) {
+        let has_changed = |directory: &Directory| directory.changed.take_high_watermarks();
+        for directory in self.directories.iter().filter(|directory| has_changed(directory)) {
             let _writing = directory.checkpoints.lock();
             let name = checkpoint::HIGH_WATERMARK;
             if self.write_checkpoint(directory, name, |p| Some(p.high_watermark())).is_none() {
@@ -27,8 +27,7 @@ impl LogManager {
         }
     }
 
-    /// Writes `recovery-point-offset-checkpoint` and `log-start-offset-checkpoint` in every directory
-    /// where one moved.
+    /// Writes the recovery point and log start offset checkpoints in every directory where they changed.
     pub(crate) fn checkpoint_recovery_points(&self) {
         self.directories.iter().for_each(|directory| self.checkpoint_logs(directory));
     }
@@ -46,7 +45,7 @@ impl LogManager {
         if directory.changed.take_recovery_points() {
             let point = |partition: &Partition| Some(partition.recovery_point());
             match self.write_checkpoint(directory, checkpoint::RECOVERY_POINT, point) {
-                Some(said) => said.iter().for_each(|(p, offset)| p.checkpointed(*offset)),
+                Some(offsets) => offsets.iter().for_each(|(p, offset)| p.checkpointed(*offset)),
                 None => {
                     directory.changed.recovery_point();
                     is_written = false;
@@ -58,10 +57,9 @@ impl LogManager {
         }
     }
 
-    /// Before a log is made: checkpoints must not name a deleted partition that was called the same,
-    /// or a start after a crash takes its log start for the new one's, and the records below it for
-    /// deleted. Returns whether they do not.
-    pub(crate) fn forget_checkpoints(
+    /// Removes a deleted partition's checkpoint entries before its name is reused; otherwise crash recovery
+    /// would apply its log start offset to the new log and hide records. Returns whether they are gone.
+    pub(super) fn purge_checkpoints(
         &self,
         directory: &Arc<Directory>,
         name: &(ByteString, PartitionIndex),
@@ -69,13 +67,13 @@ impl LogManager {
         if directory.checkpoints.lock().contains(name) {
             self.checkpoint_high_watermarks();
             self.checkpoint_logs(directory);
-            self.forget_cleaned();
+            self.prune_cleaner_state();
         }
         !directory.checkpoints.lock().contains(name)
     }
 
-    /// Writes one checkpoint of one directory. Returns what it says, `None` if it was not written.
-    pub(crate) fn write_checkpoint(
+    /// Writes one checkpoint file of a directory. Returns the open logs' offsets; `None` if it failed.
+    pub(super) fn write_checkpoint(
         &self,
         directory: &Arc<Directory>,
         name: &str,
@@ -85,19 +83,19 @@ impl LogManager {
             return None;
         }
         let all = self.partitions.all().into_iter();
-        let here = all.filter(|partition| partition.directory().id == directory.id);
-        let said: Vec<_> = here.filter_map(|p| offset(&p).map(|offset| (p, offset))).collect();
-        let entries = said.iter().map(|(p, offset)| (&*p.name.topic, p.name.index, *offset));
+        let local = all.filter(|partition| partition.directory().id == directory.id);
+        let offsets: Vec<_> = local.filter_map(|p| offset(&p).map(|offset| (p, offset))).collect();
+        let entries = offsets.iter().map(|(p, offset)| (&*p.name.topic, p.name.index, *offset));
         let postponed = self.postponed.names(&self.cache.image());
         let mut all = self.directories.iter().zip(&self.recovery);
-        let recovery = all.find(|(other, _)| other.id == directory.id).map(|(_, left)| left);
-        // A log that could not be opened yet keeps its entry, or its deleted records would return.
-        let kept = postponed.iter().filter_map(|(topic, index)| {
+        let recovery = all.find(|(other, _)| other.id == directory.id).map(|(_, state)| state);
+        // A log that is not open yet keeps its entry; otherwise its deleted records would reappear.
+        let retained = postponed.iter().filter_map(|(topic, index)| {
             Some((&**topic, *index, recovery?.entry(name, topic, *index)?))
         });
-        let entries: Vec<_> = entries.chain(kept).collect();
+        let entries: Vec<_> = entries.chain(retained).collect();
         match checkpoint::write(self.disk(), &directory.path, name, entries) {
-            Ok(()) => Some(said),
+            Ok(()) => Some(offsets),
             Err(error) => {
                 checkpoint_failed(directory, &error);
                 None
@@ -106,22 +104,22 @@ impl LogManager {
     }
 
     /// Closes every log and writes the checkpoints.
-    pub(crate) fn close_partitions(&self, now: Now) {
+    pub(super) fn close_partitions(&self, now: Now) {
         let all = self.partitions.all();
         let postponed = self.postponed.names(&self.cache.image());
         for directory in &self.directories {
-            let is_here = |(topic, index): &(Arc<str>, PartitionIndex)| {
+            let is_local = |(topic, index): &(Arc<str>, PartitionIndex)| {
                 self.disk()
                     .exists(&directory.path.join(log_dir_name(topic, *index)))
                     .unwrap_or(true)
             };
-            if postponed.iter().any(is_here) {
-                // That log was never recovered.
+            if postponed.iter().any(is_local) {
+                // A postponed log was never recovered, so the next start must recover this directory.
                 directory.leave_unclean();
             }
-            let here: Vec<_> = all.iter().filter(|p| p.directory().id == directory.id).collect();
+            let local: Vec<_> = all.iter().filter(|p| p.directory().id == directory.id).collect();
             if directory.offline().is_none()
-                && let Err(error) = self.close_together(directory, &here, now)
+                && let Err(error) = self.close_together(directory, &local, now)
             {
                 if error.is_fatal() {
                     directory.take_offline(&error.to_string());
@@ -132,7 +130,7 @@ impl LogManager {
                     directory.leave_unclean();
                 }
             }
-            // A clean stop leaves them, whatever moved.
+            // A clean shutdown writes every checkpoint, changed or not.
             directory.changed.everything();
         }
         self.checkpoint_high_watermarks();
@@ -163,15 +161,15 @@ impl LogManager {
             }
             return Ok(());
         }
-        let end = self.runtime.monotonic().plus_millis(CLOSE_MS);
-        for (at, (partition, _)) in open.iter().enumerate() {
-            if self.runtime.monotonic() >= end {
+        let deadline = self.runtime.monotonic().plus_millis(CLOSE_TIMEOUT_MS);
+        for (synced, (partition, _)) in open.iter().enumerate() {
+            if self.runtime.monotonic() >= deadline {
                 directory.leave_unclean();
                 tracing::warn!(
                     "timed out syncing {}: {} of {} logs were synced; the next start recovers the \
                      others",
                     directory.path.display(),
-                    at,
+                    synced,
                     open.len()
                 );
                 break;
@@ -181,7 +179,7 @@ impl LogManager {
         Ok(())
     }
 
-    /// Marks the directories clean: the last thing that is written.
+    /// Writes the clean shutdown markers and unlocks the directories. This must be the last write.
     pub(crate) fn close_directories(&self) {
         let Some(mut dirs) = self.dirs.lock().take() else { return };
         for directory in &self.directories {

@@ -1,35 +1,29 @@
-//! Log compaction over all partitions: one log at a time, the one with most to gain first, in small
-//! steps on the background lane, so that deletes and checkpoints get their turn.
+//! The log cleaner. It compacts one log at a time, the dirtiest first, in small steps on the background
+//! queue, so that deletions and checkpoints can run in between.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ottla_config::{BrokerConfig, TopicConfig, keys};
-use ottla_protocol::Uuid;
-use ottla_protocol::ids::{Now, Offset, PartitionIndex};
-use ottla_replication::partition::{Partition, PartitionError};
+use ottla_protocol::ids::{Now, Offset};
+use ottla_replication::partition::{Partition, PartitionError, PartitionId};
+use ottla_runtime::MemoryPlan;
 use ottla_storage::{
     CleanError, CleanProgress, CleanRules, CleanWork, Cleanable, Cleaning, DeleteWork, Installing,
     StorageError, checkpoint,
 };
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
-use super::LogManager;
-use crate::log::LogJob;
+use super::{LogJob, LogManager, STEPS_PER_SECOND, id};
 
-/// Most bytes read in one step.
+/// The maximum number of bytes read in one step.
 const STEP_BYTES_MAX: f64 = 4_194_304.0;
-/// Bytes of a step however low `log.cleaner.io.max.bytes.per.second` is.
+/// The minimum size of a step, however low `log.cleaner.io.max.bytes.per.second` is.
 const STEP_BYTES_MIN: f64 = 65_536.0;
-/// Steps a second that the limit on I/O is spread over.
-const STEPS_PER_SECOND: f64 = 10.0;
 
-/// Topic id and index.
-type Id = (Uuid, PartitionIndex);
-
-/// What is compacted, and how far everything is. Its maps hold partitions of this broker only.
+/// The running compaction and the cleaner offset of each local partition.
 #[derive(Default)]
-pub(crate) struct Cleaner {
+pub(super) struct Cleaner {
     state: Mutex<State>,
 }
 
@@ -37,29 +31,27 @@ pub(crate) struct Cleaner {
 struct State {
     loaded: bool,
     stopped: bool,
-    progress: BTreeMap<Id, CleanProgress>,
-    /// Logs with batches that cannot be compacted; tried again after a restart.
-    uncleanable: BTreeSet<Id>,
-    current: Option<Current>,
+    progress: BTreeMap<PartitionId, CleanProgress>,
+    /// Logs with batches that cannot be compacted; they are retried after a restart.
+    uncleanable: BTreeSet<PartitionId>,
+    current: Option<Compaction>,
 }
 
-struct Current {
+struct Compaction {
     partition: Arc<Partition>,
     work: CleanWork,
 }
 
 impl Cleaner {
-    /// Ends a cleaning that is under way and begins no other. Waits for a step that runs.
-    pub(crate) fn stop(&self) {
+    /// Aborts the running compaction and prevents new ones. Blocks until the current step has finished.
+    pub(super) fn stop(&self) {
         let mut state = self.state.lock();
         state.stopped = true;
         state.abandon();
     }
-}
 
-impl Cleaner {
-    /// Forgets what is known of a partition's log: another one takes its place.
-    pub(crate) fn forget(&self, partition: &Arc<Partition>) {
+    /// Aborts a partition's compaction and discards its cleaner offset, because its log is being replaced.
+    pub(super) fn forget(&self, partition: &Arc<Partition>) {
         let mut state = self.state.lock();
         if state.current.as_ref().is_some_and(|current| Arc::ptr_eq(&current.partition, partition))
         {
@@ -78,14 +70,14 @@ impl State {
 }
 
 impl LogManager {
-    /// One step of compaction, and when the next one is due.
+    /// Runs one step of compaction, and schedules the next.
     pub(crate) fn run_cleaner(&self) {
         let wait_ms = {
             let mut state = self.cleaner.state.lock();
             if state.stopped {
                 return;
             }
-            self.clean_some(&mut state)
+            self.clean_next_chunk(&mut state)
         };
         if wait_ms <= 0 {
             self.runtime.submit(LogJob::Clean);
@@ -95,8 +87,8 @@ impl LogManager {
         }
     }
 
-    /// Returns after how many milliseconds to go on.
-    fn clean_some(&self, state: &mut MutexGuard<'_, State>) -> i64 {
+    /// Starts or continues a compaction. Returns the delay before the next step, in milliseconds.
+    fn clean_next_chunk(&self, state: &mut State) -> i64 {
         let config = self.cache.config();
         let backoff_ms = config.get(keys::LOG_CLEANER_BACKOFF_MS).max(1);
         if !config.get(keys::LOG_CLEANER_ENABLE) {
@@ -108,20 +100,20 @@ impl LogManager {
             if !self.load_progress(state) {
                 return backoff_ms;
             }
-            state.current = self.begin(state, &config, now);
+            state.current = self.start_compaction(state, &config, now);
         }
         let Some(mut current) = state.current.take() else { return backoff_ms };
         let bytes_per_second = config.get(keys::LOG_CLEANER_IO_MAX_BYTES_PER_SECOND).max(1.0);
         let budget = (bytes_per_second / STEPS_PER_SECOND).clamp(STEP_BYTES_MIN, STEP_BYTES_MAX);
-        let moved = |work: &mut CleanWork| work.take_moved_bytes() as f64;
+        let io_bytes = |work: &mut CleanWork| work.take_moved_bytes() as f64;
         match self.step(&mut current, budget as u64, now) {
             Ok(Cleaning::Working | Cleaning::Ready) => {
-                let due_ms = moved(&mut current.work) / bytes_per_second * 1000.0;
+                let due_ms = io_bytes(&mut current.work) / bytes_per_second * 1000.0;
                 state.current = Some(current);
                 due_ms as i64 - self.elapsed_ms(now)
             }
             Ok(Cleaning::Finished) => {
-                let Current { partition, work } = current;
+                let Compaction { partition, work } = current;
                 let progress = work.progress();
                 tracing::debug!(partition = %partition.name, "compacted the log up to offset {}", progress.first_dirty);
                 state.progress.insert(id(&partition), progress);
@@ -130,8 +122,8 @@ impl LogManager {
             }
             Err(stop) => {
                 current.work.abandon();
-                if let Stop::Uncleanable(error) = stop {
-                    give_up(state, &current.partition, &error);
+                if let AbortReason::Uncleanable(error) = stop {
+                    mark_uncleanable(state, &current.partition, &error);
                 }
                 backoff_ms
             }
@@ -143,70 +135,81 @@ impl LogManager {
         i64::try_from(elapsed.as_millis()).unwrap_or(i64::MAX)
     }
 
-    fn step(&self, current: &mut Current, budget: u64, now: Now) -> Result<Cleaning, Stop> {
-        let Current { partition, work } = current;
-        // One that was deleted is not read on.
+    fn step(
+        &self,
+        current: &mut Compaction,
+        budget: u64,
+        now: Now,
+    ) -> Result<Cleaning, AbortReason> {
+        let Compaction { partition, work } = current;
+        // Stop reading a log that has changed or been deleted.
         if work.is_stale() || partition.with_replica(|_, _| ()).is_err() {
-            return Err(Stop::Quietly);
+            return Err(AbortReason::Interrupted);
         }
-        let done = match work.step(budget) {
-            Ok(done) => done,
+        let status = match work.step(budget) {
+            Ok(status) => status,
             Err(_) if work.is_stale() || partition.with_replica(|_, _| ()).is_err() => {
-                return Err(Stop::Quietly);
+                return Err(AbortReason::Interrupted);
             }
-            Err(CleanError::Changed) => return Err(Stop::Quietly),
+            Err(CleanError::Changed) => return Err(AbortReason::Interrupted),
             Err(error @ CleanError::Unreadable { .. }) => {
-                return Err(Stop::Uncleanable(error.to_string()));
+                return Err(AbortReason::Uncleanable(error.to_string()));
             }
             Err(CleanError::Storage(error)) => {
                 let error = partition.storage_failed(&error);
                 tracing::warn!(partition = %partition.name, "failed to compact the log: {error}");
-                return Err(Stop::Quietly);
+                return Err(AbortReason::Interrupted);
             }
         };
-        if done == Cleaning::Ready {
+        if status == Cleaning::Ready {
             match install(partition, work, now) {
                 Ok(Some(replaced)) => {
                     self.runtime.submit_at(replaced.due, LogJob::Delete(replaced))
                 }
                 Ok(None) | Err(PartitionError::NotLeader | PartitionError::Deleted) => {
-                    return Err(Stop::Quietly);
+                    return Err(AbortReason::Interrupted);
                 }
                 Err(error) => {
                     tracing::warn!(partition = %partition.name, "failed to compact the log: {error}");
-                    return Err(Stop::Quietly);
+                    return Err(AbortReason::Interrupted);
                 }
             }
         }
-        Ok(done)
+        Ok(status)
     }
 
-    /// Forgets the logs that are gone, before others have their names.
-    pub(crate) fn forget_cleaned(&self) {
+    /// Removes deleted partitions from the cleaner checkpoints, before new logs reuse their names.
+    pub(super) fn prune_cleaner_state(&self) {
         let mut state = self.cleaner.state.lock();
         self.load_progress(&mut state);
-        self.forget_deleted(&mut state, &self.partitions.all());
+        self.prune_deleted(&mut state, &self.partitions.all());
     }
 
-    fn forget_deleted(&self, state: &mut State, all: &[Arc<Partition>]) {
-        let known: BTreeSet<Id> = all.iter().map(|partition| id(partition)).collect();
-        state.uncleanable.retain(|id| known.contains(id));
+    fn prune_deleted(&self, state: &mut State, all: &[Arc<Partition>]) {
+        let existing: BTreeSet<PartitionId> = all.iter().map(|partition| id(partition)).collect();
+        state.uncleanable.retain(|id| existing.contains(id));
         let before = state.progress.len();
-        state.progress.retain(|id, _| known.contains(id));
+        state.progress.retain(|id, _| existing.contains(id));
         if state.progress.len() < before {
             self.checkpoint_progress(state);
         }
     }
 
-    /// Begins with the log of which the largest part is dirty.
-    fn begin(&self, state: &mut State, config: &BrokerConfig, now: Now) -> Option<Current> {
+    /// Starts compacting the log with the highest priority (see [`filthier`]), if any is cleanable.
+    fn start_compaction(
+        &self,
+        state: &mut State,
+        config: &BrokerConfig,
+        now: Now,
+    ) -> Option<Compaction> {
         let all = self.partitions.all();
-        self.forget_deleted(state, &all);
+        self.prune_deleted(state, &all);
         let mut best: Option<(Arc<Partition>, CleanRules, Cleanable)> = None;
         for partition in all {
             let topic = partition.topic_config();
-            let left_alone = |id: Id| state.uncleanable.contains(&id) || self.moves.has(id);
-            if !topic.compact || left_alone(id(&partition)) {
+            let is_excluded =
+                |id: PartitionId| state.uncleanable.contains(&id) || self.moves.has(id);
+            if !topic.compact || is_excluded(id(&partition)) {
                 continue;
             }
             let rules = rules(&topic, config, self.runtime.memory());
@@ -218,15 +221,15 @@ impl LogManager {
                 Ok(Ok(Some(found))) if best.as_ref().is_none_or(|b| filthier(&found, &b.2)) => {
                     best = Some((partition, rules, found));
                 }
-                Ok(Err(error)) => refused(state, &partition, &error),
+                Ok(Err(error)) => handle_storage_error(state, &partition, &error),
                 _ => {}
             }
         }
         let (partition, rules, cleanable) = best?;
         match partition.replace_segments(|log| Ok(log.start_cleaning(&rules, &cleanable, now))) {
-            Ok(Ok(work)) => Some(Current { partition, work }),
+            Ok(Ok(work)) => Some(Compaction { partition, work }),
             Ok(Err(error)) => {
-                refused(state, &partition, &error);
+                handle_storage_error(state, &partition, &error);
                 None
             }
             Err(_) => None,
@@ -278,16 +281,16 @@ impl LogManager {
     }
 }
 
-/// Why a cleaning does not go on.
-enum Stop {
-    /// The log changed, or its directory has trouble that was reported already.
-    Quietly,
+/// The reason why a compaction was aborted.
+enum AbortReason {
+    /// The log changed, or a storage error occurred that has already been reported.
+    Interrupted,
     /// The log cannot be compacted, for this reason.
     Uncleanable(String),
 }
 
-/// Puts a compacted segment in its place. The partition's lock is not held while names change, which
-/// waits for the disk. `None` if the log changed.
+/// Swaps a compacted segment into the log, and returns the replaced files; `None` if the log changed. Renames
+/// wait for the disk, so they run without the partition's lock.
 fn install(
     partition: &Partition,
     work: &mut CleanWork,
@@ -304,20 +307,12 @@ fn install(
     }
 }
 
-fn id(partition: &Partition) -> Id {
-    (partition.name.topic_id, partition.name.index)
-}
-
-/// Logs that are overdue come first, then those of which more is dirty.
+/// Whether `a` is compacted before `b`: overdue logs come first, then those with the higher dirty ratio.
 fn filthier(a: &Cleanable, b: &Cleanable) -> bool {
     (a.overdue, a.dirty_ratio) > (b.overdue, b.dirty_ratio)
 }
 
-fn rules(
-    topic: &TopicConfig,
-    config: &BrokerConfig,
-    memory: ottla_runtime::MemoryPlan,
-) -> CleanRules {
+fn rules(topic: &TopicConfig, config: &BrokerConfig, memory: MemoryPlan) -> CleanRules {
     let buffer = match config.is_set("log.cleaner.dedupe.buffer.size") {
         true => config.get(keys::LOG_CLEANER_DEDUPE_BUFFER_SIZE),
         false => i64::try_from(memory.cleaner_bytes()).unwrap_or(i64::MAX),
@@ -332,15 +327,15 @@ fn rules(
     }
 }
 
-fn refused(state: &mut State, partition: &Partition, error: &StorageError) {
+fn handle_storage_error(state: &mut State, partition: &Partition, error: &StorageError) {
     if matches!(error, StorageError::Corrupt { .. }) {
-        give_up(state, partition, &error.to_string());
+        mark_uncleanable(state, partition, &error.to_string());
     } else {
         partition.storage_failed(error);
     }
 }
 
-fn give_up(state: &mut State, partition: &Partition, error: &str) {
+fn mark_uncleanable(state: &mut State, partition: &Partition, error: &str) {
     tracing::warn!(partition = %partition.name, "failed to compact the log: {error}; it is uncleanable until the broker restarts");
     state.uncleanable.insert(id(partition));
 }

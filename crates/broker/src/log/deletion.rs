@@ -6,44 +6,44 @@ use ottla_protocol::ids::PartitionIndex;
 use ottla_replication::partition::{Directory, Partition, RemovalReason};
 use ottla_storage::{DeleteWork, dirs, is_out_of_files, is_temporary};
 
-use super::LogManager;
-use crate::log::LogJob;
+use super::{LogJob, LogManager};
+
 /// The backoff before a deletion that failed for lack of disk space or file descriptors is retried.
 const RETRY_BACKOFF_MS: i64 = 10_000;
 
 impl LogManager {
-    /// Deletes the log of a replica that has left the registry. `unload` runs before its directory is renamed.
+    /// Deletes a removed replica's log. `unload` runs before its directory is renamed.
     pub(crate) fn delete_replica(
         &self,
         partition: &Partition,
-        why: RemovalReason,
+        reason: RemovalReason,
         unload: impl FnOnce(),
     ) {
-        partition.mark_removed(why);
+        partition.mark_removed(reason);
         let name = &partition.name;
         let directory = partition.directory();
         directory.changed.everything();
         directory.checkpoints.lock().insert((name.topic.clone(), name.index));
         unload();
         let from = dirs::log_dir_name(&name.topic, name.index);
-        if let Err(error) = self.mark_deleted(&directory, &from, (&name.topic, name.index)) {
+        if let Err(error) = self.mark_deleted(&directory, &from, &name.topic, name.index) {
             directory.cleanup_failed(&format!("failed to delete {name}"), &error);
         }
     }
 
-    /// Renames the directory of a partition's log to `-delete` and removes it after
-    /// `file.delete.delay.ms`.
-    pub(crate) fn mark_deleted(
+    /// Renames the log `from` to `-delete`, and removes it after `log.segment.delete.delay.ms`.
+    pub(super) fn mark_deleted(
         &self,
         directory: &Directory,
         from: &str,
-        (topic, index): (&str, PartitionIndex),
+        topic: &str,
+        index: PartitionIndex,
     ) -> Result<(), dirs::DirsError> {
         let to = dirs::delete_dir_name(topic, index, self.runtime.random_uuid());
         let is_gone = || self.disk().exists(&directory.path.join(from)).is_ok_and(|exists| !exists);
         match dirs::rename_log(self.disk(), &directory.path, from, &to) {
-            // Only the sync failed. If a power loss undoes the rename, the next start finds a log that is not
-            // this broker's, as after a power loss just before the rename.
+            // Only the directory sync failed. If a power loss undoes the rename, the next start finds a stray
+            // log, as it would after a power loss just before the rename.
             Err(error) if error.is_out_of_files() && is_gone() => {
                 tracing::warn!("failed to sync the deletion of {from}: {error}");
             }

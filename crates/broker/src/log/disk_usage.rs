@@ -8,57 +8,57 @@ use parking_lot::Mutex;
 
 use super::LogManager;
 use crate::observability::health::{Cause, HEALTH_CHECK_INTERVAL_MS, HealthIssue};
-/// A disk is low on room below this part of a hundred and these bytes, and no more above a hundredth
-/// more.
-const LOW_PERCENT: u64 = 5;
 
+/// Disk space is low below both this percentage and [`LOW_BYTES`]. The issue resolves one percentage point
+/// higher, or at [`LOW_BYTES`].
+const LOW_PERCENT: u64 = 5;
 const LOW_BYTES: u64 = 5 << 30;
 
-/// With less room than this a disk stays full, whether a producer tries or not.
+/// A disk-full issue stays active below this many free bytes, even if no write fails.
 const FULL_BYTES: u64 = 1 << 20;
 
-/// Replication to a full directory resumes once this much, or a hundredth of its file system, is free.
+/// Replication to a full directory resumes once this many bytes, or 1% of its file system, are free.
 const RESUME_BYTES: u64 = 16 << 20;
 
-/// The space of a log directory's file system, in bytes, when it was looked at last.
+/// The last measured size and free space of a log directory's file system.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DiskUsage {
-    /// The directory.
+    /// The log directory's path.
     pub path: PathBuf,
-    /// What can still be written.
+    /// The free space, in bytes.
     pub available: u64,
-    /// All of it.
+    /// The file system's size, in bytes.
     pub total: u64,
 }
 
-/// The latest look at the disks.
+/// The result of the last [`LogManager::check_disk_usage`].
 #[derive(Debug, Default)]
-pub(crate) struct LastUsage(Mutex<Vec<DiskUsage>>);
+pub(super) struct LastUsage(Mutex<Vec<DiskUsage>>);
 
 impl LogManager {
-    /// The space of the log directories that are online, at most some seconds old.
+    /// Returns the disk usage of the online log directories, as of the last health check.
     #[must_use]
     pub(crate) fn disk_usage(&self) -> Vec<DiskUsage> {
-        self.spaces.0.lock().clone()
+        self.last_usage.0.lock().clone()
     }
 
     /// Measures the free space of the online directories and updates their health issues. May block.
     pub(crate) fn check_disk_usage(&self) {
         let online = self.directories.iter().filter(|directory| directory.offline().is_none());
-        let spaces: Vec<_> = online.filter_map(|directory| self.space_of(directory)).collect();
+        let usages: Vec<_> = online.filter_map(|directory| self.measure(directory)).collect();
         let now = self.runtime.now();
-        for space in &spaces {
-            self.look_at_space(space, now);
+        for space in &usages {
+            self.check_low_space(space, now);
         }
-        self.health.resolve(now, |trouble| match trouble.cause {
+        self.health.resolve(now, |issue| match issue.cause {
             Cause::DiskFull => {
-                let space = spaces.iter().find(|space| is_of(trouble, &space.path));
+                let space = usages.iter().find(|space| is_for_path(issue, &space.path));
                 let is_full = space.is_some_and(|space| space.available < FULL_BYTES);
-                !is_full && trouble.is_quiet(HEALTH_CHECK_INTERVAL_MS, now)
+                !is_full && issue.is_quiet(HEALTH_CHECK_INTERVAL_MS, now)
             }
             _ => false,
         });
-        *self.spaces.0.lock() = spaces;
+        *self.last_usage.0.lock() = usages;
     }
 
     /// Raises a health issue for each offline directory.
@@ -75,7 +75,7 @@ impl LogManager {
         }
     }
 
-    fn space_of(&self, directory: &Directory) -> Option<DiskUsage> {
+    fn measure(&self, directory: &Directory) -> Option<DiskUsage> {
         let space = self.disk().space(&directory.path).ok()?;
         if space.available >= (space.total / 100).min(RESUME_BYTES) {
             directory.set_full(false);
@@ -84,7 +84,7 @@ impl LogManager {
         Some(DiskUsage { path, available: space.available, total: space.total })
     }
 
-    fn look_at_space(&self, space: &DiskUsage, now: Now) {
+    fn check_low_space(&self, space: &DiskUsage, now: Now) {
         let DiskUsage { path, available, total } = space;
         let is_below = |percent| *available < LOW_BYTES && *available < total / 100 * percent;
         let path = path.display().to_string();
@@ -99,12 +99,12 @@ impl LogManager {
                 )
             });
         } else if !is_below(LOW_PERCENT + 1) {
-            let is_it = |trouble: &HealthIssue| trouble.cause == Cause::DiskLow;
-            self.health.resolve(now, |trouble| is_it(trouble) && trouble.subject == path);
+            let is_disk_low = |issue: &HealthIssue| issue.cause == Cause::DiskLow;
+            self.health.resolve(now, |issue| is_disk_low(issue) && issue.subject == path);
         }
     }
 }
 
-fn is_of(trouble: &HealthIssue, path: &std::path::Path) -> bool {
-    trouble.subject == path.display().to_string()
+fn is_for_path(issue: &HealthIssue, path: &std::path::Path) -> bool {
+    issue.subject == path.display().to_string()
 }

@@ -1,4 +1,4 @@
-//! Identifies a log whose `partition.metadata` a power failure lost, by the local metadata log.
+//! Uses the local metadata log to identify a log whose `partition.metadata` was lost in a power failure.
 
 use std::collections::BTreeSet;
 
@@ -6,7 +6,7 @@ use ottla_metadata::Image;
 use ottla_protocol::Uuid;
 use ottla_protocol::ids::BrokerId;
 
-/// What the previous process of this node knew.
+/// The topics and log directories that this node's previous process knew.
 pub(crate) struct KnownTopics {
     ids: BTreeSet<Uuid>,
     /// The log directories that were online at the end of that process. Topic deletions skipped the others.
@@ -14,7 +14,7 @@ pub(crate) struct KnownTopics {
 }
 
 impl KnownTopics {
-    /// `image` is the end of the local metadata log, committed or not.
+    /// Reads them from `image`, which must include the whole local metadata log, committed or not.
     pub(crate) fn new(image: &Image, node: BrokerId) -> Self {
         Self {
             ids: image.topics().map(|topic| topic.id).collect(),

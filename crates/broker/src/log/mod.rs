@@ -1,7 +1,6 @@
 //! The log manager: opens, flushes, cleans, moves and deletes the logs in this node's log directories.
 //!
-//! Lock order: the cleaner, then a directory's checkpoints, then the replica moves, then a partition. The other
-//! locks are leaves.
+//! Lock order: cleaner, a directory's checkpoints, replica moves, partition. The other locks are leaves.
 
 pub(crate) mod append;
 mod assignments;
@@ -18,24 +17,25 @@ mod retention;
 mod startup;
 pub mod topic_config;
 
+pub use disk_usage::DiskUsage;
+pub use flusher::FLUSH_CHECK_MS;
+pub(crate) use known_topics::KnownTopics;
+pub(crate) use recovery::directories;
+pub use startup::OpenTask;
+
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-pub use disk_usage::DiskUsage;
-pub use flusher::FLUSH_CHECK_MS;
-pub(crate) use known_topics::KnownTopics;
 use ottla_metadata::{Image, TopicImage};
 use ottla_protocol::ids::{Monotonic, Now};
-use ottla_replication::partition::{Directory, Partition};
+use ottla_replication::partition::{Directory, Partition, PartitionId};
 use ottla_replication::{LocalLogs, Partitions};
 use ottla_rpc::ControllerClient;
 use ottla_runtime::{MetadataCache, Scheduler};
 use ottla_storage::dirs::{DirsError, LogDirs};
 use ottla_storage::{ColdRead, DeleteWork, Disk, LogDisk, OpenFiles};
 use parking_lot::Mutex;
-pub(crate) use recovery::directories;
-pub use startup::OpenTask;
 
 use self::assignments::Assignments;
 use self::cleaner::Cleaner;
@@ -46,6 +46,9 @@ use self::open::Postponed;
 use self::recovery::RecoveryState;
 use crate::observability::health::HealthIssues;
 use crate::observability::metrics::Metrics;
+
+/// The number of steps over which the cleaner and the replica moves spread one second's I/O limit.
+const STEPS_PER_SECOND: f64 = 10.0;
 
 /// The log manager's blocking work.
 pub(crate) enum LogJob {
@@ -62,7 +65,7 @@ pub(crate) enum LogJob {
 
 /// Observes flushes, which advance the high watermark of a partition without followers.
 pub(crate) trait FlushListener: Send + Sync {
-    /// Runs after each flush, successful or not, without any lock.
+    /// Runs after each flush, successful or not, while no lock of the log manager is held.
     fn on_flushed(&self, partition: &Partition);
 }
 
@@ -95,18 +98,18 @@ pub(crate) struct LogManager {
     /// The directory locks; `None` after shutdown.
     dirs: Mutex<Option<LogDirs>>,
     known_topics: KnownTopics,
-    /// The failure of [`LogManager::prepare`], until startup reports it.
+    /// The error of [`LogManager::prepare`], until [`LogManager::finish_opening`] returns it.
     start_error: Mutex<Option<DirsError>>,
     /// Logs that startup recovered and must sync before it serves them.
     recovered: Mutex<Vec<Arc<Partition>>>,
-    /// Set once the logs of startup are open. Later logs are not covered by the last clean shutdown.
+    /// Set once startup has opened its logs. Logs opened later are not covered by the last clean shutdown.
     is_serving: AtomicBool,
     postponed: Postponed,
     assignments: Assignments,
     cleaner: Cleaner,
     flusher: Flusher,
     moves: Moves,
-    spaces: LastUsage,
+    last_usage: LastUsage,
 }
 
 impl LogManager {
@@ -150,7 +153,7 @@ impl LogManager {
             cleaner: Cleaner::default(),
             flusher: Flusher::default(),
             moves: Moves::default(),
-            spaces: LastUsage::default(),
+            last_usage: LastUsage::default(),
         })
     }
 
@@ -158,14 +161,14 @@ impl LogManager {
         &*self.disk
     }
 
-    /// Returns the most files that all logs together keep open.
+    /// Returns the limit on open files that all logs share.
     pub(crate) fn open_files_max(&self) -> usize {
         self.log_disk.open_files.max()
     }
 
     /// Returns the future replicas of the directory moves in progress.
     pub(crate) fn future_replicas(&self) -> Vec<FutureReplica> {
-        self.moves.shown()
+        self.moves.future_replicas()
     }
 
     /// Whether the logs that existed at startup are open.
@@ -223,4 +226,8 @@ impl LocalLogs for LogManager {
     fn checkpoint_recovery_points(&self) {
         Self::checkpoint_recovery_points(self);
     }
+}
+
+fn id(partition: &Partition) -> PartitionId {
+    (partition.name.topic_id, partition.name.index)
 }

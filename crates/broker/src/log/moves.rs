@@ -1,100 +1,93 @@
 //! Moves replicas between the log directories of this broker (KIP-113, KIP-858).
 //!
-//! A replica is copied on the background lane, step by step and not faster than
-//! `replica.alter.log.dirs.io.max.bytes.per.second`, to a directory called
-//! `<topic>-<partition>.<id>-future`. When the copy has caught up:
+//! A replica is copied to a future log, `<topic>-<partition>.<id>-future`, in steps on the background queue,
+//! throttled by `replica.alter.log.dirs.io.max.bytes.per.second`. Once the future log has caught up:
 //!
-//! 1. The controller is told, so that the metadata names the new directory.
-//! 2. No flush of the partition begins any more; the copy is synced and so holds all that is synced
-//!    of the replica; the log start of the copy is written to the checkpoint of its directory.
-//! 3. Under the partition's lock the rest is copied, the copy's directory gets the replica's name, and
-//!    the copy takes the log's place.
-//! 4. The name is synced, then the old directory is renamed to `-delete`.
+//! 1. The broker reports the new directory to the controller, and waits until the metadata shows it.
+//! 2. The partition's flushes are suspended. The future log is synced, so it holds every record that the
+//!    replica has synced, and its log start offset is checkpointed in its directory.
+//! 3. Under the partition's lock, the remaining records are copied, and the future log is renamed and
+//!    replaces the current log.
+//! 4. The rename is synced, and then the old log is renamed to `-delete`.
 //!
-//! So there is a directory with the replica's name at every moment. A crash may leave two of them:
-//! then the one that the metadata names counts ([`LogManager::directory_for`]).
+//! A directory with the replica's name therefore exists at all times. A crash may leave two; the one that the
+//! metadata assigns then wins ([`LogManager::directory_for`]).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ottla_protocol::Uuid;
-use ottla_protocol::ids::{Monotonic, Now, Offset, PartitionIndex};
-use ottla_replication::partition::{Directory, Partition, PartitionError};
+use ottla_protocol::ids::{Monotonic, Now, Offset};
+use ottla_replication::partition::{Directory, Partition, PartitionError, PartitionId};
 use ottla_storage::dirs::{self, LogKind, PartitionMetadata};
 use ottla_storage::{AppendError, Log, OpenLog, StorageError, checkpoint};
 use parking_lot::Mutex;
 
-use super::LogManager;
-use crate::log::LogJob;
+use super::{LogJob, LogManager, STEPS_PER_SECOND, id};
 
-/// Most bytes copied in one step.
+/// The maximum number of bytes copied in one step.
 const STEP_BYTES_MAX: f64 = 1_048_576.0;
-/// Bytes of a step however low the rate is.
+/// The minimum size of a step, however low the rate limit is.
 const STEP_BYTES_MIN: f64 = 16_384.0;
-/// Steps a second that the rate is spread over.
-const STEPS_PER_SECOND: f64 = 10.0;
-/// The copy is synced after so many bytes, so that the last sync is short.
+/// The future log is synced after this many bytes, to keep the final sync short.
 const SYNC_BYTES: u64 = 64 << 20;
-/// Most bytes that are copied while the partition is locked.
-const REST_BYTES_MAX: u32 = 256 << 10;
-/// How soon a step looks again whether the controller knows the directory, or a flush has ended.
-const SOON_MS: i64 = 10;
-/// How soon the controller is told again, or a full disk tried again.
-const RETRY_MS: i64 = 1000;
-/// The dynamic setting that bounds the rate; Kafka declares it for brokers only.
-const RATE: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
+/// The maximum number of bytes copied under the partition's lock.
+const TAIL_BYTES_MAX: u32 = 256 << 10;
+/// The delay before checking again whether the directory is assigned, or a running flush has finished.
+const POLL_INTERVAL_MS: i64 = 10;
+/// The backoff before resending AssignReplicasToDirs, or retrying after a full disk.
+const RETRY_BACKOFF_MS: i64 = 1000;
+/// The dynamic setting that limits the copy rate; Kafka defines it only as a broker-level setting.
+const RATE_KEY: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
 
-/// Topic id and index.
-type Id = (Uuid, PartitionIndex);
-
-/// The replicas that are being moved: at most one entry per partition of this broker.
+/// The replica moves in progress: at most one per local partition.
 #[derive(Default)]
-pub(crate) struct Moves {
+pub(super) struct Moves {
     state: Mutex<State>,
 }
 
 #[derive(Default)]
 struct State {
-    /// A job is submitted, or waits for its time.
+    /// Whether a [`LogJob::Move`] is submitted or scheduled.
     running: bool,
     stopped: bool,
-    /// The one that had its turn last.
-    last: Option<Id>,
-    moves: BTreeMap<Id, Move>,
+    /// The partition of the last step; moves are served round-robin.
+    last: Option<PartitionId>,
+    moves: BTreeMap<PartitionId, Move>,
 }
 
 struct Move {
     partition: Arc<Partition>,
-    wanted: Arc<Directory>,
-    /// Taken out while a step works on it.
-    copy: Option<Copy>,
-    /// What the copy holds: its directory, bytes and end.
-    shown: Option<(Uuid, u64, Offset)>,
-    /// The directory that the controller is to know, before the replica is there.
+    target: Arc<Directory>,
+    /// `None` before the first step, and while a step owns the future log.
+    future: Option<FutureLog>,
+    /// The future log's directory id, size in bytes and log end offset, for DescribeLogDirs.
+    progress: Option<(Uuid, u64, Offset)>,
+    /// The destination to report to the controller, before the replica has switched to it.
     assigned: Option<Uuid>,
 }
 
-/// A move whose turn it is.
-struct Turn {
-    id: Id,
+/// A move that the running step has claimed, with its future log.
+struct ClaimedMove {
+    id: PartitionId,
     partition: Arc<Partition>,
-    wanted: Arc<Directory>,
-    copy: Option<Copy>,
+    target: Arc<Directory>,
+    future: Option<FutureLog>,
 }
 
-/// The copy of a replica.
-struct Copy {
+/// The copy of a replica in its destination directory.
+struct FutureLog {
     target: Arc<Directory>,
     dir_name: String,
-    /// `None`: found at start, to be opened.
+    /// `None` until a step opens or creates the log.
     log: Option<Log>,
-    /// What was found at start may not reach farther: what lies above may differ.
+    /// For a resumed move, the offset to truncate to: later records may differ from the replica's.
     end_max: Option<Offset>,
     unsynced: u64,
-    told_at: Option<Monotonic>,
+    requested_at: Option<Monotonic>,
 }
 
-/// A copy as DescribeLogDirs shows it.
+/// A future log as DescribeLogDirs reports it.
 pub(crate) struct FutureReplica {
     pub(crate) partition: Arc<Partition>,
     pub(crate) directory: Uuid,
@@ -102,21 +95,20 @@ pub(crate) struct FutureReplica {
     pub(crate) lag: i64,
 }
 
-/// What a step of a move came to.
 enum Step {
-    /// Go on after so many milliseconds.
-    After(i64),
-    /// The replica is where it is wanted, or the move is given up.
-    Over,
+    /// The move continues after this many milliseconds.
+    Continue(i64),
+    /// The replica is in its destination, or the move was canceled.
+    Done,
 }
 
-/// Why a move does not go on.
+/// The error that interrupts a move.
 #[derive(Debug, thiserror::Error)]
-enum Stop {
+enum MoveError {
     #[error("failed to read the replica: {0}")]
     Source(#[from] PartitionError),
     #[error("failed to write the future log: {0}")]
-    Copy(#[from] AppendError),
+    Append(#[from] AppendError),
     #[error(transparent)]
     Storage(#[from] StorageError),
     #[error(transparent)]
@@ -125,35 +117,36 @@ enum Stop {
     Io(#[from] std::io::Error),
 }
 
+type MoveResult<T> = Result<T, MoveError>;
+
 impl Moves {
-    /// The directory that the controller is to know for a replica that is being moved.
-    pub(crate) fn assigned(&self, id: Id) -> Option<Uuid> {
+    /// Returns the destination to report to the controller for a replica that is about to switch.
+    pub(super) fn assigned(&self, id: PartitionId) -> Option<Uuid> {
         self.state.lock().moves.get(&id)?.assigned
     }
 
-    /// Whether the replica is being moved.
-    pub(crate) fn has(&self, id: Id) -> bool {
+    pub(super) fn has(&self, id: PartitionId) -> bool {
         self.state.lock().moves.contains_key(&id)
     }
 
-    /// All copies that are under way.
-    pub(crate) fn shown(&self) -> Vec<FutureReplica> {
+    /// Returns the future logs of the moves in progress.
+    pub(super) fn future_replicas(&self) -> Vec<FutureReplica> {
         let state = self.state.lock();
-        let show = |entry: &Move| {
-            let (directory, bytes, end) = entry.shown?;
+        let describe = |entry: &Move| {
+            let (directory, bytes, end) = entry.progress?;
             let lag = entry.partition.log_end_offset().0.saturating_sub(end.0).max(0);
             let partition = Arc::clone(&entry.partition);
             Some(FutureReplica { partition, directory, bytes, lag })
         };
-        state.moves.values().filter_map(show).collect()
+        state.moves.values().filter_map(describe).collect()
     }
 
-    /// Begins no further step, and closes the copies: a later start goes on with them.
+    /// Prevents further steps and closes the future logs; the next start resumes their moves.
     pub(super) fn stop(&self, now: Now) {
         let mut state = self.state.lock();
         state.stopped = true;
         for entry in state.moves.values_mut() {
-            let Some(log) = entry.copy.as_mut().and_then(|copy| copy.log.as_mut()) else {
+            let Some(log) = entry.future.as_mut().and_then(|future| future.log.as_mut()) else {
                 continue;
             };
             if let Err(error) = log.close(now) {
@@ -162,8 +155,8 @@ impl Moves {
         }
     }
 
-    /// The next move in turn, with its copy taken out.
-    fn take(&self) -> Option<Turn> {
+    /// Claims the next move in round-robin order, taking its future log.
+    fn take(&self) -> Option<ClaimedMove> {
         let mut state = self.state.lock();
         let after = state.last.and_then(|last| {
             state.moves.range((std::ops::Bound::Excluded(last), std::ops::Bound::Unbounded)).next()
@@ -175,58 +168,59 @@ impl Moves {
         };
         state.last = Some(id);
         let entry = state.moves.get_mut(&id)?;
-        Some(Turn {
+        Some(ClaimedMove {
             id,
             partition: Arc::clone(&entry.partition),
-            wanted: Arc::clone(&entry.wanted),
-            copy: entry.copy.take(),
+            target: Arc::clone(&entry.target),
+            future: entry.future.take(),
         })
     }
 
-    /// Puts a copy back, or ends the move if it is over and nothing else is wanted by now.
-    fn put(&self, id: Id, copy: Option<Copy>, over: Option<&Directory>) {
+    /// Returns a claimed future log. Ends the move instead if `finished` is still its destination.
+    fn put(&self, id: PartitionId, future: Option<FutureLog>, finished: Option<&Directory>) {
         let mut state = self.state.lock();
         let Some(entry) = state.moves.get_mut(&id) else { return };
-        if over.is_some_and(|done| entry.wanted.id == done.id) {
+        if finished.is_some_and(|done| entry.target.id == done.id) {
             state.moves.remove(&id);
             return;
         }
-        entry.shown = copy.as_ref().and_then(|copy| {
-            let log = copy.log.as_ref()?;
-            Some((copy.target.id, log.size_bytes(), log.log_end_offset()))
+        entry.progress = future.as_ref().and_then(|future| {
+            let log = future.log.as_ref()?;
+            Some((future.target.id, log.size_bytes(), log.log_end_offset()))
         });
-        entry.copy = copy;
+        entry.future = future;
     }
 
-    fn assign(&self, id: Id, directory: Option<Uuid>) {
+    fn assign(&self, id: PartitionId, directory: Option<Uuid>) {
         if let Some(entry) = self.state.lock().moves.get_mut(&id) {
             entry.assigned = directory;
         }
     }
 }
 
-fn id(partition: &Partition) -> Id {
-    (partition.name.topic_id, partition.name.index)
-}
-
 impl LogManager {
-    /// Wants a replica in another directory, or back in the one it is in.
-    pub(crate) fn move_replica(&self, partition: &Arc<Partition>, wanted: &Arc<Directory>) {
-        self.begin_move(partition, wanted, None);
+    /// Moves a replica to `target`. Passing its current directory cancels a running move.
+    pub(crate) fn move_replica(&self, partition: &Arc<Partition>, target: &Arc<Directory>) {
+        self.begin_move(partition, target, None);
     }
 
-    fn begin_move(&self, partition: &Arc<Partition>, wanted: &Arc<Directory>, copy: Option<Copy>) {
+    fn begin_move(
+        &self,
+        partition: &Arc<Partition>,
+        target: &Arc<Directory>,
+        future: Option<FutureLog>,
+    ) {
         let mut state = self.moves.state.lock();
-        let stays = partition.directory().id == wanted.id;
+        let is_in_place = partition.directory().id == target.id;
         match state.moves.get_mut(&id(partition)) {
-            Some(entry) => entry.wanted = Arc::clone(wanted),
-            None if stays => return,
+            Some(entry) => entry.target = Arc::clone(target),
+            None if is_in_place => return,
             None => {
                 let entry = Move {
                     partition: Arc::clone(partition),
-                    wanted: Arc::clone(wanted),
-                    copy,
-                    shown: None,
+                    target: Arc::clone(target),
+                    future,
+                    progress: None,
                     assigned: None,
                 };
                 state.moves.insert(id(partition), entry);
@@ -237,7 +231,8 @@ impl LogManager {
         }
     }
 
-    /// Goes on with the copies that the last run left. Their partitions are open and take nothing yet.
+    /// Resumes the moves whose future logs the previous process left. Call it after the partitions are open
+    /// and before they accept records.
     pub(crate) fn resume_moves(&self) {
         let image = self.cache.image();
         for directory in self.directories.iter().filter(|d| d.offline().is_none()) {
@@ -253,17 +248,17 @@ impl LogManager {
                 let partition =
                     topic.and_then(|topic| self.partitions.get(topic.id, found.partition.0));
                 let path = directory.path.join(&found.dir_name);
-                let is_copy = partition.as_ref().is_some_and(|partition| {
-                    let known = PartitionMetadata::read(self.disk(), &path).ok().flatten();
-                    known.is_some_and(|known| known.topic_id == partition.name.topic_id)
+                let is_resumable = partition.as_ref().is_some_and(|partition| {
+                    let stored = PartitionMetadata::read(self.disk(), &path).ok().flatten();
+                    stored.is_some_and(|stored| stored.topic_id == partition.name.topic_id)
                         && partition.directory().id != directory.id
                         && !self.moves.has(id(partition))
                 });
-                match partition.filter(|_| is_copy) {
+                match partition.filter(|_| is_resumable) {
                     Some(partition) => self.resume_move(&partition, directory, &found.dir_name),
                     None => {
-                        let named = (found.topic.as_str(), found.partition);
-                        if let Err(error) = self.mark_deleted(directory, &found.dir_name, named) {
+                        let dirs::FoundLog { dir_name, topic, partition: index, .. } = found;
+                        if let Err(error) = self.mark_deleted(directory, dir_name, topic, *index) {
                             directory.cleanup_failed("failed to delete a future log", &error);
                         }
                     }
@@ -274,31 +269,33 @@ impl LogManager {
 
     fn resume_move(&self, partition: &Arc<Partition>, target: &Arc<Directory>, dir_name: &str) {
         tracing::info!(partition = %partition.name, to = %target.path.display(), "resuming the replica move");
-        let copy = Copy {
+        let future = FutureLog {
             target: Arc::clone(target),
             dir_name: dir_name.to_owned(),
             log: None,
             end_max: Some(partition.log_end_offset()),
             unsynced: 0,
-            told_at: None,
+            requested_at: None,
         };
-        self.begin_move(partition, target, Some(copy));
+        self.begin_move(partition, target, Some(future));
     }
 
-    /// One step of one move, and when the next one is due.
+    /// Runs one step of one move, and schedules the next.
     pub(crate) fn run_moves(&self) {
-        let Some(Turn { id, partition, wanted, mut copy }) = self.moves.take() else { return };
-        let wait_ms = match self.step_move(&partition, &wanted, &mut copy) {
-            Ok(Step::After(wait_ms)) => {
-                self.moves.put(id, copy, None);
+        let Some(ClaimedMove { id, partition, target, mut future }) = self.moves.take() else {
+            return;
+        };
+        let wait_ms = match self.step_move(&partition, &target, &mut future) {
+            Ok(Step::Continue(wait_ms)) => {
+                self.moves.put(id, future, None);
                 wait_ms
             }
-            Ok(Step::Over) => {
-                self.moves.put(id, copy, Some(&wanted));
+            Ok(Step::Done) => {
+                self.moves.put(id, future, Some(&target));
                 0
             }
             Err(stop) => {
-                self.give_up_move(&partition, &wanted, (copy, &stop));
+                self.abort_move(&partition, &target, future, &stop);
                 0
             }
         };
@@ -312,66 +309,70 @@ impl LogManager {
     fn step_move(
         &self,
         partition: &Arc<Partition>,
-        wanted: &Arc<Directory>,
-        copy: &mut Option<Copy>,
-    ) -> Result<Step, Stop> {
-        let here = partition.directory();
-        let useless = |copy: &Copy| partition.is_removed() || copy.target.id != wanted.id;
-        if let Some(old) = copy.take_if(|copy| useless(copy) || here.id == wanted.id) {
+        target: &Arc<Directory>,
+        future: &mut Option<FutureLog>,
+    ) -> MoveResult<Step> {
+        let source = partition.directory();
+        let is_obsolete = |old: &FutureLog| partition.is_removed() || old.target.id != target.id;
+        if let Some(old) = future.take_if(|old| is_obsolete(old) || source.id == target.id) {
             self.discard(partition, old)?;
-            self.tell_directory(partition, None);
+            self.report_directory(partition, None);
         }
-        if partition.is_removed() || here.id == wanted.id {
-            return Ok(Step::Over);
+        if partition.is_removed() || source.id == target.id {
+            return Ok(Step::Done);
         }
-        if wanted.offline().is_some() {
+        if target.offline().is_some() {
             return Err(std::io::Error::other("the log directory is offline").into());
         }
-        let copy = match copy {
-            Some(copy) => copy,
-            None => copy.insert(self.new_copy(partition, wanted)),
+        let future = match future {
+            Some(future) => future,
+            None => future.insert(self.new_future(partition, target)),
         };
-        self.open_copy(partition, copy)?;
-        match self.copy_some(partition, copy) {
-            Ok(Some(wait_ms)) => return Ok(Step::After(wait_ms)),
+        self.open_future(partition, future)?;
+        match self.copy_chunk(partition, future) {
+            Ok(Some(wait_ms)) => return Ok(Step::Continue(wait_ms)),
             Ok(None) => {}
-            Err(Stop::Copy(AppendError::Storage(error)) | Stop::Storage(error))
+            Err(MoveError::Append(AppendError::Storage(error)) | MoveError::Storage(error))
                 if !error.is_fatal() =>
             {
                 tracing::warn!(partition = %partition.name, "failed to move the replica: {error}; retrying");
-                return Ok(Step::After(RETRY_MS));
+                return Ok(Step::Continue(RETRY_BACKOFF_MS));
             }
             Err(stop) => return Err(stop),
         }
-        if !self.is_assigned(partition, wanted) {
-            self.tell_wanted(partition, copy);
-            return Ok(Step::After(SOON_MS));
+        if !self.is_assigned(partition, target) {
+            self.request_assignment(partition, future);
+            return Ok(Step::Continue(POLL_INTERVAL_MS));
         }
-        if self.switch(partition, copy)? { Ok(Step::Over) } else { Ok(Step::After(SOON_MS)) }
+        if self.switch(partition, future)? {
+            Ok(Step::Done)
+        } else {
+            Ok(Step::Continue(POLL_INTERVAL_MS))
+        }
     }
 
-    fn new_copy(&self, partition: &Partition, target: &Arc<Directory>) -> Copy {
+    fn new_future(&self, partition: &Partition, target: &Arc<Directory>) -> FutureLog {
         let name = &partition.name;
-        Copy {
+        FutureLog {
             target: Arc::clone(target),
             dir_name: dirs::future_dir_name(&name.topic, name.index, self.runtime.random_uuid()),
             log: None,
             end_max: None,
             unsynced: 0,
-            told_at: None,
+            requested_at: None,
         }
     }
 
-    /// Opens or creates the copy's log.
-    fn open_copy(&self, partition: &Partition, copy: &mut Copy) -> Result<(), Stop> {
-        if copy.log.is_some() {
+    /// Opens or creates the future log, unless it is open.
+    fn open_future(&self, partition: &Partition, future: &mut FutureLog) -> MoveResult<()> {
+        if future.log.is_some() {
             return Ok(());
         }
-        let path = copy.target.path.join(&copy.dir_name);
-        let found = self.directories.iter().position(|directory| directory.id == copy.target.id);
+        let path = future.target.path.join(&future.dir_name);
+        let found = self.directories.iter().position(|directory| directory.id == future.target.id);
         let was_closed =
-            found.and_then(|at| self.recovery.get(at)).is_some_and(|left| left.is_clean());
-        let is_new = copy.end_max.is_none();
+            found.and_then(|at| self.recovery.get(at)).is_some_and(|recovery| recovery.is_clean());
+        let is_new = future.end_max.is_none();
         let (start, _, _) = partition.read_to_copy(Offset::ZERO, 0)?;
         let options = OpenLog {
             recovery_point: Offset::ZERO,
@@ -381,31 +382,32 @@ impl LogManager {
         };
         let config = partition.log_config();
         let disk = self.log_disk.clone();
-        // What was recovered is synced before the copy counts, with all the rest.
+        // Recovered records need no sync here: the whole future log is synced before the switch.
         let (mut log, _) = Log::open(disk, path.clone(), config, options)
-            .map_err(|error| self.copy_failed(&copy.target, error))?;
-        if let Some(end) = copy.end_max {
+            .map_err(|error| self.future_failed(&future.target, error))?;
+        if let Some(end) = future.end_max {
             log.truncate_to(end)?;
         }
         PartitionMetadata { topic_id: partition.name.topic_id }
             .write_unsynced(self.disk(), &path)?;
-        copy.log = Some(log);
+        future.log = Some(log);
         Ok(())
     }
 
-    /// Copies some more. `None` if that was all there was; else how long the rate lets it wait.
-    fn copy_some(&self, partition: &Partition, copy: &mut Copy) -> Result<Option<i64>, Stop> {
-        let rate = self.cache.config().text(RATE).and_then(|text| text.trim().parse::<f64>().ok());
+    /// Copies the next chunk. Returns the throttle delay in milliseconds; `None` once caught up.
+    fn copy_chunk(&self, partition: &Partition, future: &mut FutureLog) -> MoveResult<Option<i64>> {
+        let rate =
+            self.cache.config().text(RATE_KEY).and_then(|text| text.trim().parse::<f64>().ok());
         let rate = rate.unwrap_or(f64::INFINITY).max(1.0);
         let budget = (rate / STEPS_PER_SECOND).clamp(STEP_BYTES_MIN, STEP_BYTES_MAX);
-        let Some(log) = copy.log.as_mut() else { return Ok(None) };
-        let begun = self.runtime.now();
+        let Some(log) = future.log.as_mut() else { return Ok(None) };
+        let started = self.runtime.now();
         let end = log.log_end_offset();
         let (start, source_end, slice) = partition.read_to_copy(end, budget as u32)?;
         if start > log.log_start_offset() {
-            // Retention or DeleteRecords went on.
+            // Retention or DeleteRecords has advanced the replica's log start offset.
             if start >= end {
-                log.truncate_fully_and_start_at(start, begun.wall)?;
+                log.truncate_fully_and_start_at(start, started.wall)?;
                 return Ok(Some(0));
             }
             log.increase_log_start_offset(start);
@@ -419,64 +421,64 @@ impl LogManager {
         if !slice.is_intact() {
             return Ok(Some(0));
         }
-        log.append_as_follower(&bytes, begun)?;
-        copy.unsynced += bytes.len() as u64;
-        let is_all = log.log_end_offset() >= source_end;
-        if copy.unsynced >= SYNC_BYTES {
-            self.sync_copy(copy)?;
+        log.append_as_follower(&bytes, started)?;
+        future.unsynced += bytes.len() as u64;
+        let is_caught_up = log.log_end_offset() >= source_end;
+        if future.unsynced >= SYNC_BYTES {
+            self.sync_future(future)?;
         }
-        if is_all {
+        if is_caught_up {
             return Ok(None);
         }
-        let elapsed = self.runtime.now().monotonic.since(begun.monotonic).as_secs_f64();
+        let elapsed = self.runtime.now().monotonic.since(started.monotonic).as_secs_f64();
         let wait_ms = (bytes.len() as f64 / rate - elapsed) * 1000.0;
         Ok(Some(wait_ms as i64))
     }
 
-    fn sync_copy(&self, copy: &mut Copy) -> Result<(), Stop> {
-        let Some(log) = copy.log.as_mut() else { return Ok(()) };
+    fn sync_future(&self, future: &mut FutureLog) -> MoveResult<()> {
+        let Some(log) = future.log.as_mut() else { return Ok(()) };
         let work = log.flush_work()?;
         work.run()?;
         log.flushed(work.covers, self.runtime.now());
-        copy.unsynced = 0;
+        future.unsynced = 0;
         Ok(())
     }
 
-    /// Whether the metadata names the directory; metadata of old versions names none.
-    fn is_assigned(&self, partition: &Partition, wanted: &Directory) -> bool {
+    /// Whether the metadata assigns the replica to `target`, or is too old to record directories.
+    fn is_assigned(&self, partition: &Partition, target: &Directory) -> bool {
         let image = self.cache.image();
         if !image.metadata_version().has_directories() {
             return true;
         }
         let name = &partition.name;
         let found = image.partition(name.topic_id, name.index);
-        found.and_then(|found| found.directory_of(self.cache.node_id())) == Some(wanted.id)
+        found.and_then(|found| found.directory_of(self.cache.node_id())) == Some(target.id)
     }
 
-    fn tell_wanted(&self, partition: &Partition, copy: &mut Copy) {
+    fn request_assignment(&self, partition: &Partition, future: &mut FutureLog) {
         let now = self.runtime.now().monotonic;
-        if copy.told_at.is_none_or(|at| now >= at.plus_millis(RETRY_MS)) {
-            copy.told_at = Some(now);
-            self.tell_directory(partition, Some(copy.target.id));
+        if future.requested_at.is_none_or(|at| now >= at.plus_millis(RETRY_BACKOFF_MS)) {
+            future.requested_at = Some(now);
+            self.report_directory(partition, Some(future.target.id));
         }
     }
 
-    /// Tells the controller where the replica is, or is about to be.
-    fn tell_directory(&self, partition: &Partition, wanted: Option<Uuid>) {
-        self.moves.assign(id(partition), wanted);
+    /// Reports `target` to the controller as the replica's directory, or the current one if it is `None`.
+    fn report_directory(&self, partition: &Partition, target: Option<Uuid>) {
+        self.moves.assign(id(partition), target);
         let image = self.cache.image();
         self.assign_directories(&image, image.topic_by_id(partition.name.topic_id));
     }
 
-    /// Puts the copy in the replica's place. False if it has to be tried again.
-    fn switch(&self, partition: &Arc<Partition>, copy: &mut Copy) -> Result<bool, Stop> {
-        // First without holding anybody up.
-        self.sync_copy(copy)?;
+    /// Replaces the replica's log with the future log. Returns false if the switch must be retried.
+    fn switch(&self, partition: &Arc<Partition>, future: &mut FutureLog) -> MoveResult<bool> {
+        // Sync most of the data before suspending flushes, which delays acknowledgements.
+        self.sync_future(future)?;
         if !partition.hold_flushes() {
             return Ok(false);
         }
         let old = partition.directory();
-        let switched = self.switch_held(partition, copy);
+        let switched = self.finish_switch(partition, future);
         if !matches!(switched, Ok(true)) {
             if partition.release_flushes() {
                 self.runtime.submit(LogJob::Flush(Arc::clone(partition)));
@@ -484,8 +486,8 @@ impl LogManager {
             return switched;
         }
         self.runtime.submit(LogJob::Flush(Arc::clone(partition)));
-        // The log is the old one now.
-        if let Some(mut log) = copy.log.take() {
+        // The switch swapped the logs, so `future.log` is now the old log.
+        if let Some(mut log) = future.log.take() {
             log.leave_directory();
             log.go_offline();
         }
@@ -497,12 +499,12 @@ impl LogManager {
         target.changed.condition();
         self.runtime.schedule(self.runtime.monotonic());
         if let Err(error) = dirs::sync_names(self.disk(), &target.path) {
-            // The old log stays: the name of the new one is not durable.
+            // Keep the old log: the rename of the new one is not durable.
             target.cleanup_failed(&format!("failed to delete the old log of {name}"), &error);
             return Ok(true);
         }
         let from = dirs::log_dir_name(&name.topic, name.index);
-        if let Err(error) = self.mark_deleted(&old, &from, (&name.topic, name.index)) {
+        if let Err(error) = self.mark_deleted(&old, &from, &name.topic, name.index) {
             old.cleanup_failed(
                 &format!("failed to delete the old log of {name} after its move"),
                 &error,
@@ -515,31 +517,32 @@ impl LogManager {
         Ok(true)
     }
 
-    fn switch_held(&self, partition: &Arc<Partition>, copy: &mut Copy) -> Result<bool, Stop> {
-        self.copy_some(partition, copy)?;
-        self.sync_copy(copy)?;
+    fn finish_switch(
+        &self,
+        partition: &Arc<Partition>,
+        future: &mut FutureLog,
+    ) -> MoveResult<bool> {
+        self.copy_chunk(partition, future)?;
+        self.sync_future(future)?;
         self.cleaner.forget(partition);
-        // Held until the replica is there: who writes them in between would leave it out.
-        let target = Arc::clone(&copy.target);
+        // Hold the lock until the switch: a checkpoint written in between would omit this replica.
+        let target = Arc::clone(&future.target);
         let mut checkpoints = target.checkpoints.lock();
         checkpoints.insert((partition.name.topic.clone(), partition.name.index));
         target.changed.log_start();
-        let start = self.checkpoint_start(partition, copy)?;
-        let name = log_name(partition);
-        let (from, to) = (copy.target.path.join(&copy.dir_name), copy.target.path.join(name));
+        let start = self.checkpoint_start(partition, future)?;
+        let name = dirs::log_dir_name(&partition.name.topic, partition.name.index);
+        let (from, to) = (future.target.path.join(&future.dir_name), future.target.path.join(name));
         if self.disk().exists(&to)? {
-            // An earlier move away from there could not delete it.
-            let named = (&*partition.name.topic, partition.name.index);
-            self.try_set_aside(
-                &copy.target,
-                named,
-                "has a stale log in the destination log directory",
-            )?;
+            // An earlier move out of this directory failed to delete its old log.
+            let name = &partition.name;
+            let reason = "has a stale log in the destination log directory";
+            self.try_mark_stray(&future.target, &name.topic, name.index, reason)?;
         }
         let now = self.runtime.now();
-        let Some(log) = copy.log.as_mut() else { return Ok(false) };
-        partition.switch_log(log, &copy.target, |log, current| -> Result<bool, Stop> {
-            if current.log_start_offset() != start || !copy_rest(log, current, now)? {
+        let Some(log) = future.log.as_mut() else { return Ok(false) };
+        partition.switch_log(log, &future.target, |log, current| -> MoveResult<bool> {
+            if current.log_start_offset() != start || !copy_tail(log, current, now)? {
                 return Ok(false);
             }
             if log.flushed_offset() < current.flushed_offset() {
@@ -551,64 +554,68 @@ impl LogManager {
         })
     }
 
-    /// Writes the log starts of the copy's directory, with that of the copy: without it records that
-    /// were deleted would be there again after a crash. Returns the log start.
-    fn checkpoint_start(&self, partition: &Partition, copy: &Copy) -> Result<Offset, Stop> {
-        let start = copy.log.as_ref().map_or(Offset::ZERO, Log::log_start_offset);
+    /// Checkpoints the destination's log start offsets, including the future log's, and returns the latter.
+    /// Without it, deleted records would reappear after a crash.
+    fn checkpoint_start(&self, partition: &Partition, future: &FutureLog) -> MoveResult<Offset> {
+        let start = future.log.as_ref().map_or(Offset::ZERO, Log::log_start_offset);
         let all = self.partitions.all();
-        let here = all.iter().filter(|other| other.directory().id == copy.target.id);
-        let entries = here.filter_map(|other| {
+        let local = all.iter().filter(|other| other.directory().id == future.target.id);
+        let entries = local.filter_map(|other| {
             Some((&*other.name.topic, other.name.index, other.log_start_to_checkpoint()?))
         });
         let own = (&*partition.name.topic, partition.name.index, start);
         let own = Some(own).filter(|_| start > Offset::ZERO);
-        let path = &copy.target.path;
+        let path = &future.target.path;
         checkpoint::write(self.disk(), path, checkpoint::LOG_START, entries.chain(own))?;
         Ok(start)
     }
 
-    /// A copy that nobody wants.
-    fn discard(&self, partition: &Partition, copy: Copy) -> Result<(), Stop> {
-        drop(copy.log);
-        if copy.target.offline().is_some() {
+    /// Deletes a future log that is no longer needed.
+    fn discard(&self, partition: &Partition, future: FutureLog) -> MoveResult<()> {
+        drop(future.log);
+        if future.target.offline().is_some() {
             return Ok(());
         }
-        let path = copy.target.path.join(&copy.dir_name);
+        let path = future.target.path.join(&future.dir_name);
         if self.disk().exists(&path)? {
             let name = &partition.name;
-            self.mark_deleted(&copy.target, &copy.dir_name, (&name.topic, name.index))?;
+            self.mark_deleted(&future.target, &future.dir_name, &name.topic, name.index)?;
         }
         Ok(())
     }
 
-    fn give_up_move(
+    fn abort_move(
         &self,
         partition: &Arc<Partition>,
-        wanted: &Arc<Directory>,
-        (copy, stop): (Option<Copy>, &Stop),
+        target: &Arc<Directory>,
+        future: Option<FutureLog>,
+        stop: &MoveError,
     ) {
         tracing::error!(
-            partition = %partition.name, to = %wanted.path.display(),
+            partition = %partition.name, to = %target.path.display(),
             "failed to move the replica: {stop}; it stays in its current log directory"
         );
         let fatal = match stop {
-            Stop::Source(_) => false,
-            Stop::Copy(AppendError::Storage(error)) | Stop::Storage(error) => error.is_fatal(),
-            Stop::Copy(_) => false,
-            Stop::Dirs(error) => !error.is_temporary(),
-            Stop::Io(error) => !ottla_storage::is_temporary(error) && wanted.offline().is_none(),
+            MoveError::Append(AppendError::Storage(error)) | MoveError::Storage(error) => {
+                error.is_fatal()
+            }
+            MoveError::Source(_) | MoveError::Append(_) => false,
+            MoveError::Dirs(error) => !error.is_temporary(),
+            MoveError::Io(error) => {
+                !ottla_storage::is_temporary(error) && target.offline().is_none()
+            }
         };
         if fatal {
-            wanted.take_offline(&format!("failed to copy {}: {stop}", partition.name));
+            target.take_offline(&format!("failed to copy {}: {stop}", partition.name));
         }
-        if let Some(Err(error)) = copy.map(|copy| self.discard(partition, copy)) {
+        if let Some(Err(error)) = future.map(|future| self.discard(partition, future)) {
             tracing::warn!(partition = %partition.name, "failed to delete the future log: {error}");
         }
-        self.moves.put(id(partition), None, Some(wanted));
-        self.tell_directory(partition, None);
+        self.moves.put(id(partition), None, Some(target));
+        self.report_directory(partition, None);
     }
 
-    fn copy_failed(&self, target: &Directory, error: StorageError) -> Stop {
+    fn future_failed(&self, target: &Directory, error: StorageError) -> MoveError {
         if error.is_fatal() {
             target.take_offline(&error.to_string());
         }
@@ -616,38 +623,34 @@ impl LogManager {
     }
 }
 
-fn log_name(partition: &Partition) -> String {
-    dirs::log_dir_name(&partition.name.topic, partition.name.index)
-}
-
-/// The offset to truncate the copy to, if it holds records that the replica has truncated. A follower may have
-/// replaced them between two steps, so the leader epochs decide (KIP-101).
-fn divergence(copy: &Log, source: &Log) -> Option<Offset> {
-    let end = copy.log_end_offset();
+/// Returns the offset to truncate the future log to, if it holds records that the replica has truncated. A
+/// follower may have replaced them between two steps, so the leader epochs decide (KIP-101).
+fn divergence(future: &Log, source: &Log) -> Option<Offset> {
+    let end = future.log_end_offset();
     if end > source.log_end_offset() {
         return Some(source.log_end_offset());
     }
     let last = end.plus(-1);
-    let (copied, current) = (copy.epoch_at(last)?, source.epoch_at(last)?);
-    let newer = if copied > current { copy } else { source };
+    let (copied, current) = (future.epoch_at(last)?, source.epoch_at(last)?);
+    let newer = if copied > current { future } else { source };
     (copied != current).then(|| newer.end_offset_for_epoch(copied.min(current)).1)
 }
 
-/// Copies what was appended since, if it is little. Everybody who wants the partition waits.
-fn copy_rest(copy: &mut Log, current: &Log, now: ottla_protocol::ids::Now) -> Result<bool, Stop> {
-    if divergence(copy, current).is_some() {
+/// Copies up to [`TAIL_BYTES_MAX`] under the partition's lock. Returns whether the future log has caught up.
+fn copy_tail(future: &mut Log, current: &Log, now: Now) -> MoveResult<bool> {
+    if divergence(future, current).is_some() {
         return Ok(false);
     }
-    let (from, end) = (copy.log_end_offset(), current.log_end_offset());
+    let (from, end) = (future.log_end_offset(), current.log_end_offset());
     if from == end {
         return Ok(true);
     }
-    let slice = current.read(from, REST_BYTES_MAX, end, false).map_err(|error| match error {
-        ottla_storage::ReadError::Storage(error) => Stop::Storage(error),
+    let slice = current.read(from, TAIL_BYTES_MAX, end, false).map_err(|error| match error {
+        ottla_storage::ReadError::Storage(error) => MoveError::Storage(error),
         error @ ottla_storage::ReadError::OutOfRange { .. } => {
-            Stop::Io(std::io::Error::other(error.to_string()))
+            MoveError::Io(std::io::Error::other(error.to_string()))
         }
     })?;
-    copy.append_as_follower(&slice.read()?, now)?;
-    Ok(copy.log_end_offset() == end)
+    future.append_as_follower(&slice.read()?, now)?;
+    Ok(future.log_end_offset() == end)
 }

@@ -1,4 +1,4 @@
-//! Opens or creates the log of a replica, in the right log directory, and sets aside logs that are no replicas.
+//! Chooses a replica's log directory, opens or creates its log, and marks leftover logs as stray.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -17,21 +17,20 @@ use ottla_storage::dirs::{self, PartitionMetadata};
 use ottla_storage::{Log, OpenLog, RecoveryReport, StorageError};
 use parking_lot::Mutex;
 
-use super::LogManager;
-use crate::log::recovery::RecoveryState;
-use crate::log::{LogJob, topic_config};
+use super::recovery::RecoveryState;
+use super::{LogJob, LogManager, topic_config};
 
-/// Replicas without an open log, mostly because of a full disk. No more than there are partitions.
+/// The replicas whose log could not be opened yet, usually because of a full disk.
 #[derive(Default)]
-pub(crate) struct Postponed {
-    /// A job that tries again is on its way.
+pub(super) struct Postponed {
+    /// Whether a [`LogJob::OpenPartitions`] is scheduled.
     scheduled: AtomicBool,
     partitions: Mutex<BTreeSet<PartitionId>>,
 }
 
 impl Postponed {
-    /// The topic names and indexes of those replicas.
-    pub(crate) fn names(&self, image: &Image) -> Vec<(Arc<str>, PartitionIndex)> {
+    /// Returns the topic name and partition index of each postponed replica.
+    pub(super) fn names(&self, image: &Image) -> Vec<(Arc<str>, PartitionIndex)> {
         let name =
             |&(id, index): &PartitionId| Some((Arc::clone(&image.topic_by_id(id)?.name), index));
         self.partitions.lock().iter().filter_map(name).collect()
@@ -39,7 +38,7 @@ impl Postponed {
 }
 
 impl LogManager {
-    /// Leaves a new replica of a tiered topic without a log.
+    /// Logs an error for a new replica of a tiered topic, and postpones it instead of creating its log.
     pub(crate) fn skip_tiered(&self, topic: &TopicImage, index: PartitionIndex) {
         if self.postponed.partitions.lock().insert((topic.id, index)) {
             tracing::error!(
@@ -50,7 +49,7 @@ impl LogManager {
         }
     }
 
-    /// Whether a replica has no open log.
+    /// Whether any local replica has no open log.
     pub(crate) fn has_postponed(&self) -> bool {
         !self.postponed.partitions.lock().is_empty()
     }
@@ -78,7 +77,7 @@ impl LogManager {
         ids
     }
 
-    /// Has the opening of a partition tried again: with all others that wait, by one job.
+    /// Schedules a retry of opening the partition's log. One job retries all postponed replicas.
     fn postpone(&self, topic: &TopicImage, index: PartitionIndex, error: &OpenError) {
         let postponed = &self.postponed;
         if postponed.partitions.lock().insert((topic.id, index))
@@ -111,7 +110,7 @@ impl LogManager {
         let path = directory.path.join(dirs::log_dir_name(&topic.name, index));
         let is_new = !self.disk().exists(&path).unwrap_or(false);
         let replica = Replica { topic, index, state: partition, directory, recovery, path, is_new };
-        match self.open_in(&replica, config) {
+        match self.open_replica_log(&replica, config) {
             Ok(OpenedLog { log, must_sync, high_watermark }) => {
                 let name = PartitionName {
                     topic: ByteString::from(&*topic.name),
@@ -140,26 +139,26 @@ impl LogManager {
         }
     }
 
-    /// Removes the log and the checkpoint entries that an earlier topic of the same name may have left. Returns
-    /// whether a log with this topic's id exists.
+    /// Removes the log and the checkpoint entries that an earlier topic of the same name may have left.
+    /// Returns whether a log with this topic's id exists.
     fn remove_predecessor(&self, replica: &Replica<'_>) -> Result<bool, OpenError> {
         let &Replica { topic, index, state, directory, recovery, ref path, is_new } = replica;
         let found = match PartitionMetadata::read(self.disk(), path) {
-            // It is not synced when a log is created, so a crash may have cut it.
+            // The file is not synced when a log is created, so a crash may have truncated it.
             Err(dirs::DirsError::Malformed { .. }) => None,
             read => read?.map(|metadata| metadata.topic_id),
         };
         let is_foreign = found.is_some_and(|id| id != topic.id);
-        // Records without a topic id may be a deleted topic's, unless the metadata log rules that out, and
-        // a replica that cannot be elected fetches them again. Otherwise they stay: they may be the last copy, because
-        // the leader in the metadata may have crashed too.
-        let me = self.cache.node_id();
+        // A log without a topic id may belong to a deleted topic, unless the metadata log rules that out. A
+        // replica outside the ISR and ELR discards it and fetches from the leader. Any other keeps it: it may
+        // be the last copy, because the leader in the metadata may have crashed too.
+        let node = self.cache.node_id();
         let is_unknown = found.is_none()
-            && !self.known_topics.identifies(topic.id, directory.id, state.directory_of(me));
+            && !self.known_topics.identifies(topic.id, directory.id, state.directory_of(node));
         let is_redundant =
-            state.leader().is_some() && !state.isr.contains(&me) && !state.elr.contains(&me);
-        let is_doubtful = !is_new && is_unknown && is_redundant && self.log_bytes(path) > 0;
-        let starts_empty = is_foreign || is_doubtful || (is_new && state.replicas.len() > 1);
+            state.leader().is_some() && !state.isr.contains(&node) && !state.elr.contains(&node);
+        let is_stray = !is_new && is_unknown && is_redundant && self.log_bytes(path) > 0;
+        let starts_empty = is_foreign || is_stray || (is_new && state.replicas.len() > 1);
         let name = (ByteString::from(&*topic.name), index);
         if starts_empty && recovery.has(&topic.name, index) {
             if !self.is_serving() {
@@ -169,23 +168,24 @@ impl LogManager {
             directory.checkpoints.lock().insert(name.clone());
             recovery.forget(&topic.name, index);
         }
-        if !self.forget_checkpoints(directory, &name) {
+        if !self.purge_checkpoints(directory, &name) {
             return Err(OpenError::Checkpoint);
         }
         if is_foreign {
             let from = dirs::log_dir_name(&topic.name, index);
-            self.mark_deleted(directory, &from, (&topic.name, index))?;
-        } else if is_doubtful {
-            self.try_set_aside(
+            self.mark_deleted(directory, &from, &topic.name, index)?;
+        } else if is_stray {
+            self.try_mark_stray(
                 directory,
-                (&topic.name, index),
+                &topic.name,
+                index,
                 "has no topic id and will be replicated again",
             )?;
         }
         Ok(found == Some(topic.id))
     }
 
-    fn open_in(
+    fn open_replica_log(
         &self,
         replica: &Replica<'_>,
         topic_config: &TopicConfig,
@@ -194,7 +194,7 @@ impl LogManager {
         let has_topic_id = self.remove_predecessor(replica)?;
         let (recovery_point, log_start_offset) = recovery.offsets(&topic.name, index);
         let high_watermark = recovery.high_watermark(&topic.name, index);
-        // The last shutdown does not cover a log created since: a full disk may have interrupted its creation.
+        // The last shutdown does not cover a newer log, whose creation a full disk may have interrupted.
         let clean = recovery.is_clean() && !self.is_serving();
         let now = self.runtime.now();
         let options = OpenLog { recovery_point, log_start_offset, clean, now };
@@ -214,11 +214,11 @@ impl LogManager {
         Ok(OpenedLog { log, must_sync: report.must_sync, high_watermark })
     }
 
-    /// The directory that a partition lives in: where its files are, where the controller says, or
-    /// the one with the fewest partitions, of those that are not cordoned. A crash while the
-    /// partition is moved, or a full disk while its log was made, may leave files in two: then those
-    /// count that the controller names, else those of this topic with records, and the others are
-    /// set aside.
+    /// Chooses a partition's log directory: the one with its files, else the assigned one, else the one with
+    /// the fewest partitions, preferring those that are not cordoned.
+    ///
+    /// A crash during a move, or a full disk during creation, may leave logs in two directories. The assigned
+    /// one then wins, or else the largest log of this topic; the others are marked as stray.
     fn directory_for(
         &self,
         topic: &TopicImage,
@@ -230,20 +230,20 @@ impl LogManager {
         if self.directories.len() == 1 {
             return all.next();
         }
-        let is_named = |(directory, _): &(&Arc<Directory>, &RecoveryState)| {
+        let is_assigned = |(directory, _): &(&Arc<Directory>, &RecoveryState)| {
             assigned.is_some_and(|id| id == directory.id)
         };
-        let named = all.clone().find(is_named);
-        if named.is_some_and(|(directory, _)| directory.offline().is_some()) {
-            // The files may be there: the partition must not begin anew elsewhere.
-            return named;
+        let assigned_dir = all.clone().find(is_assigned);
+        if assigned_dir.is_some_and(|(directory, _)| directory.offline().is_some()) {
+            // The offline directory may hold the log, so the replica must not start empty elsewhere.
+            return assigned_dir;
         }
-        if named.is_none()
+        if assigned_dir.is_none()
             && assigned.is_some_and(is_directory_id)
             && let Some(unreadable) =
                 all.clone().find(|(directory, _)| !is_directory_id(directory.id))
         {
-            // The same holds for a directory whose id could not be read.
+            // The same applies to a directory whose id is unreadable: it may be the assigned one.
             return Some(unreadable);
         }
         let name = dirs::log_dir_name(&topic.name, index);
@@ -251,25 +251,25 @@ impl LogManager {
         let has_files = |(directory, _): &(&Arc<Directory>, &RecoveryState)| {
             self.disk().exists(&directory.path.join(&name)).unwrap_or(false)
         };
-        let holders: Vec<_> = online.clone().filter(has_files).collect();
-        let counts = holders.iter().copied().find(is_named).or_else(|| {
-            let rank = |holder: &&(&Arc<Directory>, _)| {
-                let dir = holder.0.path.join(&name);
-                // One of a topic that had this name before does not count, whatever it holds.
-                let another = PartitionMetadata::read(self.disk(), &dir)
-                    .is_ok_and(|known| known.is_some_and(|known| known.topic_id != topic.id));
-                (!another, self.log_bytes(&dir))
+        let candidates: Vec<_> = online.clone().filter(has_files).collect();
+        let chosen = candidates.iter().copied().find(is_assigned).or_else(|| {
+            let rank = |candidate: &&(&Arc<Directory>, _)| {
+                let dir = candidate.0.path.join(&name);
+                // A log of an earlier topic with the same name ranks last, whatever its size.
+                let is_foreign = PartitionMetadata::read(self.disk(), &dir)
+                    .is_ok_and(|stored| stored.is_some_and(|stored| stored.topic_id != topic.id));
+                (!is_foreign, self.log_bytes(&dir))
             };
-            holders.iter().filter(|_| holders.len() > 1).max_by_key(rank).copied()
+            candidates.iter().filter(|_| candidates.len() > 1).max_by_key(rank).copied()
         });
-        if let Some(found) = counts {
-            for (other, _) in holders.iter().filter(|(other, _)| other.id != found.0.id) {
-                self.set_aside(other, (&topic.name, index), "also exists in another log directory");
+        if let Some(found) = chosen {
+            for (other, _) in candidates.iter().filter(|(other, _)| other.id != found.0.id) {
+                self.mark_stray(other, &topic.name, index, "also exists in another log directory");
             }
             return Some(found);
         }
-        let fewest = || {
-            let fullness = |directory: &Directory| {
+        let least_loaded = || {
+            let load = |directory: &Directory| {
                 (
                     self.is_cordoned(directory),
                     directory.is_stalled(),
@@ -278,27 +278,28 @@ impl LogManager {
             };
             online
                 .filter(|(directory, _)| directory.accepts_replicas())
-                .min_by_key(|(directory, _)| fullness(directory))
+                .min_by_key(|(directory, _)| load(directory))
         };
-        holders.first().copied().or(named).or_else(fewest)
+        candidates.first().copied().or(assigned_dir).or_else(least_loaded)
     }
 
-    /// How many bytes the segments in a directory have. One that cannot be read is not taken for
-    /// empty: opening it says what is wrong.
+    /// Returns the total size of the segments in `dir`. An unreadable directory yields `u64::MAX`, so that it
+    /// is not mistaken for empty; opening it reports the error.
     fn log_bytes(&self, dir: &Path) -> u64 {
         let Ok(entries) = self.disk().list(dir) else { return u64::MAX };
         let logs = entries.iter().filter(|entry| entry.name.ends_with(".log"));
         logs.map(|entry| entry.len).sum()
     }
 
-    /// Renames the directory of a log that does not count to `-stray`: kept, and not loaded.
-    pub(super) fn set_aside(
+    /// Renames a log's directory to `-stray`, so that it is kept on disk but never loaded.
+    pub(super) fn mark_stray(
         &self,
         directory: &Directory,
-        (topic, index): (&str, PartitionIndex),
+        topic: &str,
+        index: PartitionIndex,
         why: &str,
     ) {
-        if let Err(error) = self.try_set_aside(directory, (topic, index), why) {
+        if let Err(error) = self.try_mark_stray(directory, topic, index, why) {
             directory.cleanup_failed(
                 &format!("failed to rename the stray log of {topic}-{index}"),
                 &error,
@@ -306,10 +307,11 @@ impl LogManager {
         }
     }
 
-    pub(crate) fn try_set_aside(
+    pub(super) fn try_mark_stray(
         &self,
         directory: &Directory,
-        (topic, index): (&str, PartitionIndex),
+        topic: &str,
+        index: PartitionIndex,
         why: &str,
     ) -> Result<(), dirs::DirsError> {
         let from = dirs::log_dir_name(topic, index);
@@ -324,7 +326,7 @@ impl LogManager {
     }
 }
 
-/// Says what recovery found, where it is more than nothing.
+/// Logs the result of recovery, if it truncated or scanned anything.
 fn report_recovery(topic: &str, index: PartitionIndex, report: &RecoveryReport) {
     let scanned = report.scanned_bytes;
     match &report.cut {
@@ -339,7 +341,6 @@ fn report_recovery(topic: &str, index: PartitionIndex, report: &RecoveryReport) 
     }
 }
 
-/// A replica whose log is about to be opened.
 struct Replica<'a> {
     topic: &'a TopicImage,
     index: PartitionIndex,
@@ -347,20 +348,18 @@ struct Replica<'a> {
     directory: &'a Arc<Directory>,
     recovery: &'a RecoveryState,
     path: PathBuf,
-    /// Nothing exists at `path`.
+    /// Whether nothing exists at `path` yet.
     is_new: bool,
 }
 
-/// A log that was opened.
 struct OpenedLog {
     log: Log,
-    /// Recovered records are not on the disk yet.
+    /// Whether recovered records still have to be synced.
     must_sync: bool,
-    /// What the last run wrote down.
+    /// The checkpointed high watermark.
     high_watermark: Offset,
 }
 
-/// Why a partition's log could not be opened.
 #[derive(Debug, thiserror::Error)]
 enum OpenError {
     #[error(transparent)]

@@ -1,4 +1,4 @@
-//! Identifies the log directories at startup, and reads what the previous process left in them.
+//! Identifies the log directories at startup, and reads their checkpoints and clean shutdown markers.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -9,18 +9,18 @@ use ottla_protocol::ids::{Offset, PartitionIndex};
 use ottla_replication::partition::{Directory, NodeDirs, Purpose};
 use ottla_runtime::Runtime;
 use ottla_storage::dirs::{
-    CleanShutdown, DirsError, Listing, LogDirs, LogKind, list_logs, log_dir_name,
+    CleanShutdown, DirState, DirsError, Listing, LogDir, LogDirs, LogKind, list_logs, log_dir_name,
 };
 use ottla_storage::{Disk, checkpoint};
 use parking_lot::Mutex;
 
-/// What the last run left in a directory.
+/// A log directory's checkpoints and clean shutdown marker, as the previous process wrote them.
 #[derive(Default)]
 pub(super) struct RecoveryState {
-    /// `.kafka_cleanshutdown` was there, and covers every log.
+    /// Whether `.kafka_cleanshutdown` existed and covers every log.
     clean: AtomicBool,
-    /// A log with records was removed while the broker was down. The broker then registers as after an unclean
-    /// shutdown, or the controller might elect the empty replica.
+    /// A log with records was removed while the broker was down. The broker then registers as after an
+    /// unclean shutdown, or the controller might elect the empty replica.
     pub(super) lacks_log: bool,
     recovery_points: Mutex<checkpoint::Offsets>,
     log_starts: Mutex<checkpoint::Offsets>,
@@ -32,12 +32,12 @@ impl RecoveryState {
         self.clean.load(Ordering::Relaxed)
     }
 
-    /// Has every log of the directory recovered, despite a clean shutdown.
+    /// Forces recovery of every log in the directory, even after a clean shutdown.
     pub(super) fn require_recovery(&self) {
         self.clean.store(false, Ordering::Relaxed);
     }
 
-    /// The entry of a log that is not open yet in the checkpoint file `name`.
+    /// Returns the offset that the checkpoint file `name` holds for a log that is not open yet.
     pub(super) fn entry(&self, name: &str, topic: &str, index: PartitionIndex) -> Option<Offset> {
         let offsets = match name {
             checkpoint::RECOVERY_POINT => &self.recovery_points,
@@ -48,29 +48,25 @@ impl RecoveryState {
         offsets.lock().get(&(topic.to_owned(), index)).copied()
     }
 
-    /// The high watermark that the last run wrote down.
+    /// Returns a log's checkpointed high watermark, or zero.
     pub(super) fn high_watermark(&self, topic: &str, index: PartitionIndex) -> Offset {
-        let known = self.high_watermarks.lock();
-        known.get(&(topic.to_owned(), index)).copied().unwrap_or(Offset::ZERO)
+        self.entry(checkpoint::HIGH_WATERMARK, topic, index).unwrap_or(Offset::ZERO)
     }
 
-    /// What the checkpoints say of a log: recovery point and log start offset.
+    /// Returns a log's checkpointed recovery point and log start offset; each defaults to zero.
     pub(super) fn offsets(&self, topic: &str, index: PartitionIndex) -> (Offset, Offset) {
-        let key = (topic.to_owned(), index);
-        let find = |offsets: &Mutex<checkpoint::Offsets>| {
-            offsets.lock().get(&key).copied().unwrap_or(Offset::ZERO)
-        };
-        (find(&self.recovery_points), find(&self.log_starts))
+        let find = |name| self.entry(name, topic, index).unwrap_or(Offset::ZERO);
+        (find(checkpoint::RECOVERY_POINT), find(checkpoint::LOG_START))
     }
 
-    /// Whether a checkpoint names the log.
+    /// Whether any checkpoint has an entry for the log.
     pub(super) fn has(&self, topic: &str, index: PartitionIndex) -> bool {
         let key = (topic.to_owned(), index);
         let all = [&self.recovery_points, &self.log_starts, &self.high_watermarks];
         all.iter().any(|offsets| offsets.lock().contains_key(&key))
     }
 
-    /// Forgets them, once the log is open or gone: they do not hold for a later one of that name.
+    /// Removes a log's entries once it is open or deleted, so that a later log of that name ignores them.
     pub(super) fn forget(&self, topic: &str, index: PartitionIndex) {
         let key = (topic.to_owned(), index);
         for offsets in [&self.recovery_points, &self.log_starts, &self.high_watermarks] {
@@ -90,11 +86,7 @@ pub(crate) fn directories(
     dirs.dirs().iter().map(|dir| directory(disk, dir, &node)).collect()
 }
 
-fn directory(
-    disk: &dyn Disk,
-    dir: &ottla_storage::dirs::LogDir,
-    node: &Arc<NodeDirs>,
-) -> Arc<Directory> {
+fn directory(disk: &dyn Disk, dir: &LogDir, node: &Arc<NodeDirs>) -> Arc<Directory> {
     let id = dir.directory_id().unwrap_or(Uuid::LOST_DIRECTORY);
     let has_logs = |listing: Listing| listing.logs.iter().any(|log| log.kind == LogKind::Normal);
     let purpose = if node.is_log_dir(dir.path()) {
@@ -105,23 +97,23 @@ fn directory(
         Purpose::Metadata
     };
     let directory = Directory::new(id, dir.path().to_owned(), purpose, node);
-    if let ottla_storage::dirs::DirState::Offline(reason) = dir.state() {
+    if let DirState::Offline(reason) = dir.state() {
         directory.take_offline(reason);
     }
     directory
 }
 
-/// What the last run left, by directory.
+/// Reads the recovery state of each directory, in the order of `directories`.
 pub(super) fn read_all(
     disk: &dyn Disk,
     dirs: &LogDirs,
     directories: &[Arc<Directory>],
 ) -> Result<Vec<RecoveryState>, DirsError> {
-    let read = |(dir, directory): (&ottla_storage::dirs::LogDir, &Arc<Directory>)| {
+    let read = |(dir, directory): (&LogDir, &Arc<Directory>)| {
         if !dir.is_online() {
             return Ok(RecoveryState::default());
         }
-        match read_one(disk, directory) {
+        match read_directory(disk, directory) {
             Err(error) if !error.is_temporary() && directory.is_dispensable() => {
                 directory.take_offline(&error.to_string());
                 Ok(RecoveryState::default())
@@ -132,7 +124,7 @@ pub(super) fn read_all(
     dirs.dirs().iter().zip(directories).map(read).collect()
 }
 
-fn read_one(disk: &dyn Disk, directory: &Directory) -> Result<RecoveryState, DirsError> {
+fn read_directory(disk: &dyn Disk, directory: &Directory) -> Result<RecoveryState, DirsError> {
     let read = |name| -> Result<checkpoint::Offsets, DirsError> {
         let found = checkpoint::read(disk, &directory.path, name)?;
         if let Some(damage) = found.damage {

@@ -1,7 +1,7 @@
 //! Deletes segments by `retention.ms` and `retention.bytes`, and expires idle producers.
 
-use super::LogManager;
-use crate::log::LogJob;
+use super::{LogJob, LogManager};
+
 impl LogManager {
     /// Queues a retention pass, which also deletes the segments below a new log start offset.
     pub(crate) fn request_retention(&self) {
@@ -12,18 +12,18 @@ impl LogManager {
     pub(crate) fn run_retention(&self) {
         for partition in self.partitions.all() {
             let now = self.runtime.now();
-            let taken = partition
+            let retired = partition
                 .update_log(|log, offsets| log.enforce_retention(offsets.high_watermark, now));
-            let done = match taken {
+            let result = match retired {
                 Ok(None) => continue,
                 Ok(Some(retired)) => {
-                    let named = retired.names.run();
+                    let renamed = retired.names.run();
                     self.runtime.submit_at(retired.files.due, LogJob::Delete(retired.files));
-                    named.map_err(|error| partition.storage_failed(&error))
+                    renamed.map_err(|error| partition.storage_failed(&error))
                 }
                 Err(error) => Err(error),
             };
-            if let Err(error) = done {
+            if let Err(error) = result {
                 tracing::warn!(partition = %partition.name, "failed to apply retention: {error}");
             }
         }

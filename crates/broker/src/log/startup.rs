@@ -7,17 +7,16 @@ use ottla_metadata::Image;
 use ottla_protocol::Uuid;
 use ottla_protocol::ids::PartitionIndex;
 use ottla_replication::partition::Directory;
-use ottla_storage::dirs;
-use ottla_storage::dirs::{CleanShutdown, DirsError, PartitionMetadata};
+use ottla_storage::dirs::{self, CleanShutdown, DirsError, PartitionMetadata};
 
-use super::LogManager;
-use crate::log::{LogJob, topic_config};
-/// A log that is to be opened at start.
+use super::{LogJob, LogManager, topic_config};
+
+/// A log to open at startup, with [`crate::Broker::open_log`].
 #[derive(Clone)]
 pub struct OpenTask {
     topic_id: Uuid,
     index: PartitionIndex,
-    /// The topic's, shared by all its logs.
+    /// The topic's configuration, shared by all its logs.
     config: Arc<TopicConfig>,
 }
 
@@ -28,7 +27,7 @@ impl std::fmt::Debug for OpenTask {
 }
 
 impl LogManager {
-    /// Cleans up the log directories and returns the logs to open. [`LogManager::finish_opening`] reports a failure.
+    /// Cleans up the log directories and returns the logs to open. `finish_opening` reports a failure.
     pub(crate) fn prepare(&self, image: &Image) -> Vec<OpenTask> {
         if self.check_not_tiered(image).is_err() {
             return Vec::new();
@@ -62,8 +61,8 @@ impl LogManager {
 
     /// Checkpoints the recovered directories, so that a start after the next crash need not scan them again.
     pub(crate) fn checkpoint_recovered(&self) {
-        for (directory, left) in self.directories.iter().zip(&self.recovery) {
-            if !left.is_clean() {
+        for (directory, recovery) in self.directories.iter().zip(&self.recovery) {
+            if !recovery.is_clean() {
                 directory.changed.everything();
                 self.runtime.submit(LogJob::CheckpointRecoveryPoints);
             }
@@ -72,11 +71,12 @@ impl LogManager {
 
     /// Whether a log with records disappeared while the broker was down.
     pub(crate) fn lacks_log(&self) -> bool {
-        self.recovery.iter().any(|left| left.lacks_log)
+        self.recovery.iter().any(|recovery| recovery.lacks_log)
     }
 
-    /// Runs as late as possible, before the first log changes. A start that is interrupted earlier still counts as
-    /// following a clean shutdown, so the broker stays an eligible leader replica (KIP-966).
+    /// Removes the clean shutdown markers, as late as possible before the first log changes. A start that is
+    /// interrupted earlier still counts as following a clean shutdown, so the broker stays an eligible leader
+    /// replica (KIP-966).
     ///
     /// Fails if no file descriptor is left: no log may change while its directory could still count as clean.
     pub(crate) fn remove_clean_shutdown_markers(&self) -> Result<(), DirsError> {
@@ -92,25 +92,22 @@ impl LogManager {
 
     fn tasks(&self) -> Vec<OpenTask> {
         let image = self.cache.image();
-        let mine = image.topics().flat_map(|topic| {
-            let here =
+        let tasks = image.topics().flat_map(|topic| {
+            let local =
                 topic.partitions().filter(|(_, p)| p.replicas.contains(&self.cache.node_id()));
-            let config = Arc::new(crate::log::topic_config::config(
-                &image,
-                &self.cache.config(),
-                &topic.name,
-            ));
-            here.map(move |(index, _)| {
+            let config = Arc::new(topic_config::config(&image, &self.cache.config(), &topic.name));
+            local.map(move |(index, _)| {
                 let config = Arc::clone(&config);
                 OpenTask { topic_id: topic.id, index, config }
             })
         });
-        mine.collect()
+        tasks.collect()
     }
 
-    /// Rejects log directories that hold a replica of a tiered topic. Opening it would advance the log start offset
-    /// and truncate the leader epoch checkpoint to the local segments, and Kafka would then delete the remote ones.
-    fn check_not_tiered(&self, image: &Image) -> Result<(), dirs::DirsError> {
+    /// Rejects log directories that hold a replica of a tiered topic. Opening it would advance the log start
+    /// offset and truncate the leader epoch checkpoint to the local segments, and Kafka would then delete the
+    /// remote ones.
+    fn check_not_tiered(&self, image: &Image) -> Result<(), DirsError> {
         for topic in image.topics().filter(|topic| topic_config::is_tiered(image, &topic.name)) {
             let local =
                 topic.partitions().filter(|(_, p)| p.replicas.contains(&self.cache.node_id()));
@@ -124,17 +121,17 @@ impl LogManager {
                      partition was changed: run this node with Kafka, or reassign the topic to other brokers",
                     topic.name
                 );
-                return Err(dirs::DirsError::Malformed { path, what });
+                return Err(DirsError::Malformed { path, what });
             }
         }
         Ok(())
     }
 
-    /// Removes what earlier runs renamed to `-delete`, sets logs aside that are not this broker's any
-    /// more, and reports directories that are no logs.
+    /// Removes `-delete` directories, marks stray logs, promotes abandoned future logs and logs unknown
+    /// entries.
     ///
-    /// Fails if no file descriptor is left: a log that was not promoted would be created anew, empty.
-    fn remove_leftover_directories(&self) -> Result<(), dirs::DirsError> {
+    /// Fails if no file descriptor is left: an empty log would replace a future log that was not promoted.
+    fn remove_leftover_directories(&self) -> Result<(), DirsError> {
         for (directory, recovery) in self.directories.iter().zip(&self.recovery) {
             if directory.offline().is_some() {
                 continue;
@@ -157,8 +154,8 @@ impl LogManager {
                             .submit(LogJob::RemoveDirectory(directory.path.join(&log.dir_name)));
                     }
                     dirs::LogKind::Normal if !self.is_replica(&log.topic, log.partition) => {
-                        let why = "is not assigned to this broker, probably after a deletion or reassignment";
-                        self.set_aside(directory, (&log.topic, log.partition), why);
+                        let reason = "is not assigned to this broker, probably after a deletion or reassignment";
+                        self.mark_stray(directory, &log.topic, log.partition, reason);
                     }
                     dirs::LogKind::Future if self.is_abandoned(directory, log) => {
                         recovery.require_recovery();
@@ -171,8 +168,8 @@ impl LogManager {
         Ok(())
     }
 
-    /// Whether a future log is all that is left of a replica: the controller recorded the move, and the source
-    /// directory failed before the switch.
+    /// Whether a future log is all that is left of a replica: the controller recorded the move, and the
+    /// source directory failed before the switch.
     fn is_abandoned(&self, directory: &Directory, future: &dirs::FoundLog) -> bool {
         let image = self.cache.image();
         let Some(topic) = image.topic(&future.topic) else { return false };
@@ -187,11 +184,7 @@ impl LogManager {
     }
 
     /// Makes a future log the replica's log.
-    fn promote(
-        &self,
-        directory: &Directory,
-        future: &dirs::FoundLog,
-    ) -> Result<(), dirs::DirsError> {
+    fn promote(&self, directory: &Directory, future: &dirs::FoundLog) -> Result<(), DirsError> {
         let name = dirs::log_dir_name(&future.topic, future.partition);
         match dirs::rename_log(self.disk(), &directory.path, &future.dir_name, &name) {
             Ok(()) => tracing::warn!(
@@ -204,7 +197,7 @@ impl LogManager {
         Ok(())
     }
 
-    /// Whether the metadata gives this broker a replica.
+    /// Whether the metadata assigns a replica of the partition to this broker.
     fn is_replica(&self, topic: &str, index: PartitionIndex) -> bool {
         let image = self.cache.image();
         let partition = image.topic(topic).and_then(|topic| topic.partition(index));

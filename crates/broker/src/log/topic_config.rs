@@ -1,4 +1,4 @@
-//! A topic's configuration as its logs and its produce requests need it.
+//! Derives a topic's effective configuration and its log configuration from the metadata.
 
 use bytestring::ByteString;
 use ottla_config::{BrokerConfig, Settings, TopicConfig, keys};
@@ -6,14 +6,13 @@ use ottla_metadata::{ConfigResource, Image};
 use ottla_protocol::messages::create_topics_request::CreatableTopicConfig;
 use ottla_storage::LogConfig;
 
-/// The settings of a topic that differ from the broker's.
+/// Returns the topic's configuration overrides.
 #[must_use]
 pub fn overrides(image: &Image, topic: &str) -> Settings {
     image.config(&ConfigResource::topic(topic)).cloned().unwrap_or_default()
 }
 
-/// The effective configuration of a topic. Settings that this release cannot use are reported once
-/// per change of configuration and left at their defaults.
+/// Returns a topic's effective configuration. Unsupported settings are logged and left at their defaults.
 #[must_use]
 pub fn config(image: &Image, broker: &BrokerConfig, topic: &str) -> TopicConfig {
     let (config, warnings) = TopicConfig::defaults(broker).with(&overrides(image, topic));
@@ -23,14 +22,14 @@ pub fn config(image: &Image, broker: &BrokerConfig, topic: &str) -> TopicConfig 
     config
 }
 
-/// What the log is told. `jitter` is a number drawn once per log, taken modulo `segment.jitter.ms`.
+/// Builds a log's configuration. `jitter` is a random number per log, taken modulo `segment.jitter.ms`.
 #[must_use]
 pub fn log_config(topic: &TopicConfig, broker: &BrokerConfig, jitter: u64) -> LogConfig {
     let jitter_ms = match u64::try_from(topic.segment_jitter_ms) {
         Ok(bound @ 1..) => i64::try_from(jitter % bound).unwrap_or(0),
         _ => 0,
     };
-    // A compacted log must seal what is due for compaction (KIP-354).
+    // The active segment is never compacted, so it must roll within `max.compaction.lag.ms` (KIP-354).
     let lag_ms = topic.max_compaction_lag_ms;
     let segment_ms =
         if topic.compact && lag_ms > 0 { topic.segment_ms.min(lag_ms) } else { topic.segment_ms };
@@ -55,7 +54,7 @@ pub fn log_config(topic: &TopicConfig, broker: &BrokerConfig, jitter: u64) -> Lo
     }
 }
 
-/// One setting of a topic to create.
+/// Builds one configuration entry of a CreateTopics request.
 #[must_use]
 pub fn setting(name: &str, value: &str) -> CreatableTopicConfig {
     CreatableTopicConfig {

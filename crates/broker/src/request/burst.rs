@@ -96,7 +96,7 @@ impl Burst {
 
     fn append_run(&mut self, logs: &LogManager, run: &Run<'_>, now: Now) {
         let Some(Waiting { partition, .. }) = run.sources.first() else { return };
-        let refused = |error| Arc::new(Failure::Refused(error));
+        let refused = |error| Arc::new(Failure::Rejected(error));
         let mut together =
             partition.append_together(&run.batches, now).map(Vec::into_iter).map_err(refused);
         for (batch, source) in run.batches.iter().zip(&run.sources) {

@@ -180,12 +180,8 @@ impl SharePartitionManager {
             return self.dead_letters_failed(work, &error.to_string());
         }
         let validator = &mut BatchValidator::default();
-        match self.deps.logs.append_batch(
-            validator,
-            &partition,
-            (batch, PRODUCE_VERSION, None),
-            now,
-        ) {
+        match self.deps.logs.append_batch(validator, &partition, batch, PRODUCE_VERSION, None, now)
+        {
             Ok(outcome) => {
                 let wait = i64::try_from(self.dead_letter_timeout().as_millis());
                 let until = now.monotonic.plus_millis(wait.unwrap_or(i64::MAX));

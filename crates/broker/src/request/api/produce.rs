@@ -318,15 +318,16 @@ impl Place<'_> {
         if self.all
             && let Err(error) = partition.check_in_sync()
         {
-            return Part::Done(partition, Err(Arc::new(Failure::Refused(error))));
+            return Part::Done(partition, Err(Arc::new(Failure::Rejected(error))));
         }
         let records = self.data.records.as_ref().and_then(Records::as_bytes);
         if let (Some(burst), Some(records)) = (burst, records) {
             let ticket = burst.add(Arc::clone(&partition), records.clone(), ctx.version());
             return Part::InBurst(partition, ticket);
         }
-        let batch = (records.map_or(&[][..], |bytes| bytes), ctx.version(), guard);
-        let outcome = ctx.logs.append_batch(validator, &partition, batch, ctx.now);
+        let batch = records.map_or(&[][..], |bytes| bytes);
+        let outcome =
+            ctx.logs.append_batch(validator, &partition, batch, ctx.version(), guard, ctx.now);
         Part::Done(partition, outcome.map_err(Arc::new))
     }
 }
@@ -430,7 +431,7 @@ impl Failure {
                     ..refused(index, error.code())
                 }
             }
-            Self::Refused(error) => {
+            Self::Rejected(error) => {
                 ctx.health.on_partition_error(partition, error, ctx.now);
                 let code = ErrorCode::from(error);
                 let mut answer = refused(index, code);
