@@ -1,12 +1,20 @@
-//! The broker as a library without a runtime: frames in, answers out.
+//! A Kafka broker and controller as a library: it turns request frames into response frames.
 //!
-//! - [`Connection`]: one client's requests in order; [`api`]: one file and one row per API.
-//! - [`Broker`]: what requests reach: [`partition::Partition`]s, the [`quorum`], the coordinators'
-//!   [`shards`].
-//! - [`Env`]: time, randomness, threads and a timer, given by `server` or by `sim`.
-//! - [`jobs::Job`]: slow work as data.
+//! The components, in dependency order; each uses only earlier ones, `ottla_runtime`, `ottla_rpc` and
+//! `ottla_replication`:
 //!
-//! What is absent: sockets, files (only `ottla_storage::Disk`), clocks, threads, tokio.
+//! 1. [`observability`]: metrics, health issues, the audit log and log levels.
+//! 2. [`log`]: the log directories, and the background work on their logs.
+//! 3. [`quorum`]: the KRaft metadata quorum and the controller.
+//! 4. `lifecycle`: registration, heartbeats and controlled shutdown.
+//! 5. [`coordinator`]: the group, transaction and share coordinators.
+//! 6. [`share`]: share partitions on their leader.
+//! 7. [`security`]: authentication and authorization.
+//! 8. [`clients`]: connections, quotas, fetch sessions and telemetry.
+//!
+//! [`Broker`] wires them together, and [`request`] serves each [`Connection`] with them. The crate has no
+//! sockets, clocks or threads: the server or the simulation provides them as an [`Env`], which also runs each
+//! blocking [`jobs::Job`]. Files are accessed only through `ottla_storage::Disk`.
 
 mod broker;
 pub mod clients;
@@ -35,6 +43,6 @@ pub use ottla_security::principal::ANONYMOUS;
 pub use request::connection::{Connection, IN_FLIGHT_MAX, INSIDE, Part, Response};
 pub use request::context::{Context, RequestInfo};
 
-/// The hasher of all maps keyed by what clients send: fixed, so that a simulation repeats; keys that
-/// clients choose freely are bounded in number wherever such a map is used.
+/// The hasher for maps with client-supplied keys. Its seed is fixed so that simulations are reproducible;
+/// every such map must therefore bound the number of keys that clients can choose.
 pub type Hasher = foldhash::fast::FixedState;

@@ -24,24 +24,24 @@ use crate::observability::health::HealthIssues;
 use crate::quorum::{MetadataQuorum, QuorumDeps};
 use crate::share::SharePartitionManager;
 
-/// A request on its way to another node.
+/// An outgoing request to another node.
 pub struct Call {
-    /// To whom.
+    /// The destination node's address.
     pub to: Address,
-    /// The kind of traffic.
+    /// The traffic class; classes do not share connections.
     pub line: TrafficClass,
-    /// The connection within the line.
+    /// The connection within the traffic class.
     pub channel: Channel,
-    /// The request, its size in front.
+    /// The request frame, including its size prefix.
     pub frame: Bytes,
-    /// How long the answer may take, connecting included.
+    /// The time limit for the response, including the time to connect.
     pub timeout: Duration,
     then: OnResponse<Broker>,
 }
 
 impl Call {
-    /// Delivers the response without its size prefix, or the reason why there is none. This may append to logs, so
-    /// call it on a thread that may block.
+    /// Delivers the response without its size prefix, or the error. This may append to logs, so call it on a
+    /// thread that may block.
     pub fn complete(self, broker: &Broker, response: Result<Bytes, CallError>) {
         (self.then)(broker, response);
     }
@@ -156,7 +156,8 @@ impl<C: Component> Transport<C> for EnvAdapter {
     }
 }
 
-/// A receiver of responses. It is looked up when the response arrives, so a pending [`Call`] keeps no component alive.
+/// A component that receives responses. It is looked up when the response arrives, so a pending [`Call`]
+/// keeps no component alive.
 pub(super) trait Component: 'static {
     fn of(broker: &Broker) -> &Self;
 }

@@ -1,5 +1,5 @@
-//! What the broker asks of the world around it: time, randomness, threads to run slow work on, and
-//! a timer. `server` gives the real ones, `sim` virtual ones.
+//! The broker's interface to its host: clocks, randomness, background threads, timers and the network.
+//! `server` provides real implementations, and `sim` simulated ones.
 
 use std::path::Path;
 use std::time::Duration;
@@ -15,22 +15,22 @@ use crate::broker::jobs::Job;
 use crate::clients::quotas::IpRates;
 use crate::observability::audit::AuditEvent;
 
-/// The broker's environment. All calls but [`Env::run_blocking`] return at once.
+/// The broker's environment. Only [`Env::run_blocking`] and [`Env::report`] may take long to return.
 pub trait Env: Send + Sync + 'static {
-    /// Reads both clocks.
+    /// Reads the wall clock and the monotonic clock.
     fn now(&self) -> Now;
 
-    /// Reads the monotonic clock alone, to measure how long something took.
+    /// Reads only the monotonic clock, to measure a duration.
     fn monotonic(&self) -> Monotonic {
         self.now().monotonic
     }
 
-    /// 64 unpredictable bits (in simulation: from the seed).
+    /// Returns 64 unpredictable bits; the simulation derives them from its seed.
     fn random(&self) -> u64;
 
-    /// Runs `Broker::run(job)` later, on a thread where it may block. Jobs of one
-    /// [`crate::broker::jobs::JobQueue`] run in order of submission, in the lane `Data` only those of one
-    /// partition, and a coordinator load beside them; otherwise jobs are independent of each other.
+    /// Runs `Broker::run(job)` later, on a thread that may block. Jobs of one [`crate::jobs::JobQueue`] run
+    /// in submission order, except that `Data` orders only the jobs of one partition and runs coordinator
+    /// loads concurrently with them. Other jobs may run in any order.
     fn submit(&self, job: Job);
 
     /// Calls `Broker::tick_data` or `Broker::tick` at `at` or earlier. Earlier requests stay in force.
@@ -42,7 +42,7 @@ pub trait Env: Send + Sync + 'static {
         self.schedule(at);
     }
 
-    /// The default memory budgets, which follow the memory that the process may use.
+    /// Returns the default memory budgets, which scale with the process's memory limit.
     fn memory(&self) -> MemoryPlan {
         MemoryPlan::new(8 << 30)
     }
@@ -55,41 +55,41 @@ pub trait Env: Send + Sync + 'static {
     /// Writes an event to the audit log, if there is one.
     fn audit(&self, _event: &AuditEvent<'_>) {}
 
-    /// How long the oldest unfinished disk operation in a log directory has been running.
+    /// Returns how long the oldest unfinished disk operation in a log directory has been running.
     fn disk_stall(&self, _log_dir: &Path) -> Duration {
         Duration::ZERO
     }
 
-    /// Whether that operation may block request threads. An fsync that holds no partition lock does not.
+    /// Whether the operation that [`Env::disk_stall`] measures may block request threads. An fsync that holds
+    /// no partition lock does not.
     fn disk_stall_blocks(&self, _log_dir: &Path) -> bool {
         true
     }
 
-    /// Sends a request to another node and later calls [`Call::complete`] with what became of it. Where
-    /// there is no network, nothing is sent.
+    /// Sends a request to another node, and passes the response or error to [`Call::complete`]. An
+    /// environment without a network drops the request.
     fn send(&self, _call: Call) {}
 
-    /// Answers a question of another node's console; `None` where there is no console. May take a while.
-    fn report(&self, _broker: &Broker, _question: &[u8]) -> Option<Bytes> {
+    /// Serves a report request from another node's console; `None` if this node has no console. May block.
+    fn report(&self, _broker: &Broker, _request: &[u8]) -> Option<Bytes> {
         None
     }
 
-    /// Puts the limits on connections in force that a configuration and the quotas of addresses say.
-    /// Without effect where no sockets are accepted.
+    /// Applies the configured connection limits and the per-IP rate quotas to the listeners, if any.
     fn limit_connections(&self, _config: &BrokerConfig, _rates: &IpRates) {}
 
-    /// Whether the keys and certificates that a changed configuration names for a listener can be used.
+    /// Validates the keys and certificates that a changed configuration specifies for a listener.
     ///
     /// # Errors
-    /// They cannot: why.
+    /// A message that explains why they are unusable.
     fn check_keys(&self, _config: &BrokerConfig, _listener: &str) -> Result<(), String> {
         Ok(())
     }
 
-    /// The node cannot go on, and a restart may help: ends the process where there is one, with code 1.
-    fn give_up(&self, _why: &str) {}
+    /// Exits the process, if there is one, with code 1 after a fatal error that a restart may fix.
+    fn give_up(&self, _reason: &str) {}
 
-    /// Replaces the levels of the process log: comma-separated `level` or `target=level`, of which a
-    /// later one wins. Without effect where no process log is kept.
+    /// Replaces the levels of the process log, if there is one. The directives are a comma-separated list of
+    /// `level` or `target=level`; later entries override earlier ones.
     fn set_log_levels(&self, _directives: &str) {}
 }

@@ -34,7 +34,7 @@ impl Broker {
         self.logs.disk()
     }
 
-    /// Returns the configuration in force, including dynamic settings.
+    /// Returns the current configuration, including dynamic settings.
     #[must_use]
     pub fn config(&self) -> arc_swap::Guard<Arc<BrokerConfig>> {
         self.cache.config()
@@ -87,8 +87,8 @@ impl Broker {
         self.lifecycle.on_stage(waiter);
     }
 
-    /// Starts a controlled shutdown while clients are still served. [`Stage::Gone`] follows when it completes, or
-    /// after `within`.
+    /// Starts a controlled shutdown while clients are still served. [`Stage::Gone`] follows when it
+    /// completes, or after `within`.
     pub fn begin_controlled_shutdown(&self, within: Duration) {
         self.lifecycle.begin_controlled_shutdown(within);
     }
@@ -139,32 +139,32 @@ impl Broker {
     #[must_use]
     pub fn may(
         &self,
-        person: &ForwardedClient,
+        client: &ForwardedClient,
         operation: Operation,
         resource: Resource<'_>,
     ) -> bool {
-        let host = person.address.to_canonical();
-        let ask = Ask { principal: &person.principal, host, operation, resource };
-        self.client_state.security.decide(&self.quorum, &self.image(), &ask).is_ok()
+        let host = client.address.to_canonical();
+        let request = Ask { principal: &client.principal, host, operation, resource };
+        self.client_state.security.decide(&self.quorum, &self.image(), &request).is_ok()
     }
 
-    /// Sends a console user's request frame to another broker, in an Envelope whose response `then` receives. Apache
-    /// Kafka's brokers close the connection.
+    /// Forwards a console user's request frame to another broker in an Envelope, and passes the response to
+    /// `then`. An Apache Kafka broker closes the connection instead of responding.
     pub fn forward_to_broker(
         &self,
         to: BrokerId,
-        person: &ForwardedClient,
+        client: &ForwardedClient,
         frame: Bytes,
         timeout: Duration,
         then: impl FnOnce(Result<Bytes, CallError>) + Send + 'static,
     ) {
-        match person.envelope(self.node_id(), frame) {
+        match client.envelope(self.node_id(), frame) {
             Ok(frame) => self.send_to_node(to, frame, timeout, then),
             Err(error) => then(Err(CallError::NoAnswer(error.to_string()))),
         }
     }
 
-    /// Sends a frame with its size prefix to an unfenced broker, as this node.
+    /// Sends a size-prefixed request frame to an unfenced broker, authenticated as this node.
     pub fn send_to_node(
         &self,
         to: BrokerId,

@@ -1,5 +1,8 @@
-//! Slow work as data: the environment runs [`Job`]s on threads where they may block, and what they
-//! find comes back into the broker as an input.
+//! Blocking work, represented as [`Job`] values that the environment runs on background threads.
+
+#[doc(hidden)]
+pub use crate::compat::renamed::Lane;
+pub use crate::log::FLUSH_CHECK_MS;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -16,97 +19,93 @@ use ottla_runtime::wait::Promise;
 use ottla_storage::{ColdRead, DeleteWork};
 
 use crate::Broker;
-#[doc(hidden)]
-pub use crate::compat::renamed::Lane;
 use crate::coordinator::CoordinatorJob;
-pub use crate::log::FLUSH_CHECK_MS;
 use crate::log::LogJob;
 use crate::observability::health::HEALTH_CHECK_INTERVAL_MS;
 use crate::quorum::{Followed, QuorumJob, Step, Until};
 use crate::share::DeadLetterWork;
 
-/// Which thread a job runs on. Metadata is apart from data: a data disk that stalls must not stall
-/// the controller.
+/// The queue that a job runs on. Metadata is separate, so a stalled data disk cannot stall the controller.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum JobQueue {
-    /// The metadata quorum: its log, and its votes. Nothing else may hold them up.
+    /// Metadata log writes and elections, which no other work may delay.
     Quorum,
-    /// What the committed metadata asks of this node, and snapshots of it.
+    /// Publishing and snapshotting the committed metadata.
     Metadata,
-    /// Everything that acknowledgements may wait for.
+    /// Work that acknowledgements may wait for, such as flushes and replication.
     Data,
-    /// Old data that consumers want.
+    /// Reads of records that are not in the page cache.
     Reads,
-    /// Deletes, compaction and checkpoints: nobody waits.
+    /// Deletion, compaction and checkpoints; no request waits for them.
     Background,
-    /// What people want to know.
+    /// Reports for the console.
     Reports,
 }
 
-/// Work that blocks.
+/// A unit of blocking work, which [`Broker::run`] executes.
 pub enum Job {
-    /// Syncs the metadata log; what it covers is committed then.
+    /// Syncs the metadata log, so that the synced records can be committed.
     FlushMetadata,
     /// Writes a snapshot of the committed metadata image.
     SnapshotMetadata,
-    /// Puts the committed metadata in force, and answers who waits for that.
+    /// Publishes the committed metadata image, and completes the requests that wait for it.
     PublishMetadata,
-    /// Gives the quorum something that may have to be written down.
+    /// Passes the quorum an event that may require a disk write.
     StepQuorum(Step),
-    /// Changes who votes in the quorum.
+    /// Changes the quorum's voter set (KIP-853).
     ChangeVoters(VoterChange, Until, Arc<Promise<CommandResult>>),
-    /// Takes in what another node answered about the metadata log.
+    /// Processes another node's response to a fetch of the metadata log or its snapshot.
     FollowMetadata(Followed),
-    /// Ends the session of a broker whose process a probe found to be gone.
+    /// Fences a broker after a probe found that its process has exited.
     ProbeBroker(Probe),
-    /// Opens the partitions that a full disk did not let open.
+    /// Retries opening the logs that failed to open, usually because of a full disk.
     OpenPartitions,
     /// Syncs a partition's log.
     Flush(Arc<Partition>),
-    /// Fetches from the disk what a reader of the partition found cold.
+    /// Loads a range of a partition's log into the page cache for a waiting reader.
     Fetch(Arc<Partition>, ColdRead),
-    /// Replays a partition of a coordinator's topic.
+    /// Loads a coordinator shard by replaying its partition of the internal topic.
     LoadShard(Arc<Partition>),
-    /// Gives the answers of a coordinator that waited for other replicas.
+    /// Sends the coordinator responses that waited for the partition's high watermark to advance.
     Committed(Arc<Partition>),
-    /// Takes in what the leader of followed partitions sent.
+    /// Appends the records of a leader's Fetch response to the local followers.
     Replicate(Fetched),
-    /// Fits the log of a followed partition to its leader's.
+    /// Truncates a follower's log to match its leader's.
     FitReplica(FitReplica),
-    /// Reports the markers of transactions that are committed by now.
+    /// Acknowledges the transaction markers that have been committed.
     FinishMarkers,
-    /// Tells the coordinator of a share group that the state of a partition exists.
+    /// Notifies the group coordinator that a share partition's state has been initialized.
     ShareBegun(ShareKey),
     /// Lets a share group replace the state that an earlier group with its id left behind.
     ShareForgotten(ShareKey),
-    /// Writes what a share group gave up to its dead-letter topic.
+    /// Writes the records that a share group could not process to its dead-letter topic.
     DeadLetters(Box<DeadLetterWork>),
     /// Applies retention to every partition.
     Retention,
-    /// Forgets idle producers of every partition.
+    /// Expires the idle producers of every partition.
     ExpireProducers,
-    /// Flushes the partitions whose `flush.ms` passed, and what was written some time ago.
+    /// Flushes the logs with unsynced records older than `flush.ms` or `ottla.log.background.flush.ms`.
     FlushAged,
-    /// Writes high watermarks.
+    /// Checkpoints the high watermarks.
     CheckpointHighWatermarks,
-    /// Writes recovery points and log start offsets.
+    /// Checkpoints the recovery points and log start offsets.
     CheckpointRecoveryPoints,
-    /// Looks for what does not work, and for what works again.
+    /// Checks disk usage, and raises or resolves health issues.
     Watch,
-    /// Compacts logs, one step.
+    /// Runs one step of log compaction.
     Clean,
-    /// Copies a replica to another directory, one step.
+    /// Runs one step of a replica's move to another log directory.
     Move,
-    /// Answers a question of another node's console.
+    /// Serves a report request from another node's console.
     Report(Bytes, Arc<Promise<Option<Bytes>>>),
-    /// Removes files that were renamed `.deleted`.
+    /// Removes segment files that were renamed to `.deleted`.
     Delete(DeleteWork),
     /// Removes the directory of a deleted partition.
     RemoveDirectory(PathBuf),
 }
 
 impl Job {
-    /// Where it runs.
+    /// Returns the queue that this job runs on.
     #[must_use]
     pub fn queue(&self) -> JobQueue {
         match self {
@@ -115,7 +114,7 @@ impl Job {
             | Self::ChangeVoters(..)
             | Self::ProbeBroker(_)
             | Self::FollowMetadata(_) => JobQueue::Quorum,
-            // On the lane that publishes images: nobody else opens partitions.
+            // `OpenPartitions` shares the publisher's queue, so that only one thread opens partitions.
             Self::PublishMetadata | Self::SnapshotMetadata | Self::OpenPartitions => {
                 JobQueue::Metadata
             }
@@ -179,23 +178,23 @@ impl std::fmt::Debug for Job {
     }
 }
 
-/// What a timer brings.
+/// The action of an expired timer. All but [`Due::Job`] are periodic and reschedule themselves.
 pub enum Due {
-    /// Submit this job now.
+    /// Submits the job.
     Job(Job),
-    /// Retention, and the next one.
+    /// Applies retention.
     Retention,
-    /// A look for idle producers, and the next one.
+    /// Expires idle producers.
     ExpireProducers,
-    /// High watermark checkpoints, and the next ones.
+    /// Checkpoints the high watermarks.
     HighWatermarks,
-    /// Recovery point checkpoints, and the next ones.
+    /// Checkpoints the recovery points and log start offsets.
     RecoveryPoints,
-    /// A look for logs to flush by age, and the next one.
+    /// Flushes the logs with old unsynced records.
     FlushAged,
-    /// A look for troubles, and the next one.
+    /// Runs the health checks.
     Watch,
-    /// A look for followers that lag behind, and the next one.
+    /// Removes lagging followers from the ISR.
     Laggards,
 }
 
@@ -267,7 +266,7 @@ impl From<Probe> for Job {
 }
 
 impl Broker {
-    /// Runs a job to its end. The environment calls this on a thread that may block.
+    /// Runs a job to completion. The environment calls this on a thread that may block.
     pub fn run(&self, job: Job) {
         match job {
             Job::FlushMetadata => self.quorum.run_flush(),
@@ -313,16 +312,16 @@ impl Broker {
             }
             Job::Clean => self.logs.run_cleaner(),
             Job::Move => self.logs.run_moves(),
-            Job::Report(question, promise) => promise.complete(self.env().report(self, &question)),
+            Job::Report(request, promise) => promise.complete(self.env().report(self, &request)),
             Job::Delete(work) => self.logs.delete_segments(work),
             Job::RemoveDirectory(path) => self.logs.remove_directory(path),
         }
     }
 
-    /// Handles an expired timer, and sets the next one of a periodic task.
+    /// Handles an expired timer, and reschedules it if it is periodic.
     pub(super) fn run_due(&self, due: Due, now: Now) {
         let config = self.config();
-        let (again, interval_ms, job) = match due {
+        let (next_due, interval_ms, job) = match due {
             Due::Job(job) => return self.env().submit(job),
             Due::Retention => {
                 let interval = config.get(keys::LOG_RETENTION_CHECK_INTERVAL_MS);
@@ -351,12 +350,12 @@ impl Broker {
             Due::Watch => (Due::Watch, HEALTH_CHECK_INTERVAL_MS, Job::Watch),
             Due::Laggards => {
                 self.replicas.maybe_shrink_isr(now);
-                let again = now.monotonic.plus_millis(self.replicas.isr_check_interval_ms());
-                self.runtime.timers.add(again, Due::Laggards);
+                let next_due = now.monotonic.plus_millis(self.replicas.isr_check_interval_ms());
+                self.runtime.timers.add(next_due, Due::Laggards);
                 return;
             }
         };
-        self.runtime.timers.add(now.monotonic.plus_millis(interval_ms.max(1)), again);
+        self.runtime.timers.add(now.monotonic.plus_millis(interval_ms.max(1)), next_due);
         self.env().submit(job);
     }
 }

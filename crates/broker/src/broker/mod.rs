@@ -1,4 +1,16 @@
-//! Wires the components together, and starts, ticks and stops them. No component depends on this module.
+//! Wires the components together, and starts, ticks and stops them. Only the request layer uses this module.
+
+pub(crate) mod adapter;
+mod dynamic_config;
+pub(crate) mod env;
+mod facade;
+pub mod jobs;
+mod publish;
+mod replica_publisher;
+pub(crate) mod startup;
+mod timers;
+
+pub use adapter::Call;
 
 use std::sync::Arc;
 
@@ -31,18 +43,6 @@ use crate::observability::metrics::Metrics;
 use crate::quorum::MetadataQuorum;
 use crate::security::Security;
 use crate::share::SharePartitionManager;
-
-pub(crate) mod adapter;
-mod dynamic_config;
-pub(crate) mod env;
-mod facade;
-pub mod jobs;
-mod publish;
-mod replica_publisher;
-pub(crate) mod startup;
-mod timers;
-
-pub use adapter::Call;
 
 /// One Kafka node: a broker, a controller or both. Every connection's task calls it directly.
 pub struct Broker {
@@ -140,7 +140,7 @@ impl Broker {
         }
     }
 
-    /// Runs everything that is due. Returns the time of the next tick.
+    /// Ticks the data plane and the control plane. Returns the time of the next tick.
     pub fn tick(&self) -> Monotonic {
         self.tick_data().min(self.tick_control())
     }
@@ -151,7 +151,7 @@ impl Broker {
         self.tick_quorum().min(self.tick_lifecycle())
     }
 
-    /// Ticks the part of the control plane that may write the metadata log, and hang with its disk.
+    /// Ticks the quorum. This may write the metadata log, and therefore blocks if that disk hangs.
     pub fn tick_quorum(&self) -> Monotonic {
         self.quorum.tick(self.env().now())
     }
@@ -186,14 +186,14 @@ impl Broker {
         internal_topics::check_health(&self.cache, health, self.quorum.is_alone(), now);
     }
 
-    /// Fails the waiting requests, gives up the leaderships, closes the logs and marks them as cleanly shut down.
+    /// Fails pending requests, resigns the leaderships, closes the logs and marks the shutdown as clean.
     pub fn shut_down(&self) {
         let now = self.env().now();
         self.coordinators.unload_all(now);
-        self.lifecycle.leave(&|| self.settle());
-        for job in self.runtime.timers.drain() {
-            // Delayed deletions run now.
-            if let Due::Job(job @ (Job::Delete(_) | Job::RemoveDirectory(_))) = job {
+        self.lifecycle.shut_down_locally(&|| self.commit_and_publish());
+        for due in self.runtime.timers.drain() {
+            // Run delayed deletions now instead of dropping them.
+            if let Due::Job(job @ (Job::Delete(_) | Job::RemoveDirectory(_))) = due {
                 self.run(job);
             }
         }

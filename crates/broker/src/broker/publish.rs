@@ -1,6 +1,6 @@
-//! Distributes each committed metadata image to the components, in the order of the log.
+//! Distributes each committed metadata image to the components, in log order.
 //!
-//! The commands that produced an image get their responses afterwards, so a client can use the topic that it created.
+//! Commands get their responses only after that, so a client can immediately use a topic that it created.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use crate::Broker;
 use crate::broker::dynamic_config;
 
 impl Broker {
-    /// Publishes what the quorum has committed.
+    /// Publishes the metadata that the quorum has committed.
     pub(super) fn publish_committed(&self) {
         self.quorum.run_publish(|image| self.publish(image));
     }
@@ -22,48 +22,48 @@ impl Broker {
         let is_serving = self.logs.is_serving();
         let image = Arc::new(image);
         let before = self.image();
-        let touched = image.difference(&before);
-        if adds_replica(self.node_id(), &before, &image, &touched) {
-            // One fsync instead of one for each `partition.metadata`: see `KnownTopics`.
+        let delta = image.difference(&before);
+        if adds_replica(self.node_id(), &before, &image, &delta) {
+            // One metadata log fsync saves one per `partition.metadata` file: see `KnownTopics`.
             self.quorum.sync_through(image.provenance().offset);
         }
-        if touched.broker_configs {
+        if delta.broker_configs {
             self.reconfigure(&image);
         }
-        self.coordinators.publish(&image, &touched);
-        if touched.client_metrics {
+        self.coordinators.publish(&image, &delta);
+        if delta.client_metrics {
             self.telemetry.replace(&image);
         }
-        if touched.quotas {
+        if delta.quotas {
             self.quotas.replace(&image);
             self.limit_connections();
         }
         if is_serving {
-            self.publisher.apply_delta(&before, &image, &touched);
+            self.publisher.apply_delta(&before, &image, &delta);
             *applied = Arc::clone(&image);
         }
         self.client_state.fenced.update(&before, &image, self.env().monotonic());
         self.cache.set_image(Arc::clone(&image));
-        if touched.broker_configs && self.logs.unreported_cordoned_dirs(&image).is_some() {
+        if delta.broker_configs && self.logs.unreported_cordoned_dirs(&image).is_some() {
             self.lifecycle.heartbeat_soon();
         }
-        if touched.broker_configs || !touched.topic_configs.is_empty() {
+        if delta.broker_configs || !delta.topic_configs.is_empty() {
             self.replicas.on_config_changed();
         }
         if is_serving {
-            self.publisher.announce(&image, &touched.topics);
+            self.publisher.announce(&image, &delta.topics);
         }
-        // A broker in controlled shutdown waits until the others have reported this metadata offset.
-        let leaves = |image: &Image, id| {
+        // A broker in controlled shutdown waits until the other brokers have reported this metadata offset.
+        let is_shutting_down = |image: &Image, id| {
             image.broker(id).is_some_and(|broker| broker.in_controlled_shutdown)
         };
         let mut others = image.brokers().map(|broker| broker.id).filter(|id| *id != self.node_id());
-        if others.any(|id| leaves(&image, id) && !leaves(&before, id)) {
+        if others.any(|id| is_shutting_down(&image, id) && !is_shutting_down(&before, id)) {
             self.lifecycle.heartbeat_soon();
         }
     }
 
-    /// Puts the dynamic configuration of an image in force.
+    /// Applies the dynamic broker configuration of an image.
     pub(super) fn reconfigure(&self, image: &Image) {
         let config = dynamic_config::with_dynamic(self.cache.static_config(), image);
         let level = config.get(keys::OTTLA_LOG_LEVEL);
@@ -74,15 +74,15 @@ impl Broker {
         self.limit_connections();
     }
 
-    /// Tells the environment what limits connections now.
+    /// Passes the current connection limits and per-IP quotas to the environment.
     fn limit_connections(&self) {
         self.env().limit_connections(&self.config(), &self.quotas.ip_rates());
     }
 }
 
 /// Whether a metadata delta assigns a new replica to a broker.
-fn adds_replica(broker: BrokerId, before: &Image, image: &Image, touched: &Difference) -> bool {
-    touched.topics.iter().filter_map(|id| image.topic_by_id(*id)).any(|topic| {
+fn adds_replica(broker: BrokerId, before: &Image, image: &Image, delta: &Difference) -> bool {
+    delta.topics.iter().filter_map(|id| image.topic_by_id(*id)).any(|topic| {
         topic.partitions().any(|(index, new)| {
             new.replicas.contains(&broker)
                 && before

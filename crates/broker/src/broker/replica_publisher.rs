@@ -15,10 +15,11 @@ use crate::lifecycle::NodeLifecycle;
 use crate::log::{LogManager, topic_config};
 use crate::observability::metrics::Metrics;
 
-/// Keeps the logs, the replica manager and the coordinators in step with the metadata.
+/// Keeps the log manager, the replica manager and the coordinators consistent with the metadata.
 pub(super) struct ReplicaPublisher {
-    /// The image that the local replicas reflect. Held while they change, before any lock of another component. It
-    /// stands still while startup opens the logs; [`ReplicaPublisher::activate`] then applies what arrived meanwhile.
+    /// The image that the local replicas reflect. This lock is held while they change, and is taken before
+    /// any lock of another component. The image does not advance while startup opens the logs;
+    /// [`ReplicaPublisher::activate`] then catches up.
     pub(super) applied: Mutex<Arc<Image>>,
     pub(super) runtime: Arc<dyn Runtime>,
     pub(super) cache: Arc<MetadataCache>,
@@ -31,7 +32,7 @@ pub(super) struct ReplicaPublisher {
 }
 
 impl ReplicaPublisher {
-    /// Ends the startup of the replicas: applies the metadata that arrived while their logs were opened.
+    /// Completes startup by applying the metadata that was committed while the logs were being opened.
     pub(super) fn activate(&self) {
         let mut applied = self.applied.lock();
         self.logs.set_serving();
@@ -56,15 +57,15 @@ impl ReplicaPublisher {
     }
 
     /// Applies a metadata delta, which may hold any number of changes.
-    pub(super) fn apply_delta(&self, before: &Image, image: &Image, touched: &Difference) {
-        // Configuration before ISRs: a smaller ISR must not commit under an outdated `min.insync.replicas`.
+    pub(super) fn apply_delta(&self, before: &Image, image: &Image, delta: &Difference) {
+        // Configuration comes first: a smaller ISR must not commit under an old `min.insync.replicas`.
         for topic in image.topics() {
-            if touched.broker_configs || touched.topic_configs.contains(&*topic.name) {
+            if delta.broker_configs || delta.topic_configs.contains(&*topic.name) {
                 self.logs.configure_topic(image, topic);
             }
         }
         // Deletions come first: a topic that was recreated uses the same directory names.
-        let mut ids: Vec<_> = touched.topics.iter().copied().collect();
+        let mut ids: Vec<_> = delta.topics.iter().copied().collect();
         ids.sort_by_key(|id| image.topic_by_id(*id).is_some());
         for id in ids {
             let Some(topic) = image.topic_by_id(id) else {
@@ -80,7 +81,7 @@ impl ReplicaPublisher {
         }
     }
 
-    /// Reports the directories of these topics' replicas to the controller, and fetches those that others lead.
+    /// Reports the directories of these topics' replicas to the controller, and updates the fetchers.
     pub(super) fn announce(&self, image: &Image, topics: &BTreeSet<Uuid>) {
         self.logs.assign_directories(image, topics.iter().filter_map(|id| image.topic_by_id(*id)));
         if self.replicas.on_topics_changed(image, topics) {
@@ -94,15 +95,15 @@ impl ReplicaPublisher {
         });
         for (index, partition) in topic.partitions() {
             let local = || self.partitions.get(topic.id, index.0);
-            let was_led = local().is_some_and(|known| known.is_leader());
+            let was_leader = local().is_some_and(|replica| replica.is_leader());
             if !partition.replicas.contains(&self.cache.node_id()) {
                 if let Some(moved_away) = self.partitions.remove(topic.id, index) {
                     self.delete(&moved_away, RemovalReason::MovedAway);
                 }
-            } else if let Some(known) = local() {
-                let led_in = was_led.then(|| known.leader_epoch());
-                known.apply_metadata(partition, &self.cache, self.runtime.now());
-                self.coordinators.on_leader_change(&known, led_in);
+            } else if let Some(replica) = local() {
+                let previous_epoch = was_leader.then(|| replica.leader_epoch());
+                replica.apply_metadata(partition, &self.cache, self.runtime.now());
+                self.coordinators.on_leader_change(&replica, previous_epoch);
             } else if topic_config::is_tiered(image, &topic.name) {
                 self.logs.skip_tiered(topic, index);
             } else {
@@ -111,13 +112,13 @@ impl ReplicaPublisher {
                     self.coordinators.on_opened(&opened);
                 }
             }
-            if !was_led && local().is_some_and(|known| known.is_leader()) {
+            if !was_leader && local().is_some_and(|replica| replica.is_leader()) {
                 self.replicas.followers().became_leader(self.runtime.monotonic());
             }
         }
     }
 
-    fn delete(&self, partition: &Partition, why: RemovalReason) {
-        self.logs.delete_replica(partition, why, || self.coordinators.unload(partition));
+    fn delete(&self, partition: &Partition, reason: RemovalReason) {
+        self.logs.delete_replica(partition, reason, || self.coordinators.unload(partition));
     }
 }

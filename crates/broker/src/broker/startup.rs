@@ -1,9 +1,9 @@
-//! From directories to a broker that answers.
+//! Broker startup, from locked log directories to serving requests.
 //!
-//! [`Broker::open`] recovers the metadata log. The only controller of a cluster leads the quorum and
-//! registers there and then, and returns the logs that are to be opened as tasks; others find the leader
-//! first ([`Broker::stage`]), and have their tasks of [`Broker::take_over_metadata`]. The caller runs the
-//! tasks, on as many threads as it likes, and then calls [`Broker::serve`].
+//! [`Broker::open`] recovers the metadata log. The only voter of a cluster becomes the quorum leader,
+//! registers immediately and returns one task per log to open. Any other node must first register with the
+//! active controller ([`Broker::stage`]), and then gets its tasks from [`Broker::take_over_metadata`]. The
+//! caller runs the tasks on any number of threads, and then calls [`Broker::serve`].
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -43,40 +43,40 @@ use crate::security::Security;
 use crate::share::{ShareDeps, SharePartitionManager};
 use crate::{Broker, log};
 
-/// What a broker starts from.
+/// The arguments of [`Broker::open`].
 pub struct StartBroker {
-    /// The world around.
+    /// The environment that hosts the node.
     pub env: Arc<dyn Env>,
-    /// The disk.
+    /// The disk that holds the log directories.
     pub disk: Arc<dyn Disk>,
-    /// Bounds the files that logs hold open.
+    /// The limit on open files that all logs share.
     pub open_files: Arc<OpenFiles>,
     /// The static configuration.
     pub config: Arc<BrokerConfig>,
-    /// The directories, identified and locked.
+    /// The log directories, with their ids read and their locks held.
     pub dirs: LogDirs,
-    /// `advertised.listeners` with the host names and ports that the configuration leaves open.
+    /// `advertised.listeners`, with unspecified host names and ports filled in.
     pub advertised: Vec<ottla_config::Listener>,
-    /// The same for the listeners of the controller; empty if they are not bound.
+    /// The advertised controller listeners, filled in likewise; empty if they are not bound.
     pub advertised_controller: Vec<ottla_config::Listener>,
 }
 
-/// Why a broker cannot start.
+/// An error that prevents startup.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// A directory.
+    /// A log directory is unusable.
     #[error(transparent)]
     Dirs(#[from] DirsError),
-    /// The metadata log.
+    /// The metadata log cannot be opened.
     #[error("failed to open the metadata log: {0}")]
     Quorum(#[from] QuorumError),
-    /// There is no directory for the metadata log.
+    /// `metadata.log.dir` is not among the node's directories.
     #[error("metadata.log.dir {0} is not usable")]
     NoMetadataDirectory(PathBuf),
-    /// Who may do everything is not clear.
+    /// `super.users` is invalid.
     #[error(transparent)]
     SuperUsers(#[from] SuperUsersError),
-    /// The controller refuses the registration.
+    /// The controller rejected the registration.
     #[error("the controller rejected this node: {0}")]
     Refused(ErrorCode),
 }
@@ -95,7 +95,10 @@ impl Broker {
             }
             return Ok((broker, Vec::new()));
         }
-        broker.lifecycle.register_locally(&|| broker.settle()).map_err(StartError::Refused)?;
+        broker
+            .lifecycle
+            .register_locally(&|| broker.commit_and_publish())
+            .map_err(StartError::Refused)?;
         let tasks = broker.take_over_metadata();
         Ok((broker, tasks))
     }
@@ -227,14 +230,14 @@ impl Broker {
         })
     }
 
-    /// Commits and publishes the records of this node's controller, on the calling thread.
-    pub(super) fn settle(&self) {
+    /// Commits and publishes the local controller's pending records, on the calling thread.
+    pub(super) fn commit_and_publish(&self) {
         self.quorum.flush_once();
         self.publish_committed();
     }
 
-    /// Puts in force what the metadata says, as of now, and tells which logs are to be opened. After
-    /// [`Broker::open`] only for a node whose controllers are others: once it is registered.
+    /// Applies the current image's configuration, quotas and telemetry subscriptions, and returns the logs to
+    /// open. Call it at [`crate::Stage::Registered`]; on the only voter, [`Broker::open`] calls it.
     pub fn take_over_metadata(&self) -> Vec<OpenTask> {
         let mut applied = self.publisher.applied.lock();
         *applied = self.image();
@@ -244,24 +247,25 @@ impl Broker {
         self.logs.prepare(&applied)
     }
 
-    /// Opens one log. Errors take its directory offline and are logged; the broker goes on with the
-    /// others.
+    /// Opens one log. An error is logged and takes its directory offline; the other directories stay usable.
     pub fn open_log(&self, task: &OpenTask) {
         let image = Arc::clone(&self.publisher.applied.lock());
         self.logs.open_log(&image, task);
     }
 
-    /// Every log is open: loads groups, starts the periodic work, and tells the controller that
-    /// this broker is ready.
+    /// Completes startup once every log is open: loads the coordinators, starts the periodic tasks and
+    /// requests unfencing.
     ///
     /// # Errors
-    /// The controller rejects this broker, a log directory holds a tiered topic, or no file descriptor was left
-    /// to prepare the log directories.
+    /// The controller rejects this broker, a log directory holds a tiered topic, or no file descriptor was
+    /// left to prepare the log directories.
     pub fn serve(self: &Arc<Self>) -> Result<(), StartError> {
         self.logs.finish_opening(&self.publisher.applied.lock())?;
         self.publisher.activate();
         // Unfencing gives this broker its leaderships, which the coordinators need.
-        self.lifecycle.unfence_locally(&|| self.settle()).map_err(StartError::Refused)?;
+        self.lifecycle
+            .unfence_locally(&|| self.commit_and_publish())
+            .map_err(StartError::Refused)?;
         self.lifecycle.join();
         let now = self.env().now();
         let config = self.config();

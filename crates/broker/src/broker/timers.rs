@@ -1,13 +1,12 @@
-//! Work that is due at a time: a queue of deadlines that [`crate::Broker::tick`] empties.
+//! A timer queue, which [`crate::Broker::tick_data`] polls.
 
 use std::collections::BTreeMap;
 
 use ottla_protocol::ids::Monotonic;
 use parking_lot::Mutex;
 
-/// Deadlines with what is due then. Bounded by what is put in: one entry per periodic task, and one
-/// per file that waits for its delayed removal.
-pub(crate) struct Timers<T> {
+/// Values ordered by deadline: one per periodic task and one per delayed job, which bounds the size.
+pub(super) struct Timers<T> {
     entries: Mutex<Entries<T>>,
 }
 
@@ -23,16 +22,16 @@ impl<T> Default for Timers<T> {
 }
 
 impl<T> Timers<T> {
-    /// Adds an entry. Entries with one deadline come out in the order they were added.
-    pub(crate) fn add(&self, at: Monotonic, value: T) {
+    /// Adds an entry. Entries with the same deadline expire in insertion order.
+    pub(super) fn add(&self, at: Monotonic, value: T) {
         let mut entries = self.entries.lock();
         let id = entries.next_id;
         entries.next_id += 1;
         entries.by_deadline.insert((at, id), value);
     }
 
-    /// Takes everything that is due at `now`, oldest first.
-    pub(crate) fn due(&self, now: Monotonic) -> Vec<T> {
+    /// Removes and returns the entries that are due at `now`, earliest first.
+    pub(super) fn due(&self, now: Monotonic) -> Vec<T> {
         let mut entries = self.entries.lock();
         let later = match now.0.checked_add(1) {
             Some(next) => entries.by_deadline.split_off(&(Monotonic(next), 0)),
@@ -41,13 +40,13 @@ impl<T> Timers<T> {
         std::mem::replace(&mut entries.by_deadline, later).into_values().collect()
     }
 
-    /// The earliest deadline, [`Monotonic::NEVER`] if there is none.
-    pub(crate) fn next(&self) -> Monotonic {
+    /// Returns the earliest deadline, or [`Monotonic::NEVER`] if the queue is empty.
+    pub(super) fn next(&self) -> Monotonic {
         self.entries.lock().by_deadline.keys().next().map_or(Monotonic::NEVER, |&(at, _)| at)
     }
 
-    /// Takes everything, due or not (at shutdown).
-    pub(crate) fn drain(&self) -> Vec<T> {
+    /// Removes and returns all entries, due or not, for shutdown.
+    pub(super) fn drain(&self) -> Vec<T> {
         std::mem::take(&mut self.entries.lock().by_deadline).into_values().collect()
     }
 }
@@ -57,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_due_comes_out_in_order_and_the_rest_stays() {
+    fn expired_timers_fire_in_order_and_later_ones_remain() {
         let timers = Timers::default();
         for (at, name) in [(5, "b"), (9, "d"), (5, "c"), (1, "a")] {
             timers.add(Monotonic(at), name);

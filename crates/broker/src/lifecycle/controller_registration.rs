@@ -1,4 +1,4 @@
-//! What the cluster knows of a controller (KIP-919): where it listens, and which features it knows.
+//! Registers a controller's listeners and supported features with the active controller (KIP-919).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,63 +10,63 @@ use ottla_rpc::{CommandResult, ControllerClient};
 use ottla_runtime::wait::Promise;
 use parking_lot::Mutex;
 
-use super::wake_tick;
-use crate::lifecycle::NodeLifecycle;
+use super::{NodeLifecycle, tick_waiter};
 
-/// How soon a registration is sent again that did not come into the metadata.
-const AGAIN_AFTER: Duration = Duration::from_secs(2);
+/// The backoff before a registration that has not appeared in the metadata is sent again.
+const RETRY_BACKOFF: Duration = Duration::from_secs(2);
 
-/// Keeps the registration of this controller in the metadata.
-pub(crate) struct ControllerRegistration {
+/// Keeps this controller registered in the cluster metadata.
+pub(super) struct ControllerRegistration {
     request: ControllerRegistrationRequest,
     state: Mutex<State>,
 }
 
 #[derive(Default)]
 struct State {
-    asked: Option<Arc<Promise<CommandResult>>>,
+    in_flight: Option<Arc<Promise<CommandResult>>>,
     next_at: Monotonic,
 }
 
 impl ControllerRegistration {
-    pub(crate) fn new(request: ControllerRegistrationRequest) -> Self {
+    pub(super) fn new(request: ControllerRegistrationRequest) -> Self {
         Self { request, state: Mutex::default() }
     }
 
-    /// Registers if the metadata does not know this process. Returns when to be called again.
-    pub(crate) fn tick(&self, node: &NodeLifecycle, now: Now) -> Monotonic {
+    /// Registers unless the metadata has this process's incarnation id. Returns the time of the next tick.
+    pub(super) fn tick(&self, node: &NodeLifecycle, now: Now) -> Monotonic {
         let image = node.cache.image();
-        let known = image.controller(node.cache.node_id());
+        let registered = image.controller(node.cache.node_id());
         if image.features().next().is_none()
-            || known.is_some_and(|known| known.incarnation == self.request.incarnation_id)
+            || registered
+                .is_some_and(|registered| registered.incarnation == self.request.incarnation_id)
         {
-            // The next image leads here again.
+            // No timer is needed: publishing the next image triggers a tick.
             return Monotonic::NEVER;
         }
         let mut state = self.state.lock();
-        if let Some(asked) = &state.asked {
-            if asked.take(&wake_tick(node)).is_none() {
+        if let Some(in_flight) = &state.in_flight {
+            if in_flight.take(&tick_waiter(node)).is_none() {
                 return Monotonic::NEVER;
             }
-            state.asked = None;
-            state.next_at = now.monotonic.plus(AGAIN_AFTER);
+            state.in_flight = None;
+            state.next_at = now.monotonic.plus(RETRY_BACKOFF);
         }
         if now.monotonic < state.next_at {
             return state.next_at;
         }
-        state.asked = self.ask(node, now);
-        state.next_at = now.monotonic.plus(AGAIN_AFTER);
+        state.in_flight = self.send(node, now);
+        state.next_at = now.monotonic.plus(RETRY_BACKOFF);
         state.next_at
     }
 
-    /// Registers, if the metadata may hold registrations of controllers.
-    pub(crate) fn ask(
+    /// Sends ControllerRegistration; `None` if `metadata.version` does not support it.
+    pub(super) fn send(
         &self,
         node: &NodeLifecycle,
         now: Now,
     ) -> Option<Arc<Promise<CommandResult>>> {
-        let can = node.cache.image().metadata_version().has_controller_registration();
-        can.then(|| {
+        let is_supported = node.cache.image().metadata_version().has_controller_registration();
+        is_supported.then(|| {
             node.quorum.send_command(now, Command::ControllerRegistration(self.request.clone()))
         })
     }

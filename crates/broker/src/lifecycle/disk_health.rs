@@ -1,8 +1,8 @@
 //! Handles this broker's full, hung and failed disks.
 //!
-//! It first hands over the affected leaderships ([`Handover`]). If that is not enough, it withdraws: it asks to be
-//! fenced and closes client connections, until the disk works again. A broker stays in service if no other one has a
-//! replica in sync to take over.
+//! The broker first hands over the affected leaderships ([`Handover`]). If that is not enough, it withdraws:
+//! it requests fencing and closes client connections until the disk recovers. It stays in service if no other
+//! broker has an in-sync replica to take over.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,28 +14,28 @@ use ottla_protocol::ids::{Monotonic, Now};
 use ottla_replication::LocalLogs;
 use ottla_replication::partition::Directory;
 
-use crate::lifecycle::NodeLifecycle;
-use crate::lifecycle::handover::Handover;
+use super::NodeLifecycle;
+use super::handover::Handover;
 use crate::observability::health::Cause;
 
 /// How long writes to the metadata log may fail before the broker's metadata counts as stale.
 const METADATA_STALE_AFTER: Duration = Duration::from_secs(2);
 
 #[derive(Default)]
-pub(crate) struct DiskHealth {
+pub(super) struct DiskHealth {
     handover: Handover,
-    /// When each failed log directory was noticed.
+    /// The time at which each offline log directory was first detected.
     failed: BTreeMap<Uuid, Monotonic>,
     wants_fence: bool,
 }
 
 impl DiskHealth {
-    pub(crate) fn wants_fence(&self) -> bool {
+    pub(super) fn wants_fence(&self) -> bool {
         self.wants_fence
     }
 
-    /// Runs at least once per heartbeat. Returns whether the controller needs a heartbeat at once.
-    pub(crate) fn check(&mut self, node: &NodeLifecycle, now: Now) -> bool {
+    /// Checks the disks, at least once per heartbeat. Returns whether a heartbeat must be sent immediately.
+    pub(super) fn check(&mut self, node: &NodeLifecycle, now: Now) -> bool {
         let timeout_ms = node.cache.config().get(keys::LOG_DIR_FAILURE_TIMEOUT_MS);
         let timeout = Duration::from_millis(timeout_ms.unsigned_abs());
         let before = (self.failed.len(), self.wants_fence);
@@ -78,8 +78,8 @@ impl DiskHealth {
         before != (self.failed.len(), self.wants_fence)
     }
 
-    /// Exits if the controller does not learn of a failed directory in time: only the end of the session can move
-    /// its leaderships then (KIP-858).
+    /// Exits if the controller does not learn of a failed directory in time: only the expiry of the broker's
+    /// session can then move its leaderships (KIP-858).
     fn check_reported(
         &mut self,
         node: &NodeLifecycle,
@@ -93,7 +93,8 @@ impl DiskHealth {
         let since = *self.failed.entry(directory.id).or_insert(now);
         let image = node.cache.image();
         let registered = image.broker(node.cache.node_id()).filter(|registered| !registered.fenced);
-        let is_unreported = registered.is_some_and(|me| me.log_dirs.contains(&directory.id));
+        let is_unreported =
+            registered.is_some_and(|broker| broker.log_dirs.contains(&directory.id));
         if is_unreported && now.since(since) > timeout && image.broker_count() > 1 {
             node.runtime.exit(&format!(
                 "failed to report the offline log directory {} to the controller within \
@@ -119,25 +120,26 @@ fn report_hung(node: &NodeLifecycle, directory: &Directory, is_hung: bool, now: 
             )
         });
     } else {
-        node.health.resolve(now, |trouble| trouble.subject == subject);
+        node.health.resolve(now, |issue| issue.subject == subject);
     }
 }
 
-/// Whether clients gain from leaving this broker: another one can lead one of its partitions, or it has none.
+/// Whether fencing this broker helps clients: another broker can lead one of its partitions, or it has no
+/// replicas and another broker is alive.
 fn is_replaceable(node: &NodeLifecycle, image: &Image) -> bool {
-    let me = node.cache.node_id();
+    let node_id = node.cache.node_id();
     let all = image
         .topics()
         .flat_map(|topic| topic.partitions().map(|(index, state)| (topic.id, index, state)));
-    let mut local = all.filter(|(_, _, state)| state.replicas.contains(&me)).peekable();
+    let mut local = all.filter(|(_, _, state)| state.replicas.contains(&node_id)).peekable();
     if local.peek().is_none() {
-        return image.brokers().any(|other| other.id != me && image.is_alive(other.id));
+        return image.brokers().any(|other| other.id != node_id && image.is_alive(other.id));
     }
-    // The disk may have frozen this image, so a fenced ELR member may be back, and the controller may have accepted
-    // an ISR expansion.
+    // The failing disk may have left this image stale: a fenced ELR member may be back, and the controller
+    // may have accepted an ISR expansion.
     local.any(|(topic, index, state)| {
         let replica = node.partitions.get(topic, index.0);
-        state.isr.iter().chain(&state.elr).any(|id| *id != me)
+        state.isr.iter().chain(&state.elr).any(|id| *id != node_id)
             || replica.is_some_and(|replica| replica.has_undecided_isr_proposal())
     })
 }

@@ -1,7 +1,8 @@
 //! Hands the leadership of replicas that cannot be written to another replica in the ISR.
 //!
-//! The leader sends AlterPartition with an ISR that omits itself. The request is built from the metadata alone,
-//! because a hung write holds the partition's lock. It only removes a member, so an unknown outcome is harmless.
+//! The leader sends AlterPartition with an ISR that omits itself. The request is built from the metadata
+//! alone, because a hung write holds the partition's lock. It only removes a member, so an unknown outcome is
+//! harmless.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,17 +17,16 @@ use ottla_rpc::{CommandResult, ControllerClient};
 use ottla_runtime::LogLimit;
 use ottla_runtime::wait::Promise;
 
-use super::wake_tick;
-use crate::lifecycle::NodeLifecycle;
+use super::{NodeLifecycle, tick_waiter};
 
 /// The shortest time between two searches for partitions to hand over.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// The most partitions in one request: the limit of records in one of Kafka's metadata operations.
+/// The maximum number of partitions per request: Kafka's limit on the records of one metadata operation.
 const PARTITIONS_MAX: usize = 10_000;
 
 #[derive(Default)]
-pub(crate) struct Handover {
+pub(super) struct Handover {
     in_flight: Option<Arc<Promise<CommandResult>>>,
     next_at: Monotonic,
     is_unsupported: bool,
@@ -34,13 +34,14 @@ pub(crate) struct Handover {
 }
 
 impl Handover {
-    /// Whether a directory is stalled and the controller rejected the handover, as Kafka's do.
-    pub(crate) fn is_unsupported(&self) -> bool {
+    /// Whether a directory is stalled and the controller rejects handovers, as Apache Kafka does.
+    pub(super) fn is_unsupported(&self) -> bool {
         self.is_unsupported
     }
 
-    pub(crate) fn tick(&mut self, node: &NodeLifecycle, now: Now) {
-        if let Some(result) = self.in_flight.as_ref().and_then(|sent| sent.take(&wake_tick(node))) {
+    pub(super) fn tick(&mut self, node: &NodeLifecycle, now: Now) {
+        if let Some(result) = self.in_flight.as_ref().and_then(|sent| sent.take(&tick_waiter(node)))
+        {
             self.in_flight = None;
             self.is_unsupported =
                 partition_errors(&result).values().any(|error| *error == ErrorCode::InvalidRequest);
@@ -87,8 +88,9 @@ impl Handover {
     }
 }
 
-/// How many ISR members must remain for a handover; `None` if the replica is healthy. A stalled leader still serves
-/// reads, whereas a successor below min ISR could neither accept writes nor advance its high watermark.
+/// How many ISR members must remain for a handover; `None` if the replica is healthy. A stalled leader still
+/// serves reads, whereas a successor below min ISR could neither accept writes nor advance its high
+/// watermark.
 fn successors_needed(replica: Option<&Partition>) -> Option<usize> {
     let Some(replica) = replica.filter(|replica| replica.directory().offline().is_none()) else {
         return Some(1);

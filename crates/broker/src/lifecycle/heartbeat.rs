@@ -1,5 +1,5 @@
-//! A broker's way into its cluster, and out of it (KIP-631): it catches up with the metadata log, registers,
-//! opens its logs, is let in, sends heartbeats, and asks to leave.
+//! The broker lifecycle (KIP-631): catch up with the metadata log, register, open the logs, get unfenced,
+//! send heartbeats, and finally request controlled shutdown.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -17,84 +17,83 @@ use ottla_runtime::Runtime;
 use ottla_runtime::wait::{Promise, WaitList, Waiter, Wake, Wakes};
 use parking_lot::Mutex;
 
+use super::NodeLifecycle;
 use super::disk_health::DiskHealth;
-use crate::lifecycle::NodeLifecycle;
 
-/// How soon a heartbeat follows that has to change something.
-const SOON: Duration = Duration::from_millis(50);
+/// The heartbeat interval after a send error, and while waiting for (un)fencing or controlled shutdown.
+const FAST_HEARTBEAT_INTERVAL: Duration = Duration::from_millis(50);
 
-/// How soon what the controller refused is tried again.
-const REFUSED_AGAIN: Duration = Duration::from_millis(500);
+/// The backoff after the controller rejects a registration or a heartbeat.
+const RETRY_BACKOFF: Duration = Duration::from_millis(500);
 
-/// Where a node is on its way.
+/// A broker's lifecycle stage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Stage {
-    /// It fetches the metadata that was committed before it came.
+    /// The broker is fetching the metadata that was committed before it started.
     CatchingUp,
-    /// It asks for its registration.
+    /// The broker is registering with the active controller.
     Registering,
-    /// The cluster knows it, and it knows that. Its logs are to be opened now.
+    /// The registration is committed and visible in the local image. The caller must now open the logs.
     Registered,
-    /// Its logs are open: it asks to be let in.
+    /// The logs are open, and the broker is waiting to be unfenced.
     Joining,
-    /// It serves.
+    /// The broker has been unfenced and serves clients.
     Serving,
-    /// It asks for its leaderships to be taken over.
+    /// The broker is in controlled shutdown, waiting for its leaderships to move.
     Leaving,
-    /// Nobody counts on it any more.
+    /// Controlled shutdown has completed, timed out or been skipped; the process may stop.
     Gone,
-    /// The controllers do not let it in.
+    /// The controller rejected the broker with this error.
     Refused(ErrorCode),
 }
 
-/// The way of this node.
-pub(crate) struct BrokerLifecycle {
+/// The state machine that moves a broker through its [`Stage`]s.
+pub(super) struct BrokerLifecycle {
     state: Mutex<State>,
-    /// The broker asks to be fenced because of its disks.
+    /// Whether the broker requests fencing because of its disks.
     is_withdrawn: AtomicBool,
 }
 
 struct State {
     stage: Stage,
     registration: BrokerRegistrationRequest,
-    asked: Option<Arc<Promise<CommandResult>>>,
-    /// When the controller is asked again.
+    in_flight: Option<Arc<Promise<CommandResult>>>,
+    /// The time of the next request to the controller.
     next_at: Monotonic,
-    /// When a stage that has a limit is given up.
-    until: Monotonic,
-    /// What the controller refused last: the log says it once.
-    told: Option<ErrorCode>,
-    changed: WaitList,
-    /// The next heartbeat carries news and does not wait for the interval.
+    /// The deadline of registration or of controlled shutdown.
+    deadline: Monotonic,
+    /// The last rejection, so that a repeated error is logged only once.
+    last_logged_error: Option<ErrorCode>,
+    stage_waiters: WaitList,
+    /// Whether the next heartbeat reports a change and must not wait for the interval.
     is_urgent: bool,
     controller_epoch: Option<LeaderEpoch>,
     disks: DiskHealth,
 }
 
-/// Lets the control plane tick run when an answer is there.
-struct Tick(Arc<dyn Runtime>);
+struct TickWaker(Arc<dyn Runtime>);
 
-impl Wake for Tick {
+impl Wake for TickWaker {
     fn wake(&self) {
         self.0.schedule_control(self.0.monotonic());
     }
 }
 
-/// A waiter that has the control plane tick run soon.
-pub(super) fn wake_tick(node: &NodeLifecycle) -> Arc<Waiter> {
-    Waiter::new(Arc::new(Tick(Arc::clone(&node.runtime))))
+/// Returns a waiter that schedules an immediate control plane tick, for example when a response arrives.
+pub(super) fn tick_waiter(node: &NodeLifecycle) -> Arc<Waiter> {
+    Waiter::new(Arc::new(TickWaker(Arc::clone(&node.runtime))))
 }
 
 impl BrokerLifecycle {
-    pub(crate) fn new(registration: BrokerRegistrationRequest) -> Self {
+    pub(super) fn new(registration: BrokerRegistrationRequest) -> Self {
         let state = State {
             stage: Stage::CatchingUp,
             registration,
-            asked: None,
+            in_flight: None,
             next_at: Monotonic(0),
-            until: Monotonic::NEVER,
-            told: None,
-            changed: WaitList::default(),
+            deadline: Monotonic::NEVER,
+            last_logged_error: None,
+            stage_waiters: WaitList::default(),
             is_urgent: false,
             controller_epoch: None,
             disks: DiskHealth::default(),
@@ -102,18 +101,18 @@ impl BrokerLifecycle {
         Self { state: Mutex::new(state), is_withdrawn: AtomicBool::new(false) }
     }
 
-    /// The only controller of its cluster is the node itself, which registered before it began.
-    pub(super) fn is_registered(&self) {
+    /// Skips to [`Stage::Registered`], after the only voter has registered with its own controller.
+    pub(super) fn set_registered(&self) {
         self.state.lock().stage = Stage::Registered;
     }
 
-    /// Goes on as far as possible. Returns when to be called again if nothing happens.
-    pub(crate) fn tick(&self, node: &NodeLifecycle, now: Now) -> Monotonic {
+    /// Advances through as many stages as possible. Returns the time of the next tick.
+    pub(super) fn tick(&self, node: &NodeLifecycle, now: Now) -> Monotonic {
         let mut wakes = Wakes::default();
         let next = {
             let mut state = self.state.lock();
             if matches!(state.stage, Stage::Joining | Stage::Serving) {
-                // A new controller probes the brokers that it has not heard from.
+                // Heartbeat at once to a new controller: it probes the brokers that it has not heard from.
                 let epoch = node.quorum.leader_address().map(|(_, epoch)| epoch);
                 state.is_urgent |= std::mem::replace(&mut state.controller_epoch, epoch) != epoch;
                 state.is_urgent |= state.disks.check(node, now);
@@ -121,35 +120,35 @@ impl BrokerLifecycle {
             }
             while let Some(next) = state.step(node, now) {
                 state.stage = next;
-                state.asked = None;
+                state.in_flight = None;
                 state.next_at = now.monotonic;
-                state.changed.take_into(&mut wakes);
+                state.stage_waiters.take_into(&mut wakes);
             }
-            let next = if state.asked.is_some() { Monotonic::NEVER } else { state.next_at };
-            if state.stage == Stage::Leaving { next.min(state.until) } else { next }
+            let next = if state.in_flight.is_some() { Monotonic::NEVER } else { state.next_at };
+            if state.stage == Stage::Leaving { next.min(state.deadline) } else { next }
         };
         wakes.deliver();
         next
     }
 
     /// Sends the next heartbeat at the next tick.
-    pub(crate) fn heartbeat_soon(&self, node: &NodeLifecycle) {
+    pub(super) fn heartbeat_soon(&self, node: &NodeLifecycle) {
         self.state.lock().is_urgent = true;
         node.runtime.schedule_control(node.runtime.monotonic());
     }
 
-    /// Whether the broker has withdrawn from the cluster. Its metadata may be stale then, so it serves no clients.
-    pub(crate) fn is_withdrawn(&self) -> bool {
+    /// Whether disk failures have withdrawn the broker. Its metadata may be stale, so it serves no clients.
+    pub(super) fn is_withdrawn(&self) -> bool {
         self.is_withdrawn.load(Ordering::Relaxed)
     }
 
-    fn go_to(&self, node: &NodeLifecycle, stage: Stage, until: Monotonic) {
+    fn transition_to(&self, node: &NodeLifecycle, stage: Stage, deadline: Monotonic) {
         {
             let mut state = self.state.lock();
             state.stage = stage;
-            state.asked = None;
+            state.in_flight = None;
             state.next_at = Monotonic(0);
-            state.until = until;
+            state.deadline = deadline;
         }
         node.runtime.schedule_control(node.runtime.monotonic());
     }
@@ -161,17 +160,17 @@ impl BrokerLifecycle {
 }
 
 impl State {
-    /// The next stage, if this one is over.
+    /// Runs the current stage. Returns the next stage if this one is complete.
     fn step(&mut self, node: &NodeLifecycle, now: Now) -> Option<Stage> {
         match self.stage {
             Stage::CatchingUp => {
                 self.next_at = Monotonic::NEVER;
                 let timeout = node.cache.config().get(keys::INITIAL_BROKER_REGISTRATION_TIMEOUT_MS);
-                self.until = now.monotonic.plus_millis(i64::from(timeout));
+                self.deadline = now.monotonic.plus_millis(i64::from(timeout));
                 node.quorum.has_caught_up().then_some(Stage::Registering)
             }
             Stage::Registering => self.register(node, now),
-            Stage::Joining | Stage::Serving | Stage::Leaving => self.beat(node, now),
+            Stage::Joining | Stage::Serving | Stage::Leaving => self.heartbeat(node, now),
             Stage::Registered | Stage::Gone | Stage::Refused(_) => {
                 self.next_at = Monotonic::NEVER;
                 None
@@ -179,98 +178,98 @@ impl State {
         }
     }
 
-    /// The answer to what the controller was asked, or nothing; `ask` asks if it is time to.
-    fn answer(
+    /// Sends a request if one is due and none is in flight. Returns the response once it has arrived.
+    fn poll_response(
         &mut self,
         node: &NodeLifecycle,
         now: Now,
-        ask: impl FnOnce(&Self) -> Command,
+        build_command: impl FnOnce(&Self) -> Command,
     ) -> Option<CommandResult> {
-        if self.asked.is_none() {
+        if self.in_flight.is_none() {
             if now.monotonic < self.next_at {
                 return None;
             }
-            self.asked = Some(node.quorum.send_command(now, ask(self)));
+            self.in_flight = Some(node.quorum.send_command(now, build_command(self)));
         }
-        let answer = self.asked.as_ref()?.take(&wake_tick(node))?;
-        self.asked = None;
-        Some(answer)
+        let response = self.in_flight.as_ref()?.take(&tick_waiter(node))?;
+        self.in_flight = None;
+        Some(response)
     }
 
     fn register(&mut self, node: &NodeLifecycle, now: Now) -> Option<Stage> {
         if node.cache.epoch() >= 0 {
-            // What was committed before it is known here once it is.
+            // The broker epoch is the registration record's offset: wait until the local image has it.
             self.next_at = Monotonic::NEVER;
-            let known = node.cache.image().provenance().offset.0;
-            return (known >= node.cache.epoch()).then_some(Stage::Registered);
+            let published_offset = node.cache.image().provenance().offset.0;
+            return (published_offset >= node.cache.epoch()).then_some(Stage::Registered);
         }
         let request = |state: &Self| Command::BrokerRegistration(state.registration.clone());
-        let error = match self.answer(node, now, request)? {
-            Ok(Response::BrokerRegistration(answer)) if answer.error_code == 0 => {
-                node.cache.set_epoch(answer.broker_epoch);
+        let error = match self.poll_response(node, now, request)? {
+            Ok(Response::BrokerRegistration(response)) if response.error_code == 0 => {
+                node.cache.set_epoch(response.broker_epoch);
                 return self.register(node, now);
             }
-            Ok(Response::BrokerRegistration(answer)) => {
-                ErrorCode::from_code(answer.error_code).unwrap_or(ErrorCode::UnknownServerError)
+            Ok(Response::BrokerRegistration(response)) => {
+                ErrorCode::from_code(response.error_code).unwrap_or(ErrorCode::UnknownServerError)
             }
             Ok(_) => ErrorCode::UnknownServerError,
             Err(error) => error,
         };
-        // An earlier process of this node may count as alive until its session is over.
-        let may_change = matches!(
+        // A previous process of this node may stay registered until its session expires.
+        let is_retriable = matches!(
             error,
             ErrorCode::DuplicateBrokerRegistration
                 | ErrorCode::RequestTimedOut
                 // The controller's disk is full.
                 | ErrorCode::KafkaStorageError
-                // This node is the only voter by now, and does not lead yet.
+                // This node has become the only voter, and is not the leader yet.
                 | ErrorCode::NotController
         );
-        if !may_change || now.monotonic >= self.until {
+        if !is_retriable || now.monotonic >= self.deadline {
             return Some(Stage::Refused(error));
         }
-        self.refused(error, "failed to register with the controller, retrying", now);
+        self.back_off(error, "failed to register with the controller, retrying", now);
         None
     }
 
-    /// Tries again after a while.
-    fn refused(&mut self, error: ErrorCode, what: &str, now: Now) {
-        if self.told.replace(error) != Some(error) {
+    /// Schedules a retry, and logs the error unless it repeats the previous one.
+    fn back_off(&mut self, error: ErrorCode, what: &str, now: Now) {
+        if self.last_logged_error.replace(error) != Some(error) {
             tracing::info!("{what}: {error}");
         }
-        self.next_at = now.monotonic.plus(REFUSED_AGAIN);
+        self.next_at = now.monotonic.plus(RETRY_BACKOFF);
     }
 
-    fn beat(&mut self, node: &NodeLifecycle, now: Now) -> Option<Stage> {
-        let leaving = self.stage == Stage::Leaving;
-        if leaving && now.monotonic >= self.until {
+    fn heartbeat(&mut self, node: &NodeLifecycle, now: Now) -> Option<Stage> {
+        let want_shut_down = self.stage == Stage::Leaving;
+        if want_shut_down && now.monotonic >= self.deadline {
             tracing::warn!(
                 "controlled shutdown timed out before the controller moved this broker's partition \
                  leaderships"
             );
             return Some(Stage::Gone);
         }
-        if self.asked.is_none() && std::mem::take(&mut self.is_urgent) {
+        if self.in_flight.is_none() && std::mem::take(&mut self.is_urgent) {
             self.next_at = now.monotonic;
         }
         let request = |state: &Self| {
             let request = node.heartbeat_request(state.disks.wants_fence());
-            Command::BrokerHeartbeat(BrokerHeartbeatRequest { want_shut_down: leaving, ..request })
+            Command::BrokerHeartbeat(BrokerHeartbeatRequest { want_shut_down, ..request })
         };
-        let answer = match self.answer(node, now, request)? {
-            Ok(Response::BrokerHeartbeat(answer)) => answer,
+        let response = match self.poll_response(node, now, request)? {
+            Ok(Response::BrokerHeartbeat(response)) => response,
             Ok(_) => return None,
             Err(error) => {
                 tracing::debug!("failed to send a heartbeat to the controller: {error}");
-                self.next_at = now.monotonic.plus(SOON);
+                self.next_at = now.monotonic.plus(FAST_HEARTBEAT_INTERVAL);
                 return None;
             }
         };
         let error =
-            ErrorCode::from_code(answer.error_code).unwrap_or(ErrorCode::UnknownServerError);
+            ErrorCode::from_code(response.error_code).unwrap_or(ErrorCode::UnknownServerError);
         match error {
-            ErrorCode::None => self.told = None,
-            ErrorCode::StaleBrokerEpoch if leaving => return Some(Stage::Gone),
+            ErrorCode::None => self.last_logged_error = None,
+            ErrorCode::StaleBrokerEpoch if want_shut_down => return Some(Stage::Gone),
             ErrorCode::StaleBrokerEpoch => {
                 node.runtime.exit(&format!(
                     "another process registered as node {}; give each node a unique node.id",
@@ -279,21 +278,21 @@ impl State {
                 return Some(Stage::Refused(error));
             }
             error => {
-                self.refused(error, "the controller rejected a heartbeat", now);
+                self.back_off(error, "the controller rejected a heartbeat", now);
                 return None;
             }
         }
         let interval = i64::from(node.cache.config().get(keys::BROKER_HEARTBEAT_INTERVAL_MS));
         self.next_at = match self.stage {
             _ if self.is_urgent => now.monotonic.plus_millis(1),
-            Stage::Serving if answer.is_fenced == self.disks.wants_fence() => {
+            Stage::Serving if response.is_fenced == self.disks.wants_fence() => {
                 now.monotonic.plus_millis(interval)
             }
-            _ => now.monotonic.plus(SOON),
+            _ => now.monotonic.plus(FAST_HEARTBEAT_INTERVAL),
         };
         match self.stage {
-            Stage::Joining if !answer.is_fenced => Some(Stage::Serving),
-            Stage::Leaving if answer.should_shut_down => Some(Stage::Gone),
+            Stage::Joining if !response.is_fenced => Some(Stage::Serving),
+            Stage::Leaving if response.should_shut_down => Some(Stage::Gone),
             _ => None,
         }
     }
@@ -317,29 +316,28 @@ impl NodeLifecycle {
         request
     }
 
-    /// Where this node is on its way into the cluster or out of it; always `Serving` for one that is no
-    /// broker.
+    /// Returns the broker's lifecycle stage; always `Serving` on a dedicated controller.
     #[must_use]
     pub(crate) fn stage(&self) -> Stage {
         self.broker.as_ref().map_or(Stage::Serving, |broker| broker.state.lock().stage)
     }
 
-    /// Registers for the next [`NodeLifecycle::stage`].
+    /// Registers a waiter for the next change of [`NodeLifecycle::stage`].
     pub(crate) fn on_stage(&self, waiter: &Arc<Waiter>) {
         if let Some(broker) = &self.broker {
-            broker.state.lock().changed.register(waiter);
+            broker.state.lock().stage_waiters.register(waiter);
         }
     }
 
-    /// The logs are open: from now on the node asks to be let in.
+    /// Starts the heartbeats that request unfencing. Call it once the logs are open.
     pub(crate) fn join(&self) {
         if let Some(broker) = &self.broker {
-            broker.go_to(self, Stage::Joining, Monotonic::NEVER);
+            broker.transition_to(self, Stage::Joining, Monotonic::NEVER);
         }
     }
 
-    /// Begins to leave the cluster, clients still being served. [`Stage::Gone`] says that it is done, or
-    /// that it took longer than `within`.
+    /// Starts a controlled shutdown while clients are still served. [`Stage::Gone`] follows when it
+    /// completes, or after `within`.
     pub(crate) fn begin_controlled_shutdown(&self, within: Duration) {
         let Some(broker) = &self.broker else { return };
         let stage = match self.stage() {
@@ -350,6 +348,6 @@ impl NodeLifecycle {
             }
             _ => Stage::Gone,
         };
-        broker.go_to(self, stage, self.runtime.monotonic().plus(within));
+        broker.transition_to(self, stage, self.runtime.monotonic().plus(within));
     }
 }

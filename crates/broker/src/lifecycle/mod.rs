@@ -1,7 +1,8 @@
 //! A node's registration, heartbeats and controlled shutdown (KIP-631, KIP-919).
 //!
-//! This is the control plane: it never waits for a partition's lock, so a hung data disk cannot stop heartbeats.
-//! Lock order: the state of a registration, then the quorum's locks.
+//! This is the control plane: it never waits for a partition's lock, so a hung data disk cannot stop
+//! heartbeats. Lock order: the state of the broker or controller role, then the locks of the components that
+//! it calls (quorum, log manager, replica manager, health issues).
 
 mod controller_registration;
 mod disk_health;
@@ -10,15 +11,16 @@ mod heartbeat;
 mod registration;
 mod standalone;
 
+pub use heartbeat::Stage;
+
 use std::sync::Arc;
 
-pub use heartbeat::Stage;
 use ottla_protocol::ids::{Monotonic, Now};
 use ottla_replication::{Partitions, ReplicaManager};
 use ottla_runtime::{MetadataCache, Runtime};
 
 use self::controller_registration::ControllerRegistration;
-use self::heartbeat::{BrokerLifecycle, wake_tick};
+use self::heartbeat::{BrokerLifecycle, tick_waiter};
 use crate::log::LogManager;
 use crate::observability::health::HealthIssues;
 use crate::quorum::MetadataQuorum;
@@ -35,7 +37,7 @@ pub(crate) struct NodeLifecycle {
     /// `None` on a dedicated controller.
     broker: Option<BrokerLifecycle>,
     /// `None` on a dedicated broker.
-    controller_registration: Option<ControllerRegistration>,
+    controller: Option<ControllerRegistration>,
 }
 
 impl NodeLifecycle {
@@ -58,12 +60,12 @@ impl NodeLifecycle {
             partitions,
             health,
             broker: None,
-            controller_registration: None,
+            controller: None,
         }
     }
 
-    /// Adds the roles of `process.roles` with their advertised listeners. `previous_epoch` is the broker epoch of the
-    /// last clean shutdown, or -1 (KIP-966).
+    /// Adds the roles of `process.roles` with their advertised listeners. `previous_epoch` is the broker
+    /// epoch of the last clean shutdown, or -1 (KIP-966).
     pub(crate) fn with_roles(
         mut self,
         advertised: &[ottla_config::Listener],
@@ -71,24 +73,19 @@ impl NodeLifecycle {
         previous_epoch: i64,
     ) -> Self {
         let config = self.cache.config();
-        let registration = self.registration(advertised, previous_epoch);
+        let registration = self.broker_registration(advertised, previous_epoch);
         self.broker = config.is_broker().then(|| BrokerLifecycle::new(registration));
-        self.controller_registration = config.is_controller().then(|| {
+        self.controller = config.is_controller().then(|| {
             ControllerRegistration::new(self.controller_registration(advertised_controller))
         });
         self
     }
 
-    /// Sends the registrations and heartbeats that are due. Returns the time of the next.
+    /// Sends the registrations and heartbeats that are due. Returns the time of the next tick.
     pub(crate) fn tick(&self, now: Now) -> Monotonic {
         let broker = self.broker.as_ref().map_or(Monotonic::NEVER, |broker| broker.tick(self, now));
-        broker.min(
-            self.controller_registration
-                .as_ref()
-                .map_or(Monotonic::NEVER, |controller_registration| {
-                    controller_registration.tick(self, now)
-                }),
-        )
+        let controller = self.controller.as_ref();
+        broker.min(controller.map_or(Monotonic::NEVER, |controller| controller.tick(self, now)))
     }
 
     /// Sends the next heartbeat without waiting for its interval.

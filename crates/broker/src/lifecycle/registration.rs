@@ -9,7 +9,7 @@ use super::NodeLifecycle;
 
 impl NodeLifecycle {
     /// Builds the request with which this process registers as a broker.
-    pub(super) fn registration(
+    pub(super) fn broker_registration(
         &self,
         advertised: &[ottla_config::Listener],
         previous_epoch: i64,
@@ -48,7 +48,7 @@ impl NodeLifecycle {
         }
     }
 
-    /// What the cluster is told of this controller.
+    /// Builds the request with which this process registers as a controller (KIP-919).
     pub(super) fn controller_registration(
         &self,
         advertised: &[ottla_config::Listener],
