@@ -44,7 +44,7 @@ impl Handler for AddOffsetsToTxn {
             partitions: vec![TopicPartition { topic: OFFSETS_TOPIC.into(), partition }],
         };
         let command = TxnCommand::AddPartitions { add, batched: false };
-        transaction::ask(ctx, &request.transactional_id, command, |response| match response {
+        transaction::call(ctx, &request.transactional_id, command, |response| match response {
             TxnResponse::AddPartitions(error) => Some(answer(error)),
             _ => None,
         })

@@ -36,7 +36,7 @@ impl Handler for ConsumerGroupHeartbeat {
         }
         let (group_id, filter) = (request.group_id.clone(), ctx.topic_filter());
         let command = Command::ConsumerGroupHeartbeat { request: Box::new(request), filter };
-        group::ask(ctx, &group_id, command, |response| match response {
+        group::call(ctx, &group_id, command, |response| match response {
             Response::ConsumerGroupHeartbeat(response) => Some(response),
             _ => None,
         })

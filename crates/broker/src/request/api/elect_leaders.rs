@@ -1,4 +1,4 @@
-//! ElectLeaders (KIP-183, 460): preferred leaders, or leaders that may lack records.
+//! ElectLeaders (KIP-183, 460): triggers preferred or unclean leader elections.
 
 use bytestring::ByteString;
 use ottla_protocol::ErrorCode;
@@ -10,7 +10,6 @@ use super::{Handler, Operation, Reply, Rule, forward};
 use crate::request::context::Context;
 use crate::security::NOT_AUTHORIZED;
 
-/// The ElectLeaders API.
 pub(super) struct ElectLeaders;
 
 impl Handler for ElectLeaders {
@@ -20,10 +19,10 @@ impl Handler for ElectLeaders {
 
     fn handle(ctx: &Context<'_>, request: ElectLeadersRequest) -> Reply<ElectLeadersResponse> {
         let version = ctx.version();
-        let wanted = request.topic_partitions.clone().unwrap_or_default();
+        let requested = request.topic_partitions.clone().unwrap_or_default();
         let timeout_ms = request.timeout_ms;
         forward::forward(ctx, request, timeout_ms, move |error| {
-            answer(version, &wanted, (error, None))
+            error_response(version, &requested, error, None)
         })
     }
 
@@ -32,16 +31,17 @@ impl Handler for ElectLeaders {
         request: &ElectLeadersRequest,
         error: ErrorCode,
     ) -> Option<ElectLeadersResponse> {
-        let wanted = request.topic_partitions.as_deref().unwrap_or_default();
-        Some(answer(ctx.version(), wanted, (error, Some(NOT_AUTHORIZED))))
+        let requested = request.topic_partitions.as_deref().unwrap_or_default();
+        Some(error_response(ctx.version(), requested, error, Some(NOT_AUTHORIZED)))
     }
 }
 
-/// The same error for each partition.
-fn answer(
+/// Builds a response with the same error for every partition.
+fn error_response(
     version: i16,
-    wanted: &[TopicPartitions],
-    (error, message): (ErrorCode, Option<&'static str>),
+    requested: &[TopicPartitions],
+    error: ErrorCode,
+    message: Option<&'static str>,
 ) -> ElectLeadersResponse {
     let partition = |partition_id: &i32| PartitionResult {
         partition_id: *partition_id,
@@ -49,15 +49,15 @@ fn answer(
         error_message: message.map(ByteString::from_static),
         ..PartitionResult::default()
     };
-    let topic = |wish: &TopicPartitions| ReplicaElectionResult {
-        topic: wish.topic.clone(),
-        partition_result: wish.partitions.iter().map(partition).collect(),
+    let topic = |topic: &TopicPartitions| ReplicaElectionResult {
+        topic: topic.topic.clone(),
+        partition_result: topic.partitions.iter().map(partition).collect(),
         ..ReplicaElectionResult::default()
     };
     ElectLeadersResponse {
-        // Version 0 has errors of partitions only.
+        // Version 0 has no top-level error code.
         error_code: if version >= 1 { error.code() } else { 0 },
-        replica_election_results: wanted.iter().map(topic).collect(),
+        replica_election_results: requested.iter().map(topic).collect(),
         ..ElectLeadersResponse::default()
     }
 }

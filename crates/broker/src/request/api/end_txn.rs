@@ -7,7 +7,6 @@ use ottla_protocol::messages::{EndTxnRequest, EndTxnResponse};
 use super::{Handler, Operation, Reply, Rule, transaction};
 use crate::request::context::Context;
 
-/// The EndTxn API.
 pub(super) struct EndTxn;
 
 impl Handler for EndTxn {
@@ -18,7 +17,7 @@ impl Handler for EndTxn {
     fn handle(ctx: &Context<'_>, request: EndTxnRequest) -> Reply<EndTxnResponse> {
         let id = request.transactional_id.clone();
         let command = move |spare| TxnCommand::EndTxn { request: request.clone(), spare };
-        transaction::ask_with_producer_id(ctx, id, command, |response| match response {
+        transaction::call_with_producer_id(ctx, id, command, |response| match response {
             TxnResponse::EndTxn(response) => response,
             _ => EndTxnResponse {
                 error_code: ErrorCode::UnknownServerError.code(),

@@ -1,8 +1,8 @@
-//! Envelope (KIP-590): a broker hands a client's request on to the controller, with who sent it and
-//! from where.
+//! Envelope (KIP-590): a broker forwards a client's request to the controller, with the client's principal
+//! and address.
 //!
-//! Brokers of this program take one, too, from others that have a console: the request of somebody who looks
-//! at it, or a question of the console itself, which begins with [`QUESTION`] in the place of an API key.
+//! Ottla brokers also accept Envelopes from brokers that serve the console. Those carry a console user's
+//! request, or a query of the console itself, which starts with [`QUESTION`] instead of an API key.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -23,13 +23,12 @@ use crate::request::context::{Context, RequestInfo};
 use crate::request::router;
 use crate::request::router::Routed;
 
-/// What a question of the console begins with: no API has this key.
+/// The prefix of a console query. No API has this key.
 pub const QUESTION: [u8; 2] = (-1_i16).to_be_bytes();
 
-/// How long an answer to one may take, in milliseconds.
-const QUESTION_MS: i32 = 30_000;
+/// The timeout of a console query.
+const QUERY_TIMEOUT_MS: i32 = 30_000;
 
-/// The Envelope API.
 pub(super) struct Envelope;
 
 impl Handler for Envelope {
@@ -38,62 +37,65 @@ impl Handler for Envelope {
     const RULE: Rule = Rule::Cluster(Operation::ClusterAction);
 
     fn handle(ctx: &Context<'_>, request: EnvelopeRequest) -> Reply<EnvelopeResponse> {
-        let question = request.request_data.strip_prefix(&QUESTION);
-        if let Some(question) = question.filter(|_| is_of_console(ctx)) {
-            let (promise, until) = (Promise::new(), ctx.deadline(QUESTION_MS));
-            let question = Bytes::copy_from_slice(question);
-            ctx.env.submit(Job::Report(question, Arc::clone(&promise)));
-            return Reply::wait(Reporting { promise, until });
+        let query = request.request_data.strip_prefix(&QUESTION);
+        if let Some(query) = query.filter(|_| is_from_console(ctx)) {
+            let (promise, deadline) = (Promise::new(), ctx.deadline(QUERY_TIMEOUT_MS));
+            let query = Bytes::copy_from_slice(query);
+            ctx.env.submit(Job::Report(query, Arc::clone(&promise)));
+            return Reply::wait(ReportWait { promise, deadline });
         }
-        match open(ctx, request) {
-            // The broker that forwards looks for the active controller again only when the envelope says so.
-            Ok(_) if !is_of_console(ctx) && !ctx.quorum.is_leading() => {
-                Reply::Now(refused(ErrorCode::NotController))
+        match unwrap_request(ctx, request) {
+            // The forwarding broker rediscovers the active controller only on an Envelope-level error.
+            Ok(_) if !is_from_console(ctx) && !ctx.quorum.is_leading() => {
+                Reply::Now(error_response(ErrorCode::NotController))
             }
             Ok((inner, body)) => inner.run(ctx, body),
-            Err(error) => Reply::Now(refused(error)),
+            Err(error) => Reply::Now(error_response(error)),
         }
     }
 }
 
-fn refused(error: ErrorCode) -> EnvelopeResponse {
+fn error_response(error: ErrorCode) -> EnvelopeResponse {
     EnvelopeResponse { error_code: error.code(), ..EnvelopeResponse::default() }
 }
 
-/// Whether another broker asks. On the controller's listener it is about what only controllers do.
-fn is_of_console(ctx: &Context<'_>) -> bool {
+/// Whether the Envelope comes from another broker's console, which is the case on a broker listener.
+fn is_from_console(ctx: &Context<'_>) -> bool {
     ctx.connection.listener.kind == ListenerKind::Broker
 }
 
-/// The answer to a question of the console is being made.
-struct Reporting {
+/// Waits for the report that a console query requested.
+struct ReportWait {
     promise: Arc<Promise<Option<Bytes>>>,
-    until: Monotonic,
+    deadline: Monotonic,
 }
 
-impl Wait<EnvelopeResponse> for Reporting {
+impl Wait<EnvelopeResponse> for ReportWait {
     fn poll(&mut self, ctx: &Context<'_>, expired: bool) -> Option<EnvelopeResponse> {
         match self.promise.take(ctx.waiter) {
             Some(Some(report)) => {
                 Some(EnvelopeResponse { response_data: Some(report), ..Default::default() })
             }
-            Some(None) => Some(refused(ErrorCode::UnsupportedVersion)),
-            None => expired.then(|| refused(ErrorCode::RequestTimedOut)),
+            Some(None) => Some(error_response(ErrorCode::UnsupportedVersion)),
+            None => expired.then(|| error_response(ErrorCode::RequestTimedOut)),
         }
     }
 
     fn deadline(&self) -> Monotonic {
-        self.until
+        self.deadline
     }
 }
 
-/// The request in an envelope, as if it had come from its client.
+/// The embedded request, with the connection details of the original client.
 struct Inner {
     request: RequestInfo,
     connection: ConnectionInfo,
 }
 
-fn open(ctx: &Context<'_>, request: EnvelopeRequest) -> Result<(Inner, Decoder), ErrorCode> {
+fn unwrap_request(
+    ctx: &Context<'_>,
+    request: EnvelopeRequest,
+) -> Result<(Inner, Decoder), ErrorCode> {
     let (principal, is_by_token) = principal(request.request_principal)?;
     let peer = address(&request.client_host_address).ok_or(ErrorCode::InvalidRequest)?;
     let listener = &ctx.connection.listener;
@@ -102,18 +104,19 @@ fn open(ctx: &Context<'_>, request: EnvelopeRequest) -> Result<(Inner, Decoder),
         tracing::debug!("rejected a forwarded request: {error}");
         ErrorCode::InvalidRequest
     })?;
-    // What only the controller does goes there from the broker that was asked first.
-    let is_fit = match is_of_console(ctx) {
+    // The console's broker sends controller requests to the controller itself.
+    let is_allowed = match is_from_console(ctx) {
         true => !request.row.forwarded && request.row.throttle != Throttle::Exempt,
         false => request.row.forwarded,
     };
-    let body = body.filter(|_| is_fit).ok_or(ErrorCode::InvalidRequest)?;
+    let body = body.filter(|_| is_allowed).ok_or(ErrorCode::InvalidRequest)?;
     let connection =
         ConnectionInfo { peer, principal: principal.into(), is_by_token, ..ctx.connection.clone() };
     Ok((Inner { request, connection }, body))
 }
 
-/// The principal as Kafka's default serializer writes it: a version and a flexible structure.
+/// Decodes a principal in Kafka's default format: a version, then a flexible struct. Also returns whether it
+/// authenticated with a delegation token.
 fn principal(bytes: Option<Bytes>) -> Result<(String, bool), ErrorCode> {
     let failed = ErrorCode::PrincipalDeserializationFailure;
     let mut data = Decoder::new(bytes.ok_or(failed)?);
@@ -126,11 +129,11 @@ fn principal(bytes: Option<Bytes>) -> Result<(String, bool), ErrorCode> {
     Ok((format!("{}:{}", principal.type_, principal.name), is_by_token))
 }
 
-/// Four or sixteen bytes.
+/// Parses an IPv4 or IPv6 address from its 4 or 16 bytes.
 fn address(bytes: &[u8]) -> Option<SocketAddr> {
-    let four: Option<[u8; 4]> = bytes.try_into().ok();
-    let sixteen: Option<[u8; 16]> = bytes.try_into().ok();
-    let ip = four.map(IpAddr::from).or_else(|| sixteen.map(IpAddr::from))?;
+    let v4: Option<[u8; 4]> = bytes.try_into().ok();
+    let v6: Option<[u8; 16]> = bytes.try_into().ok();
+    let ip = v4.map(IpAddr::from).or_else(|| v6.map(IpAddr::from))?;
     Some(SocketAddr::new(ip, 0))
 }
 
@@ -138,19 +141,19 @@ impl Inner {
     fn run(self, ctx: &Context<'_>, body: Decoder) -> Reply<EnvelopeResponse> {
         let inner = self.context(ctx);
         match (self.request.row.run)(&inner, body) {
-            Ok(ErasedReply::Ready(response)) => Reply::Now(sealed(response)),
+            Ok(ErasedReply::Ready(response)) => Reply::Now(wrap_response(response)),
             Ok(ErasedReply::Wait(wait)) => {
                 drop(inner);
                 Reply::wait(InnerWait { inner: self, wait })
             }
-            Ok(ErasedReply::Silent) => Reply::Now(refused(ErrorCode::InvalidRequest)),
+            Ok(ErasedReply::Silent) => Reply::Now(error_response(ErrorCode::InvalidRequest)),
             Ok(ErasedReply::Close(reason)) => {
                 tracing::debug!("rejected a forwarded request: {reason}");
-                Reply::Now(refused(ErrorCode::InvalidRequest))
+                Reply::Now(error_response(ErrorCode::InvalidRequest))
             }
             Err(error) => {
                 tracing::debug!("rejected a forwarded request: {error}");
-                Reply::Now(refused(ErrorCode::InvalidRequest))
+                Reply::Now(error_response(ErrorCode::InvalidRequest))
             }
         }
     }
@@ -169,10 +172,10 @@ impl Wait<EnvelopeResponse> for InnerWait {
     fn poll(&mut self, ctx: &Context<'_>, expired: bool) -> Option<EnvelopeResponse> {
         let inner = self.inner.context(ctx);
         match self.wait.poll(&inner, expired) {
-            Ok(response) => response.map(sealed),
+            Ok(response) => response.map(wrap_response),
             Err(reason) => {
                 tracing::debug!("rejected a forwarded request: {reason}");
-                Some(refused(ErrorCode::UnknownServerError))
+                Some(error_response(ErrorCode::UnknownServerError))
             }
         }
     }
@@ -182,15 +185,15 @@ impl Wait<EnvelopeResponse> for InnerWait {
     }
 }
 
-/// The response without its size in front. Records that people look at are read into it.
-fn sealed(response: Response) -> EnvelopeResponse {
+/// Wraps a response without its size prefix. Log slices, which the console fetches, are copied into it.
+fn wrap_response(response: Response) -> EnvelopeResponse {
     let mut data = BytesMut::new();
     for part in response.parts {
         match part {
             Part::Bytes(bytes) => data.extend_from_slice(&bytes),
             Part::Slice(slice) => match slice.read() {
                 Ok(bytes) if slice.is_intact() => data.extend_from_slice(&bytes),
-                _ => return refused(ErrorCode::UnknownServerError),
+                _ => return error_response(ErrorCode::UnknownServerError),
             },
         }
     }

@@ -1,4 +1,4 @@
-//! ExpireDelegationToken (KIP-48): ends a token. Its owner and its renewers may.
+//! ExpireDelegationToken (KIP-48): lets a token's owner or renewers expire it.
 
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::{ExpireDelegationTokenRequest, ExpireDelegationTokenResponse};
@@ -6,7 +6,6 @@ use ottla_protocol::messages::{ExpireDelegationTokenRequest, ExpireDelegationTok
 use super::{Handler, Reply, Rule, delegation_token, forward};
 use crate::request::context::Context;
 
-/// The ExpireDelegationToken API.
 pub(super) struct ExpireDelegationToken;
 
 impl Handler for ExpireDelegationToken {

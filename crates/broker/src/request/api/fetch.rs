@@ -1,4 +1,4 @@
-//! Fetch (KIP-74, 227, 320, 516): reads batches of many partitions, waiting for enough bytes.
+//! Fetch (KIP-74, 227, 320, 516): reads record batches from partitions, and waits for `min_bytes`.
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -30,7 +30,24 @@ use crate::clients::fetch_sessions::{
 use crate::clients::listener::ListenerKind;
 use crate::request::context::Context;
 
-/// The Fetch API.
+/// A response uses at most the open file limit divided by this, and at least one file. The remaining
+/// partitions are served by the next fetch.
+const OPEN_FILES_DIVISOR: usize = 8;
+
+/// The maximum length of a topic name. Sessions do not cache longer names.
+const TOPIC_NAME_MAX: usize = 249;
+
+/// The fetch size per partition for a stalled follower in the ISR: the default of `replica.fetch.max.bytes`.
+const STALLED_IN_SYNC_BYTES: u32 = 1 << 20;
+
+/// If a consumer gets records this soon after its request, its connection is not read for this long, or until
+/// new records arrive. The connection then wakes only once, with the next request already received.
+const READ_DEFERRAL: Duration = Duration::from_millis(2);
+
+/// After this many loads per partition, a request falls back to blocking reads: the loaded data is evidently
+/// being evicted from the page cache.
+const COLD_LOADS_MAX: usize = 20;
+
 pub(super) struct Fetch;
 
 impl Handler for Fetch {
@@ -42,18 +59,18 @@ impl Handler for Fetch {
         if ctx.connection.listener.kind == ListenerKind::Controller {
             return match ctx.check(Operation::ClusterAction, Resource::Cluster) {
                 Ok(()) => fetch_metadata::handle(ctx, &request),
-                Err(error) => Reply::Now(failed(error)),
+                Err(error) => Reply::Now(error_response(error)),
             };
         }
         let by_id = ctx.version() >= 13;
         let isolation = match request.isolation_level {
             0 => Isolation::Uncommitted,
             1 => Isolation::Committed,
-            _ => return Reply::Now(failed(ErrorCode::UnknownServerError)),
+            _ => return Reply::Now(error_response(ErrorCode::UnknownServerError)),
         };
         let session = match open_session(ctx, &request, by_id) {
             Ok(session) => session,
-            Err(error) => return Reply::Now(failed(error)),
+            Err(error) => return Reply::Now(error_response(error)),
         };
         let replica_id =
             if ctx.version() >= 15 { request.replica_state.replica_id } else { request.replica_id };
@@ -65,7 +82,7 @@ impl Handler for Fetch {
         let bytes_max = request.max_bytes.max(0).min(ctx.cache.config().get(keys::FETCH_MAX_BYTES));
         let mut bytes_max = u32::try_from(bytes_max).unwrap_or(0);
         if follower.is_none() {
-            // More would be throttled however long the client waits.
+            // A larger response would exceed the quota however long the client waits.
             bytes_max = bytes_max.min(ctx.fetch_bytes_max());
         }
         let wait_ms = match follower {
@@ -74,7 +91,7 @@ impl Handler for Fetch {
         };
         let may_follow = follower.map(|_| ctx.may(Operation::ClusterAction, Resource::Cluster));
         let mut wait = FetchWait {
-            targets: session.targets(ctx, (by_id, may_follow)),
+            targets: session.targets(ctx, by_id, may_follow),
             session,
             isolation: if follower.is_some() { Isolation::Replica } else { isolation },
             follower,
@@ -82,62 +99,52 @@ impl Handler for Fetch {
             rack: rack(ctx, &request).filter(|_| follower.is_none()),
             bytes_min: i64::from(request.min_bytes).min(i64::from(bytes_max)),
             bytes_max,
-            begun: ctx.now.monotonic,
-            hold: Hold::No,
+            started: ctx.now.monotonic,
+            linger: Linger::No,
             deadline: ctx.deadline(wait_ms),
             is_cold: false,
-            fetches: 0,
+            cold_loads: 0,
         };
         let read = wait.read(ctx);
-        if let Some(until) = wait.hold(ctx, &read) {
-            wait.hold = Hold::Begins(until);
+        if let Some(until) = wait.linger_until(ctx, &read) {
+            wait.linger = Linger::Pending(until);
             return Reply::wait(wait);
         }
         if read.is_enough(wait.bytes_min) || (request.max_wait_ms <= 0 && !read.is_cold()) {
-            return Reply::Now(wait.answer(ctx, read));
+            return Reply::Now(wait.build_response(ctx, read));
         }
         Reply::wait(wait)
     }
 }
 
-/// A consumer's rack, if it may be sent to a follower there: another one than this broker's
-/// (`replica.selector.class`, KIP-392).
+/// The consumer's rack, if `replica.selector.class` is rack-aware and this broker is in another rack
+/// (KIP-392).
 fn rack(ctx: &Context<'_>, request: &FetchRequest) -> Option<ByteString> {
     if request.rack_id.is_empty() {
         return None;
     }
     let config = ctx.cache.config();
     let selector = config.get(keys::REPLICA_SELECTOR_CLASS).unwrap_or_default();
-    let is_elsewhere = config.get(keys::BROKER_RACK) != Some(&*request.rack_id);
-    (is_elsewhere && selector.ends_with("RackAwareReplicaSelector"))
+    let is_other_rack = config.get(keys::BROKER_RACK) != Some(&*request.rack_id);
+    (is_other_rack && selector.ends_with("RackAwareReplicaSelector"))
         .then(|| ByteString::from(request.rack_id.to_string()))
 }
 
-fn failed(error: ErrorCode) -> FetchResponse {
+fn error_response(error: ErrorCode) -> FetchResponse {
     FetchResponse { error_code: error.code(), ..FetchResponse::default() }
 }
 
-/// One answer is made of this part of the files that logs may hold open, and of one at least; the
-/// other partitions have their turn in the next one.
-const FILES_OF_AN_ANSWER: usize = 8;
-
-/// No topic has a longer name, and no session stores one.
-const TOPIC_NAME_MAX: usize = 249;
-
-/// The fetch size per partition for a stalled follower in the ISR: the default of `replica.fetch.max.bytes`.
-const STALLED_IN_SYNC_BYTES: u32 = 1 << 20;
-
-/// The session side of a request.
+/// How a request uses its fetch session.
 enum SessionUse {
-    /// No session: answer everything, remember nothing.
-    None(Wanted),
-    /// A new session: answer everything, remember what was told.
+    /// No session: a full response, and nothing is cached.
+    None(Requested),
+    /// A new session: a full response, whose offsets are cached.
     New(i32, Arc<Mutex<Session>>),
-    /// An incremental request: answer only what is new.
+    /// An existing session: the response has only the partitions that changed.
     Incremental(i32, Arc<Mutex<Session>>),
 }
 
-type Wanted = Vec<(FetchKey, SessionPartition)>;
+type Requested = Vec<(FetchKey, SessionPartition)>;
 
 fn open_session(
     ctx: &Context<'_>,
@@ -151,38 +158,38 @@ fn open_session(
         if id != 0 {
             sessions.remove(id);
         }
-        let wanted = wanted(ctx, request);
-        if epoch == FINAL_EPOCH || wanted.is_empty() || !may_be_cached {
-            return Ok(SessionUse::None(wanted));
+        let requested = requested(ctx, request);
+        if epoch == FINAL_EPOCH || requested.is_empty() || !may_be_cached {
+            return Ok(SessionUse::None(requested));
         }
         let now = ctx.now.monotonic;
         let created =
-            sessions.create(wanted.iter().cloned().collect(), by_id, now, || ctx.env.random());
-        // Without room for a session the client is told id 0 and goes on with full requests.
+            sessions.create(requested.iter().cloned().collect(), by_id, now, || ctx.env.random());
+        // If the session cache is full, the client gets session id 0 and continues with full requests.
         return Ok(match created {
             Some((id, session)) => SessionUse::New(id, session),
-            None => SessionUse::None(wanted),
+            None => SessionUse::None(requested),
         });
     }
     let session = sessions.resume(id, epoch, by_id, ctx.now.monotonic)?;
     let has_grown = {
         let mut session = session.lock();
         let before = session.partitions.len();
-        for (key, fresh) in wanted(ctx, request) {
+        for (key, fresh) in requested(ctx, request) {
             let want = fresh.want;
             let known = session.partitions.entry(key).or_insert(fresh);
-            // A follower discards a response of an earlier leader epoch, with the high watermark in it.
+            // A follower discards responses from an earlier leader epoch, so resend the high watermark.
             if want.log_start >= 0 && want.leader_epoch != known.want.leader_epoch {
                 known.told = Told::NOTHING;
             }
             known.want = want;
         }
-        forget(&mut session, request);
+        remove_forgotten(&mut session, request);
         if session.partitions.is_empty() {
-            // A session over nothing ends; the client is told id 0.
+            // An empty session is closed; the client gets session id 0.
             drop(session);
             sessions.remove(id);
-            return Ok(SessionUse::None(Wanted::default()));
+            return Ok(SessionUse::None(Requested::default()));
         }
         session.partitions.len() > before
     };
@@ -194,8 +201,8 @@ fn open_session(
     Ok(SessionUse::Incremental(id, session))
 }
 
-/// Removes the partitions that an incremental request no longer wants, in one pass.
-fn forget(session: &mut Session, request: &FetchRequest) {
+/// Removes an incremental request's forgotten partitions from the session, in one pass.
+fn remove_forgotten(session: &mut Session, request: &FetchRequest) {
     let keys = request.forgotten_topics_data.iter().flat_map(|topic| {
         let key = |partition: &i32| FetchKey {
             topic_id: topic.topic_id,
@@ -210,9 +217,9 @@ fn forget(session: &mut Session, request: &FetchRequest) {
     }
 }
 
-/// The partitions of a request, each once: in its first place, with what is said of it last.
-fn wanted(ctx: &Context<'_>, request: &FetchRequest) -> Wanted {
-    let mut wanted = Vec::with_capacity(request.topics.iter().map(|t| t.partitions.len()).sum());
+/// The partitions of a request. A duplicate keeps its first position and takes its last parameters.
+fn requested(ctx: &Context<'_>, request: &FetchRequest) -> Requested {
+    let mut requested = Vec::with_capacity(request.topics.iter().map(|t| t.partitions.len()).sum());
     for topic in &request.topics {
         // Copied: a session outlives the frame that the name is a slice of.
         let name = ByteString::from(topic.topic.to_string());
@@ -228,31 +235,33 @@ fn wanted(ctx: &Context<'_>, request: &FetchRequest) -> Wanted {
                 last_fetched_epoch: p.last_fetched_epoch,
             };
             let topic = known.map(|known| Arc::clone(&known.name));
-            wanted.push((key, SessionPartition { topic, want, told: Told::NOTHING }));
+            requested.push((key, SessionPartition { topic, want, told: Told::NOTHING }));
         }
     }
-    if wanted.len() < 2 {
-        return wanted;
+    if requested.len() < 2 {
+        return requested;
     }
-    IndexMap::<_, _, crate::Hasher>::from_iter(wanted).into_iter().collect()
+    IndexMap::<_, _, crate::Hasher>::from_iter(requested).into_iter().collect()
 }
 
 impl SessionUse {
-    /// The partitions to read, in the order of reading, resolved to what this broker has.
-    fn targets(&self, ctx: &Context<'_>, (by_id, may_follow): (bool, Option<bool>)) -> Vec<Target> {
+    /// Resolves the partitions to local replicas, in read order.
+    fn targets(&self, ctx: &Context<'_>, by_id: bool, may_follow: Option<bool>) -> Vec<Target> {
         let may_read = |topic: &str| match may_follow {
             Some(may) => may,
             None => ctx.may(Operation::Read, Resource::Topic(topic)),
         };
         let resolve = |(key, partition): (&FetchKey, &SessionPartition)| Target {
-            found: find(ctx, key, (by_id, partition.topic.as_deref()), may_read),
+            found: find(ctx, key, by_id, partition.topic.as_deref(), may_read),
             key: key.clone(),
             want: partition.want,
-            told: partition.told,
-            joins: Cell::new(None),
+            reported: partition.told,
+            may_join: Cell::new(None),
         };
         match self {
-            Self::None(wanted) => wanted.iter().map(|(key, one)| resolve((key, one))).collect(),
+            Self::None(requested) => {
+                requested.iter().map(|(key, one)| resolve((key, one))).collect()
+            }
             Self::New(_, session) | Self::Incremental(_, session) => {
                 let session = session.lock();
                 let all = &session.partitions;
@@ -273,17 +282,18 @@ impl SessionUse {
 fn find(
     ctx: &Context<'_>,
     key: &FetchKey,
-    (by_id, known): (bool, Option<&str>),
+    by_id: bool,
+    known: Option<&str>,
     may_read: impl Fn(&str) -> bool,
 ) -> Result<Arc<Partition>, ErrorCode> {
-    let refused = ErrorCode::TopicAuthorizationFailed;
+    let denied = ErrorCode::TopicAuthorizationFailed;
     if !by_id && !may_read(&key.topic) {
-        return Err(refused);
+        return Err(denied);
     }
     let topic = if by_id {
         ctx.image.topic_by_id(key.topic_id).ok_or_else(|| match known {
             None => ErrorCode::UnknownTopicId,
-            // The session knew it before it was deleted.
+            // The topic was deleted after the session resolved its id.
             Some(name) if ctx.image.topic(name).is_none() => ErrorCode::UnknownTopicOrPartition,
             Some(_) => ErrorCode::InconsistentTopicId,
         })?
@@ -291,7 +301,7 @@ fn find(
         ctx.image.topic(&key.topic).ok_or(ErrorCode::UnknownTopicOrPartition)?
     };
     if by_id && !may_read(&topic.name) {
-        return Err(refused);
+        return Err(denied);
     }
     ctx.partitions.find(topic, key.partition)
 }
@@ -300,48 +310,48 @@ struct Target {
     key: FetchKey,
     found: Result<Arc<Partition>, ErrorCode>,
     want: FetchWant,
-    told: Told,
-    /// Whether the follower may yet come into sync. Its fetch is compared with the log's epochs and counted once,
-    /// however often a request looks for records.
-    joins: Cell<Option<bool>>,
+    reported: Told,
+    /// Whether the follower may join the ISR; `None` until its fetch is recorded. The epoch check and the
+    /// recording run once per request, however often it is polled.
+    may_join: Cell<Option<bool>>,
 }
 
-/// What one pass over the partitions found.
-struct Pass {
-    results: Vec<Result<Found, ErrorCode>>,
+/// The result of reading every partition once.
+struct ReadPass {
+    results: Vec<Result<Fetched, ErrorCode>>,
     bytes: i64,
-    /// An error or a diverging epoch is told at once.
+    /// Whether to respond immediately, for example with an error or a diverging epoch.
     urgent: bool,
-    /// Partitions whose records have to be fetched from the disk first.
+    /// The number of partitions whose records are not in the page cache.
     cold: usize,
 }
 
-enum Found {
+enum Fetched {
     Data(ReadOutcome),
-    /// The client's log diverges: its last epoch ends here (KIP-595).
+    /// The client's log diverges; holds the end offset of its last fetched epoch (KIP-595).
     Diverging(ReadOutcome, EpochEndOffset),
-    /// The consumer is to ask this follower.
-    Elsewhere(ReadOutcome, BrokerId),
+    /// The consumer should fetch from this follower instead (KIP-392).
+    Redirect(ReadOutcome, BrokerId),
 }
 
-impl Pass {
+impl ReadPass {
     fn is_enough(&self, bytes_min: i64) -> bool {
         self.urgent || self.results.is_empty() || (self.bytes >= bytes_min && !self.is_cold())
     }
 
-    /// Whether there is nothing but what has to be fetched from the disk: the client waits for that,
-    /// however long it wants to wait for new records.
+    /// Whether all available records must first be loaded from disk. The request waits for that load
+    /// regardless of `max_wait_ms`.
     fn is_cold(&self) -> bool {
         self.cold > 0 && self.bytes == 0 && !self.urgent
     }
 }
 
-/// Whether a follower waits although there may be records for it: several are sent at once.
+/// Delays a follower's response although records may be available, to send several appends at once.
 #[derive(Clone, Copy)]
-enum Hold {
+enum Linger {
     No,
-    /// From the first poll on, until then at the longest.
-    Begins(Monotonic),
+    /// The delay starts at the first poll and ends at this time at the latest.
+    Pending(Monotonic),
     Until(Monotonic),
 }
 
@@ -349,41 +359,33 @@ struct FetchWait {
     session: SessionUse,
     targets: Vec<Target>,
     isolation: Isolation,
-    /// The broker that follows, with its epoch; `None` for a consumer.
+    /// The follower's id and broker epoch; `None` for a consumer.
     follower: Option<(BrokerId, i64)>,
-    /// Whether it gets nothing of throttled partitions that it is not in sync with.
+    /// Whether the replication quota is exceeded: out-of-sync followers get no data of throttled partitions.
     throttles: bool,
-    /// The consumer's, if it is to read from a follower there.
+    /// The consumer's rack, if it should be redirected to a follower there.
     rack: Option<ByteString>,
     bytes_min: i64,
     bytes_max: u32,
-    begun: Monotonic,
-    hold: Hold,
+    started: Monotonic,
+    linger: Linger,
     deadline: Monotonic,
-    /// It waits for the disk.
+    /// Whether the request is waiting for a load from disk.
     is_cold: bool,
-    /// Fetches from the disk that it asked for.
-    fetches: usize,
+    /// The number of loads from disk that this request started.
+    cold_loads: usize,
 }
-
-/// A consumer that gets records this soon after it has asked is not listened to for as long as that, or until
-/// there are others: they wake its connection once, and its request is there by then.
-const REST: Duration = Duration::from_millis(2);
-
-/// After so many fetches from the disk for each of its partitions a request waits for it where it stands:
-/// what is fetched does not stay in memory.
-const FETCHES_MAX: usize = 20;
 
 impl Wait<FetchResponse> for FetchWait {
     fn poll(&mut self, ctx: &Context<'_>, expired: bool) -> Option<FetchResponse> {
-        if let Hold::Begins(until) = self.hold {
+        if let Linger::Pending(until) = self.linger {
             for partition in self.targets.iter().filter_map(|target| target.found.as_ref().ok()) {
                 partition.on_gathered(ctx.waiter);
             }
-            self.hold = Hold::Until(until);
+            self.linger = Linger::Until(until);
             return None;
         }
-        self.hold = Hold::No;
+        self.linger = Linger::No;
         let expired = expired && ctx.now.monotonic >= self.deadline;
         for target in &self.targets {
             match &target.found {
@@ -395,66 +397,66 @@ impl Wait<FetchResponse> for FetchWait {
         if self.follower.is_some() {
             ctx.cache.on_image(ctx.waiter);
         }
-        let is_called =
-            self.follower.is_some() && ctx.replicas.followers().became_leader_after(self.begun);
+        let became_leader =
+            self.follower.is_some() && ctx.replicas.followers().became_leader_after(self.started);
         let read = self.read(ctx);
         self.is_cold = read.is_cold();
-        let is_over = (expired || is_called) && !self.is_cold;
-        let done = read.is_enough(self.bytes_min) || is_over;
-        done.then(|| self.answer(ctx, read))
+        let is_finished = (expired || became_leader) && !self.is_cold;
+        let done = read.is_enough(self.bytes_min) || is_finished;
+        done.then(|| self.build_response(ctx, read))
     }
 
     fn deadline(&self) -> Monotonic {
-        match self.hold {
-            Hold::Begins(until) | Hold::Until(until) => until,
-            Hold::No if self.is_cold => Monotonic::NEVER,
-            Hold::No => self.deadline,
+        match self.linger {
+            Linger::Pending(until) | Linger::Until(until) => until,
+            Linger::No if self.is_cold => Monotonic::NEVER,
+            Linger::No => self.deadline,
         }
     }
 }
 
 impl FetchWait {
-    /// Until when records gather for a follower, unless there are enough already.
-    fn hold(&self, ctx: &Context<'_>, read: &Pass) -> Option<Monotonic> {
+    /// The time until which appends may accumulate for a follower; `None` if it should not wait.
+    fn linger_until(&self, ctx: &Context<'_>, read: &ReadPass) -> Option<Monotonic> {
         let (id, _) = self.follower.filter(|_| !read.urgent && !read.results.is_empty())?;
         let pause = ctx.replicas.followers().pause(id);
-        let is_behind = |(target, result): (&Target, &Result<Found, ErrorCode>)| match result {
-            Ok(Found::Data(found)) => found.offsets.log_end.0 - target.want.offset >= GATHERED,
+        let is_behind = |(target, result): (&Target, &Result<Fetched, ErrorCode>)| match result {
+            Ok(Fetched::Data(found)) => found.offsets.log_end.0 - target.want.offset >= GATHERED,
             _ => true,
         };
-        let waits = !pause.is_zero() && !self.targets.iter().zip(&read.results).any(is_behind);
-        waits.then(|| ctx.now.monotonic.plus(pause).min(self.deadline))
+        let lingers = !pause.is_zero() && !self.targets.iter().zip(&read.results).any(is_behind);
+        lingers.then(|| ctx.now.monotonic.plus(pause).min(self.deadline))
     }
 
-    /// Reads every partition once, within the byte limits. The first batch that is found is given
-    /// whole, so that a client makes progress whatever its limits are.
-    fn read(&mut self, ctx: &Context<'_>) -> Pass {
+    /// Reads every partition once, within the byte limits. The first batch is returned even if it exceeds
+    /// them, so that the client always makes progress.
+    fn read(&mut self, ctx: &Context<'_>) -> ReadPass {
         self.throttles =
             self.follower.is_some() && ctx.replicas.throttles_followers(ctx.now.monotonic);
         let results = Vec::with_capacity(self.targets.len());
-        let mut pass = Pass { results, bytes: 0, urgent: false, cold: 0 };
+        let mut pass = ReadPass { results, bytes: 0, urgent: false, cold: 0 };
         let mut left = self.bytes_max;
-        // An answer holds the files open that it is sent from.
-        let mut files = (ctx.logs.open_files_max() / FILES_OF_AN_ANSWER).max(1);
+        // A response keeps its segment files open until it is sent.
+        let mut files = (ctx.logs.open_files_max() / OPEN_FILES_DIVISOR).max(1);
         for target in &self.targets {
             let bytes_max = match target.want.bytes_max {
                 STALLED_FETCH_BYTES if self.follower.is_some() => left.min(STALLED_IN_SYNC_BYTES),
-                wanted => left.min(u32::try_from(wanted).unwrap_or(0)),
+                requested => left.min(u32::try_from(requested).unwrap_or(0)),
             };
             let result = self.read_one(ctx, target, bytes_max, pass.bytes == 0);
             match &result {
-                Ok(Found::Data(outcome)) => {
+                Ok(Fetched::Data(outcome)) => {
                     if let (Some(cold), Ok(partition)) = (&outcome.cold, &target.found) {
                         pass.cold += 1;
                         if partition.begin_fetch() {
-                            self.fetches += 1;
+                            self.cold_loads += 1;
                             let job = Job::Fetch(Arc::clone(partition), cold.clone());
                             ctx.env.submit(job);
                         }
                     }
                     // DeleteRecords waits until the followers know the new log start offset.
                     pass.urgent |= self.follower.is_some()
-                        && (0..outcome.offsets.log_start.0).contains(&target.told.log_start);
+                        && (0..outcome.offsets.log_start.0).contains(&target.reported.log_start);
                     let len = outcome.slice.as_ref().map_or(0, |slice| slice.len);
                     left = left.saturating_sub(len);
                     pass.bytes += i64::from(len);
@@ -463,7 +465,7 @@ impl FetchWait {
                         (left, files, pass.urgent) = (0, usize::MAX, true);
                     }
                 }
-                Ok(Found::Diverging(..) | Found::Elsewhere(..)) | Err(_) => pass.urgent = true,
+                Ok(Fetched::Diverging(..) | Fetched::Redirect(..)) | Err(_) => pass.urgent = true,
             }
             pass.results.push(result);
         }
@@ -476,15 +478,15 @@ impl FetchWait {
         target: &Target,
         bytes_max: u32,
         first: bool,
-    ) -> Result<Found, ErrorCode> {
+    ) -> Result<Fetched, ErrorCode> {
         let partition = target.found.as_ref().map_err(|&error| error)?;
         let want = target.want;
         let leader_epoch = (want.leader_epoch >= 0).then_some(LeaderEpoch(want.leader_epoch));
-        let failed = |error: PartitionError| ErrorCode::from(&error);
-        if want.last_fetched_epoch >= 0 && target.joins.get().is_none() {
+        let to_error = |error: PartitionError| ErrorCode::from(&error);
+        if want.last_fetched_epoch >= 0 && target.may_join.get().is_none() {
             let epoch = LeaderEpoch(want.last_fetched_epoch);
             let ((end_epoch, end_offset), offsets) =
-                partition.end_of_epoch(leader_epoch, epoch).map_err(failed)?;
+                partition.end_of_epoch(leader_epoch, epoch).map_err(to_error)?;
             if end_epoch == LeaderEpoch::NONE || end_offset == Offset::NONE {
                 return Err(ErrorCode::OffsetOutOfRange);
             }
@@ -494,25 +496,25 @@ impl FetchWait {
                     end_offset: end_offset.0,
                     ..EpochEndOffset::default()
                 };
-                return Ok(Found::Diverging(ReadOutcome::nothing(offsets), end));
+                return Ok(Fetched::Diverging(ReadOutcome::nothing(offsets), end));
             }
         }
         if let Some(follower) = self.follower {
-            let joins = match target.joins.get() {
-                Some(joins) => joins,
-                None => count(ctx, follower, (partition, want)).map_err(failed)?,
+            let may_join = match target.may_join.get() {
+                Some(may_join) => may_join,
+                None => record_follower_fetch(ctx, follower, partition, want).map_err(to_error)?,
             };
-            target.joins.set(Some(joins));
+            target.may_join.set(Some(may_join));
             let is_throttled =
-                joins && self.throttles && ctx.replicas.is_throttled(Side::Leader, partition);
-            if is_throttled || (joins && want.bytes_max == STALLED_FETCH_BYTES) {
-                let offsets = partition.offsets(leader_epoch).map_err(failed)?;
-                return Ok(Found::Data(ReadOutcome::nothing(offsets)));
+                may_join && self.throttles && ctx.replicas.is_throttled(Side::Leader, partition);
+            if is_throttled || (may_join && want.bytes_max == STALLED_FETCH_BYTES) {
+                let offsets = partition.offsets(leader_epoch).map_err(to_error)?;
+                return Ok(Fetched::Data(ReadOutcome::nothing(offsets)));
             }
         }
-        if let Some(closest) = self.closest(ctx, partition, Offset(want.offset)) {
-            let offsets = partition.offsets(leader_epoch).map_err(failed)?;
-            return Ok(Found::Elsewhere(ReadOutcome::nothing(offsets), closest));
+        if let Some(replica) = self.preferred_replica(ctx, partition, Offset(want.offset)) {
+            let offsets = partition.offsets(leader_epoch).map_err(to_error)?;
+            return Ok(Fetched::Redirect(ReadOutcome::nothing(offsets), replica));
         }
         let read = Read {
             offset: Offset(want.offset),
@@ -520,15 +522,15 @@ impl FetchWait {
             isolation: self.isolation,
             bytes_max,
             at_least_one_batch: first,
-            waits: self.fetches >= self.targets.len().saturating_mul(FETCHES_MAX),
-            // From version 11 on consumers know that followers answer, too (KIP-392).
+            waits: self.cold_loads >= self.targets.len().saturating_mul(COLD_LOADS_MAX),
+            // From version 11, consumers may fetch from followers (KIP-392).
             leader_only: self.follower.is_some() || ctx.version() < 11,
         };
-        partition.read(&read).map(Found::Data).map_err(failed)
+        partition.read(&read).map(Fetched::Data).map_err(to_error)
     }
 
-    /// The follower in the consumer's rack that it is to read from.
-    fn closest(
+    /// The preferred read replica: a follower in the consumer's rack.
+    fn preferred_replica(
         &self,
         ctx: &Context<'_>,
         partition: &Partition,
@@ -541,7 +543,7 @@ impl FetchWait {
         })
     }
 
-    fn answer(&mut self, ctx: &Context<'_>, pass: Pass) -> FetchResponse {
+    fn build_response(&mut self, ctx: &Context<'_>, pass: ReadPass) -> FetchResponse {
         if self.follower.is_none() && ctx.throttles_fetch(u64::try_from(pass.bytes).unwrap_or(0)) {
             return self.throttled(ctx);
         }
@@ -550,54 +552,55 @@ impl FetchWait {
             ctx.replicas.followers().answered(id, bytes, ctx.now.monotonic);
             let results = self.targets.iter().zip(&pass.results);
             let sent = results.filter_map(|(target, result)| match (&target.found, result) {
-                (Ok(partition), Ok(Found::Data(outcome))) => {
+                (Ok(partition), Ok(Fetched::Data(outcome))) => {
                     Some((Arc::clone(partition), outcome.slice.as_ref()?.len))
                 }
                 _ => None,
             });
             ctx.replicas.count_replicated(Side::Leader, sent, ctx.now.monotonic);
         }
-        if self.follower.is_none() && self.rests(ctx, &pass) {
-            ctx.rest(ctx.now.monotonic.plus(REST));
+        if self.follower.is_none() && self.is_tailing(ctx, &pass) {
+            ctx.rest(ctx.now.monotonic.plus(READ_DEFERRAL));
         }
         let mut response =
             FetchResponse { session_id: self.session.id(), ..FetchResponse::default() };
         let incremental = matches!(self.session, SessionUse::Incremental(..));
-        let mut last_filled = None;
+        let mut last_served = None;
         let mut leaders = BTreeSet::new();
         for (target, result) in self.targets.iter_mut().zip(pass.results) {
-            let (data, told, filled) = self::partition_data(ctx, target, result, self.isolation);
-            if filled {
-                last_filled = Some(target.key.clone());
+            let (data, reported, has_records) =
+                self::partition_data(ctx, target, result, self.isolation);
+            if has_records {
+                last_served = Some(target.key.clone());
             }
             let error = data.error_code != 0
                 || data.diverging_epoch != EpochEndOffset::default()
                 || data.preferred_read_replica >= 0;
-            let news = filled || error || told != target.told;
+            let has_changed = has_records || error || reported != target.reported;
             if data.current_leader.leader_id >= 0 {
                 leaders.insert(data.current_leader.leader_id);
             }
-            target.told = if error { Told::NOTHING } else { told };
-            if news || !incremental {
+            target.reported = if error { Told::NOTHING } else { reported };
+            if has_changed || !incremental {
                 push(&mut response.responses, &target.key, data);
             }
         }
         if ctx.version() >= 16 && !leaders.is_empty() {
             response.node_endpoints = endpoints(ctx, &leaders);
         }
-        self.remember(last_filled);
+        self.update_session(last_served);
         response
     }
 
-    /// Whether a consumer that is given records as they come would wait for the next ones. If so, the request's
-    /// waiter fires when there are some.
-    fn rests(&self, ctx: &Context<'_>, pass: &Pass) -> bool {
-        let is_frequent = pass.bytes > 0 && ctx.now.monotonic.since(self.begun) < REST;
+    /// Whether the consumer is tailing the log, so that its next fetch would wait. If so, the request's
+    /// waiter is registered for new records.
+    fn is_tailing(&self, ctx: &Context<'_>, pass: &ReadPass) -> bool {
+        let is_frequent = pass.bytes > 0 && ctx.now.monotonic.since(self.started) < READ_DEFERRAL;
         if !is_frequent || pass.urgent || pass.cold > 0 {
             return false;
         }
         self.targets.iter().zip(&pass.results).all(|(target, result)| {
-            let (Ok(partition), Ok(Found::Data(found))) = (&target.found, result) else {
+            let (Ok(partition), Ok(Fetched::Data(found))) = (&target.found, result) else {
                 return false;
             };
             let has_all = match &found.slice {
@@ -608,8 +611,8 @@ impl FetchWait {
         })
     }
 
-    /// The answer without partitions: the client asks for the same again. A session that it was not
-    /// told of yet is none (KIP-219).
+    /// Builds an empty response, so the client repeats its fetch (KIP-219). A session that this request
+    /// created is removed, since the client does not know its id.
     fn throttled(&self, ctx: &Context<'_>) -> FetchResponse {
         let session_id = match &self.session {
             SessionUse::Incremental(id, _) => *id,
@@ -622,8 +625,8 @@ impl FetchWait {
         FetchResponse { session_id, ..FetchResponse::default() }
     }
 
-    /// Stores in the session what the client is told now.
-    fn remember(&self, last_filled: Option<FetchKey>) {
+    /// Stores the reported offsets in the session, and rotates the read order.
+    fn update_session(&self, last_served: Option<FetchKey>) {
         let session = match &self.session {
             SessionUse::New(_, session) | SessionUse::Incremental(_, session) => session,
             SessionUse::None(_) => return,
@@ -631,25 +634,26 @@ impl FetchWait {
         let mut session = session.lock();
         for target in &self.targets {
             if let Some(partition) = session.partitions.get_mut(&target.key) {
-                partition.told = target.told;
+                partition.told = target.reported;
             }
         }
-        if let Some(index) = last_filled.and_then(|key| session.partitions.get_index_of(&key)) {
+        if let Some(index) = last_served.and_then(|key| session.partitions.get_index_of(&key)) {
             session.start = index + 1;
         }
     }
 }
 
-/// What a follower asks for, it has everything before. Returns whether it may yet come into sync.
-fn count(
+/// Records that a follower has all records before its fetch offset. Returns whether it may join the ISR.
+fn record_follower_fetch(
     ctx: &Context<'_>,
     (follower, broker_epoch): (BrokerId, i64),
-    (partition, want): (&Partition, FetchWant),
+    partition: &Partition,
+    want: FetchWant,
 ) -> Result<bool, PartitionError> {
     let id = (partition.name.topic_id, partition.name.index);
     let registered = ctx.image.broker(follower).map_or(-1, |broker| broker.epoch);
     if (0..registered).contains(&broker_epoch) {
-        // A delayed fetch of an earlier process says nothing about the log of the current one (KIP-903).
+        // A delayed fetch with a stale broker epoch does not describe the current log (KIP-903).
         return Err(PartitionError::NotLeader);
     }
     let fetch = FollowerFetch {
@@ -660,19 +664,20 @@ fn count(
     };
     let leader_epoch = (want.leader_epoch >= 0).then_some(LeaderEpoch(want.leader_epoch));
     let is_stalled = want.bytes_max == STALLED_FETCH_BYTES;
-    let joins = partition.count_follower((follower, fetch), leader_epoch, is_stalled, ctx.now)?;
+    let may_join =
+        partition.count_follower((follower, fetch), leader_epoch, is_stalled, ctx.now)?;
     // A healthy follower outside the ISR may join it; a stalled one inside may have to leave.
-    if joins != is_stalled {
+    if may_join != is_stalled {
         ctx.replicas.maybe_update_isr(id, ctx.now);
     }
-    Ok(joins)
+    Ok(may_join)
 }
 
-/// The answer for one partition, what the client then knows, and whether it holds records.
+/// Returns a partition's response, the offsets that it reports, and whether it has records.
 fn partition_data(
     ctx: &Context<'_>,
     target: &Target,
-    result: Result<Found, ErrorCode>,
+    result: Result<Fetched, ErrorCode>,
     isolation: Isolation,
 ) -> (PartitionData, Told, bool) {
     let mut data = PartitionData {
@@ -683,13 +688,13 @@ fn partition_data(
         ..PartitionData::default()
     };
     let outcome = match result {
-        Ok(Found::Data(outcome)) => outcome,
-        Ok(Found::Diverging(outcome, end)) => {
+        Ok(Fetched::Data(outcome)) => outcome,
+        Ok(Fetched::Diverging(outcome, end)) => {
             data.diverging_epoch = end;
             outcome
         }
-        Ok(Found::Elsewhere(outcome, closest)) => {
-            data.preferred_read_replica = closest.0;
+        Ok(Fetched::Redirect(outcome, replica)) => {
+            data.preferred_read_replica = replica.0;
             outcome
         }
         Err(error) => {
@@ -704,9 +709,8 @@ fn partition_data(
             let stale =
                 matches!(error, ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch);
             if stale && ctx.version() >= 16 {
-                let key = &target.key;
-                let (leader_id, leader_epoch) =
-                    ctx.leader_of((key.topic_id, &key.topic), key.partition);
+                let FetchKey { topic_id, topic, partition } = &target.key;
+                let (leader_id, leader_epoch) = ctx.leader_of((*topic_id, topic), *partition);
                 data.current_leader =
                     LeaderIdAndEpoch { leader_id, leader_epoch, ..LeaderIdAndEpoch::default() };
             }
@@ -725,7 +729,7 @@ fn partition_data(
         });
         data.aborted_transactions = Some(aborted.collect());
     }
-    let filled = outcome.slice.is_some();
+    let has_records = outcome.slice.is_some();
     if let Some(slice) = outcome.slice {
         let bytes = slice.len.into();
         if isolation == Isolation::Replica {
@@ -736,8 +740,8 @@ fn partition_data(
         }
         data.records = Some(ctx.attach(slice));
     }
-    let told = Told { high_watermark: offsets.high_watermark.0, log_start: offsets.log_start.0 };
-    (data, told, filled)
+    let sent = Told { high_watermark: offsets.high_watermark.0, log_start: offsets.log_start.0 };
+    (data, sent, has_records)
 }
 
 fn push(topics: &mut Vec<FetchableTopicResponse>, key: &FetchKey, data: PartitionData) {

@@ -1,4 +1,4 @@
-//! Fetch on a controller listener (KIP-595, 630): another node follows the metadata log.
+//! Fetch on a controller listener (KIP-595, 630): replicates the metadata log to another node.
 
 use ottla_config::keys;
 use ottla_protocol::ids::{BrokerId, LeaderEpoch, Monotonic, Offset};
@@ -15,35 +15,33 @@ use super::{Reply, Wait, raft};
 use crate::quorum::{LogFetch, LogFound, LogRead};
 use crate::request::context::Context;
 
-/// The first version that names topics by id; the metadata log has no name in a Fetch.
+/// The first version with topic ids; a Fetch identifies the metadata log only by id.
 const BY_ID: i16 = 13;
-/// The first version that tells addresses of leaders.
+/// The first version with leader endpoints in the response.
 const ENDPOINTS: i16 = 16;
-/// The id of the metadata topic.
 const METADATA_TOPIC_ID: Uuid = Uuid::ONE;
 
-/// Answers a fetch of the metadata log. It waits until more is committed, at most for the time that
-/// the request gives, unless there is something to tell.
+/// Handles a fetch of the metadata log. If there is nothing new, it waits for up to `max_wait_ms`.
 pub(super) fn handle(ctx: &Context<'_>, request: &FetchRequest) -> Reply<FetchResponse> {
     ctx.exempt();
-    let refuse = |error: ErrorCode| {
+    let reject = |error: ErrorCode| {
         Reply::Now(FetchResponse { error_code: error.code(), ..FetchResponse::default() })
     };
     if !raft::is_this_cluster(ctx, request.cluster_id.as_ref()) {
-        return refuse(ErrorCode::InconsistentClusterId);
+        return reject(ErrorCode::InconsistentClusterId);
     }
     let Some(partition) = metadata_partition(ctx, request) else {
-        return refuse(ErrorCode::InvalidRequest);
+        return reject(ErrorCode::InvalidRequest);
     };
     let replica_id =
         if ctx.version() >= 15 { request.replica_state.replica_id } else { request.replica_id };
-    let impossible = partition.fetch_offset < 0
+    let is_invalid = partition.fetch_offset < 0
         || partition.last_fetched_epoch < 0
         || partition.current_leader_epoch < 0
         || request.max_wait_ms < 0
         || replica_id == ctx.cache.node_id().0;
-    if impossible {
-        return Reply::Now(answer(ctx, LogRead::refused(ErrorCode::InvalidRequest)));
+    if is_invalid {
+        return Reply::Now(build_response(ctx, LogRead::refused(ErrorCode::InvalidRequest)));
     }
     let bytes_max =
         request.max_bytes.min(ctx.cache.config().get(keys::CONTROLLER_QUORUM_FETCH_MAX_BYTES));
@@ -63,12 +61,12 @@ pub(super) fn handle(ctx: &Context<'_>, request: &FetchRequest) -> Reply<FetchRe
     };
     let read = ctx.quorum.read_log(&wait.fetch, ctx.now, None);
     match wait.ready(&read) || request.max_wait_ms == 0 {
-        true => Reply::Now(answer(ctx, read)),
+        true => Reply::Now(build_response(ctx, read)),
         false => Reply::wait(wait),
     }
 }
 
-/// The partition of a request for exactly the metadata log.
+/// The request's partition, if it names the metadata log and nothing else.
 fn metadata_partition<'a>(
     ctx: &Context<'_>,
     request: &'a FetchRequest,
@@ -81,22 +79,22 @@ fn metadata_partition<'a>(
 
 struct MetadataWait {
     fetch: LogFetch,
-    /// What the follower knows to be committed (KIP-1166).
+    /// The high watermark that the follower already knows (KIP-1166).
     known_high_watermark: i64,
     deadline: Monotonic,
 }
 
 impl MetadataWait {
     fn ready(&self, read: &LogRead) -> bool {
-        let quiet = matches!(read.found, Ok(LogFound::Records(None)));
-        !quiet || self.known_high_watermark < read.high_watermark.0
+        let is_empty = matches!(read.found, Ok(LogFound::Records(None)));
+        !is_empty || self.known_high_watermark < read.high_watermark.0
     }
 }
 
 impl Wait<FetchResponse> for MetadataWait {
     fn poll(&mut self, ctx: &Context<'_>, expired: bool) -> Option<FetchResponse> {
         let read = ctx.quorum.read_log(&self.fetch, ctx.now, Some(ctx.waiter));
-        (expired || self.ready(&read)).then(|| answer(ctx, read))
+        (expired || self.ready(&read)).then(|| build_response(ctx, read))
     }
 
     fn deadline(&self) -> Monotonic {
@@ -104,7 +102,7 @@ impl Wait<FetchResponse> for MetadataWait {
     }
 }
 
-fn answer(ctx: &Context<'_>, read: LogRead) -> FetchResponse {
+fn build_response(ctx: &Context<'_>, read: LogRead) -> FetchResponse {
     let leader = raft::leader(ctx);
     let mut data = PartitionData {
         partition_index: 0,
@@ -122,7 +120,7 @@ fn answer(ctx: &Context<'_>, read: LogRead) -> FetchResponse {
     match read.found {
         Ok(LogFound::Records(None)) => {}
         Ok(LogFound::Records(Some(slice))) => data.records = Some(ctx.attach(slice)),
-        Ok(LogFound::Elsewhere(place)) => set_place(&mut data, place),
+        Ok(LogFound::Elsewhere(position)) => set_position(&mut data, position),
         Err(error) => {
             data.error_code = error.code();
             data.high_watermark = Offset::NONE.0;
@@ -147,8 +145,8 @@ fn answer(ctx: &Context<'_>, read: LogRead) -> FetchResponse {
     }
 }
 
-fn set_place(data: &mut PartitionData, place: FetchPlace) {
-    match place {
+fn set_position(data: &mut PartitionData, position: FetchPlace) {
+    match position {
         FetchPlace::Here => {}
         FetchPlace::Diverging(epoch, end) => {
             data.diverging_epoch =

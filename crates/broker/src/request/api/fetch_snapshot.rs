@@ -1,4 +1,4 @@
-//! FetchSnapshot (KIP-630): a piece of a snapshot of the metadata.
+//! FetchSnapshot (KIP-630): reads a chunk of a metadata snapshot.
 
 use ottla_config::keys;
 use ottla_protocol::ids::{BrokerId, LeaderEpoch, Offset};
@@ -15,7 +15,6 @@ use super::{Handler, Operation, Reply, Rule, raft};
 use crate::quorum::SnapshotPiece;
 use crate::request::context::Context;
 
-/// The FetchSnapshot API.
 pub(super) struct FetchSnapshot;
 
 impl Handler for FetchSnapshot {
@@ -24,26 +23,26 @@ impl Handler for FetchSnapshot {
     const RULE: Rule = Rule::Cluster(Operation::ClusterAction);
 
     fn handle(ctx: &Context<'_>, request: FetchSnapshotRequest) -> Reply<FetchSnapshotResponse> {
-        let refuse = |error: ErrorCode| {
+        let reject = |error: ErrorCode| {
             Reply::Now(FetchSnapshotResponse { error_code: error.code(), ..Default::default() })
         };
         if !raft::is_this_cluster(ctx, request.cluster_id.as_ref()) {
-            return refuse(ErrorCode::InconsistentClusterId);
+            return reject(ErrorCode::InconsistentClusterId);
         }
-        let [topic] = request.topics.as_slice() else { return refuse(ErrorCode::InvalidRequest) };
+        let [topic] = request.topics.as_slice() else { return reject(ErrorCode::InvalidRequest) };
         let [partition] = topic.partitions.as_slice() else {
-            return refuse(ErrorCode::InvalidRequest);
+            return reject(ErrorCode::InvalidRequest);
         };
         let known = *topic.name == *raft::METADATA_TOPIC && partition.partition == 0;
-        let piece = match known {
+        let chunk = match known {
             true => read(ctx, partition, request.max_bytes),
             false => Err(ErrorCode::UnknownTopicOrPartition),
         };
-        if piece.is_ok() {
+        if chunk.is_ok() {
             let (id, directory_id) = (BrokerId(request.replica_id), partition.replica_directory_id);
             ctx.quorum.observe_snapshot_fetch(ReplicaKey { id, directory_id }, ctx.now);
         }
-        Reply::Now(answer(ctx, (topic, partition), piece))
+        Reply::Now(build_response(ctx, topic, partition, chunk))
     }
 }
 
@@ -62,18 +61,19 @@ fn read(
     ctx.quorum.read_snapshot(epoch, id, (partition.position, bytes_max))
 }
 
-/// Errors are told where they belong. (Kafka 4.4.0 cannot encode those of a partition.)
-fn answer(
+/// Reports errors at the partition level, although Kafka 4.4.0 fails to encode them there.
+fn build_response(
     ctx: &Context<'_>,
-    (topic, asked): (&request::TopicSnapshot, &request::PartitionSnapshot),
-    piece: Result<SnapshotPiece, ErrorCode>,
+    topic: &request::TopicSnapshot,
+    requested: &request::PartitionSnapshot,
+    chunk: Result<SnapshotPiece, ErrorCode>,
 ) -> FetchSnapshotResponse {
     let leader = raft::leader(ctx);
     let mut partition = PartitionSnapshot {
-        index: asked.partition,
+        index: requested.partition,
         snapshot_id: SnapshotId {
-            end_offset: asked.snapshot_id.end_offset,
-            epoch: asked.snapshot_id.epoch,
+            end_offset: requested.snapshot_id.end_offset,
+            epoch: requested.snapshot_id.epoch,
             ..SnapshotId::default()
         },
         current_leader: LeaderIdAndEpoch {
@@ -81,13 +81,13 @@ fn answer(
             leader_epoch: leader.epoch.0,
             ..LeaderIdAndEpoch::default()
         },
-        position: asked.position,
+        position: requested.position,
         ..PartitionSnapshot::default()
     };
-    match piece {
-        Ok(piece) => {
-            partition.size = i64::try_from(piece.size).unwrap_or(i64::MAX);
-            partition.unaligned_records = Records::Bytes(piece.bytes);
+    match chunk {
+        Ok(chunk) => {
+            partition.size = i64::try_from(chunk.size).unwrap_or(i64::MAX);
+            partition.unaligned_records = Records::Bytes(chunk.bytes);
         }
         Err(error) => partition.error_code = error.code(),
     }

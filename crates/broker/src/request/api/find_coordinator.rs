@@ -1,4 +1,4 @@
-//! FindCoordinator (KIP-98, 699, 932): which broker coordinates a group or a transactional id.
+//! FindCoordinator (KIP-98, 699, 932): finds the coordinator of a group, transaction or share partition.
 
 use bytestring::ByteString;
 use ottla_coordinator::{CoordinatorKind, partition_for};
@@ -17,22 +17,21 @@ use crate::observability::health::Cause;
 use crate::request::context::{BrokerEndpoint, Context};
 use crate::security::NOT_AUTHORIZED;
 
-/// The FindCoordinator API.
-pub(super) struct FindCoordinator;
-
-/// Key types.
+/// The coordinator key types.
 const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;
 const SHARE: i8 = 2;
 
-const TYPES: &str =
+const UNSUPPORTED_KEY_TYPE: &str =
     "unsupported coordinator type; expected 0 (group), 1 (transaction) or, from v6, 2 (share)";
 
-/// The first version that asks for several keys (KIP-699).
+/// The first version with several keys per request (KIP-699).
 const BATCHED: i16 = 4;
 
-/// The first version that asks for share coordinators.
-const SHARED: i16 = 6;
+/// The first version with share coordinator keys.
+const SHARE_KEYS_FROM: i16 = 6;
+
+pub(super) struct FindCoordinator;
 
 impl Handler for FindCoordinator {
     type Request = FindCoordinatorRequest;
@@ -55,7 +54,7 @@ impl Handler for FindCoordinator {
         };
         Reply::Now(FindCoordinatorResponse {
             error_code: first.error_code,
-            error_message: Some(sentence(&first)),
+            error_message: Some(legacy_message(&first)),
             node_id: first.node_id,
             host: first.host,
             port: first.port,
@@ -72,28 +71,28 @@ fn find(ctx: &Context<'_>, key_type: i8, key: ByteString) -> Coordinator {
         _ => Ok(()),
     };
     if let Err(error) = checked {
-        let is_named = key_type == SHARE || ctx.version() < BATCHED;
-        return refused(key, error, if is_named { NOT_AUTHORIZED } else { "" });
+        let has_message = key_type == SHARE || ctx.version() < BATCHED;
+        return with_error(key, error, if has_message { NOT_AUTHORIZED } else { "" });
     }
     match key_type {
         GROUP => coordinator(ctx, key, OFFSETS_TOPIC),
         TRANSACTION => coordinator(ctx, key, TRANSACTIONS_TOPIC),
-        // Kafka says no sentence about the keys of share groups.
-        SHARE if ctx.version() < SHARED || !is_share_key(&key) => {
-            refused(key, ErrorCode::InvalidRequest, "")
+        // Kafka returns no error message for invalid share keys.
+        SHARE if ctx.version() < SHARE_KEYS_FROM || !is_share_key(&key) => {
+            with_error(key, ErrorCode::InvalidRequest, "")
         }
         SHARE => coordinator(ctx, key, SHARE_STATE_TOPIC),
-        _ => refused(key, ErrorCode::InvalidRequest, TYPES),
+        _ => with_error(key, ErrorCode::InvalidRequest, UNSUPPORTED_KEY_TYPE),
     }
 }
 
-/// Whether a key is `group:topicId:partition`.
+/// Whether a key has the form `group:topicId:partition`.
 fn is_share_key(key: &str) -> bool {
     CoordinatorKind::Share.partition(key, 1).is_ok()
 }
 
-/// Versions before batches always have a sentence, "NONE" for success.
-fn sentence(found: &Coordinator) -> ByteString {
+/// The error message for versions before 4, which always have one: "NONE" on success.
+fn legacy_message(found: &Coordinator) -> ByteString {
     match &found.error_message {
         Some(message) if !message.is_empty() => message.clone(),
         _ if found.error_code == ErrorCode::None.code() => ByteString::from_static("NONE"),
@@ -102,11 +101,11 @@ fn sentence(found: &Coordinator) -> ByteString {
                 "the coordinator's internal topic is being created; retry the request",
             )
         }
-        _ => ByteString::from_static(TYPES),
+        _ => ByteString::from_static(UNSUPPORTED_KEY_TYPE),
     }
 }
 
-/// The coordinator that stores `key` in a topic, which is created for the first one who asks.
+/// Finds the leader of `key`'s partition in an internal topic. The first lookup creates the topic.
 fn coordinator(ctx: &Context<'_>, key: ByteString, topic: &'static str) -> Coordinator {
     if let Some(found) = ctx.image.topic(topic) {
         let partitions = i32::try_from(found.partition_count()).unwrap_or(i32::MAX);
@@ -114,19 +113,19 @@ fn coordinator(ctx: &Context<'_>, key: ByteString, topic: &'static str) -> Coord
         let leader = found.partition(index).and_then(PartitionImage::leader);
         let broker = ctx.all_endpoints().find(|broker| Some(broker.id) == leader);
         return match broker {
-            Some(broker) => at(key, &broker),
-            None => refused(key, ErrorCode::CoordinatorNotAvailable, ""),
+            Some(broker) => with_endpoint(key, &broker),
+            None => with_error(key, ErrorCode::CoordinatorNotAvailable, ""),
         };
     }
     ctx.create_automatically(vec![topic.into()]);
-    let refused = refused(key, ErrorCode::CoordinatorNotAvailable, "");
+    let unavailable = with_error(key, ErrorCode::CoordinatorNotAvailable, "");
     match ctx.health.message(Cause::CoordinatorTopic, topic) {
-        Some(reason) => Coordinator { error_message: Some(reason.into()), ..refused },
-        None => refused,
+        Some(reason) => Coordinator { error_message: Some(reason.into()), ..unavailable },
+        None => unavailable,
     }
 }
 
-fn at(key: ByteString, broker: &BrokerEndpoint) -> Coordinator {
+fn with_endpoint(key: ByteString, broker: &BrokerEndpoint) -> Coordinator {
     Coordinator {
         key,
         node_id: broker.id.0,
@@ -137,7 +136,7 @@ fn at(key: ByteString, broker: &BrokerEndpoint) -> Coordinator {
     }
 }
 
-fn refused(key: ByteString, error: ErrorCode, message: &'static str) -> Coordinator {
+fn with_error(key: ByteString, error: ErrorCode, message: &'static str) -> Coordinator {
     Coordinator {
         key,
         node_id: -1,

@@ -1,5 +1,4 @@
-//! What the APIs that change metadata share: handing a command to the controller, and waiting for its
-//! commit.
+//! Sends a metadata change to the controller and waits for its commit.
 
 use std::sync::Arc;
 
@@ -12,25 +11,25 @@ use ottla_runtime::wait::Promise;
 use super::{Reply, Wait};
 use crate::request::context::Context;
 
-/// How long the commit may take where the request carries no time of its own, in milliseconds.
+/// The commit timeout for requests without a timeout field.
 pub(super) const TIMEOUT_MS: i32 = 30_000;
 
-/// Hands a request to the controller and waits for the answer, for `timeout_ms` at the longest.
-/// `refuse` makes the response that says one error everywhere: NOT_CONTROLLER, KAFKA_STORAGE_ERROR,
-/// or REQUEST_TIMED_OUT, after which the change may still happen.
+/// Sends a request to the controller and waits up to `timeout_ms` for the response. `on_error` builds the
+/// response for NOT_CONTROLLER, KAFKA_STORAGE_ERROR or REQUEST_TIMED_OUT; after a timeout the change may
+/// still be committed.
 pub(super) fn forward<R>(
     ctx: &Context<'_>,
     command: impl Into<Command>,
     timeout_ms: i32,
-    refuse: impl FnOnce(ErrorCode) -> R + Send + 'static,
+    on_error: impl FnOnce(ErrorCode) -> R + Send + 'static,
 ) -> Reply<R>
 where
     R: TryFrom<Response> + Send + 'static,
 {
-    forward_then(ctx, command, timeout_ms, |result| result.unwrap_or_else(refuse))
+    forward_then(ctx, command, timeout_ms, |result| result.unwrap_or_else(on_error))
 }
 
-/// As [`forward`], for an API that has something to add to the controller's answer.
+/// Like [`forward`], but `finish` post-processes the controller's response or error.
 pub(super) fn forward_then<Q, R>(
     ctx: &Context<'_>,
     command: impl Into<Command>,

@@ -1,4 +1,4 @@
-//! Waiting for the answers of coordinators.
+//! Waits for the results of coordinator commands.
 
 use std::sync::Arc;
 
@@ -8,16 +8,16 @@ use ottla_runtime::wait::Promise;
 use super::{Reply, Wait};
 use crate::request::context::Context;
 
-/// Waits for several answers and then makes the response of them, in their order.
+/// Waits for all promises, then passes their results to `finish` in the same order.
 pub(super) fn gather<A: Send + 'static, R: Send + 'static>(
     ctx: &Context<'_>,
     promises: Vec<Arc<Promise<A>>>,
     finish: impl FnOnce(Vec<A>) -> R + Send + 'static,
 ) -> Reply<R> {
-    gather_with(ctx, promises, |_, answers| finish(answers))
+    gather_with(ctx, promises, |_, results| finish(results))
 }
 
-/// The same for a response that depends on what the client may see.
+/// Like [`gather`], but `finish` also gets the context, for example to check ACLs.
 pub(super) fn gather_with<A: Send + 'static, R: Send + 'static>(
     ctx: &Context<'_>,
     promises: Vec<Arc<Promise<A>>>,
@@ -40,25 +40,25 @@ struct Gather<A, R> {
 
 impl<A: Send, R: Send> Wait<R> for Gather<A, R> {
     fn poll(&mut self, ctx: &Context<'_>, _expired: bool) -> Option<R> {
-        for (promise, answer) in &mut self.slots {
-            if answer.is_none() {
-                *answer = promise.take(ctx.waiter);
+        for (promise, result) in &mut self.slots {
+            if result.is_none() {
+                *result = promise.take(ctx.waiter);
             }
         }
-        if self.slots.iter().any(|(_, answer)| answer.is_none()) {
+        if self.slots.iter().any(|(_, result)| result.is_none()) {
             return None;
         }
-        let answers = self.slots.drain(..).filter_map(|(_, answer)| answer).collect();
-        self.finish.take().map(|finish| finish(ctx, answers))
+        let results = self.slots.drain(..).filter_map(|(_, result)| result).collect();
+        self.finish.take().map(|finish| finish(ctx, results))
     }
 
     fn deadline(&self) -> Monotonic {
-        // The coordinator gives every command an answer in its own time.
+        // The coordinator completes every command, and applies its own timeouts.
         Monotonic::NEVER
     }
 }
 
-/// Waits for several answers, and then for what follows from them.
+/// Like [`gather_with`], but `next` returns a reply that may wait again.
 pub(super) fn gather_then<A: Send + 'static, R: Send + 'static>(
     ctx: &Context<'_>,
     promises: Vec<Arc<Promise<A>>>,
@@ -83,7 +83,7 @@ impl<R: Send> Wait<R> for Chain<R> {
             match first.poll(ctx, expired)? {
                 Reply::Now(response) => return Some(response),
                 Reply::Wait(second) => *self = Self::Second(second),
-                // No API that waits in steps ends without an answer.
+                // Every API that waits in several steps sends a response.
                 Reply::Silent | Reply::Close(_) => return None,
             }
         }

@@ -1,4 +1,4 @@
-//! GetTelemetrySubscriptions (KIP-714): which metrics a client is to push, and how often.
+//! GetTelemetrySubscriptions (KIP-714): returns which metrics a client should push, and how often.
 
 use ottla_config::keys;
 use ottla_protocol::messages::{
@@ -9,11 +9,10 @@ use ottla_protocol::{ErrorCode, Uuid};
 use super::{Handler, Reply, Rule};
 use crate::request::context::Context;
 
-/// The GetTelemetrySubscriptions API.
-pub(super) struct GetTelemetrySubscriptions;
-
-/// Codec ids, best first: zstd, lz4, gzip, snappy.
+/// The accepted compression codecs, in order of preference: zstd, lz4, gzip, snappy.
 const CODECS: [i8; 4] = [4, 3, 1, 2];
+
+pub(super) struct GetTelemetrySubscriptions;
 
 impl Handler for GetTelemetrySubscriptions {
     type Request = GetTelemetrySubscriptionsRequest;
@@ -42,11 +41,11 @@ impl Handler for GetTelemetrySubscriptions {
                 requested_metrics: subscription.metrics.iter().map(|m| m.as_str().into()).collect(),
                 ..GetTelemetrySubscriptionsResponse::default()
             },
-            Err(error) => refused(error),
+            Err(error) => error_response(error),
         })
     }
 }
 
-fn refused(error: ErrorCode) -> GetTelemetrySubscriptionsResponse {
+fn error_response(error: ErrorCode) -> GetTelemetrySubscriptionsResponse {
     GetTelemetrySubscriptionsResponse { error_code: error.code(), ..Default::default() }
 }

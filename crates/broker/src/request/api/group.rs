@@ -1,4 +1,4 @@
-//! What the group APIs share: asking shards, and waiting for their answers.
+//! Helpers of the group APIs: submit commands to coordinator shards and wait for the responses.
 
 use std::sync::Arc;
 
@@ -12,17 +12,17 @@ use super::{Operation, Reply};
 use crate::coordinator::group::OFFSETS_TOPIC;
 use crate::request::context::Context;
 
-/// The partition of `__consumer_offsets` that a group belongs to.
+/// The partition of `__consumer_offsets` that owns a group.
 ///
 /// # Errors
-/// NOT_COORDINATOR while the topic does not exist: clients ask who is, which makes it.
+/// NOT_COORDINATOR if the topic does not exist; the client then sends FindCoordinator, which creates it.
 pub(super) fn shard_of(ctx: &Context<'_>, group_id: &str) -> Result<i32, ErrorCode> {
     let topic = ctx.image.topic(OFFSETS_TOPIC).ok_or(ErrorCode::NotCoordinator)?;
     let partitions = i32::try_from(topic.partition_count()).unwrap_or(i32::MAX);
     Ok(partition_for(group_id, partitions))
 }
 
-/// Hands a command to the shard of its group.
+/// Submits a command to the group's shard.
 pub(super) fn submit(
     ctx: &Context<'_>,
     group_id: &str,
@@ -34,7 +34,7 @@ pub(super) fn submit(
     }
 }
 
-/// As [`submit`], for a command that makes records in a client's transaction.
+/// Like [`submit`], for a command that writes records in a client's transaction.
 pub(super) fn submit_guarded(
     ctx: &Context<'_>,
     group_id: &str,
@@ -47,24 +47,24 @@ pub(super) fn submit_guarded(
     }
 }
 
-/// Hands a command of a member to the shard of its group and waits for the answer, which `answer` turns into
-/// the response (`None` only if the coordinator mixed up its answers).
-pub(super) fn ask<R: Default + Send + 'static>(
+/// Checks Read on the group, submits a member's command and waits. `extract` unwraps the response; it returns
+/// `None` only if the coordinator responded with the wrong variant.
+pub(super) fn call<R: Default + Send + 'static>(
     ctx: &Context<'_>,
     group_id: &str,
     command: Command,
-    answer: fn(Response) -> Option<R>,
+    extract: fn(Response) -> Option<R>,
 ) -> Reply<R> {
     let promise = match ctx.check(Operation::Read, Resource::Group(group_id)) {
         Ok(()) => submit(ctx, group_id, command),
         Err(error) => Promise::completed(command.refuse(error)),
     };
     gather(ctx, vec![promise], move |responses| {
-        responses.into_iter().next().and_then(answer).unwrap_or_default()
+        responses.into_iter().next().and_then(extract).unwrap_or_default()
     })
 }
 
-/// Waits for several answers and then makes the response of them, in their order.
+/// Waits for all responses, adapts them to the request's version and passes them to `finish` in order.
 pub(super) fn gather<R: Send + 'static>(
     ctx: &Context<'_>,
     promises: Vec<Arc<Promise<Response>>>,
@@ -73,7 +73,7 @@ pub(super) fn gather<R: Send + 'static>(
     gather_with(ctx, promises, |_, responses| finish(responses))
 }
 
-/// The same for a response that depends on what the client may see.
+/// Like [`gather`], but `finish` also gets the context, for example to check ACLs.
 pub(super) fn gather_with<R: Send + 'static>(
     ctx: &Context<'_>,
     promises: Vec<Arc<Promise<Response>>>,

@@ -1,4 +1,4 @@
-//! Heartbeat: keeps a member alive and tells it of rebalances.
+//! Heartbeat: keeps a group member's session alive and notifies it of rebalances.
 
 use ottla_coordinator::{Command, Response};
 use ottla_protocol::messages::{HeartbeatRequest, HeartbeatResponse};
@@ -6,7 +6,6 @@ use ottla_protocol::messages::{HeartbeatRequest, HeartbeatResponse};
 use super::{Handler, Operation, Reply, Rule, group};
 use crate::request::context::Context;
 
-/// The Heartbeat API.
 pub(super) struct Heartbeat;
 
 impl Handler for Heartbeat {
@@ -16,7 +15,7 @@ impl Handler for Heartbeat {
 
     fn handle(ctx: &Context<'_>, request: HeartbeatRequest) -> Reply<HeartbeatResponse> {
         let group_id = request.group_id.clone();
-        group::ask(ctx, &group_id, Command::Heartbeat(request), |response| match response {
+        group::call(ctx, &group_id, Command::Heartbeat(request), |response| match response {
             Response::Heartbeat(response) => Some(response),
             _ => None,
         })

@@ -1,5 +1,5 @@
-//! InitProducerId (KIP-98, 360): an id for an idempotent producer, or the next epoch of a transactional
-//! one, which fences what used its transactional id before.
+//! InitProducerId (KIP-98, 360): allocates an id for an idempotent producer, or bumps the epoch of a
+//! transactional one, which fences earlier producers with the same transactional id.
 
 use ottla_coordinator::{TxnCommand, TxnResponse};
 use ottla_protocol::ErrorCode;
@@ -11,7 +11,6 @@ use super::transaction::{self, PRODUCER_ID_WAIT_MS};
 use super::{Handler, Operation, Reply, Rule, Wait};
 use crate::request::context::Context;
 
-/// The InitProducerId API.
 pub(super) struct InitProducerId;
 
 impl Handler for InitProducerId {
@@ -21,17 +20,17 @@ impl Handler for InitProducerId {
 
     fn handle(ctx: &Context<'_>, request: InitProducerIdRequest) -> Reply<InitProducerIdResponse> {
         if (request.producer_id == -1) != (request.producer_epoch == -1) {
-            return Reply::Now(failed(ErrorCode::InvalidRequest));
+            return Reply::Now(error_response(ErrorCode::InvalidRequest));
         }
         match request.transactional_id.clone() {
             None => idempotent(ctx),
-            Some(id) if id.is_empty() => Reply::Now(failed(ErrorCode::InvalidRequest)),
+            Some(id) if id.is_empty() => Reply::Now(error_response(ErrorCode::InvalidRequest)),
             Some(id) => {
                 let command =
                     move |spare| TxnCommand::InitProducerId { request: request.clone(), spare };
-                transaction::ask_with_producer_id(ctx, id, command, |response| match response {
+                transaction::call_with_producer_id(ctx, id, command, |response| match response {
                     TxnResponse::InitProducerId(response) => response,
-                    _ => failed(ErrorCode::UnknownServerError),
+                    _ => error_response(ErrorCode::UnknownServerError),
                 })
             }
         }
@@ -42,24 +41,24 @@ fn idempotent(ctx: &Context<'_>) -> Reply<InitProducerIdResponse> {
     if !ctx.may_some(Operation::Write, ResourceType::Topic)
         && let Err(error) = ctx.check(Operation::IdempotentWrite, Resource::Cluster)
     {
-        return Reply::Now(failed(error));
+        return Reply::Now(error_response(error));
     }
-    let mut wait = NextId { deadline: ctx.deadline(PRODUCER_ID_WAIT_MS) };
+    let mut wait = ProducerIdWait { deadline: ctx.deadline(PRODUCER_ID_WAIT_MS) };
     match wait.poll(ctx, false) {
         Some(response) => Reply::Now(response),
         None => Reply::wait(wait),
     }
 }
 
-fn failed(error: ErrorCode) -> InitProducerIdResponse {
+fn error_response(error: ErrorCode) -> InitProducerIdResponse {
     InitProducerIdResponse { error_code: error.code(), producer_epoch: -1, ..Default::default() }
 }
 
-struct NextId {
+struct ProducerIdWait {
     deadline: Monotonic,
 }
 
-impl Wait<InitProducerIdResponse> for NextId {
+impl Wait<InitProducerIdResponse> for ProducerIdWait {
     fn poll(&mut self, ctx: &Context<'_>, expired: bool) -> Option<InitProducerIdResponse> {
         match ctx.next_producer_id() {
             Ok(Some(id)) => Some(InitProducerIdResponse {
@@ -67,9 +66,9 @@ impl Wait<InitProducerIdResponse> for NextId {
                 producer_epoch: 0,
                 ..InitProducerIdResponse::default()
             }),
-            Ok(None) if expired => Some(failed(ErrorCode::CoordinatorLoadInProgress)),
+            Ok(None) if expired => Some(error_response(ErrorCode::CoordinatorLoadInProgress)),
             Ok(None) => None,
-            Err(_) => Some(failed(ErrorCode::CoordinatorLoadInProgress)),
+            Err(_) => Some(error_response(ErrorCode::CoordinatorLoadInProgress)),
         }
     }
 

@@ -1,4 +1,4 @@
-//! JoinGroup (KIP-62, 345, 394, 800): takes part in a rebalance; answered when it has gathered its members.
+//! JoinGroup (KIP-62, 345, 394, 800): joins a rebalance, and responds when the join phase completes.
 
 use ottla_coordinator::{Command, Response};
 use ottla_protocol::messages::{JoinGroupRequest, JoinGroupResponse};
@@ -6,7 +6,6 @@ use ottla_protocol::messages::{JoinGroupRequest, JoinGroupResponse};
 use super::{Handler, Operation, Reply, Rule, group};
 use crate::request::context::Context;
 
-/// The JoinGroup API.
 pub(super) struct JoinGroup;
 
 impl Handler for JoinGroup {
@@ -16,7 +15,7 @@ impl Handler for JoinGroup {
 
     fn handle(ctx: &Context<'_>, request: JoinGroupRequest) -> Reply<JoinGroupResponse> {
         let group_id = request.group_id.clone();
-        group::ask(ctx, &group_id, Command::JoinGroup(request), |response| match response {
+        group::call(ctx, &group_id, Command::JoinGroup(request), |response| match response {
             Response::JoinGroup(response) => Some(response),
             _ => None,
         })

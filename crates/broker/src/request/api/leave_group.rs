@@ -1,4 +1,4 @@
-//! LeaveGroup (KIP-345, 800): members leave at once.
+//! LeaveGroup (KIP-345, 800): removes members from a group without waiting for their session timeout.
 
 use ottla_coordinator::{Command, Response};
 use ottla_protocol::messages::{LeaveGroupRequest, LeaveGroupResponse};
@@ -6,7 +6,6 @@ use ottla_protocol::messages::{LeaveGroupRequest, LeaveGroupResponse};
 use super::{Handler, Operation, Reply, Rule, group};
 use crate::request::context::Context;
 
-/// The LeaveGroup API.
 pub(super) struct LeaveGroup;
 
 impl Handler for LeaveGroup {
@@ -16,7 +15,7 @@ impl Handler for LeaveGroup {
 
     fn handle(ctx: &Context<'_>, request: LeaveGroupRequest) -> Reply<LeaveGroupResponse> {
         let group_id = request.group_id.clone();
-        group::ask(ctx, &group_id, Command::LeaveGroup(request), |response| match response {
+        group::call(ctx, &group_id, Command::LeaveGroup(request), |response| match response {
             Response::LeaveGroup(response) => Some(response),
             _ => None,
         })

@@ -10,31 +10,33 @@ use crate::request::context::Context;
 /// The default limit on a request's items: twice the partitions of the largest cluster that is tested.
 pub(super) const ITEMS_MAX: usize = 200_000;
 
-/// The limit for requests between nodes on a controller listener. They may list every replica of every partition.
+/// The item limit for inter-node requests on a controller listener, which may list every replica.
 const CONTROL_PLANE_ITEMS_MAX: usize = 2_000_000;
 
-/// The largest request of a client, except Produce.
+/// The maximum size of a client request other than Produce.
 pub(super) const BYTES_MAX: usize = 16 << 20;
 
-/// The limit on items times the longest string. Handlers copy a name into the record or error message of each item.
+/// The limit on items times the longest string: handlers copy a name into each item's record or error
+/// message.
 pub(super) const EXPANDED_BYTES_MAX: usize = 64 << 20;
 
 /// A request of up to this cost takes a few milliseconds, and runs on its network thread.
 const INLINE_COST_MAX: usize = 10_000;
 
-/// The same for Produce, Fetch and requests between brokers, which should not queue behind administrators.
+/// The inline cost limit for Produce, Fetch and inter-broker requests, which must not queue behind admin
+/// work.
 const DATA_PATH_INLINE_COST_MAX: usize = 50_000;
 
-/// The bytes of a request that cost as much as one item.
+/// The number of request bytes that cost as much as one item.
 const BYTES_PER_ITEM: usize = 100;
 
 /// The cost of a request whose response grows with state that is not cheap to count.
 pub(super) const UNKNOWN_COST: usize = usize::MAX;
 
-/// Why a request is not handled.
+/// Why a request is rejected before it reaches its handler.
 pub(super) enum Rejection {
     Malformed(DecodeError),
-    /// The limit that it exceeds, as a clause.
+    /// Describes the exceeded limit, as a clause for the error message.
     TooLarge(String),
 }
 

@@ -1,4 +1,4 @@
-//! ListConfigResources (KIP-1142): the resources that have configuration.
+//! ListConfigResources (KIP-1142): lists the resources that have a configuration.
 
 use std::collections::BTreeSet;
 
@@ -10,15 +10,14 @@ use ottla_protocol::messages::{ListConfigResourcesRequest, ListConfigResourcesRe
 use super::{Handler, Operation, Reply, Rule};
 use crate::request::context::Context;
 
-/// The ListConfigResources API.
-pub(super) struct ListConfigResources;
-
-/// Resource type of the loggers of a broker.
+/// The resource type of a broker's loggers.
 const BROKER_LOGGER: i8 = 8;
 
-/// All resource types, by number.
+/// All resource types, in numeric order.
 const ALL: [i8; 5] =
     [Resource::TOPIC, Resource::BROKER, BROKER_LOGGER, Resource::CLIENT_METRICS, Resource::GROUP];
+
+pub(super) struct ListConfigResources;
 
 impl Handler for ListConfigResources {
     type Request = ListConfigResourcesRequest;

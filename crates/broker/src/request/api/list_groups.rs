@@ -1,4 +1,4 @@
-//! ListGroups (KIP-518, 848): the groups this broker coordinates.
+//! ListGroups (KIP-518, 848): lists the groups that this broker coordinates.
 
 use ottla_coordinator::{Command, Response};
 use ottla_protocol::ErrorCode;
@@ -8,7 +8,6 @@ use ottla_security::Resource;
 use super::{Handler, Operation, Reply, Rule, group};
 use crate::request::context::Context;
 
-/// The ListGroups API.
 pub(super) struct ListGroups;
 
 impl Handler for ListGroups {
@@ -26,21 +25,22 @@ impl Handler for ListGroups {
             let (states, types) = (request.states_filter.clone(), request.types_filter.clone());
             ctx.coordinators.groups().submit(ctx, index, Command::ListGroups { states, types })
         });
-        let sees_all = ctx.may_see(Operation::Describe, Resource::Cluster);
+        let lists_all = ctx.may_see(Operation::Describe, Resource::Cluster);
         group::gather_with(ctx, promises.collect(), move |ctx, responses| {
-            let sees = |id: &str| sees_all || ctx.may_see(Operation::Describe, Resource::Group(id));
+            let visible =
+                |id: &str| lists_all || ctx.may_see(Operation::Describe, Resource::Group(id));
             let mut all = ListGroupsResponse::default();
             for response in responses {
                 let Response::ListGroups(part) = response else { continue };
                 match ErrorCode::from_code(part.error_code) {
                     Some(ErrorCode::None) => all.groups.extend(part.groups),
-                    // Given up meanwhile: its groups are listed elsewhere.
+                    // The shard was unloaded meanwhile; its new coordinator lists its groups.
                     Some(ErrorCode::NotCoordinator) => {}
-                    // A list that leaves out what is loading would be taken for the whole.
+                    // Fail, or the client would take a list without the loading shard as complete.
                     _ => return part,
                 }
             }
-            all.groups.retain(|group| sees(&group.group_id));
+            all.groups.retain(|group| visible(&group.group_id));
             all
         })
     }

@@ -1,4 +1,4 @@
-//! ListOffsets (KIP-79, 207, 734, 405, 1005, 1023): offsets by time and by special timestamps.
+//! ListOffsets (KIP-79, 207, 734, 405, 1005, 1023): looks up offsets by timestamp.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,13 +16,9 @@ use ottla_security::Resource;
 use ottla_storage::{FoundTimestamp, StorageError};
 
 use super::{Handler, Operation, Reply, Rule, Wait};
-use crate::broker::jobs::Job;
 use crate::request::context::Context;
 
-/// The ListOffsets API.
-pub(super) struct ListOffsets;
-
-/// The special timestamps, with the version that brought each.
+/// The special timestamps, with the version that introduced each.
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
 const MAX_TIMESTAMP: i64 = -3; // v7, KIP-734
@@ -30,22 +26,28 @@ const EARLIEST_LOCAL: i64 = -4; // v8, KIP-405
 const LATEST_TIERED: i64 = -5; // v9, KIP-1005
 const EARLIEST_PENDING_UPLOAD: i64 = -6; // v11, KIP-1023
 
-/// The replica id of consumers; brokers give theirs.
+/// The replica id that consumers send; brokers send their own id.
 const CONSUMER: i32 = -1;
-/// Who asks so is answered by followers, too.
-const DEBUGGER: i32 = -2;
+/// The debugging replica id, for which followers respond too.
+const DEBUGGING_REPLICA: i32 = -2;
 
-/// Offset, timestamp and leader epoch of an answer.
+const NOT_FOUND: Found = (Offset::NONE, Timestamp::NONE, LeaderEpoch::NONE);
+
+/// After this many loads from disk, a request falls back to blocking reads: the loaded data is evidently
+/// being evicted from the page cache.
+const COLD_LOADS_MAX: u32 = 1000;
+
+pub(super) struct ListOffsets;
+
+/// The offset, timestamp and leader epoch that a lookup returns.
 type Found = (Offset, Timestamp, LeaderEpoch);
 
-/// What became of one partition.
+/// The result of one partition's lookup.
 enum Outcome {
     Found(Found),
-    /// The disk is asked; the partition's readers are woken when it has answered.
+    /// The data is being loaded from disk; the partition's waiters wake when the load completes.
     Cold,
 }
-
-const NOTHING: Found = (Offset::NONE, Timestamp::NONE, LeaderEpoch::NONE);
 
 impl Handler for ListOffsets {
     type Request = ListOffsetsRequest;
@@ -53,32 +55,28 @@ impl Handler for ListOffsets {
     const RULE: Rule = Rule::EachTopic(Operation::Describe);
 
     fn handle(ctx: &Context<'_>, request: ListOffsetsRequest) -> Reply<ListOffsetsResponse> {
-        let mut lookup = Lookup { request, fetches: 0 };
-        match lookup.answer(ctx) {
+        let mut lookup = Lookup { request, cold_loads: 0 };
+        match lookup.try_respond(ctx) {
             Some(response) => Reply::Now(response),
             None => Reply::wait(lookup),
         }
     }
 }
 
-/// After so many fetches from the disk a request waits for it where it stands: what is fetched does not
-/// stay in memory.
-const FETCHES_MAX: u32 = 1000;
-
-/// A request whose timestamps may have to be looked for on the disk.
+/// A request that may have to wait for log data to be loaded from disk.
 struct Lookup {
     request: ListOffsetsRequest,
-    fetches: u32,
+    cold_loads: u32,
 }
 
 impl Wait<ListOffsetsResponse> for Lookup {
     fn poll(&mut self, ctx: &Context<'_>, _expired: bool) -> Option<ListOffsetsResponse> {
-        for (name, index) in named(&self.request) {
+        for (name, index) in requested_partitions(&self.request) {
             if let Ok(partition) = ctx.partition(name, index) {
                 partition.on_commit(ctx.waiter);
             }
         }
-        self.answer(ctx)
+        self.try_respond(ctx)
     }
 
     fn deadline(&self) -> Monotonic {
@@ -87,44 +85,41 @@ impl Wait<ListOffsetsResponse> for Lookup {
 }
 
 impl Lookup {
-    /// The answer, unless something is to be fetched from the disk first.
-    fn answer(&mut self, ctx: &Context<'_>) -> Option<ListOffsetsResponse> {
+    /// Builds the response; `None` if data must first be loaded from disk.
+    fn try_respond(&mut self, ctx: &Context<'_>) -> Option<ListOffsetsResponse> {
         let request = &self.request;
-        let mut times = BTreeMap::new();
-        for (name, index) in named(request) {
-            *times.entry((name.clone(), index)).or_insert(0) += 1;
+        let mut counts = BTreeMap::new();
+        for (name, index) in requested_partitions(request) {
+            *counts.entry((name.clone(), index)).or_insert(0) += 1;
         }
-        let committed_only = request.isolation_level == 1;
-        let asker = request.replica_id;
-        let mut refused = BTreeSet::new();
+        let mut duplicates = BTreeSet::new();
         let mut topics = Vec::with_capacity(request.topics.len());
         for topic in &request.topics {
             let mut partitions = Vec::with_capacity(topic.partitions.len());
-            for wanted in &topic.partitions {
-                let index = wanted.partition_index;
+            for requested in &topic.partitions {
+                let index = requested.partition_index;
                 let key = (topic.name.clone(), index);
-                if times.get(&key).is_some_and(|&times| times > 1) {
-                    // Named more than once: refused, and answered once.
-                    if refused.insert(key) {
-                        partitions.push(answer(ctx, index, Err(ErrorCode::InvalidRequest)));
+                if counts.get(&key).is_some_and(|&count| count > 1) {
+                    // A duplicate partition gets a single INVALID_REQUEST entry.
+                    if duplicates.insert(key) {
+                        partitions.push(to_response(ctx, index, Err(ErrorCode::InvalidRequest)));
                     }
                     continue;
                 }
                 let found = ctx
                     .check(Operation::Describe, Resource::Topic(&topic.name))
                     .and_then(|()| ctx.partition(&topic.name, index));
-                let waits = self.fetches >= FETCHES_MAX;
-                let result =
-                    found.and_then(|p| list(ctx, &p, wanted, (asker, committed_only, waits)));
+                let may_block = self.cold_loads >= COLD_LOADS_MAX;
+                let result = found.and_then(|p| list(ctx, &p, requested, request, may_block));
                 let result = match result {
                     Ok(Outcome::Cold) => {
-                        self.fetches += 1;
+                        self.cold_loads += 1;
                         return None;
                     }
                     Ok(Outcome::Found(found)) => Ok(found),
                     Err(error) => Err(error),
                 };
-                partitions.push(answer(ctx, index, result));
+                partitions.push(to_response(ctx, index, result));
             }
             topics.push(ListOffsetsTopicResponse {
                 name: topic.name.clone(),
@@ -136,7 +131,7 @@ impl Lookup {
     }
 }
 
-fn named(request: &ListOffsetsRequest) -> impl Iterator<Item = (&ByteString, i32)> {
+fn requested_partitions(request: &ListOffsetsRequest) -> impl Iterator<Item = (&ByteString, i32)> {
     let partitions = |topic: &ListOffsetsTopic| {
         topic.partitions.iter().map(|p| p.partition_index).collect::<Vec<_>>()
     };
@@ -150,25 +145,25 @@ fn triple(found: FoundTimestamp) -> Found {
     (found.offset, found.timestamp, found.leader_epoch)
 }
 
-fn answer(
+fn to_response(
     ctx: &Context<'_>,
     partition_index: i32,
     result: Result<Found, ErrorCode>,
 ) -> ListOffsetsPartitionResponse {
     let error = result.err().unwrap_or(ErrorCode::None);
-    let (offset, timestamp, leader_epoch) = result.unwrap_or(NOTHING);
+    let (offset, timestamp, leader_epoch) = result.unwrap_or(NOT_FOUND);
     ListOffsetsPartitionResponse {
         partition_index,
         error_code: error.code(),
         timestamp: timestamp.0,
         offset: offset.0,
-        // Versions before 4 have no place for it.
+        // Versions before 4 have no leader epoch field.
         leader_epoch: if ctx.version() >= 4 { leader_epoch.0 } else { -1 },
         ..ListOffsetsPartitionResponse::default()
     }
 }
 
-/// The high watermark of a young leader is not known yet (KIP-207).
+/// The error for a new leader whose high watermark may lag the previous leader's (KIP-207).
 fn not_available(ctx: &Context<'_>) -> ErrorCode {
     if ctx.version() >= 5 { ErrorCode::OffsetNotAvailable } else { ErrorCode::LeaderNotAvailable }
 }
@@ -176,10 +171,11 @@ fn not_available(ctx: &Context<'_>) -> ErrorCode {
 fn list(
     ctx: &Context<'_>,
     partition: &Arc<Partition>,
-    wanted: &ListOffsetsPartition,
-    (asker, committed_only, waits): (i32, bool, bool),
+    requested: &ListOffsetsPartition,
+    request: &ListOffsetsRequest,
+    may_block: bool,
 ) -> Result<Outcome, ErrorCode> {
-    let needs = match wanted.timestamp {
+    let min_version = match requested.timestamp {
         EARLIEST_PENDING_UPLOAD => 11,
         LATEST_TIERED => 9,
         EARLIEST_LOCAL => 8,
@@ -187,25 +183,26 @@ fn list(
         LATEST | EARLIEST | 0.. => 1,
         _ => return Err(ErrorCode::UnsupportedVersion),
     };
-    if ctx.version() < needs {
+    if ctx.version() < min_version {
         return Err(ErrorCode::UnsupportedVersion);
     }
-    let epoch =
-        (wanted.current_leader_epoch >= 0).then_some(LeaderEpoch(wanted.current_leader_epoch));
-    let found = partition.with_log_of((epoch, asker != DEBUGGER), |log, offsets| {
-        let end = match asker {
-            CONSUMER if committed_only => offsets.last_stable,
+    let epoch = (requested.current_leader_epoch >= 0)
+        .then_some(LeaderEpoch(requested.current_leader_epoch));
+    let leader_only = request.replica_id != DEBUGGING_REPLICA;
+    let found = partition.with_log_of((epoch, leader_only), |log, offsets| {
+        let end = match request.replica_id {
+            CONSUMER if request.isolation_level == 1 => offsets.last_stable,
             CONSUMER => offsets.high_watermark,
             _ => offsets.log_end,
         };
-        // What is not below the end may be committed all the same.
-        let is_unknown = asker == CONSUMER && offsets.is_young;
+        // On a new leader, offsets at or above `end` may already be committed.
+        let is_unknown = request.replica_id == CONSUMER && offsets.is_young;
         let below_end = |found: Option<FoundTimestamp>| match found.filter(|at| at.offset < end) {
             None if is_unknown => Err(not_available(ctx)),
-            found => Ok(found.map_or(NOTHING, triple)),
+            found => Ok(found.map_or(NOT_FOUND, triple)),
         };
-        let reader = if waits { log.reader() } else { log.cached_reader() };
-        Ok(match wanted.timestamp {
+        let reader = if may_block { log.reader() } else { log.cached_reader() };
+        Ok(match requested.timestamp {
             LATEST if is_unknown => Err(not_available(ctx)),
             LATEST => {
                 let epoch = log.latest_epoch().unwrap_or(LeaderEpoch::NONE);
@@ -216,7 +213,7 @@ fn list(
                 let epoch = log.epoch_at(start).unwrap_or(LeaderEpoch::NONE);
                 Ok((start, Timestamp::NONE, epoch))
             }
-            LATEST_TIERED | EARLIEST_PENDING_UPLOAD => Ok(NOTHING),
+            LATEST_TIERED | EARLIEST_PENDING_UPLOAD => Ok(NOT_FOUND),
             MAX_TIMESTAMP => below_end(reader.max_timestamp()?),
             timestamp => below_end(reader.offset_for_timestamp(Timestamp(timestamp))?),
         })
@@ -224,9 +221,7 @@ fn list(
     match found {
         Ok(Ok(found)) => found.map(Outcome::Found),
         Ok(Err(StorageError::Cold(cold))) => {
-            if partition.begin_fetch() {
-                ctx.env.submit(Job::Fetch(Arc::clone(partition), cold));
-            }
+            ctx.logs.load_cold(partition, cold);
             Ok(Outcome::Cold)
         }
         Ok(Err(error)) => Err(ErrorCode::from(&partition.storage_failed(&error))),

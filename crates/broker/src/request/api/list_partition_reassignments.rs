@@ -1,4 +1,4 @@
-//! ListPartitionReassignments (KIP-455): the replicas that are being moved.
+//! ListPartitionReassignments (KIP-455): lists the ongoing reassignments.
 
 use ottla_protocol::messages::{
     ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse,
@@ -7,7 +7,6 @@ use ottla_protocol::messages::{
 use super::{Handler, Operation, Reply, Rule, forward};
 use crate::request::context::Context;
 
-/// The ListPartitionReassignments API.
 pub(super) struct ListPartitionReassignments;
 
 impl Handler for ListPartitionReassignments {

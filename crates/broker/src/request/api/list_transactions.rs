@@ -1,4 +1,4 @@
-//! ListTransactions (KIP-664, 994, 1152): the transactional ids that this broker coordinates.
+//! ListTransactions (KIP-664, 994, 1152): lists the transactional ids that this broker coordinates.
 
 use ottla_coordinator::{TransactionFilter, TxnCommand, TxnResponse};
 use ottla_protocol::ErrorCode;
@@ -8,7 +8,6 @@ use ottla_security::Resource;
 use super::{Handler, Operation, Reply, Rule, gather};
 use crate::request::context::Context;
 
-/// The ListTransactions API.
 pub(super) struct ListTransactions;
 
 impl Handler for ListTransactions {
@@ -27,32 +26,33 @@ impl Handler for ListTransactions {
     ) -> Reply<ListTransactionsResponse> {
         let (filter, unknown) = match TransactionFilter::new(&request) {
             Ok(filter) => filter,
-            Err(error) => return Reply::Now(failed(error)),
+            Err(error) => return Reply::Now(error_response(error)),
         };
         let promises = ctx.coordinators.transactions().indexes().into_iter().map(|index| {
             let command = TxnCommand::ListTransactions(filter.clone());
             ctx.coordinators.transactions().submit(ctx, index, command)
         });
         gather::gather_with(ctx, promises.collect(), |ctx, responses| {
-            let sees = |id: &str| ctx.may_see(Operation::Describe, Resource::TransactionalId(id));
-            let mut answer =
+            let visible =
+                |id: &str| ctx.may_see(Operation::Describe, Resource::TransactionalId(id));
+            let mut merged =
                 ListTransactionsResponse { unknown_state_filters: unknown, ..Default::default() };
             for response in responses {
                 match response {
                     TxnResponse::ListTransactions(Ok(states)) => {
-                        answer.transaction_states.extend(states);
+                        merged.transaction_states.extend(states);
                     }
-                    // What is there is not all there is.
-                    TxnResponse::ListTransactions(Err(error)) => return failed(error),
-                    _ => return failed(ErrorCode::UnknownServerError),
+                    // Fail rather than return an incomplete list.
+                    TxnResponse::ListTransactions(Err(error)) => return error_response(error),
+                    _ => return error_response(ErrorCode::UnknownServerError),
                 }
             }
-            answer.transaction_states.retain(|state| sees(&state.transactional_id));
-            answer
+            merged.transaction_states.retain(|state| visible(&state.transactional_id));
+            merged
         })
     }
 }
 
-fn failed(error: ErrorCode) -> ListTransactionsResponse {
+fn error_response(error: ErrorCode) -> ListTransactionsResponse {
     ListTransactionsResponse { error_code: error.code(), ..Default::default() }
 }

@@ -1,5 +1,5 @@
-//! Metadata (KIP-4, 516, 700, 1102): brokers, and topics with their partitions' leaders. Topics that
-//! do not exist are created when the client and `auto.create.topics.enable` allow it.
+//! Metadata (KIP-4, 516, 700, 1102): returns brokers, topics and partition leaders. Missing topics are
+//! created if the client and `auto.create.topics.enable` allow it.
 
 use std::time::Duration;
 
@@ -21,11 +21,16 @@ use super::{Handler, Operation, Reply, Rule, Wait, operations};
 use crate::clients::librdkafka::is_librdkafka;
 use crate::request::context::Context;
 
-/// The Metadata API.
-pub(super) struct Metadata;
-
-/// The first version in which a null name with a topic id may be asked for.
+/// The first version that may request a topic by id, with a null name.
 const BY_ID: i16 = 12;
+
+/// The time within which connections to a broker break after its process dies.
+const GRACE_PERIOD: Duration = Duration::from_millis(10);
+
+/// The initial requests of a connection, which skip the grace period: ApiVersions, brokers and topics.
+const FIRST_REQUESTS: u64 = 3;
+
+pub(super) struct Metadata;
 
 impl Handler for Metadata {
     type Request = MetadataRequest;
@@ -33,58 +38,53 @@ impl Handler for Metadata {
     const RULE: Rule = Rule::FilterEach(Operation::Describe);
 
     fn cost(ctx: &Context<'_>, request: &MetadataRequest) -> usize {
-        let Some(wanted) = request.topics.as_ref().filter(|_| !wants_all(ctx, request)) else {
+        let Some(requested) = request.topics.as_ref().filter(|_| !wants_all(ctx, request)) else {
             return ctx.image.topics().map(TopicImage::partition_count).sum();
         };
         let find = |topic: &MetadataRequestTopic| match &topic.name {
             Some(name) if topic.topic_id.is_zero() => ctx.image.topic(name),
             _ => ctx.image.topic_by_id(topic.topic_id),
         };
-        // The items of a longer request make it expensive anyway.
-        wanted.iter().take(10_000).filter_map(find).map(TopicImage::partition_count).sum()
+        // A request with more topics is expensive by its item count alone.
+        requested.iter().take(10_000).filter_map(find).map(TopicImage::partition_count).sum()
     }
 
-    /// A client that lost a leader asks at once, and if it is told of the same one only a second later
-    /// again. So who asks here waits while another leader may be about to be chosen. A client may know of the
-    /// loss before this node does: librdkafka, which pauses longest, waits a moment for each repeated request.
+    /// Delays the response while a leader change is likely: a client that lost a leader refreshes at once,
+    /// but backs off for a second if it gets the same leader. A client may notice the loss before this node
+    /// does, so repeated requests of librdkafka, which backs off longest, are always delayed briefly.
     fn handle(ctx: &Context<'_>, request: MetadataRequest) -> Reply<MetadataResponse> {
         let now = ctx.now.monotonic;
-        let asks_again = ctx.connection.trail.requests() > FIRST_REQUESTS
+        let is_refresh = ctx.connection.trail.requests() > FIRST_REQUESTS
             && is_librdkafka(&ctx.connection.software);
         if let Some(until) = ctx.liveness.awaits_leader_change_until(&ctx.image, now) {
-            Reply::wait(News { request, until, is_certain: true })
-        } else if asks_again && ctx.image.broker_count() > 1 {
-            Reply::wait(News { request, until: now.plus(MOMENT), is_certain: false })
+            Reply::wait(LeaderChangeWait { request, until, is_suspected: true })
+        } else if is_refresh && ctx.image.broker_count() > 1 {
+            let until = now.plus(GRACE_PERIOD);
+            Reply::wait(LeaderChangeWait { request, until, is_suspected: false })
         } else {
-            Reply::Now(answer(ctx, request))
+            Reply::Now(build_response(ctx, request))
         }
     }
 }
 
-/// Connections of other brokers break within such a time once a process is gone.
-const MOMENT: Duration = Duration::from_millis(10);
-
-/// What a client asks when it starts, which does not wait: ApiVersions, the brokers, its topics.
-const FIRST_REQUESTS: u64 = 3;
-
-/// A request that waits for news of a broker that seems to be gone.
-struct News {
+/// A request that waits for the leader change after a suspected broker failure.
+struct LeaderChangeWait {
     request: MetadataRequest,
     until: Monotonic,
-    /// There is such a broker; else one may be found to be gone until then.
-    is_certain: bool,
+    /// Whether a broker is already suspected. If not, the request waits in case one becomes so.
+    is_suspected: bool,
 }
 
-impl Wait<MetadataResponse> for News {
+impl Wait<MetadataResponse> for LeaderChangeWait {
     fn poll(&mut self, ctx: &Context<'_>, expired: bool) -> Option<MetadataResponse> {
         ctx.cache.on_image(ctx.waiter);
-        let news = ctx.liveness.awaits_leader_change_until(&ctx.image, ctx.now.monotonic);
-        if let Some(until) = news.filter(|_| !self.is_certain) {
-            (self.until, self.is_certain) = (until, true);
+        let change_until = ctx.liveness.awaits_leader_change_until(&ctx.image, ctx.now.monotonic);
+        if let Some(until) = change_until.filter(|_| !self.is_suspected) {
+            (self.until, self.is_suspected) = (until, true);
             return None;
         }
-        let waits = news.is_some() || !self.is_certain;
-        (expired || !waits).then(|| answer(ctx, std::mem::take(&mut self.request)))
+        let waits = change_until.is_some() || !self.is_suspected;
+        (expired || !waits).then(|| build_response(ctx, std::mem::take(&mut self.request)))
     }
 
     fn deadline(&self) -> Monotonic {
@@ -96,24 +96,24 @@ fn wants_all(ctx: &Context<'_>, request: &MetadataRequest) -> bool {
     request.topics.as_ref().is_none_or(|topics| topics.is_empty() && ctx.version() == 0)
 }
 
-fn answer(ctx: &Context<'_>, request: MetadataRequest) -> MetadataResponse {
+fn build_response(ctx: &Context<'_>, request: MetadataRequest) -> MetadataResponse {
     let all = wants_all(ctx, &request);
     let operations = request.include_topic_authorized_operations;
     let mut topics: Vec<_> = if all {
-        let sees =
+        let visible =
             |topic: &&TopicImage| ctx.may_see(Operation::Describe, Resource::Topic(&topic.name));
-        ctx.image.topics().filter(sees).map(|topic| known(ctx, topic, operations)).collect()
+        ctx.image.topics().filter(visible).map(|topic| describe(ctx, topic, operations)).collect()
     } else {
-        let mut wanted = request.topics.unwrap_or_default();
-        if let Some(refused) = refuse(ctx, &wanted) {
-            return refused;
+        let mut requested = request.topics.unwrap_or_default();
+        if let Some(response) = validate(ctx, &requested) {
+            return response;
         }
-        super::dedup_by_key(&mut wanted, |topic| {
+        super::dedup_by_key(&mut requested, |topic| {
             (topic.topic_id, topic.name.clone().filter(|_| topic.topic_id.is_zero()))
         });
         let create = request.allow_auto_topic_creation
             && ctx.cache.config().get(keys::AUTO_CREATE_TOPICS_ENABLE);
-        named(ctx, &wanted, create, operations)
+        describe_requested(ctx, &requested, create, operations)
     };
     topics.dedup_by(|a, b| a.name == b.name && a.topic_id == b.topic_id);
     let lists_fenced = is_librdkafka(&ctx.connection.software);
@@ -140,41 +140,41 @@ fn answer(ctx: &Context<'_>, request: MetadataRequest) -> MetadataResponse {
     response
 }
 
-/// Requests that Kafka answers without looking further: a missing name.
-fn refuse(ctx: &Context<'_>, wanted: &[MetadataRequestTopic]) -> Option<MetadataResponse> {
+/// The error response for a topic without a name or id, or requested by id before version 12.
+fn validate(ctx: &Context<'_>, requested: &[MetadataRequestTopic]) -> Option<MetadataResponse> {
     let by_id_too_early = |t: &MetadataRequestTopic| {
         ctx.version() < BY_ID && (t.name.is_none() || !t.topic_id.is_zero())
     };
-    let nothing = |t: &MetadataRequestTopic| t.name.is_none() && t.topic_id.is_zero();
-    let error = if wanted.iter().any(by_id_too_early) {
+    let is_unidentified = |t: &MetadataRequestTopic| t.name.is_none() && t.topic_id.is_zero();
+    let error = if requested.iter().any(by_id_too_early) {
         ErrorCode::InvalidRequest
-    } else if wanted.iter().any(nothing) {
-        // Kafka fails on it without a better word.
+    } else if requested.iter().any(is_unidentified) {
+        // Kafka has no more specific error for this case.
         ErrorCode::UnknownServerError
     } else {
         return None;
     };
-    let topics = wanted.iter().map(|t| {
+    let topics = requested.iter().map(|t| {
         let name = t.name.clone().unwrap_or_default();
         failed(Some(name), t.topic_id, error)
     });
     Some(MetadataResponse { topics: topics.collect(), ..MetadataResponse::default() })
 }
 
-fn named(
+fn describe_requested(
     ctx: &Context<'_>,
-    wanted: &[MetadataRequestTopic],
+    requested: &[MetadataRequestTopic],
     create: bool,
     operations: bool,
 ) -> Vec<MetadataResponseTopic> {
     let mut missing = Vec::new();
     let mut seen = std::collections::BTreeSet::new();
-    let mut topics = Vec::with_capacity(wanted.len());
-    for topic in wanted {
-        let answer = if !topic.topic_id.is_zero() {
+    let mut topics = Vec::with_capacity(requested.len());
+    for topic in requested {
+        let entry = if !topic.topic_id.is_zero() {
             match ctx.image.topic_by_id(topic.topic_id) {
                 Some(found) => match ctx.check(Operation::Describe, Resource::Topic(&found.name)) {
-                    Ok(()) => known(ctx, found, operations),
+                    Ok(()) => describe(ctx, found, operations),
                     Err(error) => failed(None, topic.topic_id, error),
                 },
                 None => failed(None, topic.topic_id, ErrorCode::UnknownTopicId),
@@ -186,7 +186,7 @@ fn named(
                 _ if checked.is_err() => {
                     failed(Some(name), Uuid::ZERO, ErrorCode::TopicAuthorizationFailed)
                 }
-                Some(found) => known(ctx, found, operations),
+                Some(found) => describe(ctx, found, operations),
                 None if validate_topic_name(&name).is_err() => {
                     failed(Some(name), Uuid::ZERO, ErrorCode::InvalidTopicException)
                 }
@@ -201,15 +201,15 @@ fn named(
                 }
             }
         };
-        if seen.insert((answer.name.clone(), answer.topic_id)) {
-            topics.push(answer);
+        if seen.insert((entry.name.clone(), entry.topic_id)) {
+            topics.push(entry);
         }
     }
     ctx.create_automatically(missing);
     topics
 }
 
-/// Whether a topic may be made for the client because it asks for it.
+/// Whether the client is authorized to auto-create the topic.
 fn may_create(ctx: &Context<'_>, name: &str) -> bool {
     ctx.may_see(Operation::Create, Resource::Cluster)
         || ctx.may(Operation::Create, Resource::Topic(name))
@@ -219,7 +219,7 @@ fn failed(name: Option<ByteString>, topic_id: Uuid, error: ErrorCode) -> Metadat
     MetadataResponseTopic { error_code: error.code(), name, topic_id, ..Default::default() }
 }
 
-fn known(ctx: &Context<'_>, topic: &TopicImage, operations: bool) -> MetadataResponseTopic {
+fn describe(ctx: &Context<'_>, topic: &TopicImage, operations: bool) -> MetadataResponseTopic {
     let partitions = topic.partitions().map(|(index, p)| partition(ctx, index, p));
     MetadataResponseTopic {
         name: Some(ByteString::from(&*topic.name)),
@@ -253,7 +253,7 @@ fn partition(
     }
 }
 
-/// LEADER_NOT_AVAILABLE without a leader that can be reached.
+/// LEADER_NOT_AVAILABLE if the partition has no live leader.
 pub(super) fn leader_error(ctx: &Context<'_>, partition: &PartitionImage) -> ErrorCode {
     match partition.leader() {
         Some(leader) if ctx.image.is_alive(leader) => ErrorCode::None,
@@ -261,7 +261,7 @@ pub(super) fn leader_error(ctx: &Context<'_>, partition: &PartitionImage) -> Err
     }
 }
 
-/// The numbers of brokers.
+/// Converts broker ids to their wire type.
 pub(super) fn ids(brokers: &[BrokerId]) -> Vec<i32> {
     brokers.iter().map(|id| id.0).collect()
 }

@@ -1,4 +1,4 @@
-//! OffsetCommit (KIP-98, 345, 848, 1241): stores a group's positions.
+//! OffsetCommit (KIP-98, 345, 848, 1241): commits a group's offsets.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -19,11 +19,10 @@ use ottla_security::Resource;
 use super::{Handler, Operation, Reply, Rule, group};
 use crate::request::context::Context;
 
-/// The OffsetCommit API.
-pub(super) struct OffsetCommit;
-
-/// The first version by topic id.
+/// The first version with topic ids.
 const BY_ID: i16 = 10;
+
+pub(super) struct OffsetCommit;
 
 impl Handler for OffsetCommit {
     type Request = OffsetCommitRequest;
@@ -32,25 +31,23 @@ impl Handler for OffsetCommit {
 
     fn handle(ctx: &Context<'_>, mut request: OffsetCommitRequest) -> Reply<OffsetCommitResponse> {
         if let Err(error) = ctx.check(Operation::Read, Resource::Group(&request.group_id)) {
-            let refused = Command::OffsetCommit(request).refuse(error);
-            return group::gather(
-                ctx,
-                vec![Promise::completed(refused)],
-                |responses| match responses.into_iter().next() {
+            let rejected = Command::OffsetCommit(request).refuse(error);
+            return group::gather(ctx, vec![Promise::completed(rejected)], |responses| {
+                match responses.into_iter().next() {
                     Some(Response::OffsetCommit(response)) => response,
                     _ => OffsetCommitResponse::default(),
-                },
-            );
+                }
+            });
         }
-        let mut answers = Answers { by_id: ctx.version() >= BY_ID, ..Answers::default() };
+        let mut results = TopicResults { by_id: ctx.version() >= BY_ID, ..TopicResults::default() };
         for topic in &mut request.topics {
             if let Some(missing) = take_unknown(ctx, topic) {
-                answers.add(missing);
+                results.add(missing);
             }
         }
         request.topics.retain(|topic| !topic.partitions.is_empty());
-        if request.topics.is_empty() && !answers.topics.is_empty() {
-            let topics = answers.topics;
+        if request.topics.is_empty() && !results.topics.is_empty() {
+            let topics = results.topics;
             return Reply::Now(OffsetCommitResponse { topics, ..Default::default() });
         }
         let group_id = request.group_id.clone();
@@ -68,32 +65,32 @@ impl Handler for OffsetCommit {
             {
                 audit_context.report_offsets(&group_id);
             }
-            if !answers.topics.is_empty() {
-                response.topics.drain(..).for_each(|topic| answers.add(topic));
-                response.topics = answers.topics;
+            if !results.topics.is_empty() {
+                response.topics.drain(..).for_each(|topic| results.add(topic));
+                response.topics = results.topics;
             }
             response
         })
     }
 }
 
-/// One answer per topic, those of refused partitions first.
+/// Merges the results into one entry per topic, with the rejected partitions first.
 #[derive(Default)]
-struct Answers {
+struct TopicResults {
     by_id: bool,
     topics: Vec<OffsetCommitResponseTopic>,
-    /// Where a topic is, by its id or its name.
-    places: BTreeMap<(Uuid, ByteString), usize>,
+    /// Each topic's index in `topics`, by id or by name.
+    positions: BTreeMap<(Uuid, ByteString), usize>,
 }
 
-impl Answers {
+impl TopicResults {
     fn add(&mut self, topic: OffsetCommitResponseTopic) {
         let key = if self.by_id {
             (topic.topic_id, ByteString::new())
         } else {
             (Uuid::ZERO, topic.name.clone())
         };
-        match self.places.entry(key) {
+        match self.positions.entry(key) {
             Entry::Vacant(entry) => {
                 entry.insert(self.topics.len());
                 self.topics.push(topic);
@@ -107,18 +104,20 @@ impl Answers {
     }
 }
 
-/// The topic of a committed offset, and the error if the client may not read it or there is none.
+/// Resolves a topic and checks Read on it. The error applies to a missing or denied topic, or to a missing
+/// partition.
 pub(super) fn readable<'a>(
     ctx: &'a Context<'_>,
     by_id: bool,
-    (id, name): (Uuid, &str),
+    id: Uuid,
+    name: &str,
 ) -> (Option<&'a TopicImage>, ErrorCode) {
     let (found, error) = match by_id {
         true => (ctx.image.topic_by_id(id), ErrorCode::UnknownTopicId),
         false => (ctx.image.topic(name), ErrorCode::UnknownTopicOrPartition),
     };
     let name = found.map_or(name, |topic| &topic.name);
-    // An id that does not exist is told to everybody.
+    // An unknown topic id is reported without an ACL check.
     let checked = match by_id && found.is_none() {
         true => Ok(()),
         false => ctx.check(Operation::Read, Resource::Topic(name)),
@@ -129,21 +128,20 @@ pub(super) fn readable<'a>(
     }
 }
 
-/// Takes the partitions that do not exist out of the request and answers them. A topic id is
-/// resolved: the coordinator stores offsets under the topic's name. A topic that does not exist is
-/// answered also if no partition of it is named.
+/// Removes unknown and denied partitions from the request and returns their errors. An unknown topic is
+/// reported even if it lists no partitions. Topic ids are resolved, since offsets are stored by topic name.
 fn take_unknown(
     ctx: &Context<'_>,
     topic: &mut OffsetCommitRequestTopic,
 ) -> Option<OffsetCommitResponseTopic> {
-    let (found, error) = readable(ctx, ctx.version() >= BY_ID, (topic.topic_id, &topic.name));
-    let mut refused = OffsetCommitResponseTopic {
+    let (found, error) = readable(ctx, ctx.version() >= BY_ID, topic.topic_id, &topic.name);
+    let mut rejected = OffsetCommitResponseTopic {
         name: topic.name.clone(),
         topic_id: topic.topic_id,
         ..OffsetCommitResponseTopic::default()
     };
-    let mut refuse = |partition_index, error: ErrorCode| {
-        refused.partitions.push(OffsetCommitResponsePartition {
+    let mut reject = |partition_index, error: ErrorCode| {
+        rejected.partitions.push(OffsetCommitResponsePartition {
             partition_index,
             error_code: error.code(),
             ..OffsetCommitResponsePartition::default()
@@ -151,8 +149,8 @@ fn take_unknown(
     };
     match found {
         None => {
-            topic.partitions.drain(..).for_each(|p| refuse(p.partition_index, error));
-            return Some(refused);
+            topic.partitions.drain(..).for_each(|p| reject(p.partition_index, error));
+            return Some(rejected);
         }
         Some(found) => {
             topic.name = ByteString::from(&*found.name);
@@ -160,11 +158,11 @@ fn take_unknown(
             topic.partitions.retain(|p| {
                 let known = found.partition(PartitionIndex(p.partition_index)).is_some();
                 if !known {
-                    refuse(p.partition_index, ErrorCode::UnknownTopicOrPartition);
+                    reject(p.partition_index, ErrorCode::UnknownTopicOrPartition);
                 }
                 known
             });
         }
     }
-    (!refused.partitions.is_empty()).then_some(refused)
+    (!rejected.partitions.is_empty()).then_some(rejected)
 }

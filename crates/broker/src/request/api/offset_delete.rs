@@ -1,4 +1,4 @@
-//! OffsetDelete (KIP-496): removes a group's positions for topics it does not read.
+//! OffsetDelete (KIP-496): deletes a group's committed offsets for topics that it does not subscribe to.
 
 use ottla_coordinator::{Command, Response};
 use ottla_protocol::Uuid;
@@ -15,7 +15,6 @@ use crate::observability::audit::GROUP;
 use crate::observability::health::quoted;
 use crate::request::context::Context;
 
-/// The OffsetDelete API.
 pub(super) struct OffsetDelete;
 
 impl Handler for OffsetDelete {
@@ -28,9 +27,9 @@ impl Handler for OffsetDelete {
             let error_code = error.code();
             return Reply::Now(OffsetDeleteResponse { error_code, ..Default::default() });
         }
-        let mut refused = Vec::new();
+        let mut rejected = Vec::new();
         for topic in &mut request.topics {
-            let (found, error) = readable(ctx, false, (Uuid::ZERO, &topic.name));
+            let (found, error) = readable(ctx, false, Uuid::ZERO, &topic.name);
             let mut unknown = Vec::new();
             topic.partitions.retain(|p| {
                 let index = PartitionIndex(p.partition_index);
@@ -44,7 +43,7 @@ impl Handler for OffsetDelete {
                 known
             });
             if !unknown.is_empty() {
-                refused.push(OffsetDeleteResponseTopic {
+                rejected.push(OffsetDeleteResponseTopic {
                     name: topic.name.clone(),
                     partitions: unknown,
                 });
@@ -70,7 +69,7 @@ impl Handler for OffsetDelete {
                         ));
                     }
                 }
-                response.topics.extend(refused);
+                response.topics.extend(rejected);
                 super::merge_by_key(
                     &mut response.topics,
                     |topic| topic.name.clone(),

@@ -1,4 +1,4 @@
-//! OffsetFetch (KIP-447, 709, 848, 1241): a group's committed positions.
+//! OffsetFetch (KIP-447, 709, 848, 1241): returns the committed offsets of groups.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,14 +18,13 @@ use ottla_security::Resource;
 use super::{Handler, Operation, Reply, Rule, group};
 use crate::request::context::Context;
 
-/// The OffsetFetch API.
-pub(super) struct OffsetFetch;
-
-/// The first version by topic id.
+/// The first version with topic ids.
 const BY_ID: i16 = 10;
 
-/// The most groups of one request. A group takes ten times the memory of a partition.
+/// The maximum number of groups per request. A group takes ten times the memory of a partition.
 const GROUPS_MAX: usize = 50_000;
+
+pub(super) struct OffsetFetch;
 
 impl Handler for OffsetFetch {
     type Request = OffsetFetchRequest;
@@ -46,13 +45,13 @@ impl Handler for OffsetFetch {
         }
         let version = ctx.version();
         let mut groups = offset_fetch_groups(&request, version);
-        remove_repeats(&mut groups);
+        remove_duplicates(&mut groups);
         let mut promises = Vec::with_capacity(groups.len());
         let mut unknown = Vec::with_capacity(groups.len());
         for mut group in groups {
             let checked = ctx.check(Operation::Describe, Resource::Group(&group.group_id));
             unknown.push(match checked {
-                Ok(()) => take_refused(ctx, &mut group),
+                Ok(()) => take_rejected(ctx, &mut group),
                 Err(_) => Vec::new(),
             });
             let group_id = group.group_id.clone();
@@ -62,19 +61,20 @@ impl Handler for OffsetFetch {
                 Err(error) => Promise::completed(command.refuse(error)),
             });
         }
-        let names = ctx.image.clone();
+        let image = ctx.image.clone();
         group::gather_with(ctx, promises, move |ctx, responses| {
             let groups = responses.into_iter().zip(unknown).filter_map(|(response, unknown)| {
                 let Response::OffsetFetch(mut group) = response else { return None };
-                // Whoever asks for all topics is told of those that it may see; others were looked at before.
-                let sees = |topic: &str| ctx.may_see(Operation::Describe, Resource::Topic(topic));
-                group.topics.retain(|topic| sees(&topic.name));
+                // Filters a request for all topics by ACL; named topics were checked earlier.
+                let visible =
+                    |topic: &str| ctx.may_see(Operation::Describe, Resource::Topic(topic));
+                group.topics.retain(|topic| visible(&topic.name));
                 if group.error_code == 0 {
                     group.topics.extend(unknown);
                 }
                 if version >= BY_ID {
                     for topic in group.topics.iter_mut().filter(|t| t.topic_id.is_zero()) {
-                        topic.topic_id = names.topic(&topic.name).map_or(topic.topic_id, |t| t.id);
+                        topic.topic_id = image.topic(&topic.name).map_or(topic.topic_id, |t| t.id);
                     }
                 }
                 Some(group)
@@ -84,8 +84,8 @@ impl Handler for OffsetFetch {
     }
 }
 
-/// Keeps one request for each offset, and one for all offsets of a group. An offset has up to 4 KiB of metadata.
-fn remove_repeats(groups: &mut Vec<OffsetFetchRequestGroup>) {
+/// Removes repeated partitions and repeated all-topics requests: each offset has up to 4 KiB of metadata.
+fn remove_duplicates(groups: &mut Vec<OffsetFetchRequestGroup>) {
     let (mut whole, mut named) = (BTreeSet::new(), BTreeMap::<_, BTreeSet<i32>>::new());
     groups.retain_mut(|group| {
         let Some(topics) = &mut group.topics else { return whole.insert(group.group_id.clone()) };
@@ -98,9 +98,8 @@ fn remove_repeats(groups: &mut Vec<OffsetFetchRequestGroup>) {
     });
 }
 
-/// Resolves topic ids to names; takes unknown ids out of the request and answers them, and so what the
-/// client may not see.
-fn take_refused(
+/// Resolves topic ids, removes unknown ids and denied topics from the request, and returns their errors.
+fn take_rejected(
     ctx: &Context<'_>,
     group: &mut OffsetFetchRequestGroup,
 ) -> Vec<OffsetFetchResponseTopics> {
@@ -120,7 +119,7 @@ fn take_refused(
             unknown.push(OffsetFetchResponseTopics {
                 name: topic.name.clone(),
                 topic_id: topic.topic_id,
-                partitions: partitions.map(|&p| refused_partition(p, error)).collect(),
+                partitions: partitions.map(|&p| partition_error(p, error)).collect(),
                 ..OffsetFetchResponseTopics::default()
             });
         }
@@ -129,7 +128,7 @@ fn take_refused(
     unknown
 }
 
-fn refused_partition(partition_index: i32, error: ErrorCode) -> OffsetFetchResponsePartitions {
+fn partition_error(partition_index: i32, error: ErrorCode) -> OffsetFetchResponsePartitions {
     OffsetFetchResponsePartitions {
         partition_index,
         committed_offset: -1,

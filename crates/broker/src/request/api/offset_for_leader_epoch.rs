@@ -1,4 +1,4 @@
-//! OffsetForLeaderEpoch (KIP-101, 320): where a leader epoch ends in our log.
+//! OffsetForLeaderEpoch (KIP-101, 320): returns the end offset of a leader epoch in the local log.
 
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::LeaderEpoch;
@@ -12,7 +12,6 @@ use ottla_security::Resource;
 use super::{Handler, Operation, Reply, Rule};
 use crate::request::context::Context;
 
-/// The OffsetForLeaderEpoch API.
 pub(super) struct OffsetForLeaderEpoch;
 
 impl Handler for OffsetForLeaderEpoch {
@@ -25,7 +24,7 @@ impl Handler for OffsetForLeaderEpoch {
         request: OffsetForLeaderEpochRequest,
     ) -> Reply<OffsetForLeaderEpochResponse> {
         let topics = request.topics.into_iter().map(|topic| OffsetForLeaderTopicResult {
-            partitions: topic.partitions.iter().map(|p| answer(ctx, &topic.topic, p)).collect(),
+            partitions: topic.partitions.iter().map(|p| end_offset(ctx, &topic.topic, p)).collect(),
             topic: topic.topic,
             ..Default::default()
         });
@@ -33,24 +32,25 @@ impl Handler for OffsetForLeaderEpoch {
     }
 }
 
-fn answer(ctx: &Context<'_>, topic: &str, wanted: &OffsetForLeaderPartition) -> EpochEndOffset {
-    let believed =
-        (wanted.current_leader_epoch >= 0).then_some(LeaderEpoch(wanted.current_leader_epoch));
-    let may = ctx.may_see(Operation::ClusterAction, Resource::Cluster);
-    let checked = if may { Ok(()) } else { ctx.check(Operation::Describe, Resource::Topic(topic)) };
-    let found = checked.and_then(|()| ctx.partition(topic, wanted.partition));
+fn end_offset(ctx: &Context<'_>, topic: &str, query: &OffsetForLeaderPartition) -> EpochEndOffset {
+    let current_epoch =
+        (query.current_leader_epoch >= 0).then_some(LeaderEpoch(query.current_leader_epoch));
+    let is_broker = ctx.may_see(Operation::ClusterAction, Resource::Cluster);
+    let checked =
+        if is_broker { Ok(()) } else { ctx.check(Operation::Describe, Resource::Topic(topic)) };
+    let found = checked.and_then(|()| ctx.partition(topic, query.partition));
     let found = found.and_then(|partition| {
         partition
-            .end_of_epoch(believed, LeaderEpoch(wanted.leader_epoch))
+            .end_of_epoch(current_epoch, LeaderEpoch(query.leader_epoch))
             .map_err(|error| ErrorCode::from(&error))
     });
-    let mut answer = EpochEndOffset { partition: wanted.partition, ..EpochEndOffset::default() };
+    let mut response = EpochEndOffset { partition: query.partition, ..EpochEndOffset::default() };
     match found {
         Ok(((epoch, end), _)) => {
-            answer.leader_epoch = epoch.0;
-            answer.end_offset = end.0;
+            response.leader_epoch = epoch.0;
+            response.end_offset = end.0;
         }
-        Err(error) => answer.error_code = error.code(),
+        Err(error) => response.error_code = error.code(),
     }
-    answer
+    response
 }

@@ -1,5 +1,5 @@
-//! The bit sets of operations that answers list when a client asks for them (KIP-430): those that apply
-//! to the resource and that the client may do.
+//! The authorized operations bit sets (KIP-430): the operations that apply to a resource and that the client
+//! may perform.
 
 use ottla_security::Resource;
 
@@ -16,19 +16,19 @@ const TOPIC: &[Operation] =
 const CLUSTER: &[Operation] =
     &[Create, Alter, Describe, ClusterAction, DescribeConfigs, AlterConfigs, IdempotentWrite];
 
-/// What the client may do with a resource.
+/// The bit set of the operations that the client may perform on a resource.
 pub(super) fn of(ctx: &Context<'_>, resource: Resource<'_>) -> i32 {
     let all = match resource {
         Resource::Topic(_) => TOPIC,
         Resource::Group(_) => GROUP,
-        // Whoever may not describe the cluster is told of nothing, as by Kafka.
+        // As in Kafka, a client without Describe on the cluster gets the empty set.
         _ if !ctx.may_see(Describe, resource) => &[],
         _ => CLUSTER,
     };
     bits(all, |operation| ctx.may_see(operation, resource))
 }
 
-/// Bit `n` stands for the operation with the number `n`.
+/// Sets bit `n` for each allowed operation with code `n`.
 fn bits(all: &[Operation], is_allowed: impl Fn(Operation) -> bool) -> i32 {
     let allowed = all.iter().filter(|operation| is_allowed(**operation));
     allowed.fold(0, |bits, operation| bits | 1 << operation.code())
@@ -39,8 +39,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_cluster_set_is_what_kafka_answers() {
-        assert_eq!(bits(CLUSTER, |_| true), 8096); // Observed: DescribeCluster with all operations.
+    fn the_cluster_bit_set_matches_kafka() {
+        assert_eq!(bits(CLUSTER, |_| true), 8096); // Kafka's DescribeCluster with all allowed.
         assert_eq!(bits(CLUSTER, |operation| operation == Describe), 1 << 8);
     }
 }

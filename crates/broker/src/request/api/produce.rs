@@ -1,4 +1,4 @@
-//! Produce (KIP-98, 516, 890, 951): appends one batch to each partition named.
+//! Produce (KIP-98, 516, 890, 951): appends one batch to each partition of the request.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -26,42 +26,44 @@ use crate::log::append::{BatchValidator, Failure};
 use crate::request::burst::{Burst, Outcome, Ticket};
 use crate::request::context::Context;
 
-/// The Produce API.
-pub(super) struct Produce;
-
-/// The first version by topic id.
+/// The first version with topic ids.
 const BY_ID: i16 = 13;
 
 const SEVERAL_PRODUCERS: &str = "the request has transactional batches of several producer ids or \
                                  epochs: send each producer's batches in a request of their own";
 
+/// The client id with which Kafka lets a client write to internal topics.
+const ADMIN_CLIENT: &str = "__admin_client";
+
+pub(super) struct Produce;
+
 impl Handler for Produce {
     type Request = ProduceRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 3..=13; // v12 adds partitions to transactions.
-    // And Write on the transactional id, if there is one.
+    // A transactional request also needs Write on its transactional id.
     const RULE: Rule = Rule::EachTopic(Operation::Write);
 
     fn handle(ctx: &Context<'_>, request: ProduceRequest) -> Reply<ProduceResponse> {
         if !(-1..=1).contains(&request.acks) {
-            return refuse_all(request, ErrorCode::InvalidRequiredAcks);
+            return reject_all(request, ErrorCode::InvalidRequiredAcks);
         }
         let transactional = match produce_txn::transactional(&request) {
             Ok(transactional) => transactional,
-            Err(error) => return refuse_all(request, error),
+            Err(error) => return reject_all(request, error),
         };
         let id = request.transactional_id.as_deref().unwrap_or_default();
         if transactional.is_some()
             && let Err(error) = ctx.check(Operation::Write, Resource::TransactionalId(id))
         {
-            return refuse_all(request, error);
+            return reject_all(request, error);
         }
         let acks = request.acks;
-        // A request that decides whether the next ones may start goes by itself, after those that came before: a
-        // verification holds them, a refusal with acks=0 closes the connection, a quota on time pauses it.
+        // A request that can block later ones flushes the burst and runs alone: a verification holds them
+        // back, a rejection with acks=0 closes the connection, and a request quota pauses it.
         let mut burst = ctx.burst;
-        let goes_alone =
+        let runs_alone =
             || transactional.is_some() || acks == 0 || ctx.quotas.is_set(Quota::Request);
-        if let Some(burst) = burst.take_if(|_| goes_alone()) {
+        if let Some(burst) = burst.take_if(|_| runs_alone()) {
             burst.lock().append(ctx.logs, ctx.now);
         }
         let step = match (transactional, burst) {
@@ -76,27 +78,27 @@ impl Handler for Produce {
             },
         };
         let mut wait = Appending { acks, step };
-        // Whoever waits for an acknowledgement is parked without a look: it is rarely there already.
-        match wait.step.answer_now(ctx) {
+        // A request that needs an acknowledgement is parked without a check: it is rarely ready this early.
+        match wait.step.try_respond(ctx) {
             Some(response) => wait.reply(response),
             None => Reply::wait(wait),
         }
     }
 }
 
-/// A request on its way.
+/// A Produce request in progress.
 struct Appending {
     acks: i16,
     step: Step,
 }
 
 enum Step {
-    /// The transaction is being verified: nothing is appended yet.
+    /// The transaction is being verified; nothing is appended yet.
     Verifying(Box<Verifying>),
-    /// The next poll appends its batches, with those of the requests that arrived with it.
+    /// The next poll appends the batches, together with those of the other requests of the burst.
     InBurst(InBurst),
-    /// Everything that was not refused is appended.
-    Acknowledging(Acknowledge),
+    /// All accepted batches are appended and wait for their acknowledgement.
+    Acknowledging(AckWait),
 }
 
 struct Verifying {
@@ -108,75 +110,76 @@ struct Verifying {
 struct InBurst {
     request: ProduceRequest,
     burst: Arc<Mutex<Burst>>,
-    /// In the order of the request.
-    parts: Vec<Part>,
+    /// The state of each partition, in request order.
+    parts: Vec<Stage>,
 }
 
 impl InBurst {
     fn new(ctx: &Context<'_>, request: ProduceRequest, burst: &Arc<Mutex<Burst>>) -> Self {
         let topics = request.topic_data.iter().enumerate();
-        let places =
-            topics.flat_map(|(position, topic)| places(topic, position, request.acks == -1));
+        let entries =
+            topics.flat_map(|(position, topic)| entries(topic, position, request.acks == -1));
         let validator = &mut BatchValidator::default();
-        let parts = places
-            .map(|place| place.append(ctx, validator, Ok(None), Some(&mut burst.lock())))
+        let parts = entries
+            .map(|entry| entry.append(ctx, validator, Ok(None), Some(&mut burst.lock())))
             .collect();
         Self { request, burst: Arc::clone(burst), parts }
     }
 
-    /// Appends the burst, unless a request before this one has.
+    /// Appends the burst, unless an earlier request already did.
     fn append(&mut self, ctx: &Context<'_>) -> Step {
         let mut burst = self.burst.lock();
         burst.append(ctx.logs, ctx.now);
         let mut parts = self.parts.drain(..);
         Step::acknowledging(ctx, &self.request, |_| match parts.next()? {
-            Part::InBurst(partition, ticket) => Some(Part::Done(partition, burst.take(ticket)?)),
-            ended => Some(ended),
+            Stage::InBurst(partition, ticket) => Some(Stage::Done(partition, burst.take(ticket)?)),
+            finished => Some(finished),
         })
     }
 }
 
 impl Step {
-    /// Appends every part of a request.
+    /// Appends the batch of every partition in the request.
     fn append(ctx: &Context<'_>, request: ProduceRequest, mut guards: Guards) -> Self {
         let validator = &mut BatchValidator::default();
-        Self::acknowledging(ctx, &request, |place| {
-            Some(place.append(ctx, validator, guards.take(place.at), None))
+        Self::acknowledging(ctx, &request, |entry| {
+            Some(entry.append(ctx, validator, guards.take(entry.at), None))
         })
     }
 
-    /// Makes the answer of what became of each part.
+    /// Builds the response from each partition's state, and collects the appends that must still wait.
     fn acknowledging(
         ctx: &Context<'_>,
         request: &ProduceRequest,
-        mut part: impl FnMut(&Place<'_>) -> Option<Part>,
+        mut part: impl FnMut(&Entry<'_>) -> Option<Stage>,
     ) -> Self {
-        let all = request.acks == -1;
-        let mut parts = Parts::default();
+        let acks_all = request.acks == -1;
+        let mut parts = Results::default();
         let mut responses = Vec::with_capacity(request.topic_data.len());
         for topic in &request.topic_data {
-            let places = places(topic, responses.len(), all);
+            let entries = entries(topic, responses.len(), acks_all);
             let partition_responses =
-                places.map(|place| parts.answer(ctx, &place, part(&place))).collect();
+                entries.map(|entry| parts.record(ctx, &entry, part(&entry))).collect();
             responses.push(TopicProduceResponse {
-                // A copy: waiting for the followers must not keep the frame, whose budget their fetches may need.
+                // Copied, so that waiting does not pin the frame: follower fetches may need its memory
+                // budget.
                 name: ByteString::from(&*topic.name),
                 topic_id: topic.topic_id,
                 partition_responses,
                 ..TopicProduceResponse::default()
             });
         }
-        Self::Acknowledging(Acknowledge {
+        Self::Acknowledging(AckWait {
             response: ProduceResponse { responses, ..ProduceResponse::default() },
-            all,
+            acks_all,
             failed: parts.failed,
             waits: if request.acks == 0 { Vec::new() } else { parts.waits },
             deadline: ctx.deadline(request.timeout_ms),
         })
     }
 
-    /// The answer, if it does not have to be waited for.
-    fn answer_now(&mut self, ctx: &Context<'_>) -> Option<ProduceResponse> {
+    /// The response, if it is ready without waiting.
+    fn try_respond(&mut self, ctx: &Context<'_>) -> Option<ProduceResponse> {
         match self {
             Self::Acknowledging(acknowledge) if acknowledge.waits.is_empty() => {
                 Some(with_leaders(ctx, std::mem::take(&mut acknowledge.response)))
@@ -188,10 +191,10 @@ impl Step {
 
     fn poll(&mut self, ctx: &Context<'_>, expired: bool) -> Option<ProduceResponse> {
         if let Self::Verifying(verifying) = self {
-            let verdict = verifying.verification.poll(ctx)?;
+            let results = verifying.verification.poll(ctx)?;
             let request = std::mem::take(&mut verifying.request);
             let mut guards = std::mem::take(&mut verifying.guards);
-            guards.judge(verdict);
+            guards.apply(results);
             *self = Self::append(ctx, request, guards);
         }
         if let Self::InBurst(in_burst) = self {
@@ -232,7 +235,7 @@ impl Wait<ProduceResponse> for Appending {
     }
 }
 
-fn refuse_all(request: ProduceRequest, error: ErrorCode) -> Reply<ProduceResponse> {
+fn reject_all(request: ProduceRequest, error: ErrorCode) -> Reply<ProduceResponse> {
     if request.acks == 0 {
         return Reply::Close(format!("rejected a batch sent with acks=0: {error}"));
     }
@@ -240,12 +243,12 @@ fn refuse_all(request: ProduceRequest, error: ErrorCode) -> Reply<ProduceRespons
         ErrorCode::InvalidProducerIdMapping => Some(SEVERAL_PRODUCERS),
         _ => None,
     };
-    let refuse = |part: &PartitionProduceData| PartitionProduceResponse {
+    let reject = |part: &PartitionProduceData| PartitionProduceResponse {
         error_message: message.map(ByteString::from_static),
-        ..refused(part.index, error)
+        ..partition_error(part.index, error)
     };
     let responses = request.topic_data.into_iter().map(|topic| TopicProduceResponse {
-        partition_responses: topic.partition_data.iter().map(refuse).collect(),
+        partition_responses: topic.partition_data.iter().map(reject).collect(),
         name: topic.name,
         topic_id: topic.topic_id,
         ..TopicProduceResponse::default()
@@ -253,7 +256,7 @@ fn refuse_all(request: ProduceRequest, error: ErrorCode) -> Reply<ProduceRespons
     Reply::Now(ProduceResponse { responses: responses.collect(), ..ProduceResponse::default() })
 }
 
-pub(super) fn refused(index: i32, error: ErrorCode) -> PartitionProduceResponse {
+pub(super) fn partition_error(index: i32, error: ErrorCode) -> PartitionProduceResponse {
     PartitionProduceResponse {
         index,
         error_code: error.code(),
@@ -262,119 +265,125 @@ pub(super) fn refused(index: i32, error: ErrorCode) -> PartitionProduceResponse 
     }
 }
 
-/// An append whose acknowledgement waits until everything below `end` is committed (`acks=all`), or
-/// taken by this broker.
+/// An append that waits until everything below `end` is committed (`acks=all`) or stored by the leader
+/// (`acks=1`).
 struct Pending {
     partition: Arc<Partition>,
-    /// In which leader epoch it was appended: in another one it may be gone.
+    /// The leader epoch of the append; in a later epoch the batch may have been truncated.
     epoch: LeaderEpoch,
     end: Offset,
-    /// Topic and partition position in the response.
+    /// The topic and partition positions in the response.
     at: (usize, usize),
 }
 
-/// What became of the parts of a request.
+/// The accumulated results of a request's partitions.
 #[derive(Default)]
-struct Parts {
+struct Results {
     failed: bool,
     waits: Vec<Pending>,
 }
 
-/// How far a partition's part of a request has come.
-enum Part {
-    /// There is no such partition here for this client.
+/// The state of one partition's batch.
+enum Stage {
+    /// The partition is unknown or not local, or the client may not write to it.
     NotFound(ErrorCode),
-    /// Its transaction's coordinator does not know of it.
+    /// The transaction verification failed.
     Unverified(ErrorCode),
-    /// Its batch waits for the others of a burst.
+    /// The batch is queued in a burst.
     InBurst(Arc<Partition>, Ticket),
     Done(Arc<Partition>, Outcome),
 }
 
-/// A partition's part of a request.
-struct Place<'a> {
+/// One partition's entry in a request.
+struct Entry<'a> {
     topic: &'a TopicProduceData,
     data: &'a PartitionProduceData,
-    /// The producer waits for all replicas in sync (`acks=all`).
-    all: bool,
-    /// Its position in the request, and in the response.
+    /// Whether the producer waits for the whole ISR (`acks=all`).
+    acks_all: bool,
+    /// The topic and partition positions, in both the request and the response.
     at: (usize, usize),
 }
 
-impl Place<'_> {
-    /// Appends the batch, or adds it to `burst`. `guard` is what its verification led to, if it needed one.
+impl Entry<'_> {
+    /// Appends the batch, or adds it to `burst`. `guard` is the result of its verification, if it needed one.
     fn append(
         &self,
         ctx: &Context<'_>,
         validator: &mut BatchValidator,
         guard: Result<Option<VerificationGuard>, ErrorCode>,
         burst: Option<&mut Burst>,
-    ) -> Part {
+    ) -> Stage {
         let (partition, guard) = match (find(ctx, self.topic, self.data.index), guard) {
-            (Err(error), _) => return Part::NotFound(error),
-            (Ok(_), Err(error)) => return Part::Unverified(error),
+            (Err(error), _) => return Stage::NotFound(error),
+            (Ok(_), Err(error)) => return Stage::Unverified(error),
             (Ok(partition), Ok(guard)) => (partition, guard),
         };
-        if self.all
+        if self.acks_all
             && let Err(error) = partition.check_in_sync()
         {
-            return Part::Done(partition, Err(Arc::new(Failure::Refused(error))));
+            return Stage::Done(partition, Err(Arc::new(Failure::Refused(error))));
         }
         let records = self.data.records.as_ref().and_then(Records::as_bytes);
         if let (Some(burst), Some(records)) = (burst, records) {
             let ticket = burst.add(Arc::clone(&partition), records.clone(), ctx.version());
-            return Part::InBurst(partition, ticket);
+            return Stage::InBurst(partition, ticket);
         }
         let batch = (records.map_or(&[][..], |bytes| bytes), ctx.version(), guard);
         let outcome = ctx.logs.append_batch(validator, &partition, batch, ctx.now);
-        Part::Done(partition, outcome.map_err(Arc::new))
+        Stage::Done(partition, outcome.map_err(Arc::new))
     }
 }
 
-/// The parts of a request that go to the topic at this position.
-fn places(topic: &TopicProduceData, position: usize, all: bool) -> impl Iterator<Item = Place<'_>> {
+/// The partition entries of the topic at `position` in the request.
+fn entries(
+    topic: &TopicProduceData,
+    position: usize,
+    acks_all: bool,
+) -> impl Iterator<Item = Entry<'_>> {
     let partitions = topic.partition_data.iter().enumerate();
-    partitions.map(move |(i, data)| Place { topic, data, all, at: (position, i) })
+    partitions.map(move |(i, data)| Entry { topic, data, acks_all, at: (position, i) })
 }
 
-impl Parts {
-    fn answer(
+impl Results {
+    fn record(
         &mut self,
         ctx: &Context<'_>,
-        place: &Place<'_>,
-        part: Option<Part>,
+        entry: &Entry<'_>,
+        part: Option<Stage>,
     ) -> PartitionProduceResponse {
-        let &Place { topic, data, all, at } = place;
-        let answer = match part {
-            Some(Part::NotFound(error)) => refused(data.index, error),
-            Some(Part::Unverified(error)) => produce_txn::unverified(data.index, error),
-            Some(Part::Done(partition, Ok(outcome))) => {
-                if !(if all { outcome.committed } else { outcome.taken }) {
+        let &Entry { topic, data, acks_all, at } = entry;
+        let response = match part {
+            Some(Stage::NotFound(error)) => partition_error(data.index, error),
+            Some(Stage::Unverified(error)) => produce_txn::unverified(data.index, error),
+            Some(Stage::Done(partition, Ok(outcome))) => {
+                if !(if acks_all { outcome.committed } else { outcome.taken }) {
                     let end = outcome.appended.last_offset.plus(1);
                     self.waits.push(Pending { partition, epoch: outcome.epoch, end, at });
                 }
                 appended(data.index, &outcome)
             }
-            Some(Part::Done(partition, Err(failure))) => {
-                failure.answer(ctx, &partition, data.index)
+            Some(Stage::Done(partition, Err(failure))) => {
+                failure.to_response(ctx, &partition, data.index)
             }
-            // A defect: a burst has an outcome for every ticket.
-            Some(Part::InBurst(..)) | None => refused(data.index, ErrorCode::UnknownServerError),
+            // An internal error: a burst has an outcome for every ticket.
+            Some(Stage::InBurst(..)) | None => {
+                partition_error(data.index, ErrorCode::UnknownServerError)
+            }
         };
-        if answer.error_code != 0 {
+        if response.error_code != 0 {
             self.failed = true;
             ctx.metrics.failed_produce.add(1);
             ctx.record_partition_error(
                 &topic.name,
                 topic.topic_id,
-                (data.index, answer.error_code),
+                (data.index, response.error_code),
             );
         }
-        answer
+        response
     }
 }
 
-/// The partition that a part of the request goes to.
+/// Checks Write on the topic and finds the local replica of the partition.
 pub(super) fn find(
     ctx: &Context<'_>,
     topic: &TopicProduceData,
@@ -394,9 +403,6 @@ pub(super) fn find(
     ctx.partitions.find(found, index)
 }
 
-/// The client id with which Kafka lets a client write to internal topics.
-const ADMIN_CLIENT: &str = "__admin_client";
-
 fn appended(index: i32, outcome: &AppendOutcome) -> PartitionProduceResponse {
     let appended = &outcome.appended;
     PartitionProduceResponse {
@@ -409,7 +415,7 @@ fn appended(index: i32, outcome: &AppendOutcome) -> PartitionProduceResponse {
 }
 
 impl Failure {
-    fn answer(
+    fn to_response(
         &self,
         ctx: &Context<'_>,
         partition: &Partition,
@@ -427,40 +433,40 @@ impl Failure {
                     log_start_offset: if error.reports_log_start() { log_start() } else { -1 },
                     record_errors: errors.collect(),
                     error_message: error.message().map(ByteString::from),
-                    ..refused(index, error.code())
+                    ..partition_error(index, error.code())
                 }
             }
             Self::Refused(error) => {
                 ctx.health.on_partition_error(partition, error, ctx.now);
                 let code = ErrorCode::from(error);
-                let mut answer = refused(index, code);
+                let mut response = partition_error(index, code);
                 match error {
                     PartitionError::Append(_) | PartitionError::NotEnoughReplicas { .. } => {
-                        answer.log_start_offset = log_start();
+                        response.log_start_offset = log_start();
                     }
                     error if error.is_ours() => {
-                        answer.error_message = Some(error.to_string().into());
+                        response.error_message = Some(error.to_string().into());
                     }
                     _ => {}
                 }
-                answer
+                response
             }
         }
     }
 }
 
-/// Names the leaders of what this broker does not lead, and their addresses (KIP-951).
+/// Adds the current leaders and their endpoints for NOT_LEADER_OR_FOLLOWER errors (KIP-951).
 fn with_leaders(ctx: &Context<'_>, mut response: ProduceResponse) -> ProduceResponse {
     if ctx.version() < 10 {
         return response;
     }
     let mut leaders = BTreeSet::new();
     for topic in &mut response.responses {
-        for answer in &mut topic.partition_responses {
-            if answer.error_code == ErrorCode::NotLeaderOrFollower.code() {
+        for partition in &mut topic.partition_responses {
+            if partition.error_code == ErrorCode::NotLeaderOrFollower.code() {
                 let (leader_id, leader_epoch) =
-                    ctx.leader_of((topic.topic_id, &topic.name), answer.index);
-                answer.current_leader =
+                    ctx.leader_of((topic.topic_id, &topic.name), partition.index);
+                partition.current_leader =
                     LeaderIdAndEpoch { leader_id, leader_epoch, ..LeaderIdAndEpoch::default() };
                 leaders.insert(leader_id);
             }
@@ -481,22 +487,22 @@ fn with_leaders(ctx: &Context<'_>, mut response: ProduceResponse) -> ProduceResp
     response
 }
 
-struct Acknowledge {
+struct AckWait {
     response: ProduceResponse,
-    /// As in [`Place`].
-    all: bool,
-    /// A part was refused.
+    /// Whether the producer waits for the whole ISR (`acks=all`).
+    acks_all: bool,
+    /// Whether any partition's batch was rejected.
     failed: bool,
     waits: Vec<Pending>,
     deadline: Monotonic,
 }
 
-impl Acknowledge {
+impl AckWait {
     fn poll(&mut self, ctx: &Context<'_>, expired: bool) -> Option<ProduceResponse> {
         let response = &mut self.response;
         self.waits.retain(|wait| {
             wait.partition.on_commit(ctx.waiter);
-            let done = match self.all {
+            let done = match self.acks_all {
                 true => {
                     let offsets = wait.partition.offsets(Some(wait.epoch));
                     offsets.map(|offsets| offsets.high_watermark >= wait.end)
@@ -514,7 +520,7 @@ impl Acknowledge {
             let topic = response.responses.get_mut(topic);
             let slot = topic.and_then(|topic| topic.partition_responses.get_mut(position));
             if let Some(slot) = slot {
-                *slot = refused(slot.index, error);
+                *slot = partition_error(slot.index, error);
             }
             false
         });

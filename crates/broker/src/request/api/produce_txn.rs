@@ -1,5 +1,4 @@
-//! The part of Produce that is about transactions: which parts of a request have to be verified, and
-//! what became of it.
+//! Transaction verification for Produce (KIP-890): selects the batches to verify and holds the results.
 
 use std::collections::BTreeMap;
 
@@ -12,46 +11,46 @@ use ottla_protocol::messages::produce_response::PartitionProduceResponse;
 use ottla_protocol::records::{BatchHeader, batches};
 use ottla_storage::VerificationGuard;
 
-use super::produce::{find, refused};
-use super::verify::{Support, Verdict, Verification, Writer};
+use super::produce::{find, partition_error};
+use super::verify::{Support, Verification, VerificationResults, Writer};
 use crate::request::context::Context;
 
 /// The first version with TRANSACTION_ABORTABLE.
 const ABORTABLE_FROM: i16 = 11;
-/// The first version that adds partitions to transactions by itself.
+/// The first version that adds partitions to the transaction implicitly.
 const IMPLICIT_FROM: i16 = 12;
 
-/// A part's position in the request.
-type Place = (usize, usize);
+/// The topic and partition positions of a batch in the request.
+type Position = (usize, usize);
 
-/// Guards, by the place of the part they are for, and errors instead of guards.
+/// The verification guard or error of each batch.
 #[derive(Default)]
 pub(super) struct Guards {
-    by_place: BTreeMap<Place, Result<VerificationGuard, ErrorCode>>,
-    /// The places whose verification is under way, in its order.
-    verifying: Vec<Place>,
+    by_position: BTreeMap<Position, Result<VerificationGuard, ErrorCode>>,
+    /// The batches that are being verified, in the order of the verification's results.
+    verifying: Vec<Position>,
 }
 
 impl Guards {
-    /// What the part at a place has to come with.
-    pub(super) fn take(&mut self, place: Place) -> Result<Option<VerificationGuard>, ErrorCode> {
-        self.by_place.remove(&place).transpose()
+    /// Takes a batch's guard or error; `None` if it needed no verification.
+    pub(super) fn take(&mut self, at: Position) -> Result<Option<VerificationGuard>, ErrorCode> {
+        self.by_position.remove(&at).transpose()
     }
 
-    /// Takes in the verdict of the verification that [`begin`] began.
-    pub(super) fn judge(&mut self, verdict: Verdict) {
-        let places = std::mem::take(&mut self.verifying);
-        for (place, (guarded, result)) in places.into_iter().zip(verdict) {
-            self.by_place.insert(place, result.map(|()| guarded.guard));
+    /// Stores the results of the verification that [`begin`] started.
+    pub(super) fn apply(&mut self, results: VerificationResults) {
+        let positions = std::mem::take(&mut self.verifying);
+        for (at, (guarded, result)) in positions.into_iter().zip(results) {
+            self.by_position.insert(at, result.map(|()| guarded.guard));
         }
     }
 }
 
-/// Whose transactional batches a request has, if any.
+/// The producer id and epoch of the request's transactional batches, if it has any.
 ///
 /// # Errors
-/// TRANSACTIONAL_ID_AUTHORIZATION_FAILED without a transactional id, INVALID_PRODUCER_ID_MAPPING with
-/// batches of several producers: the whole request is refused.
+/// TRANSACTIONAL_ID_AUTHORIZATION_FAILED without a transactional id, and INVALID_PRODUCER_ID_MAPPING for
+/// batches of several producers. Both reject the whole request.
 pub(super) fn transactional(
     request: &ProduceRequest,
 ) -> Result<Option<(ProducerId, ProducerEpoch)>, ErrorCode> {
@@ -69,14 +68,14 @@ pub(super) fn transactional(
     Ok(found)
 }
 
-/// The header of the part's first batch, if that is transactional.
+/// The header of the partition's first batch, if that batch is transactional.
 fn transactional_header(data: &PartitionProduceData) -> Option<BatchHeader> {
     let bytes = data.records.as_ref()?.as_bytes()?;
     let batch = batches(bytes).next()?.ok()?;
     Some(*batch.header()).filter(BatchHeader::is_transactional)
 }
 
-/// Begins the verification of those parts that need one.
+/// Starts verifying the batches that need it.
 pub(super) fn begin(
     ctx: &Context<'_>,
     request: &ProduceRequest,
@@ -93,31 +92,32 @@ pub(super) fn begin(
         },
     };
     let mut guards = Guards::default();
-    let mut wanted = Vec::new();
+    let mut to_verify = Vec::new();
     for (i, topic) in request.topic_data.iter().enumerate() {
         for (j, data) in topic.partition_data.iter().enumerate() {
             let Some(header) = transactional_header(data).filter(BatchHeader::has_producer_id)
             else {
                 continue;
             };
-            // What is wrong with the partition is said when the part is appended.
+            // The append reports partition errors later.
             let Ok(partition) = find(ctx, topic, data.index) else { continue };
             match writer.guard(ctx, &partition, header.base_sequence) {
                 Ok(None) => {}
                 Ok(Some(guarded)) => {
-                    wanted.push(guarded);
+                    to_verify.push(guarded);
                     guards.verifying.push((i, j));
                 }
-                Err(error) => drop(guards.by_place.insert((i, j), Err(error))),
+                Err(error) => drop(guards.by_position.insert((i, j), Err(error))),
             }
         }
     }
-    let verification = (!wanted.is_empty()).then(|| Verification::begin(ctx, writer, wanted, true));
+    let verification =
+        (!to_verify.is_empty()).then(|| Verification::begin(ctx, writer, to_verify, true));
     (guards, verification)
 }
 
-/// The answer for a part that is not verified. Old clients take some of the coordinator's errors for
-/// final: they are told NOT_ENOUGH_REPLICAS, upon which they only try again.
+/// The response for a batch that failed verification. Old clients treat some coordinator errors as fatal, so
+/// those become the retriable NOT_ENOUGH_REPLICAS.
 pub(super) fn unverified(index: i32, error: ErrorCode) -> PartitionProduceResponse {
     let (error, message) = match error {
         ErrorCode::InvalidTxnState => {
@@ -135,6 +135,6 @@ pub(super) fn unverified(index: i32, error: ErrorCode) -> PartitionProduceRespon
     };
     PartitionProduceResponse {
         error_message: message.map(ByteString::from),
-        ..refused(index, error)
+        ..partition_error(index, error)
     }
 }

@@ -1,4 +1,4 @@
-//! PushTelemetry (KIP-714): a client's metrics.
+//! PushTelemetry (KIP-714): receives a client's metrics.
 
 use ottla_config::keys;
 use ottla_protocol::messages::{PushTelemetryRequest, PushTelemetryResponse};
@@ -7,7 +7,6 @@ use super::{Handler, Reply, Rule};
 use crate::clients::telemetry::Push;
 use crate::request::context::Context;
 
-/// The PushTelemetry API.
 pub(super) struct PushTelemetry;
 
 impl Handler for PushTelemetry {

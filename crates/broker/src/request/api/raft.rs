@@ -1,4 +1,4 @@
-//! What the APIs of the metadata quorum share.
+//! Helpers of the metadata quorum's APIs.
 
 use std::sync::Arc;
 
@@ -12,26 +12,26 @@ use super::{Reply, Wait, forward};
 use crate::quorum::QuorumLeader;
 use crate::request::context::Context;
 
-/// The one topic that has a quorum.
+/// The name of the metadata log's topic.
 pub(super) const METADATA_TOPIC: &str = "__cluster_metadata";
 
-/// Whether a request means this cluster; one that names none is taken.
+/// Whether a request's cluster id is absent or matches this cluster.
 pub(super) fn is_this_cluster(ctx: &Context<'_>, cluster_id: Option<&ByteString>) -> bool {
     cluster_id.is_none_or(|id| **id == *ctx.cache.cluster_id())
 }
 
-/// The leader, as nodes on the listener of the request reach it.
+/// The quorum leader, with its endpoint on the request's listener.
 pub(super) fn leader(ctx: &Context<'_>) -> QuorumLeader {
     ctx.quorum.leader(&ctx.connection.listener.name)
 }
 
-/// The code of what the quorum thinks of a leader's message.
+/// Converts the quorum's result for a leader's request to an error code; `None` is a timeout.
 pub(super) fn checked(checked: Option<Result<(), Refusal>>) -> ErrorCode {
     let checked = checked.map(|checked| checked.err().map_or(ErrorCode::None, ErrorCode::from));
     checked.unwrap_or(ErrorCode::RequestTimedOut)
 }
 
-/// Waits for what the quorum says, and makes the response of it; `None`: it said nothing in time.
+/// Waits for the quorum's result and passes it to `finish`, or `None` after a timeout.
 pub(super) fn when_decided<T, R, F>(
     ctx: &Context<'_>,
     promise: Arc<Promise<T>>,
@@ -61,8 +61,8 @@ where
     F: Fn(&Context<'_>, Option<T>) -> R + Send,
 {
     fn poll(&mut self, ctx: &Context<'_>, expired: bool) -> Option<R> {
-        let said = self.promise.take(ctx.waiter);
-        (said.is_some() || expired).then(|| (self.finish)(ctx, said))
+        let result = self.promise.take(ctx.waiter);
+        (result.is_some() || expired).then(|| (self.finish)(ctx, result))
     }
 
     fn deadline(&self) -> Monotonic {

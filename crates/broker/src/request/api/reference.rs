@@ -1,4 +1,4 @@
-//! `docs/reference/apis.md`, made from the table.
+//! Generates `docs/reference/apis.md` from the API table.
 
 use std::fmt::Write;
 
@@ -19,7 +19,7 @@ Generated from `crates/broker/src/api/mod.rs` by `make docs`; do not edit.
 | ---: | --- | --- | --- | --- | --- | ---: |
 ";
 
-/// The whole page.
+/// Returns the API reference page as Markdown.
 #[must_use]
 pub fn reference_markdown() -> String {
     let mut page = HEAD.to_owned();
@@ -74,12 +74,12 @@ mod tests {
 
     #[test]
     #[allow(clippy::disallowed_methods, reason = "a test that compares and rewrites a page")]
-    fn the_reference_page_is_what_the_table_says() {
-        let made = reference_markdown();
+    fn the_reference_page_matches_the_table() {
+        let generated = reference_markdown();
         if std::env::var_os("OTTLA_BLESS").is_some() {
-            std::fs::write(PAGE, &made).unwrap();
+            std::fs::write(PAGE, &generated).unwrap();
         }
         let committed = std::fs::read_to_string(PAGE).unwrap_or_default();
-        assert!(committed == made, "run OTTLA_BLESS=1 cargo test -p ottla-broker");
+        assert!(committed == generated, "run OTTLA_BLESS=1 cargo test -p ottla-broker");
     }
 }

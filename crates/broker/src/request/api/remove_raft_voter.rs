@@ -1,4 +1,4 @@
-//! RemoveRaftVoter (KIP-853): a controller votes no longer, and goes on following the metadata log.
+//! RemoveRaftVoter (KIP-853): removes a controller from the voter set; it continues as an observer.
 
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::BrokerId;
@@ -10,7 +10,6 @@ use crate::observability::audit::CONTROLLER;
 use crate::quorum::Until;
 use crate::request::context::Context;
 
-/// The RemoveRaftVoter API.
 pub(super) struct RemoveRaftVoter;
 
 impl Handler for RemoveRaftVoter {
@@ -25,30 +24,30 @@ impl Handler for RemoveRaftVoter {
         let (id, directory_id) = (BrokerId(request.voter_id), request.voter_directory_id);
         if !raft::is_this_cluster(ctx, request.cluster_id.as_ref()) {
             let message = "the request's cluster id does not match this cluster".to_owned();
-            return Reply::Now(answer(ErrorCode::InconsistentClusterId, message));
+            return Reply::Now(error_response(ErrorCode::InconsistentClusterId, message));
         }
         let change = VoterChange::Remove(ReplicaKey { id, directory_id });
         let promise = ctx.quorum.change_voters(change, Until::Committed);
-        raft::when_decided(ctx, promise, move |ctx, said| match said {
+        raft::when_decided(ctx, promise, move |ctx, result| match result {
             Some(Ok(_)) => {
                 ctx.audit_context()
                     .tell((CONTROLLER, &id.to_string()), format_args!("voter {id} removed"));
                 RemoveRaftVoterResponse::default()
             }
-            // The code of Kafka for the only voter, too.
+            // Kafka also returns this error for an attempt to remove the only voter.
             Some(Err(error @ ErrorCode::VoterNotFound)) => {
                 let which = format!("node {id} with directory {directory_id}");
-                answer(error, format!("{which} is not a voter, or is the only voter"))
+                error_response(error, format!("{which} is not a voter, or is the only voter"))
             }
-            said => {
-                let error = said.and_then(Result::err).unwrap_or(ErrorCode::RequestTimedOut);
-                answer(error, format!("failed to remove voter {id}: {error}"))
+            result => {
+                let error = result.and_then(Result::err).unwrap_or(ErrorCode::RequestTimedOut);
+                error_response(error, format!("failed to remove voter {id}: {error}"))
             }
         })
     }
 }
 
-fn answer(error: ErrorCode, message: String) -> RemoveRaftVoterResponse {
+fn error_response(error: ErrorCode, message: String) -> RemoveRaftVoterResponse {
     RemoveRaftVoterResponse {
         error_code: error.code(),
         error_message: Some(message.into()),

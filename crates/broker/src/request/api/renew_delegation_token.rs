@@ -1,4 +1,4 @@
-//! RenewDelegationToken (KIP-48): lets a token live longer. Its owner and its renewers may.
+//! RenewDelegationToken (KIP-48): lets a token's owner or renewers extend its lifetime.
 
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::{RenewDelegationTokenRequest, RenewDelegationTokenResponse};
@@ -6,7 +6,6 @@ use ottla_protocol::messages::{RenewDelegationTokenRequest, RenewDelegationToken
 use super::{Handler, Reply, Rule, delegation_token, forward};
 use crate::request::context::Context;
 
-/// The RenewDelegationToken API.
 pub(super) struct RenewDelegationToken;
 
 impl Handler for RenewDelegationToken {

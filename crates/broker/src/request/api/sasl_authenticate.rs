@@ -1,4 +1,4 @@
-//! SaslAuthenticate (KIP-152) on a listener without SASL, where it is out of place.
+//! SaslAuthenticate (KIP-152) on a listener without SASL: fails with ILLEGAL_SASL_STATE.
 
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::{SaslAuthenticateRequest, SaslAuthenticateResponse};
@@ -6,7 +6,6 @@ use ottla_protocol::messages::{SaslAuthenticateRequest, SaslAuthenticateResponse
 use super::{Handler, Reply, Rule};
 use crate::request::context::Context;
 
-/// The SaslAuthenticate API.
 pub(super) struct SaslAuthenticate;
 
 impl Handler for SaslAuthenticate {

@@ -1,4 +1,4 @@
-//! SaslHandshake (KIP-43) on a listener without SASL, where it is out of place.
+//! SaslHandshake (KIP-43) on a listener without SASL: fails with ILLEGAL_SASL_STATE.
 
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::{SaslHandshakeRequest, SaslHandshakeResponse};
@@ -6,7 +6,6 @@ use ottla_protocol::messages::{SaslHandshakeRequest, SaslHandshakeResponse};
 use super::{Handler, Reply, Rule};
 use crate::request::context::Context;
 
-/// The SaslHandshake API.
 pub(super) struct SaslHandshake;
 
 impl Handler for SaslHandshake {

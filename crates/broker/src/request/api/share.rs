@@ -1,4 +1,4 @@
-//! What ShareFetch and ShareAcknowledge share: who asks, and what becomes of acknowledgements.
+//! Helpers of ShareFetch and ShareAcknowledge: member validation and acknowledgement handling.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,26 +13,26 @@ use super::Operation;
 use crate::request::context::Context;
 use crate::share::{Member, settings};
 
-/// The type of an acknowledgement that asks for more time.
+/// The acknowledgement type that renews a record's acquisition lock.
 const RENEW: i8 = 4;
 
-/// A partition in the requests of members.
-pub(super) type Place = (Uuid, i32);
+/// A topic id and a partition index.
+pub(super) type PartitionId = (Uuid, i32);
 
-/// What becomes of the acknowledgements for partitions.
+/// The results of a request's acknowledgements, by partition.
 #[derive(Default)]
-pub(super) struct Acknowledged(BTreeMap<Place, Outcome>);
+pub(super) struct Acknowledgements(BTreeMap<PartitionId, Outcome>);
 
 enum Outcome {
     Known(ErrorCode),
-    /// It is being stored.
-    Stored(Arc<Promise<ErrorCode>>),
+    /// The share coordinator is still persisting the change.
+    Persisting(Arc<Promise<ErrorCode>>),
 }
 
-/// The member that a request comes from.
+/// Identifies the member that sent a request.
 ///
 /// # Errors
-/// INVALID_REQUEST, GROUP_AUTHORIZATION_FAILED.
+/// INVALID_REQUEST for a missing group or member id; GROUP_AUTHORIZATION_FAILED without Read on the group.
 pub(super) fn member(
     ctx: &Context<'_>,
     group: Option<&ByteString>,
@@ -48,40 +48,41 @@ pub(super) fn member(
     Ok(member)
 }
 
-impl Acknowledged {
-    /// Applies what a member says of records in one partition.
+impl Acknowledgements {
+    /// Applies a member's acknowledgements for one partition.
     pub(super) fn apply(
         &mut self,
         ctx: &Context<'_>,
         member: &Member,
-        place: Place,
-        (said, may_renew): (&[Acknowledge], bool),
+        id: PartitionId,
+        batches: &[Acknowledge],
+        may_renew: bool,
     ) {
-        let done = acknowledge(ctx, member, place, said, may_renew);
+        let done = acknowledge(ctx, member, id, batches, may_renew);
         if done.is_ok() {
-            for one in said {
-                // One type for all, or one for each.
-                let each = if one.types.len() == 1 {
-                    (one.last - one.first + 1).unsigned_abs()
+            for batch in batches {
+                // A batch has either one type for all its offsets or one type per offset.
+                let each = if batch.types.len() == 1 {
+                    (batch.last - batch.first + 1).unsigned_abs()
                 } else {
                     1
                 };
-                one.types.iter().for_each(|kind| ctx.metrics.count_acknowledged(*kind, each));
+                batch.types.iter().for_each(|kind| ctx.metrics.count_acknowledged(*kind, each));
             }
         }
         let outcome = match done {
             Ok(None) => Outcome::Known(ErrorCode::None),
-            Ok(Some(promise)) => Outcome::Stored(promise),
+            Ok(Some(promise)) => Outcome::Persisting(promise),
             Err(error) => Outcome::Known(error),
         };
-        self.0.insert(place, outcome);
+        self.0.insert(id, outcome);
     }
 
-    /// Whether all is known; if not, the request is looked at again when more is.
+    /// Whether all results are known. If not, the request's waiter is registered for the pending ones.
     pub(super) fn are_known(&mut self, ctx: &Context<'_>) -> bool {
         let mut are_known = true;
         for outcome in self.0.values_mut() {
-            if let Outcome::Stored(promise) = outcome {
+            if let Outcome::Persisting(promise) = outcome {
                 match promise.take(ctx.waiter) {
                     Some(error) => *outcome = Outcome::Known(error),
                     None => are_known = false,
@@ -91,21 +92,21 @@ impl Acknowledged {
         are_known
     }
 
-    /// Whether something is being stored.
+    /// Whether any change is still being persisted.
     pub(super) fn are_pending(&self) -> bool {
-        self.0.values().any(|outcome| matches!(outcome, Outcome::Stored(_)))
+        self.0.values().any(|outcome| matches!(outcome, Outcome::Persisting(_)))
     }
 
-    /// The error for a partition; `None`: nothing was said of it.
-    pub(super) fn error(&self, place: Place) -> Option<ErrorCode> {
-        self.0.get(&place).map(|outcome| match outcome {
+    /// A partition's result; `None` if the request acknowledged nothing in it.
+    pub(super) fn error(&self, id: PartitionId) -> Option<ErrorCode> {
+        self.0.get(&id).map(|outcome| match outcome {
             Outcome::Known(error) => *error,
-            Outcome::Stored(_) => ErrorCode::RequestTimedOut,
+            Outcome::Persisting(_) => ErrorCode::RequestTimedOut,
         })
     }
 
-    /// All partitions that something was said of.
-    pub(super) fn places(&self) -> impl Iterator<Item = Place> + '_ {
+    /// The partitions that have acknowledgements.
+    pub(super) fn partitions(&self) -> impl Iterator<Item = PartitionId> + '_ {
         self.0.keys().copied()
     }
 }
@@ -113,14 +114,14 @@ impl Acknowledged {
 fn acknowledge(
     ctx: &Context<'_>,
     member: &Member,
-    (topic_id, partition): Place,
-    said: &[Acknowledge],
+    (topic_id, partition): PartitionId,
+    batches: &[Acknowledge],
     may_renew: bool,
 ) -> Result<Option<Arc<Promise<ErrorCode>>>, ErrorCode> {
     let unknown = ErrorCode::UnknownTopicOrPartition;
     let topic = ctx.image.topic_by_id(topic_id).ok_or(unknown)?;
     ctx.check(Operation::Read, Resource::Topic(&topic.name))?;
-    if said.iter().any(|one| one.types.contains(&RENEW)) {
+    if batches.iter().any(|batch| batch.types.contains(&RENEW)) {
         if !may_renew {
             return Err(ErrorCode::InvalidRequest);
         }
@@ -131,6 +132,6 @@ fn acknowledge(
     ctx.partitions.find(topic, partition)?;
     let key = ShareKey { group: member.group.clone(), topic_id, partition };
     let shared = ctx.shares.get(&key).ok_or(unknown)?;
-    let change = shared.acknowledge(&member.id, said, ctx.now)?;
+    let change = shared.acknowledge(&member.id, batches, ctx.now)?;
     Ok(change.map(|change| ctx.shares.persist(&shared, change)))
 }

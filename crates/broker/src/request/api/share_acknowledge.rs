@@ -1,4 +1,4 @@
-//! ShareAcknowledge (KIP-932): what a member of a share group has done with records.
+//! ShareAcknowledge (KIP-932): acknowledges records that a share group member has acquired.
 
 use ottla_coordinator::Acknowledge;
 use ottla_protocol::ErrorCode;
@@ -8,12 +8,11 @@ use ottla_protocol::messages::share_acknowledge_response::{
 };
 use ottla_protocol::messages::{ShareAcknowledgeRequest, ShareAcknowledgeResponse};
 
-use super::share::{Acknowledged, member};
+use super::share::{Acknowledgements, member};
 use super::{Handler, Operation, Reply, Rule, Wait};
 use crate::request::context::Context;
 use crate::share::{FINAL, INITIAL, settings};
 
-/// The ShareAcknowledge API.
 pub(super) struct ShareAcknowledge;
 
 impl Handler for ShareAcknowledge {
@@ -38,12 +37,12 @@ impl Handler for ShareAcknowledge {
     }
 }
 
-struct Storing {
-    acknowledged: Acknowledged,
+struct PersistWait {
+    acknowledged: Acknowledgements,
     lock_ms: i32,
 }
 
-fn begin(ctx: &Context<'_>, request: ShareAcknowledgeRequest) -> Result<Storing, ErrorCode> {
+fn begin(ctx: &Context<'_>, request: ShareAcknowledgeRequest) -> Result<PersistWait, ErrorCode> {
     let member = member(ctx, request.group_id.as_ref(), request.member_id.as_ref())?;
     let sessions = ctx.shares.sessions();
     let ended = match request.share_session_epoch {
@@ -54,10 +53,10 @@ fn begin(ctx: &Context<'_>, request: ShareAcknowledgeRequest) -> Result<Storing,
             None
         }
     };
-    let mut acknowledged = Acknowledged::default();
+    let mut acknowledged = Acknowledgements::default();
     for topic in request.topics {
         for partition in topic.partitions {
-            let said: Vec<Acknowledge> = partition
+            let batches: Vec<Acknowledge> = partition
                 .acknowledgement_batches
                 .into_iter()
                 .map(|batch| Acknowledge {
@@ -66,24 +65,24 @@ fn begin(ctx: &Context<'_>, request: ShareAcknowledgeRequest) -> Result<Storing,
                     types: batch.acknowledge_types,
                 })
                 .collect();
-            let place = (topic.topic_id, partition.partition_index);
-            acknowledged.apply(ctx, &member, place, (&said, request.is_renew_ack));
+            let id = (topic.topic_id, partition.partition_index);
+            acknowledged.apply(ctx, &member, id, &batches, request.is_renew_ack);
         }
     }
     if let Some(session) = ended {
         ctx.shares.release_session(&member, &session.lock(), ctx.now);
     }
     let lock_ms = settings(ctx.cache, &member.group).share_record_lock_duration_ms;
-    Ok(Storing { acknowledged, lock_ms })
+    Ok(PersistWait { acknowledged, lock_ms })
 }
 
-impl Wait<ShareAcknowledgeResponse> for Storing {
+impl Wait<ShareAcknowledgeResponse> for PersistWait {
     fn poll(&mut self, ctx: &Context<'_>, _expired: bool) -> Option<ShareAcknowledgeResponse> {
         if !self.acknowledged.are_known(ctx) {
             return None;
         }
         let mut responses: Vec<ShareAcknowledgeTopicResponse> = Vec::new();
-        for (topic_id, partition_index) in self.acknowledged.places() {
+        for (topic_id, partition_index) in self.acknowledged.partitions() {
             let error = self.acknowledged.error((topic_id, partition_index));
             let data = PartitionData {
                 partition_index,
@@ -107,7 +106,7 @@ impl Wait<ShareAcknowledgeResponse> for Storing {
     }
 
     fn deadline(&self) -> Monotonic {
-        // The share coordinator answers in its own time.
+        // The share coordinator applies its own timeouts.
         Monotonic::NEVER
     }
 }

@@ -1,4 +1,4 @@
-//! ShareFetch (KIP-932): a member of a share group takes records, and says what it has done with others.
+//! ShareFetch (KIP-932): acquires records for a share group member, and acknowledges earlier ones.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,27 +13,30 @@ use ottla_protocol::messages::{ShareFetchRequest, ShareFetchResponse};
 use ottla_protocol::{ErrorCode, Records};
 use ottla_security::Resource;
 
-use super::share::{Acknowledged, Place, member};
+use super::share::{Acknowledgements, PartitionId, member};
 use super::{Handler, Operation, Reply, Rule, Wait};
 use crate::request::context::Context;
 use crate::share::{
     FINAL, INITIAL, Member, ShareSession, SharedPartition, Taken, Wanted, settings,
 };
 
-/// The ShareFetch API.
+/// The error while the share coordinator moves. Clients treat it as fatal, so they get an empty result
+/// instead, and their next request retries the coordinator.
+const COORDINATOR_MOVING: ErrorCode = ErrorCode::CoordinatorNotAvailable;
+
+/// The acquire mode that limits records exactly instead of acquiring whole batches.
+const RECORD_LIMIT: i8 = 1;
+
+/// A session with more partitions keeps only those that exist. The others get their error once.
+const UNCHECKED_PARTITIONS_MAX: usize = 1000;
+
 pub(super) struct ShareFetch;
 
-/// The share coordinator is about to move. Clients take this error for the end; they are told that there
-/// is nothing yet, and the next request asks the coordinator again.
-const COORDINATOR_AWAY: ErrorCode = ErrorCode::CoordinatorNotAvailable;
-
-/// Whether a client is told at once. A group that does not read the partition is told so in time.
+/// Whether an error completes the fetch immediately. The others, such as that of a partition that the group
+/// does not consume, wait for the deadline.
 fn is_urgent_error(error: ErrorCode) -> bool {
-    ![ErrorCode::UnknownServerError, COORDINATOR_AWAY].contains(&error)
+    ![ErrorCode::UnknownServerError, COORDINATOR_MOVING].contains(&error)
 }
-
-/// The acquire mode that counts records, not batches.
-const RECORD_LIMIT: i8 = 1;
 
 impl Handler for ShareFetch {
     type Request = ShareFetchRequest;
@@ -54,34 +57,31 @@ impl Handler for ShareFetch {
 }
 
 struct Target {
-    place: Place,
+    id: PartitionId,
     found: Result<Arc<SharedPartition>, ErrorCode>,
 }
 
-/// A larger session keeps only partitions that exist. The others get their error once.
-const UNCHECKED_PARTITIONS_MAX: usize = 1000;
-
-struct Fetching {
+struct ShareFetchWait {
     member: Member,
     targets: Vec<Target>,
-    acknowledged: Acknowledged,
+    acknowledged: Acknowledgements,
     acquire: Acquire,
     bytes_max: u32,
-    /// The first answer of a session names every partition.
-    names_all: bool,
+    /// Whether the response lists every partition, as a session's first response does.
+    is_initial: bool,
     settings: GroupConfig,
     deadline: Monotonic,
 }
 
-fn begin(ctx: &Context<'_>, request: ShareFetchRequest) -> Result<Fetching, ErrorCode> {
+fn begin(ctx: &Context<'_>, request: ShareFetchRequest) -> Result<ShareFetchWait, ErrorCode> {
     let member = member(ctx, request.group_id.as_ref(), request.member_id.as_ref())?;
     let epoch = request.share_session_epoch;
-    let says = |p: &ottla_protocol::messages::share_fetch_request::FetchPartition| {
+    let has_acks = |p: &ottla_protocol::messages::share_fetch_request::FetchPartition| {
         !p.acknowledgement_batches.is_empty()
     };
-    let acknowledges = request.topics.iter().flat_map(|topic| &topic.partitions).any(says);
-    let wants = [request.max_bytes, request.min_bytes, request.max_records, request.max_wait_ms];
-    if (epoch == INITIAL && acknowledges) || (request.is_renew_ack && wants != [0; 4]) {
+    let acknowledges = request.topics.iter().flat_map(|topic| &topic.partitions).any(has_acks);
+    let limits = [request.max_bytes, request.min_bytes, request.max_records, request.max_wait_ms];
+    if (epoch == INITIAL && acknowledges) || (request.is_renew_ack && limits != [0; 4]) {
         return Err(ErrorCode::InvalidRequest);
     }
     let sessions = ctx.shares.sessions();
@@ -92,13 +92,13 @@ fn begin(ctx: &Context<'_>, request: ShareFetchRequest) -> Result<Fetching, Erro
         FINAL => sessions.end(&member)?,
         epoch => sessions.resume(&member, epoch)?,
     };
-    let mut acknowledged = Acknowledged::default();
+    let mut acknowledged = Acknowledgements::default();
     let mut session = session.lock();
     for topic in request.topics {
         for partition in topic.partitions {
-            let place = (topic.topic_id, partition.partition_index);
-            session.partitions.insert(place);
-            let said: Vec<Acknowledge> = partition
+            let id = (topic.topic_id, partition.partition_index);
+            session.partitions.insert(id);
+            let batches: Vec<Acknowledge> = partition
                 .acknowledgement_batches
                 .into_iter()
                 .map(|batch| Acknowledge {
@@ -107,8 +107,8 @@ fn begin(ctx: &Context<'_>, request: ShareFetchRequest) -> Result<Fetching, Erro
                     types: batch.acknowledge_types,
                 })
                 .collect();
-            if !said.is_empty() {
-                acknowledged.apply(ctx, &member, place, (&said, request.is_renew_ack));
+            if !batches.is_empty() {
+                acknowledged.apply(ctx, &member, id, &batches, request.is_renew_ack);
             }
         }
     }
@@ -117,33 +117,33 @@ fn begin(ctx: &Context<'_>, request: ShareFetchRequest) -> Result<Fetching, Erro
         .iter()
         .flat_map(|topic| topic.partitions.iter().map(|partition| (topic.topic_id, *partition)));
     let forgotten: std::collections::BTreeSet<_> = forgotten.collect();
-    session.partitions.retain(|place| !forgotten.contains(place));
+    session.partitions.retain(|id| !forgotten.contains(id));
     let settings = settings(ctx.cache, &member.group);
-    let takes = epoch != FINAL && !request.is_renew_ack && request.max_records > 0;
+    let acquires = epoch != FINAL && !request.is_renew_ack && request.max_records > 0;
     if epoch == FINAL {
         ctx.shares.release_session(&member, &session, ctx.now);
     }
-    let targets = if takes { targets(ctx, &member, &session, epoch) } else { Vec::new() };
+    let targets = if acquires { targets(ctx, &member, &session, epoch) } else { Vec::new() };
     evict_unknown_partitions(ctx, &mut session);
     let bytes_max = request.max_bytes.min(ctx.cache.config().get(keys::FETCH_MAX_BYTES));
-    let is_single = request.share_acquire_mode == RECORD_LIMIT;
-    Ok(Fetching {
+    let is_record_limit = request.share_acquire_mode == RECORD_LIMIT;
+    Ok(ShareFetchWait {
         member,
         targets,
         acknowledged,
         acquire: Acquire {
-            mode: if is_single { AcquireMode::Records } else { AcquireMode::Batches },
+            mode: if is_record_limit { AcquireMode::Records } else { AcquireMode::Batches },
             records_max: request.max_records.into(),
             batch_size: i64::from(request.batch_size.max(1)),
         },
         bytes_max: u32::try_from(bytes_max).unwrap_or(0).min(ctx.fetch_bytes_max()),
-        names_all: epoch == INITIAL,
+        is_initial: epoch == INITIAL,
         settings,
-        deadline: ctx.deadline(if takes { request.max_wait_ms } else { 0 }),
+        deadline: ctx.deadline(if acquires { request.max_wait_ms } else { 0 }),
     })
 }
 
-/// Bounds a large session by the partitions that exist.
+/// Bounds a large session by evicting the partitions that do not exist.
 fn evict_unknown_partitions(ctx: &Context<'_>, session: &mut ShareSession) {
     if session.partitions.len() > UNCHECKED_PARTITIONS_MAX {
         session.partitions.retain(|(topic, index)| {
@@ -153,18 +153,18 @@ fn evict_unknown_partitions(ctx: &Context<'_>, session: &mut ShareSession) {
     }
 }
 
-/// The partitions of a session, each of which has its turn to be the first.
+/// The session's partitions, rotated by the epoch so that none starves.
 fn targets(ctx: &Context<'_>, member: &Member, session: &ShareSession, epoch: i32) -> Vec<Target> {
     let all = &session.partitions;
     let start = usize::try_from(epoch).unwrap_or(0) % all.len().max(1);
-    let places = all.iter().skip(start).chain(all.iter().take(start));
-    places.map(|place| Target { place: *place, found: find(ctx, member, *place) }).collect()
+    let partitions = all.iter().skip(start).chain(all.iter().take(start));
+    partitions.map(|id| Target { id: *id, found: find(ctx, member, *id) }).collect()
 }
 
 fn find(
     ctx: &Context<'_>,
     member: &Member,
-    (topic_id, partition): Place,
+    (topic_id, partition): PartitionId,
 ) -> Result<Arc<SharedPartition>, ErrorCode> {
     let topic = ctx.image.topic_by_id(topic_id).ok_or(ErrorCode::UnknownTopicId)?;
     ctx.check(Operation::Read, Resource::Topic(&topic.name))?;
@@ -173,15 +173,16 @@ fn find(
     Ok(ctx.shares.shared(&key, &found))
 }
 
-impl Wait<ShareFetchResponse> for Fetching {
+impl Wait<ShareFetchResponse> for ShareFetchWait {
     fn poll(&mut self, ctx: &Context<'_>, expired: bool) -> Option<ShareFetchResponse> {
         if !self.acknowledged.are_known(ctx) {
             return None;
         }
         let mut left = self.acquire;
         let mut bytes_left = self.bytes_max;
-        let mut taken: Vec<(Place, Taken)> = Vec::new();
-        let mut is_urgent = self.targets.is_empty() || self.acknowledged.places().next().is_some();
+        let mut taken: Vec<(PartitionId, Taken)> = Vec::new();
+        let mut is_urgent =
+            self.targets.is_empty() || self.acknowledged.partitions().next().is_some();
         for target in &mut self.targets {
             let shared = match &target.found {
                 Ok(shared) if left.records_max > 0 && (bytes_left > 0 || taken.is_empty()) => {
@@ -205,7 +206,7 @@ impl Wait<ShareFetchResponse> for Fetching {
                     let records: i64 = found.acquired.iter().map(|a| a.last - a.first + 1).sum();
                     left.records_max -= records;
                     bytes_left = bytes_left.saturating_sub(found.slice.len);
-                    taken.push((target.place, found));
+                    taken.push((target.id, found));
                 }
                 Err(error) => {
                     is_urgent |= is_urgent_error(error);
@@ -213,43 +214,47 @@ impl Wait<ShareFetchResponse> for Fetching {
                 }
             }
         }
-        (expired || is_urgent || !taken.is_empty()).then(|| self.answer(ctx, taken))
+        (expired || is_urgent || !taken.is_empty()).then(|| self.build_response(ctx, taken))
     }
 
     fn deadline(&self) -> Monotonic {
-        // Acknowledgements are answered when they are stored, however long that takes.
+        // Acknowledgements wait until they are persisted, without a timeout.
         if self.acknowledged.are_pending() { Monotonic::NEVER } else { self.deadline }
     }
 }
 
-impl Fetching {
-    fn answer(&self, ctx: &Context<'_>, taken: Vec<(Place, Taken)>) -> ShareFetchResponse {
+impl ShareFetchWait {
+    fn build_response(
+        &self,
+        ctx: &Context<'_>,
+        taken: Vec<(PartitionId, Taken)>,
+    ) -> ShareFetchResponse {
         let lock_ms = self.settings.share_record_lock_duration_ms;
         let mut response =
             ShareFetchResponse { acquisition_lock_timeout_ms: lock_ms, ..Default::default() };
-        let mut taken: BTreeMap<Place, Taken> = taken.into_iter().collect();
-        let mut places: BTreeMap<Place, Option<ErrorCode>> =
-            self.acknowledged.places().map(|place| (place, None)).collect();
+        let mut taken: BTreeMap<PartitionId, Taken> = taken.into_iter().collect();
+        let mut partitions: BTreeMap<PartitionId, Option<ErrorCode>> =
+            self.acknowledged.partitions().map(|id| (id, None)).collect();
         let targets = self.targets.iter();
-        places.extend(targets.map(|target| (target.place, target.found.as_ref().err().copied())));
-        for (place, error) in places {
-            let error = error.filter(|error| *error != COORDINATOR_AWAY);
-            let acknowledged = self.acknowledged.error(place);
-            let got = taken.remove(&place);
-            if !self.names_all && error.is_none() && acknowledged.is_none() && got.is_none() {
+        partitions.extend(targets.map(|target| (target.id, target.found.as_ref().err().copied())));
+        for (id, error) in partitions {
+            let error = error.filter(|error| *error != COORDINATOR_MOVING);
+            let acknowledged = self.acknowledged.error(id);
+            let fetched = taken.remove(&id);
+            if !self.is_initial && error.is_none() && acknowledged.is_none() && fetched.is_none() {
                 continue;
             }
             let mut data = PartitionData {
-                partition_index: place.1,
+                partition_index: id.1,
                 error_code: error.unwrap_or(ErrorCode::None).code(),
                 acknowledge_error_code: acknowledged.unwrap_or(ErrorCode::None).code(),
                 records: Some(Records::default()),
                 ..Default::default()
             };
-            if let Some(got) = got {
-                ctx.metrics.bytes_out.add(got.slice.len.into());
-                data.records = Some(ctx.attach(got.slice));
-                let acquired = got.acquired.iter().map(|acquired| AcquiredRecords {
+            if let Some(fetched) = fetched {
+                ctx.metrics.bytes_out.add(fetched.slice.len.into());
+                data.records = Some(ctx.attach(fetched.slice));
+                let acquired = fetched.acquired.iter().map(|acquired| AcquiredRecords {
                     first_offset: acquired.first,
                     last_offset: acquired.last,
                     delivery_count: acquired.count,
@@ -259,18 +264,18 @@ impl Fetching {
             }
             let moved = [ErrorCode::NotLeaderOrFollower, ErrorCode::FencedLeaderEpoch];
             if error.is_some_and(|error| moved.contains(&error)) {
-                let (leader_id, leader_epoch) = ctx.leader_of((place.0, ""), place.1);
+                let (leader_id, leader_epoch) = ctx.leader_of((id.0, ""), id.1);
                 data.current_leader =
                     LeaderIdAndEpoch { leader_id, leader_epoch, ..Default::default() };
-                name_node(ctx, &mut response.node_endpoints, leader_id);
+                add_endpoint(ctx, &mut response.node_endpoints, leader_id);
             }
-            push(&mut response.responses, place, data);
+            push(&mut response.responses, id, data);
         }
         response
     }
 }
 
-fn name_node(ctx: &Context<'_>, nodes: &mut Vec<NodeEndpoint>, id: i32) {
+fn add_endpoint(ctx: &Context<'_>, nodes: &mut Vec<NodeEndpoint>, id: i32) {
     if nodes.iter().any(|node| node.node_id == id) {
         return;
     }
@@ -284,11 +289,11 @@ fn name_node(ctx: &Context<'_>, nodes: &mut Vec<NodeEndpoint>, id: i32) {
     }));
 }
 
-fn push(topics: &mut Vec<ShareFetchableTopicResponse>, place: Place, data: PartitionData) {
-    match topics.last_mut().filter(|last| last.topic_id == place.0) {
+fn push(topics: &mut Vec<ShareFetchableTopicResponse>, id: PartitionId, data: PartitionData) {
+    match topics.last_mut().filter(|last| last.topic_id == id.0) {
         Some(topic) => topic.partitions.push(data),
         None => topics.push(ShareFetchableTopicResponse {
-            topic_id: place.0,
+            topic_id: id.0,
             partitions: vec![data],
             ..Default::default()
         }),

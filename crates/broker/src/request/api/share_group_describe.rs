@@ -1,4 +1,4 @@
-//! ShareGroupDescribe (KIP-932): share groups with their members.
+//! ShareGroupDescribe (KIP-932): describes share groups and their members.
 
 use ottla_coordinator::{Command, Response};
 use ottla_protocol::messages::{ShareGroupDescribeRequest, ShareGroupDescribeResponse};
@@ -8,7 +8,6 @@ use super::describe_groups::submit_allowed;
 use super::{Handler, Operation, Reply, Rule, group};
 use crate::request::context::Context;
 
-/// The ShareGroupDescribe API.
 pub(super) struct ShareGroupDescribe;
 
 impl Handler for ShareGroupDescribe {

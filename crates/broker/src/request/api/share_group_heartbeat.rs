@@ -1,4 +1,4 @@
-//! ShareGroupHeartbeat (KIP-932): how the members of share groups join, go on and leave.
+//! ShareGroupHeartbeat (KIP-932): members join, stay in and leave a share group.
 
 use ottla_coordinator::{Command, Response};
 use ottla_metadata::features::SHARE_VERSION;
@@ -10,7 +10,6 @@ use super::{Handler, Operation, Reply, Rule, group};
 use crate::coordinator::share::SHARE_STATE_TOPIC;
 use crate::request::context::Context;
 
-/// The ShareGroupHeartbeat API.
 pub(super) struct ShareGroupHeartbeat;
 
 impl Handler for ShareGroupHeartbeat {
@@ -23,14 +22,14 @@ impl Handler for ShareGroupHeartbeat {
         request: ShareGroupHeartbeatRequest,
     ) -> Reply<ShareGroupHeartbeatResponse> {
         if ctx.image.feature(SHARE_VERSION) == 0 {
-            return refuse(ErrorCode::UnsupportedVersion);
+            return reject(ErrorCode::UnsupportedVersion);
         }
         if let Err(error) = ctx.check(Operation::Read, Resource::Group(&request.group_id)) {
-            return refuse(error);
+            return reject(error);
         }
         for name in request.subscribed_topic_names.iter().flatten() {
             if let Err(error) = ctx.check(Operation::Describe, Resource::Topic(name)) {
-                return refuse(error);
+                return reject(error);
             }
         }
         if ctx.image.topic(SHARE_STATE_TOPIC).is_none() {
@@ -38,14 +37,14 @@ impl Handler for ShareGroupHeartbeat {
         }
         let group_id = request.group_id.clone();
         let command = Command::ShareGroupHeartbeat(Box::new(request));
-        group::ask(ctx, &group_id, command, |response| match response {
+        group::call(ctx, &group_id, command, |response| match response {
             Response::ShareGroupHeartbeat(response) => Some(response),
             _ => None,
         })
     }
 }
 
-fn refuse(error: ErrorCode) -> Reply<ShareGroupHeartbeatResponse> {
+fn reject(error: ErrorCode) -> Reply<ShareGroupHeartbeatResponse> {
     let error_code = error.code();
     Reply::Now(ShareGroupHeartbeatResponse { error_code, ..Default::default() })
 }

@@ -1,5 +1,5 @@
-//! DescribeShareGroupOffsets, AlterShareGroupOffsets and DeleteShareGroupOffsets (KIP-932): where share
-//! groups stand, and how that is changed while nobody reads.
+//! DescribeShareGroupOffsets, AlterShareGroupOffsets and DeleteShareGroupOffsets (KIP-932): read the start
+//! offsets of a share group, and change them while the group is empty.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,46 +28,47 @@ use crate::observability::audit::GROUP;
 use crate::observability::health::quoted;
 use crate::request::context::Context;
 
-/// What is known of a group, or why nothing is.
-fn look(ctx: &Context<'_>, group_id: &ByteString) -> Arc<Promise<Response>> {
+/// Requests a share group's state from the group coordinator.
+fn get_group(ctx: &Context<'_>, group_id: &ByteString) -> Arc<Promise<Response>> {
     group::submit(ctx, group_id, Command::LookAtShareGroup(group_id.clone()))
 }
 
-fn found(response: Option<Response>) -> Result<ShareGroupState, ErrorCode> {
+fn group_state(response: Option<Response>) -> Result<ShareGroupState, ErrorCode> {
     match response {
-        Some(Response::ShareGroup(found)) => found,
+        Some(Response::ShareGroup(state)) => state,
         _ => Err(ErrorCode::UnknownServerError),
     }
 }
 
-fn ask(ctx: &Context<'_>, key: ShareKey, ask: ShareStateAsk) -> Arc<Promise<ShareState>> {
+fn submit(ctx: &Context<'_>, key: ShareKey, operation: ShareStateAsk) -> Arc<Promise<ShareState>> {
     let promise = Promise::new();
-    let kept = Arc::clone(&promise);
-    let command = ShareStateCommand { key, ask };
+    let completion = Arc::clone(&promise);
+    let command = ShareStateCommand { key, ask: operation };
     ctx.coordinators
         .persister()
-        .submit(ctx.coordinators, command, move |state| kept.complete(state));
+        .submit(ctx.coordinators, command, move |state| completion.complete(state));
     promise
 }
 
 /// Deletes the state of a share partition, without retries.
 pub(super) fn delete_state(ctx: &Context<'_>, key: ShareKey) -> Arc<Promise<ShareState>> {
-    ask(ctx, key, ShareStateAsk::Delete)
+    submit(ctx, key, ShareStateAsk::Delete)
 }
 
-/// The error of a group whose state was not deleted. Clients retry COORDINATOR_NOT_AVAILABLE.
+/// Maps the error of a failed state deletion. Transient errors become the retriable
+/// COORDINATOR_NOT_AVAILABLE.
 pub(super) const fn deletion_error(error: ErrorCode) -> ErrorCode {
     match error {
         ErrorCode::NetworkException | ErrorCode::RequestTimedOut => {
             ErrorCode::CoordinatorNotAvailable
         }
-        error if is_early(error) => ErrorCode::CoordinatorNotAvailable,
+        error if is_coordinator_unready(error) => ErrorCode::CoordinatorNotAvailable,
         error => error,
     }
 }
 
-/// Reports a change that the share coordinator has stored.
-fn report(ctx: &Context<'_>, group: &str, partitions: usize, what: &str) {
+/// Writes an audit event for a change that the share coordinator has stored.
+fn audit(ctx: &Context<'_>, group: &str, partitions: usize, what: &str) {
     if partitions > 0 {
         let line =
             format!("offsets of share group {} for {partitions} partitions {what}", quoted(group));
@@ -75,19 +76,18 @@ fn report(ctx: &Context<'_>, group: &str, partitions: usize, what: &str) {
     }
 }
 
-fn words(error: ErrorCode) -> Option<ByteString> {
+fn error_message(error: ErrorCode) -> Option<ByteString> {
     (error != ErrorCode::None).then(|| error.to_string().into())
 }
 
-/// The DescribeShareGroupOffsets API.
 pub(super) struct DescribeShareGroupOffsets;
 
-/// A partition in the answer, and its state if that has to be asked for.
+/// A partition to describe. Its state is requested unless it is `rejected`.
 struct Row {
     group: usize,
     topic: ByteString,
     partition: i32,
-    refused: Option<ErrorCode>,
+    rejected: Option<ErrorCode>,
 }
 
 impl Handler for DescribeShareGroupOffsets {
@@ -104,19 +104,19 @@ impl Handler for DescribeShareGroupOffsets {
         mut request: DescribeShareGroupOffsetsRequest,
     ) -> Reply<DescribeShareGroupOffsetsResponse> {
         super::dedup_by_key(&mut request.groups, |group| group.group_id.clone());
-        let looks = request.groups.iter().map(|group| {
+        let lookups = request.groups.iter().map(|group| {
             match ctx.check(Operation::Describe, Resource::Group(&group.group_id)) {
-                Ok(()) => look(ctx, &group.group_id),
+                Ok(()) => get_group(ctx, &group.group_id),
                 Err(error) => Promise::completed(Response::ShareGroup(Err(error))),
             }
         });
-        gather_then(ctx, looks.collect(), move |ctx, answers| {
-            describe(ctx, request.groups, answers)
+        gather_then(ctx, lookups.collect(), move |ctx, responses| {
+            describe(ctx, request.groups, responses)
         })
     }
 }
 
-/// The partitions of a group that are asked for, or all.
+/// The requested partitions of a group, or all of them if `topics` is `None`.
 fn rows_of(
     ctx: &Context<'_>,
     group: usize,
@@ -126,7 +126,7 @@ fn rows_of(
     let may_see = |topic: &str| ctx.may_see(Operation::Describe, Resource::Topic(topic));
     let known = match known {
         Ok(known) => known.partitions,
-        // It may have been deleted, or be about to begin.
+        // The group may have been deleted, or not have been created yet.
         Err(ErrorCode::GroupIdNotFound) => Vec::new(),
         Err(error) => return Err(error),
     };
@@ -134,16 +134,16 @@ fn rows_of(
         let known = known.into_iter().filter_map(|key| {
             let topic = ByteString::from(&*ctx.image.topic_by_id(key.topic_id)?.name);
             let partition = key.partition;
-            may_see(&topic).then_some(Row { group, topic, partition, refused: None })
+            may_see(&topic).then_some(Row { group, topic, partition, rejected: None })
         });
         return Ok(known.collect());
     };
     let rows = topics.into_iter().flat_map(|topic| {
         let name = topic.topic_name;
-        let refused = (!may_see(&name)).then_some(ErrorCode::TopicAuthorizationFailed);
+        let rejected = (!may_see(&name)).then_some(ErrorCode::TopicAuthorizationFailed);
         topic.partitions.into_iter().map(move |partition| {
             let topic = name.clone();
-            Row { group, topic, partition, refused }
+            Row { group, topic, partition, rejected }
         })
     });
     Ok(rows.collect())
@@ -152,18 +152,18 @@ fn rows_of(
 fn describe(
     ctx: &Context<'_>,
     groups: Vec<DescribeShareGroupOffsetsRequestGroup>,
-    answers: Vec<Response>,
+    responses: Vec<Response>,
 ) -> Reply<DescribeShareGroupOffsetsResponse> {
     use describe_share_group_offsets_response as r;
     let mut response = DescribeShareGroupOffsetsResponse::default();
     let mut rows = Vec::new();
-    for (index, (group, answer)) in groups.into_iter().zip(answers).enumerate() {
+    for (index, (group, state)) in groups.into_iter().zip(responses).enumerate() {
         let mut described = r::DescribeShareGroupOffsetsResponseGroup {
             group_id: group.group_id,
             ..Default::default()
         };
-        match rows_of(ctx, index, group.topics, found(Some(answer))) {
-            Ok(found) => rows.extend(found),
+        match rows_of(ctx, index, group.topics, group_state(Some(state))) {
+            Ok(partitions) => rows.extend(partitions),
             Err(error) => {
                 described.error_code = error.code();
             }
@@ -171,12 +171,12 @@ fn describe(
         response.groups.push(described);
     }
     let states = rows.iter().map(|row| {
-        let topic = ctx.image.topic(&row.topic).filter(|_| row.refused.is_none());
+        let topic = ctx.image.topic(&row.topic).filter(|_| row.rejected.is_none());
         let group = response.groups.get(row.group).map(|group| group.group_id.clone());
         match (topic, group) {
             (Some(topic), Some(group)) => {
                 let key = ShareKey { group, topic_id: topic.id, partition: row.partition };
-                ask(ctx, key, ShareStateAsk::Summarize)
+                submit(ctx, key, ShareStateAsk::Summarize)
             }
             _ => Promise::completed(ShareState::none(ErrorCode::None)),
         }
@@ -189,15 +189,15 @@ fn describe(
                 topic.partition(ottla_protocol::ids::PartitionIndex(row.partition)).is_none()
             });
             let unknown = missing.then_some(ErrorCode::UnknownTopicOrPartition);
-            let error = row.refused.or(unknown).unwrap_or(state.error);
-            let is_told = error == ErrorCode::None;
+            let error = row.rejected.or(unknown).unwrap_or(state.error);
+            let is_ok = error == ErrorCode::None;
             let data = r::DescribeShareGroupOffsetsResponsePartition {
                 partition_index: row.partition,
-                start_offset: if is_told { state.start_offset } else { -1 },
-                leader_epoch: if is_told { state.leader_epoch } else { 0 },
-                lag: if is_told { lag(ctx, &row, &state) } else { -1 },
+                start_offset: if is_ok { state.start_offset } else { -1 },
+                leader_epoch: if is_ok { state.leader_epoch } else { 0 },
+                lag: if is_ok { lag(ctx, &row, &state) } else { -1 },
                 error_code: error.code(),
-                error_message: words(error),
+                error_message: error_message(error),
                 ..Default::default()
             };
             let Some(group) = response.groups.get_mut(row.group) else { continue };
@@ -217,7 +217,7 @@ fn describe(
     })
 }
 
-/// What the group has yet to do, as far as this broker has a replica to tell; -1: not known.
+/// The share partition's lag, computed from the local replica; -1 if unknown.
 fn lag(ctx: &Context<'_>, row: &Row, state: &ShareState) -> i64 {
     let topic = ctx.image.topic(&row.topic);
     let replica = topic.and_then(|topic| ctx.partitions.get(topic.id, row.partition));
@@ -230,7 +230,6 @@ fn lag(ctx: &Context<'_>, row: &Row, state: &ShareState) -> i64 {
     }
 }
 
-/// The AlterShareGroupOffsets API.
 pub(super) struct AlterShareGroupOffsets;
 
 impl Handler for AlterShareGroupOffsets {
@@ -243,30 +242,32 @@ impl Handler for AlterShareGroupOffsets {
         request: AlterShareGroupOffsetsRequest,
     ) -> Reply<AlterShareGroupOffsetsResponse> {
         if let Err(error) = ctx.check(Operation::Read, Resource::Group(&request.group_id)) {
-            return Reply::Now(not_altered(error));
+            return Reply::Now(alter_error(error));
         }
         if ctx.image.topic(SHARE_STATE_TOPIC).is_none() {
             ctx.create_automatically(vec![SHARE_STATE_TOPIC.into()]);
         }
-        let looked = vec![look(ctx, &request.group_id)];
-        gather_then(ctx, looked, move |ctx, answers| match found(answers.into_iter().next()) {
-            Ok(group) if !group.is_empty => Reply::Now(not_altered(ErrorCode::NonEmptyGroup)),
-            Err(error) if error != ErrorCode::GroupIdNotFound => Reply::Now(not_altered(error)),
-            known => alter(ctx, request, known.map_or(1, |group| group.epoch)),
+        let lookups = vec![get_group(ctx, &request.group_id)];
+        gather_then(ctx, lookups, move |ctx, responses| {
+            match group_state(responses.into_iter().next()) {
+                Ok(group) if !group.is_empty => Reply::Now(alter_error(ErrorCode::NonEmptyGroup)),
+                Err(error) if error != ErrorCode::GroupIdNotFound => Reply::Now(alter_error(error)),
+                known => alter(ctx, request, known.map_or(1, |group| group.epoch)),
+            }
         })
     }
 }
 
-fn not_altered(error: ErrorCode) -> AlterShareGroupOffsetsResponse {
+fn alter_error(error: ErrorCode) -> AlterShareGroupOffsetsResponse {
     AlterShareGroupOffsetsResponse {
         error_code: error.code(),
-        error_message: words(error),
+        error_message: error_message(error),
         ..Default::default()
     }
 }
 
-/// Whether the coordinator is about to be there.
-const fn is_early(error: ErrorCode) -> bool {
+/// Whether the error means that the coordinator is not ready yet.
+const fn is_coordinator_unready(error: ErrorCode) -> bool {
     matches!(
         error,
         ErrorCode::CoordinatorNotAvailable
@@ -283,14 +284,14 @@ fn alter(
     use alter_share_group_offsets_response as r;
     let (group, state_epoch) = (request.group_id, epoch.saturating_add(1));
     let mut promises = Vec::new();
-    let mut places = Vec::new();
+    let mut partitions = Vec::new();
     for topic in request.topics {
-        let refused = ctx.check(Operation::Read, Resource::Topic(&topic.topic_name)).err();
+        let rejected = ctx.check(Operation::Read, Resource::Topic(&topic.topic_name)).err();
         let known = ctx.image.topic(&topic.topic_name);
         for partition in topic.partitions {
             let index = ottla_protocol::ids::PartitionIndex(partition.partition_index);
             let exists = known.filter(|topic| topic.partition(index).is_some());
-            promises.push(match (refused, exists) {
+            promises.push(match (rejected, exists) {
                 (Some(error), _) => Promise::completed(ShareState::none(error)),
                 (None, None) => {
                     Promise::completed(ShareState::none(ErrorCode::UnknownTopicOrPartition))
@@ -299,28 +300,28 @@ fn alter(
                     let (group, topic_id) = (group.clone(), topic.id);
                     let key = ShareKey { group, topic_id, partition: index.0 };
                     let start_offset = partition.start_offset;
-                    ask(ctx, key, ShareStateAsk::Initialize { state_epoch, start_offset })
+                    submit(ctx, key, ShareStateAsk::Initialize { state_epoch, start_offset })
                 }
             });
             let topic_id = known.map(|topic| topic.id).unwrap_or_default();
-            places.push((topic.topic_name.clone(), topic_id, index.0));
+            partitions.push((topic.topic_name.clone(), topic_id, index.0));
         }
     }
     gather_then(ctx, promises, move |ctx, states| {
-        // Clients try again what is refused as a whole.
-        if let Some(early) = states.iter().find(|state| is_early(state.error)) {
-            return Reply::Now(not_altered(early.error));
+        // Clients retry only top-level errors.
+        if let Some(unready) = states.iter().find(|state| is_coordinator_unready(state.error)) {
+            return Reply::Now(alter_error(unready.error));
         }
         let mut response = AlterShareGroupOffsetsResponse::default();
         let (mut begun, mut positions) = (Vec::new(), BTreeMap::new());
-        for ((name, topic_id, partition), state) in places.into_iter().zip(states) {
+        for ((name, topic_id, partition), state) in partitions.into_iter().zip(states) {
             if state.error == ErrorCode::None {
                 begun.push(ShareKey { group: group.clone(), topic_id, partition });
             }
             let data = r::AlterShareGroupOffsetsResponsePartition {
                 partition_index: partition,
                 error_code: state.error.code(),
-                error_message: words(state.error),
+                error_message: error_message(state.error),
                 ..Default::default()
             };
             let position = *positions.entry(name.clone()).or_insert(response.responses.len());
@@ -334,18 +335,17 @@ fn alter(
                 }),
             }
         }
-        report(ctx, &group, begun.len(), "altered");
+        audit(ctx, &group, begun.len(), "altered");
         let command = Command::ChangeShareGroup { group: group.clone(), begun, ended: Vec::new() };
         let changed = vec![group::submit(ctx, &group, command)];
-        gather(ctx, changed, move |answers| match answers.into_iter().next() {
+        gather(ctx, changed, move |responses| match responses.into_iter().next() {
             Some(Response::ShareBegun(ErrorCode::None)) => response,
-            Some(Response::ShareBegun(error)) => not_altered(error),
-            _ => not_altered(ErrorCode::UnknownServerError),
+            Some(Response::ShareBegun(error)) => alter_error(error),
+            _ => alter_error(ErrorCode::UnknownServerError),
         })
     })
 }
 
-/// The DeleteShareGroupOffsets API.
 pub(super) struct DeleteShareGroupOffsets;
 
 impl Handler for DeleteShareGroupOffsets {
@@ -358,21 +358,23 @@ impl Handler for DeleteShareGroupOffsets {
         request: DeleteShareGroupOffsetsRequest,
     ) -> Reply<DeleteShareGroupOffsetsResponse> {
         if let Err(error) = ctx.check(Operation::Delete, Resource::Group(&request.group_id)) {
-            return Reply::Now(not_deleted(error));
+            return Reply::Now(delete_error(error));
         }
-        let looked = vec![look(ctx, &request.group_id)];
-        gather_then(ctx, looked, move |ctx, answers| match found(answers.into_iter().next()) {
-            Ok(group) if !group.is_empty => Reply::Now(not_deleted(ErrorCode::NonEmptyGroup)),
-            Ok(group) => delete(ctx, request, &group),
-            Err(error) => Reply::Now(not_deleted(error)),
+        let lookups = vec![get_group(ctx, &request.group_id)];
+        gather_then(ctx, lookups, move |ctx, responses| {
+            match group_state(responses.into_iter().next()) {
+                Ok(group) if !group.is_empty => Reply::Now(delete_error(ErrorCode::NonEmptyGroup)),
+                Ok(group) => delete(ctx, request, &group),
+                Err(error) => Reply::Now(delete_error(error)),
+            }
         })
     }
 }
 
-fn not_deleted(error: ErrorCode) -> DeleteShareGroupOffsetsResponse {
+fn delete_error(error: ErrorCode) -> DeleteShareGroupOffsetsResponse {
     DeleteShareGroupOffsetsResponse {
         error_code: error.code(),
-        error_message: words(error),
+        error_message: error_message(error),
         ..Default::default()
     }
 }
@@ -390,11 +392,11 @@ fn delete(
     let mut keys = Vec::new();
     for topic in request.topics {
         let id = ctx.image.topic(&topic.topic_name).map(|topic| topic.id).unwrap_or_default();
-        let refused = ctx.check(Operation::Read, Resource::Topic(&topic.topic_name)).err();
+        let rejected = ctx.check(Operation::Read, Resource::Topic(&topic.topic_name)).err();
         let of_topic = known.partitions.iter().filter(|key| key.topic_id == id);
-        let of_topic: Vec<ShareKey> = of_topic.filter(|_| refused.is_none()).cloned().collect();
+        let of_topic: Vec<ShareKey> = of_topic.filter(|_| rejected.is_none()).cloned().collect();
         let missing = of_topic.is_empty().then_some(ErrorCode::UnknownTopicOrPartition);
-        topics.push((topic.topic_name, id, refused.or(missing)));
+        topics.push((topic.topic_name, id, rejected.or(missing)));
         for key in of_topic {
             promises.push(delete_state(ctx, key.clone()));
             keys.push(key);
@@ -409,20 +411,20 @@ fn delete(
                 error => drop(failed.insert(key.topic_id, error)),
             }
         }
-        report(ctx, &group, ended.len(), "deleted");
+        audit(ctx, &group, ended.len(), "deleted");
         let command = Command::ChangeShareGroup { group: group.clone(), begun: Vec::new(), ended };
         let changed = vec![group::submit(ctx, &group, command)];
-        gather(ctx, changed, move |answers| {
-            let error = match answers.into_iter().next() {
+        gather(ctx, changed, move |responses| {
+            let error = match responses.into_iter().next() {
                 Some(Response::ShareBegun(error)) => error,
                 _ => ErrorCode::UnknownServerError,
             };
-            if failed.values().any(|error| is_early(*error)) {
-                return not_deleted(ErrorCode::CoordinatorNotAvailable);
+            if failed.values().any(|error| is_coordinator_unready(*error)) {
+                return delete_error(ErrorCode::CoordinatorNotAvailable);
             }
-            let topics = topics.into_iter().map(|(topic_name, topic_id, refused)| {
-                let error = refused.or(failed.get(&topic_id).copied()).unwrap_or(error);
-                let (error_code, error_message) = (error.code(), words(error));
+            let topics = topics.into_iter().map(|(topic_name, topic_id, rejected)| {
+                let error = rejected.or(failed.get(&topic_id).copied()).unwrap_or(error);
+                let (error_code, error_message) = (error.code(), error_message(error));
                 Deleted { topic_name, topic_id, error_code, error_message, ..Default::default() }
             });
             DeleteShareGroupOffsetsResponse { responses: topics.collect(), ..Default::default() }

@@ -1,5 +1,5 @@
-//! The share coordinator's APIs (KIP-932): InitializeShareGroupState, ReadShareGroupState,
-//! WriteShareGroupState, DeleteShareGroupState and ReadShareGroupStateSummary. Brokers ask.
+//! The share coordinator's inter-broker APIs (KIP-932): InitializeShareGroupState, ReadShareGroupState,
+//! WriteShareGroupState, DeleteShareGroupState and ReadShareGroupStateSummary.
 
 use std::sync::Arc;
 
@@ -17,28 +17,28 @@ use super::{Handler, Operation, Reply, Rule};
 use crate::coordinator::share::shard_of;
 use crate::request::context::Context;
 
-/// The partitions that a request names, topic by topic, with what is asked about each.
-type Asked = Vec<(Uuid, Vec<(i32, ShareStateAsk)>)>;
-/// The same with the answers.
-type Answered = Vec<(Uuid, Vec<(i32, ShareState)>)>;
+/// The operation requested for each partition, grouped by topic.
+type Operations = Vec<(Uuid, Vec<(i32, ShareStateAsk)>)>;
+/// The resulting state of each partition, grouped by topic.
+type States = Vec<(Uuid, Vec<(i32, ShareState)>)>;
 
-fn answer<R: Send + 'static>(
+fn submit_all<R: Send + 'static>(
     ctx: &Context<'_>,
     group: &ByteString,
-    asked: Asked,
-    finish: impl FnOnce(Answered) -> R + Send + 'static,
+    requested: Operations,
+    finish: impl FnOnce(States) -> R + Send + 'static,
 ) -> Reply<R> {
     let allowed = ctx.check(Operation::ClusterAction, Resource::Cluster);
-    let mut shape = Vec::with_capacity(asked.len());
+    let mut shape = Vec::with_capacity(requested.len());
     let mut promises: Vec<Arc<Promise<ShareState>>> = Vec::new();
-    for (topic_id, partitions) in asked {
+    for (topic_id, partitions) in requested {
         let mut indexes = Vec::with_capacity(partitions.len());
-        for (partition, ask) in partitions {
+        for (partition, operation) in partitions {
             let key = ShareKey { group: group.clone(), topic_id, partition };
             let shard = allowed
-                .and_then(|()| check(ctx, &key, &ask))
+                .and_then(|()| check(ctx, &key, &operation))
                 .and_then(|()| shard_of(&ctx.image, &key));
-            let command = ShareStateCommand { key, ask };
+            let command = ShareStateCommand { key, ask: operation };
             promises.push(match shard {
                 Ok(index) => ctx.coordinators.share_states().submit(ctx, index, command),
                 Err(error) => Promise::completed(ShareState::none(error)),
@@ -47,28 +47,28 @@ fn answer<R: Send + 'static>(
         }
         shape.push((topic_id, indexes));
     }
-    super::gather::gather(ctx, promises, |answers| {
-        let mut answers = answers.into_iter();
+    super::gather::gather(ctx, promises, |states| {
+        let mut states = states.into_iter();
         let topics = shape.into_iter().map(|(topic_id, indexes)| {
-            (topic_id, indexes.into_iter().zip(answers.by_ref()).collect())
+            (topic_id, indexes.into_iter().zip(states.by_ref()).collect())
         });
         finish(topics.collect())
     })
 }
 
-/// What begins or looks needs a partition that exists. What reads and writes needs a state anyway.
-fn check(ctx: &Context<'_>, key: &ShareKey, ask: &ShareStateAsk) -> Result<(), ErrorCode> {
+/// Checks that the partition exists. Reads and writes skip this, since they need initialized state anyway.
+fn check(ctx: &Context<'_>, key: &ShareKey, operation: &ShareStateAsk) -> Result<(), ErrorCode> {
     let topic = ctx.image.topic_by_id(key.topic_id);
     let exists = topic.is_some_and(|t| t.partition(PartitionIndex(key.partition)).is_some());
-    match ask {
+    match operation {
         ShareStateAsk::Read { .. } | ShareStateAsk::Write { .. } => Ok(()),
         _ if exists => Ok(()),
         _ => Err(ErrorCode::UnknownTopicOrPartition),
     }
 }
 
-/// The answer to a broker that may not ask says so for each partition, as the handler does without waiting.
-fn refused_in_place<R>(reply: Reply<R>) -> Option<R> {
+/// Unwraps the reply to an unauthorized request: the handler fails each partition without waiting.
+fn immediate_response<R>(reply: Reply<R>) -> Option<R> {
     match reply {
         Reply::Now(response) => Some(response),
         Reply::Wait(_) | Reply::Silent | Reply::Close(_) => None,
@@ -79,7 +79,6 @@ fn message(state: &ShareState) -> Option<ByteString> {
     (state.error != ErrorCode::None).then(|| state.error.to_string().into())
 }
 
-/// The InitializeShareGroupState API.
 pub(super) struct InitializeShareGroupState;
 
 impl Handler for InitializeShareGroupState {
@@ -92,7 +91,7 @@ impl Handler for InitializeShareGroupState {
         request: &InitializeShareGroupStateRequest,
         _error: ErrorCode,
     ) -> Option<InitializeShareGroupStateResponse> {
-        refused_in_place(Self::handle(ctx, request.clone()))
+        immediate_response(Self::handle(ctx, request.clone()))
     }
 
     fn handle(
@@ -100,15 +99,15 @@ impl Handler for InitializeShareGroupState {
         request: InitializeShareGroupStateRequest,
     ) -> Reply<InitializeShareGroupStateResponse> {
         use initialize_share_group_state_response::{InitializeStateResult, PartitionResult};
-        let asked = request.topics.into_iter().map(|topic| {
-            let asks = topic.partitions.into_iter().map(|p| {
+        let requested = request.topics.into_iter().map(|topic| {
+            let ops = topic.partitions.into_iter().map(|p| {
                 let (state_epoch, start_offset) = (p.state_epoch, p.start_offset);
                 (p.partition, ShareStateAsk::Initialize { state_epoch, start_offset })
             });
-            (topic.topic_id, asks.collect())
+            (topic.topic_id, ops.collect())
         });
-        answer(ctx, &request.group_id, asked.collect(), |answered| {
-            let results = answered.into_iter().map(|(topic_id, partitions)| {
+        submit_all(ctx, &request.group_id, requested.collect(), |states| {
+            let results = states.into_iter().map(|(topic_id, partitions)| {
                 let partitions = partitions.iter().map(|(partition, state)| PartitionResult {
                     partition: *partition,
                     error_code: state.error.code(),
@@ -123,7 +122,6 @@ impl Handler for InitializeShareGroupState {
     }
 }
 
-/// The ReadShareGroupState API.
 pub(super) struct ReadShareGroupState;
 
 impl Handler for ReadShareGroupState {
@@ -136,7 +134,7 @@ impl Handler for ReadShareGroupState {
         request: &ReadShareGroupStateRequest,
         _error: ErrorCode,
     ) -> Option<ReadShareGroupStateResponse> {
-        refused_in_place(Self::handle(ctx, request.clone()))
+        immediate_response(Self::handle(ctx, request.clone()))
     }
 
     fn handle(
@@ -144,14 +142,14 @@ impl Handler for ReadShareGroupState {
         request: ReadShareGroupStateRequest,
     ) -> Reply<ReadShareGroupStateResponse> {
         use read_share_group_state_response as r;
-        let asked = request.topics.into_iter().map(|topic| {
-            let asks = topic.partitions.into_iter();
-            let asks =
-                asks.map(|p| (p.partition, ShareStateAsk::Read { leader_epoch: p.leader_epoch }));
-            (topic.topic_id, asks.collect())
+        let requested = request.topics.into_iter().map(|topic| {
+            let ops = topic.partitions.into_iter();
+            let ops =
+                ops.map(|p| (p.partition, ShareStateAsk::Read { leader_epoch: p.leader_epoch }));
+            (topic.topic_id, ops.collect())
         });
-        answer(ctx, &request.group_id, asked.collect(), |answered| {
-            let results = answered.into_iter().map(|(topic_id, partitions)| {
+        submit_all(ctx, &request.group_id, requested.collect(), |states| {
+            let results = states.into_iter().map(|(topic_id, partitions)| {
                 let partitions = partitions.iter().map(|(partition, state)| r::PartitionResult {
                     partition: *partition,
                     error_code: state.error.code(),
@@ -179,7 +177,6 @@ impl Handler for ReadShareGroupState {
     }
 }
 
-/// The WriteShareGroupState API.
 pub(super) struct WriteShareGroupState;
 
 impl Handler for WriteShareGroupState {
@@ -192,7 +189,7 @@ impl Handler for WriteShareGroupState {
         request: &WriteShareGroupStateRequest,
         _error: ErrorCode,
     ) -> Option<WriteShareGroupStateResponse> {
-        refused_in_place(Self::handle(ctx, request.clone()))
+        immediate_response(Self::handle(ctx, request.clone()))
     }
 
     fn handle(
@@ -200,27 +197,27 @@ impl Handler for WriteShareGroupState {
         request: WriteShareGroupStateRequest,
     ) -> Reply<WriteShareGroupStateResponse> {
         use write_share_group_state_response::{PartitionResult, WriteStateResult};
-        let asked = request.topics.into_iter().map(|topic| {
-            let asks = topic.partitions.into_iter().map(|p| {
+        let requested = request.topics.into_iter().map(|topic| {
+            let ops = topic.partitions.into_iter().map(|p| {
                 let batches = p.state_batches.into_iter().map(|batch| StateBatch {
                     first: batch.first_offset,
                     last: batch.last_offset,
                     state: DeliveryState::from_number(batch.delivery_state),
                     count: batch.delivery_count,
                 });
-                let ask = ShareStateAsk::Write {
+                let operation = ShareStateAsk::Write {
                     state_epoch: p.state_epoch,
                     leader_epoch: p.leader_epoch,
                     start_offset: p.start_offset,
                     complete_count: p.delivery_complete_count,
                     batches: batches.collect(),
                 };
-                (p.partition, ask)
+                (p.partition, operation)
             });
-            (topic.topic_id, asks.collect())
+            (topic.topic_id, ops.collect())
         });
-        answer(ctx, &request.group_id, asked.collect(), |answered| {
-            let results = answered.into_iter().map(|(topic_id, partitions)| {
+        submit_all(ctx, &request.group_id, requested.collect(), |states| {
+            let results = states.into_iter().map(|(topic_id, partitions)| {
                 let partitions = partitions.iter().map(|(partition, state)| PartitionResult {
                     partition: *partition,
                     error_code: state.error.code(),
@@ -235,7 +232,6 @@ impl Handler for WriteShareGroupState {
     }
 }
 
-/// The DeleteShareGroupState API.
 pub(super) struct DeleteShareGroupState;
 
 impl Handler for DeleteShareGroupState {
@@ -248,7 +244,7 @@ impl Handler for DeleteShareGroupState {
         request: &DeleteShareGroupStateRequest,
         _error: ErrorCode,
     ) -> Option<DeleteShareGroupStateResponse> {
-        refused_in_place(Self::handle(ctx, request.clone()))
+        immediate_response(Self::handle(ctx, request.clone()))
     }
 
     fn handle(
@@ -256,12 +252,12 @@ impl Handler for DeleteShareGroupState {
         request: DeleteShareGroupStateRequest,
     ) -> Reply<DeleteShareGroupStateResponse> {
         use delete_share_group_state_response::{DeleteStateResult, PartitionResult};
-        let asked = request.topics.into_iter().map(|topic| {
-            let asks = topic.partitions.into_iter().map(|p| (p.partition, ShareStateAsk::Delete));
-            (topic.topic_id, asks.collect())
+        let requested = request.topics.into_iter().map(|topic| {
+            let ops = topic.partitions.into_iter().map(|p| (p.partition, ShareStateAsk::Delete));
+            (topic.topic_id, ops.collect())
         });
-        answer(ctx, &request.group_id, asked.collect(), |answered| {
-            let results = answered.into_iter().map(|(topic_id, partitions)| {
+        submit_all(ctx, &request.group_id, requested.collect(), |states| {
+            let results = states.into_iter().map(|(topic_id, partitions)| {
                 let partitions = partitions.iter().map(|(partition, state)| PartitionResult {
                     partition: *partition,
                     error_code: state.error.code(),
@@ -276,7 +272,6 @@ impl Handler for DeleteShareGroupState {
     }
 }
 
-/// The ReadShareGroupStateSummary API.
 pub(super) struct ReadShareGroupStateSummary;
 
 impl Handler for ReadShareGroupStateSummary {
@@ -289,7 +284,7 @@ impl Handler for ReadShareGroupStateSummary {
         request: &ReadShareGroupStateSummaryRequest,
         _error: ErrorCode,
     ) -> Option<ReadShareGroupStateSummaryResponse> {
-        refused_in_place(Self::handle(ctx, request.clone()))
+        immediate_response(Self::handle(ctx, request.clone()))
     }
 
     fn handle(
@@ -297,13 +292,13 @@ impl Handler for ReadShareGroupStateSummary {
         request: ReadShareGroupStateSummaryRequest,
     ) -> Reply<ReadShareGroupStateSummaryResponse> {
         use read_share_group_state_summary_response::{PartitionResult, ReadStateSummaryResult};
-        let asked = request.topics.into_iter().map(|topic| {
-            let asks = topic.partitions.into_iter();
-            let asks = asks.map(|p| (p.partition, ShareStateAsk::Summarize));
-            (topic.topic_id, asks.collect())
+        let requested = request.topics.into_iter().map(|topic| {
+            let ops = topic.partitions.into_iter();
+            let ops = ops.map(|p| (p.partition, ShareStateAsk::Summarize));
+            (topic.topic_id, ops.collect())
         });
-        answer(ctx, &request.group_id, asked.collect(), |answered| {
-            let results = answered.into_iter().map(|(topic_id, partitions)| {
+        submit_all(ctx, &request.group_id, requested.collect(), |states| {
+            let results = states.into_iter().map(|(topic_id, partitions)| {
                 let partitions = partitions.iter().map(|(partition, state)| PartitionResult {
                     partition: *partition,
                     error_code: state.error.code(),

@@ -1,4 +1,4 @@
-//! StreamsGroupDescribe (KIP-1071): streams groups with their topology and members.
+//! StreamsGroupDescribe (KIP-1071): describes streams groups with their topology and members.
 
 use ottla_coordinator::{Command, Response};
 use ottla_protocol::ErrorCode;
@@ -10,11 +10,10 @@ use super::describe_groups::submit_allowed;
 use super::{Handler, Operation, Reply, Rule, group};
 use crate::request::context::Context;
 
-/// The StreamsGroupDescribe API.
-pub(super) struct StreamsGroupDescribe;
-
-/// There is no description: only a plug-in of Kafka's stores one.
+/// The status for a missing topology description: storing one requires a Kafka plugin.
 const NOTHING_STORED: i8 = 1;
+
+pub(super) struct StreamsGroupDescribe;
 
 impl Handler for StreamsGroupDescribe {
     type Request = StreamsGroupDescribeRequest;
@@ -43,7 +42,7 @@ impl Handler for StreamsGroupDescribe {
                 _ => Vec::new(),
             });
             let groups = groups.map(|group| {
-                let mut group = shown(ctx, group);
+                let mut group = authorize_topics(ctx, group);
                 if group.error_code == 0 {
                     group.topology_description_status =
                         if wants_description { NOTHING_STORED } else { 0 };
@@ -59,8 +58,8 @@ impl Handler for StreamsGroupDescribe {
     }
 }
 
-/// The group, if the client may know of all its source topics.
-fn shown(ctx: &Context<'_>, group: DescribedGroup) -> DescribedGroup {
+/// Replaces the group with an error unless the client may describe all its source topics.
+fn authorize_topics(ctx: &Context<'_>, group: DescribedGroup) -> DescribedGroup {
     let subtopologies = group.topology.iter().flat_map(|topology| &topology.subtopologies);
     let mut topics = subtopologies.flatten().flat_map(|sub| &sub.source_topics);
     if topics.all(|name| ctx.may_see(Operation::Describe, Resource::Topic(name))) {

@@ -1,5 +1,5 @@
-//! StreamsGroupHeartbeat (KIP-1071): how the members of streams groups join, go on and leave. Internal
-//! topics that are missing are created, if the client may do that.
+//! StreamsGroupHeartbeat (KIP-1071): members join, stay in and leave a streams group. Missing internal topics
+//! are created if the client is authorized to create them.
 
 use ottla_config::keys;
 use ottla_coordinator::{Command, Response};
@@ -14,11 +14,10 @@ use ottla_security::Resource;
 use super::{Handler, Operation, Reply, Rule, group};
 use crate::request::context::Context;
 
-/// The StreamsGroupHeartbeat API.
-pub(super) struct StreamsGroupHeartbeat;
-
-/// The status of a member whose internal topics are missing.
+/// The status code for a topology whose internal topics are missing.
 const MISSING_INTERNAL_TOPICS: i8 = 3;
+
+pub(super) struct StreamsGroupHeartbeat;
 
 impl Handler for StreamsGroupHeartbeat {
     type Request = StreamsGroupHeartbeatRequest;
@@ -33,17 +32,17 @@ impl Handler for StreamsGroupHeartbeat {
         let protocols = config.get(keys::GROUP_COORDINATOR_REBALANCE_PROTOCOLS);
         let is_off = !protocols.iter().any(|protocol| protocol == "streams");
         if is_off || ctx.image.feature(STREAMS_VERSION) == 0 {
-            return refuse(ErrorCode::UnsupportedVersion);
+            return reject(ErrorCode::UnsupportedVersion);
         }
         if let Err(error) = ctx.check(Operation::Read, Resource::Group(&request.group_id)) {
-            return refuse(error);
+            return reject(error);
         }
         for name in request.topology.iter().flat_map(names) {
             if validate_topic_name(name).is_err() || is_internal_topic(name) {
-                return refuse(ErrorCode::StreamsInvalidTopology);
+                return reject(ErrorCode::StreamsInvalidTopology);
             }
             if let Err(error) = ctx.check(Operation::Describe, Resource::Topic(name)) {
-                return refuse(error);
+                return reject(error);
             }
         }
         let group_id = request.group_id.clone();
@@ -61,7 +60,7 @@ impl Handler for StreamsGroupHeartbeat {
     }
 }
 
-/// All topics of a topology.
+/// The names of all topics in a topology.
 fn names(topology: &Topology) -> impl Iterator<Item = &ByteString> {
     topology.subtopologies.iter().flat_map(|sub| {
         let internal = sub.repartition_source_topics.iter().chain(&sub.state_changelog_topics);
@@ -70,7 +69,7 @@ fn names(topology: &Topology) -> impl Iterator<Item = &ByteString> {
     })
 }
 
-/// Has internal topics created. Nobody waits for them: a later heartbeat finds them.
+/// Starts creating the missing internal topics without waiting; a later heartbeat finds them.
 fn create(
     ctx: &Context<'_>,
     missing: Vec<CreatableTopic>,
@@ -94,7 +93,7 @@ fn create(
     }
 }
 
-fn refuse(error: ErrorCode) -> Reply<StreamsGroupHeartbeatResponse> {
+fn reject(error: ErrorCode) -> Reply<StreamsGroupHeartbeatResponse> {
     Reply::Now(StreamsGroupHeartbeatResponse {
         error_code: error.code(),
         status: Some(Vec::new()),

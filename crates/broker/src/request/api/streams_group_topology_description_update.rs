@@ -1,5 +1,5 @@
-//! StreamsGroupTopologyDescriptionUpdate (KIP-1331): for a plug-in that keeps descriptions of topologies.
-//! Without one, as here, Kafka refuses it too, and never asks a member for it.
+//! StreamsGroupTopologyDescriptionUpdate (KIP-1331): needs a plugin that stores topology descriptions. Like
+//! Kafka without one, Ottla rejects the request and never solicits it from a member.
 
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::{
@@ -10,7 +10,6 @@ use ottla_security::Resource;
 use super::{Handler, Operation, Reply, Rule};
 use crate::request::context::Context;
 
-/// The StreamsGroupTopologyDescriptionUpdate API.
 pub(super) struct StreamsGroupTopologyDescriptionUpdate;
 
 impl Handler for StreamsGroupTopologyDescriptionUpdate {
@@ -25,8 +24,8 @@ impl Handler for StreamsGroupTopologyDescriptionUpdate {
         let (error, message) = match ctx.check(Operation::Read, Resource::Group(&request.group_id))
         {
             Ok(()) => {
-                let sentence = "No plugin is available to store topology descriptions.";
-                (ErrorCode::UnsupportedVersion, Some(sentence.into()))
+                let message = "No plugin is available to store topology descriptions.";
+                (ErrorCode::UnsupportedVersion, Some(message.into()))
             }
             Err(error) => (error, None),
         };

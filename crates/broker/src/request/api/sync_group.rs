@@ -1,4 +1,4 @@
-//! SyncGroup: brings or waits for the leader's assignment.
+//! SyncGroup: the group leader submits the assignment, and the other members wait for it.
 
 use ottla_coordinator::{Command, Response};
 use ottla_protocol::messages::{SyncGroupRequest, SyncGroupResponse};
@@ -6,7 +6,6 @@ use ottla_protocol::messages::{SyncGroupRequest, SyncGroupResponse};
 use super::{Handler, Operation, Reply, Rule, group};
 use crate::request::context::Context;
 
-/// The SyncGroup API.
 pub(super) struct SyncGroup;
 
 impl Handler for SyncGroup {
@@ -16,7 +15,7 @@ impl Handler for SyncGroup {
 
     fn handle(ctx: &Context<'_>, request: SyncGroupRequest) -> Reply<SyncGroupResponse> {
         let group_id = request.group_id.clone();
-        group::ask(ctx, &group_id, Command::SyncGroup(request), |response| match response {
+        group::call(ctx, &group_id, Command::SyncGroup(request), |response| match response {
             Response::SyncGroup(response) => Some(response),
             _ => None,
         })

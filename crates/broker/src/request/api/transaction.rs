@@ -1,4 +1,4 @@
-//! What the APIs of transactions share: asking shards, and fetching a producer id if one is needed.
+//! Helpers of the transaction APIs: submit commands to coordinator shards, and allocate producer ids.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,22 +15,20 @@ use super::{Operation, Reply, Wait};
 use crate::coordinator::transaction::TRANSACTIONS_TOPIC;
 use crate::request::context::Context;
 
-/// How long the controller may take to give a block of producer ids, in milliseconds; the client
-/// tries again.
+/// The timeout for getting a block of producer ids from the controller. The client retries afterwards.
 pub(super) const PRODUCER_ID_WAIT_MS: i32 = 10_000;
 
-/// The partition of `__transaction_state` that a transactional id belongs to.
+/// The partition of `__transaction_state` that owns a transactional id.
 ///
 /// # Errors
-/// NOT_COORDINATOR while the topic does not exist: clients ask who is, which makes it.
+/// NOT_COORDINATOR if the topic does not exist; the client then sends FindCoordinator, which creates it.
 pub(super) fn shard_of(ctx: &Context<'_>, transactional_id: &str) -> Result<i32, ErrorCode> {
     let topic = ctx.image.topic(TRANSACTIONS_TOPIC).ok_or(ErrorCode::NotCoordinator)?;
     let partitions = i32::try_from(topic.partition_count()).unwrap_or(i32::MAX);
     Ok(partition_for(transactional_id, partitions))
 }
 
-/// Hands a command to the shard of its transactional id. Without the topic no broker is its
-/// coordinator.
+/// Submits a command to the transactional id's shard. Fails with NOT_COORDINATOR if the topic does not exist.
 pub(super) fn submit(
     ctx: &Context<'_>,
     transactional_id: &str,
@@ -42,8 +40,8 @@ pub(super) fn submit(
     }
 }
 
-/// The same for what only the owner of the transactional id may do.
-fn submit_own(
+/// Like [`submit`], but first checks Write on the transactional id.
+fn submit_authorized(
     ctx: &Context<'_>,
     transactional_id: &str,
     command: TxnCommand,
@@ -54,21 +52,21 @@ fn submit_own(
     }
 }
 
-/// Hands a command to the shard of its transactional id and waits for the answer, which `answer` turns
-/// into the response (`None` only if the coordinator mixed up its answers).
-pub(super) fn ask<R: Default + Send + 'static>(
+/// Checks Write on the transactional id, submits a command and waits. `extract` unwraps the response; it
+/// returns `None` only if the coordinator responded with the wrong variant.
+pub(super) fn call<R: Default + Send + 'static>(
     ctx: &Context<'_>,
     transactional_id: &str,
     command: TxnCommand,
-    answer: impl FnOnce(TxnResponse) -> Option<R> + Send + 'static,
+    extract: impl FnOnce(TxnResponse) -> Option<R> + Send + 'static,
 ) -> Reply<R> {
-    let promise = submit_own(ctx, transactional_id, command);
+    let promise = submit_authorized(ctx, transactional_id, command);
     gather(ctx, vec![promise], move |responses| {
-        responses.into_iter().next().and_then(answer).unwrap_or_default()
+        responses.into_iter().next().and_then(extract).unwrap_or_default()
     })
 }
 
-/// Hands each shard the ids that belong to it. Without the topic each id is refused.
+/// Submits one command per shard, with that shard's ids. Without the topic, all get NOT_COORDINATOR.
 pub(super) fn submit_each(
     ctx: &Context<'_>,
     ids: Vec<ByteString>,
@@ -85,60 +83,61 @@ pub(super) fn submit_each(
     by_shard.into_iter().map(submit).collect()
 }
 
-/// Asks with a command that may need a fresh producer id: if the shard says so, one is fetched, and
-/// it is asked again. `command` makes the command with the id that it brings.
-pub(super) fn ask_with_producer_id<R: Send + 'static>(
+/// Like [`call`], for a command that may need a new producer id. If the shard requires one, it is allocated
+/// and passed to `command`, and the command is resubmitted.
+pub(super) fn call_with_producer_id<R: Send + 'static>(
     ctx: &Context<'_>,
     transactional_id: ByteString,
     command: impl Fn(Option<ProducerId>) -> TxnCommand + Send + 'static,
-    answer: fn(TxnResponse) -> R,
+    extract: fn(TxnResponse) -> R,
 ) -> Reply<R> {
-    let step = Step::Asked(submit_own(ctx, &transactional_id, command(None)));
+    let step = Step::InFlight(submit_authorized(ctx, &transactional_id, command(None)));
     let command = Box::new(command);
-    let mut ask = AskWithProducerId { transactional_id, command, answer, step };
-    match ask.poll(ctx, false) {
+    let mut wait = ProducerIdCall { transactional_id, command, extract, step };
+    match wait.poll(ctx, false) {
         Some(response) => Reply::Now(response),
-        None => Reply::wait(ask),
+        None => Reply::wait(wait),
     }
 }
 
-struct AskWithProducerId<R> {
+struct ProducerIdCall<R> {
     transactional_id: ByteString,
     command: Box<dyn Fn(Option<ProducerId>) -> TxnCommand + Send>,
-    answer: fn(TxnResponse) -> R,
+    extract: fn(TxnResponse) -> R,
     step: Step,
 }
 
 enum Step {
-    /// The shard was asked.
-    Asked(Arc<Promise<TxnResponse>>),
-    /// A producer id is being fetched, until then.
-    Fetching(Monotonic),
+    /// Waiting for the shard's response.
+    InFlight(Arc<Promise<TxnResponse>>),
+    /// Waiting for a producer id, until this deadline.
+    AllocatingId(Monotonic),
 }
 
-impl<R: Send> Wait<R> for AskWithProducerId<R> {
+impl<R: Send> Wait<R> for ProducerIdCall<R> {
     fn poll(&mut self, ctx: &Context<'_>, _expired: bool) -> Option<R> {
         loop {
             match &self.step {
-                Step::Asked(promise) => match promise.take(ctx.waiter)? {
+                Step::InFlight(promise) => match promise.take(ctx.waiter)? {
                     TxnResponse::NeedProducerId => {
-                        self.step = Step::Fetching(ctx.deadline(PRODUCER_ID_WAIT_MS));
+                        self.step = Step::AllocatingId(ctx.deadline(PRODUCER_ID_WAIT_MS));
                     }
-                    response => return Some((self.answer)(response)),
+                    response => return Some((self.extract)(response)),
                 },
-                Step::Fetching(deadline) => {
-                    let refused = match ctx.next_producer_id() {
+                Step::AllocatingId(deadline) => {
+                    let failed = match ctx.next_producer_id() {
                         Ok(Some(id)) => {
                             let command = (self.command)(Some(id));
-                            self.step = Step::Asked(submit(ctx, &self.transactional_id, command));
+                            self.step =
+                                Step::InFlight(submit(ctx, &self.transactional_id, command));
                             continue;
                         }
                         Ok(None) => ctx.now.monotonic >= *deadline,
                         Err(_) => true,
                     };
-                    return refused.then(|| {
+                    return failed.then(|| {
                         let command = (self.command)(None);
-                        (self.answer)(command.refuse(ErrorCode::CoordinatorLoadInProgress))
+                        (self.extract)(command.refuse(ErrorCode::CoordinatorLoadInProgress))
                     });
                 }
             }
@@ -147,8 +146,8 @@ impl<R: Send> Wait<R> for AskWithProducerId<R> {
 
     fn deadline(&self) -> Monotonic {
         match self.step {
-            Step::Asked(_) => Monotonic::NEVER,
-            Step::Fetching(deadline) => deadline,
+            Step::InFlight(_) => Monotonic::NEVER,
+            Step::AllocatingId(deadline) => deadline,
         }
     }
 }

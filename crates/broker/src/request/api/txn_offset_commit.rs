@@ -1,4 +1,4 @@
-//! TxnOffsetCommit (KIP-98, 447, 890): stores a group's positions as part of a transaction.
+//! TxnOffsetCommit (KIP-98, 447, 890): commits a group's offsets as part of a transaction.
 
 use std::sync::Arc;
 
@@ -20,22 +20,21 @@ use super::verify::{Support, Verification, Writer};
 use super::{Handler, Operation, Reply, Rule, Wait, group};
 use crate::request::context::Context;
 
-/// The TxnOffsetCommit API.
-pub(super) struct TxnOffsetCommit;
-
-/// The first version whose clients know that a coordinator may be loading.
+/// The first version whose clients handle COORDINATOR_LOAD_IN_PROGRESS.
 const LOADING_FROM: i16 = 2;
 /// The first version with TRANSACTION_ABORTABLE.
 const ABORTABLE_FROM: i16 = 4;
-/// The first version without AddOffsetsToTxn before it.
+/// The first version that needs no preceding AddOffsetsToTxn.
 const IMPLICIT_FROM: i16 = 5;
-/// The first version by topic id.
+/// The first version with topic ids.
 const BY_ID: i16 = 6;
+
+pub(super) struct TxnOffsetCommit;
 
 impl Handler for TxnOffsetCommit {
     type Request = TxnOffsetCommitRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=6;
-    // And Read on the group and on each topic.
+    // The request also needs Read on the group and on each topic.
     const RULE: Rule = Rule::TransactionalId(Operation::Write);
 
     fn handle(
@@ -52,18 +51,18 @@ impl Handler for TxnOffsetCommit {
                 _ => TxnOffsetCommitResponse::default(),
             });
         }
-        let refused: Vec<_> = request
+        let rejected: Vec<_> = request
             .topics
             .iter_mut()
             .map(|topic| take_unknown(ctx, topic))
             .filter(|topic| !topic.partitions.is_empty())
             .collect();
         request.topics.retain(|topic| !topic.partitions.is_empty());
-        if request.topics.is_empty() && !refused.is_empty() {
-            return Reply::Now(TxnOffsetCommitResponse { topics: refused, ..Default::default() });
+        if request.topics.is_empty() && !rejected.is_empty() {
+            return Reply::Now(TxnOffsetCommitResponse { topics: rejected, ..Default::default() });
         }
         let step = begin(ctx, &request);
-        let mut wait = Commit { request, refused, step };
+        let mut wait = Commit { request, rejected, step };
         match wait.poll(ctx, false) {
             Some(response) => Reply::Now(response),
             None => Reply::wait(wait),
@@ -73,7 +72,7 @@ impl Handler for TxnOffsetCommit {
 
 struct Commit {
     request: TxnOffsetCommitRequest,
-    refused: Vec<TxnOffsetCommitResponseTopic>,
+    rejected: Vec<TxnOffsetCommitResponseTopic>,
     step: Step,
 }
 
@@ -82,15 +81,15 @@ enum Step {
     Committing(Arc<Promise<Response>>),
 }
 
-/// Begins with the verification of the transaction, if it is not open in the group's partition.
+/// Starts the commit, after a verification unless the transaction is open in the group's partition.
 fn begin(ctx: &Context<'_>, request: &TxnOffsetCommitRequest) -> Step {
-    let refuse = |error| {
+    let reject = |error| {
         Step::Committing(Promise::completed(
             Command::TxnOffsetCommit(request.clone()).refuse(error),
         ))
     };
     if request.group_id.is_empty() {
-        return refuse(ErrorCode::InvalidGroupId);
+        return reject(ErrorCode::InvalidGroupId);
     }
     let writer = Writer {
         transactional_id: request.transactional_id.clone(),
@@ -110,7 +109,7 @@ fn begin(ctx: &Context<'_>, request: &TxnOffsetCommitRequest) -> Step {
         Ok(Some(guarded)) => {
             Step::Verifying(Box::new(Verification::begin(ctx, writer, vec![guarded], false)))
         }
-        Err(error) => refuse(error),
+        Err(error) => reject(error),
     }
 }
 
@@ -126,9 +125,9 @@ fn commit(
 impl Wait<TxnOffsetCommitResponse> for Commit {
     fn poll(&mut self, ctx: &Context<'_>, _expired: bool) -> Option<TxnOffsetCommitResponse> {
         if let Step::Verifying(verification) = &mut self.step {
-            let verdict = verification.poll(ctx)?;
-            let error = verdict.iter().find_map(|(_, result)| result.err());
-            let guard = verdict.first().map(|(guarded, _)| guarded.guard);
+            let results = verification.poll(ctx)?;
+            let error = results.iter().find_map(|(_, result)| result.err());
+            let guard = results.first().map(|(guarded, _)| guarded.guard);
             self.step = match error {
                 None => commit(ctx, &self.request, guard),
                 Some(error) => {
@@ -145,7 +144,7 @@ impl Wait<TxnOffsetCommitResponse> for Commit {
         if ctx.version() < LOADING_FROM {
             hide_loading(&mut response);
         }
-        for topic in std::mem::take(&mut self.refused) {
+        for topic in std::mem::take(&mut self.rejected) {
             merge(&mut response.topics, topic);
         }
         Some(response)
@@ -159,7 +158,7 @@ impl Wait<TxnOffsetCommitResponse> for Commit {
     }
 }
 
-/// The client is to try again without looking for another coordinator.
+/// Maps a network error to one that the client retries without looking up the coordinator again.
 const fn unverified(error: ErrorCode) -> ErrorCode {
     match error {
         ErrorCode::NetworkException => ErrorCode::CoordinatorLoadInProgress,
@@ -167,7 +166,7 @@ const fn unverified(error: ErrorCode) -> ErrorCode {
     }
 }
 
-/// Old clients give up when a coordinator is loading.
+/// Replaces COORDINATOR_LOAD_IN_PROGRESS, which old clients treat as fatal.
 fn hide_loading(response: &mut TxnOffsetCommitResponse) {
     for partition in response.topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
         if partition.error_code == ErrorCode::CoordinatorLoadInProgress.code() {
@@ -176,40 +175,40 @@ fn hide_loading(response: &mut TxnOffsetCommitResponse) {
     }
 }
 
-/// Takes the partitions that do not exist out of the request and answers them. A topic id is
-/// resolved: the coordinator stores offsets under the topic's name.
+/// Removes unknown and denied partitions from the request and returns their errors. Topic ids are resolved,
+/// since offsets are stored by topic name.
 fn take_unknown(
     ctx: &Context<'_>,
     topic: &mut TxnOffsetCommitRequestTopic,
 ) -> TxnOffsetCommitResponseTopic {
-    let (found, error) = readable(ctx, ctx.version() >= BY_ID, (topic.topic_id, &topic.name));
-    let mut refused = TxnOffsetCommitResponseTopic {
+    let (found, error) = readable(ctx, ctx.version() >= BY_ID, topic.topic_id, &topic.name);
+    let mut rejected = TxnOffsetCommitResponseTopic {
         name: topic.name.clone(),
         topic_id: topic.topic_id,
         ..TxnOffsetCommitResponseTopic::default()
     };
-    let mut refuse = |partition_index, error: ErrorCode| {
-        refused.partitions.push(TxnOffsetCommitResponsePartition {
+    let mut reject = |partition_index, error: ErrorCode| {
+        rejected.partitions.push(TxnOffsetCommitResponsePartition {
             partition_index,
             error_code: error.code(),
             ..TxnOffsetCommitResponsePartition::default()
         });
     };
     match found {
-        None => topic.partitions.drain(..).for_each(|p| refuse(p.partition_index, error)),
+        None => topic.partitions.drain(..).for_each(|p| reject(p.partition_index, error)),
         Some(found) => {
             topic.name = ByteString::from(&*found.name);
             topic.topic_id = found.id;
             topic.partitions.retain(|p| {
                 let known = found.partition(PartitionIndex(p.partition_index)).is_some();
                 if !known {
-                    refuse(p.partition_index, ErrorCode::UnknownTopicOrPartition);
+                    reject(p.partition_index, ErrorCode::UnknownTopicOrPartition);
                 }
                 known
             });
         }
     }
-    refused
+    rejected
 }
 
 fn merge(topics: &mut Vec<TxnOffsetCommitResponseTopic>, topic: TxnOffsetCommitResponseTopic) {

@@ -1,11 +1,10 @@
-//! UnregisterBroker (KIP-500): forgets a broker.
+//! UnregisterBroker (KIP-500): removes a broker's registration.
 
 use ottla_protocol::messages::{UnregisterBrokerRequest, UnregisterBrokerResponse};
 
 use super::{Handler, Operation, Reply, Rule, forward};
 use crate::request::context::Context;
 
-/// The UnregisterBroker API.
 pub(super) struct UnregisterBroker;
 
 impl Handler for UnregisterBroker {

@@ -1,11 +1,10 @@
-//! UnregisterController: forgets a controller that is gone for good.
+//! UnregisterController: removes the registration of a decommissioned controller.
 
 use ottla_protocol::messages::{UnregisterControllerRequest, UnregisterControllerResponse};
 
 use super::{Handler, Operation, Reply, Rule, forward};
 use crate::request::context::Context;
 
-/// The UnregisterController API.
 pub(super) struct UnregisterController;
 
 impl Handler for UnregisterController {

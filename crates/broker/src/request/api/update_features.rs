@@ -1,4 +1,4 @@
-//! UpdateFeatures (KIP-584, 778): finalized feature levels.
+//! UpdateFeatures (KIP-584, 778): changes finalized feature levels.
 
 use ottla_metadata::features::KRAFT_VERSION;
 use ottla_protocol::ErrorCode;
@@ -10,7 +10,6 @@ use super::{Handler, Operation, Reply, Rule, forward, raft};
 use crate::quorum::Until;
 use crate::request::context::Context;
 
-/// The UpdateFeatures API.
 pub(super) struct UpdateFeatures;
 
 impl Handler for UpdateFeatures {
@@ -20,10 +19,10 @@ impl Handler for UpdateFeatures {
 
     fn handle(ctx: &Context<'_>, request: UpdateFeaturesRequest) -> Reply<UpdateFeaturesResponse> {
         if ctx.is_for_local_controller()
-            && frees_voters(&request)
+            && is_kraft_upgrade(&request)
             && ctx.quorum.kraft_version() == 0
         {
-            return free_voters(ctx, &request);
+            return upgrade_kraft_version(ctx, &request);
         }
         let names: Vec<_> =
             request.feature_updates.iter().map(|update| update.feature.clone()).collect();
@@ -43,30 +42,30 @@ impl Handler for UpdateFeatures {
     }
 }
 
-/// Whether the request is for the voters to go into the metadata log, and for nothing else.
-fn frees_voters(request: &UpdateFeaturesRequest) -> bool {
+/// Whether the request only sets `kraft.version` to 1, which moves the voter set into the metadata log.
+fn is_kraft_upgrade(request: &UpdateFeaturesRequest) -> bool {
     matches!(&request.feature_updates[..],
         [update] if *update.feature == *KRAFT_VERSION && update.max_version_level == 1)
 }
 
-fn free_voters(
+fn upgrade_kraft_version(
     ctx: &Context<'_>,
     request: &UpdateFeaturesRequest,
 ) -> Reply<UpdateFeaturesResponse> {
     if request.validate_only {
-        return Reply::Now(freed(ErrorCode::None));
+        return Reply::Now(upgrade_response(ErrorCode::None));
     }
     let promise = ctx.quorum.change_voters(VoterChange::Free, Until::Committed);
-    raft::when_decided(ctx, promise, |_, said| match said {
-        Some(Ok(_)) => freed(ErrorCode::None),
-        // Clients look for the controller then.
-        Some(Err(ErrorCode::NotLeaderOrFollower)) => freed(ErrorCode::NotController),
-        Some(Err(error)) => freed(error),
-        None => freed(ErrorCode::RequestTimedOut),
+    raft::when_decided(ctx, promise, |_, result| match result {
+        Some(Ok(_)) => upgrade_response(ErrorCode::None),
+        // NOT_CONTROLLER makes clients rediscover the controller.
+        Some(Err(ErrorCode::NotLeaderOrFollower)) => upgrade_response(ErrorCode::NotController),
+        Some(Err(error)) => upgrade_response(error),
+        None => upgrade_response(ErrorCode::RequestTimedOut),
     })
 }
 
-fn freed(error: ErrorCode) -> UpdateFeaturesResponse {
+fn upgrade_response(error: ErrorCode) -> UpdateFeaturesResponse {
     let message = match error {
         ErrorCode::None => None,
         ErrorCode::InvalidUpdateVersion => {

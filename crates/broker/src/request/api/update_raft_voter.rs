@@ -1,5 +1,5 @@
-//! UpdateRaftVoter (KIP-853): a voter tells the leader where it listens. The leader corrects its own entry
-//! when it begins an epoch.
+//! UpdateRaftVoter (KIP-853): a voter reports its endpoints to the leader. The leader updates its own entry
+//! at the start of an epoch.
 
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::{BrokerId, LeaderEpoch};
@@ -12,7 +12,6 @@ use super::{Handler, Operation, Reply, Rule, raft};
 use crate::quorum::Until;
 use crate::request::context::Context;
 
-/// The UpdateRaftVoter API.
 pub(super) struct UpdateRaftVoter;
 
 impl Handler for UpdateRaftVoter {
@@ -25,18 +24,19 @@ impl Handler for UpdateRaftVoter {
         request: UpdateRaftVoterRequest,
     ) -> Reply<UpdateRaftVoterResponse> {
         if let Err(error) = check(ctx, &request) {
-            return Reply::Now(answer(ctx, error));
+            return Reply::Now(build_response(ctx, error));
         }
         let promise = ctx.quorum.change_voters(change(&request), Until::Committed);
-        raft::when_decided(ctx, promise, |ctx, said| {
-            let error = said
-                .map_or(ErrorCode::RequestTimedOut, |said| said.err().unwrap_or(ErrorCode::None));
-            answer(ctx, error)
+        raft::when_decided(ctx, promise, |ctx, result| {
+            let error = result.map_or(ErrorCode::RequestTimedOut, |result| {
+                result.err().unwrap_or(ErrorCode::None)
+            });
+            build_response(ctx, error)
         })
     }
 }
 
-fn answer(ctx: &Context<'_>, error: ErrorCode) -> UpdateRaftVoterResponse {
+fn build_response(ctx: &Context<'_>, error: ErrorCode) -> UpdateRaftVoterResponse {
     let leader = raft::leader(ctx);
     let (host, port) = leader.endpoint.map(|at| (at.host, at.port)).unwrap_or_default();
     UpdateRaftVoterResponse {

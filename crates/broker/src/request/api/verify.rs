@@ -1,6 +1,6 @@
-//! Before records of a transaction are appended to a partition where it is not open, its coordinator
-//! is asked: whether the client has added the partition, or, with transaction.version 2, to add it now
-//! (KIP-890). Otherwise a late batch could begin a transaction that nobody ends.
+//! Transaction verification (KIP-890). Before a transaction's first append to a partition, the coordinator
+//! confirms that the client added the partition or, with `transaction.version` 2, adds it. Otherwise a late
+//! batch could start a hanging transaction.
 
 use std::sync::Arc;
 
@@ -19,18 +19,18 @@ use crate::coordinator::transaction::TRANSACTIONS_TOPIC;
 use crate::coordinator::transaction_rpc;
 use crate::request::context::Context;
 
-/// What a version of Produce or TxnOffsetCommit can do about transactions.
+/// The transaction features of a Produce or TxnOffsetCommit version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Support {
-    /// It knows INVALID_TXN_STATE only.
+    /// The client does not know TRANSACTION_ABORTABLE, and gets INVALID_TXN_STATE instead.
     Old,
-    /// It knows TRANSACTION_ABORTABLE.
+    /// The client knows TRANSACTION_ABORTABLE.
     Abortable,
-    /// It leaves the adding of partitions to the broker.
+    /// The client relies on the broker to add partitions to the transaction.
     Implicit,
 }
 
-/// Who writes in a transaction.
+/// The transactional producer whose write is verified.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Writer {
     pub(super) transactional_id: ByteString,
@@ -39,7 +39,7 @@ pub(super) struct Writer {
     pub(super) support: Support,
 }
 
-/// A partition with the guard under which its append may go on.
+/// A partition to verify, with the guard that its append must present.
 #[derive(Clone)]
 pub(super) struct Guarded {
     partition: Arc<Partition>,
@@ -47,32 +47,31 @@ pub(super) struct Guarded {
     pub(super) guard: VerificationGuard,
 }
 
-/// What the coordinator said of each.
-pub(super) type Verdict = Vec<(Guarded, Result<(), ErrorCode>)>;
+/// The coordinator's result for each partition.
+pub(super) type VerificationResults = Vec<(Guarded, Result<(), ErrorCode>)>;
 
-/// One question to the coordinator, asked again for a while if it says CONCURRENT_TRANSACTIONS.
+/// A verification request to the coordinator, retried for a limited time on CONCURRENT_TRANSACTIONS.
 pub(super) struct Verification {
     writer: Writer,
-    wanted: Vec<Guarded>,
+    partitions: Vec<Guarded>,
     step: Step,
-    /// Until when it is asked again.
+    /// The time after which CONCURRENT_TRANSACTIONS is no longer retried.
     retry_until: Monotonic,
-    /// Until when an answer is waited for.
-    give_up: Monotonic,
+    /// The deadline for the coordinator's response.
+    deadline: Monotonic,
 }
 
 enum Step {
-    Asked(Arc<Promise<TxnResponse>>),
-    /// It is asked again then.
-    Pause(Monotonic),
+    InFlight(Arc<Promise<TxnResponse>>),
+    /// Waiting until this time to retry.
+    Backoff(Monotonic),
 }
 
 impl Writer {
-    /// What `partition` needs before the batch that begins with `first_sequence` may be appended;
-    /// `None` if nothing.
+    /// Takes a verification guard for the batch at `first_sequence`; `None` if it needs no verification.
     ///
     /// # Errors
-    /// The partition refuses.
+    /// The partition's error, if it rejects the batch.
     pub(super) fn guard(
         &self,
         ctx: &Context<'_>,
@@ -93,89 +92,88 @@ impl Writer {
 }
 
 impl Verification {
-    /// Asks the coordinator. With `retries`, CONCURRENT_TRANSACTIONS is not final at once: markers of
-    /// the transaction before are about to be written.
+    /// Sends the request to the coordinator. With `retries`, CONCURRENT_TRANSACTIONS is retried, since the
+    /// previous transaction's markers are about to be written.
     pub(super) fn begin(
         ctx: &Context<'_>,
         writer: Writer,
-        wanted: Vec<Guarded>,
+        partitions: Vec<Guarded>,
         retries: bool,
     ) -> Self {
         let config = ctx.cache.config();
         let request_ms = config.get(keys::REQUEST_TIMEOUT_MS);
         let retry_ms = config.get(keys::ADD_PARTITIONS_TO_TXN_RETRY_BACKOFF_MAX_MS).min(request_ms);
-        let step = Step::Asked(ask(ctx, &writer, &wanted));
+        let step = Step::InFlight(send(ctx, &writer, &partitions));
         let retry_until = if retries { ctx.deadline(retry_ms) } else { ctx.now.monotonic };
-        Self { writer, wanted, step, retry_until, give_up: ctx.deadline(request_ms) }
+        Self { writer, partitions, step, retry_until, deadline: ctx.deadline(request_ms) }
     }
 
-    /// The verdict, once there is one.
-    pub(super) fn poll(&mut self, ctx: &Context<'_>) -> Option<Verdict> {
+    /// The results, or `None` while the verification is in progress.
+    pub(super) fn poll(&mut self, ctx: &Context<'_>) -> Option<VerificationResults> {
         let now = ctx.now.monotonic;
         loop {
             match &self.step {
-                Step::Pause(until) if now < *until => return None,
-                Step::Pause(_) => {
+                Step::Backoff(until) if now < *until => return None,
+                Step::Backoff(_) => {
                     self.renew_guards(ctx);
-                    self.step = Step::Asked(ask(ctx, &self.writer, &self.wanted));
+                    self.step = Step::InFlight(send(ctx, &self.writer, &self.partitions));
                 }
-                Step::Asked(promise) => {
+                Step::InFlight(promise) => {
                     let response = match promise.take(ctx.waiter) {
                         Some(response) => response,
-                        None if now < self.give_up => return None,
+                        None if now < self.deadline => return None,
                         None => TxnResponse::AddPartitions(ErrorCode::NetworkException),
                     };
-                    let errors = errors(response, &self.wanted);
-                    let again = errors.contains(&ErrorCode::ConcurrentTransactions);
-                    if again && now < self.retry_until {
+                    let errors = errors(response, &self.partitions);
+                    let is_concurrent = errors.contains(&ErrorCode::ConcurrentTransactions);
+                    if is_concurrent && now < self.retry_until {
                         let config = ctx.cache.config();
-                        let pause = config.get(keys::ADD_PARTITIONS_TO_TXN_RETRY_BACKOFF_MS);
-                        self.step = Step::Pause(ctx.deadline(pause));
+                        let backoff_ms = config.get(keys::ADD_PARTITIONS_TO_TXN_RETRY_BACKOFF_MS);
+                        self.step = Step::Backoff(ctx.deadline(backoff_ms));
                         continue;
                     }
-                    if now < self.give_up && self.renew_guards(ctx) {
-                        self.step = Step::Asked(ask(ctx, &self.writer, &self.wanted));
+                    if now < self.deadline && self.renew_guards(ctx) {
+                        self.step = Step::InFlight(send(ctx, &self.writer, &self.partitions));
                         continue;
                     }
                     let failed = errors.iter().filter(|error| **error != ErrorCode::None).count();
                     ctx.metrics.failed_verification.add(failed as u64);
-                    let verdicts = errors.into_iter().map(|error| self.judge(error));
-                    return Some(self.wanted.iter().cloned().zip(verdicts).collect());
+                    let results = errors.into_iter().map(|error| self.translate(error));
+                    return Some(self.partitions.iter().cloned().zip(results).collect());
                 }
             }
         }
     }
 
-    /// Takes other guards for those that the marker of the transaction before has made void. Whether
-    /// there were such: what the coordinator said before does not count for the new ones.
+    /// Replaces the guards that the previous transaction's marker invalidated. Returns whether there were
+    /// any: the coordinator's earlier response does not cover the new guards.
     fn renew_guards(&mut self, ctx: &Context<'_>) -> bool {
         let mut renewed = false;
-        for wanted in &mut self.wanted {
-            // Where the transaction is open by now no guard is needed, and what is wrong with the
-            // partition is said by the append.
-            let guarded = self.writer.guard(ctx, &wanted.partition, wanted.first_sequence);
+        for entry in &mut self.partitions {
+            // No guard is needed if the transaction is open by now; the append reports partition errors.
+            let guarded = self.writer.guard(ctx, &entry.partition, entry.first_sequence);
             if let Ok(Some(Guarded { guard, .. })) = guarded {
-                renewed |= guard != wanted.guard;
-                wanted.guard = guard;
+                renewed |= guard != entry.guard;
+                entry.guard = guard;
             }
         }
         renewed
     }
 
-    /// When to poll again if nothing wakes.
+    /// The time of the next poll, unless the waiter fires earlier.
     pub(super) fn deadline(&self) -> Monotonic {
         match self.step {
-            Step::Asked(_) => self.give_up,
-            Step::Pause(until) => until,
+            Step::InFlight(_) => self.deadline,
+            Step::Backoff(until) => until,
         }
     }
 
-    /// The coordinator's error in the words of whoever writes.
-    fn judge(&self, error: ErrorCode) -> Result<(), ErrorCode> {
+    /// Translates the coordinator's error into the one that the producer expects.
+    fn translate(&self, error: ErrorCode) -> Result<(), ErrorCode> {
         match error {
             ErrorCode::None => Ok(()),
             ErrorCode::ProducerFenced => Err(ErrorCode::InvalidProducerEpoch),
-            // The coordinator has not heard of another partition of the request. Clients try all of them again.
+            // Another partition of the request is unknown to the coordinator; clients retry all.
             ErrorCode::OperationNotAttempted => Err(ErrorCode::UnknownTopicOrPartition),
             ErrorCode::TransactionAbortable if self.writer.support == Support::Old => {
                 Err(ErrorCode::InvalidTxnState)
@@ -185,13 +183,13 @@ impl Verification {
     }
 }
 
-fn ask(ctx: &Context<'_>, writer: &Writer, wanted: &[Guarded]) -> Arc<Promise<TxnResponse>> {
+fn send(ctx: &Context<'_>, writer: &Writer, partitions: &[Guarded]) -> Arc<Promise<TxnResponse>> {
     let id = &writer.transactional_id;
     let add = AddPartitions {
         transactional_id: id.clone(),
         producer_id: writer.producer_id,
         producer_epoch: writer.epoch,
-        partitions: wanted.iter().map(|wanted| of(&wanted.partition)).collect(),
+        partitions: partitions.iter().map(|entry| topic_partition(&entry.partition)).collect(),
     };
     let command = match writer.support {
         Support::Old | Support::Abortable => TxnCommand::VerifyPartitions(add),
@@ -209,19 +207,19 @@ fn ask(ctx: &Context<'_>, writer: &Writer, wanted: &[Guarded]) -> Arc<Promise<Tx
     }
 }
 
-fn of(partition: &Partition) -> TopicPartition {
+fn topic_partition(partition: &Partition) -> TopicPartition {
     let name = &partition.name;
     TopicPartition { topic: name.topic.clone(), partition: name.index.0 }
 }
 
-/// The errors of the partitions, in their order.
-fn errors(response: TxnResponse, wanted: &[Guarded]) -> Vec<ErrorCode> {
+/// Each partition's error, in the order of `partitions`.
+fn errors(response: TxnResponse, partitions: &[Guarded]) -> Vec<ErrorCode> {
     match response {
-        TxnResponse::AddPartitions(error) => vec![error; wanted.len()],
-        // In the order of the question.
-        TxnResponse::VerifyPartitions(results) if results.len() == wanted.len() => {
+        TxnResponse::AddPartitions(error) => vec![error; partitions.len()],
+        // The results are in request order.
+        TxnResponse::VerifyPartitions(results) if results.len() == partitions.len() => {
             results.into_iter().map(|(_, error)| error).collect()
         }
-        _ => vec![ErrorCode::UnknownServerError; wanted.len()],
+        _ => vec![ErrorCode::UnknownServerError; partitions.len()],
     }
 }

@@ -1,4 +1,4 @@
-//! Vote (KIP-595, 853, 996): a node wants to lead the metadata quorum.
+//! Vote (KIP-595, 853, 996): a candidate requests a vote or pre-vote in the metadata quorum.
 
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::{BrokerId, LeaderEpoch, Offset};
@@ -9,7 +9,6 @@ use ottla_raft::{ReplicaKey, VoteAnswer};
 use super::{Handler, Operation, Reply, Rule, raft};
 use crate::request::context::Context;
 
-/// The Vote API.
 pub(super) struct Vote;
 
 impl Handler for Vote {
@@ -18,19 +17,19 @@ impl Handler for Vote {
     const RULE: Rule = Rule::Cluster(Operation::ClusterAction);
 
     fn handle(ctx: &Context<'_>, request: VoteRequest) -> Reply<VoteResponse> {
-        let refuse = |error: ErrorCode| {
+        let reject = |error: ErrorCode| {
             Reply::Now(VoteResponse { error_code: error.code(), ..VoteResponse::default() })
         };
         if !raft::is_this_cluster(ctx, request.cluster_id.as_ref()) {
-            return refuse(ErrorCode::InconsistentClusterId);
+            return reject(ErrorCode::InconsistentClusterId);
         }
         let Some(partition) = metadata_partition(&request) else {
-            return refuse(ErrorCode::InvalidRequest);
+            return reject(ErrorCode::InvalidRequest);
         };
-        let asked = asked(request.voter_id, partition);
-        let promise = ctx.quorum.vote(asked);
-        raft::when_decided(ctx, promise, |ctx, answer| match answer {
-            Some(answer) => response(ctx, &answer),
+        let vote = to_vote_request(request.voter_id, partition);
+        let promise = ctx.quorum.vote(vote);
+        raft::when_decided(ctx, promise, |ctx, result| match result {
+            Some(result) => response(ctx, &result),
             None => VoteResponse {
                 error_code: ErrorCode::RequestTimedOut.code(),
                 ..VoteResponse::default()
@@ -39,7 +38,7 @@ impl Handler for Vote {
     }
 }
 
-/// The partition of a request for exactly the metadata log.
+/// The request's partition, if it names the metadata log and nothing else.
 fn metadata_partition(request: &VoteRequest) -> Option<&request::PartitionData> {
     let [topic] = request.topics.as_slice() else { return None };
     let [partition] = topic.partitions.as_slice() else { return None };
@@ -47,7 +46,7 @@ fn metadata_partition(request: &VoteRequest) -> Option<&request::PartitionData> 
     is_metadata.then_some(partition)
 }
 
-fn asked(voter_id: i32, partition: &request::PartitionData) -> ottla_raft::VoteRequest {
+fn to_vote_request(voter_id: i32, partition: &request::PartitionData) -> ottla_raft::VoteRequest {
     let voter = ReplicaKey { id: BrokerId(voter_id), directory_id: partition.voter_directory_id };
     ottla_raft::VoteRequest {
         candidate: ReplicaKey {
@@ -62,16 +61,16 @@ fn asked(voter_id: i32, partition: &request::PartitionData) -> ottla_raft::VoteR
     }
 }
 
-fn response(ctx: &Context<'_>, answer: &VoteAnswer) -> VoteResponse {
-    let known = raft::leader(ctx);
-    // An answer in an epoch without a leader tells no address, though one leads by now.
-    let endpoint = known.endpoint.filter(|_| answer.leader == Some(known.id));
+fn response(ctx: &Context<'_>, result: &VoteAnswer) -> VoteResponse {
+    let leader = raft::leader(ctx);
+    // Omit the endpoint if the vote saw no leader or a different one than the current leader.
+    let endpoint = leader.endpoint.filter(|_| result.leader == Some(leader.id));
     let partition = PartitionData {
         partition_index: 0,
-        error_code: answer.refused.map_or(ErrorCode::None, ErrorCode::from).code(),
-        leader_id: answer.leader.unwrap_or(BrokerId::NONE).0,
-        leader_epoch: answer.epoch.0,
-        vote_granted: answer.granted,
+        error_code: result.refused.map_or(ErrorCode::None, ErrorCode::from).code(),
+        leader_id: result.leader.unwrap_or(BrokerId::NONE).0,
+        leader_epoch: result.epoch.0,
+        vote_granted: result.granted,
         ..PartitionData::default()
     };
     let topic = TopicData {
@@ -80,7 +79,7 @@ fn response(ctx: &Context<'_>, answer: &VoteAnswer) -> VoteResponse {
         ..TopicData::default()
     };
     let node = |endpoint: ottla_raft::Endpoint| NodeEndpoint {
-        node_id: known.id.0,
+        node_id: leader.id.0,
         host: endpoint.host.into(),
         port: endpoint.port,
         ..NodeEndpoint::default()

@@ -1,5 +1,5 @@
-//! WriteTxnMarkers (KIP-98, 1228): a transaction coordinator ends transactions in partitions that this
-//! broker leads.
+//! WriteTxnMarkers (KIP-98, 1228): writes a transaction coordinator's commit or abort markers to partitions
+//! that this broker leads.
 
 use ottla_config::keys;
 use ottla_protocol::ErrorCode;
@@ -20,7 +20,6 @@ use crate::request::context::Context;
 /// How often a waiting request checks for an ISR below the minimum, which wakes no waiter.
 const ISR_CHECK_MS: i32 = 500;
 
-/// The WriteTxnMarkers API.
 pub(super) struct WriteTxnMarkers;
 
 impl Handler for WriteTxnMarkers {
@@ -58,7 +57,7 @@ impl Handler for WriteTxnMarkers {
         ctx: &Context<'_>,
         request: WriteTxnMarkersRequest,
     ) -> Reply<WriteTxnMarkersResponse> {
-        let mut wait = Replicate {
+        let mut wait = ReplicationWait {
             response: WriteTxnMarkersResponse::default(),
             waits: Vec::new(),
             next_check: Monotonic::NEVER,
@@ -66,7 +65,7 @@ impl Handler for WriteTxnMarkers {
         };
         for marker in request.markers {
             let result = wait.write(ctx, marker);
-            // As Kafka, the answer names what was tried: no marker or topic without partitions.
+            // As in Kafka, the response omits markers and topics without partitions.
             if !result.topics.is_empty() {
                 wait.response.markers.push(result);
             }
@@ -81,18 +80,18 @@ impl Handler for WriteTxnMarkers {
 /// A marker that waits for replication.
 struct Pending {
     appended: AppendedMarker,
-    /// Marker, topic and partition position in the response.
+    /// The marker, topic and partition positions in the response.
     at: (usize, usize, usize),
 }
 
-struct Replicate {
+struct ReplicationWait {
     response: WriteTxnMarkersResponse,
     waits: Vec<Pending>,
     next_check: Monotonic,
     deadline: Monotonic,
 }
 
-impl Replicate {
+impl ReplicationWait {
     fn write(&mut self, ctx: &Context<'_>, marker: WritableTxnMarker) -> WritableTxnMarkerResult {
         let content = TxnMarker {
             producer_id: ProducerId(marker.producer_id),
@@ -104,11 +103,12 @@ impl Replicate {
         let bumped = is_bumped(marker.transaction_version.into());
         let at = self.response.markers.len();
         let mut topics = Vec::with_capacity(marker.topics.len());
-        let asked = marker.topics.into_iter().filter(|topic| !topic.partition_indexes.is_empty());
-        for topic in asked {
+        let requested =
+            marker.topics.into_iter().filter(|topic| !topic.partition_indexes.is_empty());
+        for topic in requested {
             let mut partitions = Vec::with_capacity(topic.partition_indexes.len());
             for &index in &topic.partition_indexes {
-                let error = match append(ctx, (&topic.name, index), &content, bumped) {
+                let error = match append(ctx, &topic.name, index, &content, bumped) {
                     Ok(None) => ErrorCode::None,
                     Ok(Some(appended)) => {
                         let at = (at, topics.len(), partitions.len());
@@ -137,21 +137,22 @@ impl Replicate {
     }
 }
 
-/// Appends a marker. What it waits for, unless it is committed at once.
+/// Appends a marker. Returns `None` if it is already committed, or else the append to wait for.
 fn append(
     ctx: &Context<'_>,
-    (topic, index): (&str, i32),
+    topic: &str,
+    index: i32,
     marker: &TxnMarker,
     bumped: bool,
 ) -> Result<Option<AppendedMarker>, ErrorCode> {
-    // To a coordinator, a partition that is not here is one that it does not know where to find.
+    // Any partition that is not local is reported to the coordinator as unknown.
     let partition = ctx.partition(topic, index).map_err(|_| ErrorCode::UnknownTopicOrPartition)?;
     ctx.coordinators
         .append_marker(&partition, marker, bumped)
         .map_err(|error| ErrorCode::from(&error))
 }
 
-impl Wait<WriteTxnMarkersResponse> for Replicate {
+impl Wait<WriteTxnMarkersResponse> for ReplicationWait {
     fn poll(&mut self, ctx: &Context<'_>, _expired: bool) -> Option<WriteTxnMarkersResponse> {
         let expired = ctx.now.monotonic >= self.deadline;
         self.next_check = ctx.deadline(ISR_CHECK_MS);
