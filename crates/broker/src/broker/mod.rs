@@ -100,6 +100,7 @@ pub struct Components<'a> {
     pub(crate) fenced: &'a FencedBrokers,
     pub(crate) disconnected: &'a DisconnectedProducers,
     pub(crate) quotas: &'a Quotas,
+    pub(crate) clients: &'a Clients,
     pub(crate) telemetry: &'a Telemetry,
     pub(crate) sessions: &'a FetchSessions,
 }
@@ -135,6 +136,7 @@ impl Broker {
             fenced,
             disconnected,
             quotas,
+            clients: &self.clients,
             telemetry,
             sessions,
         }

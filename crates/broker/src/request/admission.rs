@@ -4,22 +4,22 @@ use std::sync::Arc;
 
 use ottla_protocol::ids::Monotonic;
 
-use super::connection::Response;
 use crate::clients::admission::Admission;
 use crate::request::api::{ErasedReply, ErasedWait};
-use crate::request::connection::Part;
+use crate::request::connection::{Part, Response};
 use crate::request::context::Context;
-/// A smaller response is not charged to the budget.
+
+/// Responses below this size are not charged to the response memory budget.
 const CHARGED_BYTES_MIN: usize = 256 << 10;
 
 impl Admission {
     /// Parks a request until it is admitted, and then calls `handle`.
-    pub(crate) fn defer(
+    pub(super) fn defer(
         self: &Arc<Self>,
         handle: impl FnOnce(&Context<'_>) -> ErasedReply + Send + 'static,
     ) -> ErasedReply {
         let (admission, stage) = (Arc::clone(self), Stage::Deferred(Box::new(handle)));
-        ErasedReply::Wait(Box::new(Expensive { admission, ticket: None, stage }))
+        ErasedReply::Wait(Box::new(ExpensiveRequest { admission, ticket: None, stage }))
     }
 
     /// Charges a large response to the budget until its last byte is sent or dropped.
@@ -35,11 +35,11 @@ impl Admission {
     }
 }
 
-type Handle = Box<dyn FnOnce(&Context<'_>) -> ErasedReply + Send>;
+type DeferredHandler = Box<dyn FnOnce(&Context<'_>) -> ErasedReply + Send>;
 
 enum Stage {
-    Deferred(Handle),
-    /// The handler has run and waits. Each poll is admitted anew, so that waiting blocks nobody.
+    Deferred(DeferredHandler),
+    /// The handler has parked the request. Each poll is admitted separately, so waiting occupies no slot.
     Waiting(Box<dyn ErasedWait>),
     Done,
 }
@@ -64,14 +64,14 @@ impl Stage {
     }
 }
 
-struct Expensive {
+struct ExpensiveRequest {
     admission: Arc<Admission>,
-    /// The request's place in the queue, while it is there.
+    /// The request's position in the admission queue; `None` while it is not queued.
     ticket: Option<u64>,
     stage: Stage,
 }
 
-impl ErasedWait for Expensive {
+impl ErasedWait for ExpensiveRequest {
     fn poll(&mut self, ctx: &Context<'_>, expired: bool) -> Result<Option<Response>, String> {
         let Some(_running) = self.admission.enter(&mut self.ticket, ctx.waiter) else {
             return Ok(None);
@@ -96,7 +96,7 @@ impl ErasedWait for Expensive {
     }
 }
 
-impl Drop for Expensive {
+impl Drop for ExpensiveRequest {
     fn drop(&mut self) {
         if let Some(ticket) = self.ticket {
             self.admission.cancel(ticket);
@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn unread_responses_hold_back_the_next_request() {
+    fn unsent_responses_block_the_next_request() {
         let admission = Admission::new(MemoryPlan::new(64 << 20));
         let mut response = Response { parts: vec![Part::Bytes(vec![0; 4 << 20].into())] };
         admission.charge(&mut response);

@@ -1,4 +1,4 @@
-//! The log-in of a connection (KIP-43, 152, 368): nothing else is done before it is over.
+//! SASL authentication and re-authentication of a connection (KIP-43, 152, 368).
 
 use std::sync::Arc;
 
@@ -19,121 +19,123 @@ use crate::request::context::{Context, RequestInfo};
 use crate::request::users::Users;
 use crate::security::Sasl;
 
-/// How long a client may take to log in. Kafka waits as long as for any idle connection.
-const WITHIN_MS: i64 = 30_000;
+/// The time a client has to authenticate. Kafka applies only its idle timeout.
+const AUTHENTICATION_TIMEOUT_MS: i64 = 30_000;
 
-/// The second log-in of a session may come at once, each further one this long after the one before.
-const AGAIN_AFTER_MS: i64 = 1000;
+/// The minimum time between two re-authentications. The first one may come at once.
+const REAUTH_INTERVAL_MS: i64 = 1000;
 
-/// The log-in of one connection to a listener with SASL, and its session afterwards.
-pub(crate) struct LogIn {
+/// The authentication state of one connection on a SASL listener.
+pub(super) struct Authenticator {
     sasl: Arc<Sasl>,
     state: State,
-    /// Of the last log-in that was completed.
+    /// The session of the last successful authentication.
     session: Option<Session>,
-    /// When the connection is closed if nobody has logged in.
-    until: Monotonic,
+    /// When the connection is closed unless the client has authenticated.
+    deadline: Monotonic,
 }
 
 enum State {
-    /// ApiVersions may be asked for once, before the mechanism is chosen.
-    Fresh {
-        has_versions: bool,
+    /// Before SaslHandshake. The client may send one ApiVersions request.
+    Initial {
+        has_api_versions: bool,
     },
     Exchange {
         mechanism: Mechanism,
         exchange: Box<Exchange>,
-        /// The handshake, if messages follow it without headers (version 0).
-        bare: Option<RequestInfo>,
+        /// The SaslHandshake request if it had version 0, after which SASL tokens come without Kafka headers.
+        raw_handshake: Option<RequestInfo>,
     },
-    In,
+    Authenticated,
 }
 
 #[derive(Debug, Clone)]
 struct Session {
     mechanism: Mechanism,
     principal: String,
-    /// When the client has to log in again.
-    ends: Monotonic,
-    /// When it did so last.
-    renewed: Option<Monotonic>,
+    /// When the session expires unless the client re-authenticates.
+    expires_at: Monotonic,
+    /// When the client last re-authenticated.
+    renewed_at: Option<Monotonic>,
 }
 
-/// What becomes of a request.
-pub(crate) enum Verdict {
-    /// It is handled like any other.
-    Handle,
-    /// It is answered.
-    Answer(Response),
-    /// It is answered after a pause, which slows down guessing, and the connection closed.
-    Refuse(Response, String),
-    /// The connection is closed.
+/// The authenticator's decision about a request.
+pub(super) enum Verdict {
+    /// Pass the request to its API's handler.
+    Pass,
+    /// Send this response.
+    Respond(Response),
+    /// Send this response after a delay, which slows password guessing, then close with this reason.
+    Reject(Response, String),
+    /// Close the connection with this reason.
     Close(String),
 }
 
-impl LogIn {
-    pub(crate) fn new(sasl: Arc<Sasl>) -> Self {
-        let state = State::Fresh { has_versions: false };
-        Self { sasl, state, session: None, until: Monotonic::NEVER }
+impl Authenticator {
+    pub(super) fn new(sasl: Arc<Sasl>) -> Self {
+        let state = State::Initial { has_api_versions: false };
+        Self { sasl, state, session: None, deadline: Monotonic::NEVER }
     }
 
-    /// When to look again whether the client has logged in.
-    pub(crate) fn deadline(&self) -> Monotonic {
-        if self.session.is_some() { Monotonic::NEVER } else { self.until }
+    /// Returns the deadline of the first authentication; `NEVER` once it has succeeded.
+    pub(super) fn deadline(&self) -> Monotonic {
+        if self.session.is_some() { Monotonic::NEVER } else { self.deadline }
     }
 
-    /// The time for a log-in begins.
-    pub(crate) fn begin(&mut self, now: Monotonic) {
-        if self.until == Monotonic::NEVER {
-            self.until = now.plus_millis(WITHIN_MS);
+    /// Starts the authentication timeout, unless it is already running.
+    pub(super) fn begin(&mut self, now: Monotonic) {
+        if self.deadline == Monotonic::NEVER {
+            self.deadline = now.plus_millis(AUTHENTICATION_TIMEOUT_MS);
         }
     }
 
-    /// Most bytes of a frame: strangers get little.
-    pub(crate) fn frame_bytes_max(&self) -> u32 {
+    /// Returns the frame size limit, which is small until the client has authenticated.
+    pub(super) fn frame_bytes_max(&self) -> u32 {
         if self.session.is_some() { u32::MAX } else { self.sasl.message_bytes_max }
     }
 
-    /// How long a refusal is held back, in milliseconds.
-    pub(crate) fn refusal_delay_ms(&self) -> i64 {
+    /// Returns how long the response to a failed authentication is delayed.
+    pub(super) fn refusal_delay_ms(&self) -> i64 {
         self.sasl.refusal_delay_ms
     }
 
-    /// The handshake, if the next frame is a message without a header.
-    pub(crate) fn bare(&self) -> Option<&RequestInfo> {
+    /// Returns the SaslHandshake v0 request if the next frame is a raw SASL token without a header.
+    pub(super) fn raw_handshake(&self) -> Option<&RequestInfo> {
         match &self.state {
-            State::Exchange { bare, .. } => bare.as_ref(),
+            State::Exchange { raw_handshake, .. } => raw_handshake.as_ref(),
             _ => None,
         }
     }
 
-    /// Whether a request is for [`LogIn::take`] to judge.
-    pub(crate) fn concerns(&self, key: ApiKey, now: Monotonic) -> bool {
-        let is_in = matches!(self.state, State::In);
-        let is_over = self.session.as_ref().is_some_and(|session| session.ends <= now);
-        !is_in || is_over || matches!(key, ApiKey::SaslHandshake | ApiKey::SaslAuthenticate)
+    /// Whether a request must go through [`Authenticator::handle`] first.
+    pub(super) fn intercepts(&self, key: ApiKey, now: Monotonic) -> bool {
+        let is_authenticated = matches!(self.state, State::Authenticated);
+        !is_authenticated
+            || self.is_expired(now)
+            || matches!(key, ApiKey::SaslHandshake | ApiKey::SaslAuthenticate)
     }
 
-    /// Judges a request. The second value is who has logged in with it.
-    pub(crate) fn take(
+    /// Handles an intercepted request. Also returns the client's identity if it completes authentication.
+    pub(super) fn handle(
         &mut self,
         ctx: &Context<'_>,
         body: Option<Decoder>,
     ) -> (Verdict, Option<Login>) {
         let key = ctx.request.row.key;
-        if let State::Fresh { has_versions } = &mut self.state
+        if let State::Initial { has_api_versions } = &mut self.state
             && key == ApiKey::ApiVersions
         {
-            // One of a version that is not known does not count.
-            let is_second = body.is_some() && std::mem::replace(has_versions, true);
+            // A request with an unsupported version has no body and does not count.
+            let is_second = body.is_some() && std::mem::replace(has_api_versions, true);
             let closed =
                 || Verdict::Close("second ApiVersions request before authentication".to_owned());
-            return (if is_second { closed() } else { Verdict::Handle }, None);
+            return (if is_second { closed() } else { Verdict::Pass }, None);
         }
-        let is_over = self.is_over(ctx.now.monotonic);
         let verdict = match (&self.state, key) {
-            (State::Fresh { .. } | State::In, ApiKey::SaslHandshake) => self.handshake(ctx, body),
-            (State::Fresh { .. }, _) => Verdict::Close(format!(
+            (State::Initial { .. } | State::Authenticated, ApiKey::SaslHandshake) => {
+                self.handshake(ctx, body)
+            }
+            (State::Initial { .. }, _) => Verdict::Close(format!(
                 "unexpected {} request before authentication",
                 ctx.request.row.name()
             )),
@@ -143,26 +145,26 @@ impl LogIn {
             (State::Exchange { .. }, _) => {
                 let reason =
                     format!("unexpected {} request during authentication", ctx.request.row.name());
-                match (ctx.request.row.refuse)(ctx, ErrorCode::IllegalSaslState) {
-                    Some(response) => Verdict::Refuse(response, reason),
+                match (ctx.request.row.error_response)(ctx, ErrorCode::IllegalSaslState) {
+                    Some(response) => Verdict::Reject(response, reason),
                     None => Verdict::Close(reason),
                 }
             }
-            (State::In, _) if is_over => Verdict::Close(
+            (State::Authenticated, _) if self.is_expired(ctx.now.monotonic) => Verdict::Close(
                 "the SASL session expired and the client did not re-authenticate".to_owned(),
             ),
-            (State::In, ApiKey::SaslAuthenticate) => {
-                // The words are Kafka's.
+            (State::Authenticated, ApiKey::SaslAuthenticate) => {
+                // The message matches Kafka's.
                 let message = "SaslAuthenticate request received after successful authentication";
-                answer(ctx, &refusal(ErrorCode::IllegalSaslState, message))
+                respond(ctx, &error_response(ErrorCode::IllegalSaslState, message))
             }
-            (State::In, _) => Verdict::Handle,
+            (State::Authenticated, _) => Verdict::Pass,
         };
         (verdict, None)
     }
 
-    fn is_over(&self, now: Monotonic) -> bool {
-        self.session.as_ref().is_some_and(|session| session.ends <= now)
+    fn is_expired(&self, now: Monotonic) -> bool {
+        self.session.as_ref().is_some_and(|session| session.expires_at <= now)
     }
 
     fn handshake(&mut self, ctx: &Context<'_>, body: Option<Decoder>) -> Verdict {
@@ -170,15 +172,15 @@ impl LogIn {
             Ok(request) => request,
             Err(reason) => return Verdict::Close(reason),
         };
-        let names = |error: ErrorCode, all: &[Mechanism]| SaslHandshakeResponse {
+        let response = |error: ErrorCode, mechanisms: &[Mechanism]| SaslHandshakeResponse {
             error_code: error.code(),
-            mechanisms: all.iter().map(|one| ByteString::from_static(one.name())).collect(),
+            mechanisms: mechanisms.iter().map(|m| ByteString::from_static(m.name())).collect(),
         };
         let now = ctx.now.monotonic;
         if let Some(session) = &self.session {
-            let is_early = |renewed: Monotonic| renewed.plus_millis(AGAIN_AFTER_MS) > now;
-            if session.ends == Monotonic::NEVER || session.renewed.is_some_and(is_early) {
-                return answer(ctx, &names(ErrorCode::IllegalSaslState, &[]));
+            let is_early = |at: Monotonic| at.plus_millis(REAUTH_INTERVAL_MS) > now;
+            if session.expires_at == Monotonic::NEVER || session.renewed_at.is_some_and(is_early) {
+                return respond(ctx, &response(ErrorCode::IllegalSaslState, &[]));
             }
             if session.mechanism.name() != &*request.mechanism {
                 return Verdict::Close(format!(
@@ -188,20 +190,20 @@ impl LogIn {
             }
         }
         let enabled = self.sasl.mechanisms();
-        let chosen = enabled.iter().find(|one| one.name() == &*request.mechanism).copied();
+        let chosen = enabled.iter().find(|m| m.name() == &*request.mechanism).copied();
         let Some(mechanism) = chosen else {
             let reason =
                 format!("SASL mechanism {:?} is not enabled on the listener", request.mechanism);
             audit(ctx, &request.mechanism, Err(&reason));
-            return refuse(ctx, &names(ErrorCode::UnsupportedSaslMechanism, enabled), reason);
+            return reject(ctx, &response(ErrorCode::UnsupportedSaslMechanism, enabled), reason);
         };
-        let told = answer(ctx, &names(ErrorCode::None, enabled));
+        let verdict = respond(ctx, &response(ErrorCode::None, enabled));
         self.state = State::Exchange {
             mechanism,
             exchange: Box::new(Exchange::new(mechanism)),
-            bare: (ctx.version() == 0).then(|| ctx.request.clone()),
+            raw_handshake: (ctx.version() == 0).then(|| ctx.request.clone()),
         };
-        told
+        verdict
     }
 
     fn authenticate(
@@ -213,7 +215,7 @@ impl LogIn {
             Ok(request) => request,
             Err(reason) => return (Verdict::Close(reason), None),
         };
-        let message = match self.step(ctx, &request.auth_bytes) {
+        let failure = match self.step(ctx, &request.auth_bytes) {
             Ok((auth_bytes, login)) => {
                 let session_lifetime_ms = login.as_ref().map_or(0, |_| self.lifetime_ms(ctx));
                 let response = SaslAuthenticateResponse {
@@ -222,36 +224,37 @@ impl LogIn {
                     session_lifetime_ms,
                     ..SaslAuthenticateResponse::default()
                 };
-                return (answer(ctx, &response), login);
+                return (respond(ctx, &response), login);
             }
-            Err(refusal) => refusal,
+            Err(failure) => failure,
         };
-        let told = match &self.state {
-            State::Exchange { mechanism, .. } => message.told(*mechanism, self.session.is_some()),
+        let message = match &self.state {
+            State::Exchange { mechanism, .. } => failure.told(*mechanism, self.session.is_some()),
             _ => String::new(),
         };
-        let response = refusal(ErrorCode::SaslAuthenticationFailed, &told);
-        (refuse(ctx, &response, message.reason), None)
+        let response = error_response(ErrorCode::SaslAuthenticationFailed, &message);
+        (reject(ctx, &response, failure.reason), None)
     }
 
-    /// Takes a message without a header. A refusal has no form there.
-    pub(crate) fn take_bare(
+    /// Handles a raw SASL token. That framing cannot carry an error, so a failure closes the connection.
+    pub(super) fn handle_raw_token(
         &mut self,
         ctx: &Context<'_>,
         message: &[u8],
     ) -> (Verdict, Option<Login>) {
         match self.step(ctx, message) {
-            Ok((answer, login)) => {
-                let mut frame = BytesMut::with_capacity(answer.len() + 4);
-                frame.put_u32(u32::try_from(answer.len()).unwrap_or(u32::MAX));
-                frame.extend_from_slice(&answer);
-                (Verdict::Answer(Response { parts: vec![Part::Bytes(frame.freeze())] }), login)
+            Ok((challenge, login)) => {
+                let mut frame = BytesMut::with_capacity(challenge.len() + 4);
+                frame.put_u32(u32::try_from(challenge.len()).unwrap_or(u32::MAX));
+                frame.extend_from_slice(&challenge);
+                (Verdict::Respond(Response { parts: vec![Part::Bytes(frame.freeze())] }), login)
             }
-            Err(refusal) => (Verdict::Close(refusal.reason), None),
+            Err(failure) => (Verdict::Close(failure.reason), None),
         }
     }
 
-    /// Takes a message of the exchange, and audits its result. Returns the response, and the login if it is complete.
+    /// Processes a SASL token and audits the result. Returns the server's token and, once the exchange is
+    /// complete, the client's identity.
     fn step(
         &mut self,
         ctx: &Context<'_>,
@@ -266,7 +269,7 @@ impl LogIn {
         if let Ok((_, Some(login))) = &result {
             audit(ctx, mechanism, Ok(login));
         }
-        let failure = result.as_ref().err().map(|refusal| &*refusal.reason);
+        let failure = result.as_ref().err().map(|failure| &*failure.reason);
         if let Some(reason) = failure.or(self.pending_rejection()).filter(|_| !is_reported) {
             audit(ctx, mechanism, Err(reason));
             ctx.health.on_authentication_failure(ctx, reason);
@@ -294,9 +297,9 @@ impl LogIn {
             });
         };
         let mechanism = *mechanism;
-        let (answer, login) = match exchange.step(message, &users)? {
-            Step::Continue(answer) => return Ok((answer, None)),
-            Step::Done(answer, login) => (answer, login),
+        let (challenge, login) = match exchange.step(message, &users)? {
+            Step::Continue(challenge) => return Ok((challenge, None)),
+            Step::Done(challenge, login) => (challenge, login),
         };
         if let Some(session) = &self.session
             && session.principal != login.principal
@@ -312,24 +315,27 @@ impl LogIn {
             return Err(Refusal { message: Some(message), reason });
         }
         let now = ctx.now;
-        let left = login.expires_ms.map(|at| at.saturating_sub(now.wall.0).max(1));
-        let lives = self.sasl.session_ms(mechanism).into_iter().chain(left).min();
+        let credential_ms = login.expires_ms.map(|at| at.saturating_sub(now.wall.0).max(1));
+        let lifetime_ms = self.sasl.session_ms(mechanism).into_iter().chain(credential_ms).min();
         self.session = Some(Session {
             mechanism,
             principal: login.principal.clone(),
-            ends: lives.map_or(Monotonic::NEVER, |ms| now.monotonic.plus_millis(ms)),
-            renewed: self.session.is_some().then_some(now.monotonic),
+            expires_at: lifetime_ms.map_or(Monotonic::NEVER, |ms| now.monotonic.plus_millis(ms)),
+            renewed_at: self.session.is_some().then_some(now.monotonic),
         });
-        self.state = State::In;
-        Ok((answer, Some(login)))
+        self.state = State::Authenticated;
+        Ok((challenge, Some(login)))
     }
 
-    /// What is left of the session; 0 if it has no end.
+    /// Returns the remaining session lifetime; 0 if the session never expires.
     fn lifetime_ms(&self, ctx: &Context<'_>) -> i64 {
-        let ends = self.session.as_ref().map_or(Monotonic::NEVER, |session| session.ends);
-        match ends {
+        let expires_at =
+            self.session.as_ref().map_or(Monotonic::NEVER, |session| session.expires_at);
+        match expires_at {
             Monotonic::NEVER => 0,
-            ends => i64::try_from(ends.since(ctx.now.monotonic).as_millis()).unwrap_or(i64::MAX),
+            expires_at => {
+                i64::try_from(expires_at.since(ctx.now.monotonic).as_millis()).unwrap_or(i64::MAX)
+            }
         }
     }
 }
@@ -356,7 +362,7 @@ fn decode<M: Message>(ctx: &Context<'_>, body: Option<Decoder>) -> Result<M, Str
     M::decode(&mut body, ctx.version()).map_err(|error| error.to_string())
 }
 
-fn refusal(error: ErrorCode, message: &str) -> SaslAuthenticateResponse {
+fn error_response(error: ErrorCode, message: &str) -> SaslAuthenticateResponse {
     SaslAuthenticateResponse {
         error_code: error.code(),
         error_message: Some(message.into()),
@@ -364,13 +370,13 @@ fn refusal(error: ErrorCode, message: &str) -> SaslAuthenticateResponse {
     }
 }
 
-fn answer<M: Message>(ctx: &Context<'_>, response: &M) -> Verdict {
-    api::encode(ctx, response).map_or_else(Verdict::Close, Verdict::Answer)
+fn respond<M: Message>(ctx: &Context<'_>, response: &M) -> Verdict {
+    api::encode(ctx, response).map_or_else(Verdict::Close, Verdict::Respond)
 }
 
-fn refuse<M: Message>(ctx: &Context<'_>, response: &M, reason: String) -> Verdict {
+fn reject<M: Message>(ctx: &Context<'_>, response: &M, reason: String) -> Verdict {
     match api::encode(ctx, response) {
-        Ok(response) => Verdict::Refuse(response, reason),
+        Ok(response) => Verdict::Reject(response, reason),
         Err(reason) => Verdict::Close(reason),
     }
 }

@@ -10,47 +10,31 @@ use crate::observability::audit::{AuditEvent, AuditKind, AuditOutcome};
 use crate::observability::health::{Cause, quoted};
 use crate::request::context::Context;
 
-/// The code that refuses an operation on a resource.
-const fn refusal(kind: ResourceType) -> ErrorCode {
-    match kind {
-        ResourceType::Topic => ErrorCode::TopicAuthorizationFailed,
-        ResourceType::Group => ErrorCode::GroupAuthorizationFailed,
-        ResourceType::Cluster => ErrorCode::ClusterAuthorizationFailed,
-        ResourceType::TransactionalId => ErrorCode::TransactionalIdAuthorizationFailed,
-        ResourceType::DelegationToken | ResourceType::User => {
-            ErrorCode::DelegationTokenAuthorizationFailed
-        }
-    }
-}
-
 impl Context<'_> {
-    /// Refuses what the client may not do. The log says so, once for each cause.
-    ///
-    /// # Errors
-    /// The code for the kind of resource.
-    pub(crate) fn check(
+    /// Like [`Self::authorize`], but returns a denial as the resource type's authorization error.
+    pub(super) fn check(
         &self,
         operation: Operation,
         resource: Resource<'_>,
     ) -> Result<(), ErrorCode> {
-        match self.may(operation, resource) {
+        match self.authorize(operation, resource) {
             true => Ok(()),
-            false => Err(refusal(resource.kind())),
+            false => Err(authorization_error(resource.kind())),
         }
     }
 
-    /// Whether the client may do that. The log tells of a refusal, once for each cause.
-    pub(crate) fn may(&self, operation: Operation, resource: Resource<'_>) -> bool {
+    /// Whether the client may perform the operation. A denial is audited, and logged once per cause.
+    pub(super) fn authorize(&self, operation: Operation, resource: Resource<'_>) -> bool {
         self.decide(operation, resource, true)
     }
 
-    /// The same without a word: lists leave out what the client may not know of.
-    pub(crate) fn may_see(&self, operation: Operation, resource: Resource<'_>) -> bool {
+    /// Like [`Self::authorize`], but reports no denial. Used to filter what a response lists.
+    pub(super) fn authorize_quietly(&self, operation: Operation, resource: Resource<'_>) -> bool {
         self.decide(operation, resource, false)
     }
 
-    /// The topics that the client may know of, for one who asks when the client is gone.
-    pub(crate) fn topic_filter(&self) -> TopicFilter {
+    /// Returns a filter for the topics that the client may describe. It can outlive the request.
+    pub(super) fn topic_filter(&self) -> TopicFilter {
         let Some(authorizer) = self.security.authorizer() else {
             return TopicFilter::default();
         };
@@ -60,17 +44,17 @@ impl Context<'_> {
         TopicFilter::new(move |topic| {
             let (principal, host) = (&*principal, host.to_canonical());
             let (operation, resource) = (Operation::Describe, Resource::Topic(topic));
-            let ask = Ask { principal, host, operation, resource };
+            let query = Ask { principal, host, operation, resource };
             authorizer.is_super(principal)
-                || (has_acls && authorizer.decide(image.rules(), &ask).allowed)
+                || (has_acls && authorizer.decide(image.rules(), &query).allowed)
         })
     }
 
-    fn decide(&self, operation: Operation, resource: Resource<'_>, tells: bool) -> bool {
-        let ask = self.ask(operation, resource);
-        let decided = self.security.decide(self.quorum, &self.image, &ask);
+    fn decide(&self, operation: Operation, resource: Resource<'_>, log_if_denied: bool) -> bool {
+        let query = self.acl_query(operation, resource);
+        let decided = self.security.decide(self.quorum, &self.image, &query);
         if let Err(reason) = decided
-            && tells
+            && log_if_denied
         {
             self.env.audit(&AuditEvent {
                 kind: AuditKind::Authorization,
@@ -81,29 +65,29 @@ impl Context<'_> {
                 detail: self.request.row.name(),
             });
             if let Some(reason) = reason {
-                self.tell_denied(&ask, reason);
+                self.report_denied(&query, reason);
             }
         }
         decided.is_ok()
     }
 
-    fn ask<'a>(&'a self, operation: Operation, resource: Resource<'a>) -> Ask<'a> {
+    fn acl_query<'a>(&'a self, operation: Operation, resource: Resource<'a>) -> Ask<'a> {
         let (principal, host) = (&*self.connection.principal, self.connection.peer.ip());
         Ask { principal, host: host.to_canonical(), operation, resource }
     }
 
-    /// Whether the client may do that with some resource of a kind, whatever its name.
-    pub(crate) fn may_some(&self, operation: Operation, kind: ResourceType) -> bool {
+    /// Whether the client may perform the operation on at least one resource of this type.
+    pub(super) fn authorize_by_type(&self, operation: Operation, kind: ResourceType) -> bool {
         let Some(authorizer) = self.security.authorizer() else { return true };
-        let ask = self.ask(operation, Resource::new(kind, ""));
+        let query = self.acl_query(operation, Resource::new(kind, ""));
         match self.security.has_acls(self.quorum) {
-            true => authorizer.may_some(self.image.rules(), &ask),
-            false => authorizer.is_super(ask.principal),
+            true => authorizer.may_some(self.image.rules(), &query),
+            false => authorizer.is_super(query.principal),
         }
     }
 
-    fn tell_denied(&self, ask: &Ask<'_>, reason: Reason<'_>) {
-        let Ask { principal, host, operation, resource } = ask;
+    fn report_denied(&self, query: &Ask<'_>, reason: Reason<'_>) {
+        let Ask { principal, host, operation, resource } = query;
         let (kind, name) = (resource.kind(), quoted(resource.name()));
         let subject = format!("{principal} {operation} {kind} {name}");
         self.connection
@@ -121,5 +105,18 @@ impl Context<'_> {
             let who = quoted(principal);
             format!("{who} at {host} is not authorized to {operation} the {kind} {name}: {why}")
         });
+    }
+}
+
+/// Returns the error code for a denied operation on a resource of this type.
+const fn authorization_error(kind: ResourceType) -> ErrorCode {
+    match kind {
+        ResourceType::Topic => ErrorCode::TopicAuthorizationFailed,
+        ResourceType::Group => ErrorCode::GroupAuthorizationFailed,
+        ResourceType::Cluster => ErrorCode::ClusterAuthorizationFailed,
+        ResourceType::TransactionalId => ErrorCode::TransactionalIdAuthorizationFailed,
+        ResourceType::DelegationToken | ResourceType::User => {
+            ErrorCode::DelegationTokenAuthorizationFailed
+        }
     }
 }

@@ -1,4 +1,4 @@
-//! Creates the topics that clients name, and the internal topics of the coordinators and of Kafka Streams.
+//! Auto-creates topics: those that clients request, and internal topics of coordinators and Kafka Streams.
 
 use std::sync::Arc;
 
@@ -15,10 +15,10 @@ use crate::request::context::Context;
 
 impl Context<'_> {
     /// Requests the creation of missing topics without waiting for it: the client retries.
-    pub(crate) fn create_automatically(&self, mut names: Vec<ByteString>) {
+    pub(super) fn create_automatically(&self, mut names: Vec<ByteString>) {
         names.retain(|name| match creation_obstacle(self.cache, name) {
-            Some(sentence) => {
-                self.health.record(Cause::CoordinatorTopic, name, self.now, || sentence);
+            Some(message) => {
+                self.health.record(Cause::CoordinatorTopic, name, self.now, || message);
                 false
             }
             None => true,
@@ -28,11 +28,11 @@ impl Context<'_> {
     }
 
     /// Requests the creation of a Streams application's internal topics (KIP-1071).
-    pub(crate) fn create_for_streams(&self, topics: Vec<CreatableTopic>) {
+    pub(super) fn create_for_streams(&self, topics: Vec<CreatableTopic>) {
         self.create_topics(topics, " for a streams group");
     }
 
-    /// Requests the topics whose creation is not in flight. `reason` goes into the audit log.
+    /// Sends CreateTopics for the topics that are not already being created. `reason` goes to the audit log.
     fn create_topics(&self, mut topics: Vec<CreatableTopic>, reason: &'static str) {
         topics.retain(|topic| self.auto_topics.begin(&topic.name));
         if topics.is_empty() {

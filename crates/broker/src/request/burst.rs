@@ -1,7 +1,8 @@
-//! Produce requests of one connection that arrived together: the batches of a partition take one write.
+//! Coalesces Produce requests that arrive together on one connection into one write per partition.
 //!
-//! Each request is decoded and authorized by itself, leaves its batches here and is parked. The first one that is polled
-//! appends them all. Nothing waits for a request that has not arrived, and every batch ends as it would have by itself.
+//! Each request is decoded and authorized separately, adds its batches to the burst and is parked. The first
+//! one to be polled appends them all. A burst never waits for more requests, and each batch gets the result
+//! that it would have had alone.
 
 use std::sync::Arc;
 
@@ -13,48 +14,48 @@ use ottla_storage::ValidatedBatch;
 use crate::log::LogManager;
 use crate::log::append::{BatchValidator, Failure};
 
-/// A run is written when it has so many bytes: batches that are converted hold memory until then.
+/// A run is written once it reaches this size, because converted batches hold memory until then.
 const RUN_BYTES_MAX: usize = 256 << 10;
 
-/// What became of a batch. Batches that were written together fail together.
-pub(crate) type Outcome = Result<AppendOutcome, Arc<Failure>>;
+/// The result of appending a batch. Batches that were written together fail together.
+pub(super) type Outcome = Result<AppendOutcome, Arc<Failure>>;
 
-/// The batches of at most [`crate::request::connection::IN_FLIGHT_MAX`] requests.
+/// The batches of Produce requests that arrived together, from at most [`crate::IN_FLIGHT_MAX`] requests.
 #[derive(Default)]
-pub(crate) struct Burst {
-    waiting: Vec<Waiting>,
-    /// By ticket.
+pub(super) struct Burst {
+    pending: Vec<PendingBatch>,
+    /// The append results, indexed by ticket.
     outcomes: Vec<Option<Outcome>>,
 }
 
-/// Names a batch of a burst.
+/// Identifies a batch within its burst.
 #[derive(Clone, Copy)]
-pub(crate) struct Ticket(usize);
+pub(super) struct Ticket(usize);
 
-struct Waiting {
+struct PendingBatch {
     partition: Arc<Partition>,
     records: Bytes,
-    /// Of its request.
+    /// The version of the Produce request that carried the batch.
     version: i16,
     ticket: Ticket,
 }
 
-/// Batches of one partition, of which each continues the one before.
+/// Consecutive batches of one partition that can be appended in one write.
 #[derive(Default)]
 struct Run<'a> {
     batches: Vec<ValidatedBatch<'a>>,
-    sources: Vec<&'a Waiting>,
+    sources: Vec<&'a PendingBatch>,
     bytes: usize,
 }
 
 impl Burst {
-    /// How many batches were added.
-    pub(crate) fn len(&self) -> usize {
+    /// Returns the number of batches added, including those already appended.
+    pub(super) fn len(&self) -> usize {
         self.outcomes.len()
     }
 
-    /// Adds a batch that belongs to no transaction.
-    pub(crate) fn add(
+    /// Adds a non-transactional batch.
+    pub(super) fn add(
         &mut self,
         partition: Arc<Partition>,
         records: Bytes,
@@ -62,54 +63,54 @@ impl Burst {
     ) -> Ticket {
         let ticket = Ticket(self.outcomes.len());
         self.outcomes.push(None);
-        self.waiting.push(Waiting { partition, records, version, ticket });
+        self.pending.push(PendingBatch { partition, records, version, ticket });
         ticket
     }
 
-    /// What [`Burst::append`] made of a batch, once.
-    pub(crate) fn take(&mut self, ticket: Ticket) -> Option<Outcome> {
+    /// Removes and returns a batch's result; `None` before [`Burst::append`].
+    pub(super) fn take(&mut self, ticket: Ticket) -> Option<Outcome> {
         self.outcomes.get_mut(ticket.0)?.take()
     }
 
-    /// Appends the batches that wait, those of a partition in the order of their arrival.
-    pub(crate) fn append(&mut self, logs: &LogManager, now: Now) {
-        let mut waiting = std::mem::take(&mut self.waiting);
-        waiting.sort_by_key(|one| (one.partition.name.topic_id, one.partition.name.index));
+    /// Appends the pending batches, in arrival order within each partition.
+    pub(super) fn append(&mut self, logs: &LogManager, now: Now) {
+        let mut pending = std::mem::take(&mut self.pending);
+        pending.sort_by_key(|entry| (entry.partition.name.topic_id, entry.partition.name.index));
         let mut run = Run::default();
         let mut validator = BatchValidator::default();
-        for one in &waiting {
-            let rules = one.partition.produce_rules(one.version);
-            match logs.validate(&mut validator, &one.records, &rules, now) {
+        for entry in &pending {
+            let rules = entry.partition.produce_rules(entry.version);
+            match logs.validate(&mut validator, &entry.records, &rules, now) {
                 Ok(batch) => {
-                    if !run.takes(&one.partition, &batch) {
+                    if !run.accepts(&entry.partition, &batch) {
                         self.append_run(logs, &std::mem::take(&mut run), now);
                     }
                     run.bytes += batch.size();
                     run.batches.push(batch);
-                    run.sources.push(one);
+                    run.sources.push(entry);
                 }
-                Err(error) => self.end(logs, one, Err(Arc::new(Failure::Invalid(error)))),
+                Err(error) => self.complete(logs, entry, Err(Arc::new(Failure::Invalid(error)))),
             }
         }
         self.append_run(logs, &run, now);
     }
 
     fn append_run(&mut self, logs: &LogManager, run: &Run<'_>, now: Now) {
-        let Some(Waiting { partition, .. }) = run.sources.first() else { return };
-        let refused = |error| Arc::new(Failure::Refused(error));
-        let mut together =
-            partition.append_together(&run.batches, now).map(Vec::into_iter).map_err(refused);
+        let Some(PendingBatch { partition, .. }) = run.sources.first() else { return };
+        let rejected = |error| Arc::new(Failure::Refused(error));
+        let mut outcomes =
+            partition.append_together(&run.batches, now).map(Vec::into_iter).map_err(rejected);
         for (batch, source) in run.batches.iter().zip(&run.sources) {
-            let outcome = match together.as_mut().map(Iterator::next) {
+            let outcome = match outcomes.as_mut().map(Iterator::next) {
                 Ok(Some(outcome)) => Ok(outcome),
-                Ok(None) => partition.append(batch, None, now).map_err(refused),
+                Ok(None) => partition.append(batch, None, now).map_err(rejected),
                 Err(failure) => Err(Arc::clone(failure)),
             };
-            self.end(logs, source, outcome);
+            self.complete(logs, source, outcome);
         }
     }
 
-    fn end(&mut self, logs: &LogManager, source: &Waiting, outcome: Outcome) {
+    fn complete(&mut self, logs: &LogManager, source: &PendingBatch, outcome: Outcome) {
         if let Ok(outcome) = &outcome {
             logs.after_append(&source.partition, source.records.len(), outcome);
         }
@@ -120,7 +121,7 @@ impl Burst {
 }
 
 impl Run<'_> {
-    fn takes(&self, partition: &Arc<Partition>, batch: &ValidatedBatch<'_>) -> bool {
+    fn accepts(&self, partition: &Arc<Partition>, batch: &ValidatedBatch<'_>) -> bool {
         self.bytes < RUN_BYTES_MAX
             && self.sources.last().is_some_and(|last| Arc::ptr_eq(&last.partition, partition))
             && self.batches.last().is_some_and(|last| batch.continues(last))

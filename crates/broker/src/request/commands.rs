@@ -1,4 +1,4 @@
-//! Hands a client's commands to the controller and to the coordinators.
+//! Submits a client's commands to the controller and to the coordinators.
 
 use std::sync::Arc;
 
@@ -19,18 +19,18 @@ use crate::request::context::Context;
 
 impl Context<'_> {
     /// Submits a command to the active controller, and audits what it changed.
-    pub(crate) fn command(&self, command: Command) -> Arc<Promise<CommandResult>> {
-        let asked = RequestedChanges::of(&command);
+    pub(super) fn command(&self, command: Command) -> Arc<Promise<CommandResult>> {
+        let changes = RequestedChanges::of(&command);
         let promise = self.submit_unaudited(command);
-        if let Some(asked) = asked {
+        if let Some(changes) = changes {
             let audit_context = self.audit_context();
-            promise.on_complete(move |result| asked.tell(result, &audit_context));
+            promise.on_complete(move |result| changes.tell(result, &audit_context));
         }
         promise
     }
 
     /// Whether this node's own controller must handle the request, even if it is not the active one.
-    pub(crate) fn is_for_local_controller(&self) -> bool {
+    pub(super) fn is_for_local_controller(&self) -> bool {
         self.connection.listener.kind != ListenerKind::Broker || self.quorum.is_alone()
     }
 
@@ -46,7 +46,7 @@ impl Context<'_> {
     }
 
     /// Returns the next producer id, or `None` while this broker waits for a block of them.
-    pub(crate) fn next_producer_id(&self) -> Result<Option<ProducerId>, ErrorCode> {
+    pub(super) fn next_producer_id(&self) -> Result<Option<ProducerId>, ErrorCode> {
         self.coordinators.producer_ids().next(self.waiter, || {
             let request = AllocateProducerIdsRequest {
                 broker_id: self.cache.node_id().0,
@@ -57,8 +57,8 @@ impl Context<'_> {
         })
     }
 
-    /// Returns the client as the audit log names it.
-    pub(crate) fn actor(&self) -> AuditActor<'_> {
+    /// Returns the client's identity for audit events.
+    pub(super) fn actor(&self) -> AuditActor<'_> {
         AuditActor {
             principal: Some(&self.connection.principal),
             address: self.connection.peer.ip().to_canonical(),
@@ -68,7 +68,7 @@ impl Context<'_> {
     }
 
     /// Returns a handle that audits this request's changes, even after the request has ended.
-    pub(crate) fn audit_context(&self) -> AuditContext {
+    pub(super) fn audit_context(&self) -> AuditContext {
         let is_own_broker = self.connection.listener.kind == ListenerKind::Controller
             && self.request.client_id.parse() == Ok(self.cache.node_id().0);
         AuditContext::new(
@@ -82,7 +82,7 @@ impl Context<'_> {
 }
 
 impl<M: Coordinator> Shards<M> {
-    /// Hands a client's command to the shard with this index.
+    /// Submits a client's command to the shard with this index.
     pub fn submit(
         &self,
         ctx: &Context<'_>,
@@ -92,8 +92,8 @@ impl<M: Coordinator> Shards<M> {
         self.submit_guarded(ctx, index, command, None)
     }
 
-    /// As [`Shards::submit`], for a command that makes records in a client's transaction.
-    pub(crate) fn submit_guarded(
+    /// Like [`Shards::submit`], with the verification guard (KIP-890) of a transactional write.
+    pub(super) fn submit_guarded(
         &self,
         ctx: &Context<'_>,
         index: i32,

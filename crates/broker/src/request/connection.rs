@@ -1,13 +1,11 @@
-//! One client connection as a state machine: frames in, responses out, in order.
+//! One client connection as a state machine: it takes request frames and returns responses in order.
 //!
-//! The next request starts when the previous one was answered, with one exception: a pipelined API
-//! (Produce) may start behind parked requests of pipelined APIs, so that batches are appended while
-//! earlier ones still wait for their acknowledgement. The depth is bounded by
-//! [`IN_FLIGHT_MAX`]; at the bound, and while a request must wait its turn, the connection asks for
-//! no more frames and TCP pushes back on the client.
+//! A request starts once the previous one has completed. Only a pipelined API (Produce) may start behind
+//! parked pipelined requests, so that batches are appended while earlier ones await acknowledgement. At
+//! [`IN_FLIGHT_MAX`], and while a request waits to start, the connection takes no frames and TCP pushes back.
 //!
-//! A client over its quota is answered at once, and its connection starts nothing until the pause it
-//! was told of is over (KIP-219). What is parked goes on.
+//! A client over its quota gets its response at once, and the connection starts no request until the throttle
+//! time has passed (KIP-219). Parked requests continue.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -25,7 +23,7 @@ use crate::clients::ConnectionInfo;
 use crate::clients::listener::ListenerKind;
 use crate::observability::metrics::Metrics;
 use crate::request::api::{ErasedReply, ErasedWait};
-use crate::request::authentication::{LogIn, Verdict};
+use crate::request::authentication::{Authenticator, Verdict};
 use crate::request::burst::Burst;
 use crate::request::context::{Context, RequestInfo};
 use crate::request::forward::forward;
@@ -34,24 +32,24 @@ use crate::request::throttle::Usage;
 use crate::request::transaction_watch::TransactionWatch;
 use crate::request::{api, router};
 
-/// Most requests of one connection that may be appended and unanswered.
+/// The maximum number of requests on one connection that have started and whose response is not yet taken.
 pub const IN_FLIGHT_MAX: usize = 128;
 
-/// A connection rests after so many requests for records and nothing else: what else comes is not to wait.
-const FETCHES_MIN: u32 = 8;
+/// Reads are deferred only after this many consecutive Fetch requests, so that other APIs are not delayed.
+const DEFER_AFTER_FETCHES: u32 = 8;
 
-/// The number of connections that this process makes to itself. Those of clients begin with 1.
+/// The id of this process's connections to itself. Client connection ids start at 1.
 pub const INSIDE: u64 = 0;
 
 /// A response ready to be written: parts in order, the 4-byte frame size included.
 #[derive(Debug, Default)]
 pub struct Response {
-    /// Byte runs and file ranges.
+    /// The buffers and log segment ranges, in wire order.
     pub parts: Vec<Part>,
 }
 
 impl Response {
-    /// Its length in bytes.
+    /// Returns the response's length in bytes.
     fn len(&self) -> u64 {
         let len = |part: &Part| match part {
             Part::Bytes(bytes) => bytes.len() as u64,
@@ -60,8 +58,8 @@ impl Response {
         self.parts.iter().map(len).sum()
     }
 
-    /// Its bytes that are not sent from files.
-    pub(crate) fn memory_bytes(&self) -> usize {
+    /// Returns the number of bytes held in memory, which excludes log slices.
+    pub(super) fn memory_bytes(&self) -> usize {
         let len = |part: &Part| match part {
             Part::Bytes(bytes) => bytes.len(),
             Part::Slice(_) => 0,
@@ -70,7 +68,7 @@ impl Response {
     }
 }
 
-/// One part of a response.
+/// A part of a response: a buffer or a range of a file.
 #[derive(Debug)]
 pub enum Part {
     /// Bytes from memory.
@@ -84,22 +82,21 @@ enum State {
     Parked(Parked),
 }
 
-/// A request that waits.
 struct Parked {
     wait: Box<dyn ErasedWait>,
     deadline: Monotonic,
 }
 
-/// What a request has registered with. The registrations are void once it is dropped.
-struct Interest(Arc<Waiter>);
+/// Owns a request's waiter, and cancels the waiter's registrations when dropped.
+struct WaiterGuard(Arc<Waiter>);
 
-impl Interest {
+impl WaiterGuard {
     fn new(wake: &Arc<dyn Wake>) -> Self {
         Self(Waiter::new(Arc::clone(wake)))
     }
 }
 
-impl Drop for Interest {
+impl Drop for WaiterGuard {
     fn drop(&mut self) {
         self.0.spend();
     }
@@ -108,62 +105,62 @@ impl Drop for Interest {
 struct InFlight {
     request: RequestInfo,
     state: State,
-    waiter: Interest,
+    waiter: WaiterGuard,
     usage: Usage,
     arrived: Monotonic,
 }
 
-/// The protocol side of one connection. Owned and called by one task.
+/// The protocol state of one connection. One task owns and calls it.
 pub struct Connection {
     broker: Arc<Broker>,
     info: ConnectionInfo,
     wake: Arc<dyn Wake>,
     in_flight: VecDeque<InFlight>,
     held: Option<Routed>,
-    /// From [`Connection::begin_burst`] until the next poll.
+    /// The Produce batches collected between [`Connection::begin_burst`] and the next poll.
     burst: Option<Arc<Mutex<Burst>>>,
-    /// Until when nothing is started, if the client is over a quota.
+    /// When the client's quota throttle ends. No request starts before then.
     paused_until: Option<Monotonic>,
-    /// Until when nothing would come of the client's next request, unless the waiter fires.
-    rest: Option<(Interest, Monotonic)>,
-    /// So many requests for records came one after the other.
-    fetches: u32,
+    /// Defers reading the next Fetch, which would find no records, until the waiter fires or this time.
+    deferred_read: Option<(WaiterGuard, Monotonic)>,
+    consecutive_fetches: u32,
     closing: Option<String>,
-    /// The client's log-in, where it needs one.
-    log_in: Option<LogIn>,
-    /// An answer that is held back, with the time when it goes, and why the connection is closed then.
-    refusal: Option<(InFlight, Monotonic, String)>,
-    /// Who asked for ApiVersions, while that is all that was asked for.
-    only_versions: Option<ByteString>,
-    has_asked: bool,
-    /// That of the last request.
+    /// The SASL state; `None` on a listener without SASL.
+    authenticator: Option<Authenticator>,
+    /// The response to a failed authentication, when to send it, and the reason for closing afterwards.
+    delayed_rejection: Option<(InFlight, Monotonic, String)>,
+    /// The client id, as long as the client has sent only ApiVersions requests.
+    api_versions_client: Option<ByteString>,
+    has_other_requests: bool,
+    /// The client id of the last request.
     client_id: ByteString,
     transaction: TransactionWatch,
 }
 
 impl Connection {
-    /// A connection that was just accepted. `wake` asks its task to call [`Connection::poll`].
+    /// Creates the state of an accepted connection. `wake` makes its task call [`Connection::poll`].
     #[must_use]
     pub fn new(broker: Arc<Broker>, info: ConnectionInfo, wake: Arc<dyn Wake>) -> Self {
-        let log_in = info.listener.sasl.clone().map(LogIn::new);
+        let authenticator = info.listener.sasl.clone().map(Authenticator::new);
         if info.id != INSIDE {
-            broker.clients.opened(&info, broker.env().now().wall);
+            let components = broker.components();
+            components.clients.opened(&info, components.env.now().wall);
         }
         Self {
             broker,
             info,
             wake,
-            log_in,
-            refusal: None,
+            authenticator,
+            delayed_rejection: None,
             in_flight: VecDeque::new(),
             held: None,
             burst: None,
             paused_until: None,
-            rest: None,
-            fetches: 0,
+            deferred_read: None,
+            consecutive_fetches: 0,
             closing: None,
-            only_versions: None,
-            has_asked: false,
+            api_versions_client: None,
+            has_other_requests: false,
             client_id: ByteString::new(),
             transaction: TransactionWatch::default(),
         }
@@ -174,20 +171,20 @@ impl Connection {
     pub fn ready_for_frame(&self) -> bool {
         self.closing.is_none()
             && self.held.is_none()
-            && self.refusal.is_none()
+            && self.delayed_rejection.is_none()
             && self.paused_until.is_none()
             && self.in_flight.len() < IN_FLIGHT_MAX
-            && self.may_be_passed()
+            && self.allows_pipelining()
     }
 
-    /// Several frames have arrived together. Produce requests among them are appended together by the next
-    /// [`Connection::poll`], which the caller owes once it has handed over those that it may.
+    /// Announces that several frames arrived together, so that their Produce batches are appended together.
+    /// The caller must call [`Connection::poll`] after passing the frames that the connection accepts.
     pub fn begin_burst(&mut self) {
         self.burst.get_or_insert_default();
     }
 
-    /// Appends what a burst has gathered, before a request that is no part of it has any effect. Returns whether
-    /// the connection goes on.
+    /// Appends the burst's batches before a later request takes effect. Returns whether the connection stays
+    /// open.
     fn end_burst(&mut self, now: Now) -> bool {
         if self.burst.is_some() {
             self.poll(now);
@@ -199,65 +196,71 @@ impl Connection {
         self.burst.as_ref().map_or(0, |burst| burst.lock().len())
     }
 
-    /// The largest frame accepted now: strangers get little.
+    /// Returns the current frame size limit, which is small until the client has authenticated.
     #[must_use]
     pub fn frame_bytes_max(&self) -> u32 {
-        self.log_in.as_ref().map_or(u32::MAX, LogIn::frame_bytes_max)
+        self.authenticator.as_ref().map_or(u32::MAX, Authenticator::frame_bytes_max)
     }
 
     /// Takes one complete request frame, without its 4-byte size.
     pub fn frame(&mut self, frame: Bytes, now: Now) {
-        if let Some(handshake) = self.log_in.as_ref().and_then(LogIn::bare).cloned() {
-            self.judge(handshake, now, |log_in, ctx| log_in.take_bare(ctx, &frame));
+        if let Some(handshake) =
+            self.authenticator.as_ref().and_then(Authenticator::raw_handshake).cloned()
+        {
+            self.authenticate(handshake, now, |authenticator, ctx| {
+                authenticator.handle_raw_token(ctx, &frame)
+            });
             return;
         }
         let routed = router::route(&self.info.listener, frame);
-        let is_for_log_in = routed.as_ref().is_ok_and(|routed| self.is_for_log_in(routed, now));
+        let is_intercepted = routed.as_ref().is_ok_and(|routed| self.is_intercepted(routed, now));
         let is_pipelined = routed.as_ref().is_ok_and(|routed| routed.request.row.pipelined);
-        if (is_for_log_in || !is_pipelined) && !self.end_burst(now) {
+        if (is_intercepted || !is_pipelined) && !self.end_burst(now) {
             return;
         }
         match routed {
-            Ok(routed) if is_for_log_in => {
+            Ok(routed) if is_intercepted => {
                 let (request, body) = (routed.request.clone(), routed.body.clone());
-                if self.judge(request, now, |log_in, ctx| log_in.take(ctx, body)) {
+                if self.authenticate(request, now, |authenticator, ctx| {
+                    authenticator.handle(ctx, body)
+                }) {
                     self.start(routed, now);
                 }
             }
             Ok(routed) if self.may_start(&routed) => self.start(routed, now),
             Ok(routed) => self.held = Some(routed),
             Err(error) => {
-                self.tell_refused(&error, now);
+                self.report_route_error(&error, now);
                 self.close(error.to_string());
             }
         }
     }
 
-    fn is_for_log_in(&mut self, routed: &Routed, now: Now) -> bool {
-        let Some(log_in) = &mut self.log_in else { return false };
-        log_in.begin(now.monotonic);
-        log_in.concerns(routed.request.row.key, now.monotonic)
+    fn is_intercepted(&mut self, routed: &Routed, now: Now) -> bool {
+        let Some(authenticator) = &mut self.authenticator else { return false };
+        authenticator.begin(now.monotonic);
+        authenticator.intercepts(routed.request.row.key, now.monotonic)
     }
 
-    /// Lets the log-in judge a request. Returns whether that is to be handled like any other.
-    fn judge(
+    /// Runs one step of the authenticator. Returns whether the request goes on to its API's handler.
+    fn authenticate(
         &mut self,
         request: RequestInfo,
         now: Now,
-        take: impl FnOnce(&mut LogIn, &Context<'_>) -> (Verdict, Option<Login>),
+        step: impl FnOnce(&mut Authenticator, &Context<'_>) -> (Verdict, Option<Login>),
     ) -> bool {
-        let Some(log_in) = &mut self.log_in else { return true };
-        let waiter = Interest::new(&self.wake);
+        let Some(authenticator) = &mut self.authenticator else { return true };
+        let waiter = WaiterGuard::new(&self.wake);
         let context = Context::new(&self.broker, &self.info, &request, now, &waiter.0);
-        let (verdict, login) = take(log_in, &context);
+        let (verdict, login) = step(authenticator, &context);
         drop(context);
-        let delay_ms = log_in.refusal_delay_ms();
+        let delay_ms = authenticator.refusal_delay_ms();
         if let Some(login) = login {
             self.info.principal = login.principal.into();
             self.info.is_by_token = login.by_token;
             self.info.trail.name(&self.info.principal, &self.client_id);
         }
-        let answered = |response| InFlight {
+        let ready = |response| InFlight {
             request,
             state: State::Ready(response),
             waiter,
@@ -265,83 +268,79 @@ impl Connection {
             arrived: now.monotonic,
         };
         match verdict {
-            Verdict::Handle => return true,
-            Verdict::Answer(response) => self.in_flight.push_back(answered(response)),
-            Verdict::Refuse(response, reason) => {
+            Verdict::Pass => return true,
+            Verdict::Respond(response) => self.in_flight.push_back(ready(response)),
+            Verdict::Reject(response, reason) => {
                 let at = now.monotonic.plus_millis(delay_ms);
-                self.refusal = Some((answered(response), at, reason));
+                self.delayed_rejection = Some((ready(response), at, reason));
             }
             Verdict::Close(reason) => self.close(reason),
         }
         false
     }
 
-    /// Sends a refusal whose time has come, and closes whom nobody knows after a while.
-    fn end_log_in(&mut self, now: Monotonic) {
-        if let Some((answer, _, reason)) = self.refusal.take_if(|(_, at, _)| *at <= now) {
-            self.in_flight.push_back(answer);
+    /// Sends a delayed rejection that is due, and closes the connection if authentication has timed out.
+    fn poll_authentication(&mut self, now: Monotonic) {
+        if let Some((response, _, reason)) = self.delayed_rejection.take_if(|(_, at, _)| *at <= now)
+        {
+            self.in_flight.push_back(response);
             self.close(reason);
         }
-        if self.log_in.as_ref().is_some_and(|log_in| log_in.deadline() <= now) {
+        if self.authenticator.as_ref().is_some_and(|authenticator| authenticator.deadline() <= now)
+        {
             self.close("the client did not authenticate in time".to_owned());
         }
     }
 
-    /// The size of a frame is none that is accepted: the connection is closed.
+    /// Reports a frame whose size is out of range. The caller closes the connection.
     pub fn frame_refused(&self, size: i32, max: u32, now: Now) {
-        self.broker.components().health.frame_refused(&self.info, (size, max), now);
+        self.broker.components().health.on_invalid_frame_size(&self.info, size, max, now);
     }
 
-    /// The connection is gone.
+    /// Notifies the components that the connection has closed.
     pub fn closed(&self, now: Now) {
-        self.broker.clients.closed(self.info.id);
+        let components = self.broker.components();
+        components.clients.closed(self.info.id);
         if self.info.listener.kind == ListenerKind::Broker {
-            self.broker.components().shares.on_connection_closed(self.info.peer, now);
+            components.shares.on_connection_closed(self.info.peer, now);
         }
         if let Some(id) = self.info.broker.get() {
-            self.broker.components().liveness.disconnected(id);
+            components.liveness.disconnected(id);
         }
-        if let Some(client_id) = &self.only_versions
+        if let Some(client_id) = &self.api_versions_client
             && self.info.listener.kind == ListenerKind::Controller
         {
-            self.broker.components().health.on_client_at_controller(&self.info, client_id, now);
+            components.health.on_client_at_controller(&self.info, client_id, now);
         }
     }
 
-    fn tell_refused(&self, error: &RouteError, now: Now) {
+    fn report_route_error(&self, error: &RouteError, now: Now) {
+        let health = self.broker.components().health;
         match error {
             RouteError::Header(_) => {}
             RouteError::UnknownApi { key, client_id, .. } => {
-                self.broker.components().health.on_unsupported_api(
-                    &self.info,
-                    (*key, client_id),
-                    now,
-                );
+                health.on_unsupported_api(&self.info, *key, client_id, now);
             }
             RouteError::UnsupportedVersion { row, version, client_id, .. } => {
-                self.broker.components().health.on_unsupported_version(
-                    &self.info,
-                    (row, *version, client_id),
-                    now,
-                );
+                health.on_unsupported_version(&self.info, row, *version, client_id, now);
             }
         }
     }
 
-    /// Whether the next frame may be left where it is until the connection is woken or its deadline passes: the
-    /// client asks for records again and again, and there are none yet.
+    /// Whether the next frame may stay unread until a wake or the deadline, because the client fetches
+    /// repeatedly and there are no new records.
     #[must_use]
     pub fn defers_read(&self) -> bool {
-        self.rest.is_some()
+        self.deferred_read.is_some()
     }
 
-    /// Looks again at the parked requests whose event happened or whose deadline passed.
+    /// Polls the parked requests that were woken or have reached their deadline.
     pub fn poll(&mut self, now: Now) {
-        (self.rest, self.burst) = (None, None);
+        (self.deferred_read, self.burst) = (None, None);
         if self.paused_until.is_some_and(|until| until <= now.monotonic) {
             self.paused_until = None;
         }
-        self.end_log_in(now.monotonic);
+        self.poll_authentication(now.monotonic);
         if self.stuck_at().is_some_and(|at| at <= now.monotonic) {
             self.transaction.on_disconnect(&self.broker.components());
             self.close(
@@ -368,26 +367,27 @@ impl Connection {
         }
     }
 
-    /// The next response to write, in order of the requests.
+    /// Returns the next response to write, in request order.
     pub fn take_response(&mut self) -> Option<Response> {
         while let Some(first) = self.in_flight.pop_front_if(|request| !request.is_parked()) {
-            // A request that nothing is answered to may have waited all the same.
+            // A parked request can complete without a response (acks=0).
             if let State::Ready(response) = first.state
                 && !response.parts.is_empty()
             {
                 self.transaction.on_response(first.request.row.key, first.usage.ended);
                 self.info.trail.answer(response.len());
-                let may_rest = first.usage.rest_until > Monotonic(0)
-                    && self.fetches >= FETCHES_MIN
+                let may_defer = first.usage.defer_read_until > Monotonic(0)
+                    && self.consecutive_fetches >= DEFER_AFTER_FETCHES
                     && self.in_flight.is_empty();
-                self.rest = may_rest.then_some((first.waiter, first.usage.rest_until));
+                self.deferred_read =
+                    may_defer.then_some((first.waiter, first.usage.defer_read_until));
                 return Some(response);
             }
         }
         None
     }
 
-    /// The memory of the responses that [`Connection::take_response`] has not returned yet.
+    /// Returns the memory held by responses that [`Connection::take_response`] has not returned yet.
     #[must_use]
     pub fn buffered_bytes(&self) -> usize {
         let len = |request: &InFlight| match &request.state {
@@ -397,18 +397,23 @@ impl Connection {
         self.in_flight.iter().map(len).sum()
     }
 
-    /// When [`Connection::poll`] must be called at the latest, [`Monotonic::NEVER`] if only a wake
-    /// can change anything.
+    /// Returns the latest time for the next [`Connection::poll`]; [`Monotonic::NEVER`] if only a wake needs
+    /// one.
     #[must_use]
     pub fn deadline(&self) -> Monotonic {
         let deadlines = self.in_flight.iter().map(|request| match request.state {
             State::Parked(ref parked) => parked.deadline,
             State::Ready(_) => Monotonic::NEVER,
         });
-        let refusal = self.refusal.as_ref().map(|(_, at, _)| *at);
-        let log_in = self.log_in.as_ref().map(LogIn::deadline);
-        let rest = self.rest.as_ref().map(|(_, until)| *until);
-        let others = self.paused_until.into_iter().chain(refusal).chain(log_in).chain(rest);
+        let delayed_rejection = self.delayed_rejection.as_ref().map(|(_, at, _)| *at);
+        let authenticator = self.authenticator.as_ref().map(Authenticator::deadline);
+        let deferred_read = self.deferred_read.as_ref().map(|(_, until)| *until);
+        let others = self
+            .paused_until
+            .into_iter()
+            .chain(delayed_rejection)
+            .chain(authenticator)
+            .chain(deferred_read);
         deadlines.chain(others).chain(self.stuck_at()).min().unwrap_or(Monotonic::NEVER)
     }
 
@@ -416,7 +421,7 @@ impl Connection {
         self.transaction.stuck_at().filter(|_| self.in_flight.is_empty() && self.ready_for_frame())
     }
 
-    /// Why the connection is to be closed once [`Connection::take_response`] gives nothing more.
+    /// Returns the reason to close the connection once [`Connection::take_response`] has been drained.
     #[must_use]
     pub fn should_close(&self) -> Option<&str> {
         self.closing.as_deref()
@@ -425,18 +430,18 @@ impl Connection {
     fn may_start(&self, routed: &Routed) -> bool {
         self.paused_until.is_none()
             && match routed.request.row.pipelined {
-                true => self.may_be_passed(),
+                true => self.allows_pipelining(),
                 false => !self.in_flight.iter().any(InFlight::is_parked),
             }
     }
 
-    /// Whether a request of a pipelined API may start. The last one decides: it has passed the others.
-    fn may_be_passed(&self) -> bool {
-        self.in_flight.back().is_none_or(InFlight::may_be_passed)
+    /// Whether a pipelined request may start. Only the last request matters: the earlier ones let it start.
+    fn allows_pipelining(&self) -> bool {
+        self.in_flight.back().is_none_or(InFlight::allows_pipelining)
     }
 
-    /// Whether the client has to use another broker: this one may name leaders that have long changed. The console
-    /// and DescribeLogDirs stay available for the diagnosis.
+    /// Whether to disconnect the client because this broker is fenced after a disk failure and its metadata
+    /// may be stale. The console and DescribeLogDirs stay available for diagnosis.
     fn is_withdrawn(&self, key: ApiKey) -> bool {
         self.broker.components().lifecycle.is_withdrawn()
             && self.info.listener.kind == ListenerKind::Broker
@@ -444,41 +449,38 @@ impl Connection {
             && !matches!(key, ApiKey::ApiVersions | ApiKey::Envelope | ApiKey::DescribeLogDirs)
     }
 
-    /// Updates the metrics and what is known of the client.
+    /// Updates the request metrics and the connection's statistics.
     fn track(&mut self, request: &RequestInfo, now: Now) {
         let is_fetch = request.row.key == ApiKey::Fetch;
-        self.fetches = if is_fetch { self.fetches.saturating_add(1) } else { 0 };
-        self.has_asked |= request.row.key != ApiKey::ApiVersions;
-        self.broker.metrics.count_request(request.row.key);
+        self.consecutive_fetches =
+            if is_fetch { self.consecutive_fetches.saturating_add(1) } else { 0 };
+        self.has_other_requests |= request.row.key != ApiKey::ApiVersions;
+        self.broker.components().metrics.count_request(request.row.key);
         self.info.trail.request(request.size, now);
         if request.client_id != self.client_id {
-            // The request's own text holds on to its frame.
+            // Copy the id: the request's string keeps its whole frame alive.
             self.client_id = ByteString::from(&*request.client_id);
             self.info.trail.name(&self.info.principal, &self.client_id);
         }
-        self.only_versions = (!self.has_asked).then(|| self.client_id.clone());
+        self.api_versions_client = (!self.has_other_requests).then(|| self.client_id.clone());
     }
 
     fn start(&mut self, routed: Routed, now: Now) {
-        self.rest = None;
+        self.deferred_read = None;
         let Routed { mut request, forwarded, body } = routed;
         if self.is_withdrawn(request.row.key) {
             return self.close("this broker is fenced because of a disk failure".to_owned());
         }
-        // The API's own decoding rejects an oversized request.
-        let forwarded =
-            forwarded.filter(|frame| !self.broker.quorum.is_alone() && api::fits(frame));
+        // An oversized request is not forwarded; decoding it locally rejects it.
+        let forwarded = forwarded.filter(|frame| {
+            !self.broker.components().quorum.is_alone() && api::is_forwardable(frame)
+        });
         self.track(&request, now);
-        // A parked request must not keep its frame, and with it a part of the request budget.
+        // A parked request must not keep its frame alive, which is charged to the request budget.
         request.client_id = self.client_id.clone();
-        let sent = (&request, body.as_ref());
-        self.transaction.on_request(
-            &self.broker.components(),
-            &self.info.software,
-            sent,
-            now.monotonic,
-        );
-        let waiter = Interest::new(&self.wake);
+        let (components, software) = (self.broker.components(), &self.info.software);
+        self.transaction.on_request(&components, software, &request, body.as_ref(), now.monotonic);
+        let waiter = WaiterGuard::new(&self.wake);
         let batches_before = self.batches_in_burst();
         let mut context = Context::new(&self.broker, &self.info, &request, now, &waiter.0);
         context.burst = self.burst.as_ref();
@@ -488,7 +490,7 @@ impl Connection {
             (None, Some(body)) => (request.row.run)(&context, body),
             (None, None) => Ok(api::unsupported_version(&context)),
         };
-        let usage = context.used();
+        let usage = context.current_usage();
         drop(context);
         self.pause(usage.pause_until, now);
         let is_in_burst = self.batches_in_burst() > batches_before;
@@ -498,12 +500,12 @@ impl Connection {
         match reply {
             Ok(ErasedReply::Ready(response)) => {
                 let (state, arrived) = (State::Ready(response), now.monotonic);
-                let answered = InFlight { request, state, waiter, usage, arrived };
-                answered.record_latency(&self.broker.metrics);
-                self.in_flight.push_back(answered);
+                let ready = InFlight { request, state, waiter, usage, arrived };
+                ready.record_latency(self.broker.components().metrics);
+                self.in_flight.push_back(ready);
             }
             Ok(ErasedReply::Silent) => {
-                record_latency(&self.broker.metrics, &request, &usage, now.monotonic);
+                record_latency(self.broker.components().metrics, &request, &usage, now.monotonic);
             }
             Ok(ErasedReply::Wait(wait)) => {
                 let deadline = wait.deadline();
@@ -513,7 +515,7 @@ impl Connection {
                 if is_in_burst {
                     return self.in_flight.push_back(parked);
                 }
-                // Park registers, then checks once more: the event may have happened in between.
+                // Poll once to register the waiter: the event may have happened since the handler ran.
                 match parked.poll_now(&self.broker, &self.info, &self.wake, now) {
                     Ok(()) => {
                         self.pause(parked.usage.pause_until, now);
@@ -530,7 +532,7 @@ impl Connection {
         }
     }
 
-    /// Starts nothing until then, or until a later time said before.
+    /// Throttles the connection until `until`, unless it is already throttled for longer.
     fn pause(&mut self, until: Monotonic, now: Now) {
         if until > now.monotonic {
             let pause_ms = until.since(now.monotonic).as_millis();
@@ -540,11 +542,11 @@ impl Connection {
         }
     }
 
-    /// Responses that were ready stay to be written; everything else is dropped.
+    /// Marks the connection for closing. Drops the first parked request and all later ones.
     fn close(&mut self, reason: String) {
         self.held = None;
-        let answered = self.in_flight.iter().take_while(|request| !request.is_parked()).count();
-        self.in_flight.truncate(answered);
+        let completed = self.in_flight.iter().take_while(|request| !request.is_parked()).count();
+        self.in_flight.truncate(completed);
         self.closing.get_or_insert(reason);
     }
 }
@@ -554,13 +556,12 @@ impl InFlight {
         matches!(self.state, State::Parked(_))
     }
 
-    /// Counts how long the request took, now that its answer is ready.
     fn record_latency(&self, metrics: &Metrics) {
         record_latency(metrics, &self.request, &self.usage, self.arrived);
     }
 
     /// Whether a request of a pipelined API may start behind this one.
-    fn may_be_passed(&self) -> bool {
+    fn allows_pipelining(&self) -> bool {
         match &self.state {
             State::Parked(parked) => self.request.row.pipelined && !parked.wait.holds_others(),
             State::Ready(_) => true,
@@ -593,12 +594,12 @@ impl InFlight {
     ) -> Result<(), String> {
         let State::Parked(parked) = &mut self.state else { return Ok(()) };
         if self.waiter.0.has_fired() {
-            self.waiter = Interest::new(wake);
+            self.waiter = WaiterGuard::new(wake);
         }
         let context = Context::new(broker, info, &self.request, now, &self.waiter.0);
         context.usage.set(self.usage);
         let polled = parked.wait.poll(&context, parked.deadline <= now.monotonic);
-        self.usage = context.used();
+        self.usage = context.current_usage();
         match polled {
             Ok(None) => {
                 parked.deadline = parked.wait.deadline();
@@ -606,7 +607,7 @@ impl InFlight {
             }
             Ok(Some(response)) => {
                 self.state = State::Ready(response);
-                self.record_latency(&broker.metrics);
+                self.record_latency(broker.components().metrics);
                 Ok(())
             }
             Err(error) => Err(error),
@@ -614,9 +615,9 @@ impl InFlight {
     }
 }
 
-/// Counts how long a request took whose answer is ready, or that gets none.
+/// Records the latency of a completed request, whether or not it has a response.
 fn record_latency(metrics: &Metrics, request: &RequestInfo, usage: &Usage, arrived: Monotonic) {
     let total_us = usage.ended.0.saturating_sub(arrived.0);
     let times = (total_us, usage.handler_us.min(total_us));
-    metrics.record_latency(request.row.key, usage.of_replica, times);
+    metrics.record_latency(request.row.key, usage.is_from_replica, times);
 }

@@ -1,4 +1,4 @@
-//! What a handler sees of the request, the connection and the broker.
+//! The context of a handler call: the request header, the connection and the broker's components.
 
 use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
@@ -23,26 +23,26 @@ use crate::request::api::Row;
 use crate::request::burst::Burst;
 use crate::request::throttle::Usage;
 
-/// One response copies no more records from tail caches; it sends the others from their files.
+/// Once a response has copied this many bytes from tail caches, further records are sent from files.
 const CACHED_BYTES_MAX: usize = 256 << 10;
 
 /// One request's header, resolved to its row of the API table.
 #[derive(Debug, Clone)]
 pub struct RequestInfo {
-    /// The API.
+    /// The API's row in the table.
     pub row: &'static Row,
     /// The version the client chose, within the row's range.
     pub version: i16,
-    /// Echoed in the response.
+    /// The correlation id, which the response echoes.
     pub correlation_id: i32,
-    /// `client.id`; empty when the client gave none.
+    /// The `client.id`; empty if the client sent none.
     pub client_id: ByteString,
     /// Length of the request's frame in bytes.
     pub size: usize,
 }
 
 impl RequestInfo {
-    /// From the wire header of a frame of `size` bytes.
+    /// Creates the info from the header of a frame of `size` bytes.
     #[must_use]
     pub fn new(row: &'static Row, header: RequestHeader, size: usize) -> Self {
         Self {
@@ -55,46 +55,46 @@ impl RequestInfo {
     }
 }
 
-/// A broker as clients of a listener see it.
+/// A broker's address and state, as advertised on one listener.
 #[derive(Debug, Clone)]
 pub struct BrokerEndpoint {
-    /// Its id.
+    /// The broker id.
     pub id: BrokerId,
-    /// Where it is reached.
+    /// The broker's advertised host and port.
     pub endpoint: Endpoint,
-    /// `broker.rack`.
+    /// The broker's `broker.rack`.
     pub rack: Option<ByteString>,
-    /// Not ready, or not heard from.
+    /// Whether the broker is fenced: it is not ready, or its heartbeats have stopped.
     pub is_fenced: bool,
 }
 
-/// Lent to a handler, and to a parked request each time it is polled.
+/// The context of one call to a handler, or of one poll of a parked request.
 pub struct Context<'a> {
-    /// The broker, for handlers outside this crate. Those inside use its components.
+    /// The broker, for handlers outside this crate. Handlers in this crate use [`Components`].
     pub broker: &'a Broker,
     components: Components<'a>,
-    /// The connection.
+    /// The connection that the request arrived on.
     pub connection: &'a ConnectionInfo,
     /// The request's header.
     pub request: &'a RequestInfo,
-    /// Both clocks, read once for this call.
+    /// The wall-clock and monotonic time, read once for this call.
     pub now: Now,
-    /// The metadata image of this call: one consistent state.
+    /// The metadata image, fixed for the duration of this call.
     pub image: Arc<Image>,
-    /// Registered where the request waits. Valid for this poll only.
+    /// The waiter to register with whatever the request waits for. Valid for this poll only.
     pub waiter: &'a Arc<Waiter>,
-    /// The batches of the Produce requests that arrived together with this one, if there are such.
-    pub(crate) burst: Option<&'a Arc<Mutex<Burst>>>,
+    /// The burst that collects this request's batches, if several frames arrived together.
+    pub(super) burst: Option<&'a Arc<Mutex<Burst>>>,
     slices: RefCell<Vec<LogSlice>>,
-    /// Records that were copied into the response from the logs' tail caches.
+    /// The bytes of records copied into the response from the logs' tail caches.
     cached_bytes: Cell<usize>,
-    /// When this call began, by a clock read for it alone: `now` may be that of a whole round.
-    pub(crate) began: Monotonic,
-    pub(crate) usage: Cell<Usage>,
+    /// When this call began. Read separately, because several calls may share one `now`.
+    pub(super) began: Monotonic,
+    pub(super) usage: Cell<Usage>,
 }
 
 impl<'a> Context<'a> {
-    /// A context for one call.
+    /// Creates the context for one call.
     #[must_use]
     pub fn new(
         broker: &'a Broker,
@@ -124,29 +124,29 @@ impl<'a> Context<'a> {
     }
 
     /// Returns a context for a request that this one carries in an Envelope.
-    pub(crate) fn nested(&self, connection: &'a ConnectionInfo, request: &'a RequestInfo) -> Self {
+    pub(super) fn nested(&self, connection: &'a ConnectionInfo, request: &'a RequestInfo) -> Self {
         Self::new(self.broker, connection, request, self.now, self.waiter)
     }
 
-    /// Time since this call began, in microseconds.
-    pub(crate) fn elapsed_us(&self) -> u64 {
+    /// Returns the microseconds since this call began.
+    pub(super) fn elapsed_us(&self) -> u64 {
         let elapsed = self.env.monotonic().since(self.began);
         u64::try_from(elapsed.as_micros()).unwrap_or(u64::MAX)
     }
 
-    /// The API version of the request.
+    /// Returns the request's API version.
     #[must_use]
     pub fn version(&self) -> i16 {
         self.request.version
     }
 
-    /// The point on the monotonic clock `millis` from now; negative counts as 0.
+    /// Returns the monotonic time `millis` from now. A negative value counts as 0.
     #[must_use]
     pub fn deadline(&self, millis: i32) -> Monotonic {
         self.now.monotonic.plus_millis(i64::from(millis))
     }
 
-    /// A partition of this broker, by topic name.
+    /// Looks up a local partition by topic name.
     ///
     /// # Errors
     /// UNKNOWN_TOPIC_OR_PARTITION, NOT_LEADER_OR_FOLLOWER.
@@ -155,35 +155,35 @@ impl<'a> Context<'a> {
         self.partitions.find(topic, index)
     }
 
-    /// The brokers that are not fenced, with the address of each that a client of this listener is
-    /// told, and its rack.
+    /// Returns the id, the advertised endpoint on this listener and the rack of each unfenced broker.
     pub fn endpoints(&self) -> impl Iterator<Item = (BrokerId, Endpoint, Option<ByteString>)> {
         let live = self.all_endpoints().filter(|broker| !broker.is_fenced);
         live.map(|broker| (broker.id, broker.endpoint, broker.rack))
     }
 
-    /// Who leads a partition and in which epoch, for a client that believes otherwise (KIP-951); -1 for
-    /// what is not known. A topic is named by its id where it has one.
-    pub(crate) fn leader_of(&self, (id, name): (Uuid, &str), index: i32) -> (i32, i32) {
+    /// Returns a partition's leader id and epoch for a KIP-951 hint; -1 if unknown. Uses `name` if `id` is
+    /// zero.
+    pub(super) fn leader_of(&self, id: Uuid, name: &str, index: i32) -> (i32, i32) {
         let topic = if id.is_zero() { self.image.topic(name) } else { self.image.topic_by_id(id) };
         let partition = topic.and_then(|topic| topic.partition(PartitionIndex(index)));
         partition.map_or((-1, -1), |partition| (partition.leader.0, partition.leader_epoch.0))
     }
 
-    /// All registered brokers that have this listener.
+    /// Returns all registered brokers that have this listener, including fenced ones.
     pub fn all_endpoints(&self) -> impl Iterator<Item = BrokerEndpoint> {
         let listener = &self.connection.listener;
-        let me = self.cache.node_id();
+        let node_id = self.cache.node_id();
         self.image.brokers().filter_map(move |broker| {
-            // All brokers of a cluster must name the same address for a node, or clients keep reconnecting.
+            // Every broker must advertise the same address for a node, or clients keep reconnecting.
             let registered = broker.listener(&listener.name);
-            let endpoint =
-                if broker.id == me && (self.image.broker_count() == 1 || registered.is_none()) {
-                    self.connection.endpoint()
-                } else {
-                    let registered = registered?;
-                    Endpoint { host: registered.host.clone(), port: registered.port }
-                };
+            let endpoint = if broker.id == node_id
+                && (self.image.broker_count() == 1 || registered.is_none())
+            {
+                self.connection.endpoint()
+            } else {
+                let registered = registered?;
+                Endpoint { host: registered.host.clone(), port: registered.port }
+            };
             Some(BrokerEndpoint {
                 id: broker.id,
                 endpoint,
@@ -193,16 +193,16 @@ impl<'a> Context<'a> {
         })
     }
 
-    /// Writes down for people that the client was refused a partition.
-    pub(crate) fn record_partition_error(&self, name: &str, id: Uuid, (index, code): (i32, i16)) {
+    /// Records a partition error in the connection's statistics, for operators.
+    pub(super) fn record_partition_error(&self, name: &str, id: Uuid, index: i32, code: i16) {
         let found = self.image.topic_by_id(id).map(|topic| &*topic.name);
         let (topic, api) = (found.unwrap_or(name), self.request.row.name());
         let error = ErrorCode::from_code(code).unwrap_or(ErrorCode::UnknownServerError);
         self.connection.trail.refused(&format!("{api} {topic}-{index}: {error}"), self.now);
     }
 
-    /// What is known of the client.
-    pub(crate) fn client_facts(&self) -> ClientFacts {
+    /// Returns the client's attributes that telemetry subscriptions match (KIP-714).
+    pub(super) fn client_facts(&self) -> ClientFacts {
         let (software_name, software_version) = self.connection.software.get();
         let peer = self.connection.peer;
         ClientFacts {
@@ -213,8 +213,8 @@ impl<'a> Context<'a> {
         }
     }
 
-    /// Puts a log slice into the response: the value stands for it in a `records` field, and its
-    /// bytes follow from the file when the response is written. A few fresh bytes come from memory.
+    /// Attaches a log slice to the response, and returns the value for its `records` field. The bytes are
+    /// sent from the file when the response is written; small, recent slices are copied from the tail cache.
     #[must_use]
     pub fn attach(&self, slice: LogSlice) -> Records {
         if self.cached_bytes.get() < CACHED_BYTES_MAX
@@ -230,8 +230,8 @@ impl<'a> Context<'a> {
         Records::External { token, len }
     }
 
-    /// The slices attached so far, by token.
-    pub(crate) fn take_slices(&self) -> Vec<LogSlice> {
+    /// Takes the attached slices, indexed by token.
+    pub(super) fn take_slices(&self) -> Vec<LogSlice> {
         self.slices.take()
     }
 }

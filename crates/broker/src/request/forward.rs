@@ -1,5 +1,4 @@
-//! What clients ask of the controller while that is another node: the request goes there as it came, in
-//! an Envelope (KIP-590), and the answer comes back the same way.
+//! Forwards a client's request unchanged to a remote controller in an Envelope (KIP-590).
 
 use std::sync::Arc;
 
@@ -15,75 +14,58 @@ use crate::request::api::{ErasedReply, ErasedWait};
 use crate::request::connection::{Part, Response};
 use crate::request::context::Context;
 
-/// What is forwarded: the response with its header, without its size.
-type Answer = Result<Bytes, ErrorCode>;
+/// How long a CreateTopics response waits for its topics to appear in this broker's metadata.
+const METADATA_WAIT_MS: i32 = 2000;
+
+/// The controller's response, with its header but without the size prefix.
+type ForwardResult = Result<Bytes, ErrorCode>;
 
 /// Forwards the request `frame`, as the client sent it, to the active controller.
-pub(crate) fn forward(ctx: &Context<'_>, frame: Bytes) -> ErasedReply {
-    let person = ForwardedClient {
+pub(super) fn forward(ctx: &Context<'_>, frame: Bytes) -> ErasedReply {
+    let client = ForwardedClient {
         principal: ctx.connection.principal.clone(),
         is_by_token: ctx.connection.is_by_token,
         address: ctx.connection.peer.ip(),
     };
-    let envelope = match person.envelope(ctx.cache.node_id(), frame.clone()) {
+    let envelope = match client.envelope(ctx.cache.node_id(), frame.clone()) {
         Ok(envelope) => envelope,
         Err(error) => return ErasedReply::Close(format!("failed to forward the request: {error}")),
     };
-    let until = ctx.now.monotonic.plus(FORWARD_TIMEOUT);
-    let promise = ctx.quorum.channel().forward(ctx.request.row.key, envelope, until);
-    ErasedReply::Wait(Box::new(Forwarded { promise, until, created: None, _frame: frame }))
+    let deadline = ctx.now.monotonic.plus(FORWARD_TIMEOUT);
+    let promise = ctx.quorum.channel().forward(ctx.request.row.key, envelope, deadline);
+    ErasedReply::Wait(Box::new(Forwarded { promise, deadline, created: None, _frame: frame }))
 }
 
 struct Forwarded {
-    promise: Arc<Promise<Answer>>,
-    until: Monotonic,
-    /// The answer, while its effect is awaited.
+    promise: Arc<Promise<ForwardResult>>,
+    deadline: Monotonic,
+    /// A CreateTopics response, the ids of its new topics, and the deadline for them to appear in the image.
     created: Option<(Bytes, Vec<Uuid>, Monotonic)>,
     /// Keeps the request charged to the request budget while its copy waits for the controller.
     _frame: Bytes,
 }
 
-/// How long the metadata may take to come here that tells of created topics, in milliseconds.
-const SEEN_WITHIN_MS: i32 = 2000;
-
-/// The topics that a request created, as its answer says.
-fn created(ctx: &Context<'_>, answer: &Bytes) -> Vec<Uuid> {
-    if ctx.request.row.key != ApiKey::CreateTopics {
-        return Vec::new();
-    }
-    let answer = decode_response::<CreateTopicsRequest>(answer.clone(), ctx.version());
-    let topics = answer.map(|(_, answer)| answer.topics).unwrap_or_default();
-    let created = topics.iter().filter(|topic| topic.error_code == 0 && !topic.topic_id.is_zero());
-    created.map(|topic| topic.topic_id).collect()
-}
-
-fn response(answer: Bytes) -> Response {
-    let mut size = BytesMut::with_capacity(4);
-    size.put_u32(u32::try_from(answer.len()).unwrap_or(u32::MAX));
-    Response { parts: vec![Part::Bytes(size.freeze()), Part::Bytes(answer)] }
-}
-
 impl ErasedWait for Forwarded {
-    /// The controller's answer, which carries the client's correlation id. Without one the connection
-    /// is closed: each API has another place for an error, and clients try again then.
+    /// Returns the controller's response, which carries the client's correlation id. If there is none, the
+    /// connection closes and the client retries, because APIs have no common error field.
     ///
-    /// Who is told that a topic exists can use it: the answer waits until this broker knows it, too.
+    /// A CreateTopics response waits until this broker knows the topics, so that the client can use them.
     fn poll(&mut self, ctx: &Context<'_>, expired: bool) -> Result<Option<Response>, String> {
         let name = ctx.request.row.name();
-        if let Some((answer, topics, until)) = &self.created {
+        if let Some((response, topics, deadline)) = &self.created {
             ctx.cache.on_image(ctx.waiter);
             let image = ctx.cache.image();
-            let seen = topics.iter().all(|topic| image.topic_by_id(*topic).is_some());
-            let over = seen || ctx.now.monotonic >= *until;
-            return Ok(over.then(|| response(answer.clone())));
+            let is_visible = topics.iter().all(|topic| image.topic_by_id(*topic).is_some());
+            let is_done = is_visible || ctx.now.monotonic >= *deadline;
+            return Ok(is_done.then(|| with_size_prefix(response.clone())));
         }
         match self.promise.take(ctx.waiter) {
-            Some(Ok(answer)) => {
-                let topics = created(ctx, &answer);
+            Some(Ok(response)) => {
+                let topics = created_topics(ctx, &response);
                 if topics.is_empty() {
-                    return Ok(Some(response(answer)));
+                    return Ok(Some(with_size_prefix(response)));
                 }
-                self.created = Some((answer, topics, ctx.deadline(SEEN_WITHIN_MS)));
+                self.created = Some((response, topics, ctx.deadline(METADATA_WAIT_MS)));
                 self.poll(ctx, false)
             }
             Some(Err(error)) => {
@@ -97,10 +79,27 @@ impl ErasedWait for Forwarded {
     }
 
     fn deadline(&self) -> Monotonic {
-        self.created.as_ref().map_or(self.until, |(_, _, until)| *until)
+        self.created.as_ref().map_or(self.deadline, |(_, _, deadline)| *deadline)
     }
 
     fn holds_others(&self) -> bool {
         false
     }
+}
+
+/// Returns the ids of the topics that a CreateTopics response reports as created.
+fn created_topics(ctx: &Context<'_>, response: &Bytes) -> Vec<Uuid> {
+    if ctx.request.row.key != ApiKey::CreateTopics {
+        return Vec::new();
+    }
+    let response = decode_response::<CreateTopicsRequest>(response.clone(), ctx.version());
+    let topics = response.map(|(_, response)| response.topics).unwrap_or_default();
+    let created = topics.iter().filter(|topic| topic.error_code == 0 && !topic.topic_id.is_zero());
+    created.map(|topic| topic.topic_id).collect()
+}
+
+fn with_size_prefix(response: Bytes) -> Response {
+    let mut size = BytesMut::with_capacity(4);
+    size.put_u32(u32::try_from(response.len()).unwrap_or(u32::MAX));
+    Response { parts: vec![Part::Bytes(size.freeze()), Part::Bytes(response)] }
 }

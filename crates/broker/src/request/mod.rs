@@ -1,17 +1,33 @@
-//! The request layer: frames in, responses out.
+//! The request layer: turns request frames into response frames. It performs no network I/O.
+//!
+//! - `connection`: one client's state machine. It authenticates, orders and parks requests, and throttles.
+//! - `router`: parses the header and finds the API's row in [`api::TABLE`].
+//! - `context`: what a handler sees of the request, the connection and the broker's components. The other
+//!   modules here extend it with authorization, quotas and controller commands.
+//! - [`api`]: one handler per API. A handler responds at once, or returns an [`api::Wait`] to be parked.
+//!
+//! Only `connection` and `context` name [`crate::Broker`]; handlers use its [`crate::Components`].
+//!
+//! # Locking
+//!
+//! One task owns each connection, so its state needs no lock. Components lock internally, and a parked
+//! request holds no lock between polls. The layer itself takes two kinds of mutex, never together:
+//!
+//! - A connection's `burst::Burst`, held while its batches are appended, and so before any partition lock.
+//! - A fetch session, held while Fetch updates it or resolves its partitions.
 
-pub(crate) mod admission;
+mod admission;
 pub mod api;
-pub(crate) mod authentication;
+mod authentication;
 mod authorization;
-pub(crate) mod auto_topics;
-pub(crate) mod burst;
+mod auto_topics;
+mod burst;
 mod commands;
 pub(crate) mod connection;
 pub(crate) mod context;
-pub(crate) mod forward;
-pub(crate) mod rejections;
-pub(crate) mod router;
-pub(crate) mod throttle;
+mod forward;
+mod rejections;
+mod router;
+mod throttle;
 mod transaction_watch;
-pub(crate) mod users;
+mod users;

@@ -1,4 +1,4 @@
-//! The sentences of what clients are refused for.
+//! Reports rejected connections and requests as health issues.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -10,12 +10,16 @@ use crate::observability::health::{Cause, HealthIssues, printable, quoted};
 use crate::request::api::Row;
 use crate::request::context::Context;
 
+const NOT_KAFKA: &str = "check that the client uses the right port";
+
 impl HealthIssues {
-    /// A request of a version that is not served; its connection is closed, as in Kafka.
-    pub(crate) fn on_unsupported_version(
+    /// Reports a request with an unsupported version. Its connection is closed, as in Kafka.
+    pub(super) fn on_unsupported_version(
         &self,
         info: &ConnectionInfo,
-        (row, version, client_id): (&Row, i16, &str),
+        row: &Row,
+        version: i16,
+        client_id: &str,
         now: Now,
     ) {
         let (name, ip) = (row.name(), ip(info.peer));
@@ -35,11 +39,12 @@ impl HealthIssues {
         });
     }
 
-    /// A request of an API that the listener does not serve; its connection is closed.
-    pub(crate) fn on_unsupported_api(
+    /// Reports a request for an API that the listener does not serve. Its connection is closed.
+    pub(super) fn on_unsupported_api(
         &self,
         info: &ConnectionInfo,
-        (key, client_id): (i16, &str),
+        key: i16,
+        client_id: &str,
         now: Now,
     ) {
         let ip = ip(info.peer);
@@ -60,8 +65,8 @@ impl HealthIssues {
         });
     }
 
-    /// A client that wants what only brokers do.
-    pub(crate) fn on_client_at_controller(&self, info: &ConnectionInfo, client_id: &str, now: Now) {
+    /// Reports a client that connected to a controller listener instead of a broker listener.
+    pub(super) fn on_client_at_controller(&self, info: &ConnectionInfo, client_id: &str, now: Now) {
         let ip = ip(info.peer);
         self.record(Cause::Listener, &ip.to_string(), now, || {
             format!(
@@ -74,10 +79,16 @@ impl HealthIssues {
         });
     }
 
-    /// The size of a frame was refused: something else than Kafka's protocol, or a large request.
-    pub(crate) fn frame_refused(&self, info: &ConnectionInfo, (size, max): (i32, u32), now: Now) {
-        if let Some(found) = looks_like(size.to_be_bytes()) {
-            self.other_protocol(info, found, now);
+    /// Reports an invalid frame size, which means another protocol or an oversized request.
+    pub(super) fn on_invalid_frame_size(
+        &self,
+        info: &ConnectionInfo,
+        size: i32,
+        max: u32,
+        now: Now,
+    ) {
+        if let Some((protocol, advice)) = detect_protocol(size.to_be_bytes()) {
+            self.on_other_protocol(info, protocol, advice, now);
             return;
         }
         let (ip, listener) = (ip(info.peer), &info.listener.name);
@@ -90,7 +101,7 @@ impl HealthIssues {
         });
     }
 
-    fn other_protocol(&self, info: &ConnectionInfo, (what, advice): (&str, &str), now: Now) {
+    fn on_other_protocol(&self, info: &ConnectionInfo, what: &str, advice: &str, now: Now) {
         let ip = ip(info.peer);
         self.record(Cause::Protocol, &format!("{what} from {ip}"), now, || {
             let (listener, port) = (&info.listener.name, info.listener.port);
@@ -101,8 +112,8 @@ impl HealthIssues {
         });
     }
 
-    /// A client that did not prove who it is.
-    pub(crate) fn on_authentication_failure(&self, ctx: &Context<'_>, reason: &str) {
+    /// Reports a failed authentication.
+    pub(super) fn on_authentication_failure(&self, ctx: &Context<'_>, reason: &str) {
         let (ip, listener) = (ip(ctx.connection.peer), &ctx.connection.listener.name);
         ctx.connection.trail.refused(reason, ctx.now);
         self.record(Cause::LogIn, &ip.to_string(), ctx.now, || {
@@ -110,8 +121,8 @@ impl HealthIssues {
         });
     }
 
-    /// A consumer wants a group protocol that is switched off.
-    pub(crate) fn on_disabled_group_protocol(&self, ctx: &Context<'_>, group: &str, reason: &str) {
+    /// Reports a consumer that requests the KIP-848 protocol while it is disabled.
+    pub(super) fn on_disabled_group_protocol(&self, ctx: &Context<'_>, group: &str, reason: &str) {
         ctx.connection.trail.refused(reason, ctx.now);
         self.record(Cause::GroupProtocol, group, ctx.now, || {
             format!(
@@ -123,11 +134,9 @@ impl HealthIssues {
             )
         });
     }
-}
 
-impl HealthIssues {
-    /// A request exceeds a limit of its API; its connection is closed.
-    pub(crate) fn request_too_large(&self, ctx: &Context<'_>, reason: &str) {
+    /// Reports a request that exceeds a size limit of its API. Its connection is closed.
+    pub(super) fn on_request_too_large(&self, ctx: &Context<'_>, reason: &str) {
         let (ip, api) = (ip(ctx.connection.peer), ctx.request.row.name());
         ctx.connection.trail.refused(&format!("the {api} request is too large"), ctx.now);
         self.record(Cause::FrameSize, &format!("{api} from {ip}"), ctx.now, || {
@@ -148,11 +157,8 @@ fn client(id: &str) -> String {
     if id.is_empty() { "a client".to_owned() } else { format!("client {}", quoted(id)) }
 }
 
-const NOT_KAFKA: &str = "check that the client uses the right port";
-
-/// What the first four bytes of a connection look like, where they are no size of a request, and what
-/// to do.
-fn looks_like(bytes: [u8; 4]) -> Option<(&'static str, &'static str)> {
+/// Recognizes another protocol by the four bytes that were read as a frame size. Returns its name and advice.
+fn detect_protocol(bytes: [u8; 4]) -> Option<(&'static str, &'static str)> {
     const TLS: &str = "set security.protocol=PLAINTEXT in the client";
     const HTTP: &str = "health checks and metrics are served on ottla.admin.listener";
     const PROXY: &str = "disable the PROXY protocol in the load balancer";
@@ -177,8 +183,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn other_protocols_are_known_by_their_first_bytes() {
-        for (bytes, want) in [
+    fn other_protocols_are_detected_by_their_first_bytes() {
+        for (bytes, expected) in [
             (*b"\x16\x03\x01\x02", Some("TLS")),
             (*b"GET ", Some("HTTP")),
             (*b"PRI ", Some("HTTP")),
@@ -193,7 +199,7 @@ mod tests {
             ([0xff, 0xff, 0xff, 0xff], None),
             ([0, 0, 0, 0], None),
         ] {
-            assert_eq!(looks_like(bytes).map(|(what, _)| what), want, "{bytes:?}");
+            assert_eq!(detect_protocol(bytes).map(|(what, _)| what), expected, "{bytes:?}");
         }
     }
 }

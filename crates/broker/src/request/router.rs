@@ -1,4 +1,4 @@
-//! From a frame to the row that handles it.
+//! Parses a request's header and finds its row in the API table.
 
 use bytes::Bytes;
 use bytestring::ByteString;
@@ -10,56 +10,46 @@ use crate::request::api;
 use crate::request::api::Row;
 use crate::request::context::RequestInfo;
 
-/// A request whose header is read and whose body is not.
-pub(crate) struct Routed {
+/// A request with a parsed header and an undecoded body.
+pub(super) struct Routed {
     /// The header, resolved to its row.
     pub request: RequestInfo,
-    /// All of it, if it goes to the controller as it came.
+    /// The whole frame, if the API is one that brokers forward to the controller.
     pub forwarded: Option<Bytes>,
     /// The body; `None` for an ApiVersions request of a version that is not supported.
     pub body: Option<Decoder>,
 }
 
-/// Why a frame cannot be handled. The connection is closed without an answer, as Kafka does.
+/// Why a frame cannot be routed. The connection is closed without a response, as in Kafka.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum RouteError {
-    /// The header is cut short or malformed.
+pub(super) enum RouteError {
+    /// The header is truncated or malformed.
     #[error("invalid request header: {0}")]
     Header(#[from] DecodeError),
     /// The API key is not served on this listener.
     #[error("API key {key} is not supported on listener {listener}")]
     UnknownApi {
-        /// The key asked for.
         key: i16,
-        /// Where.
         listener: String,
-        /// Who asked, where the header tells.
+        /// The client id; empty if the API key is unknown, because the header cannot be parsed then.
         client_id: ByteString,
     },
     /// The version is outside the row's range.
     #[error("{row:?} v{version} is not supported; supported versions are v{min} to v{max}")]
     UnsupportedVersion {
-        /// The API.
         row: &'static Row,
-        /// The version asked for.
         version: i16,
-        /// Who asked.
         client_id: ByteString,
-        /// Lowest that works.
         min: i16,
-        /// Highest that works.
         max: i16,
     },
 }
 
 /// Finds the row of a request frame.
 ///
-/// An unsupported ApiVersions request is routed all the same: its handler answers error 35 in the
-/// layout of version 0, whatever the version was (KIP-511).
-///
-/// # Errors
-/// See [`RouteError`].
-pub(crate) fn route(listener: &Listener, frame: Bytes) -> Result<Routed, RouteError> {
+/// ApiVersions is routed even with an unsupported version: it gets UNSUPPORTED_VERSION in a version 0
+/// response (KIP-511).
+pub(super) fn route(listener: &Listener, frame: Bytes) -> Result<Routed, RouteError> {
     let size = frame.len();
     let whole = frame.clone();
     let unknown = |key, client_id| {

@@ -1,4 +1,4 @@
-//! Quotas at work in one request: what it uses, and the pause of its connection (KIP-219).
+//! Charges a request to its client's quotas, and computes the connection's throttle time (KIP-219).
 
 use ottla_metadata::MutationQuota;
 use ottla_protocol::codec::Message;
@@ -8,44 +8,44 @@ use crate::clients::quotas::{Quota, Who};
 use crate::request::api::Throttle;
 use crate::request::context::Context;
 
-/// What a request has used of its client's quotas, carried from one call to the next.
+/// A request's quota usage and timing, carried from one poll to the next.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Usage {
-    /// Time spent in its handler, in microseconds.
-    pub(crate) handler_us: u64,
-    /// The handler's time is counted already, or does not count.
+pub(super) struct Usage {
+    /// The time spent in the handler, in microseconds.
+    pub(super) handler_us: u64,
+    /// Whether the handler time has been charged to the request quota, or is exempt from it.
     is_counted: bool,
-    /// A replica asks.
-    pub(crate) of_replica: bool,
-    /// Until when the connection is to start nothing.
-    pub(crate) pause_until: Monotonic,
-    /// When its last call ended.
-    pub(crate) ended: Monotonic,
-    /// Until when the same request once more would wait, unless the waiter of this one fires.
-    pub(crate) rest_until: Monotonic,
+    /// Whether a replica sent the request.
+    pub(super) is_from_replica: bool,
+    /// When the connection's throttle ends.
+    pub(super) pause_until: Monotonic,
+    /// When the last handler call or poll ended.
+    pub(super) ended: Monotonic,
+    /// Until when the connection may defer reading: see [`Context::defer_read`].
+    pub(super) defer_read_until: Monotonic,
 }
 
 impl Context<'_> {
-    /// Who sends the request, for quotas.
-    fn who(&self) -> Who<'_> {
+    /// Returns the user and client id that select the quotas.
+    fn quota_entity(&self) -> Who<'_> {
         let principal = &self.connection.principal;
         let user = principal.split_once(':').map_or(&**principal, |(_, name)| name);
         Who { user, client: &self.request.client_id }
     }
 
-    /// Counts what is known of a request before it is handled: the bytes of a Produce.
-    pub(crate) fn count_request(&self) {
+    /// Charges a Produce request's size to the produce quota, before the request is handled.
+    pub(super) fn count_request(&self) {
         let quotas = self.quotas;
         if self.request.row.throttle == Throttle::Produce && quotas.is_set(Quota::Produce) {
             let bytes = self.request.size as u64;
-            self.pause(quotas.use_bytes(self.who(), bytes, self.now.monotonic));
+            self.pause(quotas.use_bytes(self.quota_entity(), bytes, self.now.monotonic));
         }
     }
 
-    /// Counts what an answer has used, and tells the client how long its connection pauses.
-    pub(crate) fn count_response<R: Message>(&self, response: &mut R) {
+    /// Charges the handler time, and sets the response's `throttle_time_ms`.
+    pub(super) fn count_response<R: Message>(&self, response: &mut R) {
         if let Some(throttle) = response.throttle_time_ms() {
-            // Counted by the handler or by the controller that the request went to.
+            // The handler or the controller may already have set a throttle time.
             self.pause(u32::try_from(*throttle).unwrap_or(0));
         }
         self.count_time();
@@ -54,7 +54,7 @@ impl Context<'_> {
         }
     }
 
-    /// Counts the time in the handler so far, once.
+    /// Charges the handler time so far to the request quota, at most once per request.
     fn count_time(&self) {
         let quotas = self.quotas;
         let mut usage = self.usage.get();
@@ -63,65 +63,63 @@ impl Context<'_> {
             let micros = usage.handler_us.saturating_add(self.elapsed_us());
             usage.is_counted = true;
             self.usage.set(usage);
-            self.pause(quotas.use_time(self.who(), micros, self.now.monotonic));
+            self.pause(quotas.use_time(self.quota_entity(), micros, self.now.monotonic));
         }
     }
 
-    /// Most bytes that a Fetch of this client may answer with at once.
-    pub(crate) fn fetch_bytes_max(&self) -> u32 {
+    /// Returns the largest Fetch response that the client's quota allows.
+    pub(super) fn fetch_bytes_max(&self) -> u32 {
         let quotas = self.quotas;
         if !quotas.is_set(Quota::Fetch) {
             return u32::MAX;
         }
-        let bytes = quotas.fetch_bytes_max(self.who(), self.now.monotonic);
+        let bytes = quotas.fetch_bytes_max(self.quota_entity(), self.now.monotonic);
         bytes.map_or(u32::MAX, |bytes| u32::try_from(bytes).unwrap_or(u32::MAX))
     }
 
-    /// Counts the bytes of a consumer's Fetch response. True if it is to be answered without them,
-    /// because the connection pauses.
-    pub(crate) fn throttles_fetch(&self, bytes: u64) -> bool {
+    /// Charges a consumer's Fetch response. Returns whether it is throttled and must be sent without records.
+    pub(super) fn throttles_fetch(&self, bytes: u64) -> bool {
         let (quotas, now) = (self.quotas, self.now.monotonic);
         if !quotas.is_set(Quota::Fetch) && !quotas.is_set(Quota::Request) {
             return false;
         }
         self.count_time();
         if self.pause_ms() == 0 && quotas.is_set(Quota::Fetch) {
-            self.pause(quotas.use_fetch(self.who(), bytes, now));
+            self.pause(quotas.use_fetch(self.quota_entity(), bytes, now));
         }
         self.pause_ms() > 0
     }
 
-    /// What the request has used up to now.
-    pub(crate) fn used(&self) -> Usage {
+    /// Returns the request's usage, including the current call.
+    pub(super) fn current_usage(&self) -> Usage {
         let (usage, ended) = (self.usage.get(), self.env.monotonic());
         let micros = ended.0.saturating_sub(self.began.0);
         Usage { handler_us: usage.handler_us.saturating_add(micros), ended, ..usage }
     }
 
-    /// A replica asks: none of its time counts.
-    pub(crate) fn exempt(&self) {
-        let usage = Usage { is_counted: true, of_replica: true, ..self.usage.get() };
+    /// Marks the request as a replica's, which exempts it from the request quota.
+    pub(super) fn exempt(&self) {
+        let usage = Usage { is_counted: true, is_from_replica: true, ..self.usage.get() };
         self.usage.set(usage);
     }
 
-    /// The client's quota on partitions created and deleted, if it is under one here.
-    pub(crate) fn mutation_quota(&self) -> Option<impl MutationQuota> {
+    /// Returns the client's controller mutation quota (KIP-599), if one applies to this request.
+    pub(super) fn mutation_quota(&self) -> Option<impl MutationQuota> {
         let quotas = self.quotas;
         let Throttle::Mutation { strict_from } = self.request.row.throttle else { return None };
         if !quotas.is_set(Quota::Mutation) {
             return None;
         }
         let strict = self.version() >= strict_from;
-        quotas.mutations(self.who(), strict, self.now.monotonic)
+        quotas.mutations(self.quota_entity(), strict, self.now.monotonic)
     }
 
-    /// The client has everything: the same request once more would wait until then, or until the waiter of this
-    /// one fires.
-    pub(crate) fn rest(&self, until: Monotonic) {
-        self.usage.set(Usage { rest_until: until, ..self.usage.get() });
+    /// Lets the connection defer reading a caught-up consumer's next Fetch until `until` or the waiter fires.
+    pub(super) fn defer_read(&self, until: Monotonic) {
+        self.usage.set(Usage { defer_read_until: until, ..self.usage.get() });
     }
 
-    /// Lengthens the pause of the connection to `millis` from now.
+    /// Extends the connection's throttle to at least `millis` from now.
     fn pause(&self, millis: u32) {
         if millis > 0 {
             let until = self.now.monotonic.plus_millis(i64::from(millis));
@@ -131,9 +129,9 @@ impl Context<'_> {
         }
     }
 
-    /// What is left of the pause, in milliseconds.
+    /// Returns the remaining throttle time.
     fn pause_ms(&self) -> u32 {
-        let left = self.usage.get().pause_until.since(self.now.monotonic);
-        u32::try_from(left.as_millis()).unwrap_or(u32::MAX)
+        let remaining = self.usage.get().pause_until.since(self.now.monotonic);
+        u32::try_from(remaining.as_millis()).unwrap_or(u32::MAX)
     }
 }

@@ -1,4 +1,4 @@
-//! Who is known: the users of the settings and of the metadata.
+//! Looks up SASL credentials in the listener's configuration and in the metadata image.
 
 use ottla_security::Secret;
 use ottla_security::kerberos::{Accepted, KerberosError};
@@ -7,10 +7,10 @@ use ottla_security::sasl::{Bearer, Directory, Hash, ScramKeys, TokenError, Token
 use crate::request::context::Context;
 use crate::security::Sasl;
 
-/// The users of one listener, as of one request.
-pub(crate) struct Users<'a> {
-    pub(crate) ctx: &'a Context<'a>,
-    pub(crate) sasl: &'a Sasl,
+/// The credentials that one listener accepts, as of one request's metadata image.
+pub(super) struct Users<'a> {
+    pub(super) ctx: &'a Context<'a>,
+    pub(super) sasl: &'a Sasl,
 }
 
 impl Directory for Users<'_> {
@@ -19,12 +19,12 @@ impl Directory for Users<'_> {
     }
 
     fn scram(&self, hash: Hash, user: &str) -> Option<ScramKeys> {
-        let found = self.ctx.image.scram_credential(hash.code(), user)?;
+        let credential = self.ctx.image.scram_credential(hash.code(), user)?;
         Some(ScramKeys {
-            salt: found.salt.to_vec(),
-            iterations: u32::try_from(found.iterations).ok()?,
-            stored_key: Secret::from(&*found.stored_key),
-            server_key: Secret::from(&*found.server_key),
+            salt: credential.salt.to_vec(),
+            iterations: u32::try_from(credential.iterations).ok()?,
+            stored_key: Secret::from(&*credential.stored_key),
+            server_key: Secret::from(&*credential.server_key),
         })
     }
 
@@ -44,9 +44,9 @@ impl Directory for Users<'_> {
     }
 
     fn ticket(&self, token: &[u8]) -> Result<Accepted, KerberosError> {
-        let none =
+        let disabled =
             || KerberosError::Refused("the listener does not accept Kerberos tickets".to_owned());
-        let kerberos = self.sasl.kerberos.as_ref().ok_or_else(none)?;
+        let kerberos = self.sasl.kerberos.as_ref().ok_or_else(disabled)?;
         kerberos.accept(token, (self.ctx.now.wall.0 / 1000, &self.nonce()))
     }
 

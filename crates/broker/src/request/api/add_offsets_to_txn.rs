@@ -1,5 +1,4 @@
-//! AddOffsetsToTxn (KIP-98): adds a group's offsets to a transaction, which is their partition of
-//! `__consumer_offsets`.
+//! AddOffsetsToTxn (KIP-98): adds a group's `__consumer_offsets` partition to a transaction.
 
 use ottla_coordinator::{AddPartitions, TopicPartition, TxnCommand, TxnResponse};
 use ottla_protocol::ErrorCode;
@@ -17,7 +16,7 @@ pub(super) struct AddOffsetsToTxn;
 impl Handler for AddOffsetsToTxn {
     type Request = AddOffsetsToTxnRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=4;
-    const RULE: Rule = Rule::TransactionalId(Operation::Write); // And Read on the group.
+    const RULE: Rule = Rule::TransactionalId(Operation::Write); // Also requires Read on the group.
 
     fn handle(
         ctx: &Context<'_>,
@@ -27,14 +26,14 @@ impl Handler for AddOffsetsToTxn {
             .check(Operation::Write, Resource::TransactionalId(&request.transactional_id))
             .and_then(|()| ctx.check(Operation::Read, Resource::Group(&request.group_id)));
         if let Err(error) = checked {
-            return Reply::Now(answer(error));
+            return Reply::Now(error_response(error));
         }
         let partition = match group::shard_of(ctx, &request.group_id) {
             Ok(partition) => partition,
             Err(error) => {
                 // A producer looks for the group coordinator only after this request succeeds.
                 ctx.create_automatically(vec![OFFSETS_TOPIC.into()]);
-                return Reply::Now(answer(error));
+                return Reply::Now(error_response(error));
             }
         };
         let add = AddPartitions {
@@ -45,12 +44,12 @@ impl Handler for AddOffsetsToTxn {
         };
         let command = TxnCommand::AddPartitions { add, batched: false };
         transaction::ask(ctx, &request.transactional_id, command, |response| match response {
-            TxnResponse::AddPartitions(error) => Some(answer(error)),
+            TxnResponse::AddPartitions(error) => Some(error_response(error)),
             _ => None,
         })
     }
 }
 
-fn answer(error: ErrorCode) -> AddOffsetsToTxnResponse {
+fn error_response(error: ErrorCode) -> AddOffsetsToTxnResponse {
     AddOffsetsToTxnResponse { error_code: error.code(), ..Default::default() }
 }

@@ -1,5 +1,5 @@
-//! AddPartitionsToTxn (KIP-98, 890): clients of versions below 4 add partitions to their transaction;
-//! brokers add or verify them, several transactions at once, from version 4 on.
+//! AddPartitionsToTxn (KIP-98, 890): below version 4, a client adds partitions to its transaction. From
+//! version 4, a broker adds or verifies partitions for several transactions at once.
 
 use std::sync::Arc;
 
@@ -20,11 +20,11 @@ use ottla_security::Resource;
 use super::{Handler, Operation, Reply, Rule, gather, transaction};
 use crate::request::context::Context;
 
+/// The first version that only brokers send, with several transactions per request.
+const BATCHED_FROM: i16 = 4;
+
 /// The AddPartitionsToTxn API.
 pub(super) struct AddPartitionsToTxn;
-
-/// From this version on brokers send it, for several transactions.
-const BATCHED: i16 = 4;
 
 impl Handler for AddPartitionsToTxn {
     type Request = AddPartitionsToTxnRequest;
@@ -35,7 +35,7 @@ impl Handler for AddPartitionsToTxn {
         ctx: &Context<'_>,
         request: AddPartitionsToTxnRequest,
     ) -> Reply<AddPartitionsToTxnResponse> {
-        let batched = ctx.version() >= BATCHED;
+        let batched = ctx.version() >= BATCHED_FROM;
         if batched && let Err(error) = ctx.check(Operation::ClusterAction, Resource::Cluster) {
             let error_code = error.code();
             return Reply::Now(AddPartitionsToTxnResponse { error_code, ..Default::default() });
@@ -77,14 +77,14 @@ fn submit(
     transaction: &AddPartitionsToTxnTransaction,
 ) -> Arc<Promise<TxnResponse>> {
     let id = transaction.transactional_id.clone();
-    if ctx.version() < BATCHED
+    if ctx.version() < BATCHED_FROM
         && let Err(error) = ctx.check(Operation::Write, Resource::TransactionalId(&id))
     {
         return Promise::completed(TxnResponse::AddPartitions(error));
     }
     let partitions = partitions(&transaction.topics);
-    if let Some(refused) = refuse_unknown(ctx, &partitions) {
-        return Promise::completed(TxnResponse::VerifyPartitions(refused));
+    if let Some(errors) = validate_partitions(ctx, &partitions) {
+        return Promise::completed(TxnResponse::VerifyPartitions(errors));
     }
     let add = AddPartitions {
         transactional_id: id.clone(),
@@ -95,55 +95,57 @@ fn submit(
     let command = if transaction.verify_only {
         TxnCommand::VerifyPartitions(add)
     } else {
-        TxnCommand::AddPartitions { add, batched: ctx.version() >= BATCHED }
+        TxnCommand::AddPartitions { add, batched: ctx.version() >= BATCHED_FROM }
     };
     transaction::submit(ctx, &id, command)
 }
 
 fn partitions(topics: &[AddPartitionsToTxnTopic]) -> Vec<TopicPartition> {
-    let each = topics.iter().flat_map(|topic| {
-        let of = |&partition| TopicPartition { topic: topic.name.clone(), partition };
-        topic.partitions.iter().map(of)
+    let entries = topics.iter().flat_map(|topic| {
+        let to_partition = |&partition| TopicPartition { topic: topic.name.clone(), partition };
+        topic.partitions.iter().map(to_partition)
     });
-    each.collect()
+    entries.collect()
 }
 
-/// If a partition does not exist, or is a client's to leave alone, none of them is added.
-fn refuse_unknown(
+/// Returns an error for every partition if any is unknown, or is internal or unauthorized for a client.
+fn validate_partitions(
     ctx: &Context<'_>,
     partitions: &[TopicPartition],
 ) -> Option<Vec<(TopicPartition, ErrorCode)>> {
-    let error = |of: &TopicPartition| {
-        let topic = ctx.image.topic(&of.topic);
-        let may = || ctx.may(Operation::Write, Resource::Topic(&of.topic));
-        if ctx.version() < BATCHED && (is_internal_topic(&of.topic) || !may()) {
+    let error = |partition: &TopicPartition| {
+        let topic = ctx.image.topic(&partition.topic);
+        let is_authorized = || ctx.authorize(Operation::Write, Resource::Topic(&partition.topic));
+        if ctx.version() < BATCHED_FROM && (is_internal_topic(&partition.topic) || !is_authorized())
+        {
             ErrorCode::TopicAuthorizationFailed
-        } else if topic.and_then(|t| t.partition(PartitionIndex(of.partition))).is_none() {
+        } else if topic.and_then(|t| t.partition(PartitionIndex(partition.partition))).is_none() {
             ErrorCode::UnknownTopicOrPartition
         } else {
             ErrorCode::OperationNotAttempted
         }
     };
-    let errors: Vec<_> = partitions.iter().map(|of| (of.clone(), error(of))).collect();
-    let fine = errors.iter().all(|(_, error)| *error == ErrorCode::OperationNotAttempted);
-    (!fine).then_some(errors)
+    let errors: Vec<_> =
+        partitions.iter().map(|partition| (partition.clone(), error(partition))).collect();
+    let are_valid = errors.iter().all(|(_, error)| *error == ErrorCode::OperationNotAttempted);
+    (!are_valid).then_some(errors)
 }
 
 fn results(
     topics: &[AddPartitionsToTxnTopic],
     response: &TxnResponse,
 ) -> Vec<AddPartitionsToTxnTopicResult> {
-    let (all, each) = match response {
+    let (default_error, entries) = match response {
         TxnResponse::AddPartitions(error) => (*error, &[][..]),
-        // In the order of the partitions.
+        // The results are in the order of the request's partitions.
         TxnResponse::VerifyPartitions(results) => (ErrorCode::UnknownServerError, &**results),
         _ => (ErrorCode::UnknownServerError, &[][..]),
     };
-    let mut each = each.iter();
+    let mut entries = entries.iter();
     let topics = topics.iter().map(|topic| {
         let partitions = topic.partitions.iter().map(|&index| AddPartitionsToTxnPartitionResult {
             partition_index: index,
-            partition_error_code: each.next().map_or(all, |(_, error)| *error).code(),
+            partition_error_code: entries.next().map_or(default_error, |(_, error)| *error).code(),
             ..AddPartitionsToTxnPartitionResult::default()
         });
         AddPartitionsToTxnTopicResult {

@@ -1,4 +1,4 @@
-//! AddRaftVoter (KIP-853): a controller that follows the metadata log becomes a voter.
+//! AddRaftVoter (KIP-853): promotes an observing controller to a voter.
 
 use std::sync::Arc;
 
@@ -26,13 +26,13 @@ impl Handler for AddRaftVoter {
     fn handle(ctx: &Context<'_>, request: AddRaftVoterRequest) -> Reply<AddRaftVoterResponse> {
         let key =
             ReplicaKey { id: BrokerId(request.voter_id), directory_id: request.voter_directory_id };
-        if let Some((error, message)) = refused(ctx, &request, key) {
-            return Reply::Now(answer(error, message));
+        if let Some((error, message)) = validate(ctx, &request, key) {
+            return Reply::Now(error_response(error, message));
         }
-        let endpoint = |at: &Listener| Endpoint {
-            listener: at.name.to_string(),
-            host: at.host.to_string(),
-            port: at.port,
+        let endpoint = |listener: &Listener| Endpoint {
+            listener: listener.name.to_string(),
+            host: listener.host.to_string(),
+            port: listener.port,
         };
         let voter = Voter {
             key,
@@ -41,7 +41,7 @@ impl Handler for AddRaftVoter {
         };
         let until = if request.ack_when_committed { Until::Committed } else { Until::Written };
         let deadline = ctx.deadline(request.timeout_ms);
-        let mut wait = Joining { voter, deadline, until, asked: None };
+        let mut wait = PendingVoter { voter, deadline, until, in_flight: None };
         match wait.poll(ctx, request.timeout_ms <= 0) {
             Some(response) => Reply::Now(response),
             None => Reply::wait(wait),
@@ -49,7 +49,7 @@ impl Handler for AddRaftVoter {
     }
 }
 
-fn refused(
+fn validate(
     ctx: &Context<'_>,
     request: &AddRaftVoterRequest,
     key: ReplicaKey,
@@ -64,47 +64,47 @@ fn refused(
     }
     let names = ctx.cache.static_config().controller_listener_names();
     let listener = names.first().map_or("", String::as_str);
-    if !request.listeners.iter().any(|given| *given.name == *listener) {
+    if !request.listeners.iter().any(|endpoint| *endpoint.name == *listener) {
         let message = format!("the request has no endpoint for listener {listener}");
         return Some((ErrorCode::InvalidRequest, message));
     }
     None
 }
 
-/// A node that is to vote has to follow the log first, and to hold what is committed.
-struct Joining {
+/// A request that waits for the new voter to catch up with the committed log, then for the voter change.
+struct PendingVoter {
     voter: Voter,
     deadline: Monotonic,
     until: Until,
-    asked: Option<Arc<Promise<CommandResult>>>,
+    in_flight: Option<Arc<Promise<CommandResult>>>,
 }
 
-impl Wait<AddRaftVoterResponse> for Joining {
+impl Wait<AddRaftVoterResponse> for PendingVoter {
     fn poll(&mut self, ctx: &Context<'_>, expired: bool) -> Option<AddRaftVoterResponse> {
         let (quorum, id) = (ctx.quorum, self.voter.key.id);
-        if self.asked.is_none() {
+        if self.in_flight.is_none() {
             quorum.on_observer(ctx.waiter);
             if quorum.is_caught_up(self.voter.key, ctx.now) {
                 let change = VoterChange::Add(self.voter.clone());
-                self.asked = Some(quorum.change_voters(change, self.until));
+                self.in_flight = Some(quorum.change_voters(change, self.until));
             }
         }
-        let said = self.asked.as_ref().and_then(|asked| asked.take(ctx.waiter));
-        match said {
+        let result = self.in_flight.as_ref().and_then(|in_flight| in_flight.take(ctx.waiter));
+        match result {
             Some(Ok(_)) => {
                 ctx.audit_context()
                     .tell((CONTROLLER, &id.to_string()), format_args!("voter {id} added"));
                 Some(AddRaftVoterResponse::default())
             }
             Some(Err(error)) => {
-                Some(answer(error, format!("failed to add node {id} as a voter: {error}")))
+                Some(error_response(error, format!("failed to add node {id} as a voter: {error}")))
             }
             None => expired.then(|| {
                 let message = format!(
                     "timed out waiting for node {id} to catch up with the metadata log of this \
                      quorum"
                 );
-                answer(ErrorCode::RequestTimedOut, message)
+                error_response(ErrorCode::RequestTimedOut, message)
             }),
         }
     }
@@ -114,7 +114,7 @@ impl Wait<AddRaftVoterResponse> for Joining {
     }
 }
 
-fn answer(error: ErrorCode, message: String) -> AddRaftVoterResponse {
+fn error_response(error: ErrorCode, message: String) -> AddRaftVoterResponse {
     AddRaftVoterResponse {
         error_code: error.code(),
         error_message: Some(message.into()),

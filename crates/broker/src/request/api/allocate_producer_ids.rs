@@ -1,4 +1,4 @@
-//! AllocateProducerIds: a block of producer ids for a broker (KIP-730).
+//! AllocateProducerIds (KIP-730): allocates a block of producer ids to a broker.
 
 use ottla_protocol::messages::{AllocateProducerIdsRequest, AllocateProducerIdsResponse};
 

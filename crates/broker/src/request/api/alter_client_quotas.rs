@@ -23,7 +23,7 @@ impl Handler for AlterClientQuotas {
     ) -> Reply<AlterClientQuotasResponse> {
         let entities = entities(&request);
         forward::forward(ctx, request, forward::TIMEOUT_MS, move |error| {
-            answer(entities, error, None)
+            error_response(entities, error, None)
         })
     }
 
@@ -32,7 +32,7 @@ impl Handler for AlterClientQuotas {
         request: &AlterClientQuotasRequest,
         error: ErrorCode,
     ) -> Option<AlterClientQuotasResponse> {
-        Some(answer(entities(request), error, Some(NOT_AUTHORIZED.into())))
+        Some(error_response(entities(request), error, Some(NOT_AUTHORIZED.into())))
     }
 }
 
@@ -44,8 +44,8 @@ fn entities(request: &AlterClientQuotasRequest) -> Vec<Vec<EntityData>> {
     request.entries.iter().map(|entry| entry.entity.iter().map(part).collect()).collect()
 }
 
-/// The same error for each entity.
-fn answer(
+/// Builds a response with the same error for every entity.
+fn error_response(
     entities: Vec<Vec<EntityData>>,
     error: ErrorCode,
     message: Option<ByteString>,

@@ -1,4 +1,4 @@
-//! AlterPartitionReassignments (KIP-455): moves replicas to other brokers, or stops moving them.
+//! AlterPartitionReassignments (KIP-455): starts or cancels partition reassignments.
 
 use bytestring::ByteString;
 use ottla_protocol::ErrorCode;

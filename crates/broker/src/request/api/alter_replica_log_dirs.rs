@@ -1,5 +1,5 @@
-//! AlterReplicaLogDirs (KIP-113): moves replicas between the directories of this broker. Answered when
-//! the move is begun; DescribeLogDirs tells how far it is.
+//! AlterReplicaLogDirs (KIP-113): moves replicas between this broker's log directories. It responds once the
+//! moves have started; DescribeLogDirs reports their progress.
 
 use std::path::Path;
 
@@ -29,7 +29,7 @@ impl Handler for AlterReplicaLogDirs {
         ctx: &Context<'_>,
         request: AlterReplicaLogDirsRequest,
     ) -> Reply<AlterReplicaLogDirsResponse> {
-        Reply::Now(answer(&request, |path, replica| place(ctx, path, replica)))
+        Reply::Now(response(&request, |path, topic, index| move_replica(ctx, path, topic, index)))
     }
 
     fn refused(
@@ -37,25 +37,25 @@ impl Handler for AlterReplicaLogDirs {
         request: &AlterReplicaLogDirsRequest,
         error: ErrorCode,
     ) -> Option<AlterReplicaLogDirsResponse> {
-        Some(answer(request, |_, _| error))
+        Some(response(request, |_, _, _| error))
     }
 }
 
-/// The answer with what `place` says to each replica and the directory that is wanted for it.
-fn answer(
+/// Builds the response by calling `move_replica` with each target directory, topic and partition index.
+fn response(
     request: &AlterReplicaLogDirsRequest,
-    place: impl Fn(&str, (&ByteString, i32)) -> ErrorCode,
+    move_replica: impl Fn(&str, &ByteString, i32) -> ErrorCode,
 ) -> AlterReplicaLogDirsResponse {
     let mut results: Vec<AlterReplicaLogDirTopicResult> = Vec::new();
     for dir in &request.dirs {
         for topic in &dir.topics {
-            let one = |index: i32| AlterReplicaLogDirPartitionResult {
+            let result = |index: i32| AlterReplicaLogDirPartitionResult {
                 partition_index: index,
-                error_code: place(&dir.path, (&topic.name, index)).code(),
+                error_code: move_replica(&dir.path, &topic.name, index).code(),
                 ..AlterReplicaLogDirPartitionResult::default()
             };
             results.push(AlterReplicaLogDirTopicResult {
-                partitions: topic.partitions.iter().copied().map(one).collect(),
+                partitions: topic.partitions.iter().copied().map(result).collect(),
                 topic_name: topic.name.clone(),
                 ..AlterReplicaLogDirTopicResult::default()
             });
@@ -64,13 +64,13 @@ fn answer(
     AlterReplicaLogDirsResponse { results, ..AlterReplicaLogDirsResponse::default() }
 }
 
-/// Begins to move a replica. One that is in the directory already stays; a move away from it ends.
-fn place(ctx: &Context<'_>, path: &str, (topic, index): (&ByteString, i32)) -> ErrorCode {
+/// Starts moving a replica to `path`. If it is already there, cancels any move in progress.
+fn move_replica(ctx: &Context<'_>, path: &str, topic: &ByteString, index: i32) -> ErrorCode {
     let mut directories = ctx.logs.directories().iter().filter(|dir| dir.accepts_replicas());
     let Some(directory) = directories.find(|directory| directory.path == Path::new(path)) else {
         return ErrorCode::LogDirNotFound;
     };
-    if !fits_a_copy(topic, index) {
+    if !fits_future_dir_name(topic, index) {
         return ErrorCode::InvalidTopicException;
     }
     if directory.offline().is_some() {
@@ -83,16 +83,16 @@ fn place(ctx: &Context<'_>, path: &str, (topic, index): (&ByteString, i32)) -> E
         Ok(partition) if partition.directory().offline().is_some() => ErrorCode::KafkaStorageError,
         Ok(partition) => {
             ctx.logs.move_replica(&partition, directory);
-            let line = format!("move of replica {} to {path} requested", partition.name);
-            ctx.audit_context().tell((TOPIC, topic), line);
+            let message = format!("move of replica {} to {path} requested", partition.name);
+            ctx.audit_context().tell((TOPIC, topic), message);
             ErrorCode::None
         }
         Err(error) => error,
     }
 }
 
-/// Whether the name of the copy's directory has room for the topic's name.
-fn fits_a_copy(topic: &str, index: i32) -> bool {
+/// Whether the future replica's directory name can hold the topic name without truncation.
+fn fits_future_dir_name(topic: &str, index: i32) -> bool {
     let name = dirs::future_dir_name(topic, PartitionIndex(index), Uuid::ZERO);
-    dirs::parse_dir_name(&name).is_none_or(|found| found.topic == topic)
+    dirs::parse_dir_name(&name).is_none_or(|parsed| parsed.topic == topic)
 }

@@ -26,7 +26,9 @@ impl Handler for AlterUserScramCredentials {
         request: AlterUserScramCredentialsRequest,
     ) -> Reply<AlterUserScramCredentialsResponse> {
         let users = users(&request);
-        forward::forward(ctx, request, forward::TIMEOUT_MS, move |error| answer(users, error, None))
+        forward::forward(ctx, request, forward::TIMEOUT_MS, move |error| {
+            error_response(users, error, None)
+        })
     }
 
     fn refused(
@@ -34,19 +36,19 @@ impl Handler for AlterUserScramCredentials {
         request: &AlterUserScramCredentialsRequest,
         error: ErrorCode,
     ) -> Option<AlterUserScramCredentialsResponse> {
-        Some(answer(users(request), error, Some(NOT_AUTHORIZED.into())))
+        Some(error_response(users(request), error, Some(NOT_AUTHORIZED.into())))
     }
 }
 
-/// Whom a request is about, each once.
+/// Returns the distinct users that a request names.
 fn users(request: &AlterUserScramCredentialsRequest) -> BTreeSet<ByteString> {
     let deleted = request.deletions.iter().map(|deletion| deletion.name.clone());
     let upserted = request.upsertions.iter().map(|upsertion| upsertion.name.clone());
     deleted.chain(upserted).collect()
 }
 
-/// The same error for each user.
-fn answer(
+/// Builds a response with the same error for every user.
+fn error_response(
     users: BTreeSet<ByteString>,
     error: ErrorCode,
     message: Option<ByteString>,

@@ -1,4 +1,4 @@
-//! ApiVersions (KIP-35, 511, 584, 1242): the APIs, their versions and the features.
+//! ApiVersions (KIP-35, 511, 584, 1242): lists the supported API versions and features.
 
 use ottla_protocol::messages::api_versions_response::{
     ApiVersion, FinalizedFeatureKey, SupportedFeatureKey,
@@ -28,13 +28,13 @@ impl Handler for ApiVersions {
             let (name, version) = (&request.client_software_name, &request.client_software_version);
             ctx.connection.software.set(name, version);
         }
-        Reply::Now(answer(ctx))
+        Reply::Now(response(ctx))
     }
 }
 
-/// The answer to a version that is not supported, in the layout of version 0: only ApiVersions
-/// itself, so that the client can ask again.
-pub(crate) fn unsupported(row: &Row) -> ApiVersionsResponse {
+/// Builds the version 0 response to an unsupported version. It lists only ApiVersions, for the client's
+/// retry.
+pub(super) fn unsupported(row: &Row) -> ApiVersionsResponse {
     ApiVersionsResponse {
         error_code: ErrorCode::UnsupportedVersion.code(),
         api_keys: vec![api(row)],
@@ -54,13 +54,13 @@ fn check(ctx: &Context<'_>, request: &ApiVersionsRequest) -> Result<(), ErrorCod
             return Err(ErrorCode::InvalidRequest);
         }
     }
-    // KIP-1242: a client that came for another cluster or node must look the cluster up again.
+    // KIP-1242: a client that expected another cluster or node must bootstrap again.
     match &request.cluster_id {
         None if request.node_id == -1 => Ok(()),
         Some(cluster) if request.node_id != -1 => {
-            let here =
+            let is_this_node =
                 **cluster == *ctx.cache.cluster_id() && request.node_id == ctx.cache.node_id().0;
-            if here { Ok(()) } else { Err(ErrorCode::RebootstrapRequired) }
+            if is_this_node { Ok(()) } else { Err(ErrorCode::RebootstrapRequired) }
         }
         _ => Err(ErrorCode::InvalidRequest),
     }
@@ -79,11 +79,11 @@ const fn is_telemetry(key: ApiKey) -> bool {
     matches!(key, ApiKey::GetTelemetrySubscriptions | ApiKey::PushTelemetry)
 }
 
-fn answer(ctx: &Context<'_>) -> ApiVersionsResponse {
+fn response(ctx: &Context<'_>) -> ApiVersionsResponse {
     let supported = ottla_metadata::features::FEATURES.iter();
-    // Before version 4, clients refuse features whose lowest level is 0 (KAFKA-17011).
-    let shown = supported.filter(|feature| ctx.version() >= 4 || feature.min > 0);
-    let supported_features = shown.map(|feature| SupportedFeatureKey {
+    // Before version 4, clients reject features whose minimum level is 0 (KAFKA-17011).
+    let advertised = supported.filter(|feature| ctx.version() >= 4 || feature.min > 0);
+    let supported_features = advertised.map(|feature| SupportedFeatureKey {
         name: feature.name.into(),
         min_version: feature.min,
         max_version: feature.max,
@@ -98,20 +98,24 @@ fn answer(ctx: &Context<'_>) -> ApiVersionsResponse {
     });
     let kind = ctx.connection.listener.kind;
     let telemetry = ctx.telemetry.is_wanted();
-    let here =
-        TABLE.iter().filter(|row| row.is_told_on(kind) && (telemetry || !is_telemetry(row.key)));
-    // What goes to the controllers is told in versions that all of them know.
+    let rows = TABLE
+        .iter()
+        .filter(|row| row.is_advertised_on(kind) && (telemetry || !is_telemetry(row.key)));
+    // Forwarded APIs advertise only the versions that every controller supports.
     let level = ctx.image.metadata_version();
-    let is_passed_on = |row: &Row| row.forwarded && !ctx.quorum.is_alone();
-    let known = |row: &Row| match is_passed_on(row) {
+    let is_forwarded = |row: &Row| row.forwarded && !ctx.quorum.is_alone();
+    let api_version = |row: &Row| match is_forwarded(row) {
         true => {
-            let told = api(row);
-            ApiVersion { max_version: level.known_version(row.key, told.max_version), ..told }
+            let versions = api(row);
+            ApiVersion {
+                max_version: level.known_version(row.key, versions.max_version),
+                ..versions
+            }
         }
         false => api(row),
     };
     ApiVersionsResponse {
-        api_keys: here.map(known).collect(),
+        api_keys: rows.map(api_version).collect(),
         supported_features: supported_features.collect(),
         finalized_features_epoch: ctx.image.provenance().offset.0,
         finalized_features: finalized_features.collect(),

@@ -1,4 +1,4 @@
-//! AssignReplicasToDirs: a broker tells in which directories its replicas are (KIP-858).
+//! AssignReplicasToDirs (KIP-858): a broker reports the log directory of each replica.
 
 use ottla_protocol::messages::{AssignReplicasToDirsRequest, AssignReplicasToDirsResponse};
 

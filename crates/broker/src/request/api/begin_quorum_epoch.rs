@@ -1,4 +1,4 @@
-//! BeginQuorumEpoch (KIP-595, 853): a node says that it leads the metadata quorum.
+//! BeginQuorumEpoch (KIP-595, 853): a newly elected leader of the metadata quorum announces its epoch.
 
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::{BrokerId, LeaderEpoch};
@@ -11,7 +11,6 @@ use ottla_protocol::messages::{
 use ottla_raft::{Address, Claim, ReplicaKey};
 
 use super::{Handler, Operation, Reply, Rule, raft};
-use crate::quorum::QuorumLeader;
 use crate::request::context::Context;
 
 /// The BeginQuorumEpoch API.
@@ -26,67 +25,82 @@ impl Handler for BeginQuorumEpoch {
         ctx: &Context<'_>,
         request: BeginQuorumEpochRequest,
     ) -> Reply<BeginQuorumEpochResponse> {
-        let refuse = |error: ErrorCode| {
-            Reply::Now(BeginQuorumEpochResponse { error_code: error.code(), ..Default::default() })
-        };
-        if !raft::is_this_cluster(ctx, request.cluster_id.as_ref()) {
-            return refuse(ErrorCode::InconsistentClusterId);
-        }
-        let Some(partition) = metadata_partition(&request) else {
-            return refuse(ErrorCode::InvalidRequest);
+        let partition = match validate(ctx, &request) {
+            Ok(partition) => partition,
+            Err(error) => return Reply::Now(error_response(error)),
         };
         let voter = BrokerId(request.voter_id);
         let directory_id = partition.voter_directory_id;
         let names = ctx.cache.static_config().controller_listener_names();
         let endpoints = request.leader_endpoints.iter();
         let mut endpoints =
-            endpoints.filter(|given| names.iter().any(|name| **name == *given.name));
+            endpoints.filter(|endpoint| names.iter().any(|name| **name == *endpoint.name));
         let claim = Claim {
             leader: BrokerId(partition.leader_id),
             epoch: LeaderEpoch(partition.leader_epoch),
             address: endpoints
                 .next()
-                .map(|at| Address { host: at.host.to_string(), port: at.port }),
+                .map(|endpoint| Address { host: endpoint.host.to_string(), port: endpoint.port }),
             meant: (voter.0 >= 0).then_some(ReplicaKey { id: voter, directory_id }),
         };
         let promise = ctx.quorum.claim(claim);
-        raft::when_decided(ctx, promise, |ctx, checked| {
-            let error = raft::checked(checked);
-            answer(raft::leader(ctx), error, ctx.version())
-        })
+        raft::when_decided(ctx, promise, |ctx, checked| response(ctx, raft::checked(checked)))
     }
 }
 
-/// The partition of a request for exactly the metadata log.
-fn metadata_partition(request: &BeginQuorumEpochRequest) -> Option<&request::PartitionData> {
-    let [topic] = request.topics.as_slice() else { return None };
-    let [partition] = topic.partitions.as_slice() else { return None };
-    let is_metadata = *topic.topic_name == *raft::METADATA_TOPIC && partition.partition_index == 0;
-    is_metadata.then_some(partition)
-}
+/// Defines the helpers of BeginQuorumEpoch and EndQuorumEpoch, whose messages are distinct types with the
+/// same fields. The nested message types are those that the calling module imports.
+macro_rules! quorum_epoch_helpers {
+    ($request:ident, $response:ident) => {
+        /// Returns the request's only partition, which must be this cluster's metadata partition.
+        fn validate<'a>(
+            ctx: &Context<'_>,
+            request: &'a $request,
+        ) -> Result<&'a request::PartitionData, ErrorCode> {
+            if !raft::is_this_cluster(ctx, request.cluster_id.as_ref()) {
+                return Err(ErrorCode::InconsistentClusterId);
+            }
+            if let [topic] = request.topics.as_slice()
+                && let [partition] = topic.partitions.as_slice()
+                && *topic.topic_name == *raft::METADATA_TOPIC
+                && partition.partition_index == 0
+            {
+                return Ok(partition);
+            }
+            Err(ErrorCode::InvalidRequest)
+        }
 
-fn answer(leader: QuorumLeader, error: ErrorCode, version: i16) -> BeginQuorumEpochResponse {
-    let partition = PartitionData {
-        partition_index: 0,
-        error_code: error.code(),
-        leader_id: leader.id.0,
-        leader_epoch: leader.epoch.0,
-        ..PartitionData::default()
+        fn error_response(error: ErrorCode) -> $response {
+            $response { error_code: error.code(), ..Default::default() }
+        }
+
+        /// Builds a response with a partition-level error code and the current quorum leader.
+        fn response(ctx: &Context<'_>, error: ErrorCode) -> $response {
+            let leader = raft::leader(ctx);
+            let partition = PartitionData {
+                partition_index: 0,
+                error_code: error.code(),
+                leader_id: leader.id.0,
+                leader_epoch: leader.epoch.0,
+                ..PartitionData::default()
+            };
+            let topic = TopicData {
+                topic_name: raft::METADATA_TOPIC.into(),
+                partitions: vec![partition],
+                ..TopicData::default()
+            };
+            let node =
+                leader.endpoint.filter(|_| ctx.version() >= 1).map(|endpoint| NodeEndpoint {
+                    node_id: leader.id.0,
+                    host: endpoint.host.into(),
+                    port: endpoint.port,
+                    ..NodeEndpoint::default()
+                });
+            let node_endpoints = node.into_iter().collect();
+            $response { topics: vec![topic], node_endpoints, ..Default::default() }
+        }
     };
-    let topic = TopicData {
-        topic_name: raft::METADATA_TOPIC.into(),
-        partitions: vec![partition],
-        ..TopicData::default()
-    };
-    let node = |endpoint: ottla_raft::Endpoint| NodeEndpoint {
-        node_id: leader.id.0,
-        host: endpoint.host.into(),
-        port: endpoint.port,
-        ..NodeEndpoint::default()
-    };
-    BeginQuorumEpochResponse {
-        topics: vec![topic],
-        node_endpoints: leader.endpoint.filter(|_| version >= 1).map(node).into_iter().collect(),
-        ..Default::default()
-    }
 }
+pub(super) use quorum_epoch_helpers;
+
+quorum_epoch_helpers!(BeginQuorumEpochRequest, BeginQuorumEpochResponse);

@@ -1,4 +1,4 @@
-//! BrokerHeartbeat: a broker lives, is ready, or wants to stop (KIP-631).
+//! BrokerHeartbeat (KIP-631): a broker renews its session, and may request unfencing or shutdown.
 
 use ottla_protocol::ids::BrokerId;
 use ottla_protocol::messages::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};

@@ -1,4 +1,4 @@
-//! BrokerRegistration: a broker starts (KIP-631).
+//! BrokerRegistration (KIP-631): a starting broker registers with the active controller.
 
 use ottla_protocol::messages::{BrokerRegistrationRequest, BrokerRegistrationResponse};
 

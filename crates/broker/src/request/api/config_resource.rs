@@ -1,4 +1,4 @@
-//! What the configuration APIs share: which resources this broker answers for itself.
+//! Shared by the configuration APIs: authorizes resources and decides which are handled locally.
 
 use std::collections::BTreeMap;
 
@@ -12,17 +12,59 @@ use crate::clients::listener::ListenerKind;
 use crate::request::context::Context;
 use crate::security::NOT_AUTHORIZED;
 
-/// Resource type of the loggers of a broker.
+/// The BROKER_LOGGER resource type (KIP-412).
 pub(super) const BROKER_LOGGER: i8 = 8;
 
-/// Why a resource is refused, with a sentence where Kafka has one.
-pub(super) type Refused = (ErrorCode, Option<String>);
+/// A resource's error code, with a message where Kafka has one.
+pub(super) type ResourceError = (ErrorCode, Option<String>);
 
-/// Whether `name` is this broker's id: nobody else knows its loggers and its file.
-///
-/// # Errors
-/// INVALID_REQUEST.
-pub(super) fn is_this_broker(ctx: &Context<'_>, name: &str) -> Result<(), Refused> {
+/// A resource's type and name.
+pub(super) type Key = (i8, ByteString);
+
+/// A resource with its local result; `None` if it is forwarded to the controller.
+pub(super) type Slot = (Key, Option<Result<(), ResourceError>>);
+
+/// The body of both AlterConfigs handlers, whose messages are distinct types with the same fields: splits
+/// the request, forwards the controller's part and merges the results. The caller imports its API's
+/// `AlterConfigsResourceResponse`.
+macro_rules! alter {
+    ($ctx:ident, $request:ident, $response:ident, $handle_locally:expr) => {{
+        use ottla_protocol::ErrorCode;
+        use $crate::request::api::{Reply, config_resource, forward};
+
+        let (slots, remaining) = config_resource::split(
+            $ctx,
+            $request.resources,
+            |resource| (resource.resource_type, resource.resource_name.clone()),
+            $handle_locally,
+        );
+        $request.resources = remaining;
+        let merge = |forwarded, missing| $response {
+            responses: config_resource::merge(slots, forwarded, missing, |key, error, message| {
+                AlterConfigsResourceResponse {
+                    error_code: error.code(),
+                    error_message: message,
+                    resource_type: key.0,
+                    resource_name: key.1,
+                    ..Default::default()
+                }
+            }),
+            ..Default::default()
+        };
+        if $request.resources.is_empty() {
+            return Reply::Now(merge(Vec::new(), ErrorCode::None));
+        }
+        forward::forward_then($ctx, $request, forward::TIMEOUT_MS, |result| match result {
+            Ok($response { responses, .. }) => merge(responses, ErrorCode::UnknownServerError),
+            Err(error) => merge(Vec::new(), error),
+        })
+    }};
+}
+pub(super) use alter;
+
+/// Fails with INVALID_REQUEST unless `name` is this broker's id. Only a broker itself knows its loggers and
+/// its configuration file.
+pub(super) fn is_this_broker(ctx: &Context<'_>, name: &str) -> Result<(), ResourceError> {
     let me = ctx.cache.node_id();
     let message = match name.parse::<i32>() {
         Ok(id) if id == me.0 => return Ok(()),
@@ -35,86 +77,74 @@ pub(super) fn is_this_broker(ctx: &Context<'_>, name: &str) -> Result<(), Refuse
     Err((ErrorCode::InvalidRequest, Some(message)))
 }
 
-/// Rejects broker settings that this node's SASL listeners would ignore.
-///
-/// # Errors
-/// INVALID_REQUEST.
+/// Fails with INVALID_REQUEST for broker settings that this node's SASL listeners would ignore.
 pub(super) fn check_static_sasl<'a>(
     ctx: &Context<'_>,
     mut names: impl Iterator<Item = &'a str>,
-) -> Result<(), Refused> {
+) -> Result<(), ResourceError> {
     let config = ctx.cache.config();
     let problem = names.find_map(|name| config.static_sasl_problem(name));
     problem.map_or(Ok(()), |problem| Err((ErrorCode::InvalidRequest, Some(problem))))
 }
 
-/// Type and name of a resource.
-pub(super) type Key = (i8, ByteString);
-
-/// What was decided here about a resource; `None`: the controller decides.
-pub(super) type Slot = (Key, Option<Result<(), Refused>>);
-
-/// Tells apart the resources of a request to alter: what is decided here (each is named once, and a
-/// broker is altered through itself, because the values are checked against its file; then `here`
-/// may decide), and those that are left for the controller, in their order.
-pub(super) fn decide_here<R>(
+/// Returns a slot for each resource of an alter request, and the resources to forward, both in request order.
+/// Resources that pass [`check_alterable`] go to `handle_locally`, which returns `None` to forward them.
+pub(super) fn split<R>(
     ctx: &Context<'_>,
     resources: Vec<R>,
     key: fn(&R) -> Key,
-    here: impl Fn(&R) -> Option<Result<(), Refused>>,
+    handle_locally: impl Fn(&R) -> Option<Result<(), ResourceError>>,
 ) -> (Vec<Slot>, Vec<R>) {
     let mut counts: BTreeMap<Key, usize> = BTreeMap::new();
     for resource in &resources {
         *counts.entry(key(resource)).or_default() += 1;
     }
     let mut slots = Vec::with_capacity(resources.len());
-    let mut rest = Vec::new();
+    let mut remaining = Vec::new();
     for resource in resources {
         let key = key(&resource);
-        let decided = match may_alter(ctx, &counts, &key) {
-            Err(refused) => Some(Err(refused)),
-            Ok(()) => here(&resource),
+        let local_result = match check_alterable(ctx, &counts, &key) {
+            Err(error) => Some(Err(error)),
+            Ok(()) => handle_locally(&resource),
         };
-        if decided.is_none() {
-            rest.push(resource);
+        if local_result.is_none() {
+            remaining.push(resource);
         }
-        slots.push((key, decided));
+        slots.push((key, local_result));
     }
-    (slots, rest)
+    (slots, remaining)
 }
 
-/// The answers in the order of the request: `answer` makes one of what was decided here, the others
-/// are the controller's, and `missing` is told for those that it does not give.
+/// Merges the local results with the controller's, in request order. A forwarded resource without a result
+/// gets the error `missing`.
 pub(super) fn merge<A>(
     slots: Vec<Slot>,
     forwarded: Vec<A>,
     missing: ErrorCode,
-    answer: fn(Key, ErrorCode, Option<ByteString>) -> A,
+    to_response: fn(Key, ErrorCode, Option<ByteString>) -> A,
 ) -> Vec<A> {
     let mut forwarded = forwarded.into_iter();
-    let told = slots.into_iter().map(|(key, decided)| match decided {
-        Some(Ok(())) => answer(key, ErrorCode::None, None),
-        Some(Err((error, message))) => answer(key, error, message.map(ByteString::from)),
-        None => forwarded.next().unwrap_or_else(|| answer(key, missing, None)),
+    let responses = slots.into_iter().map(|(key, local_result)| match local_result {
+        Some(Ok(())) => to_response(key, ErrorCode::None, None),
+        Some(Err((error, message))) => to_response(key, error, message.map(ByteString::from)),
+        None => forwarded.next().unwrap_or_else(|| to_response(key, missing, None)),
     });
-    told.collect()
+    responses.collect()
 }
 
-/// Whether the client may do that with a resource's configuration.
-///
-/// # Errors
-/// The code for its type.
+/// Authorizes an operation on a resource's configuration.
 pub(super) fn check(
     ctx: &Context<'_>,
     operation: Operation,
-    (kind, name): (i8, &str),
-) -> Result<(), Refused> {
+    kind: i8,
+    name: &str,
+) -> Result<(), ResourceError> {
     let resource = match kind {
         ConfigResource::TOPIC => Resource::Topic(name),
         ConfigResource::GROUP => Resource::Group(name),
         _ => Resource::Cluster,
     };
-    // Kafka has no sentence where brokers are altered, and none at all on a controller's listener.
+    // Kafka sends no message when altering a broker is denied, and never on a controller listener.
     let is_broker = matches!(kind, ConfigResource::BROKER | BROKER_LOGGER);
     let is_silent = ctx.connection.listener.kind == ListenerKind::Controller
         || (is_broker && operation == Operation::AlterConfigs);
@@ -122,17 +152,22 @@ pub(super) fn check(
     ctx.check(operation, resource).map_err(|error| (error, message))
 }
 
-fn may_alter(ctx: &Context<'_>, counts: &BTreeMap<Key, usize>, key: &Key) -> Result<(), Refused> {
+/// Checks that a resource appears once, is authorized and, if it is a broker's, belongs to this broker.
+fn check_alterable(
+    ctx: &Context<'_>,
+    counts: &BTreeMap<Key, usize>,
+    key: &Key,
+) -> Result<(), ResourceError> {
     if counts.get(key).is_some_and(|count| *count > 1) {
         let message = "the resource appears more than once in the request".to_owned();
         return Err((ErrorCode::InvalidRequest, Some(message)));
     }
     let (kind, name) = key;
-    // Loggers are altered in steps only: AlterConfigs refuses everybody.
+    // Only IncrementalAlterConfigs can alter loggers; AlterConfigs rejects them for every principal.
     if *kind != BROKER_LOGGER || ctx.request.row.key == ApiKey::IncrementalAlterConfigs {
-        check(ctx, Operation::AlterConfigs, (*kind, name))?;
+        check(ctx, Operation::AlterConfigs, *kind, name)?;
     }
-    // The controller is asked by brokers, which have looked already.
+    // A broker validates its own settings against its file, so the controller skips this check.
     let is_controller = ctx.connection.listener.kind == ListenerKind::Controller;
     match *kind {
         BROKER_LOGGER => is_this_broker(ctx, name),

@@ -1,4 +1,4 @@
-//! ConsumerGroupDescribe (KIP-848): consumer groups with their members.
+//! ConsumerGroupDescribe (KIP-848): describes consumer groups and their members.
 
 use ottla_coordinator::{Command, Response};
 use ottla_protocol::ErrorCode;
@@ -39,7 +39,7 @@ impl Handler for ConsumerGroupDescribe {
                 _ => Vec::new(),
             });
             let groups = groups.map(|group| {
-                let mut group = shown(ctx, group);
+                let mut group = authorize_topics(ctx, group);
                 if operations && group.error_code == 0 {
                     let resource = Resource::Group(&group.group_id);
                     group.authorized_operations = super::operations::of(ctx, resource);
@@ -51,16 +51,18 @@ impl Handler for ConsumerGroupDescribe {
     }
 }
 
-/// The group, if the client may know of all topics that its members read.
-fn shown(ctx: &Context<'_>, group: DescribedGroup) -> DescribedGroup {
-    let topics = |member: &Member| {
+/// Replaces the group with an error unless the client may describe all its subscribed and assigned topics.
+fn authorize_topics(ctx: &Context<'_>, group: DescribedGroup) -> DescribedGroup {
+    let is_authorized = |member: &Member| {
         let assignments = [&member.assignment, &member.target_assignment];
         let assigned = assignments.into_iter().flat_map(|assignment| &assignment.topic_partitions);
         let mut names = assigned.map(|topic| &topic.topic_name);
-        let sees = |name: &str| ctx.may_see(Operation::Describe, Resource::Topic(name));
-        names.all(|name| sees(name)) && member.subscribed_topic_names.iter().all(|name| sees(name))
+        let is_visible =
+            |name: &str| ctx.authorize_quietly(Operation::Describe, Resource::Topic(name));
+        names.all(|name| is_visible(name))
+            && member.subscribed_topic_names.iter().all(|name| is_visible(name))
     };
-    if group.members.iter().all(topics) {
+    if group.members.iter().all(is_authorized) {
         return group;
     }
     DescribedGroup {

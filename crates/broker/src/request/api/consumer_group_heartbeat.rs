@@ -1,4 +1,4 @@
-//! ConsumerGroupHeartbeat (KIP-848): how the members of consumer groups join, go on and leave.
+//! ConsumerGroupHeartbeat (KIP-848): a member joins, stays in or leaves a consumer group.
 
 use ottla_config::keys;
 use ottla_coordinator::{Command, Response};
@@ -9,6 +9,9 @@ use ottla_security::Resource;
 
 use super::{Handler, Operation, Reply, Rule, group};
 use crate::request::context::Context;
+
+/// The client-side workaround for a disabled consumer protocol.
+const ADVICE: &str = "set group.protocol=classic in the consumer";
 
 /// The ConsumerGroupHeartbeat API.
 pub(super) struct ConsumerGroupHeartbeat;
@@ -22,16 +25,16 @@ impl Handler for ConsumerGroupHeartbeat {
         ctx: &Context<'_>,
         request: ConsumerGroupHeartbeatRequest,
     ) -> Reply<ConsumerGroupHeartbeatResponse> {
-        if let Some(reason) = switched_off(ctx) {
+        if let Some(reason) = disabled_reason(ctx) {
             ctx.health.on_disabled_group_protocol(ctx, &request.group_id, &reason);
-            return refuse(ErrorCode::UnsupportedVersion, Some(&reason));
+            return reject(ErrorCode::UnsupportedVersion, Some(&reason));
         }
         if let Err(error) = ctx.check(Operation::Read, Resource::Group(&request.group_id)) {
-            return refuse(error, None);
+            return reject(error, None);
         }
         for name in request.subscribed_topic_names.iter().flatten() {
             if let Err(error) = ctx.check(Operation::Describe, Resource::Topic(name)) {
-                return refuse(error, None);
+                return reject(error, None);
             }
         }
         let (group_id, filter) = (request.group_id.clone(), ctx.topic_filter());
@@ -43,11 +46,8 @@ impl Handler for ConsumerGroupHeartbeat {
     }
 }
 
-/// What always helps.
-const ADVICE: &str = "set group.protocol=classic in the consumer";
-
-/// Why there are no groups of this protocol here, if there are none.
-fn switched_off(ctx: &Context<'_>) -> Option<String> {
+/// Returns why the consumer group protocol is disabled, if it is.
+fn disabled_reason(ctx: &Context<'_>) -> Option<String> {
     let config = ctx.cache.config();
     let protocols = config.get(keys::GROUP_COORDINATOR_REBALANCE_PROTOCOLS);
     if ctx.image.feature(GROUP_VERSION) == 0 {
@@ -64,7 +64,7 @@ fn switched_off(ctx: &Context<'_>) -> Option<String> {
     }
 }
 
-fn refuse(error: ErrorCode, reason: Option<&str>) -> Reply<ConsumerGroupHeartbeatResponse> {
+fn reject(error: ErrorCode, reason: Option<&str>) -> Reply<ConsumerGroupHeartbeatResponse> {
     Reply::Now(ConsumerGroupHeartbeatResponse {
         error_code: error.code(),
         error_message: reason.map(Into::into),

@@ -1,4 +1,4 @@
-//! ControllerRegistration: a controller starts (KIP-919).
+//! ControllerRegistration (KIP-919): a starting controller registers with the active controller.
 
 use ottla_protocol::messages::{ControllerRegistrationRequest, ControllerRegistrationResponse};
 

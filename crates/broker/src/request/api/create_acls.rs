@@ -1,4 +1,4 @@
-//! CreateAcls (KIP-140, 290): adds access rules.
+//! CreateAcls (KIP-140, 290): creates ACLs.
 
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::create_acls_response::AclCreationResult;
@@ -18,7 +18,11 @@ impl Handler for CreateAcls {
 
     fn handle(ctx: &Context<'_>, request: CreateAclsRequest) -> Reply<CreateAclsResponse> {
         if !ctx.security.has_authorizer() {
-            return Reply::Now(answer(&request, ErrorCode::SecurityDisabled, acls::NO_AUTHORIZER));
+            return Reply::Now(error_response(
+                &request,
+                ErrorCode::SecurityDisabled,
+                acls::NO_AUTHORIZER,
+            ));
         }
         let count = request.creations.len();
         forward::forward(ctx, request, forward::TIMEOUT_MS, move |error| CreateAclsResponse {
@@ -32,12 +36,12 @@ impl Handler for CreateAcls {
         request: &CreateAclsRequest,
         error: ErrorCode,
     ) -> Option<CreateAclsResponse> {
-        Some(answer(request, error, NOT_AUTHORIZED))
+        Some(error_response(request, error, NOT_AUTHORIZED))
     }
 }
 
-/// The same error for each rule.
-fn answer(
+/// Builds a response with the same error for every ACL.
+fn error_response(
     request: &CreateAclsRequest,
     error: ErrorCode,
     message: &'static str,

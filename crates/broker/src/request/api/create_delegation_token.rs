@@ -1,4 +1,4 @@
-//! CreateDelegationToken (KIP-48, 373): a password of limited life, for oneself or for somebody else.
+//! CreateDelegationToken (KIP-48, 373): creates a delegation token for the requester or another owner.
 
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::{CreateDelegationTokenRequest, CreateDelegationTokenResponse};
@@ -13,7 +13,7 @@ pub(super) struct CreateDelegationToken;
 impl Handler for CreateDelegationToken {
     type Request = CreateDelegationTokenRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 1..=3;
-    // For others CreateTokens on the user.
+    // A token for another owner requires CreateTokens on that user.
     const RULE: Rule = Rule::Open;
 
     fn handle(
@@ -30,7 +30,7 @@ impl Handler for CreateDelegationToken {
         let failed = {
             let owner = owner.clone();
             let requester = requester.clone();
-            move |error| failed(version, (&owner, &requester), error)
+            move |error| failed(version, &owner, &requester, error)
         };
         if !delegation_token::is_allowed(ctx) {
             return Reply::Now(failed(ErrorCode::DelegationTokenRequestNotAllowed));
@@ -53,11 +53,12 @@ impl Handler for CreateDelegationToken {
 
 fn failed(
     version: i16,
-    (owner, requester): (&str, &str),
+    owner: &str,
+    requester: &str,
     error: ErrorCode,
 ) -> CreateDelegationTokenResponse {
     let owner = principal::split(owner).unwrap_or_default();
-    // Who asked is told from version 3 on (KIP-373).
+    // Responses include the requester from version 3 (KIP-373).
     let requester = principal::split(requester).filter(|_| version >= 3).unwrap_or_default();
     CreateDelegationTokenResponse {
         error_code: error.code(),

@@ -1,4 +1,4 @@
-//! CreatePartitions (KIP-195).
+//! CreatePartitions (KIP-195): adds partitions to topics.
 
 use bytestring::ByteString;
 use ottla_protocol::ErrorCode;
@@ -21,27 +21,27 @@ impl Handler for CreatePartitions {
         ctx: &Context<'_>,
         mut request: CreatePartitionsRequest,
     ) -> Reply<CreatePartitionsResponse> {
-        let mut refused = Vec::new();
+        let mut denied = Vec::new();
         request.topics.retain(|topic| {
             let checked = ctx.check(Operation::Alter, Resource::Topic(&topic.name));
-            refused.extend(checked.err().map(|error| failed(topic.name.clone(), error)));
+            denied.extend(checked.err().map(|error| failed(topic.name.clone(), error)));
             checked.is_ok()
         });
-        let answer = |mut results: Vec<_>, refused| {
-            results.extend(refused);
+        let response = |mut results: Vec<_>, denied| {
+            results.extend(denied);
             CreatePartitionsResponse { results, ..CreatePartitionsResponse::default() }
         };
         if request.topics.is_empty() {
-            return Reply::Now(answer(Vec::new(), refused));
+            return Reply::Now(response(Vec::new(), denied));
         }
         let names: Vec<_> = request.topics.iter().map(|topic| topic.name.clone()).collect();
         let timeout_ms = request.timeout_ms;
         forward::forward_then(ctx, request, timeout_ms, move |result| match result {
             Ok(CreatePartitionsResponse { results, throttle_time_ms, .. }) => {
-                CreatePartitionsResponse { throttle_time_ms, ..answer(results, refused) }
+                CreatePartitionsResponse { throttle_time_ms, ..response(results, denied) }
             }
             Err(error) => {
-                answer(names.into_iter().map(|name| failed(name, error)).collect(), refused)
+                response(names.into_iter().map(|name| failed(name, error)).collect(), denied)
             }
         })
     }

@@ -1,4 +1,4 @@
-//! CreateTopics (KIP-4, 464, 525).
+//! CreateTopics (KIP-4, 464, 525): authorizes each topic and has the controller create it.
 
 use std::collections::BTreeSet;
 
@@ -21,45 +21,42 @@ impl Handler for CreateTopics {
     const RULE: Rule = Rule::EachTopic(Operation::Create);
 
     fn handle(ctx: &Context<'_>, mut request: CreateTopicsRequest) -> Reply<CreateTopicsResponse> {
-        if ctx.version() < 4 {
-            // Before KIP-464 the answer has no place for what the defaults came to; they hold all
-            // the same, as in Kafka.
-            request.validate_only &= ctx.version() >= 1;
-        }
-        let mut refused = Vec::new();
-        if !ctx.may_see(Operation::Create, Resource::Cluster) {
+        // As in Kafka, the broker defaults (KIP-464) apply even to versions below 4.
+        let mut denied = Vec::new();
+        if !ctx.authorize_quietly(Operation::Create, Resource::Cluster) {
             request.topics.retain(|topic| {
                 let checked = ctx.check(Operation::Create, Resource::Topic(&topic.name));
-                refused.extend(checked.err().map(|error| CreatableTopicResult {
+                denied.extend(checked.err().map(|error| CreatableTopicResult {
                     error_message: Some(NOT_AUTHORIZED.into()),
                     ..failed(topic.name.clone(), error)
                 }));
                 checked.is_ok()
             });
         }
-        let answer = |mut topics: Vec<_>, refused| {
-            topics.extend(refused);
+        let response = |mut topics: Vec<_>, denied| {
+            topics.extend(denied);
             CreateTopicsResponse { topics, ..CreateTopicsResponse::default() }
         };
         if request.topics.is_empty() {
-            return Reply::Now(answer(Vec::new(), refused));
+            return Reply::Now(response(Vec::new(), denied));
         }
         let names: Vec<_> = request.topics.iter().map(|topic| topic.name.clone()).collect();
-        // Who may not see a topic's settings is not told what it was made with.
-        let sees =
-            |name: &&ByteString| ctx.may_see(Operation::DescribeConfigs, Resource::Topic(name));
-        let seen: BTreeSet<_> = names.iter().filter(sees).cloned().collect();
+        // The response includes a topic's configuration only if the client has DescribeConfigs on it.
+        let is_describable = |name: &&ByteString| {
+            ctx.authorize_quietly(Operation::DescribeConfigs, Resource::Topic(name))
+        };
+        let describable: BTreeSet<_> = names.iter().filter(is_describable).cloned().collect();
         let timeout_ms = request.timeout_ms;
         forward::forward_then(ctx, request, timeout_ms, move |result| match result {
             Ok(CreateTopicsResponse { mut topics, throttle_time_ms, .. }) => {
                 let is_hidden = |topic: &&mut CreatableTopicResult| {
-                    topic.error_code == 0 && !seen.contains(&topic.name)
+                    topic.error_code == 0 && !describable.contains(&topic.name)
                 };
-                topics.iter_mut().filter(is_hidden).for_each(hide_settings);
-                CreateTopicsResponse { throttle_time_ms, ..answer(topics, refused) }
+                topics.iter_mut().filter(is_hidden).for_each(hide_configs);
+                CreateTopicsResponse { throttle_time_ms, ..response(topics, denied) }
             }
             Err(error) => {
-                answer(names.into_iter().map(|name| failed(name, error)).collect(), refused)
+                response(names.into_iter().map(|name| failed(name, error)).collect(), denied)
             }
         })
     }
@@ -74,7 +71,7 @@ fn failed(name: ByteString, error: ErrorCode) -> CreatableTopicResult {
     }
 }
 
-fn hide_settings(topic: &mut CreatableTopicResult) {
+fn hide_configs(topic: &mut CreatableTopicResult) {
     topic.topic_config_error_code = ErrorCode::TopicAuthorizationFailed.code();
     topic.num_partitions = -1;
     topic.replication_factor = -1;

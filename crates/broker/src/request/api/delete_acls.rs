@@ -1,4 +1,4 @@
-//! DeleteAcls (KIP-140, 290): removes the access rules that filters are for.
+//! DeleteAcls (KIP-140, 290): deletes the ACLs that match the filters.
 
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::delete_acls_response::DeleteAclsFilterResult;
@@ -18,14 +18,22 @@ impl Handler for DeleteAcls {
 
     fn handle(ctx: &Context<'_>, request: DeleteAclsRequest) -> Reply<DeleteAclsResponse> {
         if !ctx.security.has_authorizer() {
-            return Reply::Now(answer(&request, ErrorCode::SecurityDisabled, acls::NO_AUTHORIZER));
+            return Reply::Now(error_response(
+                &request,
+                ErrorCode::SecurityDisabled,
+                acls::NO_AUTHORIZER,
+            ));
         }
         let is_unknown = request.filters.iter().any(|filter| {
-            let numbers = [filter.resource_type_filter, filter.pattern_type_filter];
-            numbers.contains(&0) || filter.operation == 0 || filter.permission_type == 0
+            let types = [filter.resource_type_filter, filter.pattern_type_filter];
+            types.contains(&0) || filter.operation == 0 || filter.permission_type == 0
         });
         if is_unknown {
-            return Reply::Now(answer(&request, ErrorCode::InvalidRequest, acls::UNKNOWN));
+            return Reply::Now(error_response(
+                &request,
+                ErrorCode::InvalidRequest,
+                acls::UNKNOWN_IN_FILTER,
+            ));
         }
         let count = request.filters.len();
         forward::forward(ctx, request, forward::TIMEOUT_MS, move |error| DeleteAclsResponse {
@@ -39,12 +47,12 @@ impl Handler for DeleteAcls {
         request: &DeleteAclsRequest,
         error: ErrorCode,
     ) -> Option<DeleteAclsResponse> {
-        Some(answer(request, error, NOT_AUTHORIZED))
+        Some(error_response(request, error, NOT_AUTHORIZED))
     }
 }
 
-/// The same error for each filter.
-fn answer(
+/// Builds a response with the same error for every filter.
+fn error_response(
     request: &DeleteAclsRequest,
     error: ErrorCode,
     message: &'static str,

@@ -1,6 +1,6 @@
-//! DeleteGroups (KIP-229): removes empty groups with their offsets.
+//! DeleteGroups (KIP-229): deletes empty groups and their offsets.
 //!
-//! The states of a share group go first (KIP-932). A later group with the same id would otherwise inherit them.
+//! A share group's state is deleted first (KIP-932), or a later group with the same id would inherit it.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +22,7 @@ use crate::request::context::Context;
 /// The DeleteGroups API.
 pub(super) struct DeleteGroups;
 
-/// The groups that must stay, each with its error.
+/// The groups that cannot be deleted, each with its error.
 type Failures = BTreeMap<ByteString, ErrorCode>;
 
 impl Handler for DeleteGroups {
@@ -37,7 +37,7 @@ impl Handler for DeleteGroups {
             return delete(ctx, groups, Failures::new());
         }
         let mut allowed = groups.clone();
-        allowed.retain(|id| ctx.may_see(Operation::Delete, Resource::Group(id)));
+        allowed.retain(|id| ctx.authorize_quietly(Operation::Delete, Resource::Group(id)));
         let uninitialize =
             |id: &ByteString| group::submit(ctx, id, Command::UninitializeShareGroup(id.clone()));
         gather_then(ctx, allowed.iter().map(uninitialize).collect(), move |ctx, responses| {

@@ -18,11 +18,11 @@ use crate::observability::audit::TOPIC;
 use crate::observability::health::quoted;
 use crate::request::context::Context;
 
+/// The request offset that means the high watermark.
+const TO_HIGH_WATERMARK: i64 = -1;
+
 /// The DeleteRecords API.
 pub(super) struct DeleteRecords;
-
-/// Stands for the high watermark in a request.
-const TO_HIGH_WATERMARK: i64 = -1;
 
 impl Handler for DeleteRecords {
     type Request = DeleteRecordsRequest;
@@ -31,22 +31,23 @@ impl Handler for DeleteRecords {
 
     fn handle(ctx: &Context<'_>, request: DeleteRecordsRequest) -> Reply<DeleteRecordsResponse> {
         let topics = request.topics.into_iter().map(|topic| {
-            let partitions = topic.partitions.iter().map(|wanted| {
-                let index = wanted.partition_index;
-                (index, delete(ctx, &topic.name, index, wanted.offset))
+            let partitions = topic.partitions.iter().map(|requested| {
+                let index = requested.partition_index;
+                (index, delete(ctx, &topic.name, index, requested.offset))
             });
             TopicDeletions { partitions: partitions.collect(), name: topic.name }
         });
         let topics: Vec<_> = topics.collect();
         if topics.iter().flat_map(|topic| &topic.partitions).any(|(_, deletion)| deletion.is_ok()) {
-            // Segments below the new log start offsets go now rather than with the next round of retention.
+            // Delete the segments below the new log start offsets now, not at the next retention check.
             ctx.logs.request_retention();
         }
         Reply::wait(Replicating { topics, deadline: ctx.deadline(request.timeout_ms) })
     }
 }
 
-/// A request that waits for the low watermarks: a follower that became leader earlier would serve the records again.
+/// A request that waits for the low watermarks: a lagging follower that became leader would serve the deleted
+/// records again.
 struct Replicating {
     topics: Vec<TopicDeletions>,
     deadline: Monotonic,
@@ -64,7 +65,7 @@ struct Deletion {
 }
 
 impl Deletion {
-    /// The low watermark, with REQUEST_TIMED_OUT while it is below the requested offset.
+    /// Returns the low watermark, with REQUEST_TIMED_OUT while it is below the requested offset.
     fn progress(&self, ctx: &Context<'_>) -> (Offset, ErrorCode) {
         self.partition.on_commit(ctx.waiter);
         let (image, name) = (ctx.cache.image(), &self.partition.name);

@@ -1,4 +1,4 @@
-//! DeleteTopics (KIP-4, 516).
+//! DeleteTopics (KIP-4, 516): deletes topics by name or by id.
 
 use bytestring::ByteString;
 use ottla_config::keys;
@@ -20,13 +20,13 @@ impl Handler for DeleteTopics {
     const RULE: Rule = Rule::EachTopic(Operation::Delete);
 
     fn handle(ctx: &Context<'_>, mut request: DeleteTopicsRequest) -> Reply<DeleteTopicsResponse> {
-        let mut wanted: Vec<_> =
+        let mut requested: Vec<_> =
             request.topics.iter().map(|topic| (topic.name.clone(), topic.topic_id)).collect();
-        wanted.extend(
+        requested.extend(
             request.topic_names.iter().map(|name| (Some(name.clone()), Default::default())),
         );
-        let refuse = move |error: ErrorCode| DeleteTopicsResponse {
-            responses: wanted.into_iter().map(|topic| failed(topic, error)).collect(),
+        let error_response = move |error: ErrorCode| DeleteTopicsResponse {
+            responses: requested.into_iter().map(|(name, id)| failed(name, id, error)).collect(),
             ..DeleteTopicsResponse::default()
         };
         if !ctx.cache.config().get(keys::DELETE_TOPIC_ENABLE) {
@@ -35,11 +35,11 @@ impl Handler for DeleteTopics {
             } else {
                 ErrorCode::TopicDeletionDisabled
             };
-            return Reply::Now(refuse(error));
+            return Reply::Now(error_response(error));
         }
         let mut denied = Vec::new();
         let mut check = |name: Option<&ByteString>, id: Uuid| {
-            let checked = check(ctx, (name, id));
+            let checked = check(ctx, name, id);
             denied.extend(checked.as_ref().err().cloned());
             checked.is_ok()
         };
@@ -50,14 +50,14 @@ impl Handler for DeleteTopics {
         }
         let timeout_ms = request.timeout_ms;
         forward::forward_then(ctx, request, timeout_ms, move |result| {
-            let mut response = result.unwrap_or_else(refuse);
+            let mut response = result.unwrap_or_else(error_response);
             response.responses.extend(denied);
             response
         })
     }
 }
 
-fn failed((name, topic_id): (Option<ByteString>, Uuid), error: ErrorCode) -> DeletableTopicResult {
+fn failed(name: Option<ByteString>, topic_id: Uuid, error: ErrorCode) -> DeletableTopicResult {
     DeletableTopicResult {
         name,
         topic_id,
@@ -66,24 +66,25 @@ fn failed((name, topic_id): (Option<ByteString>, Uuid), error: ErrorCode) -> Del
     }
 }
 
-/// Whether the client may delete a topic. What it may not describe has no name for it, and whether a name
-/// exists is told to who may describe it; an id that does not exist is told to everybody.
+/// Authorizes a topic's deletion. Only a client that may describe a topic learns its name or whether the name
+/// exists. Any client learns that an id does not exist.
 fn check(
     ctx: &Context<'_>,
-    (name, id): (Option<&ByteString>, Uuid),
+    name: Option<&ByteString>,
+    id: Uuid,
 ) -> Result<(), DeletableTopicResult> {
     let found = match name {
         Some(name) => ctx.image.topic(name),
         None => ctx.image.topic_by_id(id),
     };
-    let of_id = found.map(|topic| ByteString::from(&*topic.name));
-    let Some(known) = name.cloned().or(of_id) else { return Ok(()) };
-    let resource = Resource::Topic(&known);
+    let resolved_name = found.map(|topic| ByteString::from(&*topic.name));
+    let Some(topic_name) = name.cloned().or(resolved_name) else { return Ok(()) };
+    let resource = Resource::Topic(&topic_name);
     let operation = if found.is_some() { Operation::Delete } else { Operation::Describe };
     ctx.check(operation, resource).map_err(|error| {
-        let is_seen = name.is_some() || ctx.may_see(Operation::Describe, resource);
+        let is_visible = name.is_some() || ctx.authorize_quietly(Operation::Describe, resource);
         let message = Some(NOT_AUTHORIZED.into());
-        let shown = is_seen.then(|| known.clone());
-        DeletableTopicResult { error_message: message, ..failed((shown, id), error) }
+        let visible_name = is_visible.then(|| topic_name.clone());
+        DeletableTopicResult { error_message: message, ..failed(visible_name, id, error) }
     })
 }

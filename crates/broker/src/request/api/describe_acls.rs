@@ -1,4 +1,4 @@
-//! DescribeAcls (KIP-140, 290): the access rules that a filter is for, by resource.
+//! DescribeAcls (KIP-140, 290): lists the ACLs that match a filter, grouped by resource.
 
 use std::collections::BTreeMap;
 
@@ -38,7 +38,7 @@ impl Handler for DescribeAcls {
             permission: request.permission_type,
         };
         if !filter.is_known() {
-            return Reply::Now(failed(ErrorCode::InvalidRequest, acls::UNKNOWN));
+            return Reply::Now(failed(ErrorCode::InvalidRequest, acls::UNKNOWN_IN_FILTER));
         }
         let mut resources: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for acl in ctx.image.rules().iter().filter(|acl| filter.has(acl)) {

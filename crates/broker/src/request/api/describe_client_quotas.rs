@@ -1,4 +1,4 @@
-//! DescribeClientQuotas (KIP-546): the quotas that match a filter.
+//! DescribeClientQuotas (KIP-546): lists the quotas that match a filter.
 
 use std::collections::BTreeMap;
 
@@ -56,7 +56,7 @@ impl Handler for DescribeClientQuotas {
     }
 }
 
-/// What an entity type's name must be.
+/// How a filter component matches an entity's name.
 #[derive(Debug, PartialEq, Eq)]
 enum Match {
     Exactly(String),
@@ -81,7 +81,7 @@ fn filter(components: &[ComponentData]) -> Result<Filter, (ErrorCode, String)> {
             let message = format!("unknown entity type {kind:?}; expected user, client-id or ip");
             return Err((ErrorCode::UnsupportedVersion, message));
         }
-        let wanted = match (component.match_type, component.match_.as_deref()) {
+        let pattern = match (component.match_type, component.match_.as_deref()) {
             (0, Some(name)) => Match::Exactly(name.to_owned()),
             (1, None) => Match::Default,
             (2, None) => Match::Any,
@@ -97,7 +97,7 @@ fn filter(components: &[ComponentData]) -> Result<Filter, (ErrorCode, String)> {
                 return Err((ErrorCode::InvalidRequest, format!("unknown match type {kind}")));
             }
         };
-        filter.insert(kind.to_owned(), wanted);
+        filter.insert(kind.to_owned(), pattern);
     }
     if filter.contains_key("ip") && filter.len() > 1 {
         let message = "an ip cannot be combined with a user or client-id".to_owned();
@@ -128,11 +128,11 @@ fn find(image: &Image, filter: &Filter, strict: bool) -> Vec<EntryData> {
     found.map(entry).collect()
 }
 
-/// Every component must match; `strict` says that the entity has no other parts.
+/// Whether the entity matches every component. If `strict`, it must have no other components.
 fn matches(entity: &QuotaEntity, filter: &Filter, strict: bool) -> bool {
-    let part = |(kind, wanted): (&String, &Match)| {
-        entity.0.get(kind).is_some_and(|name| match wanted {
-            Match::Exactly(wanted) => name.as_ref() == Some(wanted),
+    let part = |(kind, pattern): (&String, &Match)| {
+        entity.0.get(kind).is_some_and(|name| match pattern {
+            Match::Exactly(pattern) => name.as_ref() == Some(pattern),
             Match::Default => name.is_none(),
             Match::Any => true,
         })
@@ -160,9 +160,9 @@ mod tests {
     }
 
     #[test]
-    fn a_filter_must_make_sense() {
+    fn invalid_filters_are_rejected() {
         use ErrorCode::{InvalidRequest, UnsupportedVersion};
-        for (components, want) in [
+        for (components, expected) in [
             (vec![component("", 0, Some("a"))], InvalidRequest),
             (vec![component("user", 2, None), component("user", 2, None)], InvalidRequest),
             (vec![component("team", 2, None)], UnsupportedVersion),
@@ -174,18 +174,18 @@ mod tests {
         ] {
             assert_eq!(
                 filter(&components).map_err(|(error, _)| error),
-                Err(want),
+                Err(expected),
                 "{components:?}"
             );
         }
     }
 
     #[test]
-    fn a_strict_filter_takes_no_entity_with_more_parts() {
+    fn a_strict_filter_excludes_entities_with_other_components() {
         let alice = entity(&[("user", Some("alice"))]);
         let alices_app = entity(&[("user", Some("alice")), ("client-id", Some("app"))]);
         let default = entity(&[("user", None)]);
-        for (components, strict, want) in [
+        for (components, strict, expected) in [
             (vec![], false, [true, true, true]),
             (vec![], true, [false, false, false]),
             (vec![component("user", 0, Some("alice"))], false, [true, true, false]),
@@ -196,7 +196,7 @@ mod tests {
         ] {
             let filter = filter(&components).unwrap();
             let got = [&alice, &alices_app, &default].map(|e| matches(e, &filter, strict));
-            assert_eq!(got, want, "{components:?} strict {strict}");
+            assert_eq!(got, expected, "{components:?} strict {strict}");
         }
     }
 }

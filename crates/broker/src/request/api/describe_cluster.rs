@@ -1,4 +1,4 @@
-//! DescribeCluster (KIP-700, 919, 1073): the brokers and the active controller.
+//! DescribeCluster (KIP-700, 919, 1073): lists the brokers or the controllers.
 
 use ottla_metadata::ControllerRegistration;
 use ottla_protocol::ErrorCode;
@@ -11,30 +11,30 @@ use crate::clients::listener::ListenerKind;
 use crate::request::context::{BrokerEndpoint, Context};
 use crate::security::NOT_AUTHORIZED;
 
-/// The DescribeCluster API.
-pub(super) struct DescribeCluster;
-
-/// Endpoint types: what the addresses of an answer are for.
+/// The values of the `EndpointType` field.
 const BROKERS: i8 = 1;
 const CONTROLLERS: i8 = 2;
 
-/// The first version that says what kind of endpoints is wanted (KIP-919).
-const ENDPOINT_TYPE: i16 = 1;
+/// The first version with the `EndpointType` field (KIP-919).
+const ENDPOINT_TYPE_FROM: i16 = 1;
+
+/// The DescribeCluster API.
+pub(super) struct DescribeCluster;
 
 impl Handler for DescribeCluster {
     type Request = DescribeClusterRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=2;
-    const RULE: Rule = Rule::Open; // On a controller's listener Alter on the cluster.
+    const RULE: Rule = Rule::Open; // Controller listeners require Alter on the cluster.
 
     fn handle(
         ctx: &Context<'_>,
         request: DescribeClusterRequest,
     ) -> Reply<DescribeClusterResponse> {
-        let here = match ctx.connection.listener.kind {
+        let listener_type = match ctx.connection.listener.kind {
             ListenerKind::Broker => BROKERS,
             ListenerKind::Controller => CONTROLLERS,
         };
-        let is_controller = here == CONTROLLERS;
+        let is_controller = listener_type == CONTROLLERS;
         if is_controller && let Err(error) = ctx.check(Operation::Alter, Resource::Cluster) {
             return Reply::Now(DescribeClusterResponse {
                 error_code: error.code(),
@@ -42,14 +42,16 @@ impl Handler for DescribeCluster {
                 ..DescribeClusterResponse::default()
             });
         }
-        if let Some((error, message)) = refused(ctx, request.endpoint_type, here) {
+        if let Some((error, message)) =
+            validate_endpoint_type(ctx, request.endpoint_type, listener_type)
+        {
             return Reply::Now(DescribeClusterResponse {
                 error_code: error.code(),
                 error_message: Some(message.into()),
                 ..DescribeClusterResponse::default()
             });
         }
-        // Any broker does for what clients ask brokers; of controllers they need the active one.
+        // A broker reports itself as the controller, since it forwards. A controller reports the active one.
         let (controller, nodes) = match ctx.connection.listener.kind {
             ListenerKind::Broker => {
                 (ctx.cache.node_id(), brokers(ctx, request.include_fenced_brokers))
@@ -60,7 +62,7 @@ impl Handler for DescribeCluster {
             }
         };
         let mut response = DescribeClusterResponse {
-            endpoint_type: here,
+            endpoint_type: listener_type,
             cluster_id: ctx.cache.cluster_id().into(),
             controller_id: controller.0,
             brokers: nodes,
@@ -73,8 +75,12 @@ impl Handler for DescribeCluster {
     }
 }
 
-fn refused(ctx: &Context<'_>, wanted: i8, here: i8) -> Option<(ErrorCode, &'static str)> {
-    let message = match (wanted, here) {
+fn validate_endpoint_type(
+    ctx: &Context<'_>,
+    requested: i8,
+    listener_type: i8,
+) -> Option<(ErrorCode, &'static str)> {
+    let message = match (requested, listener_type) {
         (BROKERS, BROKERS) | (CONTROLLERS, CONTROLLERS) => return None,
         (BROKERS, _) => {
             "this is a controller listener; send requests for broker endpoints to a broker listener"
@@ -85,27 +91,27 @@ fn refused(ctx: &Context<'_>, wanted: i8, here: i8) -> Option<(ErrorCode, &'stat
         }
         _ => "unsupported endpoint type; expected 1 (brokers) or 2 (controllers)",
     };
-    let error = match wanted {
-        _ if ctx.version() < ENDPOINT_TYPE => ErrorCode::InvalidRequest,
+    let error = match requested {
+        _ if ctx.version() < ENDPOINT_TYPE_FROM => ErrorCode::InvalidRequest,
         BROKERS | CONTROLLERS => ErrorCode::MismatchedEndpointType,
         _ => ErrorCode::UnsupportedEndpointType,
     };
     Some((error, message))
 }
 
-fn brokers(ctx: &Context<'_>, fenced_too: bool) -> Vec<DescribeClusterBroker> {
-    let node = |found: BrokerEndpoint| DescribeClusterBroker {
-        broker_id: found.id.0,
-        host: found.endpoint.host.into(),
-        port: i32::from(found.endpoint.port),
-        rack: found.rack,
-        is_fenced: found.is_fenced,
+fn brokers(ctx: &Context<'_>, include_fenced: bool) -> Vec<DescribeClusterBroker> {
+    let node = |broker: BrokerEndpoint| DescribeClusterBroker {
+        broker_id: broker.id.0,
+        host: broker.endpoint.host.into(),
+        port: i32::from(broker.endpoint.port),
+        rack: broker.rack,
+        is_fenced: broker.is_fenced,
         ..DescribeClusterBroker::default()
     };
-    ctx.all_endpoints().filter(|found| fenced_too || !found.is_fenced).map(node).collect()
+    ctx.all_endpoints().filter(|broker| include_fenced || !broker.is_fenced).map(node).collect()
 }
 
-/// The registered controllers, as they are reached on this listener.
+/// Returns the registered controllers with their endpoints on this listener.
 fn controllers(ctx: &Context<'_>) -> Vec<DescribeClusterBroker> {
     let name = &ctx.connection.listener.name;
     let node = |controller: &ControllerRegistration| {

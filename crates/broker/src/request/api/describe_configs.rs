@@ -1,7 +1,7 @@
-//! DescribeConfigs (KIP-133, 226, 569): values with where they come from.
+//! DescribeConfigs (KIP-133, 226, 569): lists configuration values and their sources.
 //!
-//! A resource of five bytes in the request takes kilobytes in the response. The handler therefore encodes one resource at
-//! a time, and resources with the same settings share their encoded entries.
+//! A resource of five bytes in the request takes kilobytes in the response. The handler therefore encodes one
+//! resource at a time, and resources with the same settings share their encoded entries.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,21 +18,21 @@ use ottla_protocol::messages::describe_configs_response::{
 };
 use ottla_protocol::messages::{DescribeConfigsRequest, DescribeConfigsResponse, ResponseHeader};
 
-use super::config_resource::{self, Refused};
+use super::config_resource::{self, ResourceError};
 use super::{ErasedReply, Operation, Row, Rule};
 use crate::request::connection::{Part, Response};
 use crate::request::context::Context;
 
 /// Once a response has this many bytes, further resources get INVALID_REQUEST.
 const RESPONSE_BYTES_MAX: usize = 256 << 20;
-/// The same for its memory, in which shared entries count once.
+/// The corresponding limit on a response's memory, in which shared entries count once.
 const MEMORY_BYTES_MAX: usize = 48 << 20;
 /// Describing a resource costs about as much as this many items of other APIs.
 const RESOURCE_COST: usize = 200;
 /// The first version with compact lengths and tagged fields.
 const FLEXIBLE_FROM: i16 = 4;
 
-/// The row of the DescribeConfigs API.
+/// Returns the row of the DescribeConfigs API.
 pub(super) const fn row() -> Row {
     let rule = Rule::EachResource(Operation::DescribeConfigs);
     Row::new::<DescribeConfigsRequest>(1..=4, rule, |ctx, body| super::run(ctx, body, cost, handle))
@@ -54,21 +54,21 @@ fn handle(ctx: &Context<'_>, request: DescribeConfigsRequest) -> ErasedReply {
     builder.build().map_or_else(|error| ErasedReply::Close(error.to_string()), ErasedReply::Ready)
 }
 
-/// Everything that a resource's entries depend on.
+/// Everything that a resource's entries depend on. Resources with equal keys share their encoded entries.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct Subject<'a> {
+struct EntriesKey<'a> {
     kind: i8,
-    /// The resource stands for the defaults of all brokers.
+    /// Whether the resource is the cluster-wide broker default.
     is_default: bool,
     overrides: Option<&'a Settings>,
-    /// Empty for all keys, as in Kafka.
+    /// The requested configuration keys; empty means all, as in Kafka.
     keys: BTreeSet<&'a str>,
 }
 
 struct Builder<'a> {
     ctx: &'a Context<'a>,
     request: &'a DescribeConfigsRequest,
-    shared: BTreeMap<Subject<'a>, Bytes>,
+    shared: BTreeMap<EntriesKey<'a>, Bytes>,
     parts: Vec<Part>,
     bytes: usize,
     memory: usize,
@@ -79,10 +79,10 @@ impl<'a> Builder<'a> {
         let (ctx, request) = (self.ctx, self.request);
         let no_entries = self.encode_entries(&[])?;
         for resource in &request.resources {
-            match self.check_room().and_then(|()| subject(ctx, resource)) {
-                Ok(subject) => {
+            match self.check_size_limits().and_then(|()| entries_key(ctx, resource)) {
+                Ok(entries_key) => {
                     self.push_head(resource, ErrorCode::None, Some(""))?;
-                    let entries = self.entries(subject)?;
+                    let entries = self.entries(entries_key)?;
                     self.push(entries);
                 }
                 Err((error, message)) => {
@@ -104,7 +104,7 @@ impl<'a> Builder<'a> {
         self.ctx.version() >= FLEXIBLE_FROM
     }
 
-    fn check_room(&self) -> Result<(), Refused> {
+    fn check_size_limits(&self) -> Result<(), ResourceError> {
         if self.bytes < RESPONSE_BYTES_MAX && self.memory < MEMORY_BYTES_MAX {
             return Ok(());
         }
@@ -116,7 +116,7 @@ impl<'a> Builder<'a> {
         self.parts.push(Part::Bytes(bytes));
     }
 
-    /// The response header and the fields before the first result.
+    /// Encodes the response header and the fields before the first result.
     fn encode_head(&self) -> Result<Bytes, EncodeError> {
         let request = self.ctx.request;
         let mut throttled = DescribeConfigsResponse::default();
@@ -137,7 +137,7 @@ impl<'a> Builder<'a> {
         Ok(encoded?.bytes)
     }
 
-    /// Adds the fields of a result before its entries.
+    /// Appends the fields of a result that precede its entries.
     fn push_head(
         &mut self,
         resource: &DescribeConfigsResource,
@@ -159,23 +159,24 @@ impl<'a> Builder<'a> {
         Ok(())
     }
 
-    fn entries(&mut self, subject: Subject<'a>) -> Result<Bytes, EncodeError> {
-        if let Some(shared) = self.shared.get(&subject) {
+    fn entries(&mut self, entries_key: EntriesKey<'a>) -> Result<Bytes, EncodeError> {
+        if let Some(shared) = self.shared.get(&entries_key) {
             return Ok(shared.clone());
         }
         let (synonyms, docs) = (self.request.include_synonyms, self.request.include_documentation);
-        let mut entries = describe(self.ctx, &subject);
-        entries.retain(|entry| subject.keys.is_empty() || subject.keys.contains(&*entry.name));
+        let mut entries = describe(self.ctx, &entries_key);
+        entries
+            .retain(|entry| entries_key.keys.is_empty() || entries_key.keys.contains(&*entry.name));
         let entries: Vec<_> =
             entries.into_iter().map(|entry| value(entry, synonyms, docs)).collect();
         let encoded = self.encode_entries(&entries)?;
-        // Computing them takes time even if the request's keys leave nothing.
+        // Charge a minimum: computing the entries takes time even if the requested keys match none.
         self.memory += encoded.len().max(1024);
-        self.shared.insert(subject, encoded.clone());
+        self.shared.insert(entries_key, encoded.clone());
         Ok(encoded)
     }
 
-    /// The entries of a result, and its end.
+    /// Encodes a result's entries and its trailing tagged fields.
     fn encode_entries(
         &self,
         entries: &[DescribeConfigsResourceResult],
@@ -192,13 +193,13 @@ impl<'a> Builder<'a> {
 }
 
 /// Authorizes and validates a resource.
-fn subject<'a>(
+fn entries_key<'a>(
     ctx: &'a Context<'_>,
     resource: &'a DescribeConfigsResource,
-) -> Result<Subject<'a>, Refused> {
+) -> Result<EntriesKey<'a>, ResourceError> {
     let (kind, name) = (resource.resource_type, &*resource.resource_name);
     let invalid = |message: String| Err((ErrorCode::InvalidRequest, Some(message)));
-    config_resource::check(ctx, Operation::DescribeConfigs, (kind, name))?;
+    config_resource::check(ctx, Operation::DescribeConfigs, kind, name)?;
     match kind {
         ConfigResource::TOPIC => {
             if let Err(error) = validate_topic_name(name) {
@@ -226,7 +227,7 @@ fn subject<'a>(
             ));
         }
     }
-    Ok(Subject {
+    Ok(EntriesKey {
         kind,
         is_default: name.is_empty(),
         overrides: ctx.image.config(&ConfigResource::new(kind, name)),
@@ -234,12 +235,12 @@ fn subject<'a>(
     })
 }
 
-fn describe(ctx: &Context<'_>, subject: &Subject<'_>) -> Vec<Entry> {
+fn describe(ctx: &Context<'_>, entries_key: &EntriesKey<'_>) -> Vec<Entry> {
     let (config, none) = (ctx.cache.config(), Settings::new());
-    let overrides = subject.overrides.unwrap_or(&none);
-    match subject.kind {
+    let overrides = entries_key.overrides.unwrap_or(&none);
+    match entries_key.kind {
         ConfigResource::TOPIC => ottla_config::describe_topic(overrides, &config),
-        ConfigResource::BROKER if subject.is_default => {
+        ConfigResource::BROKER if entries_key.is_default => {
             ottla_config::describe_broker_defaults(&config)
         }
         ConfigResource::BROKER => ottla_config::describe_broker(&config),
@@ -249,7 +250,7 @@ fn describe(ctx: &Context<'_>, subject: &Subject<'_>) -> Vec<Entry> {
     }
 }
 
-/// The loggers of this process.
+/// Returns this process's log levels as configuration entries.
 fn loggers(ctx: &Context<'_>) -> Vec<Entry> {
     let config = ctx.cache.config();
     let levels = ctx.loggers.describe(config.get(keys::OTTLA_LOG_LEVEL));

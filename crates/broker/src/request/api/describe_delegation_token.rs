@@ -1,7 +1,8 @@
-//! DescribeDelegationToken (KIP-48): one's own tokens, and those of others that one may see.
+//! DescribeDelegationToken (KIP-48): lists the tokens that the client owns, renews or may describe.
 
 use ottla_metadata::{DelegationToken, token_hmac};
 use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::describe_delegation_token_request::DescribeDelegationTokenOwner;
 use ottla_protocol::messages::describe_delegation_token_response::{
     DescribedDelegationToken, DescribedDelegationTokenRenewer,
 };
@@ -38,21 +39,19 @@ impl Handler for DescribeDelegationToken {
             return failed(ErrorCode::DelegationTokenAuthDisabled);
         };
         let owners = request.owners.map(|owners| {
-            let owner = |owner: &_| {
-                let ottla_protocol::messages::describe_delegation_token_request::DescribeDelegationTokenOwner {
-                    principal_type,
-                    principal_name,
-                    ..
-                } = owner;
+            let owner = |owner: &DescribeDelegationTokenOwner| {
+                let DescribeDelegationTokenOwner { principal_type, principal_name, .. } = owner;
                 format!("{principal_type}:{principal_name}")
             };
             owners.iter().map(owner).collect::<Vec<_>>()
         });
-        let is_wanted = |token: &DelegationToken| {
-            owners.as_ref().is_none_or(|owners| owners.iter().any(|owner| is_of(token, owner)))
+        let is_requested = |token: &DelegationToken| {
+            owners
+                .as_ref()
+                .is_none_or(|owners| owners.iter().any(|owner| is_owner_or_renewer(token, owner)))
         };
         let tokens = ctx.image.delegation_tokens();
-        let tokens = tokens.filter(|(id, token)| is_wanted(token) && may_see(ctx, id, token));
+        let tokens = tokens.filter(|(id, token)| is_requested(token) && is_visible(ctx, id, token));
         let tokens = tokens.map(|(id, token)| DescribedDelegationToken {
             hmac: token_hmac(secret, id).into(),
             ..described(id, token, ctx.version())
@@ -64,22 +63,21 @@ impl Handler for DescribeDelegationToken {
     }
 }
 
-/// Whether somebody owns a token or may renew it.
-fn is_of(token: &DelegationToken, who: &str) -> bool {
-    token.owner == who || token.renewers.iter().any(|renewer| renewer == who)
+fn is_owner_or_renewer(token: &DelegationToken, principal: &str) -> bool {
+    token.owner == principal || token.renewers.iter().any(|renewer| renewer == principal)
 }
 
-fn may_see(ctx: &Context<'_>, id: &str, token: &DelegationToken) -> bool {
+fn is_visible(ctx: &Context<'_>, id: &str, token: &DelegationToken) -> bool {
     let owner = Resource::User(&token.owner);
-    is_of(token, &ctx.connection.principal)
-        || ctx.may_see(Operation::Describe, Resource::DelegationToken(id))
-        || ctx.may_see(Operation::DescribeTokens, owner)
-        || ctx.may_see(Operation::CreateTokens, owner)
+    is_owner_or_renewer(token, &ctx.connection.principal)
+        || ctx.authorize_quietly(Operation::Describe, Resource::DelegationToken(id))
+        || ctx.authorize_quietly(Operation::DescribeTokens, owner)
+        || ctx.authorize_quietly(Operation::CreateTokens, owner)
 }
 
 fn described(id: &str, token: &DelegationToken, version: i16) -> DescribedDelegationToken {
     let owner = principal::split(&token.owner).unwrap_or_default();
-    // Who asked is told from version 3 on (KIP-373).
+    // Responses include the requester from version 3 (KIP-373).
     let requester = principal::split(&token.requester).filter(|_| version >= 3).unwrap_or_default();
     let renewer = |renewer: &String| {
         let (kind, name) = principal::split(renewer).unwrap_or_default();

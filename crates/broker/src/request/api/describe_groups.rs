@@ -1,4 +1,4 @@
-//! DescribeGroups (KIP-1043): classic groups with their members.
+//! DescribeGroups (KIP-1043): describes classic groups and their members.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -46,7 +46,7 @@ impl Handler for DescribeGroups {
     }
 }
 
-/// Asks about groups. Those that the client may not do that with are refused.
+/// Submits a command for the distinct authorized groups. The others get GROUP_AUTHORIZATION_FAILED.
 pub(super) fn submit_allowed(
     ctx: &Context<'_>,
     mut groups: Vec<ByteString>,
@@ -54,17 +54,17 @@ pub(super) fn submit_allowed(
     command: fn(Vec<ByteString>) -> Command,
 ) -> Vec<Arc<Promise<Response>>> {
     super::dedup_by_key(&mut groups, ByteString::clone);
-    let may = |group: &ByteString| ctx.may(operation, Resource::Group(group));
-    let (allowed, refused): (Vec<_>, Vec<_>) = groups.into_iter().partition(may);
+    let is_authorized = |group: &ByteString| ctx.authorize(operation, Resource::Group(group));
+    let (allowed, denied): (Vec<_>, Vec<_>) = groups.into_iter().partition(is_authorized);
     let mut promises = submit_each(ctx, allowed, command);
-    if !refused.is_empty() {
+    if !denied.is_empty() {
         let error = ErrorCode::GroupAuthorizationFailed;
-        promises.push(Promise::completed(command(refused).refuse(error)));
+        promises.push(Promise::completed(command(denied).refuse(error)));
     }
     promises
 }
 
-/// Hands each shard the groups that belong to it. Without a group topic each group is refused.
+/// Submits one command per coordinator shard. Without `__consumer_offsets`, every group gets an error.
 fn submit_each(
     ctx: &Context<'_>,
     groups: Vec<ByteString>,

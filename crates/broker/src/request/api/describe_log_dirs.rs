@@ -1,4 +1,4 @@
-//! DescribeLogDirs (KIP-113, 827): the log directories with the size of each partition.
+//! DescribeLogDirs (KIP-113, 827): lists the log directories and the size of each replica.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -32,32 +32,34 @@ impl Handler for DescribeLogDirs {
         ctx: &Context<'_>,
         request: DescribeLogDirsRequest,
     ) -> Reply<DescribeLogDirsResponse> {
-        let named: Option<BTreeSet<(&str, i32)>> = request.topics.as_ref().map(|topics| {
+        let requested: Option<BTreeSet<(&str, i32)>> = request.topics.as_ref().map(|topics| {
             let partitions = topics
                 .iter()
                 .flat_map(|topic| topic.partitions.iter().map(|index| (&*topic.topic, *index)));
             partitions.collect()
         });
-        let is_wanted = |partition: &Partition| {
+        let is_requested = |partition: &Partition| {
             let name = &partition.name;
-            named.as_ref().is_none_or(|named| named.contains(&(&*name.topic, name.index.0)))
+            requested
+                .as_ref()
+                .is_none_or(|requested| requested.contains(&(&*name.topic, name.index.0)))
         };
         let mut by_directory: BTreeMap<Uuid, Topics> = BTreeMap::new();
         for partition in ctx.partitions.all() {
-            if is_wanted(&partition) {
+            if is_requested(&partition) {
                 let topics = by_directory.entry(partition.directory().id).or_default();
                 let topic = topics.entry(partition.name.topic.clone()).or_default();
                 topic.push(describe(&partition));
             }
         }
-        for copy in ctx.logs.future_replicas() {
-            if is_wanted(&copy.partition) {
-                let topics = by_directory.entry(copy.directory).or_default();
-                let topic = topics.entry(copy.partition.name.topic.clone()).or_default();
+        for future in ctx.logs.future_replicas() {
+            if is_requested(&future.partition) {
+                let topics = by_directory.entry(future.directory).or_default();
+                let topic = topics.entry(future.partition.name.topic.clone()).or_default();
                 topic.push(DescribeLogDirsPartition {
-                    partition_index: copy.partition.name.index.0,
-                    partition_size: i64::try_from(copy.bytes).unwrap_or(i64::MAX),
-                    offset_lag: copy.lag,
+                    partition_index: future.partition.name.index.0,
+                    partition_size: i64::try_from(future.bytes).unwrap_or(i64::MAX),
+                    offset_lag: future.lag,
                     is_future_key: true,
                     ..DescribeLogDirsPartition::default()
                 });

@@ -1,4 +1,4 @@
-//! DescribeProducers (KIP-664): the idempotent and transactional producers a partition knows.
+//! DescribeProducers (KIP-664): lists a partition's idempotent and transactional producers.
 
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::describe_producers_response::{
@@ -31,18 +31,18 @@ impl Handler for DescribeProducers {
         let topics = request.topics.into_iter().map(|mut topic| {
             topic.partition_indexes.retain(|index| seen.insert((topic.name.clone(), *index)));
             let partitions = topic.partition_indexes.iter().map(|&index| {
-                let mut answer =
+                let mut response =
                     PartitionResponse { partition_index: index, ..PartitionResponse::default() };
                 match producers(ctx, &topic.name, index) {
-                    Ok(producers) => answer.active_producers = producers,
+                    Ok(producers) => response.active_producers = producers,
                     Err(error) => {
-                        answer.error_code = error.code();
+                        response.error_code = error.code();
                         if error == ErrorCode::TopicAuthorizationFailed {
-                            answer.error_message = Some(NOT_AUTHORIZED.into());
+                            response.error_message = Some(NOT_AUTHORIZED.into());
                         }
                     }
                 }
-                answer
+                response
             });
             TopicResponse {
                 partitions: partitions.collect(),
@@ -57,8 +57,8 @@ impl Handler for DescribeProducers {
 fn producers(ctx: &Context<'_>, topic: &str, index: i32) -> Result<Vec<ProducerState>, ErrorCode> {
     ctx.check(Operation::Read, Resource::Topic(topic))?;
     let partition = ctx.partition(topic, index)?;
-    // Followers answer, too: people look for what hangs on one broker.
-    let list = partition.with_replica(|log, _| {
+    // Followers respond too, so that operators can find a hanging transaction on a specific broker.
+    let states = partition.with_replica(|log, _| {
         let producers = log.producers().map(|state| ProducerState {
             producer_id: state.producer_id.0,
             producer_epoch: i32::from(state.epoch.0),
@@ -70,5 +70,5 @@ fn producers(ctx: &Context<'_>, topic: &str, index: i32) -> Result<Vec<ProducerS
         });
         producers.collect()
     });
-    list.map_err(|error| ErrorCode::from(&error))
+    states.map_err(|error| ErrorCode::from(&error))
 }

@@ -1,4 +1,4 @@
-//! DescribeQuorum (KIP-595, 836, 853): the state of the metadata quorum.
+//! DescribeQuorum (KIP-595, 836, 853): describes the state of the metadata quorum.
 
 use ottla_protocol::ids::{BrokerId, LeaderEpoch};
 use ottla_protocol::messages::describe_quorum_response::{
@@ -12,11 +12,11 @@ use super::raft::METADATA_TOPIC;
 use super::{Handler, Operation, Reply, Rule};
 use crate::request::context::Context;
 
+/// The first version with directory ids and listeners (KIP-853).
+const DIRECTORIES_FROM: i16 = 2;
+
 /// The DescribeQuorum API.
 pub(super) struct DescribeQuorum;
-
-/// The first version that tells directories and listeners (KIP-853).
-const DIRECTORIES: i16 = 2;
 
 impl Handler for DescribeQuorum {
     type Request = DescribeQuorumRequest;
@@ -24,22 +24,22 @@ impl Handler for DescribeQuorum {
     const RULE: Rule = Rule::Cluster(Operation::Describe);
 
     fn handle(ctx: &Context<'_>, request: DescribeQuorumRequest) -> Reply<DescribeQuorumResponse> {
-        Reply::Now(if asks_for_metadata(&request) {
-            answer(&ctx.quorum.describe(ctx.now), ctx.version())
+        Reply::Now(if is_for_metadata_partition(&request) {
+            response(&ctx.quorum.describe(ctx.now), ctx.version())
         } else {
-            unknown(request)
+            unknown_partitions(request)
         })
     }
 }
 
-/// Only a request for exactly the metadata partition is answered, as in Kafka.
-fn asks_for_metadata(request: &DescribeQuorumRequest) -> bool {
+/// Whether the request names exactly the metadata partition. As in Kafka, any other request fails.
+fn is_for_metadata_partition(request: &DescribeQuorumRequest) -> bool {
     let [topic] = request.topics.as_slice() else { return false };
     let [partition] = topic.partitions.as_slice() else { return false };
     *topic.topic_name == *METADATA_TOPIC && partition.partition_index == 0
 }
 
-fn unknown(request: DescribeQuorumRequest) -> DescribeQuorumResponse {
+fn unknown_partitions(request: DescribeQuorumRequest) -> DescribeQuorumResponse {
     let topics = request.topics.into_iter().map(|topic| TopicData {
         topic_name: topic.topic_name,
         partitions: topic
@@ -56,13 +56,13 @@ fn unknown(request: DescribeQuorumRequest) -> DescribeQuorumResponse {
     DescribeQuorumResponse { topics: topics.collect(), ..DescribeQuorumResponse::default() }
 }
 
-fn answer(quorum: &Description, version: i16) -> DescribeQuorumResponse {
+fn response(quorum: &Description, version: i16) -> DescribeQuorumResponse {
     let error =
         if quorum.leader.is_some() { ErrorCode::None } else { ErrorCode::NotLeaderOrFollower };
     let replicas = |all: &[ReplicaDescription]| -> Vec<ReplicaState> {
-        all.iter().map(|found| replica(found, version)).collect()
+        all.iter().map(|state| replica(state, version)).collect()
     };
-    let nodes = if version >= DIRECTORIES { quorum.voters.as_slice() } else { &[] };
+    let nodes = if version >= DIRECTORIES_FROM { quorum.voters.as_slice() } else { &[] };
     let partition = PartitionData {
         partition_index: 0,
         error_code: error.code(),
@@ -88,7 +88,7 @@ fn answer(quorum: &Description, version: i16) -> DescribeQuorumResponse {
 fn replica(replica: &ReplicaDescription, version: i16) -> ReplicaState {
     ReplicaState {
         replica_id: replica.key.id.0,
-        replica_directory_id: if version >= DIRECTORIES {
+        replica_directory_id: if version >= DIRECTORIES_FROM {
             replica.key.directory_id
         } else {
             Uuid::ZERO

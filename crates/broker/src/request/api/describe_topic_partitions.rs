@@ -1,4 +1,4 @@
-//! DescribeTopicPartitions (KIP-966): partitions with their eligible leader replicas, page by page.
+//! DescribeTopicPartitions (KIP-966): describes partitions and their eligible leader replicas, with paging.
 
 use std::collections::BTreeSet;
 
@@ -33,17 +33,17 @@ impl Handler for DescribeTopicPartitions {
         let start = request.cursor.as_ref().map(|c| (c.topic_name.clone(), c.partition_index));
         let from = start.as_ref().map_or("", |(name, _)| name);
         let names: BTreeSet<ByteString> = if request.topics.is_empty() {
-            let sees = |topic: &&TopicImage| {
-                ctx.may_see(Operation::Describe, Resource::Topic(&topic.name))
+            let is_visible = |topic: &&TopicImage| {
+                ctx.authorize_quietly(Operation::Describe, Resource::Topic(&topic.name))
             };
-            let topics = ctx.image.topics_from(from).filter(sees);
+            let topics = ctx.image.topics_from(from).filter(is_visible);
             topics.map(|topic| ByteString::from(&*topic.name)).collect()
         } else {
             let named = request.topics.into_iter().map(|topic| topic.name);
             named.filter(|name| &**name >= from).collect()
         };
         let limit = ctx.cache.config().get(keys::MAX_REQUEST_PARTITION_SIZE_LIMIT);
-        let mut left =
+        let mut remaining =
             usize::try_from(request.response_partition_limit.min(limit)).unwrap_or(0).max(1);
         let mut response = DescribeTopicPartitionsResponse::default();
         for name in names {
@@ -67,19 +67,19 @@ impl Handler for DescribeTopicPartitions {
                 response.topics.push(failed(name, ErrorCode::InvalidRequest));
                 continue;
             }
-            if left == 0 {
+            if remaining == 0 {
                 response.next_cursor = Some(cursor(name, first));
                 break;
             }
-            let (answer, next) = page(ctx, topic, first, left);
-            left = left.saturating_sub(answer.partitions.len());
-            response.topics.push(answer);
+            let (result, next) = page(ctx, topic, first, remaining);
+            remaining = remaining.saturating_sub(result.partitions.len());
+            response.topics.push(result);
             if let Some(next) = next {
                 response.next_cursor = Some(cursor(name, next));
                 break;
             }
         }
-        // What is unknown comes first, as Kafka orders it.
+        // Topics with errors come first, as in Kafka.
         response.topics.sort_by_key(|topic| topic.error_code == 0);
         Reply::Now(response)
     }
@@ -105,16 +105,17 @@ fn failed(name: ByteString, error: ErrorCode) -> DescribeTopicPartitionsResponse
     }
 }
 
-/// At most `limit` partitions from `first` on, and the index of the first one left out.
+/// Describes up to `limit` partitions from index `first`. Also returns the index where the next page starts.
 fn page(
     ctx: &Context<'_>,
     topic: &TopicImage,
     first: i32,
     limit: usize,
 ) -> (DescribeTopicPartitionsResponseTopic, Option<i32>) {
-    let mut rest = topic.partitions().filter(|(index, _)| index.0 >= first);
-    let partitions = rest.by_ref().take(limit).map(|(index, p)| partition(ctx, index, p)).collect();
-    let answer = DescribeTopicPartitionsResponseTopic {
+    let mut following = topic.partitions().filter(|(index, _)| index.0 >= first);
+    let partitions =
+        following.by_ref().take(limit).map(|(index, p)| partition(ctx, index, p)).collect();
+    let result = DescribeTopicPartitionsResponseTopic {
         name: Some(ByteString::from(&*topic.name)),
         topic_id: topic.id,
         is_internal: is_internal_topic(&topic.name),
@@ -122,7 +123,7 @@ fn page(
         topic_authorized_operations: operations::of(ctx, Resource::Topic(&topic.name)),
         ..DescribeTopicPartitionsResponseTopic::default()
     };
-    (answer, rest.next().map(|(index, _)| index.0))
+    (result, following.next().map(|(index, _)| index.0))
 }
 
 fn partition(
@@ -130,7 +131,7 @@ fn partition(
     index: PartitionIndex,
     partition: &PartitionImage,
 ) -> DescribeTopicPartitionsResponsePartition {
-    // Without a leader there is no error here, other than in Metadata.
+    // Unlike in Metadata, a partition without a leader has no error.
     let error = partition.leader().map_or(ErrorCode::None, |_| leader_error(ctx, partition));
     DescribeTopicPartitionsResponsePartition {
         error_code: error.code(),

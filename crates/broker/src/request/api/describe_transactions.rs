@@ -1,4 +1,4 @@
-//! DescribeTransactions (KIP-664): where transactional ids stand.
+//! DescribeTransactions (KIP-664): describes the state of transactional ids.
 
 use bytestring::ByteString;
 use ottla_coordinator::{TxnCommand, TxnResponse};
@@ -27,11 +27,13 @@ impl Handler for DescribeTransactions {
         mut request: DescribeTransactionsRequest,
     ) -> Reply<DescribeTransactionsResponse> {
         super::dedup_by_key(&mut request.transactional_ids, ByteString::clone);
-        let may = |id: &ByteString| ctx.may(Operation::Describe, Resource::TransactionalId(id));
-        let (ids, refused): (Vec<_>, Vec<_>) = request.transactional_ids.into_iter().partition(may);
+        let is_authorized =
+            |id: &ByteString| ctx.authorize(Operation::Describe, Resource::TransactionalId(id));
+        let (ids, denied): (Vec<_>, Vec<_>) =
+            request.transactional_ids.into_iter().partition(is_authorized);
         let mut promises = transaction::submit_each(ctx, ids, TxnCommand::DescribeTransactions);
-        if !refused.is_empty() {
-            let command = TxnCommand::DescribeTransactions(refused);
+        if !denied.is_empty() {
+            let command = TxnCommand::DescribeTransactions(denied);
             let error = ErrorCode::TransactionalIdAuthorizationFailed;
             promises.push(Promise::completed(command.refuse(error)));
         }
@@ -41,8 +43,11 @@ impl Handler for DescribeTransactions {
                 _ => Vec::new(),
             });
             let mut states: Vec<_> = states.collect();
-            let sees = |topic: &str| ctx.may_see(Operation::Describe, Resource::Topic(topic));
-            states.iter_mut().for_each(|state| state.topics.retain(|topic| sees(&topic.topic)));
+            let is_visible =
+                |topic: &str| ctx.authorize_quietly(Operation::Describe, Resource::Topic(topic));
+            states
+                .iter_mut()
+                .for_each(|state| state.topics.retain(|topic| is_visible(&topic.topic)));
             DescribeTransactionsResponse {
                 transaction_states: states,
                 ..DescribeTransactionsResponse::default()

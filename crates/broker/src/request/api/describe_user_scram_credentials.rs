@@ -1,4 +1,4 @@
-//! DescribeUserScramCredentials (KIP-554): who has a SCRAM password, without the password.
+//! DescribeUserScramCredentials (KIP-554): lists users' SCRAM mechanisms and iteration counts.
 
 use std::collections::BTreeMap;
 
@@ -53,15 +53,18 @@ impl Handler for DescribeUserScramCredentials {
     ) -> Reply<DescribeUserScramCredentialsResponse> {
         let by_user = credentials(&ctx.image);
         let results = match request.users {
-            // None and an empty list ask for everybody.
+            // A null or empty list requests all users.
             Some(users) if !users.is_empty() => {
                 let mut counts: BTreeMap<ByteString, usize> = BTreeMap::new();
                 for user in users {
                     *counts.entry(user.name).or_default() += 1;
                 }
-                counts.into_iter().map(|(user, count)| one(&by_user, user, count)).collect()
+                counts
+                    .into_iter()
+                    .map(|(user, count)| describe_user(&by_user, user, count))
+                    .collect()
             }
-            _ => by_user.into_iter().map(|(user, infos)| found(user.into(), infos)).collect(),
+            _ => by_user.into_iter().map(|(user, infos)| described(user.into(), infos)).collect(),
         };
         Reply::Now(DescribeUserScramCredentialsResponse {
             error_message: None,
@@ -81,12 +84,12 @@ fn credentials(image: &Image) -> BTreeMap<&str, Vec<CredentialInfo>> {
     by_user
 }
 
-fn one(
+fn describe_user(
     by_user: &BTreeMap<&str, Vec<CredentialInfo>>,
     user: ByteString,
     count: usize,
 ) -> DescribeUserScramCredentialsResult {
-    let refused =
+    let failed =
         |error: ErrorCode, message: &'static str, user| DescribeUserScramCredentialsResult {
             user,
             error_code: error.code(),
@@ -95,15 +98,15 @@ fn one(
         };
     if count > 1 {
         let message = "the user appears more than once in the request";
-        return refused(ErrorCode::DuplicateResource, message, user);
+        return failed(ErrorCode::DuplicateResource, message, user);
     }
     match by_user.get(&*user) {
-        Some(infos) => found(user, infos.clone()),
-        None => refused(ErrorCode::ResourceNotFound, "the user has no SCRAM credential", user),
+        Some(infos) => described(user, infos.clone()),
+        None => failed(ErrorCode::ResourceNotFound, "the user has no SCRAM credential", user),
     }
 }
 
-fn found(
+fn described(
     user: ByteString,
     credential_infos: Vec<CredentialInfo>,
 ) -> DescribeUserScramCredentialsResult {

@@ -1,4 +1,4 @@
-//! EndQuorumEpoch (KIP-595, 853): a leader of the metadata quorum stops in good order.
+//! EndQuorumEpoch (KIP-595, 853): the leader of the metadata quorum resigns.
 
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::{BrokerId, LeaderEpoch};
@@ -8,8 +8,8 @@ use ottla_protocol::messages::{
 };
 use ottla_raft::EndOfEpoch;
 
+use super::begin_quorum_epoch::quorum_epoch_helpers;
 use super::{Handler, Operation, Reply, Rule, raft};
-use crate::quorum::QuorumLeader;
 use crate::request::context::Context;
 
 /// The EndQuorumEpoch API.
@@ -21,14 +21,9 @@ impl Handler for EndQuorumEpoch {
     const RULE: Rule = Rule::Cluster(Operation::ClusterAction);
 
     fn handle(ctx: &Context<'_>, request: EndQuorumEpochRequest) -> Reply<EndQuorumEpochResponse> {
-        let refuse = |error: ErrorCode| {
-            Reply::Now(EndQuorumEpochResponse { error_code: error.code(), ..Default::default() })
-        };
-        if !raft::is_this_cluster(ctx, request.cluster_id.as_ref()) {
-            return refuse(ErrorCode::InconsistentClusterId);
-        }
-        let Some(partition) = metadata_partition(&request) else {
-            return refuse(ErrorCode::InvalidRequest);
+        let partition = match validate(ctx, &request) {
+            Ok(partition) => partition,
+            Err(error) => return Reply::Now(error_response(error)),
         };
         let candidates = partition.preferred_candidates.iter().map(|key| key.candidate_id);
         let successors = partition.preferred_successors.iter().copied().chain(candidates);
@@ -38,43 +33,8 @@ impl Handler for EndQuorumEpoch {
             successors: successors.map(BrokerId).collect(),
         };
         let promise = ctx.quorum.end_of_epoch(end);
-        raft::when_decided(ctx, promise, |ctx, checked| {
-            let error = raft::checked(checked);
-            answer(raft::leader(ctx), error, ctx.version())
-        })
+        raft::when_decided(ctx, promise, |ctx, checked| response(ctx, raft::checked(checked)))
     }
 }
 
-/// The partition of a request for exactly the metadata log.
-fn metadata_partition(request: &EndQuorumEpochRequest) -> Option<&request::PartitionData> {
-    let [topic] = request.topics.as_slice() else { return None };
-    let [partition] = topic.partitions.as_slice() else { return None };
-    let is_metadata = *topic.topic_name == *raft::METADATA_TOPIC && partition.partition_index == 0;
-    is_metadata.then_some(partition)
-}
-
-fn answer(leader: QuorumLeader, error: ErrorCode, version: i16) -> EndQuorumEpochResponse {
-    let partition = PartitionData {
-        partition_index: 0,
-        error_code: error.code(),
-        leader_id: leader.id.0,
-        leader_epoch: leader.epoch.0,
-        ..PartitionData::default()
-    };
-    let topic = TopicData {
-        topic_name: raft::METADATA_TOPIC.into(),
-        partitions: vec![partition],
-        ..TopicData::default()
-    };
-    let node = |endpoint: ottla_raft::Endpoint| NodeEndpoint {
-        node_id: leader.id.0,
-        host: endpoint.host.into(),
-        port: endpoint.port,
-        ..NodeEndpoint::default()
-    };
-    EndQuorumEpochResponse {
-        topics: vec![topic],
-        node_endpoints: leader.endpoint.filter(|_| version >= 1).map(node).into_iter().collect(),
-        ..Default::default()
-    }
-}
+quorum_epoch_helpers!(EndQuorumEpochRequest, EndQuorumEpochResponse);

@@ -72,7 +72,8 @@ impl Handler for Fetch {
             Some(_) => ctx.replicas.followers().wait_ms(ctx.now.monotonic, request.max_wait_ms),
             None => request.max_wait_ms,
         };
-        let may_follow = follower.map(|_| ctx.may(Operation::ClusterAction, Resource::Cluster));
+        let may_follow =
+            follower.map(|_| ctx.authorize(Operation::ClusterAction, Resource::Cluster));
         let mut wait = FetchWait {
             targets: session.targets(ctx, (by_id, may_follow)),
             session,
@@ -242,7 +243,7 @@ impl SessionUse {
     fn targets(&self, ctx: &Context<'_>, (by_id, may_follow): (bool, Option<bool>)) -> Vec<Target> {
         let may_read = |topic: &str| match may_follow {
             Some(may) => may,
-            None => ctx.may(Operation::Read, Resource::Topic(topic)),
+            None => ctx.authorize(Operation::Read, Resource::Topic(topic)),
         };
         let resolve = |(key, partition): (&FetchKey, &SessionPartition)| Target {
             found: find(ctx, key, (by_id, partition.topic.as_deref()), may_read),
@@ -558,7 +559,7 @@ impl FetchWait {
             ctx.replicas.count_replicated(Side::Leader, sent, ctx.now.monotonic);
         }
         if self.follower.is_none() && self.rests(ctx, &pass) {
-            ctx.rest(ctx.now.monotonic.plus(REST));
+            ctx.defer_read(ctx.now.monotonic.plus(REST));
         }
         let mut response =
             FetchResponse { session_id: self.session.id(), ..FetchResponse::default() };
@@ -706,7 +707,7 @@ fn partition_data(
             if stale && ctx.version() >= 16 {
                 let key = &target.key;
                 let (leader_id, leader_epoch) =
-                    ctx.leader_of((key.topic_id, &key.topic), key.partition);
+                    ctx.leader_of(key.topic_id, &key.topic, key.partition);
                 data.current_leader =
                     LeaderIdAndEpoch { leader_id, leader_epoch, ..LeaderIdAndEpoch::default() };
             }

@@ -1,9 +1,8 @@
-//! IncrementalAlterConfigs (KIP-339, 412): sets, deletes, and changes lists of configuration values.
-//! The levels of this process's loggers change here, everything else at the controller.
+//! IncrementalAlterConfigs (KIP-339, 412): sets, deletes, appends to or subtracts from configuration values.
+//! Log levels change locally; everything else goes to the controller.
 
 use std::collections::BTreeSet;
 
-use bytestring::ByteString;
 use ottla_config::{Operation as Change, Source, keys};
 use ottla_metadata::ConfigResource;
 use ottla_protocol::ErrorCode;
@@ -11,8 +10,8 @@ use ottla_protocol::messages::incremental_alter_configs_request::AlterConfigsRes
 use ottla_protocol::messages::incremental_alter_configs_response::AlterConfigsResourceResponse;
 use ottla_protocol::messages::{IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse};
 
-use super::config_resource::{self, BROKER_LOGGER, Key, Refused};
-use super::{Handler, Operation, Reply, Rule, forward};
+use super::config_resource::{self, BROKER_LOGGER, ResourceError};
+use super::{Handler, Operation, Reply, Rule};
 use crate::observability::audit::BROKER;
 use crate::observability::loggers;
 use crate::request::context::Context;
@@ -30,52 +29,21 @@ impl Handler for IncrementalAlterConfigs {
         mut request: IncrementalAlterConfigsRequest,
     ) -> Reply<IncrementalAlterConfigsResponse> {
         let validate_only = request.validate_only;
-        let (slots, rest) = config_resource::decide_here(
-            ctx,
-            request.resources,
-            |resource| (resource.resource_type, resource.resource_name.clone()),
-            |resource| match resource.resource_type {
+        config_resource::alter!(ctx, request, IncrementalAlterConfigsResponse, |resource| {
+            match resource.resource_type {
                 BROKER_LOGGER => Some(alter_loggers(ctx, resource, validate_only)),
                 ConfigResource::BROKER => check_sasl(ctx, resource)
                     .and_then(|()| check_keys(ctx, resource))
                     .err()
                     .map(Err),
                 _ => None,
-            },
-        );
-        request.resources = rest;
-        let merge = |forwarded, missing| IncrementalAlterConfigsResponse {
-            responses: config_resource::merge(slots, forwarded, missing, answer),
-            ..IncrementalAlterConfigsResponse::default()
-        };
-        if request.resources.is_empty() {
-            return Reply::Now(merge(Vec::new(), ErrorCode::None));
-        }
-        forward::forward_then(ctx, request, forward::TIMEOUT_MS, |result| match result {
-            Ok(IncrementalAlterConfigsResponse { responses, .. }) => {
-                merge(responses, ErrorCode::UnknownServerError)
             }
-            Err(error) => merge(Vec::new(), error),
         })
     }
 }
 
-fn answer(
-    (resource_type, resource_name): Key,
-    error: ErrorCode,
-    error_message: Option<ByteString>,
-) -> AlterConfigsResourceResponse {
-    AlterConfigsResourceResponse {
-        error_code: error.code(),
-        error_message,
-        resource_type,
-        resource_name,
-        ..AlterConfigsResourceResponse::default()
-    }
-}
-
-/// Deleting a stored SASL setting stays possible.
-fn check_sasl(ctx: &Context<'_>, resource: &AlterConfigsResource) -> Result<(), Refused> {
+/// Rejects writes to static SASL settings. Deleting a stored one is allowed.
+fn check_sasl(ctx: &Context<'_>, resource: &AlterConfigsResource) -> Result<(), ResourceError> {
     let written = resource
         .configs
         .iter()
@@ -83,8 +51,8 @@ fn check_sasl(ctx: &Context<'_>, resource: &AlterConfigsResource) -> Result<(), 
     config_resource::check_static_sasl(ctx, written.map(|change| &*change.name))
 }
 
-/// New keys and certificates are read before the controller hears of them: it does not have their files.
-fn check_keys(ctx: &Context<'_>, resource: &AlterConfigsResource) -> Result<(), Refused> {
+/// Loads new TLS keys and certificates to validate them: the controller does not have the files.
+fn check_keys(ctx: &Context<'_>, resource: &AlterConfigsResource) -> Result<(), ResourceError> {
     let listener = |name: &str| {
         let (listener, key) = name.strip_prefix("listener.name.")?.split_once('.')?;
         key.starts_with("ssl.").then(|| listener.to_owned())
@@ -96,37 +64,37 @@ fn check_keys(ctx: &Context<'_>, resource: &AlterConfigsResource) -> Result<(), 
     }
     let config = ctx.cache.config();
     let layer = |source| config.layer(source).cloned().unwrap_or_default();
-    let mut own = layer(Source::DynamicBroker);
+    let mut overrides = layer(Source::DynamicBroker);
     for change in &resource.configs {
         match (Change::from_wire(change.config_operation), &change.value) {
             (Some(Change::Set), Some(value)) => {
-                own.insert(change.name.to_string(), value.to_string());
+                overrides.insert(change.name.to_string(), value.to_string());
             }
             (Some(Change::Delete), _) => {
-                own.remove(&*change.name);
+                overrides.remove(&*change.name);
             }
             _ => {}
         }
     }
-    let (changed, _) = config.with_dynamic(layer(Source::DynamicDefaultBroker), own);
+    let (changed, _) = config.with_dynamic(layer(Source::DynamicDefaultBroker), overrides);
     let check = |listener: &String| ctx.env.check_keys(&changed, listener);
     let checked = listeners.iter().try_for_each(check);
-    checked.map_err(|why| (ErrorCode::InvalidRequest, Some(why)))
+    checked.map_err(|reason| (ErrorCode::InvalidRequest, Some(reason)))
 }
 
 fn alter_loggers(
     ctx: &Context<'_>,
     resource: &AlterConfigsResource,
     validate_only: bool,
-) -> Result<(), Refused> {
-    let refuse = |error, message: String| Err((error, Some(message)));
+) -> Result<(), ResourceError> {
+    let reject = |error, message: String| Err((error, Some(message)));
     let mut seen = BTreeSet::new();
     let mut changes = Vec::new();
     for config in &resource.configs {
         let name = &*config.name;
         if !seen.insert(name) {
             let message = format!("logger {name:?} appears more than once in the request");
-            return refuse(ErrorCode::InvalidRequest, message);
+            return reject(ErrorCode::InvalidRequest, message);
         }
         let operation = Change::from_wire(config.config_operation);
         let level = match (operation, config.value.as_deref()) {
@@ -134,29 +102,29 @@ fn alter_loggers(
             (Some(Change::Set), Some(level)) => Some(level),
             (Some(Change::Set), None) => {
                 let message = format!("logger {name:?} has no level in the request");
-                return refuse(ErrorCode::InvalidRequest, message);
+                return reject(ErrorCode::InvalidRequest, message);
             }
             _ => {
                 let message = "a log level supports only the SET and DELETE operations".to_owned();
-                return refuse(ErrorCode::InvalidRequest, message);
+                return reject(ErrorCode::InvalidRequest, message);
             }
         };
         let Some(logger) = loggers::find(name) else {
             let message =
                 format!("unknown logger {name:?}; describe the broker loggers to list them");
-            return refuse(ErrorCode::InvalidConfig, message);
+            return reject(ErrorCode::InvalidConfig, message);
         };
         let level = match level.map(|level| (level, loggers::level(level))) {
             Some((level, None)) => {
                 let levels = loggers::LEVELS.join(", ");
                 let message = format!("invalid log level {level:?}; valid levels are {levels}");
-                return refuse(ErrorCode::InvalidConfig, message);
+                return reject(ErrorCode::InvalidConfig, message);
             }
             Some((_, level)) => level,
             None if logger == loggers::ROOT => {
                 let message =
                     "the level of the root logger cannot be deleted; set it instead".to_owned();
-                return refuse(ErrorCode::InvalidRequest, message);
+                return reject(ErrorCode::InvalidRequest, message);
             }
             None => None,
         };

@@ -39,7 +39,7 @@ impl Handler for InitProducerId {
 }
 
 fn idempotent(ctx: &Context<'_>) -> Reply<InitProducerIdResponse> {
-    if !ctx.may_some(Operation::Write, ResourceType::Topic)
+    if !ctx.authorize_by_type(Operation::Write, ResourceType::Topic)
         && let Err(error) = ctx.check(Operation::IdempotentWrite, Resource::Cluster)
     {
         return Reply::Now(failed(error));

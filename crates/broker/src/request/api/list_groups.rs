@@ -26,9 +26,11 @@ impl Handler for ListGroups {
             let (states, types) = (request.states_filter.clone(), request.types_filter.clone());
             ctx.coordinators.groups().submit(ctx, index, Command::ListGroups { states, types })
         });
-        let sees_all = ctx.may_see(Operation::Describe, Resource::Cluster);
+        let sees_all = ctx.authorize_quietly(Operation::Describe, Resource::Cluster);
         group::gather_with(ctx, promises.collect(), move |ctx, responses| {
-            let sees = |id: &str| sees_all || ctx.may_see(Operation::Describe, Resource::Group(id));
+            let sees = |id: &str| {
+                sees_all || ctx.authorize_quietly(Operation::Describe, Resource::Group(id))
+            };
             let mut all = ListGroupsResponse::default();
             for response in responses {
                 let Response::ListGroups(part) = response else { continue };

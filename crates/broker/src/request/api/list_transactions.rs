@@ -34,7 +34,9 @@ impl Handler for ListTransactions {
             ctx.coordinators.transactions().submit(ctx, index, command)
         });
         gather::gather_with(ctx, promises.collect(), |ctx, responses| {
-            let sees = |id: &str| ctx.may_see(Operation::Describe, Resource::TransactionalId(id));
+            let sees = |id: &str| {
+                ctx.authorize_quietly(Operation::Describe, Resource::TransactionalId(id))
+            };
             let mut answer =
                 ListTransactionsResponse { unknown_state_filters: unknown, ..Default::default() };
             for response in responses {

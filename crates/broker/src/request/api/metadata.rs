@@ -100,8 +100,9 @@ fn answer(ctx: &Context<'_>, request: MetadataRequest) -> MetadataResponse {
     let all = wants_all(ctx, &request);
     let operations = request.include_topic_authorized_operations;
     let mut topics: Vec<_> = if all {
-        let sees =
-            |topic: &&TopicImage| ctx.may_see(Operation::Describe, Resource::Topic(&topic.name));
+        let sees = |topic: &&TopicImage| {
+            ctx.authorize_quietly(Operation::Describe, Resource::Topic(&topic.name))
+        };
         ctx.image.topics().filter(sees).map(|topic| known(ctx, topic, operations)).collect()
     } else {
         let mut wanted = request.topics.unwrap_or_default();
@@ -211,8 +212,8 @@ fn named(
 
 /// Whether a topic may be made for the client because it asks for it.
 fn may_create(ctx: &Context<'_>, name: &str) -> bool {
-    ctx.may_see(Operation::Create, Resource::Cluster)
-        || ctx.may(Operation::Create, Resource::Topic(name))
+    ctx.authorize_quietly(Operation::Create, Resource::Cluster)
+        || ctx.authorize(Operation::Create, Resource::Topic(name))
 }
 
 fn failed(name: Option<ByteString>, topic_id: Uuid, error: ErrorCode) -> MetadataResponseTopic {

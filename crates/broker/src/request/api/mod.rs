@@ -1,24 +1,7 @@
-//! The API table: one row per API, one file per row.
+//! The API table: one row and one handler per API.
 //!
-//! The router, the ApiVersions answer, metrics, the request log and `docs/reference/apis.md` derive
-//! from [`TABLE`]. To add an API: write `api/<name>.rs` with a type that implements [`Handler`], and
-//! add its line to the table.
-
-use std::collections::{BTreeMap, BTreeSet};
-use std::ops::RangeInclusive;
-
-use ottla_protocol::codec::{DecodeError, Decoder, Message, Request};
-use ottla_protocol::ids::Monotonic;
-use ottla_protocol::{ApiKey, ErrorCode, frame};
-pub use ottla_security::Operation;
-use ottla_security::Resource;
-
-use self::limits::Rejection;
-use crate::clients::listener::ListenerKind;
-use crate::observability::metrics::{Latencies, Metrics};
-use crate::request::connection::{Part, Response};
-use crate::request::context::Context;
-use crate::security::NOT_AUTHORIZED;
+//! The router, the ApiVersions response, metrics, the request log and `docs/reference/apis.md` derive from
+//! [`TABLE`]. To add an API, implement [`Handler`] in `api/<name>.rs` and add its row to the table.
 
 mod acls;
 mod add_offsets_to_txn;
@@ -121,132 +104,124 @@ mod verify;
 mod vote;
 mod write_txn_markers;
 
-/// One API: its request type, the versions that work, who may call it, and what it does.
+pub use ottla_security::Operation;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+
+use ottla_protocol::codec::{DecodeError, Decoder, Message, Request};
+use ottla_protocol::ids::Monotonic;
+use ottla_protocol::{ApiKey, ErrorCode, frame};
+use ottla_security::Resource;
+
+use self::limits::Rejection;
+use crate::clients::listener::ListenerKind;
+use crate::observability::metrics::{Latencies, Metrics};
+use crate::request::connection::{Part, Response};
+use crate::request::context::Context;
+use crate::security::NOT_AUTHORIZED;
+
+/// The handler of one API, with its supported versions and its authorization rule.
 pub trait Handler: 'static {
-    /// The request; its type names the API key and the response.
+    /// The request type, which determines the API key and the response type.
     type Request: Request;
-    /// The versions that are accepted.
+    /// The supported request versions.
     const VERSIONS: RangeInclusive<i16>;
-    /// Who may call it.
+    /// The authorization rule.
     const RULE: Rule;
 
-    /// Answers a request, or says what it waits for. Must not block. What [`Rule::Cluster`] asks for was
-    /// checked before; of every other rule the handler asks [`Context::may`] itself.
+    /// Handles a request, or parks it. Must not block. [`Rule::Cluster`] and [`Rule::ClusterEither`] are
+    /// checked before this call; the handler must enforce every other rule itself.
     fn handle(ctx: &Context<'_>, request: Self::Request) -> Reply<ResponseOf<Self>>;
 
-    /// The number of items in the response, where that can far exceed the items of the request. A costly request
-    /// leaves the network threads and waits for memory.
+    /// Estimates the items in the response, for APIs where they can far exceed those of the request. An
+    /// expensive request waits for admission and runs off the network threads.
     fn cost(_ctx: &Context<'_>, _request: &Self::Request) -> usize {
         0
     }
 
-    /// The answer to who may not call it, where the rule is about the cluster. Unless the response has a
-    /// place for one error, each API has its own.
+    /// Builds the response to a request that the cluster rule denies; `None` closes the connection. APIs
+    /// without a top-level error code override it.
     fn refused(
         _ctx: &Context<'_>,
         _request: &Self::Request,
         error: ErrorCode,
     ) -> Option<ResponseOf<Self>> {
-        failed::<Self>(error)
+        let mut response = ResponseOf::<Self>::default();
+        response.fail(error.code(), Some(NOT_AUTHORIZED)).then_some(response)
     }
-}
-
-/// Keeps the first item with each key. A repeated item must not multiply the state that a response describes.
-fn dedup_by_key<T, K: Ord>(items: &mut Vec<T>, mut key: impl FnMut(&T) -> K) {
-    let mut seen = BTreeSet::new();
-    items.retain(|item| seen.insert(key(item)));
-}
-
-/// Merges each item into the first one with the same key, keeping the order.
-fn merge_by_key<T, K: Ord>(items: &mut Vec<T>, key: impl Fn(&T) -> K, merge: impl Fn(&mut T, T)) {
-    let mut positions = BTreeMap::new();
-    for item in std::mem::take(items) {
-        let position = *positions.entry(key(&item)).or_insert(items.len());
-        match items.get_mut(position) {
-            Some(first) => merge(first, item),
-            None => items.push(item),
-        }
-    }
-}
-
-/// A response that says nothing but an error, if it has a place for one.
-pub(super) fn failed<H: Handler + ?Sized>(error: ErrorCode) -> Option<ResponseOf<H>> {
-    let mut response = ResponseOf::<H>::default();
-    response.fail(error.code(), Some(NOT_AUTHORIZED)).then_some(response)
 }
 
 /// The response type of a handler.
 pub type ResponseOf<H> = <<H as Handler>::Request as Request>::Response;
 
-/// What a handler says.
+/// The result of a handler.
 pub enum Reply<R> {
-    /// The answer.
+    /// Send this response.
     Now(R),
-    /// Nothing is ever answered (Produce with acks=0).
+    /// Send no response (Produce with acks=0).
     Silent,
-    /// The connection is closed without an answer, for the reason given.
+    /// Close the connection without a response, for this reason.
     Close(String),
-    /// Not yet.
+    /// Park the request.
     Wait(Box<dyn Wait<R>>),
 }
 
 impl<R> Reply<R> {
-    /// Waits.
+    /// Parks the request until `wait` completes.
     pub fn wait(wait: impl Wait<R> + 'static) -> Self {
         Self::Wait(Box::new(wait))
     }
 }
 
-/// A request that waits for something.
+/// A parked request, like a delayed operation in Kafka's purgatory.
 pub trait Wait<R>: Send {
-    /// Registers `ctx.waiter` with everything that may satisfy the request, then looks whether it
-    /// is satisfied, and gives the answer if so. Polled once when it is parked, after each wake and
-    /// at the deadline, when `expired` is true and an answer must be given.
+    /// Registers `ctx.waiter` with everything that may complete the request, then returns the response if it
+    /// is complete. Called on parking, after each wake, and at the deadline, when `expired` is true and a
+    /// response is required.
     fn poll(&mut self, ctx: &Context<'_>, expired: bool) -> Option<R>;
 
-    /// When to give up, or, if the request waits in steps, when to look again. Asked anew after each
-    /// poll.
+    /// Returns the request's timeout, or the time of its next step. Read again after each poll.
     fn deadline(&self) -> Monotonic;
 
-    /// Whether no request may start behind this one for now, not even a pipelined one: its effect
-    /// is not there yet.
+    /// Whether the request has yet to take effect, so that not even a pipelined request may start behind it.
     fn holds_others(&self) -> bool {
         false
     }
 
-    /// How the answer goes out, once [`Wait::poll`] gave it.
+    /// Converts the response from [`Wait::poll`] into a reply. By default it is sent.
     fn reply(&self, response: R) -> Reply<R> {
         Reply::Now(response)
     }
 }
 
-/// Who may call an API. Every row has one; without an authorizer everybody may do everything.
+/// The authorization rule of an API. Without an authorizer, everything is allowed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Rule {
-    /// Everybody: it tells nothing about the cluster's content.
+    /// No ACL is required to call the API.
     Open,
-    /// The operation on the cluster.
+    /// Requires the operation on the cluster.
     Cluster(Operation),
-    /// One of two operations on the cluster.
+    /// Requires either operation on the cluster.
     ClusterEither(Operation, Operation),
-    /// The operation on each topic named in the request.
+    /// Requires the operation on each topic in the request.
     EachTopic(Operation),
-    /// The operation on the group of the request, and Read or Describe on its topics.
+    /// Requires the operation on the request's group, and Read or Describe on its topics.
     Group(Operation),
-    /// The operation on the transactional id of the request. Topics and groups in it have their own.
+    /// Requires the operation on the transactional id. Topics and groups are authorized separately.
     TransactionalId(Operation),
-    /// Write on the transactional id of the request, or, without one, IdempotentWrite on the cluster.
+    /// Requires Write on the transactional id or, without one, IdempotentWrite on the cluster.
     Producer,
-    /// The operation on each resource of any type named in the request.
+    /// Requires the operation on each resource in the request, whatever its type.
     EachResource(Operation),
-    /// What the principal may not describe is left out of the answer.
+    /// The response omits the resources that the principal may not describe.
     FilterEach(Operation),
 }
 
-/// Which client quota an API is under, besides that on time in handlers (KIP-13, 124, 599).
+/// The client quota that applies to an API in addition to `request_percentage` (KIP-13, 124, 599).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Throttle {
-    /// None besides.
+    /// Only `request_percentage`.
     Request,
     /// `producer_byte_rate`, by the size of the request.
     Produce,
@@ -254,36 +229,35 @@ pub enum Throttle {
     Fetch,
     /// `controller_mutation_rate`, by the partitions created and deleted.
     Mutation {
-        /// From this version on what exceeds the quota is refused; before it is let pass, and the
-        /// connection pauses.
+        /// The first version that is rejected when over the quota. Older versions succeed and are throttled.
         strict_from: i16,
     },
-    /// None at all: nodes of the cluster ask.
+    /// No quota, not even `request_percentage`: the API is for requests between nodes.
     Exempt,
 }
 
-/// A row of the table. Everything that differs between APIs and is not their handler is here.
+/// One API's entry in [`TABLE`]: its handler, and how its requests are routed and limited.
 pub struct Row {
     /// The API key.
     pub key: ApiKey,
-    /// The versions that are accepted.
+    /// The supported request versions.
     pub versions: RangeInclusive<i16>,
-    /// The lowest version that ApiVersions shows, where it is lower than what is accepted.
+    /// The lowest version that ApiVersions advertises. It may be below the lowest accepted one.
     pub advertised_min: i16,
-    /// Who may call it.
+    /// The authorization rule.
     pub rule: Rule,
-    /// Whether it may start behind parked requests that are pipelined too.
+    /// Whether a request may start behind parked requests that are also pipelined.
     pub pipelined: bool,
-    /// The client quotas it is under.
+    /// The client quotas that apply.
     pub throttle: Throttle,
-    /// Whether a broker may hand a client's request on to the controller (in an Envelope).
+    /// Whether a broker forwards the request to the controller in an Envelope.
     pub forwarded: bool,
-    /// Most array elements in one request.
-    pub(crate) items_max: usize,
-    /// The answer that says nothing but an error, if the API has one.
-    pub(crate) refuse: fn(&Context<'_>, ErrorCode) -> Option<Response>,
+    /// The maximum number of array elements in one request.
+    pub(super) items_max: usize,
+    /// Encodes a response with only an error code; `None` if the API has no top-level one.
+    pub(super) error_response: fn(&Context<'_>, ErrorCode) -> Option<Response>,
     /// Decodes, handles and encodes one request.
-    pub(crate) run: Run,
+    pub(super) run: Run,
 }
 
 type Run = fn(&Context<'_>, Decoder) -> Result<ErasedReply, DecodeError>;
@@ -295,7 +269,7 @@ impl std::fmt::Debug for Row {
 }
 
 impl Row {
-    /// Kafka's name of the API.
+    /// Returns Kafka's name for the API.
     #[must_use]
     pub fn name(&self) -> &'static str {
         self.key.name()
@@ -317,7 +291,7 @@ impl Row {
             throttle: Throttle::Request,
             forwarded: false,
             items_max: limits::ITEMS_MAX,
-            refuse: refuse::<R::Response>,
+            error_response: encode_error::<R::Response>,
             run,
         }
     }
@@ -332,28 +306,28 @@ impl Row {
         self
     }
 
-    /// What it creates or deletes counts as partitions; versions from this on are refused.
+    /// Applies the controller mutation quota, which rejects requests from version `strict_from` on.
     const fn mutates(self, strict_from: i16) -> Self {
         self.throttled(Throttle::Mutation { strict_from })
     }
 
-    /// Whether listeners of this kind serve it.
+    /// Whether listeners of this kind serve the API.
     #[must_use]
     pub fn is_served_on(&self, kind: ListenerKind) -> bool {
-        // Other brokers of this program know without being told.
-        self.is_told_on(kind) || (kind, self.key) == (ListenerKind::Broker, ApiKey::Envelope)
+        // Broker listeners accept Envelope from other Ottla brokers without advertising it.
+        self.is_advertised_on(kind) || (kind, self.key) == (ListenerKind::Broker, ApiKey::Envelope)
     }
 
-    /// Whether ApiVersions names it there: the schema of the request says so.
-    pub(crate) fn is_told_on(&self, kind: ListenerKind) -> bool {
+    /// Whether ApiVersions lists the API on such listeners, as the request's schema specifies.
+    pub(super) fn is_advertised_on(&self, kind: ListenerKind) -> bool {
         match kind {
             ListenerKind::Broker => self.key.on_broker(),
             ListenerKind::Controller => self.key.on_controller(),
         }
     }
 
-    /// Nodes of the cluster ask.
-    const fn of_cluster(self) -> Self {
+    /// Marks an API that nodes send to each other, which exempts it from quotas.
+    const fn inter_node(self) -> Self {
         self.throttled(Throttle::Exempt)
     }
 
@@ -373,13 +347,13 @@ impl Row {
     }
 }
 
-/// Every API that works, by key.
+/// Every supported API, sorted by key.
 pub static TABLE: &[Row] = &[
-    // Shown from version 0 although 3 is the lowest: librdkafka before 2.10 gives up otherwise.
+    // Advertised from version 0 although 3 is the lowest: librdkafka before 2.10 fails otherwise.
     Row::of::<produce::Produce>().pipelined().advertised_from(0).throttled(Throttle::Produce),
     Row::of::<fetch::Fetch>().throttled(Throttle::Fetch),
     Row::of::<list_offsets::ListOffsets>(),
-    // Topics that are created because they are asked for count too.
+    // Auto-created topics count against the mutation quota.
     Row::of::<metadata::Metadata>().mutates(0),
     Row::of::<offset_commit::OffsetCommit>(),
     Row::of::<offset_fetch::OffsetFetch>(),
@@ -400,7 +374,7 @@ pub static TABLE: &[Row] = &[
     Row::of::<add_partitions_to_txn::AddPartitionsToTxn>(),
     Row::of::<add_offsets_to_txn::AddOffsetsToTxn>(),
     Row::of::<end_txn::EndTxn>(),
-    Row::of::<write_txn_markers::WriteTxnMarkers>().of_cluster(),
+    Row::of::<write_txn_markers::WriteTxnMarkers>().inter_node(),
     Row::of::<txn_offset_commit::TxnOffsetCommit>(),
     Row::of::<describe_acls::DescribeAcls>(),
     Row::of::<create_acls::CreateAcls>().forwarded().items_max(50_000),
@@ -427,28 +401,28 @@ pub static TABLE: &[Row] = &[
     Row::of::<alter_client_quotas::AlterClientQuotas>().forwarded(),
     Row::of::<describe_user_scram_credentials::DescribeUserScramCredentials>(),
     Row::of::<alter_user_scram_credentials::AlterUserScramCredentials>().forwarded(),
-    Row::of::<vote::Vote>().of_cluster(),
-    Row::of::<begin_quorum_epoch::BeginQuorumEpoch>().of_cluster(),
-    Row::of::<end_quorum_epoch::EndQuorumEpoch>().of_cluster(),
+    Row::of::<vote::Vote>().inter_node(),
+    Row::of::<begin_quorum_epoch::BeginQuorumEpoch>().inter_node(),
+    Row::of::<end_quorum_epoch::EndQuorumEpoch>().inter_node(),
     Row::of::<describe_quorum::DescribeQuorum>().forwarded(),
-    Row::of::<alter_partition::AlterPartition>().of_cluster(),
+    Row::of::<alter_partition::AlterPartition>().inter_node(),
     Row::of::<update_features::UpdateFeatures>().forwarded().items_max(100),
-    Row::of::<envelope::Envelope>().of_cluster(),
-    Row::of::<fetch_snapshot::FetchSnapshot>().of_cluster(),
+    Row::of::<envelope::Envelope>().inter_node(),
+    Row::of::<fetch_snapshot::FetchSnapshot>().inter_node(),
     Row::of::<describe_cluster::DescribeCluster>(),
     Row::of::<describe_producers::DescribeProducers>(),
-    Row::of::<broker_registration::BrokerRegistration>().of_cluster(),
-    Row::of::<broker_heartbeat::BrokerHeartbeat>().of_cluster(),
+    Row::of::<broker_registration::BrokerRegistration>().inter_node(),
+    Row::of::<broker_heartbeat::BrokerHeartbeat>().inter_node(),
     Row::of::<unregister_broker::UnregisterBroker>().forwarded(),
     Row::of::<describe_transactions::DescribeTransactions>(),
     Row::of::<list_transactions::ListTransactions>().items_max(10_000),
-    Row::of::<allocate_producer_ids::AllocateProducerIds>().of_cluster().forwarded(),
+    Row::of::<allocate_producer_ids::AllocateProducerIds>().inter_node().forwarded(),
     Row::of::<consumer_group_heartbeat::ConsumerGroupHeartbeat>(),
     Row::of::<consumer_group_describe::ConsumerGroupDescribe>(),
-    Row::of::<controller_registration::ControllerRegistration>().of_cluster(),
+    Row::of::<controller_registration::ControllerRegistration>().inter_node(),
     Row::of::<get_telemetry_subscriptions::GetTelemetrySubscriptions>(),
     Row::of::<push_telemetry::PushTelemetry>(),
-    Row::of::<assign_replicas_to_dirs::AssignReplicasToDirs>().of_cluster(),
+    Row::of::<assign_replicas_to_dirs::AssignReplicasToDirs>().inter_node(),
     Row::of::<list_config_resources::ListConfigResources>().items_max(100),
     Row::of::<describe_topic_partitions::DescribeTopicPartitions>(),
     Row::of::<share_group_heartbeat::ShareGroupHeartbeat>(),
@@ -457,12 +431,12 @@ pub static TABLE: &[Row] = &[
     Row::of::<share_acknowledge::ShareAcknowledge>(),
     Row::of::<add_raft_voter::AddRaftVoter>().forwarded(),
     Row::of::<remove_raft_voter::RemoveRaftVoter>().forwarded(),
-    Row::of::<update_raft_voter::UpdateRaftVoter>().of_cluster(),
-    Row::of::<share_states::InitializeShareGroupState>().of_cluster(),
-    Row::of::<share_states::ReadShareGroupState>().of_cluster(),
-    Row::of::<share_states::WriteShareGroupState>().of_cluster(),
-    Row::of::<share_states::DeleteShareGroupState>().of_cluster(),
-    Row::of::<share_states::ReadShareGroupStateSummary>().of_cluster(),
+    Row::of::<update_raft_voter::UpdateRaftVoter>().inter_node(),
+    Row::of::<share_states::InitializeShareGroupState>().inter_node(),
+    Row::of::<share_states::ReadShareGroupState>().inter_node(),
+    Row::of::<share_states::WriteShareGroupState>().inter_node(),
+    Row::of::<share_states::DeleteShareGroupState>().inter_node(),
+    Row::of::<share_states::ReadShareGroupStateSummary>().inter_node(),
     Row::of::<streams_group_heartbeat::StreamsGroupHeartbeat>(),
     Row::of::<streams_group_describe::StreamsGroupDescribe>(),
     Row::of::<share_group_offsets::DescribeShareGroupOffsets>(),
@@ -473,25 +447,26 @@ pub static TABLE: &[Row] = &[
 ];
 
 /// Whether a client's request is small enough to be forwarded to the controller.
-pub(crate) fn fits(frame: &[u8]) -> bool {
+pub(super) fn is_forwardable(frame: &[u8]) -> bool {
     frame.len() <= limits::BYTES_MAX
 }
 
-/// The row of an API key, if the API is served.
+/// Returns the row of an API key, if the API is supported.
 #[must_use]
 pub fn row(key: i16) -> Option<&'static Row> {
     TABLE.iter().find(|row| row.key.key() == key)
 }
 
-pub(crate) enum ErasedReply {
+/// A [`Reply`] whose response is already encoded.
+pub(super) enum ErasedReply {
     Ready(Response),
     Silent,
     Close(String),
     Wait(Box<dyn ErasedWait>),
 }
 
-pub(crate) trait ErasedWait: Send {
-    /// The answer, which has no parts if nothing is to be sent.
+pub(super) trait ErasedWait: Send {
+    /// Like [`Wait::poll`]. A response without parts sends nothing; an error closes the connection.
     fn poll(&mut self, ctx: &Context<'_>, expired: bool) -> Result<Option<Response>, String>;
     fn deadline(&self) -> Monotonic;
     fn holds_others(&self) -> bool;
@@ -527,7 +502,7 @@ impl<R: Message> ErasedWait for Erased<R> {
 /// Decodes a request within its limits, and handles it now or once it is admitted.
 fn run<R: Request + 'static>(
     ctx: &Context<'_>,
-    body: Decoder,
+    mut body: Decoder,
     cost: fn(&Context<'_>, &R) -> usize,
     handle: fn(&Context<'_>, R) -> ErasedReply,
 ) -> Result<ErasedReply, DecodeError> {
@@ -535,15 +510,14 @@ fn run<R: Request + 'static>(
         Ok(decoded) => decoded,
         Err(Rejection::Malformed(error)) => return Err(error),
         Err(Rejection::TooLarge(reason)) => {
-            ctx.health.request_too_large(ctx, &reason);
+            ctx.health.on_request_too_large(ctx, &reason);
             return Ok(ErasedReply::Close(reason));
         }
     };
     if !limits::is_expensive(ctx, items.max(cost(ctx, &request))) {
         return Ok(handle(ctx, request));
     }
-    // Only the frame waits in the queue: it is charged to the request budget, and many times smaller.
-    let mut body = body;
+    // Queue only the frame: it is charged to the request budget and is far smaller than the decoded request.
     Ok(ctx.admission.defer(move |ctx| match R::decode(&mut body, ctx.version()) {
         Ok(request) => handle(ctx, request),
         Err(error) => ErasedReply::Close(error.to_string()),
@@ -553,7 +527,7 @@ fn run<R: Request + 'static>(
 fn handle<H: Handler>(ctx: &Context<'_>, request: H::Request) -> ErasedReply {
     let checked = match H::RULE {
         Rule::Cluster(operation) => ctx.check(operation, Resource::Cluster),
-        Rule::ClusterEither(_, other) if ctx.may_see(other, Resource::Cluster) => Ok(()),
+        Rule::ClusterEither(_, other) if ctx.authorize_quietly(other, Resource::Cluster) => Ok(()),
         Rule::ClusterEither(operation, _) => ctx.check(operation, Resource::Cluster),
         _ => Ok(()),
     };
@@ -573,19 +547,19 @@ fn handle<H: Handler>(ctx: &Context<'_>, request: H::Request) -> ErasedReply {
     }
 }
 
-fn refuse<R: Message>(ctx: &Context<'_>, error: ErrorCode) -> Option<Response> {
+fn encode_error<R: Message>(ctx: &Context<'_>, error: ErrorCode) -> Option<Response> {
     let mut response = R::default();
     response.fail(error.code(), Some(NOT_AUTHORIZED)).then(|| encode(ctx, &response).ok())?
 }
 
-/// The answer to a version that is not supported. Only ApiVersions gives one.
-pub(crate) fn unsupported_version(ctx: &Context<'_>) -> ErasedReply {
+/// Responds to an ApiVersions request with an unsupported version. No other API responds to one.
+pub(super) fn unsupported_version(ctx: &Context<'_>) -> ErasedReply {
     let response = api_versions::unsupported(ctx.request.row);
     encode(ctx, &response).map_or_else(ErasedReply::Close, ErasedReply::Ready)
 }
 
-/// Encodes a response into its frame, with the attached log slices in their places.
-pub(crate) fn encode<R: Message>(ctx: &Context<'_>, response: &R) -> Result<Response, String> {
+/// Encodes a response frame, splicing in the attached log slices.
+pub(super) fn encode<R: Message>(ctx: &Context<'_>, response: &R) -> Result<Response, String> {
     let request = ctx.request;
     let encoded =
         frame::encode_response(request.row.key, request.version, request.correlation_id, response)
@@ -600,10 +574,10 @@ pub(crate) fn encode<R: Message>(ctx: &Context<'_>, response: &R) -> Result<Resp
     let mut slices: Vec<Option<_>> = ctx.take_slices().into_iter().map(Some).collect();
     let mut parts = Vec::with_capacity(encoded.splices.len() * 2 + 1);
     let mut bytes = encoded.bytes;
-    let mut done = 0;
+    let mut consumed = 0;
     for splice in encoded.splices {
-        let head = bytes.split_to(splice.position - done);
-        done = splice.position;
+        let head = bytes.split_to(splice.position - consumed);
+        consumed = splice.position;
         if !head.is_empty() {
             parts.push(Part::Bytes(head));
         }
@@ -616,6 +590,24 @@ pub(crate) fn encode<R: Message>(ctx: &Context<'_>, response: &R) -> Result<Resp
         parts.push(Part::Bytes(bytes));
     }
     Ok(Response { parts })
+}
+
+/// Keeps the first item with each key, so that repeating an item cannot multiply the response's size.
+fn dedup_by_key<T, K: Ord>(items: &mut Vec<T>, mut key: impl FnMut(&T) -> K) {
+    let mut seen = BTreeSet::new();
+    items.retain(|item| seen.insert(key(item)));
+}
+
+/// Merges each item into the first one with the same key, keeping the order.
+fn merge_by_key<T, K: Ord>(items: &mut Vec<T>, key: impl Fn(&T) -> K, merge: impl Fn(&mut T, T)) {
+    let mut positions = BTreeMap::new();
+    for item in std::mem::take(items) {
+        let position = *positions.entry(key(&item)).or_insert(items.len());
+        match items.get_mut(position) {
+            Some(first) => merge(first, item),
+            None => items.push(item),
+        }
+    }
 }
 
 impl Metrics {

@@ -41,7 +41,7 @@ impl Handler for OffsetFetch {
     fn handle(ctx: &Context<'_>, request: OffsetFetchRequest) -> Reply<OffsetFetchResponse> {
         if request.groups.len() > GROUPS_MAX {
             let reason = format!("it has more than {GROUPS_MAX} groups");
-            ctx.health.request_too_large(ctx, &reason);
+            ctx.health.on_request_too_large(ctx, &reason);
             return Reply::Close(reason);
         }
         let version = ctx.version();
@@ -67,7 +67,9 @@ impl Handler for OffsetFetch {
             let groups = responses.into_iter().zip(unknown).filter_map(|(response, unknown)| {
                 let Response::OffsetFetch(mut group) = response else { return None };
                 // Whoever asks for all topics is told of those that it may see; others were looked at before.
-                let sees = |topic: &str| ctx.may_see(Operation::Describe, Resource::Topic(topic));
+                let sees = |topic: &str| {
+                    ctx.authorize_quietly(Operation::Describe, Resource::Topic(topic))
+                };
                 group.topics.retain(|topic| sees(&topic.name));
                 if group.error_code == 0 {
                     group.topics.extend(unknown);

@@ -36,7 +36,7 @@ impl Handler for OffsetForLeaderEpoch {
 fn answer(ctx: &Context<'_>, topic: &str, wanted: &OffsetForLeaderPartition) -> EpochEndOffset {
     let believed =
         (wanted.current_leader_epoch >= 0).then_some(LeaderEpoch(wanted.current_leader_epoch));
-    let may = ctx.may_see(Operation::ClusterAction, Resource::Cluster);
+    let may = ctx.authorize_quietly(Operation::ClusterAction, Resource::Cluster);
     let checked = if may { Ok(()) } else { ctx.check(Operation::Describe, Resource::Topic(topic)) };
     let found = checked.and_then(|()| ctx.partition(topic, wanted.partition));
     let found = found.and_then(|partition| {

@@ -22,10 +22,10 @@ pub(super) fn of(ctx: &Context<'_>, resource: Resource<'_>) -> i32 {
         Resource::Topic(_) => TOPIC,
         Resource::Group(_) => GROUP,
         // Whoever may not describe the cluster is told of nothing, as by Kafka.
-        _ if !ctx.may_see(Describe, resource) => &[],
+        _ if !ctx.authorize_quietly(Describe, resource) => &[],
         _ => CLUSTER,
     };
-    bits(all, |operation| ctx.may_see(operation, resource))
+    bits(all, |operation| ctx.authorize_quietly(operation, resource))
 }
 
 /// Bit `n` stands for the operation with the number `n`.

@@ -364,11 +364,7 @@ impl Parts {
         if answer.error_code != 0 {
             self.failed = true;
             ctx.metrics.failed_produce.add(1);
-            ctx.record_partition_error(
-                &topic.name,
-                topic.topic_id,
-                (data.index, answer.error_code),
-            );
+            ctx.record_partition_error(&topic.name, topic.topic_id, data.index, answer.error_code);
         }
         answer
     }
@@ -459,7 +455,7 @@ fn with_leaders(ctx: &Context<'_>, mut response: ProduceResponse) -> ProduceResp
         for answer in &mut topic.partition_responses {
             if answer.error_code == ErrorCode::NotLeaderOrFollower.code() {
                 let (leader_id, leader_epoch) =
-                    ctx.leader_of((topic.topic_id, &topic.name), answer.index);
+                    ctx.leader_of(topic.topic_id, &topic.name, answer.index);
                 answer.current_leader =
                     LeaderIdAndEpoch { leader_id, leader_epoch, ..LeaderIdAndEpoch::default() };
                 leaders.insert(leader_id);

@@ -259,7 +259,7 @@ impl Fetching {
             }
             let moved = [ErrorCode::NotLeaderOrFollower, ErrorCode::FencedLeaderEpoch];
             if error.is_some_and(|error| moved.contains(&error)) {
-                let (leader_id, leader_epoch) = ctx.leader_of((place.0, ""), place.1);
+                let (leader_id, leader_epoch) = ctx.leader_of(place.0, "", place.1);
                 data.current_leader =
                     LeaderIdAndEpoch { leader_id, leader_epoch, ..Default::default() };
                 name_node(ctx, &mut response.node_endpoints, leader_id);

@@ -123,7 +123,7 @@ fn rows_of(
     topics: Option<Vec<DescribeShareGroupOffsetsRequestTopic>>,
     known: Result<ShareGroupState, ErrorCode>,
 ) -> Result<Vec<Row>, ErrorCode> {
-    let may_see = |topic: &str| ctx.may_see(Operation::Describe, Resource::Topic(topic));
+    let may_see = |topic: &str| ctx.authorize_quietly(Operation::Describe, Resource::Topic(topic));
     let known = match known {
         Ok(known) => known.partitions,
         // It may have been deleted, or be about to begin.

@@ -63,7 +63,7 @@ impl Handler for StreamsGroupDescribe {
 fn shown(ctx: &Context<'_>, group: DescribedGroup) -> DescribedGroup {
     let subtopologies = group.topology.iter().flat_map(|topology| &topology.subtopologies);
     let mut topics = subtopologies.flatten().flat_map(|sub| &sub.source_topics);
-    if topics.all(|name| ctx.may_see(Operation::Describe, Resource::Topic(name))) {
+    if topics.all(|name| ctx.authorize_quietly(Operation::Describe, Resource::Topic(name))) {
         return group;
     }
     DescribedGroup {

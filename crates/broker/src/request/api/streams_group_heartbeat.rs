@@ -79,9 +79,9 @@ fn create(
     if missing.is_empty() {
         return;
     }
-    let may_all = ctx.may_see(Operation::Create, Resource::Cluster);
+    let may_all = ctx.authorize_quietly(Operation::Create, Resource::Cluster);
     let may = |topic: &CreatableTopic| {
-        may_all || ctx.may_see(Operation::Create, Resource::Topic(&topic.name))
+        may_all || ctx.authorize_quietly(Operation::Create, Resource::Topic(&topic.name))
     };
     if missing.iter().all(may) {
         return ctx.create_for_streams(missing);
