@@ -89,7 +89,8 @@ impl Handler for Fetch {
             Some(_) => ctx.replicas.followers().wait_ms(ctx.now.monotonic, request.max_wait_ms),
             None => request.max_wait_ms,
         };
-        let may_follow = follower.map(|_| ctx.may(Operation::ClusterAction, Resource::Cluster));
+        let may_follow =
+            follower.map(|_| ctx.authorize(Operation::ClusterAction, Resource::Cluster));
         let mut wait = FetchWait {
             targets: session.targets(ctx, by_id, may_follow),
             session,
@@ -249,7 +250,7 @@ impl SessionUse {
     fn targets(&self, ctx: &Context<'_>, by_id: bool, may_follow: Option<bool>) -> Vec<Target> {
         let may_read = |topic: &str| match may_follow {
             Some(may) => may,
-            None => ctx.may(Operation::Read, Resource::Topic(topic)),
+            None => ctx.authorize(Operation::Read, Resource::Topic(topic)),
         };
         let resolve = |(key, partition): (&FetchKey, &SessionPartition)| Target {
             found: find(ctx, key, by_id, partition.topic.as_deref(), may_read),
@@ -560,7 +561,7 @@ impl FetchWait {
             ctx.replicas.count_replicated(Side::Leader, sent, ctx.now.monotonic);
         }
         if self.follower.is_none() && self.is_tailing(ctx, &pass) {
-            ctx.rest(ctx.now.monotonic.plus(READ_DEFERRAL));
+            ctx.defer_read(ctx.now.monotonic.plus(READ_DEFERRAL));
         }
         let mut response =
             FetchResponse { session_id: self.session.id(), ..FetchResponse::default() };
@@ -710,7 +711,7 @@ fn partition_data(
                 matches!(error, ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch);
             if stale && ctx.version() >= 16 {
                 let FetchKey { topic_id, topic, partition } = &target.key;
-                let (leader_id, leader_epoch) = ctx.leader_of((*topic_id, topic), *partition);
+                let (leader_id, leader_epoch) = ctx.leader_of(*topic_id, topic, *partition);
                 data.current_leader =
                     LeaderIdAndEpoch { leader_id, leader_epoch, ..LeaderIdAndEpoch::default() };
             }

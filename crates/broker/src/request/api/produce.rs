@@ -377,7 +377,8 @@ impl Results {
             ctx.record_partition_error(
                 &topic.name,
                 topic.topic_id,
-                (data.index, response.error_code),
+                data.index,
+                response.error_code,
             );
         }
         response
@@ -466,7 +467,7 @@ fn with_leaders(ctx: &Context<'_>, mut response: ProduceResponse) -> ProduceResp
         for partition in &mut topic.partition_responses {
             if partition.error_code == ErrorCode::NotLeaderOrFollower.code() {
                 let (leader_id, leader_epoch) =
-                    ctx.leader_of((topic.topic_id, &topic.name), partition.index);
+                    ctx.leader_of(topic.topic_id, &topic.name, partition.index);
                 partition.current_leader =
                     LeaderIdAndEpoch { leader_id, leader_epoch, ..LeaderIdAndEpoch::default() };
                 leaders.insert(leader_id);

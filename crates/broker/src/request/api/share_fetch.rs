@@ -264,7 +264,7 @@ impl ShareFetchWait {
             }
             let moved = [ErrorCode::NotLeaderOrFollower, ErrorCode::FencedLeaderEpoch];
             if error.is_some_and(|error| moved.contains(&error)) {
-                let (leader_id, leader_epoch) = ctx.leader_of((id.0, ""), id.1);
+                let (leader_id, leader_epoch) = ctx.leader_of(id.0, "", id.1);
                 data.current_leader =
                     LeaderIdAndEpoch { leader_id, leader_epoch, ..Default::default() };
                 add_endpoint(ctx, &mut response.node_endpoints, leader_id);
