@@ -75,27 +75,24 @@ impl MetadataQuorum {
         }
     }
 
-    /// A process that starts with a directory and at the address of an earlier one replaces it at once:
-    /// no two can listen there.
+    /// Ends a broker's session when a new incarnation registers with one of its log directories and
+    /// listeners. Two processes cannot listen on one address, so the old one is dead.
     pub(crate) fn end_replaced_session(&self, request: &BrokerRegistrationRequest) {
         let id = BrokerId(request.broker_id);
         let image = self.cache.image();
         let known = image.broker(id).filter(|known| known.incarnation != request.incarnation_id);
         let Some(known) = known.filter(|_| !self.liveness.is_connected(id)) else { return };
-        let is_there = known.listeners.iter().any(|old| {
-            let is_it = |new: &ottla_protocol::messages::broker_registration_request::Listener| {
-                (&*new.name, &*new.host, new.port) == (&*old.name, &*old.host, old.port)
-            };
-            request.listeners.iter().any(is_it)
+        let shares_listener = known.listeners.iter().any(|old| {
+            let old = (&*old.name, &*old.host, old.port);
+            request.listeners.iter().any(|new| (&*new.name, &*new.host, new.port) == old)
         });
-        let has_disks = request.log_dirs.iter().any(|dir| known.log_dirs.contains(dir));
-        if is_there && has_disks {
+        let shares_log_dir = request.log_dirs.iter().any(|dir| known.log_dirs.contains(dir));
+        if shares_listener && shares_log_dir {
             self.end_session(id, known.epoch);
         }
     }
 }
 
-/// The runtime's randomness, for the controller.
 struct RuntimeRandom<'a>(&'a dyn Runtime);
 
 impl Random for RuntimeRandom<'_> {

@@ -14,7 +14,7 @@ pub(super) struct Decision {
     records: Vec<MetadataRecord>,
 }
 
-/// Each subject has its own limit, so that thousands of ISR changes cannot hide a fencing.
+/// One log rate limit per subject, so that thousands of ISR changes cannot hide a fencing.
 #[derive(Default)]
 pub(super) struct DecisionLog {
     brokers: LogLimit,
@@ -25,7 +25,7 @@ pub(super) struct DecisionLog {
 }
 
 impl Decision {
-    /// Call before the controller handles the command. `None` if there will be nothing to log.
+    /// Captures a command's reason before the controller handles it. `None` if it is not logged.
     pub(super) fn of(
         command: &Command,
         controller: &Controller,

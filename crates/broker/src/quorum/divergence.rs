@@ -1,7 +1,8 @@
 //! Protects the local metadata log from a leader that lacks committed records.
 //!
-//! Such a leader lost its disk or was restored from a backup. A node knows its high watermark only in memory, so after
-//! a restart it would truncate what may be the last copy of the metadata. A marker file prevents that restart.
+//! Such a leader lost its disk or was restored from a backup. The high watermark is not persisted, so a
+//! restarted node would truncate what may be the last copy of the metadata. A marker file prevents that
+//! restart.
 
 use std::path::Path;
 

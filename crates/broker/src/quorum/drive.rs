@@ -1,6 +1,6 @@
-//! Carries out what the quorum decides: one function for every input, on the lane of the quorum.
+//! Steps the Raft state machine and executes its actions, mostly on the quorum's job queue.
 //!
-//! What a step leaves to others is collected in [`Todo`] and done without the lock.
+//! A step collects its side effects in a [`Todo`], which runs after the state lock is released.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -17,18 +17,19 @@ use ottla_storage::{StorageError, is_temporary};
 
 use super::retention::Retention;
 use super::status::StateGuard;
-use super::{CommandResult, MetadataQuorum, QuorumError, SessionClock, State, files, open};
-use crate::quorum::QuorumJob;
+use super::{
+    CommandResult, MetadataQuorum, QuorumError, QuorumJob, SessionClock, State, open, snapshot,
+};
 
-/// An input for the quorum, and who waits for its answer.
+/// An input for the Raft state machine, and the request that waits for its result.
 pub struct Step {
     pub(super) input: Input,
-    pub(super) asker: Asker,
+    pub(super) requester: Requester,
 }
 
-/// Who asked the quorum something.
-pub(super) enum Asker {
-    Nobody,
+/// The sender of the request behind a [`Step`], with the promise of its response.
+pub(super) enum Requester {
+    Internal,
     Candidate(Arc<Promise<VoteAnswer>>),
     Leader(Arc<Promise<Result<(), Refusal>>>),
 }
@@ -41,21 +42,21 @@ impl std::fmt::Debug for Step {
 
 impl From<Input> for Step {
     fn from(input: Input) -> Self {
-        Self { input, asker: Asker::Nobody }
+        Self { input, requester: Requester::Internal }
     }
 }
 
-/// What a step leaves to be done without the quorum's lock.
+/// The side effects of a step, to run without the state lock.
 #[derive(Default)]
 pub(super) struct Todo {
-    /// Nobody flushes yet what has to be flushed.
+    /// Whether to submit a flush job.
     pub(super) flush: bool,
-    /// Something is committed, and nobody publishes it yet.
+    /// Whether to submit a publish job.
     publish: bool,
     snapshot: bool,
-    /// The controller begins its work.
+    /// Whether to submit [`Command::Activate`].
     activate: bool,
-    asks: Vec<Order>,
+    requests: Vec<Order>,
     responses: Vec<(Arc<Promise<CommandResult>>, CommandResult)>,
     vote: Option<VoteAnswer>,
     checked: Option<Result<(), Refusal>>,
@@ -69,61 +70,59 @@ impl Todo {
         }
     }
 
-    /// Whether anything is left to be done; most fetches of followers leave nothing.
+    /// Whether there is any side effect; most follower fetches have none.
     pub(super) fn has_work(&self) -> bool {
         self.flush
             || self.publish
             || self.snapshot
             || self.activate
             || !self.responses.is_empty()
-            || !self.asks.is_empty()
+            || !self.requests.is_empty()
             || !self.wakes.is_empty()
     }
 }
 
 impl MetadataQuorum {
-    /// Gives the quorum an input, and answers who waits for what comes of it.
+    /// Runs [`QuorumJob::StepQuorum`] and responds to the requester.
     pub(crate) fn run_step(&self, step: Step) {
-        let Step { input, asker } = step;
+        let Step { input, requester } = step;
         let mut todo = Todo::default();
         if let Err(error) = self.step(input, self.runtime.now(), &mut todo) {
-            self.append_failed(&error);
-            // Whoever asked tries again, or asks others.
+            self.on_write_error(&error);
+            // Reject the request; its sender retries or tries other voters.
             (todo.vote, todo.checked) = (None, None);
         }
-        let refused = Refusal::NotLeader;
-        match asker {
-            Asker::Nobody => {}
-            Asker::Candidate(promise) => promise.complete(todo.vote.unwrap_or_else(|| {
-                // Naming a leader, which may be dead, would make the candidate give up.
+        let rejection = Refusal::NotLeader;
+        match requester {
+            Requester::Internal => {}
+            Requester::Candidate(promise) => promise.complete(todo.vote.unwrap_or_else(|| {
+                // Naming a leader, which may be dead, would make the candidate abandon its election.
                 let (_, epoch) = self.state.lock().raft.leader();
-                VoteAnswer { refused: Some(refused), leader: None, epoch, granted: false }
+                VoteAnswer { refused: Some(rejection), leader: None, epoch, granted: false }
             })),
-            Asker::Leader(promise) => promise.complete(todo.checked.unwrap_or(Err(refused))),
+            Requester::Leader(promise) => promise.complete(todo.checked.unwrap_or(Err(rejection))),
         }
         self.finish(todo);
     }
 
     pub(super) fn step(&self, input: Input, now: Now, todo: &mut Todo) -> Result<(), QuorumError> {
-        let _order = self.order.lock();
+        let _step = self.step_lock.lock();
         let mut state = self.state.lock();
-        state.ticking &= !matches!(input, Input::Tick);
+        state.tick_queued &= !matches!(input, Input::Tick);
         let is_claim = matches!(input, Input::Claim(_));
         let actions = state.raft.step(input, now)?;
         if is_claim && state.flushing && actions.contains(&Action::Checked(Ok(()))) {
             // A voter that cannot sync does not fetch, so BeginQuorumEpoch is all it sees of the leader.
             state.writes.leader_is_ahead(now.monotonic);
         }
-        self.carry_out(state, actions, now, todo)
+        self.execute(state, actions, now, todo)
     }
 
-    /// Carries out actions in their order, and writes the control batches that they lead to. To be called
-    /// with the order of inputs held.
+    /// Executes actions in order and appends the resulting control batches. The caller holds `step_lock`.
     ///
     /// # Errors
-    /// Something could not be written. Nobody is told anything then, and what the quorum decided for this
-    /// node alone is done all the same.
-    pub(super) fn carry_out(
+    /// A write failed. The remaining actions that address other nodes are dropped; local ones still apply.
+    pub(super) fn execute(
         &self,
         mut state: StateGuard<'_>,
         actions: Vec<Action>,
@@ -131,39 +130,39 @@ impl MetadataQuorum {
         todo: &mut Todo,
     ) -> Result<(), QuorumError> {
         let mut actions = VecDeque::from(actions);
-        if state.is_unsaved {
+        if state.quorum_state_dirty {
             actions.push_front(Action::PersistQuorumState(state.raft.quorum_state().clone()));
         }
         loop {
             while let Some(action) = actions.pop_front() {
                 let Action::PersistQuorumState(quorum_state) = action else {
-                    state.take(action, now, todo);
+                    state.apply(action, now, todo);
                     continue;
                 };
                 let voters = state.raft.voters();
                 let text = quorum_state.to_text(voters.kraft_version(), voters.voters());
-                state.is_unsaved = true;
+                state.quorum_state_dirty = true;
                 let written =
                     state.unlocked(|| open::write_quorum_state(&*self.disk, &self.dir, &text));
                 if let Err(error) = written {
                     for action in actions.into_iter().filter(|action| !action.is_said()) {
-                        state.take(action, now, todo);
+                        state.apply(action, now, todo);
                     }
-                    let _given_up = state.raft.step(Input::NotWritten, now);
+                    let _aborted = state.raft.step(Input::NotWritten, now);
                     return Err(error);
                 }
-                state.is_unsaved = false;
+                state.quorum_state_dirty = false;
             }
             let Some(batch) = state.raft.to_write() else { return Ok(()) };
             if let Err(error) = state.write_control(&batch, now) {
-                let _given_up = state.raft.step(Input::NotWritten, now);
+                let _aborted = state.raft.step(Input::NotWritten, now);
                 return Err(error);
             }
             actions.extend(state.raft.step(Input::Written, now)?);
         }
     }
 
-    /// Does what a step left, and fetches from the leader if it is time to.
+    /// Runs a step's side effects, and fetches from the leader if a fetch is due.
     pub(super) fn finish(&self, mut todo: Todo) {
         todo.respond();
         todo.wakes.deliver();
@@ -176,27 +175,27 @@ impl MetadataQuorum {
                 self.runtime.submit(job);
             }
         }
-        for order in todo.asks {
-            super::requests::send(self, order);
+        for order in todo.requests {
+            self.send_order(order);
         }
         if todo.activate {
             drop(self.submit_locally(self.runtime.now(), Command::Activate));
             self.liveness.probe_all();
         }
-        self.follow(self.runtime.now());
+        self.maybe_fetch(self.runtime.now());
         self.channel.tick(self.runtime.now());
         self.runtime.schedule_control(self.state.lock().next_step());
     }
 
-    /// Runs [`QuorumJob::FlushMetadata`]. Records that arrive during the sync get a new job, so that votes on the same
-    /// lane do not wait until the writes pause.
+    /// Runs [`QuorumJob::FlushMetadata`]. Records that arrive during the fsync get a new job, so that
+    /// continuous writes cannot starve the votes on the same queue.
     pub(crate) fn run_flush(&self) {
         if self.flush_once() {
             self.runtime.submit(QuorumJob::FlushMetadata);
         }
     }
 
-    /// Syncs what was appended, which may commit it. Returns whether more was appended meanwhile.
+    /// Flushes the log, which may commit records. Returns whether more were appended meanwhile.
     pub(crate) fn flush_once(&self) -> bool {
         let mut todo = Todo::default();
         let has_more = self.flush(&mut todo);
@@ -212,9 +211,9 @@ impl MetadataQuorum {
         }
     }
 
-    /// Returns whether more was appended meanwhile.
+    /// Flushes the log and reports the result to Raft. Returns whether more records were appended meanwhile.
     fn flush(&self, todo: &mut Todo) -> bool {
-        let _order = self.order.lock();
+        let _step = self.step_lock.lock();
         let work = self.state.lock().log.flush_work();
         let result = match work {
             Ok(work) => work.run().map(|()| work.covers),
@@ -226,7 +225,7 @@ impl MetadataQuorum {
         if let Some(error) = result.as_ref().err().filter(|error| is_temporary(error)) {
             tracing::warn!("failed to flush the metadata log: {error}; retrying");
             self.state.lock().writes.failed(self.runtime.monotonic());
-            self.cannot_write(error);
+            self.try_resign(error);
             self.runtime.retry(QuorumJob::FlushMetadata);
             return false;
         }
@@ -247,54 +246,54 @@ impl MetadataQuorum {
                 Input::LogFailed
             }
         };
-        let again = state.flushing;
+        let has_more = state.flushing;
         let stepped = match state.raft.step(input, now) {
-            Ok(actions) => self.carry_out(state, actions, now, todo),
+            Ok(actions) => self.execute(state, actions, now, todo),
             Err(error) => Err(error.into()),
         };
         if let Err(error) = stepped {
             tracing::error!("failed to advance the metadata quorum after a flush: {error}");
         }
-        // Under the order lock: a starting node runs a flush of its own and then expects its response, even if
-        // this one committed the records.
+        // Respond under `step_lock`: a starting node runs its own flush and then expects its response, even
+        // if this flush committed the records.
         todo.respond();
-        again
+        has_more
     }
 
-    /// Puts in force what is committed, then answers who waits for that.
+    /// Publishes the committed image, then completes the responses that wait for it.
     pub(crate) fn run_publish(&self, publish: impl FnOnce(Image)) {
         // Images are published in the order of the log.
-        let _order = self.publishing.lock();
+        let _publishing = self.publish_lock.lock();
         let committed = {
             let mut state = self.state.lock();
-            state.publishes = false;
+            state.publish_queued = false;
             std::mem::take(&mut state.committed)
         };
         if let Some(image) = committed.image {
             publish(image);
         }
-        for (promise, answer) in committed.answers {
-            promise.complete(answer);
+        for (promise, response) in committed.responses {
+            promise.complete(response);
         }
     }
 
-    /// Lets time pass: elections, snapshots by age, and what the controller does by itself. Returns when
-    /// to be called again.
+    /// Triggers due elections, snapshots and the controller's own commands. Returns the next deadline.
     pub(crate) fn tick(&self, now: Now) -> Monotonic {
-        self.follow(now);
+        self.maybe_fetch(now);
         let mut state = self.state.lock();
         state.writes.expire(now.monotonic);
         let is_due = state.raft.next_deadline() <= now.monotonic;
-        let is_due = is_due && !std::mem::replace(&mut state.ticking, true);
+        let is_due = is_due && !std::mem::replace(&mut state.tick_queued, true);
         let commands = state.due_commands(now);
         let timeout = state.raft.sync_timeout();
         let sync_hangs = state.flushing && now.monotonic >= state.flushing_since.plus(timeout);
         // The jobs that would schedule the next tick may be queued behind an fsync.
-        let is_watched = state.ticking && !state.raft.is_alone();
-        let watch = if is_watched { now.monotonic.plus(super::REST) } else { Monotonic::NEVER };
+        let is_watched = state.tick_queued && !state.raft.is_alone();
+        let watch =
+            if is_watched { now.monotonic.plus(super::WRITE_BACKOFF) } else { Monotonic::NEVER };
         drop(state);
         if sync_hangs {
-            self.cannot_write(&format!("an fsync of the metadata log has taken over {timeout:?}"));
+            self.try_resign(&format!("an fsync of the metadata log has taken over {timeout:?}"));
         }
         if is_due {
             self.runtime.submit(QuorumJob::StepQuorum(Input::Tick.into()));
@@ -305,7 +304,7 @@ impl MetadataQuorum {
         self.state.lock().next_step().min(watch)
     }
 
-    /// Writes a snapshot of the committed image and removes what it makes superfluous.
+    /// Writes a snapshot of the committed image, then deletes the snapshots and segments beyond retention.
     pub(crate) fn run_snapshot(&self) {
         let (image, kraft_version, voters) = {
             let mut state = self.state.lock();
@@ -320,7 +319,7 @@ impl MetadataQuorum {
         };
         let at = image.provenance();
         let id = SnapshotKey { end: at.offset.plus(1), epoch: at.epoch };
-        let written = files::write(&*self.disk, &self.dir, id, &image, (kraft_version, &voters));
+        let written = snapshot::write(&*self.disk, &self.dir, id, &image, kraft_version, &voters);
         let now = self.runtime.now();
         let mut state = self.state.lock();
         let input = match &written {
@@ -348,7 +347,8 @@ impl MetadataQuorum {
         let retention = Retention::new(&self.cache.config(), state.log.size_bytes(), now.wall);
         let mut snapshots = state.snapshots.clone();
         snapshots.retain(|snapshot| snapshot.end >= state.log.log_start_offset());
-        let oldest = state.unlocked(|| retention.oldest_kept(&*self.disk, &self.dir, &snapshots));
+        let oldest =
+            state.unlocked(|| retention.oldest_retained(&*self.disk, &self.dir, &snapshots));
         let Some(oldest) = oldest else { return Ok(()) };
         state.snapshots.retain(|snapshot| *snapshot >= oldest);
         state.log.increase_log_start_offset(oldest.end);
@@ -358,10 +358,10 @@ impl MetadataQuorum {
             retired.names.run()?;
             self.runtime.submit_at(retired.files.due, QuorumJob::Delete(retired.files));
         }
-        files::remove_older(&*self.disk, &self.dir, oldest)
+        snapshot::remove_older(&*self.disk, &self.dir, oldest)
     }
 
-    /// Leads and votes no longer, and has the other voters choose a leader at once.
+    /// Stops leading and voting, and makes the other voters elect a leader immediately.
     pub fn step_down(&self) {
         let mut todo = Todo::default();
         if let Err(error) = self.step(Input::Shutdown, self.runtime.now(), &mut todo) {
@@ -375,32 +375,32 @@ impl MetadataQuorum {
     /// # Errors
     /// The log could not be closed; the next start recovers it.
     pub(crate) fn close(&self, now: Now) -> Result<(), StorageError> {
-        let (answers, result) = {
+        let (responses, result) = {
             let mut state = self.state.lock();
             let _resigned = state.raft.step(Input::Shutdown, now);
             state.controller.resign();
             state.fail_from(Offset::ZERO, ErrorCode::NotController);
-            let mut answers = std::mem::take(&mut state.committed.answers);
-            answers.append(&mut state.committed.immediate);
-            (answers, state.log.close(now))
+            let mut responses = std::mem::take(&mut state.committed.responses);
+            responses.append(&mut state.committed.immediate);
+            (responses, state.log.close(now))
         };
-        for (promise, answer) in answers {
-            promise.complete(answer);
+        for (promise, response) in responses {
+            promise.complete(response);
         }
         result
     }
 }
 
 impl State {
-    /// When the quorum or its controller have something to do.
+    /// The next deadline of Raft or the controller.
     fn next_step(&self) -> Monotonic {
-        let raft = if self.ticking { Monotonic::NEVER } else { self.raft.next_deadline() };
+        let raft = if self.tick_queued { Monotonic::NEVER } else { self.raft.next_deadline() };
         if !self.controller.is_active() {
             return raft;
         }
         let controller = self.controller.next_deadline().min(self.controller.next_election_check());
         let controller = if self.needs_activation { Monotonic(0) } else { controller };
-        raft.min(controller.max(self.rests_until)).min(self.sessions.next_sample())
+        raft.min(controller.max(self.backoff_until)).min(self.sessions.next_sample())
     }
 
     fn due_commands(&mut self, now: Now) -> Vec<Command> {
@@ -410,7 +410,7 @@ impl State {
         let uncommitted_since = self.pending.front().map(|batch| batch.appended);
         self.controller
             .extend_sessions(self.sessions.sample(uncommitted_since, now.monotonic), now);
-        if now.monotonic < self.rests_until {
+        if now.monotonic < self.backoff_until {
             return Vec::new();
         }
         if self.needs_activation {
@@ -421,8 +421,8 @@ impl State {
         commands
     }
 
-    /// Takes in what the quorum decided, all but what has to be durable first.
-    pub(super) fn take(&mut self, action: Action, now: Now, todo: &mut Todo) {
+    /// Applies a Raft action, except `PersistQuorumState`, which needs an fsync.
+    pub(super) fn apply(&mut self, action: Action, now: Now, todo: &mut Todo) {
         match action {
             Action::Flush { through } => {
                 self.flush_through = self.flush_through.max(through);
@@ -439,7 +439,7 @@ impl State {
                         "this node is the leader of the metadata quorum in epoch {epoch}"
                     );
                 }
-                self.followers.take_into(&mut todo.wakes);
+                self.delayed_fetches.take_into(&mut todo.wakes);
             }
             Action::Activate { .. } => {
                 self.controller.activate(now);
@@ -449,17 +449,18 @@ impl State {
                 todo.activate = true;
             }
             Action::Resigned { epoch, reason } => self.resigned(epoch, reason, todo),
-            Action::Ask(order) => todo.asks.push(order),
-            Action::Vote(answer) => todo.vote = Some(answer),
+            Action::Ask(order) => todo.requests.push(order),
+            Action::Vote(response) => todo.vote = Some(response),
             Action::Checked(checked) => todo.checked = Some(checked),
             Action::PersistQuorumState(_) | Action::LogStart { .. } => {}
         }
     }
 
-    /// Commands whose records are in the log are answered when it is known what became of these.
+    /// Deactivates the controller. Unless the log failed, appended commands get their responses once their
+    /// records are committed or truncated.
     fn resigned(&mut self, epoch: LeaderEpoch, reason: ResignReason, todo: &mut Todo) {
         self.controller.resign();
-        self.followers.take_into(&mut todo.wakes);
+        self.delayed_fetches.take_into(&mut todo.wakes);
         if reason == ResignReason::LogFailed {
             // A successor may still commit the records.
             let error = if self.raft.is_alone() {
@@ -484,17 +485,17 @@ impl State {
         if let Some(image) = self.controller.commit(high_watermark) {
             self.committed.image = Some(image.clone());
         }
-        self.followers.take_into(&mut todo.wakes);
+        self.delayed_fetches.take_into(&mut todo.wakes);
         self.publish_soon(todo);
     }
 
     pub(super) fn publish_soon(&mut self, todo: &mut Todo) {
         todo.responses.append(&mut self.committed.immediate);
-        let is_news = self.committed.image.is_some() || !self.committed.answers.is_empty();
-        todo.publish |= is_news && !std::mem::replace(&mut self.publishes, true);
+        let has_changes = self.committed.image.is_some() || !self.committed.responses.is_empty();
+        todo.publish |= has_changes && !std::mem::replace(&mut self.publish_queued, true);
     }
 
-    /// What was appended from `start` on will not be committed.
+    /// Fails the commands whose batches reach `start` or beyond.
     pub(super) fn fail_from(&mut self, start: Offset, error: ErrorCode) {
         while let Some(batch) = self.pending.pop_back_if(|batch| batch.at.offset >= start) {
             self.committed.add(batch, Some(error));
@@ -504,8 +505,8 @@ impl State {
     /// Writes a control batch at the log end.
     fn write_control(&mut self, batch: &ControlBatch, now: Now) -> Result<(), QuorumError> {
         let ControlBatch { base, epoch, records } = batch;
-        let place = ControlPlace { base: *base, epoch: *epoch, timestamp: now.wall };
-        let bytes = encode_control(records, place).map_err(QuorumError::encode)?;
+        let position = ControlPlace { base: *base, epoch: *epoch, timestamp: now.wall };
+        let bytes = encode_control(records, position).map_err(QuorumError::encode)?;
         self.log.append_own(&bytes, None, *epoch, now)?;
         let offset = base.plus(i64::try_from(records.len()).unwrap_or(0) - 1);
         let at = Provenance { offset, epoch: *epoch, timestamp: now.wall };

@@ -1,7 +1,7 @@
-//! Following the metadata log of a leader on another node: fetch, append, replay.
+//! Replicates the metadata log from a remote leader: fetch, append, replay.
 //!
-//! A voter syncs what it fetched before it fetches more, which says that it has it. A node without a vote
-//! need not: what a crash takes it fetches again.
+//! A voter flushes before its next fetch, because the fetch offset acknowledges the records. An observer does
+//! not: it fetches again what it loses in a crash.
 
 use std::time::Duration;
 
@@ -20,43 +20,42 @@ use ottla_raft::{Address, FetchFailure, FetchOrder, FetchPlace, Fetched, Follow,
 use ottla_rpc::{CallError, Sender, TrafficClass};
 
 use super::drive::Todo;
-use super::{MetadataQuorum, QuorumError, State, files, open};
-use crate::quorum::QuorumJob;
+use super::{MetadataQuorum, QuorumError, QuorumJob, State, open, snapshot};
 
-/// The first version that tells the address of the leader and takes a directory id (KIP-853). In the next one
-/// a voter says what it knows to be committed (KIP-1166), and hears of more at once.
+/// The Fetch version of observers: the first with the leader's endpoint and a directory id (KIP-853). Version
+/// 18 adds the follower's high watermark (KIP-1166), so that voters learn of commits immediately.
 const OBSERVER_VERSION: i16 = 17;
 
-/// How long the leader may hold a fetch for news, in milliseconds.
-const WAIT_MS: i32 = 500;
+/// The `max_wait_ms` of a fetch.
+const MAX_WAIT_MS: i32 = 500;
 
-/// How much longer than it may be held a fetch is waited for.
-const GRACE: Duration = Duration::from_millis(1500);
+/// The margin by which a fetch's timeout exceeds its `max_wait_ms`.
+const TIMEOUT_MARGIN: Duration = Duration::from_millis(1500);
 
 const ERROR_LOG_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The largest snapshot that is taken from another node, in bytes.
+/// The size limit of a snapshot fetched from the leader.
 const SNAPSHOT_BYTES_MAX: i64 = 1 << 30;
 
 /// The metadata log's topic id.
 const TOPIC_ID: Uuid = Uuid::ONE;
 
-/// What another node answered about the metadata log, for [`QuorumJob::FollowMetadata`].
+/// The result of a Fetch or FetchSnapshot request, for [`crate::jobs::Job::FollowMetadata`].
 pub struct Followed {
-    /// Which request this answers.
+    /// Raft's sequence number of the fetch.
     number: u64,
-    answer: Answer,
+    result: Reply,
 }
 
-enum Answer {
+enum Reply {
     Fetch(Box<FetchResponse>),
-    SnapshotPart(Box<Loading>),
+    SnapshotChunk(Box<Download>),
     Snapshot(SnapshotKey, Bytes),
     Failed(FetchFailure),
 }
 
-/// A snapshot on its way here.
-struct Loading {
+/// A partially fetched snapshot.
+struct Download {
     number: u64,
     from: Address,
     epoch: LeaderEpoch,
@@ -65,60 +64,60 @@ struct Loading {
 }
 
 impl MetadataQuorum {
-    /// Sends the next fetch, if it is time for one.
-    pub(crate) fn follow(&self, now: Now) {
-        let (order, votes) = {
+    /// Sends the next fetch if one is due.
+    pub(super) fn maybe_fetch(&self, now: Now) {
+        let (order, is_voter) = {
             let mut state = self.state.lock();
             (state.raft.fetch_due(now), state.raft.may_vote())
         };
         let Some(order) = order else { return };
         let (number, to) = (order.number, order.to.clone());
-        let request = fetch_request(self, self.directory.id, &order);
-        let timeout = Duration::from_millis(u64::from(WAIT_MS.unsigned_abs())) + GRACE;
-        let timeout = timeout.max(super::requests::timeout(self));
+        let request = fetch_request(self, &order);
+        let timeout = Duration::from_millis(u64::from(MAX_WAIT_MS.unsigned_abs())) + TIMEOUT_MARGIN;
+        let timeout = timeout.max(self.request_timeout());
         let latest = self.cache.image().metadata_version().request_version::<FetchRequest>();
-        let version = if votes { latest } else { OBSERVER_VERSION };
+        let version = if is_voter { latest } else { OBSERVER_VERSION };
         self.send_request(
             TrafficClass::Metadata,
             to,
             version,
             &request,
             timeout,
-            move |quorum, answer| {
-                let answer = match answer {
-                    Ok(answer) => Answer::Fetch(Box::new(answer)),
+            move |quorum, result| {
+                let result = match result {
+                    Ok(response) => Reply::Fetch(Box::new(response)),
                     Err(CallError::Refused(_) | CallError::Disconnected(_)) => {
-                        Answer::Failed(FetchFailure::Disconnected)
+                        Reply::Failed(FetchFailure::Disconnected)
                     }
-                    Err(CallError::NoAnswer(_)) => Answer::Failed(FetchFailure::Other),
+                    Err(CallError::NoAnswer(_)) => Reply::Failed(FetchFailure::Other),
                 };
-                quorum.runtime.submit(QuorumJob::FollowMetadata(Followed { number, answer }));
+                quorum.runtime.submit(QuorumJob::FollowMetadata(Followed { number, result }));
             },
         );
     }
 
-    /// Takes in an answer.
+    /// Runs [`QuorumJob::FollowMetadata`].
     pub(crate) fn run_follow(&self, followed: Followed) {
-        let Followed { number, answer } = followed;
+        let Followed { number, result } = followed;
         let now = self.runtime.now();
         let mut todo = Todo::default();
         let done = {
-            let _order = self.order.lock();
-            match answer {
-                Answer::Failed(failure) => {
+            let _step = self.step_lock.lock();
+            match result {
+                Reply::Failed(failure) => {
                     self.state.lock().raft.fetch_failed(number, failure, now);
                     Ok(())
                 }
-                Answer::SnapshotPart(loading) => {
+                Reply::SnapshotChunk(download) => {
                     if self.state.lock().raft.snapshot_progressed(number, now) {
-                        load(self, *loading);
+                        fetch_snapshot(self, *download);
                     }
                     Ok(())
                 }
-                Answer::Snapshot(id, bytes) => {
-                    self.begin_with((number, id), &bytes, now, &mut todo)
+                Reply::Snapshot(id, bytes) => {
+                    self.install_snapshot(number, id, &bytes, now, &mut todo)
                 }
-                Answer::Fetch(response) => self.take_in((number, &response), now, &mut todo),
+                Reply::Fetch(response) => self.on_fetched(number, &response, now, &mut todo),
             }
         };
         if let Err(error) = done {
@@ -126,7 +125,7 @@ impl MetadataQuorum {
                 *self.follow_error_at.lock() = now.monotonic.plus(ERROR_LOG_INTERVAL);
                 tracing::error!("failed to replicate the metadata log: {error}");
             }
-            self.cannot_write(&error);
+            self.try_resign(&error);
             self.state.lock().raft.fetch_failed(number, FetchFailure::Other, now);
             self.state.lock().writes.failed(now.monotonic);
             if !error.is_temporary() {
@@ -136,31 +135,32 @@ impl MetadataQuorum {
         self.finish(todo);
     }
 
-    fn take_in(
+    fn on_fetched(
         &self,
-        (number, response): (u64, &FetchResponse),
+        number: u64,
+        response: &FetchResponse,
         now: Now,
         todo: &mut Todo,
     ) -> Result<(), QuorumError> {
-        let (answer, records) = read(response);
+        let (fetched, records) = parse_fetch_response(response);
         let mut state = self.state.lock();
-        let (actions, follow) = state.raft.fetched(number, &answer, now);
-        if follow != Follow::Ignore && answer.high_watermark > state.committed_end() {
+        let (actions, follow) = state.raft.fetched(number, &fetched, now);
+        if follow != Follow::Ignore && fetched.high_watermark > state.committed_end() {
             state.writes.leader_is_ahead(now.monotonic);
         }
-        self.carry_out(state, actions, now, todo)?;
+        self.execute(state, actions, now, todo)?;
         let mut state = self.state.lock();
         match follow {
             Follow::Ignore => Ok(()),
-            Follow::Append => state.append_followed(&records, answer.high_watermark, now, todo),
+            Follow::Append => state.append_fetched(&records, fetched.high_watermark, now, todo),
             Follow::Truncate(epoch, end) => {
-                let (_, ours) = state.log.end_offset_for_epoch(epoch);
-                let end = if ours < Offset::ZERO { end } else { end.min(ours) };
+                let (_, local_end) = state.log.end_offset_for_epoch(epoch);
+                let end = if local_end < Offset::ZERO { end } else { end.min(local_end) };
                 let committed = state.committed_end();
                 if end < committed {
                     return Err(super::divergence::record(&*self.disk, &self.dir, end, committed));
                 }
-                state.cut(end, todo)
+                state.truncate(end, todo)
             }
             Follow::Load(id) => {
                 let Some((from, epoch)) = state.raft.leader_address() else {
@@ -174,16 +174,17 @@ impl MetadataQuorum {
                     from.host,
                     from.port
                 );
-                load(self, Loading { number, from, epoch, id, bytes: Vec::new() });
+                fetch_snapshot(self, Download { number, from, epoch, id, bytes: Vec::new() });
                 Ok(())
             }
         }
     }
 
-    /// Replaces everything by a snapshot of the leader's.
-    fn begin_with(
+    /// Replaces the log and the controller's state with the leader's snapshot.
+    fn install_snapshot(
         &self,
-        (number, id): (u64, SnapshotKey),
+        number: u64,
+        id: SnapshotKey,
         bytes: &[u8],
         now: Now,
         todo: &mut Todo,
@@ -192,18 +193,18 @@ impl MetadataQuorum {
             return Ok(());
         }
         self.state.lock().writes.leader_is_ahead(now.monotonic);
-        files::store(&*self.disk, &self.dir, id, bytes)?;
-        let snapshot = files::load(&*self.disk, &self.dir, id)?;
+        snapshot::store(&*self.disk, &self.dir, id, bytes)?;
+        let snapshot = snapshot::load(&*self.disk, &self.dir, id)?;
         let mut state = self.state.lock();
         let created = snapshot.image.provenance().timestamp;
-        let cut = state.log.truncate_fully_and_start_at(id.end, created);
-        if cut.is_err() && state.log.log_end_offset() != id.end {
-            return Ok(cut?);
+        let truncated = state.log.truncate_fully_and_start_at(id.end, created);
+        if truncated.is_err() && state.log.log_end_offset() != id.end {
+            return Ok(truncated?);
         }
-        // A full disk may keep a file beside the log from being written, which is done with the next flush.
+        // Continue: a full disk may only have failed an auxiliary file, which the next flush writes.
         let settings = state.controller.config().clone();
         state.controller = Controller::new(settings, snapshot.image.clone());
-        // What became of them is not known: who asked looks again.
+        // The outcome of pending commands is unknown, so their senders must check or retry.
         state.fail_from(Offset::ZERO, ErrorCode::RequestTimedOut);
         state.writes.succeeded();
         state.snapshots = vec![id];
@@ -212,17 +213,17 @@ impl MetadataQuorum {
         state.committed.image = Some(snapshot.image);
         state.publish_soon(todo);
         drop(state);
-        cut?;
-        files::remove_older(&*self.disk, &self.dir, id)
+        truncated?;
+        snapshot::remove_older(&*self.disk, &self.dir, id)
     }
 
-    /// Whether this node has had everything that was committed when it first asked.
+    /// Whether this node knows a high watermark and has applied the log up to it.
     #[must_use]
     pub fn has_caught_up(&self) -> bool {
         self.state.status().has_caught_up
     }
 
-    /// Where the controller that this node follows is reached, and its epoch.
+    /// The address and epoch of the leader that this node follows.
     #[must_use]
     pub fn leader_address(&self) -> Option<(Address, LeaderEpoch)> {
         self.state.status().leader_address.clone()
@@ -230,7 +231,7 @@ impl MetadataQuorum {
 }
 
 impl State {
-    fn append_followed(
+    fn append_fetched(
         &mut self,
         records: &[u8],
         high_watermark: Offset,
@@ -252,31 +253,31 @@ impl State {
         let epoch = self.log.latest_epoch().unwrap_or(LeaderEpoch(0));
         let actions = self.raft.followed((end, epoch, records.len() as u64), high_watermark, now);
         for action in actions {
-            self.take(action, now, todo);
+            self.apply(action, now, todo);
         }
         Ok(())
     }
 
-    /// Removes what the leader's log does not have. Nothing of it was committed.
-    fn cut(&mut self, end: Offset, todo: &mut Todo) -> Result<(), QuorumError> {
+    /// Truncates the uncommitted records from `end` on, which diverge from the leader's log.
+    fn truncate(&mut self, end: Offset, todo: &mut Todo) -> Result<(), QuorumError> {
         let committed = self.committed_end();
-        let cut = self.log.truncate_to(end);
-        if cut.is_err() && self.log.log_end_offset() > end {
-            return Ok(cut?);
+        let truncated = self.log.truncate_to(end);
+        if truncated.is_err() && self.log.log_end_offset() > end {
+            return Ok(truncated?);
         }
         self.controller.discard();
         self.fail_from(end, ErrorCode::NotController);
         self.publish_soon(todo);
         self.flush_through = self.flush_through.min(end);
-        // A log without records goes on after a snapshot.
+        // An empty log continues from the snapshot's epoch.
         let snapshot = self.controller.image().provenance().epoch.max(LeaderEpoch(0));
         let last = self.log.latest_epoch().unwrap_or(snapshot);
         self.raft.truncated(self.log.log_end_offset(), last);
         self.replay_from(committed)?;
-        Ok(cut?)
+        Ok(truncated?)
     }
 
-    /// Replays the log from `start` on. It is committed later.
+    /// Replays the log from `start` into the speculative state, without committing it.
     fn replay_from(&mut self, start: Offset) -> Result<(), QuorumError> {
         let Self { log, controller, raft, .. } = self;
         open::replay(log, start, controller, &mut |at, voters| {
@@ -287,13 +288,13 @@ impl State {
     }
 }
 
-fn fetch_request(quorum: &MetadataQuorum, directory_id: Uuid, order: &FetchOrder) -> FetchRequest {
+fn fetch_request(quorum: &MetadataQuorum, order: &FetchOrder) -> FetchRequest {
     let partition = FetchPartition {
         partition: 0,
         current_leader_epoch: order.epoch.0,
         fetch_offset: order.offset.0,
         last_fetched_epoch: order.last_epoch.0,
-        replica_directory_id: directory_id,
+        replica_directory_id: quorum.directory.id,
         high_watermark: order.high_watermark.0,
         ..FetchPartition::default()
     };
@@ -304,7 +305,7 @@ fn fetch_request(quorum: &MetadataQuorum, directory_id: Uuid, order: &FetchOrder
             replica_epoch: -1,
             ..ReplicaState::default()
         },
-        max_wait_ms: WAIT_MS,
+        max_wait_ms: MAX_WAIT_MS,
         min_bytes: 0,
         max_bytes: quorum.cache.config().get(keys::CONTROLLER_QUORUM_FETCH_MAX_BYTES),
         session_epoch: -1,
@@ -317,8 +318,8 @@ fn fetch_request(quorum: &MetadataQuorum, directory_id: Uuid, order: &FetchOrder
     }
 }
 
-/// What a fetch found, and its records.
-fn read(response: &FetchResponse) -> (Fetched, Bytes) {
+/// Converts a fetch response into Raft's input and the fetched records.
+fn parse_fetch_response(response: &FetchResponse) -> (Fetched, Bytes) {
     let data = response.responses.first().and_then(|topic| topic.partitions.first());
     let missing = PartitionData { error_code: response.error_code, ..PartitionData::default() };
     let data = data.unwrap_or(&missing);
@@ -354,18 +355,18 @@ fn read(response: &FetchResponse) -> (Fetched, Bytes) {
     (fetched, records)
 }
 
-/// Fetches a snapshot piece by piece.
-fn load(quorum: &MetadataQuorum, mut loading: Loading) {
+/// Requests the next chunk of a snapshot.
+fn fetch_snapshot(quorum: &MetadataQuorum, mut download: Download) {
     let partition = snapshot_request::PartitionSnapshot {
         partition: 0,
-        current_leader_epoch: loading.epoch.0,
+        current_leader_epoch: download.epoch.0,
         snapshot_id: snapshot_request::SnapshotId {
-            end_offset: loading.id.end.0,
-            epoch: loading.id.epoch.0,
+            end_offset: download.id.end.0,
+            epoch: download.id.epoch.0,
             ..Default::default()
         },
         replica_directory_id: quorum.directory.id,
-        position: i64::try_from(loading.bytes.len()).unwrap_or(i64::MAX),
+        position: i64::try_from(download.bytes.len()).unwrap_or(i64::MAX),
         ..Default::default()
     };
     let request = FetchSnapshotRequest {
@@ -382,40 +383,41 @@ fn load(quorum: &MetadataQuorum, mut loading: Loading) {
     let version = *FetchSnapshotRequest::VERSIONS.end();
     quorum.send_request(
         TrafficClass::Metadata,
-        loading.from.clone(),
+        download.from.clone(),
         version,
         &request,
-        super::requests::timeout(quorum).max(GRACE),
-        move |quorum, answer| {
-            let (number, id) = (loading.number, loading.id);
+        quorum.request_timeout().max(TIMEOUT_MARGIN),
+        move |quorum, result| {
+            let (number, id) = (download.number, download.id);
             let failed = |reason: &str| {
                 tracing::warn!("failed to load the metadata snapshot: {reason}");
-                let answer = Answer::Failed(FetchFailure::Other);
-                quorum.runtime.submit(QuorumJob::FollowMetadata(Followed { number, answer }));
+                let result = Reply::Failed(FetchFailure::Other);
+                quorum.runtime.submit(QuorumJob::FollowMetadata(Followed { number, result }));
             };
-            let Ok(answer) = answer else { return failed("no response from the leader") };
-            let piece = answer.topics.first().and_then(|topic| topic.partitions.first());
-            let Some(piece) = piece.filter(|piece| piece.error_code == 0 && answer.error_code == 0)
+            let Ok(response) = result else { return failed("no response from the leader") };
+            let chunk = response.topics.first().and_then(|topic| topic.partitions.first());
+            let Some(chunk) =
+                chunk.filter(|chunk| chunk.error_code == 0 && response.error_code == 0)
             else {
                 return failed("the leader rejected the request");
             };
-            let ottla_protocol::Records::Bytes(bytes) = &piece.unaligned_records else {
+            let ottla_protocol::Records::Bytes(bytes) = &chunk.unaligned_records else {
                 return failed("the response contains no data");
             };
-            if piece.size > SNAPSHOT_BYTES_MAX || bytes.is_empty() {
+            if chunk.size > SNAPSHOT_BYTES_MAX || bytes.is_empty() {
                 return failed(&format!(
                     "the snapshot is too large or the response is empty (size {} bytes, received \
                      {})",
-                    piece.size,
+                    chunk.size,
                     bytes.len()
                 ));
             }
-            loading.bytes.extend_from_slice(bytes);
-            let answer = match (loading.bytes.len() as i64) < piece.size {
-                true => Answer::SnapshotPart(Box::new(loading)),
-                false => Answer::Snapshot(id, loading.bytes.into()),
+            download.bytes.extend_from_slice(bytes);
+            let result = match (download.bytes.len() as i64) < chunk.size {
+                true => Reply::SnapshotChunk(Box::new(download)),
+                false => Reply::Snapshot(id, download.bytes.into()),
             };
-            quorum.runtime.submit(QuorumJob::FollowMetadata(Followed { number, answer }));
+            quorum.runtime.submit(QuorumJob::FollowMetadata(Followed { number, result }));
         },
     );
 }

@@ -1,4 +1,4 @@
-//! What other nodes read of the metadata quorum: its log and snapshots, and who leads.
+//! The leader's side of the quorum: serves Fetch and FetchSnapshot, and changes the voter set.
 
 use std::sync::Arc;
 
@@ -11,80 +11,79 @@ use ottla_runtime::wait::{Promise, Waiter};
 use ottla_storage::{LogSlice, OpenMode, ReadError};
 
 use super::drive::Todo;
-use super::{CommandResult, MetadataQuorum, Pending, QuorumError, State, files};
-use crate::quorum::QuorumJob;
+use super::{CommandResult, MetadataQuorum, PendingBatch, QuorumError, QuorumJob, State, snapshot};
 
-/// How far a change of the voters has to be before whoever asked for it is answered.
+/// The stage that a voter change must reach before its request gets a response.
 #[derive(Debug, Clone, Copy)]
 pub enum Until {
-    /// The leader has it in its log. A majority may yet decide otherwise.
+    /// The change is in the leader's log, but may still be truncated.
     Written,
-    /// It is committed.
+    /// The change is committed.
     Committed,
 }
 
-/// The leader of the metadata log, as answers to other nodes tell it.
+/// The leader of the metadata log, as reported in responses to other nodes.
 #[derive(Debug, Clone)]
 pub struct QuorumLeader {
-    /// [`BrokerId::NONE`] if nobody leads.
+    /// The leader's id; [`BrokerId::NONE`] if there is no leader.
     pub id: BrokerId,
     /// The current epoch.
     pub epoch: LeaderEpoch,
-    /// Where it is reached on the listener that was asked about.
+    /// The leader's endpoint on the requested listener.
     pub endpoint: Option<Endpoint>,
 }
 
-/// A read of the metadata log by another node.
+/// Another node's fetch of the metadata log.
 #[derive(Debug, Clone, Copy)]
 pub struct LogFetch {
-    /// Who reads; a negative id is a consumer.
+    /// The fetching replica; a negative id is a consumer.
     pub replica: ReplicaKey,
-    /// The epoch in which the reader believes.
+    /// The fetcher's current leader epoch.
     pub leader_epoch: LeaderEpoch,
-    /// Where its log ends.
+    /// The fetch offset: the fetcher's log end offset.
     pub offset: Offset,
-    /// The epoch of its last record.
+    /// The epoch of the fetcher's last record.
     pub last_epoch: LeaderEpoch,
-    /// Most bytes wanted; the first batch comes whole.
+    /// The size limit of the response; the first batch is returned whole regardless.
     pub bytes_max: u32,
 }
 
-/// What a read of the metadata log found.
+/// The result of a successful fetch of the metadata log.
 pub enum LogFound {
-    /// Committed batches; `None` if there are none yet.
+    /// The batches at the fetch offset; `None` if there are none yet.
     Records(Option<LogSlice>),
-    /// The reader's log has to be cut, or to begin with a snapshot.
+    /// The fetcher must truncate its log or fetch a snapshot.
     Elsewhere(FetchPlace),
 }
 
-/// Where the metadata log stood at a read, and what was found.
+/// The result of a fetch, with the log's offsets at that time.
 pub struct LogRead {
-    /// Everything below is committed; [`Offset::NONE`] if unknown.
+    /// The high watermark; [`Offset::NONE`] if unknown.
     pub high_watermark: Offset,
-    /// First offset of the log.
+    /// The log start offset.
     pub log_start: Offset,
-    /// The rest.
+    /// The fetched data, or the error.
     pub found: Result<LogFound, ErrorCode>,
 }
 
 impl LogRead {
-    /// An answer that tells nothing.
+    /// Returns a result with only an error.
     #[must_use]
     pub const fn refused(error: ErrorCode) -> Self {
         Self { high_watermark: Offset::NONE, log_start: Offset::ZERO, found: Err(error) }
     }
 }
 
-/// A piece of a snapshot.
+/// A chunk of a snapshot file.
 pub struct SnapshotPiece {
-    /// The size of the whole.
+    /// The size of the whole snapshot in bytes.
     pub size: u64,
-    /// The bytes.
+    /// The bytes at the requested position.
     pub bytes: Bytes,
 }
 
 impl MetadataQuorum {
-    /// Who leads, and where it is reached on the listener called `listener`.
+    /// Returns the current leader and its endpoint on `listener`.
     #[must_use]
     pub fn leader(&self, listener: &str) -> QuorumLeader {
         let state = self.state.lock();
@@ -95,28 +94,28 @@ impl MetadataQuorum {
         QuorumLeader { id: leader.unwrap_or(BrokerId::NONE), epoch, endpoint: endpoint.cloned() }
     }
 
-    /// Reads the log. Only voters are given what is not committed yet: their having it is what commits it.
+    /// Serves a fetch. Only voters receive uncommitted records, which they must replicate for the commit.
     ///
-    /// With a `waiter`, it is registered for whatever changes the answer.
+    /// A `waiter` is woken when the result may have changed.
     pub fn read_log(&self, fetch: &LogFetch, now: Now, waiter: Option<&Arc<Waiter>>) -> LogRead {
         let mut todo = Todo::default();
         let read = {
             let mut state = self.state.lock();
             if let Some(waiter) = waiter {
-                state.followers.register(waiter);
+                state.delayed_fetches.register(waiter);
             }
-            let place = state.place(fetch);
-            if place == Ok(FetchPlace::Here) {
-                // Here a follower cannot be ahead: what it has counts.
+            let position = state.validate_fetch(fetch);
+            if position == Ok(FetchPlace::Here) {
+                // The fetcher's log is a prefix of this one, so its fetch offset counts as replicated.
                 for action in state.raft.observe(fetch.replica, fetch.offset, now) {
-                    state.take(action, now, &mut todo);
+                    state.apply(action, now, &mut todo);
                 }
-                state.observed.take_into(&mut todo.wakes);
+                state.catch_up_waiters.take_into(&mut todo.wakes);
             }
             LogRead {
                 high_watermark: state.raft.high_watermark().unwrap_or(Offset::NONE),
                 log_start: state.log.log_start_offset(),
-                found: place.and_then(|place| state.read(fetch, place)),
+                found: position.and_then(|position| state.read(fetch, position)),
             }
         };
         if todo.has_work() {
@@ -125,7 +124,7 @@ impl MetadataQuorum {
         read
     }
 
-    /// Reads a piece of a snapshot.
+    /// Reads at most `bytes_max` bytes of a snapshot, starting at `position`.
     ///
     /// # Errors
     /// A wrong epoch; SNAPSHOT_NOT_FOUND, also for the bootstrap snapshot, which is no part of the log;
@@ -143,9 +142,9 @@ impl MetadataQuorum {
                 return Err(ErrorCode::SnapshotNotFound);
             }
         }
-        let path = self.dir.join(files::file_name(id));
+        let path = self.dir.join(snapshot::file_name(id));
         let failed = |error: std::io::Error| match error.kind() {
-            // A newer one replaced it meanwhile.
+            // Retention deleted the snapshot meanwhile.
             std::io::ErrorKind::NotFound => ErrorCode::SnapshotNotFound,
             _ => {
                 tracing::warn!("failed to read {}: {error}", path.display());
@@ -163,31 +162,31 @@ impl MetadataQuorum {
         Ok(SnapshotPiece { size, bytes: bytes.into() })
     }
 
-    /// Counts a successful FetchSnapshot as a sign of life.
+    /// Records a successful FetchSnapshot as evidence that the replica is alive.
     pub(crate) fn observe_snapshot_fetch(&self, replica: ReplicaKey, now: Now) {
         self.state.lock().raft.observe_snapshot_fetch(replica, now);
     }
 
-    /// Whether this node leads that epoch.
+    /// Checks that this node is the leader in `epoch`.
     ///
     /// # Errors
-    /// It does not.
+    /// This node is not the leader, or its epoch differs.
     pub fn check_leader(&self, epoch: LeaderEpoch) -> Result<(), ottla_raft::Refusal> {
         self.state.lock().raft.check_leader(epoch)
     }
 
-    /// Registers for the next fetch by a node without a vote.
+    /// Wakes `waiter` at the next valid fetch, which may show that an observer has caught up.
     pub(crate) fn on_observer(&self, waiter: &Arc<Waiter>) {
-        self.state.lock().observed.register(waiter);
+        self.state.lock().catch_up_waiters.register(waiter);
     }
 
-    /// Whether another node follows the log and has everything that is committed.
+    /// Whether a replica is fetching and has all committed records.
     #[must_use]
     pub fn is_caught_up(&self, key: ReplicaKey, now: Now) -> bool {
         self.state.lock().raft.is_caught_up(key, now)
     }
 
-    /// Changes who votes. The promise is kept once that is committed, or with the code of a
+    /// Changes the voter set. The promise completes at the stage `until`, or with the code of a
     /// [`ottla_raft::VoterChangeError`].
     pub(crate) fn change_voters(
         &self,
@@ -206,9 +205,9 @@ impl MetadataQuorum {
         promise: &Arc<Promise<CommandResult>>,
     ) {
         let mut todo = Todo::default();
-        let changed = self.write_voters(self.runtime.now(), change, (until, promise), &mut todo);
+        let changed = self.write_voters(self.runtime.now(), change, until, promise, &mut todo);
         if let Err(error) = changed {
-            promise.complete(Err(error.unwrap_or_else(|error| self.append_failed(&error))));
+            promise.complete(Err(error.unwrap_or_else(|error| self.on_write_error(&error))));
         }
         self.finish(todo);
     }
@@ -217,50 +216,48 @@ impl MetadataQuorum {
         &self,
         now: Now,
         change: VoterChange,
-        (until, promise): (Until, &Arc<Promise<CommandResult>>),
+        until: Until,
+        promise: &Arc<Promise<CommandResult>>,
         todo: &mut Todo,
     ) -> Result<(), Result<ErrorCode, QuorumError>> {
-        let _order = self.order.lock();
+        let _step = self.step_lock.lock();
         let mut state = self.state.lock();
         state.raft.change_voters(change).map_err(|error| {
             tracing::warn!("failed to change the voters of the metadata quorum: {error}");
             Ok(ErrorCode::from(&error))
         })?;
-        self.carry_out(state, Vec::new(), now, todo).map_err(Err)?;
+        self.execute(state, Vec::new(), now, todo).map_err(Err)?;
         let mut state = self.state.lock();
-        let answer = (Arc::clone(promise), Response::Done);
+        let response = (Arc::clone(promise), Response::Done);
         match until {
             Until::Written => {
-                state.committed.answers.push((answer.0, Ok(answer.1)));
+                state.committed.responses.push((response.0, Ok(response.1)));
                 state.publish_soon(todo);
             }
             Until::Committed => {
                 let at = state.controller.speculative().provenance();
-                state.pending.push_back(Pending {
-                    at,
-                    appended: now.monotonic,
-                    answers: vec![answer],
-                });
+                let (appended, responses) = (now.monotonic, vec![response]);
+                state.pending.push_back(PendingBatch { at, appended, responses });
             }
         }
-        state.followers.take_into(&mut todo.wakes);
+        state.delayed_fetches.take_into(&mut todo.wakes);
         Ok(())
     }
 }
 
 impl State {
-    /// Where the log of a reader goes on.
-    fn place(&self, fetch: &LogFetch) -> Result<FetchPlace, ErrorCode> {
+    /// Validates the fetch offset and epoch: the fetcher may continue, must truncate, or needs a snapshot.
+    fn validate_fetch(&self, fetch: &LogFetch) -> Result<FetchPlace, ErrorCode> {
         self.raft.check_leader(fetch.leader_epoch)?;
         let end_of_epoch = match self.log.end_offset_for_epoch(fetch.last_epoch) {
-            // Not known: the reader is ahead, or the log is empty.
+            // The epoch is unknown: the fetcher is ahead, or the log is empty.
             (LeaderEpoch::NONE, _) => (self.last_epoch(), self.log.log_end_offset()),
             known => known,
         };
         let log_start = self.log.log_start_offset();
         let facts = LogFacts {
             log_start,
-            // A crash may have left older ones, which say nothing of this log.
+            // A crash may have left snapshots from before the log start offset; ignore them.
             earliest: self.snapshots.iter().find(|snapshot| snapshot.end >= log_start).copied(),
             latest: self.snapshots.last().copied(),
             end_of_epoch,
@@ -268,9 +265,9 @@ impl State {
         Ok(FetchPlace::of(fetch.offset, fetch.last_epoch, &facts))
     }
 
-    fn read(&self, fetch: &LogFetch, place: FetchPlace) -> Result<LogFound, ErrorCode> {
-        if place != FetchPlace::Here {
-            return Ok(LogFound::Elsewhere(place));
+    fn read(&self, fetch: &LogFetch, position: FetchPlace) -> Result<LogFound, ErrorCode> {
+        if position != FetchPlace::Here {
+            return Ok(LogFound::Elsewhere(position));
         }
         let end = match self.raft.voters().voters().contains(fetch.replica) {
             true => self.raft.log_end(),

@@ -1,7 +1,7 @@
-//! Starting the metadata quorum: snapshot, log, and for the only voter its election.
+//! Recovers the quorum from its snapshot and log, and elects this node if it is the only voter.
 
 use std::collections::VecDeque;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,34 +23,33 @@ use parking_lot::Mutex;
 
 use super::drive::Todo;
 use super::{
-    Committed, DecisionLog, MetadataQuorum, QuorumError, SessionClock, State, StateLock,
-    WriteHealth, divergence, files,
+    Committed, DecisionLog, MetadataQuorum, QuorumError, QuorumJob, SessionClock, State, StateLock,
+    WriteHealth, divergence, snapshot,
 };
 use crate::log::KnownTopics;
 use crate::observability::health::HealthIssues;
-use crate::quorum::QuorumJob;
 
-/// Most metadata that may be written and not yet synced.
+/// The limit on metadata that is appended but not yet flushed.
 const UNFLUSHED_BYTES_MAX: u64 = 64 << 20;
 
-/// Most bytes of the log read at once.
+/// The size of one read during replay.
 const READ_BYTES: u32 = 1 << 20;
 
-/// What opening needs.
+/// The parameters for opening a [`MetadataQuorum`].
 pub struct OpenQuorum {
-    /// The disk.
+    /// The file system that holds the metadata log.
     pub disk: Arc<dyn Disk>,
     /// The log directory that holds `__cluster_metadata-0`.
     pub directory: Arc<Directory>,
-    /// This node.
+    /// This node's `node.id`.
     pub node_id: BrokerId,
-    /// Where this node's controller is reached; empty if that is not known.
+    /// The endpoints of this node's controller; empty if unknown.
     pub endpoints: Vec<Endpoint>,
     /// Voters of `controller.quorum.voters`, if it is set.
     pub static_voters: Option<VoterSet>,
-    /// From `meta.properties`.
+    /// The cluster id from `meta.properties`.
     pub cluster_id: String,
-    /// A random number.
+    /// The seed for Raft's randomized timeouts.
     pub seed: u64,
 }
 
@@ -65,9 +64,8 @@ pub(crate) struct QuorumDeps {
 }
 
 impl MetadataQuorum {
-    /// Recovers the metadata partition. If this node is the only voter, it leads on return: everything in
-    /// the log is committed and the controller may write. Others know what of their log is committed when
-    /// they hear of the leader.
+    /// Recovers the metadata partition. A sole voter leads on return, with its whole log committed and its
+    /// controller ready to write. Other nodes learn the high watermark from the leader.
     ///
     /// # Errors
     /// See [`QuorumError`].
@@ -81,21 +79,11 @@ impl MetadataQuorum {
         let disk = open.disk;
         disk.create_dir_all(&dir).map_err(|error| QuorumError::io("create", &dir, error))?;
         divergence::check(&*disk, &dir)?;
-        let History { image, mut voters, bootstrap } =
-            History::read(&*disk, &dir, open.static_voters)?;
+        let SnapshotState { image, mut voters, bootstrap } =
+            SnapshotState::read(&*disk, &dir, open.static_voters)?;
         let start = image.provenance().offset.plus(1);
-        let log = open_log((&disk, &dir), config, start, now)?;
-        let mut settings = ControllerConfig::new(
-            Arc::clone(config),
-            &open.cluster_id,
-            voters.kraft_version(),
-            bootstrap,
-        );
-        // NoOp records tell other voters and brokers that the log moves. They hear of the leader all the
-        // same, and need not sync their disks twice a second.
-        if !config.is_set("metadata.max.idle.interval.ms") {
-            settings.idle_interval = Duration::ZERO;
-        }
+        let log = open_log(&disk, &dir, config, start, now)?;
+        let settings = controller_config(config, &open.cluster_id, &voters, bootstrap);
         let mut controller = Controller::new(settings, image);
         let mut before = None;
         replay(&log, start, &mut controller, &mut |at, found| {
@@ -115,16 +103,12 @@ impl MetadataQuorum {
         };
         let replica = ReplicaKey { id: open.node_id, directory_id: open.directory.id };
         let settings = quorum_config(config, replica, open.endpoints, open.seed);
-        let state =
-            State::new(Quorum::new(settings, start)?, controller, log, files::list(&*disk, &dir)?);
+        let raft = Quorum::new(settings, start)?;
+        let state = State::new(raft, controller, log, snapshot::list(&*disk, &dir)?);
         let state = StateLock::new(state);
         let QuorumDeps { runtime, cache, peers, controller_transport, liveness, health } = deps;
-        let channel = ControllerChannel::new(
-            runtime.clone(),
-            controller_transport,
-            Arc::clone(&cache),
-            state.leader_reader(),
-        );
+        let (transport, leader) = (controller_transport, state.leader_reader());
+        let channel = ControllerChannel::new(runtime.clone(), transport, cache.clone(), leader);
         let quorum = Self {
             runtime,
             cache,
@@ -136,25 +120,24 @@ impl MetadataQuorum {
             dir,
             directory: open.directory,
             state,
-            order: Mutex::default(),
-            publishing: Mutex::default(),
+            step_lock: Mutex::default(),
+            publish_lock: Mutex::default(),
             decisions: DecisionLog::default(),
             follow_error_at: Mutex::default(),
             in_flight: Mutex::default(),
         };
-        quorum.begin(now)?;
+        quorum.start(now)?;
         Ok((quorum, known_topics))
     }
 
     /// The committed image.
     #[must_use]
-    pub fn image(&self) -> ottla_metadata::Image {
+    pub fn image(&self) -> Image {
         self.state.lock().controller.image().clone()
     }
 
-    /// The first step, and those that it leads to without other nodes: on this thread, for nothing can be
-    /// answered before they are over.
-    fn begin(&self, now: Now) -> Result<(), QuorumError> {
+    /// Runs the first step and its flushes on this thread: no request can be served before they finish.
+    fn start(&self, now: Now) -> Result<(), QuorumError> {
         let mut todo = Todo::default();
         self.step(Input::Start, now, &mut todo)?;
         while todo.flush {
@@ -169,10 +152,10 @@ impl MetadataQuorum {
             }
             self.step(Input::Flushed { end }, now, &mut todo)?;
         }
-        // The broker begins with this image.
+        // The broker starts from the committed image, so there is nothing to publish.
         let mut state = self.state.lock();
         state.committed = Committed::default();
-        state.publishes = false;
+        state.publish_queued = false;
         Ok(())
     }
 }
@@ -185,34 +168,35 @@ impl State {
             log,
             pending: VecDeque::new(),
             committed: Committed::default(),
-            publishes: false,
+            publish_queued: false,
             flushing: false,
             flushing_since: Monotonic(0),
             flush_through: Offset::ZERO,
-            ticking: false,
-            rests_until: Monotonic(0),
-            is_unsaved: false,
+            tick_queued: false,
+            backoff_until: Monotonic(0),
+            quorum_state_dirty: false,
             sessions: SessionClock::default(),
             needs_activation: false,
             writes: WriteHealth::default(),
             snapshots,
-            followers: WaitList::default(),
-            observed: WaitList::default(),
+            delayed_fetches: WaitList::default(),
+            catch_up_waiters: WaitList::default(),
         }
     }
 }
 
-/// Opens the log, which ends at `start` or later: what a snapshot holds need not be in it.
+/// Opens the log and ensures that it ends at or after `start`, the end of the newest snapshot.
 fn open_log(
-    (disk, dir): (&Arc<dyn Disk>, &std::path::Path),
+    disk: &Arc<dyn Disk>,
+    dir: &Path,
     config: &BrokerConfig,
     start: Offset,
     now: Now,
 ) -> Result<Log, QuorumError> {
     let options =
         OpenLog { recovery_point: Offset::ZERO, log_start_offset: Offset::ZERO, clean: false, now };
-    let files = LogDisk::new(Arc::clone(disk), OpenFiles::new(usize::MAX));
-    let (mut log, report) = Log::open(files, dir.to_owned(), log_config(config), options)?;
+    let log_disk = LogDisk::new(Arc::clone(disk), OpenFiles::new(usize::MAX));
+    let (mut log, report) = Log::open(log_disk, dir.to_owned(), log_config(config), options)?;
     if report.must_sync {
         log.sync(now)?;
     }
@@ -222,25 +206,25 @@ fn open_log(
     Ok(log)
 }
 
-/// What the files say happened so far.
-struct History {
+/// The state from the newest snapshot, on top of which the log is replayed.
+struct SnapshotState {
     image: Image,
     voters: VoterSource,
     /// The records of the bootstrap snapshot, for the first activation.
     bootstrap: Vec<VersionedRecord>,
 }
 
-impl History {
+impl SnapshotState {
     fn read(
         disk: &dyn Disk,
-        dir: &std::path::Path,
+        dir: &Path,
         static_voters: Option<VoterSet>,
     ) -> Result<Self, QuorumError> {
         let mut voters = VoterSource::Static(static_voters.unwrap_or_default());
-        let Some(newest) = files::list(disk, dir)?.into_iter().next_back() else {
+        let Some(newest) = snapshot::list(disk, dir)?.into_iter().next_back() else {
             return Ok(Self { image: Image::default(), voters, bootstrap: Vec::new() });
         };
-        let snapshot = files::load(disk, dir, newest)?;
+        let snapshot = snapshot::load(disk, dir, newest)?;
         if let Some(found) = snapshot.voters {
             voters = if snapshot.id.end == Offset::ZERO {
                 VoterSource::Bootstrap(found)
@@ -257,25 +241,24 @@ impl History {
     }
 }
 
-/// Replays the log into the controller, and tells of each batch: where it is, and which voters it names,
-/// if it does.
+/// Replays the log into the controller, calling `on_batch` with each batch's position and voter set.
 pub(super) fn replay(
     log: &Log,
     start: Offset,
     controller: &mut Controller,
-    told: &mut dyn FnMut(Provenance, Option<VoterSet>),
+    on_batch: &mut dyn FnMut(Provenance, Option<VoterSet>),
 ) -> Result<(), QuorumError> {
     let (mut at, end) = (start.max(log.log_start_offset()), log.log_end_offset());
     while at < end {
-        let damaged = |error: &dyn std::fmt::Display| QuorumError::Damaged {
+        let corrupt = |error: &dyn std::fmt::Display| QuorumError::Damaged {
             offset: at,
             reason: error.to_string(),
         };
         let slice = log.read(at, READ_BYTES, end, true).map_err(|error| match error {
             ottla_storage::ReadError::Storage(error) => QuorumError::Storage(error),
-            error @ ottla_storage::ReadError::OutOfRange { .. } => damaged(&error),
+            error @ ottla_storage::ReadError::OutOfRange { .. } => corrupt(&error),
         })?;
-        let bytes = slice.read().map_err(|error| damaged(&error))?;
+        let bytes = slice.read().map_err(|error| corrupt(&error))?;
         let mut next = at;
         for batch in batches(&bytes) {
             // The read may end inside a batch; the next one starts there.
@@ -287,22 +270,38 @@ pub(super) fn replay(
             next = header.last_offset().plus(1);
             let mut voters = None;
             let (provenance, records) = if header.is_control() {
-                let found = decode_control(&batch).map_err(|error| damaged(&error))?;
-                voters = files::voters_of(found);
+                let found = decode_control(&batch).map_err(|error| corrupt(&error))?;
+                voters = snapshot::voters_of(found);
                 let (offset, epoch) = (header.last_offset(), header.partition_leader_epoch);
                 (Provenance { offset, epoch, timestamp: header.max_timestamp }, Vec::new())
             } else {
-                decode_batch(&batch).map_err(|error| damaged(&error))?
+                decode_batch(&batch).map_err(|error| corrupt(&error))?
             };
             controller.replay(provenance, &records).map_err(QuorumError::replay)?;
-            told(provenance, voters);
+            on_batch(provenance, voters);
         }
         if next == at {
-            return Err(damaged(&"no complete batch at this offset"));
+            return Err(corrupt(&"no complete batch at this offset"));
         }
         at = next;
     }
     Ok(())
+}
+
+fn controller_config(
+    config: &Arc<BrokerConfig>,
+    cluster_id: &str,
+    voters: &VoterSource,
+    bootstrap: Vec<VersionedRecord>,
+) -> ControllerConfig {
+    let mut settings =
+        ControllerConfig::new(Arc::clone(config), cluster_id, voters.kraft_version(), bootstrap);
+    // Disable NoOp records by default: fetch responses already show that the leader is alive, and
+    // followers need not fsync twice a second.
+    if !config.is_set("metadata.max.idle.interval.ms") {
+        settings.idle_interval = Duration::ZERO;
+    }
+    settings
 }
 
 fn log_config(config: &BrokerConfig) -> LogConfig {
@@ -348,11 +347,11 @@ fn quorum_config(
     }
 }
 
-fn quorum_state_path(dir: &std::path::Path) -> PathBuf {
+fn quorum_state_path(dir: &Path) -> PathBuf {
     dir.join("quorum-state")
 }
 
-fn read_quorum_state(disk: &dyn Disk, dir: &std::path::Path) -> Result<QuorumState, QuorumError> {
+fn read_quorum_state(disk: &dyn Disk, dir: &Path) -> Result<QuorumState, QuorumError> {
     let path = quorum_state_path(dir);
     let text = ottla_storage::dirs::files::read_text(disk, &path)?;
     match text {
@@ -364,7 +363,7 @@ fn read_quorum_state(disk: &dyn Disk, dir: &std::path::Path) -> Result<QuorumSta
 
 pub(super) fn write_quorum_state(
     disk: &dyn Disk,
-    dir: &std::path::Path,
+    dir: &Path,
     text: &str,
 ) -> Result<(), QuorumError> {
     let path = quorum_state_path(dir);

@@ -1,4 +1,4 @@
-//! What controllers ask of each other, on the wire: votes, epochs, and changes of the voters.
+//! Requests between controllers: Vote, BeginQuorumEpoch, EndQuorumEpoch and voter changes (KIP-853).
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -19,9 +19,8 @@ use ottla_raft::{
 use ottla_rpc::{CallError, Sender, TrafficClass};
 use ottla_runtime::wait::Promise;
 
-use super::MetadataQuorum;
-use super::drive::{Asker, Step};
-use crate::quorum::QuorumJob;
+use super::drive::{Requester, Step};
+use super::{MetadataQuorum, QuorumJob};
 
 const TOPIC: &str = "__cluster_metadata";
 
@@ -35,7 +34,7 @@ struct Sent {
     to: BrokerId,
     address: Address,
     /// The epoch, if it is a BeginQuorumEpoch.
-    begins: Option<LeaderEpoch>,
+    begin_epoch: Option<LeaderEpoch>,
 }
 
 /// The requests to other voters that have not completed.
@@ -47,8 +46,8 @@ impl InFlight {
         self.0.retain(|sent| sent.strong_count() > 0);
         let earlier =
             || self.0.iter().filter_map(Weak::upgrade).filter(|sent| sent.to == request.to);
-        let is_repeated =
-            request.begins.is_some() && earlier().any(|sent| sent.begins == request.begins);
+        let is_repeated = request.begin_epoch.is_some()
+            && earlier().any(|sent| sent.begin_epoch == request.begin_epoch);
         if is_repeated || earlier().count() >= IN_FLIGHT_MAX {
             return None;
         }
@@ -59,277 +58,276 @@ impl InFlight {
 }
 
 impl MetadataQuorum {
-    /// Answers a candidate. Its epoch and the vote are durable first, which takes a job.
+    /// Handles a Vote request in a job, because the epoch and the vote must be durable before the response.
     pub(crate) fn vote(&self, request: ottla_raft::VoteRequest) -> Arc<Promise<VoteAnswer>> {
         let promise = Promise::new();
-        let asker = Asker::Candidate(Arc::clone(&promise));
-        self.runtime.submit(QuorumJob::StepQuorum(Step { input: Input::Vote(request), asker }));
+        let requester = Requester::Candidate(Arc::clone(&promise));
+        self.runtime.submit(QuorumJob::StepQuorum(Step { input: Input::Vote(request), requester }));
         promise
     }
 
-    /// Follows who says that it leads, if that can be.
-    pub(crate) fn claim(&self, claim: Claim) -> Arc<Promise<Result<(), Refusal>>> {
-        self.told(Input::Claim(claim))
+    /// Handles BeginQuorumEpoch: follows the sender if its claim to lead is valid.
+    pub(crate) fn begin_epoch(&self, claim: Claim) -> Arc<Promise<Result<(), Refusal>>> {
+        self.submit_leader_input(Input::Claim(claim))
     }
 
-    /// Takes note that a leader stops.
-    pub(crate) fn end_of_epoch(&self, end: EndOfEpoch) -> Arc<Promise<Result<(), Refusal>>> {
-        self.told(Input::EndOfEpoch(end))
+    /// Handles EndQuorumEpoch: the leader has resigned.
+    pub(crate) fn end_epoch(&self, end: EndOfEpoch) -> Arc<Promise<Result<(), Refusal>>> {
+        self.submit_leader_input(Input::EndOfEpoch(end))
     }
 
-    fn told(&self, input: Input) -> Arc<Promise<Result<(), Refusal>>> {
+    fn submit_leader_input(&self, input: Input) -> Arc<Promise<Result<(), Refusal>>> {
         let promise = Promise::new();
-        let asker = Asker::Leader(Arc::clone(&promise));
-        self.runtime.submit(QuorumJob::StepQuorum(Step { input, asker }));
+        let requester = Requester::Leader(Arc::clone(&promise));
+        self.runtime.submit(QuorumJob::StepQuorum(Step { input, requester }));
         promise
     }
-}
 
-/// Sends what the quorum wants to know from another voter.
-pub(super) fn send(quorum: &MetadataQuorum, order: Order) {
-    let Order { number, to, address, ask } = order;
-    let begins = if let Ask::Begin(epoch, _) = &ask { Some(*epoch) } else { None };
-    let Some(whom) = quorum.in_flight.lock().admit(Sent { number, to: to.id, address, begins })
-    else {
-        let failed = Answer { number, from: to.id, said: None };
-        return quorum.runtime.submit(QuorumJob::StepQuorum(Input::Answered(failed).into()));
-    };
-    match ask {
-        Ask::Vote(asked) => {
-            let request = vote_request(quorum, to, &asked);
-            match asked.pre_vote {
-                true => ask_before(quorum, whom, &request, asked.epoch),
-                false => ask_voter(quorum, whom, &request, |answer| voted(&answer)),
-            }
-        }
-        Ask::Begin(epoch, endpoints) => {
-            ask_voter(quorum, whom, &begin_request(quorum, to, epoch, &endpoints), |answer| {
-                let partition = answer.topics.first()?.partitions.first()?;
-                Some(said((partition.leader_id, partition.leader_epoch), None, false))
-            });
-        }
-        Ask::End(epoch, successors) => {
-            ask_voter(quorum, whom, &end_request(quorum, epoch, &successors), |answer| {
-                let partition = answer.topics.first()?.partitions.first()?;
-                Some(said((partition.leader_id, partition.leader_epoch), None, false))
-            });
-        }
-        Ask::Update(epoch, voter) => {
-            ask_voter(quorum, whom, &update_request(quorum, epoch, &voter), |_| None);
-        }
-        Ask::Add(voter) => ask_voter(quorum, whom, &add_request(quorum, &voter), |_| None),
-        Ask::Remove(voter) => ask_voter(quorum, whom, &remove_request(quorum, voter), |_| None),
-    }
-}
-
-fn vote_request(
-    quorum: &MetadataQuorum,
-    to: ReplicaKey,
-    asked: &ottla_raft::VoteRequest,
-) -> VoteRequest {
-    let partition = vote::PartitionData {
-        replica_epoch: asked.epoch.0,
-        replica_id: quorum.cache.node_id().0,
-        replica_directory_id: asked.candidate.directory_id,
-        voter_directory_id: to.directory_id,
-        last_offset_epoch: asked.last_epoch.0,
-        last_offset: asked.log_end.0,
-        pre_vote: asked.pre_vote,
-        ..Default::default()
-    };
-    let topic = vote::TopicData {
-        topic_name: TOPIC.into(),
-        partitions: vec![partition],
-        ..Default::default()
-    };
-    VoteRequest {
-        cluster_id: Some(quorum.cache.cluster_id().into()),
-        voter_id: to.id.0,
-        topics: vec![topic],
-        ..Default::default()
-    }
-}
-
-fn begin_request(
-    quorum: &MetadataQuorum,
-    to: ReplicaKey,
-    epoch: LeaderEpoch,
-    endpoints: &[Endpoint],
-) -> BeginQuorumEpochRequest {
-    let partition = begin::PartitionData {
-        voter_directory_id: to.directory_id,
-        leader_id: quorum.cache.node_id().0,
-        leader_epoch: epoch.0,
-        ..Default::default()
-    };
-    let topic = begin::TopicData {
-        topic_name: TOPIC.into(),
-        partitions: vec![partition],
-        ..Default::default()
-    };
-    let endpoint = |endpoint: &Endpoint| begin::LeaderEndpoint {
-        name: endpoint.listener.as_str().into(),
-        host: endpoint.host.as_str().into(),
-        port: endpoint.port,
-        ..Default::default()
-    };
-    BeginQuorumEpochRequest {
-        cluster_id: Some(quorum.cache.cluster_id().into()),
-        voter_id: to.id.0,
-        topics: vec![topic],
-        leader_endpoints: endpoints.iter().map(endpoint).collect(),
-        ..Default::default()
-    }
-}
-
-fn end_request(
-    quorum: &MetadataQuorum,
-    epoch: LeaderEpoch,
-    successors: &[ReplicaKey],
-) -> EndQuorumEpochRequest {
-    let candidate = |key: &ReplicaKey| end::ReplicaInfo {
-        candidate_id: key.id.0,
-        candidate_directory_id: key.directory_id,
-        ..Default::default()
-    };
-    let partition = end::PartitionData {
-        leader_id: quorum.cache.node_id().0,
-        leader_epoch: epoch.0,
-        preferred_candidates: successors.iter().map(candidate).collect(),
-        ..Default::default()
-    };
-    let topic = end::TopicData {
-        topic_name: TOPIC.into(),
-        partitions: vec![partition],
-        ..Default::default()
-    };
-    EndQuorumEpochRequest {
-        cluster_id: Some(quorum.cache.cluster_id().into()),
-        topics: vec![topic],
-        ..Default::default()
-    }
-}
-
-fn update_request(
-    quorum: &MetadataQuorum,
-    epoch: LeaderEpoch,
-    voter: &Voter,
-) -> UpdateRaftVoterRequest {
-    let listener = |endpoint: &Endpoint| update::Listener {
-        name: endpoint.listener.as_str().into(),
-        host: endpoint.host.as_str().into(),
-        port: endpoint.port,
-        ..Default::default()
-    };
-    let (min, max) = voter.kraft_versions;
-    UpdateRaftVoterRequest {
-        cluster_id: Some(quorum.cache.cluster_id().into()),
-        current_leader_epoch: epoch.0,
-        voter_id: voter.key.id.0,
-        voter_directory_id: voter.key.directory_id,
-        listeners: voter.endpoints.iter().map(listener).collect(),
-        kraft_version_feature: update::KRaftVersionFeature {
-            min_supported_version: min,
-            max_supported_version: max,
-            ..Default::default()
-        },
-        ..Default::default()
-    }
-}
-
-fn add_request(quorum: &MetadataQuorum, voter: &Voter) -> AddRaftVoterRequest {
-    let listener = |endpoint: &Endpoint| add::Listener {
-        name: endpoint.listener.as_str().into(),
-        host: endpoint.host.as_str().into(),
-        port: endpoint.port,
-        ..Default::default()
-    };
-    AddRaftVoterRequest {
-        cluster_id: Some(quorum.cache.cluster_id().into()),
-        timeout_ms: quorum.cache.config().get(keys::CONTROLLER_QUORUM_REQUEST_TIMEOUT_MS),
-        voter_id: voter.key.id.0,
-        voter_directory_id: voter.key.directory_id,
-        listeners: voter.endpoints.iter().map(listener).collect(),
-        // Only with this controller's vote can it be committed.
-        ack_when_committed: false,
-        ..Default::default()
-    }
-}
-
-fn remove_request(quorum: &MetadataQuorum, voter: ReplicaKey) -> RemoveRaftVoterRequest {
-    RemoveRaftVoterRequest {
-        cluster_id: Some(quorum.cache.cluster_id().into()),
-        voter_id: voter.id.0,
-        voter_directory_id: voter.directory_id,
-        ..Default::default()
-    }
-}
-
-fn said((leader, epoch): (i32, i32), at: Option<(String, u16)>, granted: bool) -> Said {
-    Said {
-        leader: (leader >= 0).then_some(BrokerId(leader)),
-        address: at.map(|(host, port)| Address { host, port }),
-        epoch: LeaderEpoch(epoch),
-        granted,
-    }
-}
-
-fn voted(answer: &VoteResponse) -> Option<Said> {
-    let partition = answer.topics.first()?.partitions.first()?;
-    let leader = (partition.leader_id, partition.leader_epoch);
-    let node = answer.node_endpoints.iter().find(|node| node.node_id == leader.0);
-    let at = node.map(|node| (node.host.to_string(), node.port));
-    Some(said(leader, at, partition.vote_granted))
-}
-
-/// Asks a voter whether it would elect this node. Kafka 3.9 does not know the question and hangs up, which
-/// counts as yes only when there has been no leader for some time: an election ends a leader that works.
-fn ask_before(quorum: &MetadataQuorum, sent: Arc<Sent>, request: &VoteRequest, epoch: LeaderEpoch) {
-    let is_known = quorum.cache.image().metadata_version().has_pre_votes();
-    let (to, version) = (sent.address.clone(), *VoteRequest::VERSIONS.end());
-    quorum.send_request(
-        TrafficClass::Quorum,
-        to,
-        version,
-        request,
-        timeout(quorum),
-        move |quorum, answer| {
-            let said = match answer {
-                Ok(answer) => voted(&answer),
-                Err(CallError::Disconnected(_)) if !is_known && quorum.lacks_leader() => {
-                    Some(said((-1, epoch.0), None, true))
+    /// Sends a request that Raft has ordered. If [`InFlight`] does not admit it, it fails immediately.
+    pub(super) fn send_order(&self, order: Order) {
+        let Order { number, to, address, ask: request } = order;
+        let begin_epoch = if let Ask::Begin(epoch, _) = &request { Some(*epoch) } else { None };
+        let sent = Sent { number, to: to.id, address, begin_epoch };
+        let Some(sent) = self.in_flight.lock().admit(sent) else {
+            let failed = Answer { number, from: to.id, said: None };
+            return self.runtime.submit(QuorumJob::StepQuorum(Input::Answered(failed).into()));
+        };
+        let build =
+            RequestBuilder { node_id: self.cache.node_id(), cluster_id: self.cache.cluster_id() };
+        match request {
+            Ask::Vote(ballot) => {
+                let request = build.vote(to, &ballot);
+                match ballot.pre_vote {
+                    true => self.send_pre_vote(sent, &request, ballot.epoch),
+                    false => self.send_to_voter(sent, &request, |response| parse_vote(&response)),
                 }
-                Err(_) => None,
-            };
-            let answer = Answer { number: sent.number, from: sent.to, said };
-            quorum.runtime.submit(QuorumJob::StepQuorum(Input::Answered(answer).into()));
-        },
-    );
+            }
+            Ask::Begin(epoch, endpoints) => {
+                self.send_to_voter(sent, &build.begin(to, epoch, &endpoints), |response| {
+                    let partition = response.topics.first()?.partitions.first()?;
+                    Some(voter_response(partition.leader_id, partition.leader_epoch))
+                });
+            }
+            Ask::End(epoch, successors) => {
+                self.send_to_voter(sent, &build.end(epoch, &successors), |response| {
+                    let partition = response.topics.first()?.partitions.first()?;
+                    Some(voter_response(partition.leader_id, partition.leader_epoch))
+                });
+            }
+            Ask::Update(epoch, voter) => {
+                self.send_to_voter(sent, &build.update(epoch, &voter), |_| None);
+            }
+            Ask::Add(voter) => {
+                let timeout_ms =
+                    self.cache.config().get(keys::CONTROLLER_QUORUM_REQUEST_TIMEOUT_MS);
+                self.send_to_voter(sent, &build.add(&voter, timeout_ms), |_| None);
+            }
+            Ask::Remove(voter) => self.send_to_voter(sent, &build.remove(voter), |_| None),
+        }
+    }
+
+    /// Sends a pre-vote (KIP-996). Kafka 3.9 lacks pre-votes and disconnects. That counts as a grant only
+    /// after a period without a leader: an election would depose a healthy one.
+    fn send_pre_vote(&self, sent: Arc<Sent>, request: &VoteRequest, epoch: LeaderEpoch) {
+        let has_pre_votes = self.cache.image().metadata_version().has_pre_votes();
+        let (to, version) = (sent.address.clone(), *VoteRequest::VERSIONS.end());
+        self.send_request(
+            TrafficClass::Quorum,
+            to,
+            version,
+            request,
+            self.request_timeout(),
+            move |quorum, response| {
+                let parsed = match response {
+                    Ok(response) => parse_vote(&response),
+                    Err(CallError::Disconnected(_)) if !has_pre_votes && quorum.lacks_leader() => {
+                        Some(Said { granted: true, ..voter_response(-1, epoch.0) })
+                    }
+                    Err(_) => None,
+                };
+                quorum.on_voter_response(&sent, parsed);
+            },
+        );
+    }
+
+    fn on_voter_response(&self, sent: &Sent, response: Option<Said>) {
+        let response = Answer { number: sent.number, from: sent.to, said: response };
+        self.runtime.submit(QuorumJob::StepQuorum(Input::Answered(response).into()));
+    }
+
+    pub(super) fn request_timeout(&self) -> Duration {
+        let timeout = self.cache.config().get(keys::CONTROLLER_QUORUM_REQUEST_TIMEOUT_MS);
+        Duration::from_millis(u64::try_from(timeout).unwrap_or(0))
+    }
+
+    /// Sends a request to a voter and submits its response or failure to Raft.
+    fn send_to_voter<R: Request>(
+        &self,
+        sent: Arc<Sent>,
+        request: &R,
+        parse: impl FnOnce(R::Response) -> Option<Said> + Send + 'static,
+    ) {
+        let version = self.cache.image().metadata_version().request_version::<R>();
+        self.send_request(
+            TrafficClass::Quorum,
+            sent.address.clone(),
+            version,
+            request,
+            self.request_timeout(),
+            move |quorum, response| quorum.on_voter_response(&sent, response.ok().and_then(parse)),
+        );
+    }
 }
 
-pub(super) fn timeout(quorum: &MetadataQuorum) -> Duration {
-    let timeout = quorum.cache.config().get(keys::CONTROLLER_QUORUM_REQUEST_TIMEOUT_MS);
-    Duration::from_millis(u64::try_from(timeout).unwrap_or(0))
+/// Builds the requests that this node sends to other voters.
+struct RequestBuilder<'a> {
+    node_id: BrokerId,
+    cluster_id: &'a str,
 }
 
-/// Sends a request, and gives the quorum what comes of it.
-fn ask_voter<R: Request>(
-    quorum: &MetadataQuorum,
-    sent: Arc<Sent>,
-    request: &R,
-    read: impl FnOnce(R::Response) -> Option<Said> + Send + 'static,
-) {
-    let version = quorum.cache.image().metadata_version().request_version::<R>();
-    quorum.send_request(
-        TrafficClass::Quorum,
-        sent.address.clone(),
-        version,
-        request,
-        timeout(quorum),
-        move |quorum, answer| {
-            let answer =
-                Answer { number: sent.number, from: sent.to, said: answer.ok().and_then(read) };
-            quorum.runtime.submit(QuorumJob::StepQuorum(Input::Answered(answer).into()));
-        },
-    );
+impl RequestBuilder<'_> {
+    fn vote(&self, to: ReplicaKey, ballot: &ottla_raft::VoteRequest) -> VoteRequest {
+        let partition = vote::PartitionData {
+            replica_epoch: ballot.epoch.0,
+            replica_id: self.node_id.0,
+            replica_directory_id: ballot.candidate.directory_id,
+            voter_directory_id: to.directory_id,
+            last_offset_epoch: ballot.last_epoch.0,
+            last_offset: ballot.log_end.0,
+            pre_vote: ballot.pre_vote,
+            ..Default::default()
+        };
+        let topic = vote::TopicData {
+            topic_name: TOPIC.into(),
+            partitions: vec![partition],
+            ..Default::default()
+        };
+        VoteRequest {
+            cluster_id: Some(self.cluster_id.into()),
+            voter_id: to.id.0,
+            topics: vec![topic],
+            ..Default::default()
+        }
+    }
+
+    fn begin(
+        &self,
+        to: ReplicaKey,
+        epoch: LeaderEpoch,
+        endpoints: &[Endpoint],
+    ) -> BeginQuorumEpochRequest {
+        let partition = begin::PartitionData {
+            voter_directory_id: to.directory_id,
+            leader_id: self.node_id.0,
+            leader_epoch: epoch.0,
+            ..Default::default()
+        };
+        let topic = begin::TopicData {
+            topic_name: TOPIC.into(),
+            partitions: vec![partition],
+            ..Default::default()
+        };
+        let endpoint = |endpoint: &Endpoint| begin::LeaderEndpoint {
+            name: endpoint.listener.as_str().into(),
+            host: endpoint.host.as_str().into(),
+            port: endpoint.port,
+            ..Default::default()
+        };
+        BeginQuorumEpochRequest {
+            cluster_id: Some(self.cluster_id.into()),
+            voter_id: to.id.0,
+            topics: vec![topic],
+            leader_endpoints: endpoints.iter().map(endpoint).collect(),
+            ..Default::default()
+        }
+    }
+
+    fn end(&self, epoch: LeaderEpoch, successors: &[ReplicaKey]) -> EndQuorumEpochRequest {
+        let candidate = |key: &ReplicaKey| end::ReplicaInfo {
+            candidate_id: key.id.0,
+            candidate_directory_id: key.directory_id,
+            ..Default::default()
+        };
+        let partition = end::PartitionData {
+            leader_id: self.node_id.0,
+            leader_epoch: epoch.0,
+            preferred_candidates: successors.iter().map(candidate).collect(),
+            ..Default::default()
+        };
+        let topic = end::TopicData {
+            topic_name: TOPIC.into(),
+            partitions: vec![partition],
+            ..Default::default()
+        };
+        EndQuorumEpochRequest {
+            cluster_id: Some(self.cluster_id.into()),
+            topics: vec![topic],
+            ..Default::default()
+        }
+    }
+
+    fn update(&self, epoch: LeaderEpoch, voter: &Voter) -> UpdateRaftVoterRequest {
+        let listener = |endpoint: &Endpoint| update::Listener {
+            name: endpoint.listener.as_str().into(),
+            host: endpoint.host.as_str().into(),
+            port: endpoint.port,
+            ..Default::default()
+        };
+        let (min, max) = voter.kraft_versions;
+        UpdateRaftVoterRequest {
+            cluster_id: Some(self.cluster_id.into()),
+            current_leader_epoch: epoch.0,
+            voter_id: voter.key.id.0,
+            voter_directory_id: voter.key.directory_id,
+            listeners: voter.endpoints.iter().map(listener).collect(),
+            kraft_version_feature: update::KRaftVersionFeature {
+                min_supported_version: min,
+                max_supported_version: max,
+                ..Default::default()
+            },
+            ..Default::default()
+        }
+    }
+
+    fn add(&self, voter: &Voter, timeout_ms: i32) -> AddRaftVoterRequest {
+        let listener = |endpoint: &Endpoint| add::Listener {
+            name: endpoint.listener.as_str().into(),
+            host: endpoint.host.as_str().into(),
+            port: endpoint.port,
+            ..Default::default()
+        };
+        AddRaftVoterRequest {
+            cluster_id: Some(self.cluster_id.into()),
+            timeout_ms,
+            voter_id: voter.key.id.0,
+            voter_directory_id: voter.key.directory_id,
+            listeners: voter.endpoints.iter().map(listener).collect(),
+            // The commit may need this controller, so the response must not wait for it.
+            ack_when_committed: false,
+            ..Default::default()
+        }
+    }
+
+    fn remove(&self, voter: ReplicaKey) -> RemoveRaftVoterRequest {
+        RemoveRaftVoterRequest {
+            cluster_id: Some(self.cluster_id.into()),
+            voter_id: voter.id.0,
+            voter_directory_id: voter.directory_id,
+            ..Default::default()
+        }
+    }
+}
+
+/// A response that names only the leader, which is unknown if its id is negative.
+fn voter_response(leader_id: i32, epoch: i32) -> Said {
+    let leader = (leader_id >= 0).then_some(BrokerId(leader_id));
+    Said { leader, address: None, epoch: LeaderEpoch(epoch), granted: false }
+}
+
+fn parse_vote(response: &VoteResponse) -> Option<Said> {
+    let partition = response.topics.first()?.partitions.first()?;
+    let (leader, epoch) = (partition.leader_id, partition.leader_epoch);
+    let node = response.node_endpoints.iter().find(|node| node.node_id == leader);
+    let address = node.map(|node| Address { host: node.host.to_string(), port: node.port });
+    Some(Said { address, granted: partition.vote_granted, ..voter_response(leader, epoch) })
 }

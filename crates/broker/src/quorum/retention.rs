@@ -1,5 +1,5 @@
-//! Decides which snapshots are kept. The log starts at the oldest of them, so a follower that was away for a
-//! short time catches up without a snapshot.
+//! Snapshot retention. The log starts at the oldest retained snapshot, so a follower that was briefly offline
+//! catches up without fetching a snapshot.
 
 use std::path::Path;
 
@@ -9,9 +9,9 @@ use ottla_protocol::records::{BATCH_HEADER_LEN, BatchHeader};
 use ottla_raft::SnapshotKey;
 use ottla_storage::{Disk, OpenMode};
 
-use super::files;
+use super::snapshot;
 
-/// More than a week of hourly snapshots.
+/// The limit on retained snapshots: more than a week of hourly ones.
 const SNAPSHOTS_MAX: usize = 256;
 
 /// The snapshot retention that `metadata.max.retention.*` allow.
@@ -32,7 +32,7 @@ impl Retention {
     }
 
     /// The oldest of `snapshots` (oldest first) to keep. The newest is always kept.
-    pub(super) fn oldest_kept(
+    pub(super) fn oldest_retained(
         &self,
         disk: &dyn Disk,
         dir: &Path,
@@ -40,15 +40,15 @@ impl Retention {
     ) -> Option<SnapshotKey> {
         let mut bytes = 0_u64;
         let mut fits = |id: SnapshotKey| {
-            let file = disk.open(&dir.join(files::file_name(id)), OpenMode::Read).ok()?;
+            let file = disk.open(&dir.join(snapshot::file_name(id)), OpenMode::Read).ok()?;
             bytes = bytes.saturating_add(file.len().ok()?);
             let mut header = [0; BATCH_HEADER_LEN];
             file.read_at(&mut header, 0).ok()?;
             let written = BatchHeader::parse(&header).ok()?.max_timestamp;
             Some(bytes <= self.bytes_max && written >= self.not_before)
         };
-        let kept =
+        let retained =
             snapshots.iter().rev().take(SNAPSHOTS_MAX).take_while(|id| fits(**id) == Some(true));
-        kept.last().or(snapshots.last()).copied()
+        retained.last().or(snapshots.last()).copied()
     }
 }

@@ -1,4 +1,4 @@
-//! The metadata partition's files beside its segments: snapshots.
+//! Reads, writes and deletes the metadata snapshot files (KIP-630).
 
 use std::path::{Path, PathBuf};
 
@@ -17,10 +17,9 @@ use ottla_storage::{Disk, OpenMode};
 
 use super::QuorumError;
 
-/// Most bytes in one batch of a snapshot.
+/// The size limit of a batch in a snapshot.
 const BATCH_BYTES_MAX: usize = 1 << 20;
 
-/// The name of a snapshot's file.
 pub(super) fn file_name(id: SnapshotKey) -> String {
     format!("{:020}-{:010}.checkpoint", id.end.0, id.epoch.0)
 }
@@ -46,7 +45,7 @@ pub(super) fn list(disk: &dyn Disk, dir: &Path) -> Result<Vec<SnapshotKey>, Quor
     Ok(ids)
 }
 
-/// Reads a snapshot.
+/// Reads a snapshot and verifies its checksums.
 pub(super) fn load(disk: &dyn Disk, dir: &Path, id: SnapshotKey) -> Result<Snapshot, QuorumError> {
     let path = dir.join(file_name(id));
     let bytes = read_file(disk, &path).map_err(|error| QuorumError::io("read", &path, error))?;
@@ -54,21 +53,21 @@ pub(super) fn load(disk: &dyn Disk, dir: &Path, id: SnapshotKey) -> Result<Snaps
     let mut voters = None;
     let mut timestamp = Timestamp::NONE;
     for batch in batches(&bytes) {
-        let damaged = |reason: String| QuorumError::Damaged {
+        let corrupt = |reason: String| QuorumError::Damaged {
             offset: id.end,
             reason: format!("{}: {reason}", path.display()),
         };
-        let batch = batch.map_err(|error| damaged(error.to_string()))?;
-        batch.verify_crc().map_err(|error| damaged(error.to_string()))?;
+        let batch = batch.map_err(|error| corrupt(error.to_string()))?;
+        batch.verify_crc().map_err(|error| corrupt(error.to_string()))?;
         timestamp = batch.header().max_timestamp;
         if batch.header().is_control() {
-            let found = decode_control(&batch).map_err(|error| damaged(error.to_string()))?;
-            // A node that joins others does not know the voters yet, but that they can change.
-            let can_change =
+            let found = decode_control(&batch).map_err(|error| corrupt(error.to_string()))?;
+            // A joining node's snapshot has no voters, but its kraft.version marks the quorum as dynamic.
+            let is_dynamic =
                 found.iter().any(|record| matches!(record, ControlRecord::KRaftVersion(1..)));
-            voters = voters_of(found).or(voters).or(can_change.then(VoterSet::default));
+            voters = voters_of(found).or(voters).or(is_dynamic.then(VoterSet::default));
         } else {
-            let (_, records) = decode_batch(&batch).map_err(|error| damaged(error.to_string()))?;
+            let (_, records) = decode_batch(&batch).map_err(|error| corrupt(error.to_string()))?;
             all.extend(records);
         }
     }
@@ -77,7 +76,7 @@ pub(super) fn load(disk: &dyn Disk, dir: &Path, id: SnapshotKey) -> Result<Snaps
     Ok(Snapshot { id, image, voters, records: all })
 }
 
-/// The voters that control records set, if they do.
+/// The last voter set in the control records, if any.
 pub(super) fn voters_of(records: Vec<ControlRecord>) -> Option<VoterSet> {
     records.into_iter().rev().find_map(|record| match record {
         ControlRecord::Voters(voters) => Some(voters),
@@ -88,19 +87,19 @@ pub(super) fn voters_of(records: Vec<ControlRecord>) -> Option<VoterSet> {
     })
 }
 
-/// Writes a snapshot of an image.
 pub(super) fn write(
     disk: &dyn Disk,
     dir: &Path,
     id: SnapshotKey,
     image: &Image,
-    (kraft_version, voters): (i16, &VoterSet),
+    kraft_version: i16,
+    voters: &VoterSet,
 ) -> Result<(), QuorumError> {
     let header = snapshot_header(image.provenance().timestamp, kraft_version, voters);
     store(disk, dir, id, &encode(id, image, &header)?)
 }
 
-/// Writes the bytes of a snapshot: under a temporary name, synced, renamed, directory synced.
+/// Writes an encoded snapshot atomically: temporary file, fsync, rename, directory fsync.
 pub(super) fn store(
     disk: &dyn Disk,
     dir: &Path,
@@ -131,15 +130,15 @@ fn encode(
 ) -> Result<Vec<u8>, QuorumError> {
     let timestamp = image.provenance().timestamp;
     let control = |base, records: &[_]| {
-        let place = ControlPlace { base, epoch: id.epoch, timestamp };
-        encode_control(records, place).map_err(QuorumError::encode)
+        let position = ControlPlace { base, epoch: id.epoch, timestamp };
+        encode_control(records, position).map_err(QuorumError::encode)
     };
     let mut bytes = control(Offset::ZERO, header)?;
     let base = Offset(i64::try_from(header.len()).unwrap_or(0));
     let records = image_records(image);
     let end = base.plus(i64::try_from(records.len()).unwrap_or(0));
-    let place = BatchPlace { base, epoch: id.epoch, timestamp };
-    for batch in encode_batches(&records, place, BATCH_BYTES_MAX).map_err(QuorumError::encode)? {
+    let position = BatchPlace { base, epoch: id.epoch, timestamp };
+    for batch in encode_batches(&records, position, BATCH_BYTES_MAX).map_err(QuorumError::encode)? {
         bytes.extend_from_slice(&batch.bytes);
     }
     bytes.extend_from_slice(&control(end, &[ControlRecord::SnapshotFooter])?);

@@ -1,4 +1,4 @@
-//! Quorum status that request threads read without the quorum's lock, which is held during writes.
+//! Quorum status that request threads read without the state lock, which is held during writes.
 
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
@@ -26,7 +26,7 @@ pub(super) struct StateLock {
     status: Arc<Mutex<Status>>,
 }
 
-/// Updates the [`Status`] when it releases the lock.
+/// A guard of [`State`] that updates the [`Status`] when it releases the lock.
 pub(super) struct StateGuard<'a> {
     state: MutexGuard<'a, State>,
     status: &'a Mutex<Status>,
@@ -60,7 +60,7 @@ impl StateLock {
         self.status.lock()
     }
 
-    /// Returns a function that reads the active controller's address without the quorum's lock.
+    /// Returns a function that reads the active controller's address without the state lock.
     pub(super) fn leader_reader(&self) -> impl Fn() -> Option<Address> + Send + Sync + 'static {
         let status = Arc::clone(&self.status);
         move || status.lock().leader_address.as_ref().map(|(address, _)| address.clone())

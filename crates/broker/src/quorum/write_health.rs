@@ -1,10 +1,10 @@
-//! Tracks whether this node's disk keeps it from following a quorum that works without it.
+//! Tracks whether local write failures prevent this node from following an otherwise healthy quorum.
 
 use std::time::Duration;
 
 use ottla_protocol::ids::Monotonic;
 
-/// How long a sign of a working leader counts. It outlasts an election.
+/// How long a remote leader counts as healthy after it showed progress. This outlasts an election.
 const LEADER_VALID_FOR: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Default)]
@@ -14,7 +14,7 @@ pub(super) struct WriteHealth {
 }
 
 impl WriteHealth {
-    /// A leader on another node makes progress without this node.
+    /// Records that a remote leader is making progress without this node.
     pub(super) fn leader_is_ahead(&mut self, now: Monotonic) {
         self.leader_valid_until = now.plus(LEADER_VALID_FOR);
     }
@@ -28,7 +28,7 @@ impl WriteHealth {
         *self = Self::default();
     }
 
-    /// Without a working leader, no other node has newer metadata to offer.
+    /// Clears the failure if there is no healthy leader: no other node has newer metadata then.
     pub(super) fn expire(&mut self, now: Monotonic) {
         if now >= self.leader_valid_until {
             self.failing_since = None;

@@ -49,7 +49,7 @@ impl Handler for BeginQuorumEpoch {
                 .map(|at| Address { host: at.host.to_string(), port: at.port }),
             meant: (voter.0 >= 0).then_some(ReplicaKey { id: voter, directory_id }),
         };
-        let promise = ctx.quorum.claim(claim);
+        let promise = ctx.quorum.begin_epoch(claim);
         raft::when_decided(ctx, promise, |ctx, checked| {
             let error = raft::checked(checked);
             answer(raft::leader(ctx), error, ctx.version())

@@ -37,7 +37,7 @@ impl Handler for EndQuorumEpoch {
             epoch: LeaderEpoch(partition.leader_epoch),
             successors: successors.map(BrokerId).collect(),
         };
-        let promise = ctx.quorum.end_of_epoch(end);
+        let promise = ctx.quorum.end_epoch(end);
         raft::when_decided(ctx, promise, |ctx, checked| {
             let error = raft::checked(checked);
             answer(raft::leader(ctx), error, ctx.version())
