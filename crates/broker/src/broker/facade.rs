@@ -145,7 +145,7 @@ impl Broker {
     ) -> bool {
         let host = person.address.to_canonical();
         let ask = Ask { principal: &person.principal, host, operation, resource };
-        self.client_state.security.decide(&self.quorum, &self.image(), &ask).is_ok()
+        self.client_state.security.authorize(&self.quorum, &self.image(), &ask).is_ok()
     }
 
     /// Sends a console user's request frame to another broker, in an Envelope whose response `then` receives. Apache

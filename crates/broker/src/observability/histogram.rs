@@ -1,24 +1,22 @@
-//! A histogram of times with fixed buckets: a quarter of an octave wide, from 64 µs to 67 s.
+//! A latency histogram with fixed buckets: four per octave (doubling), from 64 µs to 67 s.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Buckets of each octave.
 const PER_OCTAVE: u32 = 4;
-/// Times below `1 << FIRST` microseconds share one bucket.
-const FIRST: u32 = 6;
-/// Times from `1 << END` microseconds on share one bucket.
-const END: u32 = 26;
-/// How many buckets there are.
-const BUCKETS: usize = ((END - FIRST) * PER_OCTAVE) as usize + 2;
+/// Durations below `1 << MIN_LOG2` microseconds share the first bucket.
+const MIN_LOG2: u32 = 6;
+/// Durations of `1 << END_LOG2` microseconds or more share the last bucket.
+const END_LOG2: u32 = 26;
+const BUCKETS: usize = ((END_LOG2 - MIN_LOG2) * PER_OCTAVE) as usize + 2;
 
-/// Counts times. Recording takes no lock and two atomic additions.
+/// A histogram of durations. Recording is lock-free and costs two atomic additions.
 #[derive(Debug)]
 pub struct Histogram {
     buckets: [AtomicU64; BUCKETS],
     sum_us: AtomicU64,
 }
 
-/// What a histogram held at one time; two counts need not be of the same instant.
+/// A snapshot of a [`Histogram`]. Its buckets are not read atomically together.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Times {
     buckets: [u64; BUCKETS],
@@ -38,7 +36,7 @@ impl Default for Times {
 }
 
 impl Histogram {
-    /// Counts a time in microseconds.
+    /// Records a duration in microseconds.
     pub fn record(&self, micros: u64) {
         if let Some(bucket) = self.buckets.get(bucket_of(micros)) {
             bucket.fetch_add(1, Ordering::Relaxed);
@@ -46,7 +44,7 @@ impl Histogram {
         self.sum_us.fetch_add(micros, Ordering::Relaxed);
     }
 
-    /// What it holds now.
+    /// Returns a snapshot of the current counts.
     #[must_use]
     pub fn read(&self) -> Times {
         let buckets = std::array::from_fn(|index| {
@@ -57,19 +55,19 @@ impl Histogram {
 }
 
 impl Times {
-    /// How many times were counted.
+    /// The number of recorded durations.
     #[must_use]
     pub fn count(&self) -> u64 {
         self.buckets.iter().sum()
     }
 
-    /// Their sum in milliseconds.
+    /// The sum of the recorded durations in milliseconds.
     #[must_use]
     pub fn sum_ms(&self) -> f64 {
         self.sum_us as f64 / 1e3
     }
 
-    /// What was counted since `earlier`.
+    /// Returns the durations recorded since the snapshot `earlier`.
     #[must_use]
     pub fn since(&self, earlier: &Self) -> Self {
         let mut since = self.clone();
@@ -80,7 +78,7 @@ impl Times {
         since
     }
 
-    /// What both counted.
+    /// Returns the sum of two snapshots.
     #[must_use]
     pub fn plus(&self, other: &Self) -> Self {
         let mut sum = self.clone();
@@ -89,8 +87,8 @@ impl Times {
         sum
     }
 
-    /// The time in milliseconds that the share `quantile` of all is not above, to within the width of
-    /// a bucket (an eighth of the time); `None` if nothing was counted.
+    /// Returns a quantile (0 to 1) in milliseconds, as its bucket's midpoint, which is accurate to an eighth.
+    /// `None` if nothing was recorded.
     #[must_use]
     pub fn quantile_ms(&self, quantile: f64) -> Option<f64> {
         let rank = (self.count() as f64 * quantile).ceil().max(1.0);
@@ -105,7 +103,7 @@ impl Times {
         None
     }
 
-    /// Upper bounds in seconds, an octave apart, with how many times are not above each.
+    /// Returns upper bounds in seconds, an octave apart, each with the number of durations below it.
     pub fn cumulative(&self) -> impl Iterator<Item = (f64, u64)> {
         let mut seen = 0;
         let counts = self.buckets.iter().enumerate().map(move |(index, count)| {
@@ -118,21 +116,22 @@ impl Times {
     }
 }
 
-/// The bucket of a time.
 fn bucket_of(micros: u64) -> usize {
-    let Some(octave) = micros.checked_ilog2().filter(|octave| *octave >= FIRST) else { return 0 };
-    if octave >= END {
+    let Some(octave) = micros.checked_ilog2().filter(|octave| *octave >= MIN_LOG2) else {
+        return 0;
+    };
+    if octave >= END_LOG2 {
         return BUCKETS - 1;
     }
     let quarter = (micros >> (octave - 2)) & 3;
-    1 + ((octave - FIRST) * PER_OCTAVE) as usize + quarter as usize
+    1 + ((octave - MIN_LOG2) * PER_OCTAVE) as usize + quarter as usize
 }
 
-/// Where a bucket begins, in microseconds.
+/// The lower bound of a bucket in microseconds.
 fn bound_us(index: usize) -> u64 {
     let Some(index) = index.checked_sub(1) else { return 0 };
     let (octave, quarter) = (index as u32 / PER_OCTAVE, index as u64 % u64::from(PER_OCTAVE));
-    (4 + quarter) << (octave + FIRST - 2)
+    (4 + quarter) << (octave + MIN_LOG2 - 2)
 }
 
 #[cfg(test)]

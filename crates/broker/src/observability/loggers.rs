@@ -1,18 +1,16 @@
-//! The process log's levels as Kafka's broker loggers (KIP-412): a name of Kafka's for each part of
-//! this broker, and levels that last until the process ends.
+//! Maps Kafka's broker loggers (KIP-412) to tracing targets. Level changes last until the process exits.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use parking_lot::Mutex;
 
-/// The logger of everything.
 pub(crate) const ROOT: &str = "root";
 
-/// Kafka's levels; `FATAL` is `ERROR` here.
+/// Kafka's log levels; `FATAL` is treated as `ERROR`.
 pub(crate) const LEVELS: [&str; 6] = ["FATAL", "ERROR", "WARN", "INFO", "DEBUG", "TRACE"];
 
-/// Loggers with the tracing target each stands for, by name. A name covers the names below it.
+/// The logger names, sorted, with their tracing targets. A logger's level also applies to its descendants.
 const LOGGERS: [(&str, &str); 10] = [
     ("kafka", "ottla"),
     ("kafka.network", "ottla_net"),
@@ -37,8 +35,7 @@ pub(crate) struct Loggers {
 }
 
 impl Loggers {
-    /// Sets or removes levels, all at once. Returns the directives for the process log: `base` with
-    /// the levels after it.
+    /// Atomically sets or removes levels. Returns the new tracing directives: `base`, followed by the levels.
     pub(crate) fn change(
         &self,
         changes: &[(&'static str, Option<&'static str>)],
@@ -54,26 +51,26 @@ impl Loggers {
         directives(base, &levels)
     }
 
-    /// Every logger with the level in force.
+    /// Returns every logger with its effective level.
     pub(crate) fn describe(&self, base: &str) -> Vec<(&'static str, &'static str)> {
         let levels = self.levels.lock();
         let root = levels.get(ROOT).copied().unwrap_or_else(|| root_level(base));
-        let in_force = |name: &'static str, target: &str| {
-            // The level of the longest name that was set and covers this one.
+        let effective = |name: &'static str, target: &str| {
+            // The most specific logger that has a level and covers this target decides.
             let set = LOGGERS.iter().filter(|(_, other)| target.starts_with(other));
             let set = set.filter_map(|(name, other)| Some((other.len(), *levels.get(name)?)));
             (name, set.max_by_key(|(length, _)| *length).map_or(root, |(_, level)| level))
         };
-        LOGGERS.iter().map(|(name, target)| in_force(name, target)).collect()
+        LOGGERS.iter().map(|(name, target)| effective(name, target)).collect()
     }
 }
 
-/// A logger's name, if there is such a logger.
+/// Returns the static name of a known logger.
 pub(crate) fn find(name: &str) -> Option<&'static str> {
     LOGGERS.iter().map(|(known, _)| *known).find(|known| *known == name)
 }
 
-/// A level's name, if there is such a level.
+/// Returns the static name of a known level.
 pub(crate) fn level(name: &str) -> Option<&'static str> {
     LEVELS.into_iter().find(|known| *known == name)
 }
@@ -98,7 +95,7 @@ fn directives(base: &str, levels: &BTreeMap<&'static str, &'static str>) -> Stri
 fn root_level(base: &str) -> &'static str {
     let directives = ottla_config::log_directives(base).unwrap_or_default();
     let bare = directives.split(',').rfind(|part| !part.contains('='));
-    // Kafka has no name for silence.
+    // Kafka has no `OFF` level.
     let bare =
         bare.map(|bare| if bare == "off" { "FATAL".to_owned() } else { bare.to_uppercase() });
     bare.and_then(|bare| level(&bare)).unwrap_or("INFO")
@@ -121,14 +118,14 @@ mod tests {
     fn a_level_covers_the_loggers_below_until_it_is_removed() {
         let loggers = Loggers::default();
         assert_eq!(level_of(&loggers, "kafka.server.KafkaApis"), "WARN");
-        let told = loggers.change(&[("kafka.server", Some("DEBUG"))], "warn");
-        assert_eq!(told, "warn,ottla_broker=DEBUG");
+        let directives = loggers.change(&[("kafka.server", Some("DEBUG"))], "warn");
+        assert_eq!(directives, "warn,ottla_broker=DEBUG");
         assert_eq!(level_of(&loggers, "kafka.server.KafkaApis"), "DEBUG");
         assert_eq!(level_of(&loggers, "kafka.network"), "WARN");
         loggers.change(&[("kafka.server.KafkaApis", Some("TRACE")), (ROOT, Some("FATAL"))], "warn");
         assert_eq!(level_of(&loggers, "kafka.server.KafkaApis"), "TRACE");
         assert_eq!(level_of(&loggers, "kafka.network"), "FATAL");
-        let told = loggers.change(&[("kafka.server", None)], "warn");
-        assert_eq!(told, "warn,ottla_broker::request::api=TRACE,ERROR");
+        let directives = loggers.change(&[("kafka.server", None)], "warn");
+        assert_eq!(directives, "warn,ottla_broker::request::api=TRACE,ERROR");
     }
 }

@@ -1,24 +1,24 @@
-//! Counters of what the broker did since it started. Reading them takes no lock, and two of them
-//! need not be of the same instant.
+//! The broker's counters since startup. Reads are lock-free, and not atomic across counters.
+
+pub use ottla_replication::partition::Traffic;
+pub use ottla_runtime::Counter;
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use ottla_protocol::ApiKey;
-pub use ottla_replication::partition::Traffic;
-pub use ottla_runtime::Counter;
 
-use crate::observability::histogram::{Histogram, Times};
+use super::histogram::{Histogram, Times};
 
-/// Room for one counter per API key; Kafka's keys end below.
-const KEYS: usize = 128;
+/// The number of per-API slots; all of Kafka's API keys are lower.
+const API_KEYS_MAX: usize = 128;
 
-/// The counters.
+/// The broker's request, traffic and replication metrics.
 pub struct Metrics {
-    requests: [AtomicU64; KEYS],
-    /// Made when the API is first used. Fetches are counted apart.
-    latencies: [OnceLock<Box<Latency>>; KEYS],
-    /// Of Fetch by consumers and by replicas, which dashboards tell apart.
+    requests: [AtomicU64; API_KEYS_MAX],
+    /// Latencies by API key, allocated on first use. Fetch uses `fetches` instead.
+    latencies: [OnceLock<Box<Latency>>; API_KEYS_MAX],
+    /// The Fetch latencies of consumers and of followers, which dashboards show separately.
     fetches: [OnceLock<Box<Latency>>; 2],
     /// Records appended for producers.
     pub messages_in: Counter,
@@ -28,42 +28,34 @@ pub struct Metrics {
     pub bytes_out: Counter,
     /// Bytes of batches in fetch responses to other brokers, which replicate them.
     pub replication_bytes_out: Counter,
-    /// Batches that producers sent and that were refused.
+    /// Produced batches that were rejected.
     pub failed_produce: Counter,
-    /// Partitions asked for in fetch requests that answered with an error.
+    /// Partitions in fetch responses that had an error.
     pub failed_fetch: Counter,
-    /// Transactions that their coordinator did not confirm to a partition (KIP-890).
+    /// Transaction verifications that failed (KIP-890).
     pub failed_verification: Counter,
-    /// Records that members of share groups accepted, released for others and rejected.
+    /// Records that share consumers accepted, released and rejected, in that order.
     pub acknowledged: [Counter; 3],
-    /// Batches of records that share groups gave up: those for dead-letter topics, and those that failed.
+    /// Record batches that share groups sent to dead-letter topics, and those for which that failed.
     pub dead_letter_batches: [Counter; 2],
-    /// Times that replicas left the ISR of a partition that is led here.
+    /// ISR shrinks of partitions that this broker leads.
     pub isr_shrinks: Counter,
-    /// Times that replicas joined one.
+    /// ISR expansions of partitions that this broker leads.
     pub isr_expands: Counter,
-    /// Times that a partition of the cluster got another leader.
+    /// Partition leader changes in the whole cluster.
     pub leader_elections: Counter,
-    /// Those of them that may have lost records.
+    /// Unclean leader elections, which may have lost records.
     pub unclean_elections: Counter,
 }
 
-/// How long requests of one API took.
-#[derive(Debug, Default)]
-struct Latency {
-    total: Histogram,
-    local: Histogram,
-    remote: Histogram,
-}
-
-/// How long requests of one API took, as read at one time.
+/// A snapshot of one API's latency histograms.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Latencies {
-    /// From the request's beginning until its answer was ready.
+    /// The time from the start of the request until its response was ready.
     pub total: Times,
-    /// In its handler.
+    /// The time spent in the handler.
     pub local: Times,
-    /// Waiting for replicas, records, the controller or a deadline: the rest of the total.
+    /// The rest of the total: the wait for replicas, records, the controller or a deadline.
     pub remote: Times,
 }
 
@@ -77,23 +69,11 @@ impl Latencies {
     }
 }
 
-impl Latency {
-    fn record(&self, total_us: u64, local_us: u64) {
-        self.total.record(total_us);
-        self.local.record(local_us);
-        self.remote.record(total_us.saturating_sub(local_us));
-    }
-
-    fn read(&self) -> Latencies {
-        Latencies { total: self.total.read(), local: self.local.read(), remote: self.remote.read() }
-    }
-}
-
 impl Default for Metrics {
     fn default() -> Self {
         Self {
-            requests: [const { AtomicU64::new(0) }; KEYS],
-            latencies: [const { OnceLock::new() }; KEYS],
+            requests: [const { AtomicU64::new(0) }; API_KEYS_MAX],
+            latencies: [const { OnceLock::new() }; API_KEYS_MAX],
             fetches: [const { OnceLock::new() }; 2],
             messages_in: Counter::default(),
             bytes_in: Counter::default(),
@@ -113,7 +93,7 @@ impl Default for Metrics {
 }
 
 impl Metrics {
-    /// A member of a share group said of so many records what it did with them.
+    /// Counts records that a share consumer acknowledged; `kind` is the acknowledge type on the wire.
     pub(crate) fn count_acknowledged(&self, kind: i8, records: u64) {
         let index = usize::try_from(kind).ok().and_then(|kind| kind.checked_sub(1));
         if let Some(counter) = index.and_then(|index| self.acknowledged.get(index)) {
@@ -121,25 +101,24 @@ impl Metrics {
         }
     }
 
-    /// A request that was started.
     pub(crate) fn count_request(&self, key: ApiKey) {
         if let Some(counter) = self.counter(key) {
             counter.fetch_add(1, Ordering::Relaxed);
         }
     }
 
-    /// A request whose answer is ready.
-    pub(crate) fn record_latency(&self, key: ApiKey, of_replica: bool, times: (u64, u64)) {
+    /// Records the total and local time of a request whose response is ready.
+    pub(crate) fn record_latency(&self, key: ApiKey, follower: bool, total_us: u64, local_us: u64) {
         let slot = match key {
-            ApiKey::Fetch => self.fetches.get(usize::from(of_replica)),
-            key => self.latencies.get(usize::try_from(key.key()).unwrap_or(KEYS)),
+            ApiKey::Fetch => self.fetches.get(usize::from(follower)),
+            key => self.latencies.get(usize::try_from(key.key()).unwrap_or(API_KEYS_MAX)),
         };
         if let Some(slot) = slot {
-            slot.get_or_init(Box::default).record(times.0, times.1);
+            slot.get_or_init(Box::default).record(total_us, local_us);
         }
     }
 
-    /// How long requests took, by the name that Kafka's metrics have for the request; those that came.
+    /// Returns the latencies of the APIs that were used, under the request names of Kafka's metrics.
     #[must_use]
     pub(crate) fn latencies_of(
         &self,
@@ -168,17 +147,36 @@ impl Metrics {
     }
 }
 
+#[derive(Debug, Default)]
+struct Latency {
+    total: Histogram,
+    local: Histogram,
+    remote: Histogram,
+}
+
+impl Latency {
+    fn record(&self, total_us: u64, local_us: u64) {
+        self.total.record(total_us);
+        self.local.record(local_us);
+        self.remote.record(total_us.saturating_sub(local_us));
+    }
+
+    fn read(&self) -> Latencies {
+        Latencies { total: self.total.read(), local: self.local.read(), remote: self.remote.read() }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn latencies_are_told_by_api_and_fetches_of_consumers_and_replicas_apart() {
+    fn latencies_are_per_api_with_consumer_and_follower_fetches_separate() {
         let metrics = Metrics::default();
         assert_eq!(metrics.latencies(), []);
-        metrics.record_latency(ApiKey::Produce, false, (5000, 2000));
-        metrics.record_latency(ApiKey::Fetch, false, (1000, 1000));
-        metrics.record_latency(ApiKey::Fetch, true, (1000, 1000));
+        metrics.record_latency(ApiKey::Produce, false, 5000, 2000);
+        metrics.record_latency(ApiKey::Fetch, false, 1000, 1000);
+        metrics.record_latency(ApiKey::Fetch, true, 1000, 1000);
         let counts: Vec<_> = metrics
             .latencies()
             .iter()

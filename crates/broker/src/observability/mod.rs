@@ -1,4 +1,4 @@
-//! What a node reports about itself: metrics, health issues, the audit log and log levels.
+//! A node's metrics, health issues, audit log and log levels.
 
 pub mod audit;
 pub mod health;

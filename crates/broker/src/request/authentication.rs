@@ -96,7 +96,7 @@ impl LogIn {
 
     /// How long a refusal is held back, in milliseconds.
     pub(crate) fn refusal_delay_ms(&self) -> i64 {
-        self.sasl.refusal_delay_ms
+        self.sasl.failure_delay_ms
     }
 
     /// The handshake, if the next frame is a message without a header.

@@ -68,7 +68,7 @@ impl Context<'_> {
 
     fn decide(&self, operation: Operation, resource: Resource<'_>, tells: bool) -> bool {
         let ask = self.ask(operation, resource);
-        let decided = self.security.decide(self.quorum, &self.image, &ask);
+        let decided = self.security.authorize(self.quorum, &self.image, &ask);
         if let Err(reason) = decided
             && tells
         {

@@ -24,7 +24,7 @@ impl Context<'_> {
         let promise = self.submit_unaudited(command);
         if let Some(asked) = asked {
             let audit_context = self.audit_context();
-            promise.on_complete(move |result| asked.tell(result, &audit_context));
+            promise.on_complete(move |result| asked.report(result, &audit_context));
         }
         promise
     }

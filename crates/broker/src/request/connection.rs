@@ -617,6 +617,10 @@ impl InFlight {
 /// Counts how long a request took whose answer is ready, or that gets none.
 fn record_latency(metrics: &Metrics, request: &RequestInfo, usage: &Usage, arrived: Monotonic) {
     let total_us = usage.ended.0.saturating_sub(arrived.0);
-    let times = (total_us, usage.handler_us.min(total_us));
-    metrics.record_latency(request.row.key, usage.of_replica, times);
+    metrics.record_latency(
+        request.row.key,
+        usage.of_replica,
+        total_us,
+        usage.handler_us.min(total_us),
+    );
 }

@@ -47,7 +47,7 @@ impl Directory for Users<'_> {
         let none =
             || KerberosError::Refused("the listener does not accept Kerberos tickets".to_owned());
         let kerberos = self.sasl.kerberos.as_ref().ok_or_else(none)?;
-        kerberos.accept(token, (self.ctx.now.wall.0 / 1000, &self.nonce()))
+        kerberos.accept(token, self.ctx.now.wall.0 / 1000, &self.nonce())
     }
 
     fn nonce(&self) -> String {

@@ -1,4 +1,4 @@
-//! Clients with Kerberos tickets at a listener.
+//! Kerberos (GSSAPI) authentication on a listener.
 
 use arc_swap::ArcSwap;
 use ottla_security::jaas::Module;
@@ -7,7 +7,7 @@ use ottla_security::kerberos::{
 };
 use parking_lot::Mutex;
 
-/// As which service the node accepts tickets, and which came already.
+/// A listener's Kerberos service principal, keytab and replay cache.
 pub struct Kerberos {
     service: Service,
     keytab_option: Option<String>,
@@ -16,7 +16,7 @@ pub struct Kerberos {
 }
 
 impl Kerberos {
-    /// From the options of Java's `Krb5LoginModule`. `realm` is that of the machine.
+    /// Reads the options of Java's `Krb5LoginModule`. `realm` is the host's default realm.
     pub(crate) fn new(
         module: &Module,
         rules: &str,
@@ -34,16 +34,16 @@ impl Kerberos {
         })
     }
 
-    /// The file with the service's keys, if the settings name one.
+    /// The path in the login module's `keyTab` option, if set.
     #[must_use]
     pub fn keytab_option(&self) -> Option<&str> {
         self.keytab_option.as_deref()
     }
 
-    /// Puts keys in force.
+    /// Replaces the keytab.
     ///
     /// # Errors
-    /// They are not those of the service.
+    /// The keytab has no key for the service principal.
     pub fn set_keytab(&self, keytab: Keytab) -> Result<(), String> {
         if let Some(own) = self.service.principal.as_ref().filter(|own| !keytab.has(own)) {
             return Err(format!("the keytab has no AES key for {own}; it contains: {keytab}"));
@@ -55,9 +55,10 @@ impl Kerberos {
     pub(crate) fn accept(
         &self,
         token: &[u8],
-        chance: (i64, &str),
+        now_s: i64,
+        seed: &str,
     ) -> Result<Accepted, KerberosError> {
         let keytab = self.keytab.load();
-        self.service.accept((&keytab, &mut self.replays.lock()), token, chance)
+        self.service.accept((&keytab, &mut self.replays.lock()), token, (now_s, seed))
     }
 }

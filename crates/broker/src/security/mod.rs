@@ -1,7 +1,10 @@
-//! Who may do what at this broker: handlers ask, the access rules of the metadata decide.
+//! Authorization against the ACLs in the metadata, delegation token keys, and the SASL settings of listeners.
 
 mod kerberos;
 mod sasl;
+
+pub use kerberos::Kerberos;
+pub use sasl::{Machine, Sasl, SaslError, login_modules};
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,38 +12,36 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-pub use kerberos::Kerberos;
 use ottla_config::{BrokerConfig, keys};
 use ottla_metadata::{Image, token_hmac};
 use ottla_runtime::Runtime;
 use ottla_security::sasl::{Hash, ScramKeys};
 use ottla_security::{Ask, Authorizer, Reason, Secret, SuperUsersError};
 use parking_lot::Mutex;
-pub use sasl::{Machine, Sasl, SaslError, login_modules};
 
 use crate::quorum::MetadataQuorum;
 
-/// What a refused request says beside the code.
+/// The error message of a request that the authorizer denied.
 pub(crate) const NOT_AUTHORIZED: &str = "not authorized";
 
-/// Most delegation tokens whose keys are remembered.
+/// The limit on cached delegation token keys.
 const TOKENS_MAX: usize = 10_000;
 
-/// Rounds of the key derivation for delegation tokens, as Kafka's.
+/// The SCRAM iteration count for delegation tokens, as in Kafka.
 const TOKEN_ITERATIONS: u32 = 4096;
 
-/// The security of a node.
+/// A node's authorizer and authentication secrets.
 #[derive(Debug)]
 pub struct Security {
-    /// `None`: everybody may do everything.
+    /// The authorizer; `None` allows every operation.
     authorizer: Option<Arc<Authorizer>>,
-    /// Whether the metadata was caught up with: before, rules may be missing.
+    /// Whether the node has caught up with the metadata; until then, ACLs may be missing.
     has_acls: AtomicBool,
-    /// From which answers to unknown users are made.
+    /// A random secret for delegation token salts, and for the fake credentials that hide unknown users.
     decoy: Secret,
     /// `delegation.token.secret.key`.
     token_secret: Option<Secret>,
-    /// What was made of tokens' passwords, which takes a while.
+    /// The SCRAM keys of delegation tokens by hash and token id, cached because deriving them is slow.
     token_keys: Mutex<BTreeMap<(Hash, String), ScramKeys>>,
 }
 
@@ -48,9 +49,10 @@ impl Security {
     pub(crate) fn new(config: &BrokerConfig, env: &dyn Runtime) -> Result<Self, SuperUsersError> {
         let has_authorizer = !config.get(keys::AUTHORIZER_CLASS_NAME).trim().is_empty();
         let super_users = config.text("super.users").unwrap_or_default();
-        let is_open = config.text("allow.everyone.if.no.acl.found").map(str::trim) == Some("true");
+        let allow_all =
+            config.text("allow.everyone.if.no.acl.found").map(str::trim) == Some("true");
         let authorizer =
-            has_authorizer.then(|| Authorizer::new(super_users, is_open)).transpose()?;
+            has_authorizer.then(|| Authorizer::new(super_users, allow_all)).transpose()?;
         let authorizer = authorizer.map(Arc::new);
         let decoy: Vec<u8> = (0..4).flat_map(|_| env.random().to_be_bytes()).collect();
         Ok(Self {
@@ -62,12 +64,11 @@ impl Security {
         })
     }
 
-    /// From which the passwords of delegation tokens are made; `None`: there are no tokens.
+    /// The secret from which delegation token HMACs are derived; `None` if tokens are disabled.
     pub(crate) fn token_secret(&self) -> Option<&Secret> {
         self.token_secret.as_ref()
     }
 
-    /// Whether somebody decides who may do what.
     pub(crate) fn has_authorizer(&self) -> bool {
         self.authorizer.is_some()
     }
@@ -99,23 +100,22 @@ impl Security {
         })
     }
 
-    /// Decides by the rules of an image. The reason is missing where the rules are not known yet.
-    pub(crate) fn decide<'a>(
+    /// Checks an operation against an image's ACLs. A denial has no reason if the ACLs are not loaded yet.
+    pub(crate) fn authorize<'a>(
         &self,
         quorum: &MetadataQuorum,
         image: &'a Image,
-        ask: &Ask<'_>,
+        action: &Ask<'_>,
     ) -> Result<(), Option<Reason<'a>>> {
         let Some(authorizer) = &self.authorizer else { return Ok(()) };
         if !self.has_acls(quorum) {
-            return if authorizer.is_super(ask.principal) { Ok(()) } else { Err(None) };
+            return if authorizer.is_super(action.principal) { Ok(()) } else { Err(None) };
         }
-        let decision = authorizer.decide(image.rules(), ask);
+        let decision = authorizer.decide(image.rules(), action);
         if decision.allowed { Ok(()) } else { Err(Some(decision.reason)) }
     }
 
-    /// Whether the access rules are known here. A node that has not caught up with the metadata lets in
-    /// nobody but super users.
+    /// Whether the ACLs are loaded. Until the metadata has caught up, only super users are allowed.
     pub(crate) fn has_acls(&self, quorum: &MetadataQuorum) -> bool {
         let known = &self.has_acls;
         known.load(Ordering::Relaxed) || {

@@ -1,4 +1,4 @@
-//! How clients log in at a listener.
+//! The SASL configuration of a listener.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -13,135 +13,111 @@ use ottla_security::sasl::{Bearer, Keys, Mechanism, TokenError, Validator};
 
 use super::kerberos::Kerberos;
 
-/// The settings of a listener with SASL.
-pub struct Sasl {
-    /// In the order of their names.
-    mechanisms: Vec<Mechanism>,
-    /// The passwords of PLAIN.
-    pub(crate) users: BTreeMap<String, Secret>,
-    /// Which bearer tokens are accepted.
-    validator: Option<Validator>,
-    /// Where the keys are that sign them.
-    keys_url: Option<String>,
-    keys: ArcSwap<Keys>,
-    /// Called for a token whose key is not in `keys`.
-    on_unknown_key: OnceLock<Box<dyn Fn() + Send + Sync>>,
-    /// The login module of OAUTHBEARER.
-    bearer_module: Option<Module>,
-    /// Which tickets are accepted.
-    pub(crate) kerberos: Option<Kerberos>,
-    /// `connections.max.reauth.ms` of each mechanism; 0 for no end.
-    sessions_ms: BTreeMap<Mechanism, i64>,
-    /// `sasl.server.max.receive.size`.
-    pub(crate) message_bytes_max: u32,
-    /// `connection.failed.authentication.delay.ms`.
-    pub(crate) refusal_delay_ms: i64,
-}
-
-/// A listener's log-in is not configured, or not in a way that can be honoured.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum SaslError {
-    /// There is no such mechanism here.
-    #[error("{key} contains the unsupported mechanism {mechanism}; supported mechanisms are {}", Mechanism::ALL.map(Mechanism::name).join(", "))]
-    Mechanism {
-        /// The setting.
-        key: String,
-        /// What it names.
-        mechanism: String,
-    },
-    /// There is none at all.
-    #[error("{key} is empty, so no client could authenticate on the listener")]
-    NoMechanism {
-        /// The setting.
-        key: String,
-    },
-    /// The login module is missing.
-    #[error(
-        "{key} has no login module for the enabled mechanism {mechanism}; set one, for example \
-         {example}"
-    )]
-    NoModule {
-        /// The setting.
-        key: String,
-        /// For which mechanism.
-        mechanism: Mechanism,
-        /// What it could be.
-        example: &'static str,
-    },
-    /// The login module cannot be read.
-    #[error("{key}: {error}")]
-    Module {
-        /// The setting.
-        key: String,
-        /// What is wrong.
-        error: JaasError,
-    },
-    /// Settings of Kerberos.
-    #[error("{key}: {error}")]
-    Kerberos {
-        /// The setting.
-        key: &'static str,
-        /// What is wrong.
-        error: String,
-    },
-    /// Settings of bearer tokens.
-    #[error("{key} is not set: {why}")]
-    Bearer {
-        /// The setting.
-        key: String,
-        /// Why it is needed.
-        why: &'static str,
-    },
-}
-
 const PLAIN_MODULE: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required \
                             user_NAME=\"PASSWORD\";";
 
 const KERBEROS_MODULE: &str = "com.sun.security.auth.module.Krb5LoginModule required useKeyTab=true storeKey=true \
                                keyTab=\"FILE\" principal=\"kafka/HOST@REALM\";";
 
-/// The class that takes tokens without a signature. So does a listener that names no class and no keys,
-/// as in Kafka.
+/// The callback handler class that accepts unsigned tokens. As in Kafka, a listener with neither a class nor
+/// a JWKS endpoint accepts them too.
 const UNSECURED: &str = "OAuthBearerUnsecuredValidatorCallbackHandler";
 
-/// What the machine says of log-ins, beside the node's settings.
+/// The settings of a listener with SASL.
+pub struct Sasl {
+    /// The enabled mechanisms, sorted by name.
+    mechanisms: Vec<Mechanism>,
+    /// The PLAIN passwords by user name.
+    pub(crate) users: BTreeMap<String, Secret>,
+    /// The validator of OAUTHBEARER tokens.
+    validator: Option<Validator>,
+    /// The JWKS endpoint that serves the token signing keys.
+    keys_url: Option<String>,
+    keys: ArcSwap<Keys>,
+    /// Called for a token whose key is not in `keys`.
+    on_unknown_key: OnceLock<Box<dyn Fn() + Send + Sync>>,
+    /// The login module of OAUTHBEARER.
+    bearer_module: Option<Module>,
+    /// The GSSAPI settings, if that mechanism is enabled.
+    pub(crate) kerberos: Option<Kerberos>,
+    /// `connections.max.reauth.ms` of each mechanism; 0 for no limit.
+    sessions_ms: BTreeMap<Mechanism, i64>,
+    /// `sasl.server.max.receive.size`.
+    pub(crate) message_bytes_max: u32,
+    /// `connection.failed.authentication.delay.ms`.
+    pub(crate) failure_delay_ms: i64,
+}
+
+/// A listener's SASL configuration is incomplete or unsupported.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum SaslError {
+    /// An enabled mechanism is not supported.
+    #[error("{key} contains the unsupported mechanism {mechanism}; supported mechanisms are {}", Mechanism::ALL.map(Mechanism::name).join(", "))]
+    Mechanism {
+        /// The config key that lists the mechanisms.
+        key: String,
+        /// The unsupported mechanism.
+        mechanism: String,
+    },
+    /// No mechanism is enabled.
+    #[error("{key} is empty, so no client could authenticate on the listener")]
+    NoMechanism {
+        /// The config key that lists the mechanisms.
+        key: String,
+    },
+    /// An enabled mechanism has no login module.
+    #[error(
+        "{key} has no login module for the enabled mechanism {mechanism}; set one, for example \
+         {example}"
+    )]
+    NoModule {
+        /// The mechanism's `sasl.jaas.config` key.
+        key: String,
+        /// The mechanism without a module.
+        mechanism: Mechanism,
+        /// An example of a valid value.
+        example: &'static str,
+    },
+    /// The JAAS configuration is invalid.
+    #[error("{key}: {error}")]
+    Module {
+        /// The config key, or a description of the JAAS file.
+        key: String,
+        /// The JAAS error.
+        error: JaasError,
+    },
+    /// A Kerberos setting is invalid.
+    #[error("{key}: {error}")]
+    Kerberos {
+        /// The invalid config key.
+        key: &'static str,
+        /// The parse error.
+        error: String,
+    },
+    /// A required OAUTHBEARER setting is missing.
+    #[error("{key} is not set: {why}")]
+    Bearer {
+        /// The missing config key.
+        key: String,
+        /// The reason why the key is required.
+        why: &'static str,
+    },
+}
+
+/// The host's authentication settings, which are outside the broker configuration.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Machine<'a> {
-    /// The text of Java's login configuration, if there is one.
+    /// The contents of the JAAS file, if there is one.
     pub login_file: Option<&'a str>,
-    /// The realm of principals without one.
+    /// The default Kerberos realm, for principals without one.
     pub realm: Option<&'a str>,
 }
 
-/// Looks settings up for one mechanism of one listener, then for the listener, then for all.
-struct Settings<'a> {
-    config: &'a BrokerConfig,
-    listener: &'a str,
-    prefix: String,
-}
-
-impl<'a> Settings<'a> {
-    fn of_mechanism(&self, mechanism: Mechanism, key: &str) -> Option<&'a str> {
-        self.config.mechanism_text(self.listener, mechanism.name(), key)
-    }
-
-    fn number(&self, mechanism: Option<Mechanism>, key: &str) -> i64 {
-        let own = match mechanism {
-            Some(mechanism) => self.config.mechanism_number(self.listener, mechanism.name(), key),
-            None => self.config.listener_number(self.listener, key),
-        };
-        own.unwrap_or_else(|| match self.config.value(key) {
-            Some(Value::Integer(number)) => *number,
-            _ => 0,
-        })
-    }
-}
-
 impl Sasl {
-    /// The settings of a listener.
+    /// Reads a listener's SASL settings.
     ///
     /// # Errors
-    /// What is missing or cannot be honoured.
+    /// A setting is missing, invalid or unsupported.
     pub fn new(
         config: &BrokerConfig,
         listener: &str,
@@ -174,7 +150,7 @@ impl Sasl {
             sessions_ms: BTreeMap::new(),
             message_bytes_max: u32::try_from(settings.number(None, "sasl.server.max.receive.size"))
                 .unwrap_or(0),
-            refusal_delay_ms: settings.number(None, "connection.failed.authentication.delay.ms"),
+            failure_delay_ms: settings.number(None, "connection.failed.authentication.delay.ms"),
             mechanisms,
         };
         for &mechanism in &sasl.mechanisms {
@@ -201,38 +177,38 @@ impl Sasl {
                 Mechanism::Gssapi => {
                     let key = "sasl.kerberos.principal.to.local.rules";
                     let rules = settings.of_mechanism(mechanism, key).unwrap_or("DEFAULT");
-                    let made =
+                    let kerberos =
                         Kerberos::new(modules.next().ok_or_else(missing)?, rules, machine.realm);
                     let failed =
                         |error: RuleError| SaslError::Kerberos { key, error: error.to_string() };
-                    sasl.kerberos = Some(made.map_err(failed)?);
+                    sasl.kerberos = Some(kerberos.map_err(failed)?);
                 }
                 Mechanism::Scram(_) => {}
             }
-            let ends = settings.number(Some(mechanism), "connections.max.reauth.ms");
-            sasl.sessions_ms.insert(mechanism, ends);
+            let reauth_ms = settings.number(Some(mechanism), "connections.max.reauth.ms");
+            sasl.sessions_ms.insert(mechanism, reauth_ms);
         }
         Ok(sasl)
     }
 
-    /// The enabled mechanisms, by name.
+    /// The enabled mechanisms, sorted by name.
     #[must_use]
     pub fn mechanisms(&self) -> &[Mechanism] {
         &self.mechanisms
     }
 
-    /// How long a session may live, in milliseconds; `None` for ever.
+    /// The maximum session lifetime in milliseconds (KIP-368); `None` if unlimited.
     pub(crate) fn session_ms(&self, mechanism: Mechanism) -> Option<i64> {
         self.sessions_ms.get(&mechanism).copied().filter(|ms| *ms > 0)
     }
 
-    /// Where the keys are that sign bearer tokens: whoever runs the broker fetches them.
+    /// The JWKS endpoint. The embedding server fetches it and calls [`Self::set_keys`].
     #[must_use]
     pub fn keys_url(&self) -> Option<&str> {
         self.keys_url.as_deref()
     }
 
-    /// How tickets are accepted: whoever runs the broker reads the keytab.
+    /// The Kerberos settings. The embedding server reads the keytab and calls [`Kerberos::set_keytab`].
     #[must_use]
     pub fn kerberos(&self) -> Option<&Kerberos> {
         self.kerberos.as_ref()
@@ -244,7 +220,7 @@ impl Sasl {
         self.validator.as_ref().is_some_and(|validator| validator.unsecured)
     }
 
-    /// Puts keys in force.
+    /// Replaces the keys that verify bearer tokens.
     pub fn set_keys(&self, keys: Keys) {
         self.keys.store(keys.into());
     }
@@ -274,10 +250,34 @@ impl Sasl {
     }
 }
 
-/// It has passwords.
+/// Omits the passwords.
 impl fmt::Debug for Sasl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Sasl").field("mechanisms", &self.mechanisms).finish_non_exhaustive()
+    }
+}
+
+/// Resolves settings by precedence: mechanism prefix, listener prefix, no prefix.
+struct Settings<'a> {
+    config: &'a BrokerConfig,
+    listener: &'a str,
+    prefix: String,
+}
+
+impl<'a> Settings<'a> {
+    fn of_mechanism(&self, mechanism: Mechanism, key: &str) -> Option<&'a str> {
+        self.config.mechanism_text(self.listener, mechanism.name(), key)
+    }
+
+    fn number(&self, mechanism: Option<Mechanism>, key: &str) -> i64 {
+        let own = match mechanism {
+            Some(mechanism) => self.config.mechanism_number(self.listener, mechanism.name(), key),
+            None => self.config.listener_number(self.listener, key),
+        };
+        own.unwrap_or_else(|| match self.config.value(key) {
+            Some(Value::Integer(number)) => *number,
+            _ => 0,
+        })
     }
 }
 
@@ -299,7 +299,7 @@ fn mechanisms(settings: &Settings<'_>) -> Result<Vec<Mechanism>, SaslError> {
     if mechanisms.is_empty() { Err(SaslError::NoMechanism { key }) } else { Ok(mechanisms) }
 }
 
-/// The login modules for a mechanism of a listener: its `sasl.jaas.config`, else its section of the JAAS file.
+/// Returns a mechanism's login modules from its `sasl.jaas.config`, or else from the JAAS file.
 ///
 /// # Errors
 /// The modules cannot be read, or Ottla does not implement one of them.
@@ -347,11 +347,11 @@ fn validator(settings: &Settings<'_>) -> Result<(Validator, Option<String>), Sas
     let unsecured = class.map_or(url.is_none(), |class| class.ends_with(UNSECURED));
     let user_claim = get("sasl.oauthbearer.sub.claim.name").unwrap_or("sub").to_owned();
     let missing = |key: &str, why| SaslError::Bearer { key: key.to_owned(), why };
-    let asks_for_validation = get("sasl.oauthbearer.expected.audience").is_some()
+    let expects_validation = get("sasl.oauthbearer.expected.audience").is_some()
         || get("sasl.oauthbearer.expected.issuer").is_some()
         || get("sasl.oauthbearer.jwt.validator.class")
             .is_some_and(|c| c.ends_with("BrokerJwtValidator"));
-    if unsecured && class.is_none() && asks_for_validation {
+    if unsecured && class.is_none() && expects_validation {
         let why = "the listener would accept unsigned tokens, although it has an audience, an \
                    issuer or a validator";
         return Err(missing("sasl.oauthbearer.jwks.endpoint.url", why));
@@ -367,14 +367,14 @@ fn validator(settings: &Settings<'_>) -> Result<(Validator, Option<String>), Sas
             "tokens cannot be validated without signing keys",
         )
     })?;
-    let may_lack = |key: &str| get(key).is_some_and(|value| value.eq_ignore_ascii_case("true"));
+    let is_true = |key: &str| get(key).is_some_and(|value| value.eq_ignore_ascii_case("true"));
     let audience = get("sasl.oauthbearer.expected.audience");
-    if audience.is_none() && !may_lack("sasl.oauthbearer.allow.unverified.audience") {
+    if audience.is_none() && !is_true("sasl.oauthbearer.allow.unverified.audience") {
         let why = "a token for another service would be accepted";
         return Err(missing("sasl.oauthbearer.expected.audience", why));
     }
     let issuer = get("sasl.oauthbearer.expected.issuer");
-    if issuer.is_none() && !may_lack("sasl.oauthbearer.allow.unverified.issuer") {
+    if issuer.is_none() && !is_true("sasl.oauthbearer.allow.unverified.issuer") {
         let why = "a token from another issuer would be accepted";
         return Err(missing("sasl.oauthbearer.expected.issuer", why));
     }
@@ -408,7 +408,7 @@ mod tests {
         ("listener.name.client.oauthbearer.sasl.jaas.config", "OAuthBearerLoginModule required;");
 
     #[test]
-    fn a_listener_without_a_way_to_log_in_is_refused() {
+    fn an_incomplete_sasl_configuration_is_rejected() {
         let enabled = |names| ("sasl.enabled.mechanisms", names);
         for (pairs, want) in [
             (vec![], "GSSAPI"),

@@ -18,11 +18,11 @@ pub enum AuditKind {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum AuditOutcome {
-    /// It took effect.
+    /// The attempt succeeded.
     Success,
-    /// It did not.
+    /// The attempt failed.
     Failure,
-    /// The authorizer denied it.
+    /// The authorizer denied the attempt.
     Denied,
     /// The controller lost its leadership before the commit. The change may have taken effect.
     Unknown,
@@ -31,7 +31,7 @@ pub enum AuditOutcome {
 /// The client that caused an event.
 #[derive(Debug, Clone, Copy)]
 pub struct AuditActor<'a> {
-    /// `None` if authentication failed.
+    /// The client's principal; `None` if authentication failed.
     pub principal: Option<&'a str>,
     /// The client's address, also for a forwarded request.
     pub address: IpAddr,
@@ -44,11 +44,11 @@ pub struct AuditActor<'a> {
 /// One entry of the audit log. It contains no secret.
 #[derive(Debug, Clone, Copy)]
 pub struct AuditEvent<'a> {
-    /// The category.
+    /// The event's category.
     pub kind: AuditKind,
-    /// How it ended.
+    /// The outcome of the attempt.
     pub outcome: AuditOutcome,
-    /// The client.
+    /// The client that made the attempt.
     pub actor: AuditActor<'a>,
     /// The SASL mechanism, the denied operation, or the API of the change.
     pub action: &'a str,

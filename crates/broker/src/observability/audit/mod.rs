@@ -1,24 +1,25 @@
 //! Reports administrative changes to the process log and the audit log, one line for each resource.
 //!
-//! What is asked of the controller is described before it is handed over ([`RequestedChanges`]) and told once the
-//! controller has done it. A client that changes thousands of things gets some lines and their number.
+//! A controller command is described before it is submitted ([`RequestedChanges`]) and reported when it
+//! completes. The process log is rate-limited: beyond the limit, it only gets the number of changes.
 
 mod event;
 mod requested;
 mod results;
+
+pub use event::{AuditActor, AuditEvent, AuditKind, AuditOutcome};
+pub(crate) use requested::RequestedChanges;
+pub(crate) use results::report;
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
 use bytestring::ByteString;
-pub use event::{AuditActor, AuditEvent, AuditKind, AuditOutcome};
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::{Monotonic, Now};
 use ottla_runtime::Runtime;
 use parking_lot::Mutex;
-pub(crate) use requested::RequestedChanges;
-pub(crate) use results::report;
 
 use crate::observability::health::quoted;
 
@@ -28,13 +29,13 @@ pub(crate) const GROUP: &str = "group";
 pub(crate) const BROKER: &str = "broker";
 pub(crate) const CONTROLLER: &str = "controller";
 
-/// Most lines within [`SPAN_MS`].
+/// The limit on process log lines per [`WINDOW_MS`].
 const LINES_MAX: u32 = 100;
-const SPAN_MS: i64 = 10_000;
+const WINDOW_MS: i64 = 10_000;
 
 /// The shortest time between two reports of a client that commits offsets without group membership.
-const COMMITS_MS: i64 = 10 * 60_000;
-/// Most such consumers that are remembered.
+const COMMIT_REPORT_MS: i64 = 10 * 60_000;
+/// The limit on such clients that are tracked.
 const COMMITTERS_MAX: usize = 1000;
 
 /// The destination of audit events.
@@ -43,67 +44,40 @@ pub(crate) trait AuditSink: Runtime {
     fn audit(&self, event: &AuditEvent<'_>);
 }
 
-/// Writes the lines, within their bound.
+/// The rate limits for reporting changes in the process log.
 #[derive(Debug, Default)]
 pub(crate) struct AuditLog {
-    span: Mutex<Span>,
-    /// When each such client was last reported, and its commits since then.
+    window: Mutex<RateWindow>,
+    /// For each client that commits without group membership: its last report, and its commits since then.
     committers: Mutex<BTreeMap<String, (Monotonic, u64)>>,
 }
 
-#[derive(Debug, Default)]
-struct Span {
-    ends: Monotonic,
-    lines: u32,
-    left_out: u64,
-}
-
-impl Span {
-    /// Whether another line may be written, and how many were left out in the span before.
-    fn allow(&mut self, now: Monotonic) -> (bool, u64) {
-        let left_out = self.roll(now);
-        self.lines += 1;
-        let is_allowed = self.lines <= LINES_MAX;
-        self.left_out += u64::from(!is_allowed);
-        (is_allowed, left_out)
-    }
-
-    fn roll(&mut self, now: Monotonic) -> u64 {
-        if now < self.ends {
-            return 0;
-        }
-        self.ends = now.plus_millis(SPAN_MS);
-        self.lines = 0;
-        std::mem::take(&mut self.left_out)
-    }
-}
-
 impl AuditLog {
-    fn tell(&self, now: Now, line: std::fmt::Arguments<'_>) {
-        let (is_allowed, left_out) = self.span.lock().allow(now.monotonic);
-        tell_number(left_out);
+    fn log(&self, now: Now, line: std::fmt::Arguments<'_>) {
+        let (is_allowed, suppressed) = self.window.lock().allow(now.monotonic);
+        log_suppressed_count(suppressed);
         if is_allowed {
             tracing::info!("{line}");
         }
     }
 
-    /// Says how many changes had no line of their own.
+    /// Logs the number of suppressed lines if the window has ended.
     pub(crate) fn log_suppressed(&self, now: Now) {
-        let left_out = self.span.lock().roll(now.monotonic);
-        tell_number(left_out);
+        let suppressed = self.window.lock().roll(now.monotonic);
+        log_suppressed_count(suppressed);
     }
 
     /// Counts a commit. If a report is due, returns the client's unreported commits before this one.
     fn count_commit(&self, committer: String, now: Monotonic) -> Option<u64> {
         let mut committers = self.committers.lock();
         if committers.len() >= COMMITTERS_MAX {
-            committers.retain(|_, (reported, _)| reported.plus_millis(COMMITS_MS) > now);
+            committers.retain(|_, (reported, _)| reported.plus_millis(COMMIT_REPORT_MS) > now);
         }
         if committers.len() >= COMMITTERS_MAX {
             committers.clear();
         }
         match committers.get_mut(&committer) {
-            Some((reported, commits)) if reported.plus_millis(COMMITS_MS) > now => {
+            Some((reported, commits)) if reported.plus_millis(COMMIT_REPORT_MS) > now => {
                 *commits += 1;
                 None
             }
@@ -112,20 +86,13 @@ impl AuditLog {
     }
 }
 
-fn tell_number(left_out: u64) {
-    if left_out > 0 {
-        tracing::info!("suppressed log lines for {left_out} more changes");
-    }
-}
-
-/// Tells what one client changes, also after its request was handed on.
+/// Reports one client's changes. It owns its data, so that it can outlive the request handler.
 #[derive(Clone)]
 pub(crate) struct AuditContext {
     sink: Arc<dyn AuditSink>,
-    changes: Arc<AuditLog>,
-
-    /// Principal, address and client id.
-    by: String,
+    log: Arc<AuditLog>,
+    /// The suffix of each log line: the principal, address and client id.
+    suffix: String,
     principal: ByteString,
     address: IpAddr,
     listener: String,
@@ -137,18 +104,18 @@ pub(crate) struct AuditContext {
 
 impl AuditContext {
     pub(crate) fn new(
-        changes: Arc<AuditLog>,
+        log: Arc<AuditLog>,
         sink: Arc<dyn AuditSink>,
         actor: &AuditActor<'_>,
         api: &'static str,
         is_own_broker: bool,
     ) -> Self {
         let (principal, address) = (actor.principal.unwrap_or_default(), actor.address);
-        let by = format!("by {principal} at {address}, client {}", quoted(actor.client_id));
+        let suffix = format!("by {principal} at {address}, client {}", quoted(actor.client_id));
         Self {
-            changes,
+            log,
             sink,
-            by,
+            suffix,
             principal: principal.into(),
             address,
             listener: actor.listener.to_owned(),
@@ -158,15 +125,15 @@ impl AuditContext {
         }
     }
 
-    /// Reports a completed change of a resource, given by type and name. `what` reads like `topic "t" deleted`.
-    pub(crate) fn tell(&self, resource: (&str, &str), what: impl std::fmt::Display) {
+    /// Reports a completed change of a resource (type and name). `what` reads like `topic "t" deleted`.
+    pub(crate) fn report(&self, resource: (&str, &str), what: impl std::fmt::Display) {
         let what = what.to_string();
-        self.changes.tell(self.sink.now(), format_args!("{what} {}", self.by));
+        self.log.log(self.sink.now(), format_args!("{what} {}", self.suffix));
         self.audit(AuditOutcome::Success, resource, what.trim_end_matches(','));
     }
 
     /// Reports a change that the controller rejected, to the audit log only.
-    fn tell_failure(&self, resource: (&str, &str), code: i16) {
+    fn report_failure(&self, resource: (&str, &str), code: i16) {
         let error = ErrorCode::from_code(code).unwrap_or(ErrorCode::UnknownServerError);
         let outcome = match error {
             ErrorCode::NotController | ErrorCode::RequestTimedOut => AuditOutcome::Unknown,
@@ -186,26 +153,59 @@ impl AuditContext {
         self.sink.audit(&AuditEvent { kind, outcome, actor, action, resource, detail });
     }
 
-    /// Offsets of a group were set by a client that is no member of it: an administrator, or a consumer
-    /// that assigns partitions to itself. The latter is reported once in [`COMMITS_MS`].
+    /// Reports an offset commit by a non-member: an administrator, or a consumer with manual assignment. The
+    /// latter is reported once per [`COMMIT_REPORT_MS`].
     pub(crate) fn report_offsets(&self, group: &str) {
         let now = self.sink.now().monotonic;
         let is_admin =
-            ["client \"adminclient", "client \"ottla"].iter().any(|of| self.by.contains(of));
+            ["client \"adminclient", "client \"ottla"].iter().any(|of| self.suffix.contains(of));
         if is_admin {
-            self.tell((GROUP, group), format_args!("offsets of group {} altered", quoted(group)));
-        } else if let Some(earlier) = self.changes.count_commit(format!("{group} {}", self.by), now)
+            self.report((GROUP, group), format_args!("offsets of group {} altered", quoted(group)));
+        } else if let Some(earlier) = self.log.count_commit(format!("{group} {}", self.suffix), now)
         {
             let name = quoted(group);
             let more = match earlier {
                 0 => String::new(),
                 _ => format!(" ({earlier} more commits since the last report)"),
             };
-            self.tell(
+            self.report(
                 (GROUP, group),
                 format_args!("offsets of group {name} committed without group membership{more}"),
             );
         }
+    }
+}
+
+#[derive(Debug, Default)]
+struct RateWindow {
+    ends: Monotonic,
+    lines: u32,
+    suppressed: u64,
+}
+
+impl RateWindow {
+    /// Returns whether a line may be logged, and how many lines the window that just ended suppressed.
+    fn allow(&mut self, now: Monotonic) -> (bool, u64) {
+        let suppressed = self.roll(now);
+        self.lines += 1;
+        let is_allowed = self.lines <= LINES_MAX;
+        self.suppressed += u64::from(!is_allowed);
+        (is_allowed, suppressed)
+    }
+
+    fn roll(&mut self, now: Monotonic) -> u64 {
+        if now < self.ends {
+            return 0;
+        }
+        self.ends = now.plus_millis(WINDOW_MS);
+        self.lines = 0;
+        std::mem::take(&mut self.suppressed)
+    }
+}
+
+fn log_suppressed_count(suppressed: u64) {
+    if suppressed > 0 {
+        tracing::info!("suppressed log lines for {suppressed} more changes");
     }
 }
 
@@ -215,20 +215,21 @@ mod tests {
 
     #[test]
     fn a_hundred_changes_have_lines_and_the_others_are_counted() {
-        let (mut span, at) = (Span::default(), |seconds: u64| Monotonic(seconds * 1_000_000));
-        let told = (0..250).filter(|_| span.allow(at(1)).0).count();
-        assert_eq!(told, 100);
-        assert_eq!(span.roll(at(5)), 0, "the span is not over");
-        assert_eq!(span.allow(at(11)), (true, 150));
-        assert_eq!(span.roll(at(30)), 0, "they are told of once");
+        let (mut window, at) =
+            (RateWindow::default(), |seconds: u64| Monotonic(seconds * 1_000_000));
+        let logged = (0..250).filter(|_| window.allow(at(1)).0).count();
+        assert_eq!(logged, 100);
+        assert_eq!(window.roll(at(5)), 0, "the span is not over");
+        assert_eq!(window.allow(at(11)), (true, 150));
+        assert_eq!(window.roll(at(30)), 0, "they are told of once");
     }
 
     #[test]
     fn repeated_commits_are_counted_and_reported_every_ten_minutes() {
-        let (changes, at) = (AuditLog::default(), |minutes: u64| Monotonic(minutes * 60_000_000));
+        let (log, at) = (AuditLog::default(), |minutes: u64| Monotonic(minutes * 60_000_000));
         let commits = [("a", 1), ("b", 1), ("a", 5), ("a", 9), ("a", 11), ("a", 12), ("b", 18)];
         let reports =
-            commits.map(|(who, minutes)| changes.count_commit(who.to_owned(), at(minutes)));
+            commits.map(|(client, minutes)| log.count_commit(client.to_owned(), at(minutes)));
         assert_eq!(reports, [Some(0), Some(0), None, None, Some(2), None, Some(0)]);
     }
 }

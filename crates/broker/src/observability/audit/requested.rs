@@ -1,4 +1,4 @@
-//! What commands ask the controller for, in words.
+//! Describes the changes that controller commands request.
 
 use bytestring::ByteString;
 use ottla_config::{Kind, Operation};
@@ -30,25 +30,25 @@ struct Part {
     kind: &'static str,
     name: String,
     /// The log line after a success; empty where [`results::report`] takes it from the response.
-    done: String,
+    line: String,
 }
 
 impl Part {
     /// A part that the response identifies by the resource's name.
-    fn named(kind: &'static str, name: &str, done: String) -> Self {
-        Self { key: name.to_owned(), kind, name: name.to_owned(), done }
+    fn named(kind: &'static str, name: &str, line: String) -> Self {
+        Self { key: name.to_owned(), kind, name: name.to_owned(), line }
     }
 
     /// A part of a command whose response has one error code.
-    fn whole(kind: &'static str, name: impl ToString, done: String) -> Self {
-        Self { key: String::new(), kind, name: name.to_string(), done }
+    fn whole(kind: &'static str, name: impl ToString, line: String) -> Self {
+        Self { key: String::new(), kind, name: name.to_string(), line }
     }
 }
 
 impl RequestedChanges {
-    /// `None` for commands that change nothing an operator decides about.
+    /// Describes a command. `None` if it is not an administrative change, or only validates.
     pub(crate) fn of(command: &Command) -> Option<Self> {
-        let token = |done: &str| vec![Part::whole("delegation-token", "", done.to_owned())];
+        let token = |line: &str| vec![Part::whole("delegation-token", "", line.to_owned())];
         Some(Self(match command {
             Command::CreateTopics(request) if !request.validate_only => request
                 .topics
@@ -60,10 +60,10 @@ impl RequestedChanges {
                 request.topics.iter().map(partitions).collect()
             }
             Command::IncrementalAlterConfigs(request) if !request.validate_only => {
-                request.resources.iter().map(changed).collect()
+                request.resources.iter().map(incremental_config).collect()
             }
             Command::AlterConfigs(request) if !request.validate_only => {
-                request.resources.iter().map(replaced).collect()
+                request.resources.iter().map(replaced_config).collect()
             }
             Command::AlterClientQuotas(request) if !request.validate_only => {
                 request.entries.iter().map(quota).collect()
@@ -85,7 +85,7 @@ impl RequestedChanges {
             Command::AlterPartitionReassignments(request) => reassignments(request),
             Command::ElectLeaders(_) => vec![Part::whole("cluster", CLUSTER_NAME, String::new())],
             Command::CreateDelegationToken(_) => token(""),
-            // These two name the token by its HMAC, which is its password.
+            // These two identify the token by its HMAC, which is its password and must not be logged.
             Command::RenewDelegationToken(_) => token("delegation token renewed"),
             Command::ExpireDelegationToken(_) => token("delegation token expiry changed"),
             _ => return None,
@@ -93,7 +93,7 @@ impl RequestedChanges {
     }
 
     /// Reports the outcome of every part.
-    pub(crate) fn tell(self, result: &CommandResult, audit_context: &AuditContext) {
+    pub(crate) fn report(self, result: &CommandResult, audit_context: &AuditContext) {
         let mut codes = result.as_ref().map(results::error_codes);
         for part in &self.0 {
             let code = match &mut codes {
@@ -101,11 +101,11 @@ impl RequestedChanges {
                 Err(error) => Some(error.code()),
             };
             match code {
-                Some(0) if !part.done.is_empty() => {
-                    audit_context.tell((part.kind, &part.name), &part.done)
+                Some(0) if !part.line.is_empty() => {
+                    audit_context.report((part.kind, &part.name), &part.line)
                 }
                 Some(0) | None => {}
-                Some(code) => audit_context.tell_failure((part.kind, &part.name), code),
+                Some(code) => audit_context.report_failure((part.kind, &part.name), code),
             }
         }
         if let Ok(response) = result {
@@ -133,21 +133,21 @@ fn acl((position, creation): (usize, &AclCreation)) -> Part {
         operation: creation.operation,
         permission: creation.permission_type,
     };
-    let (kind, done) = (results::acl_kind(&acl), results::acl_line(&acl, "created"));
-    Part { key: position.to_string(), kind, name: acl.resource_name, done }
+    let (kind, line) = (results::acl_kind(&acl), results::acl_line(&acl, "created"));
+    Part { key: position.to_string(), kind, name: acl.resource_name, line }
 }
 
 fn reassignments(request: &AlterPartitionReassignmentsRequest) -> Vec<Part> {
     let parts = request.topics.iter().flat_map(|topic| {
         topic.partitions.iter().map(|partition| {
             let (name, index) = (quoted(&topic.name), partition.partition_index);
-            let done = match &partition.replicas {
+            let line = match &partition.replicas {
                 Some(replicas) => {
                     format!("topic {name} partition {index} reassigned to {replicas:?}")
                 }
                 None => format!("reassignment of topic {name} partition {index} cancelled"),
             };
-            Part { key: format!("{index} {}", topic.name), ..Part::named(TOPIC, &topic.name, done) }
+            Part { key: format!("{index} {}", topic.name), ..Part::named(TOPIC, &topic.name, line) }
         })
     });
     parts.collect()
@@ -158,36 +158,36 @@ fn partitions(topic: &CreatePartitionsTopic) -> Part {
     Part::named(TOPIC, &topic.name, format!("topic {name} expanded to {count} partitions"))
 }
 
-fn changed(resource: &incremental::AlterConfigsResource) -> Part {
+fn incremental_config(resource: &incremental::AlterConfigsResource) -> Part {
     let kind = resource.resource_type;
     let values = resource.configs.iter().map(|config| {
-        let how = match Operation::from_wire(config.config_operation) {
+        let action = match Operation::from_wire(config.config_operation) {
             Some(Operation::Delete) => " removed",
             Some(Operation::Append) => "+=",
             Some(Operation::Subtract) => "-=",
             Some(Operation::Set) | None => "=",
         };
-        setting(kind, &config.name, (how, config.value.as_deref()))
+        setting(kind, &config.name, action, config.value.as_deref())
     });
-    configuration((kind, &resource.resource_name), values.collect())
+    configuration(kind, &resource.resource_name, values.collect())
 }
 
-fn replaced(resource: &AlterConfigsResource) -> Part {
+fn replaced_config(resource: &AlterConfigsResource) -> Part {
     let kind = resource.resource_type;
     let values = resource.configs.iter();
-    let values = values.map(|config| setting(kind, &config.name, ("=", config.value.as_deref())));
-    configuration((kind, &resource.resource_name), values.collect())
+    let values = values.map(|config| setting(kind, &config.name, "=", config.value.as_deref()));
+    configuration(kind, &resource.resource_name, values.collect())
 }
 
-fn configuration((kind, name): (i8, &str), values: Vec<String>) -> Part {
-    let of = kind_of(kind).map_or("resource", Kind::name);
-    let whose = match name {
-        "" => format!("all {of}s"),
-        name => format!("{of} {}", quoted(name)),
+fn configuration(kind: i8, name: &str, values: Vec<String>) -> Part {
+    let type_name = kind_of(kind).map_or("resource", Kind::name);
+    let resource = match name {
+        "" => format!("all {type_name}s"),
+        name => format!("{type_name} {}", quoted(name)),
     };
     let values = values.join(", ");
-    let done = format!("configuration of {whose} altered ({values})");
-    Part { key: resource_key(kind, name), ..Part::named(of, name, done) }
+    let line = format!("configuration of {resource} altered ({values})");
+    Part { key: resource_key(kind, name), ..Part::named(type_name, name, line) }
 }
 
 pub(super) fn resource_key(kind: i8, name: &str) -> String {
@@ -198,16 +198,16 @@ fn kind_of(resource_type: i8) -> Option<Kind> {
     Kind::ALL.into_iter().find(|kind| kind.resource_type() == resource_type)
 }
 
-/// A setting as it may be shown: no value that is secret, or that nobody knows.
-fn setting(kind: i8, name: &str, (how, value): (&str, Option<&str>)) -> String {
+/// Formats a config change, hiding the values of sensitive and unknown keys.
+fn setting(kind: i8, name: &str, action: &str, value: Option<&str>) -> String {
     let key = kind_of(kind).and_then(|kind| kind.find(name));
-    // Those of a reassignment are in no list of settings.
-    let is_open = key.map_or(name.ends_with(".throttled.rate"), |key| !key.sensitive());
+    // The replication throttle rates are not in the config tables, and are not secret.
+    let is_visible = key.map_or(name.ends_with(".throttled.rate"), |key| !key.sensitive());
     let shown = printable(name);
     match value {
-        Some(value) if is_open => format!("{shown}{how}{}", printable(value)),
-        Some(_) => format!("{shown}{how}[hidden]"),
-        None => format!("{shown}{how}"),
+        Some(value) if is_visible => format!("{shown}{action}{}", printable(value)),
+        Some(_) => format!("{shown}{action}[hidden]"),
+        None => format!("{shown}{action}"),
     }
 }
 
@@ -223,20 +223,20 @@ fn quota(entry: &EntryData) -> Part {
     Part::named("quota", &key, format!("quota of {key} altered ({ops})"))
 }
 
-/// An entity in words, whatever the order of its parts.
+/// Formats a quota entity, independently of the order of its components.
 pub(super) fn entity_key<'a>(entity: impl Iterator<Item = (&'a str, Option<&'a str>)>) -> String {
-    let words = entity.map(|(kind, name)| match name {
+    let components = entity.map(|(kind, name)| match name {
         Some(name) => format!("{} {}", printable(kind), quoted(name)),
         None => format!("default {}", printable(kind)),
     });
-    let mut words: Vec<_> = words.collect();
-    words.sort();
-    words.join(", ")
+    let mut components: Vec<_> = components.collect();
+    components.sort();
+    components.join(", ")
 }
 
 fn users(request: &AlterUserScramCredentialsRequest) -> Vec<Part> {
-    let part = |user: &ByteString, how: &str| {
-        Part::named("user", user, format!("SCRAM credentials of user {} {how}", quoted(user)))
+    let part = |user: &ByteString, action: &str| {
+        Part::named("user", user, format!("SCRAM credentials of user {} {action}", quoted(user)))
     };
     let deleted = request.deletions.iter().map(|user| part(&user.name, "deleted"));
     let set = request.upsertions.iter().map(|user| part(&user.name, "set"));
@@ -255,7 +255,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn secrets_are_hidden_and_text_stays_text() {
+    fn secrets_are_hidden_and_text_is_escaped() {
         let config = |name: &str, value: &str| incremental::AlterableConfig {
             name: name.into(),
             value: Some(value.into()),
@@ -275,11 +275,11 @@ mod tests {
         let Some(RequestedChanges(parts)) = RequestedChanges::of(&request.into()) else {
             panic!("no parts")
         };
-        let sentences: Vec<_> = parts.iter().map(|part| part.done.as_str()).collect();
+        let lines: Vec<_> = parts.iter().map(|part| part.line.as_str()).collect();
         let want = [
             r#"configuration of topic "a\nb" altered (retention.ms=5, unknown=[hidden])"#,
             "configuration of all brokers altered (ssl.keystore.password=[hidden])",
         ];
-        assert_eq!(sentences, want);
+        assert_eq!(lines, want);
     }
 }

@@ -14,7 +14,7 @@ use super::requested::{entity_key, resource_key};
 use super::{AuditContext, TOPIC};
 use crate::observability::health::quoted;
 
-/// The error codes of a response, by the key of each part. The empty key holds the code of the whole response.
+/// The error codes of a response, by the key of each part. The empty key holds the top-level code.
 pub(super) struct ErrorCodes(BTreeMap<String, VecDeque<i16>>);
 
 impl FromIterator<(String, i16)> for ErrorCodes {
@@ -28,7 +28,7 @@ impl FromIterator<(String, i16)> for ErrorCodes {
 }
 
 impl ErrorCodes {
-    /// The code of the request's next part with this key. A request may name a resource twice, with different results.
+    /// Returns the next code for this key: a request may name a resource twice, with different results.
     pub(super) fn take(&mut self, key: &str) -> Option<i16> {
         let key = if self.0.contains_key(key) { key } else { "" };
         let codes = self.0.get_mut(key)?;
@@ -110,31 +110,31 @@ fn first_error(mut codes: impl Iterator<Item = i16>) -> i16 {
     codes.find(|code| *code != 0).unwrap_or(0)
 }
 
-/// Reports the changes that only the response describes. `why` is said of topics that were created.
-pub(crate) fn report(response: &Response, audit_context: &AuditContext, why: &str) {
+/// Reports the changes that only the response describes. `reason` is added to the line of a new topic.
+pub(crate) fn report(response: &Response, audit_context: &AuditContext, reason: &str) {
     match response {
-        Response::CreateTopics(response) => created_topics(response, audit_context, why),
+        Response::CreateTopics(response) => created_topics(response, audit_context, reason),
         Response::DeleteTopics(response) => deleted_topics(response, audit_context),
         Response::DeleteAcls(response) => deleted_acls(response, audit_context),
         Response::ElectLeaders(response) => elections(response, audit_context),
         Response::CreateDelegationToken(token) if token.error_code == 0 => {
             let owner = quoted(&format!("{}:{}", token.principal_type, token.principal_name));
             let line = format!("delegation token {} created for {owner}", quoted(&token.token_id));
-            audit_context.tell(("delegation-token", &token.token_id), line);
+            audit_context.report(("delegation-token", &token.token_id), line);
         }
         _ => {}
     }
 }
 
-fn created_topics(response: &CreateTopicsResponse, audit_context: &AuditContext, why: &str) {
+fn created_topics(response: &CreateTopicsResponse, audit_context: &AuditContext, reason: &str) {
     for topic in response.topics.iter().filter(|topic| topic.error_code == 0) {
         if audit_context.is_own_broker && is_internal_topic(&topic.name) {
             continue; // The broker logs it, with the client that caused it.
         }
         let (name, partitions) = (quoted(&topic.name), topic.num_partitions);
         let replicas = topic.replication_factor;
-        audit_context.tell((TOPIC, &topic.name), format_args!(
-            "topic {name} created{why} with {partitions} partitions, replication factor {replicas},"
+        audit_context.report((TOPIC, &topic.name), format_args!(
+            "topic {name} created{reason} with {partitions} partitions, replication factor {replicas},"
         ));
     }
 }
@@ -143,7 +143,7 @@ fn deleted_topics(response: &DeleteTopicsResponse, audit_context: &AuditContext)
     for topic in response.responses.iter().filter(|topic| topic.error_code == 0) {
         let id = topic.topic_id.to_string();
         let name = topic.name.as_deref().unwrap_or(&id);
-        audit_context.tell((TOPIC, name), format_args!("topic {} deleted", quoted(name)));
+        audit_context.report((TOPIC, name), format_args!("topic {} deleted", quoted(name)));
     }
 }
 
@@ -160,7 +160,7 @@ fn deleted_acls(response: &DeleteAclsResponse, audit_context: &AuditContext) {
             operation: found.operation,
             permission: found.permission_type,
         };
-        audit_context.tell((acl_kind(&acl), &acl.resource_name), acl_line(&acl, "deleted"));
+        audit_context.report((acl_kind(&acl), &acl.resource_name), acl_line(&acl, "deleted"));
     }
 }
 
@@ -172,7 +172,7 @@ fn elections(response: &ElectLeadersResponse, audit_context: &AuditContext) {
                 "leaders of {elected} partitions of topic {} elected",
                 quoted(&topic.topic)
             );
-            audit_context.tell((TOPIC, &topic.topic), line);
+            audit_context.report((TOPIC, &topic.topic), line);
         }
     }
 }

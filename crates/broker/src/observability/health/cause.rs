@@ -1,54 +1,54 @@
-//! The kinds of trouble.
+//! The causes of health issues.
 
-/// Why the node does not do what a client waits for. The gravest first: lists are in this order.
+/// How long an issue that a client caused stays open after its last occurrence.
+const CLIENT_ISSUE_TIMEOUT_MS: i64 = 10 * 60_000;
+
+/// The cause of a health issue. Variants are ordered by decreasing severity, and so are lists of issues.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum Cause {
-    /// A log directory failed; its partitions refuse everything.
+    /// A log directory failed; its partitions reject all requests.
     DirectoryOffline,
-    /// Producers are refused because a disk is full.
+    /// Produce requests are rejected because a disk is full.
     DiskFull,
-    /// The process has no descriptor left.
+    /// The process has run out of file descriptors.
     OpenFiles,
-    /// A coordinator's topic cannot be created: no group, or no transaction, works.
+    /// A coordinator's internal topic cannot be created, so groups or transactions are unavailable.
     CoordinatorTopic,
-    /// A partition of a coordinator's topic cannot be read.
+    /// A coordinator cannot load a partition of its internal topic.
     CoordinatorLoad,
-    /// A topic that is created when it is asked for cannot be.
+    /// Automatic topic creation fails.
     TopicCreation,
-    /// `acks=all` is refused because replicas are missing.
+    /// Produce requests with `acks=all` are rejected because the ISR is below `min.insync.replicas`.
     InSyncReplicas,
-    /// A disk has little room left.
+    /// A disk is low on space.
     DiskLow,
-    /// A certificate ends soon, or new keys are not used.
+    /// A certificate expires soon, or new keys could not be applied.
     Certificate,
-    /// A client speaks a version that is not served any more, or not yet.
+    /// A client uses an API version that is too old or too new.
     Version,
-    /// A consumer wants the protocol of KIP-848.
+    /// A consumer requests the KIP-848 group protocol, which is disabled.
     GroupProtocol,
-    /// A client is not let in: wrong password, no certificate.
+    /// A client fails to authenticate, for example with a wrong password or without a certificate.
     LogIn,
-    /// A client may not do what it wants.
+    /// The authorizer denies a client's operation.
     Denied,
-    /// Something other than Kafka's protocol arrives at a listener.
+    /// A listener receives traffic that is not the Kafka protocol.
     Protocol,
-    /// A client of the brokers talks to the controller's listener.
+    /// A broker client connects to a controller listener.
     Listener,
     /// A request is larger than `socket.request.max.bytes` or a limit of its API.
     FrameSize,
-    /// Connections are refused, or wait.
+    /// Connections are rejected or delayed.
     Connections,
-    /// A client is slowed down by its quota, by seconds.
+    /// A quota throttles a client for seconds.
     Quota,
     /// A share group cannot write to its dead-letter topic.
     DeadLetters,
 }
 
-/// For how long a client that was refused counts as one that will come again.
-const CLIENT_MS: i64 = 10 * 60_000;
-
 impl Cause {
-    /// As the log, the metrics and `ottla doctor` name it.
+    /// The cause's name in the log, the metrics and `ottla doctor`.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -74,8 +74,8 @@ impl Cause {
         }
     }
 
-    /// Whether all clients are kept from working, or all that want one thing. The others are a matter of
-    /// one client, or of later.
+    /// Whether the cause blocks all clients, or all users of a feature. Other causes affect one client, or
+    /// warn of a future failure.
     pub(super) const fn is_critical(self) -> bool {
         matches!(
             self,
@@ -87,8 +87,7 @@ impl Cause {
         )
     }
 
-    /// After how many milliseconds without a further case it is over. `None`: when a look at the state
-    /// of the node says so.
+    /// How long after its last occurrence an issue resolves. `None` if only a health check resolves it.
     pub(super) const fn quiet_ms(self) -> Option<i64> {
         match self {
             Self::DirectoryOffline
@@ -108,7 +107,7 @@ impl Cause {
             | Self::Protocol
             | Self::Listener
             | Self::FrameSize
-            | Self::DeadLetters => Some(CLIENT_MS),
+            | Self::DeadLetters => Some(CLIENT_ISSUE_TIMEOUT_MS),
         }
     }
 

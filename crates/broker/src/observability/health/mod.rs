@@ -1,129 +1,147 @@
-//! What keeps this node from doing what clients wait for: a bounded list that the log, `/readyz`,
-//! `/metrics` and `ottla doctor` read.
+//! A bounded list of current health issues, for the log, `/readyz`, `/metrics` and `ottla doctor`.
 //!
-//! A [`HealthIssue`] has a [`Cause`] and a subject, such as a topic, a directory or a client's address. The
-//! log names it when it begins and when it is over, however often it is met in between.
+//! A [`HealthIssue`] has a [`Cause`] and a subject, such as a topic, a directory or a client's address. It is
+//! logged when it begins and when it resolves, however often it occurs in between.
 
 mod cause;
 mod reports;
 
+pub use cause::Cause;
+
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-pub use cause::Cause;
 use ottla_protocol::ids::{Monotonic, Now, Timestamp};
 use parking_lot::Mutex;
 
-/// Most subjects of one cause; what is met beyond them is counted together.
+/// The interval of the periodic health checks.
+pub(crate) const HEALTH_CHECK_INTERVAL_MS: i64 = 10_000;
+
+/// The limit on subjects per cause; further ones are counted under [`OTHERS`].
 const SUBJECTS_MAX: usize = 10;
 
-/// The subject of what is counted together.
+/// The subject that aggregates the issues beyond [`SUBJECTS_MAX`].
 const OTHERS: &str = "others";
 
-/// Most characters of a client's text in a sentence.
+/// The length at which client-supplied text is truncated in a message.
 const TEXT_CHARS_MAX: usize = 80;
 
-/// Something that does not work now.
+/// An unresolved problem that affects clients, or soon will.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HealthIssue {
-    /// What kind of trouble.
+    /// The category of the issue.
     pub cause: Cause,
-    /// What or whom it concerns.
+    /// The affected topic, directory, client or other resource.
     pub subject: String,
-    /// What happens, why, and what to do.
+    /// The message for the operator: the symptom, its cause and the remedy.
     pub sentence: String,
-    /// When it was met first.
+    /// The time of the first occurrence.
     pub since: Timestamp,
-    /// How often clients met it.
+    /// The number of times that clients were affected.
     pub count: u64,
-    last: Monotonic,
+    last_seen: Monotonic,
 }
 
-/// The troubles of a node.
+impl HealthIssue {
+    /// Whether the issue blocks clients, which makes `ottla doctor` fail. A missing coordinator topic is only
+    /// a warning until a client needs it.
+    #[must_use]
+    pub fn is_critical(&self) -> bool {
+        self.cause.is_critical() && (self.cause != Cause::CoordinatorTopic || self.count > 0)
+    }
+
+    /// Whether the issue has not occurred for `millis` milliseconds.
+    pub(crate) fn is_quiet(&self, millis: i64, now: Now) -> bool {
+        now.monotonic >= self.last_seen.plus_millis(millis)
+    }
+}
+
+/// A node's current health issues.
 #[derive(Debug, Default)]
 pub struct HealthIssues {
-    /// A bit for each cause that has any.
+    /// A bit for each cause with a current issue, for checks without the lock.
     causes: AtomicU32,
-    current: Mutex<Register>,
+    current: Mutex<Registry>,
 }
 
 impl HealthIssues {
-    /// Notes that something did not work. `sentence` is asked for if it is new, and logged then.
+    /// Records an occurrence that affected a client. `message` is called and logged only for a new issue.
     pub(crate) fn record(
         &self,
         cause: Cause,
         subject: &str,
         now: Now,
-        sentence: impl FnOnce() -> String,
+        message: impl FnOnce() -> String,
     ) {
-        self.note((cause, subject), (1, now), sentence);
+        self.upsert(cause, subject, 1, now, message);
     }
 
-    /// Notes that something does not work though no client met it just now.
+    /// Raises an issue that a check found, without counting an affected client.
     pub(crate) fn raise(
         &self,
         cause: Cause,
         subject: &str,
         now: Now,
-        sentence: impl FnOnce() -> String,
+        message: impl FnOnce() -> String,
     ) {
-        self.note((cause, subject), (0, now), sentence);
+        self.upsert(cause, subject, 0, now, message);
     }
 
-    /// The same for what may have another sentence by now: that is told again.
-    pub(crate) fn raise_or_replace(&self, cause: Cause, subject: &str, now: Now, sentence: String) {
-        if self.message(cause, subject).is_some_and(|known| known != sentence) {
+    /// Like [`Self::raise`], but replaces and logs the issue again if its message has changed.
+    pub(crate) fn raise_or_replace(&self, cause: Cause, subject: &str, now: Now, message: String) {
+        if self.message(cause, subject).is_some_and(|known| known != message) {
             self.current.lock().0.remove(&(cause, subject.to_owned()));
         }
-        self.raise(cause, subject, now, || sentence);
+        self.raise(cause, subject, now, || message);
     }
 
-    fn note(
+    fn upsert(
         &self,
-        (cause, subject): (Cause, &str),
-        (cases, now): (u64, Now),
-        sentence: impl FnOnce() -> String,
+        cause: Cause,
+        subject: &str,
+        count: u64,
+        now: Now,
+        message: impl FnOnce() -> String,
     ) {
         let mut current = self.current.lock();
-        let begun = current.note((cause, subject), (cases, now), sentence);
-        self.note_causes(&current);
+        let new_message = current.upsert(cause, subject, count, now, message);
+        self.update_causes(&current);
         drop(current);
-        if let Some(sentence) = begun {
+        if let Some(message) = new_message {
             match cause {
-                // Its partitions say so when they take it offline.
+                // Taking the directory offline has already logged it.
                 Cause::DirectoryOffline => {}
-                cause => tracing::warn!(trouble = cause.name(), "{sentence}"),
+                cause => tracing::warn!(trouble = cause.name(), "{message}"),
             }
         }
     }
 
-    /// Whether there is trouble of this cause; costs one load.
+    /// Whether an issue with this cause exists; costs one atomic load.
     pub(crate) fn has(&self, cause: Cause) -> bool {
         self.causes.load(Ordering::Relaxed) & cause.bit() != 0
     }
 
-    /// The sentence of a trouble, if there is one.
+    /// Returns the message of a current issue.
     pub(crate) fn message(&self, cause: Cause, subject: &str) -> Option<String> {
         if !self.has(cause) {
             return None;
         }
         let current = self.current.lock();
-        current.0.get(&(cause, subject.to_owned())).map(|trouble| trouble.sentence.clone())
+        current.0.get(&(cause, subject.to_owned())).map(|issue| issue.sentence.clone())
     }
 
-    /// Ends the troubles that `is_over` says are over, and those that were not met for as long as
-    /// their cause says.
+    /// Resolves the issues that match `is_over`, and those not seen within their cause's timeout.
     pub(crate) fn resolve(&self, now: Now, is_over: impl Fn(&HealthIssue) -> bool) {
         if self.causes.load(Ordering::Relaxed) == 0 {
             return;
         }
         let mut current = self.current.lock();
-        let ended = current.end(now, is_over);
-        self.note_causes(&current);
+        let resolved = current.resolve(now, is_over);
+        self.update_causes(&current);
         drop(current);
-        for trouble in ended {
-            let minutes = now.wall.0.saturating_sub(trouble.since.0) / 60_000;
-            let (cause, subject, count) = (trouble.cause.name(), trouble.subject, trouble.count);
+        for issue in resolved {
+            let minutes = now.wall.0.saturating_sub(issue.since.0) / 60_000;
+            let (cause, subject, count) = (issue.cause.name(), issue.subject, issue.count);
             tracing::info!(
                 trouble = cause,
                 count,
@@ -134,29 +152,31 @@ impl HealthIssues {
         }
     }
 
-    /// All of them, the gravest first.
+    /// Returns the current issues, most severe first.
     #[must_use]
     pub fn all(&self) -> Vec<HealthIssue> {
         self.current.lock().0.values().cloned().collect()
     }
 
-    fn note_causes(&self, current: &Register) {
+    fn update_causes(&self, current: &Registry) {
         let bits = current.0.keys().fold(0, |bits, (cause, _)| bits | cause.bit());
         self.causes.store(bits, Ordering::Relaxed);
     }
 }
 
-/// The decisions, without lock and log.
+/// The current issues by cause and subject, without locking or logging.
 #[derive(Debug, Default)]
-struct Register(BTreeMap<(Cause, String), HealthIssue>);
+struct Registry(BTreeMap<(Cause, String), HealthIssue>);
 
-impl Register {
-    /// Returns the sentence if the trouble is new.
-    fn note(
+impl Registry {
+    /// Adds `count` occurrences to an issue. Returns its message if it is new.
+    fn upsert(
         &mut self,
-        (cause, subject): (Cause, &str),
-        (cases, now): (u64, Now),
-        sentence: impl FnOnce() -> String,
+        cause: Cause,
+        subject: &str,
+        count: u64,
+        now: Now,
+        message: impl FnOnce() -> String,
     ) -> Option<String> {
         let mut key = (cause, subject.to_owned());
         let is_known = self.0.contains_key(&key);
@@ -166,53 +186,39 @@ impl Register {
             key.1 = OTHERS.to_owned();
         }
         if let Some(known) = self.0.get_mut(&key) {
-            known.count += cases;
-            known.last = now.monotonic;
+            known.count += count;
+            known.last_seen = now.monotonic;
             return None;
         }
-        let sentence = match is_full {
+        let message = match is_full {
             true => format!(
                 "more than {SUBJECTS_MAX} health issues have this cause; further ones are only \
                  counted"
             ),
-            false => sentence(),
+            false => message(),
         };
-        let trouble = HealthIssue {
+        let issue = HealthIssue {
             cause,
             subject: key.1.clone(),
-            sentence: sentence.clone(),
+            sentence: message.clone(),
             since: now.wall,
-            count: cases,
-            last: now.monotonic,
+            count,
+            last_seen: now.monotonic,
         };
-        self.0.insert(key, trouble);
-        Some(sentence)
+        self.0.insert(key, issue);
+        Some(message)
     }
 
-    fn end(&mut self, now: Now, is_over: impl Fn(&HealthIssue) -> bool) -> Vec<HealthIssue> {
-        let ends = |trouble: &HealthIssue| {
-            let quiet = trouble.cause.quiet_ms().is_some_and(|ms| trouble.is_quiet(ms, now));
-            quiet || is_over(trouble)
+    fn resolve(&mut self, now: Now, is_over: impl Fn(&HealthIssue) -> bool) -> Vec<HealthIssue> {
+        let ends = |issue: &HealthIssue| {
+            let quiet = issue.cause.quiet_ms().is_some_and(|ms| issue.is_quiet(ms, now));
+            quiet || is_over(issue)
         };
-        self.0.extract_if(.., |_, trouble| ends(trouble)).map(|(_, trouble)| trouble).collect()
+        self.0.extract_if(.., |_, issue| ends(issue)).map(|(_, issue)| issue).collect()
     }
 }
 
-impl HealthIssue {
-    /// Whether clients are kept from working: `ottla doctor` fails then. A coordinator's topic that nobody
-    /// asked for yet is only a warning.
-    #[must_use]
-    pub fn is_critical(&self) -> bool {
-        self.cause.is_critical() && (self.cause != Cause::CoordinatorTopic || self.count > 0)
-    }
-
-    /// Whether it was not met for so many milliseconds.
-    pub(crate) fn is_quiet(&self, millis: i64, now: Now) -> bool {
-        now.monotonic >= self.last.plus_millis(millis)
-    }
-}
-
-/// Somebody's text as it may stand in a line of the log: short, quoted, nothing but visible characters.
+/// Makes untrusted text safe for a log line: truncated, escaped and quoted.
 pub(crate) fn quoted(text: &str) -> String {
     format!("\"{}\"", printable(text))
 }
@@ -226,9 +232,6 @@ pub(crate) fn printable(text: &str) -> String {
     shown
 }
 
-/// How often, in milliseconds.
-pub(crate) const HEALTH_CHECK_INTERVAL_MS: i64 = 10_000;
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -239,50 +242,53 @@ mod tests {
     }
 
     #[test]
-    fn a_trouble_is_told_when_it_begins_and_counted_afterwards() {
-        let mut register = Register::default();
+    fn an_issue_is_logged_once_and_then_counted() {
+        let mut registry = Registry::default();
         let disk = (Cause::DiskFull, "/data");
-        assert_eq!(register.note(disk, (1, at(0)), || "full".into()), Some("full".into()));
-        assert_eq!(register.note(disk, (1, at(1)), || unreachable!()), None);
         assert_eq!(
-            register.note((disk.0, "/more"), (1, at(1)), || "too".into()),
-            Some("too".into())
+            registry.upsert(disk.0, disk.1, 1, at(0), || "full".into()),
+            Some("full".into())
         );
-        assert!(register.end(at(100_000), |_| false).is_empty(), "a full disk ends by itself");
-        let ended = register.end(at(2), |trouble| trouble.subject == "/data");
-        assert_eq!((ended.len(), ended[0].count, ended[0].since), (1, 2, at(0).wall));
-        assert_eq!(register.note(disk, (1, at(3)), || "again".into()), Some("again".into()));
+        assert_eq!(registry.upsert(disk.0, disk.1, 1, at(1), || unreachable!()), None);
+        assert_eq!(registry.upsert(disk.0, "/more", 1, at(1), || "too".into()), Some("too".into()));
+        assert!(registry.resolve(at(100_000), |_| false).is_empty(), "a full disk ends by itself");
+        let resolved = registry.resolve(at(2), |issue| issue.subject == "/data");
+        assert_eq!((resolved.len(), resolved[0].count, resolved[0].since), (1, 2, at(0).wall));
+        assert_eq!(
+            registry.upsert(disk.0, disk.1, 1, at(3), || "again".into()),
+            Some("again".into())
+        );
     }
 
     #[test]
-    fn what_clients_do_is_over_when_they_stop() {
-        let mut register = Register::default();
+    fn a_client_issue_resolves_when_it_stops_recurring() {
+        let mut registry = Registry::default();
         let client = (Cause::Version, "Produce v0 from 10.0.0.1");
         let quiet = u64::try_from(Cause::Version.quiet_ms().unwrap() / 1000).unwrap();
-        register.note(client, (1, at(0)), String::new);
-        register.note(client, (1, at(5)), String::new);
-        assert!(register.end(at(quiet + 4), |_| false).is_empty());
-        assert_eq!(register.end(at(quiet + 5), |_| false).len(), 1);
+        registry.upsert(client.0, client.1, 1, at(0), String::new);
+        registry.upsert(client.0, client.1, 1, at(5), String::new);
+        assert!(registry.resolve(at(quiet + 4), |_| false).is_empty());
+        assert_eq!(registry.resolve(at(quiet + 5), |_| false).len(), 1);
     }
 
     #[test]
     fn a_thousand_subjects_are_a_bounded_list() {
-        let mut register = Register::default();
-        let told = (0..1000).filter(|number| {
+        let mut registry = Registry::default();
+        let logged = (0..1000).filter(|number| {
             let subject = (Cause::Protocol, &*number.to_string());
-            register.note(subject, (1, at(0)), || "TLS".into()).is_some()
+            registry.upsert(subject.0, subject.1, 1, at(0), || "TLS".into()).is_some()
         });
-        assert_eq!(told.count(), SUBJECTS_MAX + 1);
-        let others = &register.0[&(Cause::Protocol, OTHERS.to_owned())];
-        assert_eq!((register.0.len(), others.count), (SUBJECTS_MAX + 1, 990));
+        assert_eq!(logged.count(), SUBJECTS_MAX + 1);
+        let others = &registry.0[&(Cause::Protocol, OTHERS.to_owned())];
+        assert_eq!((registry.0.len(), others.count), (SUBJECTS_MAX + 1, 990));
         assert!(
-            register.note((Cause::Version, "x"), (1, at(0)), String::new).is_some(),
+            registry.upsert(Cause::Version, "x", 1, at(0), String::new).is_some(),
             "another cause"
         );
     }
 
     #[test]
-    fn a_clients_text_stays_text() {
+    fn client_text_is_escaped_and_truncated() {
         assert_eq!(quoted("a\n\u{1b}[31m\"b\u{202e}"), "\"a\\n\\u{1b}[31m\\\"b\\u{202e}\"");
         assert_eq!(quoted(&"é".repeat(81)).chars().count(), 83);
     }

@@ -9,7 +9,7 @@ use ottla_rpc::CommandResult;
 use super::{Cause, HealthIssues, quoted};
 
 impl HealthIssues {
-    /// A partition refused an append or a read: says so where it is the node's fault.
+    /// Records a partition's append or read error, if the node rather than the client caused it.
     pub(crate) fn on_partition_error(
         &self,
         partition: &Partition,
@@ -44,7 +44,7 @@ impl HealthIssues {
         }
     }
 
-    /// A partition of a coordinator's topic could not be replayed.
+    /// Reports that a coordinator failed to replay a partition of its topic.
     pub(crate) fn on_coordinator_load_failure(
         &self,
         partition: &Partition,
@@ -61,14 +61,14 @@ impl HealthIssues {
         });
     }
 
-    /// A read failed in the disk. Where its directory is online still, descriptors are short.
+    /// Records a failed disk read. If the directory is still online, the cause is a lack of file descriptors.
     pub(crate) fn on_read_error(&self, partition: &Partition, now: Now) {
         if partition.directory().offline().is_none() {
             self.out_of_files("logs", "failed to open a segment", now);
         }
     }
 
-    /// The disk of a directory refused a write for want of room.
+    /// Records a write that failed for lack of disk space.
     pub(crate) fn on_disk_full(&self, directory: &Directory, reason: &str, now: Now) {
         let path = directory.path.display().to_string();
         self.record(Cause::DiskFull, &path, now, || {
@@ -79,7 +79,7 @@ impl HealthIssues {
         });
     }
 
-    /// No descriptor was left for `what`.
+    /// Records that no file descriptor was left for `what`.
     pub(crate) fn out_of_files(&self, what: &str, reason: &str, now: Now) {
         self.record(Cause::OpenFiles, what, now, || {
             format!(
@@ -89,24 +89,23 @@ impl HealthIssues {
         });
     }
 
-    /// What became of topics that are created because a client asked for them.
+    /// Records the failures in the result of automatic topic creation.
     pub(crate) fn on_auto_created(&self, result: &CommandResult, now: Now) {
         let Ok(Response::CreateTopics(response)) = result else { return };
         for topic in &response.topics {
-            // Another client was faster, or its quota will let it later.
-            const FINE: [i16; 3] = [0, 36, 89];
-            if FINE.contains(&topic.error_code) {
+            // NONE, TOPIC_ALREADY_EXISTS (a race between clients), THROTTLING_QUOTA_EXCEEDED (retriable).
+            const BENIGN: [i16; 3] = [0, 36, 89];
+            if BENIGN.contains(&topic.error_code) {
                 continue;
             }
             let name = &*topic.name;
-            let is_coordinators = is_internal_topic(name);
-            let cause =
-                if is_coordinators { Cause::CoordinatorTopic } else { Cause::TopicCreation };
+            let is_internal = is_internal_topic(name);
+            let cause = if is_internal { Cause::CoordinatorTopic } else { Cause::TopicCreation };
             self.record(cause, name, now, || {
                 let reason =
                     topic.error_message.as_deref().unwrap_or("the controller rejected the request");
                 let reason = reason.trim_end_matches('.');
-                if is_coordinators {
+                if is_internal {
                     return format!("{name} cannot be created: {reason}");
                 }
                 format!(
@@ -118,13 +117,13 @@ impl HealthIssues {
         }
     }
 
-    /// What is wrong with a certificate; nothing, if it is fine.
-    pub(crate) fn update_certificate(&self, subject: &str, sentence: Option<String>, now: Now) {
+    /// Raises or updates a certificate's issue, or resolves it if `message` is `None`.
+    pub(crate) fn update_certificate(&self, subject: &str, message: Option<String>, now: Now) {
         let cause = Cause::Certificate;
-        match sentence {
-            Some(sentence) => self.raise_or_replace(cause, subject, now, sentence),
+        match message {
+            Some(message) => self.raise_or_replace(cause, subject, now, message),
             None if self.has(cause) => {
-                self.resolve(now, |one| one.cause == cause && one.subject == subject);
+                self.resolve(now, |issue| issue.cause == cause && issue.subject == subject);
             }
             None => {}
         }

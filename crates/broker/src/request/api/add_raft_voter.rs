@@ -93,7 +93,7 @@ impl Wait<AddRaftVoterResponse> for Joining {
         match said {
             Some(Ok(_)) => {
                 ctx.audit_context()
-                    .tell((CONTROLLER, &id.to_string()), format_args!("voter {id} added"));
+                    .report((CONTROLLER, &id.to_string()), format_args!("voter {id} added"));
                 Some(AddRaftVoterResponse::default())
             }
             Some(Err(error)) => {

@@ -84,7 +84,7 @@ fn place(ctx: &Context<'_>, path: &str, (topic, index): (&ByteString, i32)) -> E
         Ok(partition) => {
             ctx.logs.move_replica(&partition, directory);
             let line = format!("move of replica {} to {path} requested", partition.name);
-            ctx.audit_context().tell((TOPIC, topic), line);
+            ctx.audit_context().report((TOPIC, topic), line);
             ErrorCode::None
         }
         Err(error) => error,

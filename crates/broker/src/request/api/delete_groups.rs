@@ -97,7 +97,7 @@ fn delete(
         });
         let results: Vec<_> = results.chain(failed).collect();
         for group in results.iter().filter(|group| group.error_code == 0) {
-            audit_context.tell(
+            audit_context.report(
                 (GROUP, &group.group_id),
                 format_args!("group {} deleted", quoted(&group.group_id)),
             );

@@ -132,7 +132,7 @@ fn delete(ctx: &Context<'_>, topic: &str, index: i32, offset: i64) -> Result<Del
             Ok(log.log_start_offset())
         })
         .map_err(|error| ErrorCode::from(&error))?;
-    ctx.audit_context().tell(
+    ctx.audit_context().report(
         (TOPIC, topic),
         format_args!(
             "records of topic {} partition {index} below offset {start} deleted",

@@ -166,7 +166,7 @@ fn alter_loggers(
         let config = ctx.cache.config();
         let base = config.get(keys::OTTLA_LOG_LEVEL);
         ctx.env.set_log_levels(&ctx.loggers.change(&changes, base));
-        ctx.audit_context().tell(
+        ctx.audit_context().report(
             (BROKER, &resource.resource_name),
             format_args!("log levels altered ({changes:?})"),
         );

@@ -65,7 +65,7 @@ impl Handler for OffsetDelete {
                         topic.partitions.iter().filter(|part| part.error_code == 0).count();
                     if deleted > 0 {
                         let (group, topic) = (quoted(&group_id), quoted(&topic.name));
-                        audit_context.tell((GROUP, &group_id), format_args!(
+                        audit_context.report((GROUP, &group_id), format_args!(
                             "offsets of group {group} for {deleted} partitions of topic {topic} deleted"
                         ));
                     }

@@ -32,7 +32,7 @@ impl Handler for RemoveRaftVoter {
         raft::when_decided(ctx, promise, move |ctx, said| match said {
             Some(Ok(_)) => {
                 ctx.audit_context()
-                    .tell((CONTROLLER, &id.to_string()), format_args!("voter {id} removed"));
+                    .report((CONTROLLER, &id.to_string()), format_args!("voter {id} removed"));
                 RemoveRaftVoterResponse::default()
             }
             // The code of Kafka for the only voter, too.

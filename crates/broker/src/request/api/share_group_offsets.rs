@@ -71,7 +71,7 @@ fn report(ctx: &Context<'_>, group: &str, partitions: usize, what: &str) {
     if partitions > 0 {
         let line =
             format!("offsets of share group {} for {partitions} partitions {what}", quoted(group));
-        ctx.audit_context().tell((GROUP, group), line);
+        ctx.audit_context().report((GROUP, group), line);
     }
 }
 
