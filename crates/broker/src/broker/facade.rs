@@ -145,7 +145,7 @@ impl Broker {
     ) -> bool {
         let host = client.address.to_canonical();
         let request = Ask { principal: &client.principal, host, operation, resource };
-        self.client_state.security.decide(&self.quorum, &self.image(), &request).is_ok()
+        self.client_state.security.authorize(&self.quorum, &self.image(), &request).is_ok()
     }
 
     /// Forwards a console user's request frame to another broker in an Envelope, and passes the response to

@@ -96,7 +96,7 @@ impl Authenticator {
 
     /// Returns how long the response to a failed authentication is delayed.
     pub(super) fn refusal_delay_ms(&self) -> i64 {
-        self.sasl.refusal_delay_ms
+        self.sasl.failure_delay_ms
     }
 
     /// Returns the SaslHandshake v0 request if the next frame is a raw SASL token without a header.

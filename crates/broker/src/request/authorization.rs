@@ -52,7 +52,7 @@ impl Context<'_> {
 
     fn decide(&self, operation: Operation, resource: Resource<'_>, log_if_denied: bool) -> bool {
         let query = self.acl_query(operation, resource);
-        let decided = self.security.decide(self.quorum, &self.image, &query);
+        let decided = self.security.authorize(self.quorum, &self.image, &query);
         if let Err(reason) = decided
             && log_if_denied
         {

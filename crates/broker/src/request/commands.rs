@@ -24,7 +24,7 @@ impl Context<'_> {
         let promise = self.submit_unaudited(command);
         if let Some(changes) = changes {
             let audit_context = self.audit_context();
-            promise.on_complete(move |result| changes.tell(result, &audit_context));
+            promise.on_complete(move |result| changes.report(result, &audit_context));
         }
         promise
     }

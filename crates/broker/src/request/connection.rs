@@ -618,6 +618,10 @@ impl InFlight {
 /// Records the latency of a completed request, whether or not it has a response.
 fn record_latency(metrics: &Metrics, request: &RequestInfo, usage: &Usage, arrived: Monotonic) {
     let total_us = usage.ended.0.saturating_sub(arrived.0);
-    let times = (total_us, usage.handler_us.min(total_us));
-    metrics.record_latency(request.row.key, usage.is_from_replica, times);
+    metrics.record_latency(
+        request.row.key,
+        usage.is_from_replica,
+        total_us,
+        usage.handler_us.min(total_us),
+    );
 }

@@ -84,7 +84,7 @@ fn move_replica(ctx: &Context<'_>, path: &str, topic: &ByteString, index: i32) -
         Ok(partition) => {
             ctx.logs.move_replica(&partition, directory);
             let message = format!("move of replica {} to {path} requested", partition.name);
-            ctx.audit_context().tell((TOPIC, topic), message);
+            ctx.audit_context().report((TOPIC, topic), message);
             ErrorCode::None
         }
         Err(error) => error,

@@ -43,7 +43,7 @@ impl Handler for BeginQuorumEpoch {
                 .map(|endpoint| Address { host: endpoint.host.to_string(), port: endpoint.port }),
             meant: (voter.0 >= 0).then_some(ReplicaKey { id: voter, directory_id }),
         };
-        let promise = ctx.quorum.claim(claim);
+        let promise = ctx.quorum.begin_epoch(claim);
         raft::when_decided(ctx, promise, |ctx, checked| response(ctx, raft::checked(checked)))
     }
 }

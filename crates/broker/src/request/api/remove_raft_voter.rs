@@ -31,7 +31,7 @@ impl Handler for RemoveRaftVoter {
         raft::when_decided(ctx, promise, move |ctx, result| match result {
             Some(Ok(_)) => {
                 ctx.audit_context()
-                    .tell((CONTROLLER, &id.to_string()), format_args!("voter {id} removed"));
+                    .report((CONTROLLER, &id.to_string()), format_args!("voter {id} removed"));
                 RemoveRaftVoterResponse::default()
             }
             // Kafka also returns this error for an attempt to remove the only voter.
