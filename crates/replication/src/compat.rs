@@ -17,7 +17,7 @@ impl Partition {
 
     #[doc(hidden)]
     #[deprecated(note = "use `mark_removed`")]
-    pub fn give_up(&self, why: RemovalReason) {
-        self.mark_removed(why)
+    pub fn give_up(&self, reason: RemovalReason) {
+        self.mark_removed(reason)
     }
 }

@@ -1,6 +1,5 @@
-//! The follower's side: one fetch at a time for all partitions that are followed from one broker, in an
-//! incremental session (KIP-227). A request names what changed since the last one, so that its cost does
-//! not grow with the number of partitions.
+//! A follower's incremental fetch session with one leader (KIP-227), with one request in flight at a time. A
+//! request lists only the partitions that changed, so its cost does not grow with the number of partitions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -8,95 +7,95 @@ use std::time::Duration;
 use ottla_protocol::ids::{LeaderEpoch, Monotonic, Offset, PartitionIndex};
 use ottla_protocol::{ErrorCode, Uuid};
 
-/// Names a partition.
+/// Identifies a partition by topic id and index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct PartitionKey {
-    /// Topic id.
+    /// The topic's id.
     pub topic_id: Uuid,
-    /// Index within the topic.
+    /// The partition's index.
     pub index: PartitionIndex,
 }
 
-/// What is asked of a leader for one partition.
+/// A follower's fetch position in one partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FetchWish {
-    /// The follower's log end.
+    /// The fetch offset, which is the follower's log end offset.
     pub offset: Offset,
-    /// The epoch of its last record; [`LeaderEpoch::NONE`] without one.
+    /// The leader epoch of the follower's last record; [`LeaderEpoch::NONE`] if there is none.
     pub last_epoch: LeaderEpoch,
-    /// The epoch of the leadership that is followed.
+    /// The current leader epoch, as the follower knows it.
     pub leader_epoch: LeaderEpoch,
-    /// Its log start.
+    /// The follower's log start offset.
     pub log_start: Offset,
 }
 
-/// A fetch that is to be sent.
+/// The contents of the next Fetch request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FetchPlan {
-    /// 0 for a new session.
+    /// The fetch session id; 0 for a new session.
     pub session_id: i32,
     /// The session's epoch.
     pub session_epoch: i32,
-    /// What the leader does not know yet.
+    /// The partitions that are new to the session or whose position changed.
     pub partitions: Vec<(PartitionKey, FetchWish)>,
-    /// What is not followed there any more.
+    /// The partitions to remove from the session.
     pub forgotten: Vec<PartitionKey>,
 }
 
-/// What a leader answered for one partition.
+/// The leader's response for one partition, without the records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FetchFound {
-    /// Whether it refused.
+    /// The partition's error code.
     pub error: ErrorCode,
-    /// The leader's log has another end of this epoch.
+    /// The diverging epoch and its end offset on the leader, if the logs have diverged (KIP-595).
     pub diverging: Option<(LeaderEpoch, Offset)>,
-    /// Up to where the leader's log is committed.
+    /// The leader's high watermark.
     pub high_watermark: Offset,
 }
 
-/// What the driver does with the answer for one partition.
+/// The action that the caller must take on one partition's fetch response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FollowerStep {
-    /// Append the records, take over high watermark and log start; then [`Fetcher::moved`].
+    /// Append the records, adopt the high watermark and log start offset, then call [`Fetcher::moved`].
     Append,
-    /// Cut the log to the end of this epoch; then [`Fetcher::moved`].
+    /// Truncate the log to the end offset of this epoch, then call [`Fetcher::moved`].
     Truncate(LeaderEpoch, Offset),
-    /// The leader does not have this offset: ask it where its log begins and ends.
+    /// The fetch offset is out of range: request the leader's log start and end offsets.
     AskOffsets,
-    /// Nothing: the answer is for an earlier state, or the partition waits.
+    /// Do nothing: the response is stale, or the partition is delayed.
     Nothing,
 }
 
-/// The high watermark of a leader that has not answered yet.
+/// The placeholder for the leader's high watermark before its first response.
 const UNKNOWN: Offset = Offset(i64::MAX);
 
-/// How soon a leader is asked again that refused a partition for the first time; then it is twice as long each time.
-const REFUSED_AGAIN: Duration = Duration::from_millis(5);
+/// The backoff after a partition's first error; it doubles per error, up to the fetcher's backoff.
+const ERROR_BACKOFF: Duration = Duration::from_millis(5);
 
-/// The first epoch of a session that is asked for.
+/// The session epoch that requests a new session.
 const NEW_SESSION: i32 = 0;
 
 #[derive(Debug)]
-struct Followed {
-    wish: FetchWish,
-    /// What was asked last, which an answer is for.
-    asked: Option<FetchWish>,
-    /// Left out until then.
+struct PartitionState {
+    position: FetchWish,
+    /// The position last sent. A response is stale if `position` has changed since.
+    sent: Option<FetchWish>,
+    /// The partition is omitted from fetches until this time.
     until: Monotonic,
-    /// The leader's, or [`UNKNOWN`].
+    /// The leader's high watermark, or [`UNKNOWN`].
     high_watermark: Offset,
-    /// How often the leader refused it, one time after the other.
-    refused: u32,
+    /// The number of consecutive error responses.
+    errors: u32,
 }
 
-/// The partitions that this broker follows from one other broker.
+/// The fetch state of all partitions that this broker follows from one leader.
 #[derive(Debug)]
 pub struct Fetcher {
-    partitions: BTreeMap<PartitionKey, Followed>,
-    /// Those that the session does not know as they are.
+    partitions: BTreeMap<PartitionKey, PartitionState>,
+    /// The partitions that the next request must list.
     changed: BTreeSet<PartitionKey>,
     forgotten: Vec<PartitionKey>,
-    /// Left out for a while, by the time at which they come back.
+    /// The delayed partitions, ordered by the end of their delay.
     delayed: BTreeSet<(Monotonic, PartitionKey)>,
     session_id: i32,
     session_epoch: i32,
@@ -106,7 +105,7 @@ pub struct Fetcher {
 }
 
 impl Fetcher {
-    /// Nothing is followed yet. After a failure the next fetch waits for `backoff`.
+    /// Creates a fetcher without partitions. After a failure, the next fetch waits for `backoff`.
     #[must_use]
     pub fn new(backoff: Duration) -> Self {
         Self {
@@ -122,39 +121,39 @@ impl Fetcher {
         }
     }
 
-    /// Whether nothing is followed.
+    /// Whether the fetcher has no partitions.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.partitions.is_empty()
     }
 
-    /// Follows a partition from here on; one that is followed already begins anew.
-    pub fn follow(&mut self, key: PartitionKey, wish: FetchWish) {
+    /// Adds a partition at the given position, resetting its state if it is already present.
+    pub fn follow(&mut self, key: PartitionKey, position: FetchWish) {
         self.forget(key);
         self.forgotten.retain(|forgotten| *forgotten != key);
         let (until, high_watermark) = (Monotonic(0), UNKNOWN);
         self.partitions
-            .insert(key, Followed { wish, asked: None, until, high_watermark, refused: 0 });
+            .insert(key, PartitionState { position, sent: None, until, high_watermark, errors: 0 });
         self.changed.insert(key);
     }
 
-    /// Follows a partition no longer.
+    /// Removes a partition.
     pub fn forget(&mut self, key: PartitionKey) {
-        if let Some(followed) = self.partitions.remove(&key) {
+        if let Some(state) = self.partitions.remove(&key) {
             self.changed.remove(&key);
-            self.delayed.remove(&(followed.until, key));
-            self.leave_out(key);
+            self.delayed.remove(&(state.until, key));
+            self.remove_from_session(key);
         }
     }
 
-    fn leave_out(&mut self, key: PartitionKey) {
+    fn remove_from_session(&mut self, key: PartitionKey) {
         // A request in flight may be creating a session that includes the partition.
         if self.session_epoch != NEW_SESSION || self.in_flight {
             self.forgotten.push(key);
         }
     }
 
-    /// The next fetch, if none is on its way and there is something to fetch.
+    /// Returns the next request, unless one is in flight or the fetcher is backing off or idle.
     pub fn plan(&mut self, now: Monotonic) -> Option<FetchPlan> {
         if self.in_flight || now < self.next_at {
             return None;
@@ -165,15 +164,15 @@ impl Fetcher {
         }
         let mut partitions = Vec::with_capacity(self.changed.len());
         for key in std::mem::take(&mut self.changed) {
-            if let Some(followed) = self.partitions.get_mut(&key) {
-                followed.asked = Some(followed.wish);
-                partitions.push((key, followed.wish));
+            if let Some(state) = self.partitions.get_mut(&key) {
+                state.sent = Some(state.position);
+                partitions.push((key, state.position));
             }
         }
         self.in_flight = true;
-        // What is asked for again before the leader was told to forget it.
+        // Do not forget partitions that were added back before the leader learned of their removal.
         let mut forgotten = std::mem::take(&mut self.forgotten);
-        forgotten.retain(|key| partitions.binary_search_by_key(key, |(asked, _)| *asked).is_err());
+        forgotten.retain(|key| partitions.binary_search_by_key(key, |(sent, _)| *sent).is_err());
         Some(FetchPlan {
             session_id: self.session_id,
             session_epoch: self.session_epoch,
@@ -182,18 +181,18 @@ impl Fetcher {
         })
     }
 
-    /// Leaves out until then what the next [`Fetcher::plan`] would ask for, and is to wait.
+    /// Delays until `until` the partitions of the next [`Fetcher::plan`] that `should_delay` selects.
     pub fn hold(
         &mut self,
         now: Monotonic,
         until: Monotonic,
-        mut waits: impl FnMut(PartitionKey) -> bool,
+        mut should_delay: impl FnMut(PartitionKey) -> bool,
     ) {
         if self.in_flight || now < self.next_at {
             return;
         }
         self.end_delays(now);
-        let held: Vec<_> = self.changed.iter().copied().filter(|key| waits(*key)).collect();
+        let held: Vec<_> = self.changed.iter().copied().filter(|key| should_delay(*key)).collect();
         held.into_iter().for_each(|key| self.delay(key, until));
     }
 
@@ -207,7 +206,7 @@ impl Fetcher {
         }
     }
 
-    /// When [`Fetcher::plan`] is to be called again, if nothing else happens.
+    /// Returns when [`Fetcher::plan`] must be called next, unless another event comes first.
     #[must_use]
     pub fn next_deadline(&self) -> Monotonic {
         if self.in_flight {
@@ -220,19 +219,19 @@ impl Fetcher {
         delayed.max(self.next_at)
     }
 
-    /// Whether there is nothing to ask for: all that is followed is left out for now.
+    /// Whether there is nothing to send: every partition is delayed, and none has to be forgotten.
     fn is_idle(&self) -> bool {
         self.partitions.len() == self.delayed.len() && self.forgotten.is_empty()
     }
 
-    /// The leader cannot be reached: everything is asked for anew after a while.
+    /// Handles a request without a response: starts a new session after the backoff.
     pub fn failed(&mut self, now: Monotonic) {
         self.next_at = now.plus(self.backoff);
         self.begin_session();
     }
 
-    /// An answer came. Returns whether it holds something for the partitions: then nothing more is asked
-    /// for until [`Fetcher::taken_in`], or the leader would send the same once more.
+    /// Handles a response's session id and top-level error. Returns whether its partitions must be processed.
+    /// If so, no request is planned until [`Fetcher::taken_in`], or the leader would resend the records.
     pub fn answered(&mut self, session_id: i32, error: ErrorCode, now: Monotonic) -> bool {
         if error != ErrorCode::None {
             let session_only = matches!(
@@ -246,7 +245,7 @@ impl Fetcher {
             return false;
         }
         if session_id == 0 {
-            // No room for a session: every request names everything.
+            // The leader created no session, so every request is a full fetch.
             self.begin_session();
             self.in_flight = true;
             return true;
@@ -257,7 +256,7 @@ impl Fetcher {
         true
     }
 
-    /// Every partition of the answer was looked at.
+    /// Allows the next request, once every partition of the response has been processed.
     pub fn taken_in(&mut self) {
         self.in_flight = false;
     }
@@ -271,34 +270,39 @@ impl Fetcher {
             self.partitions.keys().filter(|key| !waiting.contains(key)).copied().collect();
     }
 
-    /// What an answer means for a partition.
-    pub fn step(&mut self, key: PartitionKey, found: &FetchFound, now: Monotonic) -> FollowerStep {
-        let Some(followed) = self.partitions.get_mut(&key) else { return FollowerStep::Nothing };
-        if followed.asked != Some(followed.wish) || now < followed.until {
+    /// Decides what to do with the response for one partition.
+    pub fn step(
+        &mut self,
+        key: PartitionKey,
+        response: &FetchFound,
+        now: Monotonic,
+    ) -> FollowerStep {
+        let Some(state) = self.partitions.get_mut(&key) else { return FollowerStep::Nothing };
+        if state.sent != Some(state.position) || now < state.until {
             return FollowerStep::Nothing;
         }
-        match found.error {
-            ErrorCode::None => match found.diverging {
+        match response.error {
+            ErrorCode::None => match response.diverging {
                 Some((epoch, end)) => FollowerStep::Truncate(epoch, end),
                 None => {
-                    followed.refused = 0;
-                    followed.high_watermark = found.high_watermark;
+                    state.errors = 0;
+                    state.high_watermark = response.high_watermark;
                     FollowerStep::Append
                 }
             },
             ErrorCode::OffsetOutOfRange => FollowerStep::AskOffsets,
-            // Who leads from now on may hear of that a little later than this broker, and producers wait: it is
-            // asked again soon, and then now and then until the metadata says who else leads.
+            // A new leader may learn of its election slightly after this broker while producers wait. So
+            // retry quickly at first, then back off until the metadata names another leader.
             _ => {
-                let soon = REFUSED_AGAIN.saturating_mul(1 << followed.refused.min(16));
-                followed.refused += 1;
-                self.delay(key, now.plus(soon.min(self.backoff)));
+                let backoff = ERROR_BACKOFF.saturating_mul(1 << state.errors.min(16));
+                state.errors += 1;
+                self.delay(key, now.plus(backoff.min(self.backoff)));
                 FollowerStep::Nothing
             }
         }
     }
 
-    /// The log of a partition is another one now: after an append, or after it was cut.
+    /// Updates a partition's fetch position after an append or a truncation.
     pub fn moved(
         &mut self,
         key: PartitionKey,
@@ -306,52 +310,52 @@ impl Fetcher {
         last_epoch: LeaderEpoch,
         start: Offset,
     ) {
-        let Some(followed) = self.partitions.get_mut(&key) else { return };
-        let wish = FetchWish { offset, last_epoch, log_start: start, ..followed.wish };
-        if wish != followed.wish {
-            followed.wish = wish;
+        let Some(state) = self.partitions.get_mut(&key) else { return };
+        let position = FetchWish { offset, last_epoch, log_start: start, ..state.position };
+        if position != state.position {
+            state.position = position;
             self.changed.insert(key);
         }
     }
 
-    /// Asks for a partition again that was left out, before its time.
+    /// Ends a partition's delay early.
     pub fn resume(&mut self, key: PartitionKey) {
-        let Some(followed) = self.partitions.get_mut(&key) else { return };
-        if self.delayed.remove(&(followed.until, key)) {
-            followed.until = Monotonic(0);
+        let Some(state) = self.partitions.get_mut(&key) else { return };
+        if self.delayed.remove(&(state.until, key)) {
+            state.until = Monotonic(0);
             self.changed.insert(key);
         }
     }
 
-    /// Names a partition in the next fetch, because a parameter outside its [`FetchWish`] changed.
+    /// Lists a partition in the next fetch, because a parameter outside its [`FetchWish`] changed.
     pub fn resend(&mut self, key: PartitionKey) {
         if self.partitions.get(&key).is_some_and(|f| !self.delayed.contains(&(f.until, key))) {
             self.changed.insert(key);
         }
     }
 
-    /// Leaves a partition out until then.
+    /// Omits a partition from fetches until `until`.
     pub fn delay(&mut self, key: PartitionKey, until: Monotonic) {
-        let Some(followed) = self.partitions.get_mut(&key) else { return };
-        let is_out = self.delayed.remove(&(followed.until, key));
-        followed.until = until;
+        let Some(state) = self.partitions.get_mut(&key) else { return };
+        let was_delayed = self.delayed.remove(&(state.until, key));
+        state.until = until;
         self.changed.remove(&key);
         self.delayed.insert((until, key));
-        if !is_out {
-            self.leave_out(key);
+        if !was_delayed {
+            self.remove_from_session(key);
         }
     }
 
-    /// What is fetched, and lacks committed records as far as that is known.
+    /// Returns the undelayed partitions that are, or may be, below the leader's high watermark.
     pub fn lagging(&self) -> impl Iterator<Item = PartitionKey> {
-        let lagging = self.partitions.iter().filter(|(_, f)| f.wish.offset < f.high_watermark);
+        let lagging = self.partitions.iter().filter(|(_, f)| f.position.offset < f.high_watermark);
         lagging.filter(|(key, f)| !self.delayed.contains(&(f.until, **key))).map(|(key, _)| *key)
     }
 
-    /// How many committed records the partition lacks that is furthest behind, as far as that is known.
+    /// Returns the largest lag of a partition behind its leader's high watermark, where that is known.
     #[must_use]
     pub fn max_lag(&self) -> i64 {
-        let known = self.partitions.values().filter(|f| f.high_watermark != UNKNOWN);
-        known.map(|f| f.high_watermark.0 - f.wish.offset.0).max().unwrap_or(0).max(0)
+        let reported = self.partitions.values().filter(|f| f.high_watermark != UNKNOWN);
+        reported.map(|f| f.high_watermark.0 - f.position.offset.0).max().unwrap_or(0).max(0)
     }
 }

@@ -1,7 +1,7 @@
 //! The log positions of leaderless replicas, which heartbeats report for unclean recovery (KIP-966).
 //!
-//! Such a log does not change, so its position is read once, when the metadata is applied. Heartbeats then need no
-//! partition lock.
+//! A leaderless log does not change, so its position is read once, when the metadata is applied. Heartbeats
+//! then need no partition lock.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -13,23 +13,23 @@ use parking_lot::Mutex;
 
 use crate::partitions::Partitions;
 
-/// At most one report per local replica, those for the next heartbeat first.
+/// The queue of log position reports, at most one per local replica. The next heartbeat takes from the front.
 #[derive(Default)]
 pub(crate) struct Leaderless(Mutex<VecDeque<LogReport>>);
 
 impl Leaderless {
-    /// Replaces the reports of these topics. Returns whether there are any.
+    /// Replaces the reports of `topics`. Returns whether these topics have any.
     pub(crate) fn update(
         &self,
         image: &Image,
         topics: &BTreeSet<Uuid>,
         partitions: &Partitions,
     ) -> bool {
-        let mut found = Vec::new();
+        let mut updated = Vec::new();
         for topic in topics.iter().filter_map(|id| image.topic_by_id(*id)) {
             let leaderless =
                 topic.partitions().filter(|(_, p)| p.leader().is_none() && p.replicas.len() > 1);
-            found.extend(leaderless.filter_map(|(index, state)| {
+            updated.extend(leaderless.filter_map(|(index, state)| {
                 let report =
                     partitions.get(topic.id, index.0)?.with_replica(|log, offsets| LogReport {
                         topic_id: topic.id,
@@ -45,11 +45,11 @@ impl Leaderless {
         }
         let mut reports = self.0.lock();
         reports.retain(|report| !topics.contains(&report.topic_id));
-        reports.extend(&found);
-        !found.is_empty()
+        reports.extend(&updated);
+        !updated.is_empty()
     }
 
-    /// Adds reports to a heartbeat; if they do not all fit, they take turns.
+    /// Adds reports to a heartbeat, rotating through them if they do not all fit.
     pub(crate) fn attach(&self, request: &mut BrokerHeartbeatRequest) {
         let mut reports = self.0.lock();
         LogReport::attach(reports.make_contiguous(), request);

@@ -1,17 +1,16 @@
 //! Partition replication, without threads, clocks or sockets.
 //!
-//! - [`ReplicaManager`]: changes the ISR of led partitions, fetches followed ones, and throttles both.
+//! - [`ReplicaManager`]: shrinks and expands ISRs (`isr`), fetches from leaders (`follower_fetch`).
 //! - [`partition::Partition`]: one replica's log, role and high watermark behind one lock.
 //! - [`Leader`]: a leader's view of its followers, and the rules for the ISR (KIP-497, KIP-841, KIP-966).
 //! - [`Fetcher`]: a follower's incremental fetch session with one leader (KIP-227, KIP-595).
-//! - [`Pace`]: how long a leader collects small batches before it responds to a follower.
+//! - [`Pace`]: how long a leader delays a follower's fetch response to coalesce small batches.
 
 mod compat;
 mod fetcher;
 mod follower_fetch;
 mod followers;
 mod isr;
-mod leader;
 mod leaderless;
 mod manager;
 mod pace;
@@ -22,8 +21,9 @@ mod throttle;
 pub use fetcher::{FetchFound, FetchPlan, FetchWish, Fetcher, FollowerStep, PartitionKey};
 pub use follower_fetch::{Fetched, FitReplica};
 pub use followers::Followers;
-pub use isr::{alter_partition, partition_errors};
-pub use leader::{FollowerFetch, IsrMember, IsrWish, Leader, LeaderState};
+pub use isr::{
+    FollowerFetch, IsrMember, IsrWish, Leader, LeaderState, alter_partition, partition_errors,
+};
 pub use manager::{LocalLogs, ReplicaJob, ReplicaManager, STALLED_FETCH_BYTES};
 pub use pace::Pace;
 pub use partitions::Partitions;

@@ -1,6 +1,7 @@
 //! The replica manager: the leader's and the follower's side of replication for all local replicas.
 //!
-//! Lock order: the ISR proposals or the fetchers, then a partition. The other locks are leaves.
+//! Lock order: the ISR proposals or the fetchers, then a partition, then its directory's locks. The ISR
+//! proposals also stay locked during [`ControllerClient::send_command`]. The other locks are leaves.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,8 +21,8 @@ use crate::leaderless::Leaderless;
 use crate::partition::{Directory, Partition};
 use crate::throttle::Throttles;
 
-/// The `partition_max_bytes` with which a follower reports that it cannot store records. It still learns the high
-/// watermark and the log start offset, so that DeleteRecords frees its disk.
+/// The `partition_max_bytes` with which a follower reports that it cannot store records. It still learns the
+/// high watermark and the log start offset, so that DeleteRecords frees its disk.
 pub const STALLED_FETCH_BYTES: i32 = 0;
 
 /// What replication needs from the log manager.
@@ -38,7 +39,7 @@ pub trait LocalLogs: Send + Sync {
 pub enum ReplicaJob {
     /// Runs [`ReplicaManager::replicate`].
     Replicate(Fetched),
-    /// Runs [`ReplicaManager::fit_replica`].
+    /// Runs [`ReplicaManager::truncate_to_leader`].
     FitReplica(FitReplica),
     /// Runs [`LocalLogs::flush`].
     Flush(Arc<Partition>),
@@ -85,12 +86,12 @@ impl ReplicaManager {
         }
     }
 
-    /// Sends the ISR changes and follower fetches that are due. Returns the time of the next.
+    /// Sends the ISR changes and follower fetches that are due. Returns the next deadline.
     pub fn tick(&self, now: Now) -> Monotonic {
         self.proposals.tick(self, now).min(self.fetch_from_leaders(now))
     }
 
-    /// Follows the current leaders of `topics`. Returns whether the next heartbeat has log positions to report.
+    /// Follows the current leaders of `topics`. Returns whether there are log positions for a heartbeat.
     pub fn on_topics_changed(&self, image: &Image, topics: &BTreeSet<Uuid>) -> bool {
         self.follow_leaders(image, topics.iter().copied());
         self.leaderless.update(image, topics, &self.partitions)

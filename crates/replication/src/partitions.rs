@@ -1,4 +1,4 @@
-//! The partitions that live on this broker, by topic id and index.
+//! The registry of local replicas.
 
 use std::sync::Arc;
 
@@ -11,18 +11,17 @@ use crate::partition::Partition;
 
 type ByIndex = Vec<Option<Arc<Partition>>>;
 
-/// The registry. Read by every request, written when metadata changes.
+/// The local replicas by topic id and partition index. Requests read it; metadata changes write it.
 #[derive(Default)]
 pub struct Partitions {
     by_topic: RwLock<hashbrown::HashMap<Uuid, ByIndex, foldhash::fast::FixedState>>,
 }
 
 impl Partitions {
-    /// The partition of a topic that the metadata image knows.
+    /// Returns the local replica of a partition of `topic`.
     ///
     /// # Errors
-    /// UNKNOWN_TOPIC_OR_PARTITION when the topic has no such partition; NOT_LEADER_OR_FOLLOWER when it
-    /// has, but not on this broker.
+    /// UNKNOWN_TOPIC_OR_PARTITION if the partition does not exist; NOT_LEADER_OR_FOLLOWER if it is not local.
     pub fn find(&self, topic: &TopicImage, index: i32) -> Result<Arc<Partition>, ErrorCode> {
         if topic.partition(PartitionIndex(index)).is_none() {
             return Err(ErrorCode::UnknownTopicOrPartition);
@@ -30,14 +29,14 @@ impl Partitions {
         self.get(topic.id, index).ok_or(ErrorCode::NotLeaderOrFollower)
     }
 
-    /// The partition, if it lives here.
+    /// Returns the local replica of a partition, if there is one.
     #[must_use]
     pub fn get(&self, topic_id: Uuid, index: i32) -> Option<Arc<Partition>> {
         let index = usize::try_from(index).ok()?;
         self.by_topic.read().get(&topic_id)?.get(index)?.clone()
     }
 
-    /// Adds a partition.
+    /// Adds a replica, replacing any with the same topic id and index.
     pub fn insert(&self, partition: Arc<Partition>) {
         let Ok(index) = usize::try_from(partition.name.index.0) else { return };
         let mut by_topic = self.by_topic.write();
@@ -50,26 +49,26 @@ impl Partitions {
         }
     }
 
-    /// Takes a partition out.
+    /// Removes and returns a replica.
     pub fn remove(&self, topic_id: Uuid, index: PartitionIndex) -> Option<Arc<Partition>> {
         let index = usize::try_from(index.0).ok()?;
         self.by_topic.write().get_mut(&topic_id)?.get_mut(index)?.take()
     }
 
-    /// Takes every partition of a topic out.
+    /// Removes and returns all replicas of a topic.
     pub fn remove_topic(&self, topic_id: Uuid) -> Vec<Arc<Partition>> {
         let removed = self.by_topic.write().remove(&topic_id);
         removed.into_iter().flatten().flatten().collect()
     }
 
-    /// How many partitions live in a directory.
+    /// Counts the replicas in a log directory.
     #[must_use]
     pub fn count_in(&self, directory: Uuid) -> usize {
         let by_topic = self.by_topic.read();
         by_topic.values().flatten().flatten().filter(|p| p.directory().id == directory).count()
     }
 
-    /// All partitions at this moment, in no particular order of topics.
+    /// Returns a snapshot of all replicas, sorted by topic id and index.
     #[must_use]
     pub fn all(&self) -> Vec<Arc<Partition>> {
         let mut all: Vec<_> = self.by_topic.read().values().flatten().flatten().cloned().collect();

@@ -1,4 +1,4 @@
-//! Typed requests to other nodes. A [`Transport`] sends them and returns each outcome to the component that sent it.
+//! Typed requests to other nodes, sent through a [`Transport`].
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,25 +12,25 @@ use ottla_runtime::MetadataCache;
 
 use crate::BrokerLiveness;
 
-/// The kind of traffic that a request belongs to. Requests with the same line, [`Channel`] and address
-/// share a connection and wait for each other's responses; all others are independent.
+/// The kind of an inter-node request. Requests with the same class, [`Channel`] and address share a
+/// connection and wait for each other's responses; all others are independent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum TrafficClass {
-    /// Fetches of the metadata log, which wait for news.
+    /// Long-polling fetches of the metadata log.
     Metadata,
-    /// Votes, and what else the metadata quorum has to say.
+    /// Vote and the other KRaft requests, except fetches.
     Quorum,
-    /// What the active controller is asked for.
+    /// Requests to the active controller.
     Controller,
-    /// Fetches of what another broker leads.
+    /// Follower fetches from partition leaders.
     Replicas,
-    /// Markers, and questions to coordinators.
+    /// Transaction markers and requests to coordinators.
     Transactions,
-    /// Whether anybody listens.
+    /// Liveness probes of other brokers' listeners.
     Probe,
-    /// What people want to know who look at this node's console.
+    /// Requests on behalf of the users of this node's web console.
     Console,
-    /// Records that share groups give up.
+    /// Records that share groups write to dead-letter topics.
     DeadLetters,
 }
 
@@ -42,32 +42,32 @@ pub struct Channel(pub u8);
 #[derive(Debug, Clone, Copy)]
 pub struct Route {
     /// The traffic class.
-    pub line: TrafficClass,
+    pub class: TrafficClass,
     /// The connection within that class.
     pub channel: Channel,
 }
 
 impl From<TrafficClass> for Route {
-    fn from(line: TrafficClass) -> Self {
-        Self { line, channel: Channel::default() }
+    fn from(class: TrafficClass) -> Self {
+        Self { class, channel: Channel::default() }
     }
 }
 
-/// A request was not answered. Whether the other node got it is unknown.
+/// The reason why a request got no response. The peer may or may not have received it.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CallError {
-    /// Nobody listens at the address, or it is gone.
+    /// The connection was refused, or the address no longer exists.
     #[error("{0}")]
     Refused(String),
-    /// The connection broke: the process that was there is gone, or restarts.
+    /// The connection broke, as when the peer exits or restarts.
     #[error("{0}")]
     Disconnected(String),
-    /// No answer in time, or none that can be read.
+    /// The request timed out, or encoding or decoding failed.
     #[error("{0}")]
     NoAnswer(String),
 }
 
-/// Handles a response without its size prefix, or the reason why there is none. It may block.
+/// A callback for a response frame (without its size prefix) or the request's failure. It may block.
 pub type OnResponse<C> = Box<dyn FnOnce(&C, Result<Bytes, CallError>) + Send>;
 
 /// Carries the requests of a component of type `C`.
@@ -76,7 +76,7 @@ pub trait Transport<C>: Send + Sync {
     fn send(&self, route: Route, to: Address, frame: Bytes, timeout: Duration, then: OnResponse<C>);
 }
 
-/// The dependencies with which a [`Sender`] reaches other nodes.
+/// The transport and cluster state that a [`Sender`] needs to reach other nodes.
 pub struct PeerClient<C> {
     transport: Arc<dyn Transport<C>>,
     cache: Arc<MetadataCache>,
@@ -121,7 +121,7 @@ pub trait Sender: Sized + 'static {
         peers.transport.send(route.into(), to, frame, timeout, Box::new(then));
     }
 
-    /// Sends a request to a broker's inter-broker listener. Without a response, the outcome is unknown.
+    /// Sends a request to a broker's inter-broker listener. `then` gets `None` if the outcome is unknown.
     fn send_to_broker<R: Request>(
         &self,
         route: impl Into<Route>,
@@ -152,7 +152,11 @@ pub fn broker_address(cache: &MetadataCache, id: BrokerId) -> Option<Address> {
 ///
 /// # Errors
 /// The request uses a field that `version` lacks.
-pub fn encode<R: Request>(node: BrokerId, version: i16, request: &R) -> Result<Bytes, EncodeError> {
+pub(crate) fn encode<R: Request>(
+    node: BrokerId,
+    version: i16,
+    request: &R,
+) -> Result<Bytes, EncodeError> {
     encode_request(version, 0, Some(&node.to_string().into()), request).map(|encoded| encoded.bytes)
 }
 

@@ -1,5 +1,5 @@
-//! The link to an active controller on another node: requests wait until it is known who that is, and
-//! are sent again when it was another one, or when the connection broke.
+//! The channel to an active controller on another node. Requests wait until a controller is known, and are
+//! retried after NOT_CONTROLLER or a connection failure.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,19 +17,28 @@ use parking_lot::Mutex;
 
 use crate::{CallError, Channel, Route, TrafficClass, Transport};
 
-/// How long a request is tried: as long as a client waits at the most for what its broker forwards.
+/// How long a request to the controller is retried, and so the longest that a forwarded request waits.
 pub const FORWARD_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How soon a request is sent again that found no controller.
-const AGAIN_AFTER: Duration = Duration::from_millis(50);
+/// The backoff before a request that reached no active controller is retried.
+const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 
-/// Takes an answer, or the reason why there is none. False if whoever answered is not the active
-/// controller: the request is sent again then.
-type Accept = Box<dyn FnMut(Result<Bytes, ErrorCode>) -> bool + Send>;
+/// Handles a response or a timeout. Returns false on NOT_CONTROLLER, which retries the request.
+type ResponseHandler = Box<dyn FnMut(Result<Bytes, ErrorCode>) -> bool + Send>;
+
+/// The controller's response to a command, or an error for the whole command (NOT_CONTROLLER,
+/// KAFKA_STORAGE_ERROR, REQUEST_TIMED_OUT).
+pub type CommandResult = Result<Response, ErrorCode>;
+
+/// Submits a node's own commands to the active controller, on this node or another.
+pub trait ControllerClient: Send + Sync {
+    /// Submits a command. The promise completes once its records are committed.
+    fn send_command(&self, now: Now, command: Command) -> Arc<Promise<CommandResult>>;
+}
 
 /// The classes of requests to the controller. Each has its own connection, so none waits behind another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Traffic {
+enum RequestClass {
     /// Clients' requests in an Envelope.
     Forwarded,
     /// AddRaftVoter and RemoveRaftVoter, which may wait for a node that is down.
@@ -42,7 +51,7 @@ enum Traffic {
     Internal,
 }
 
-impl Traffic {
+impl RequestClass {
     fn of(command: &Command) -> Self {
         match command {
             Command::BrokerHeartbeat(_) => Self::Heartbeat,
@@ -52,8 +61,8 @@ impl Traffic {
         }
     }
 
-    /// How long a request is retried. A heartbeat gives up early enough for the next one to reach the controller on
-    /// a new connection within the session.
+    /// Returns how long a request is retried. A heartbeat times out early enough for the next one to reach
+    /// the controller on a new connection before the session expires.
     fn timeout(self, config: &BrokerConfig) -> Duration {
         match self {
             Self::Heartbeat => millis(config.get(keys::BROKER_SESSION_TIMEOUT_MS) / 3),
@@ -62,47 +71,32 @@ impl Traffic {
     }
 }
 
-fn millis(setting: i32) -> Duration {
-    Duration::from_millis(setting.max(1).unsigned_abs().into())
-}
-
 /// A request for the active controller.
-struct Ask {
-    traffic: Traffic,
-    /// Its size in front.
+struct ControllerRequest {
+    class: RequestClass,
+    /// The encoded request, with its size prefix.
     frame: Bytes,
-    /// Afterwards it is given up.
-    until: Monotonic,
-    accept: Accept,
+    /// When the request fails with REQUEST_TIMED_OUT.
+    deadline: Monotonic,
+    handler: ResponseHandler,
 }
 
-/// A request that is not answered yet.
-struct Tried {
-    ask: Ask,
-    /// Where it was sent last, if no failure is known of that.
+/// A request without a response yet, and its retry state.
+struct Pending {
+    request: ControllerRequest,
+    /// The destination of the attempt in flight; `None` while waiting for a retry.
     sent_to: Option<Address>,
-    /// How often it was sent.
+    /// The number of attempts so far.
     attempt: u32,
-    /// When it is sent again if it is not on its way.
-    again_at: Monotonic,
+    /// When to retry, if no attempt is in flight.
+    retry_at: Monotonic,
 }
 
-/// Bounded by who waits for answers: the requests in flight of all connections, and a few of this node's
-/// own.
+/// The pending requests by id. Bounded by all connections' in-flight requests, plus a few of the node's own.
 #[derive(Default)]
-struct Asks {
-    last: u64,
-    tried: BTreeMap<u64, Tried>,
-}
-
-/// What a command is answered with: the controller's response, or an error that concerns every part
-/// of it (NOT_CONTROLLER, KAFKA_STORAGE_ERROR, REQUEST_TIMED_OUT).
-pub type CommandResult = Result<Response, ErrorCode>;
-
-/// Submits a node's own commands to the active controller, on this node or another.
-pub trait ControllerClient: Send + Sync {
-    /// Submits a command. The promise completes once its records are committed.
-    fn send_command(&self, now: Now, command: Command) -> Arc<Promise<CommandResult>>;
+struct PendingRequests {
+    last_id: u64,
+    by_id: BTreeMap<u64, Pending>,
 }
 
 /// Sends requests to an active controller on another node. A request in flight during a controller change
@@ -113,7 +107,7 @@ pub struct ControllerChannel {
     cache: Arc<MetadataCache>,
     /// Returns the active controller's address, if it is known.
     leader: Box<dyn Fn() -> Option<Address> + Send + Sync>,
-    asks: Mutex<Asks>,
+    requests: Mutex<PendingRequests>,
 }
 
 impl ControllerChannel {
@@ -124,129 +118,134 @@ impl ControllerChannel {
         cache: Arc<MetadataCache>,
         leader: impl Fn() -> Option<Address> + Send + Sync + 'static,
     ) -> Self {
-        Self { runtime, transport, cache, leader: Box::new(leader), asks: Mutex::default() }
+        Self { runtime, transport, cache, leader: Box::new(leader), requests: Mutex::default() }
     }
 
-    /// Forwards the Envelope of a client's request for the API `key`. The promise completes with the inner response.
+    /// Forwards a client's request for the API `key`, already wrapped in an Envelope. The promise completes
+    /// with the unwrapped response.
     pub fn forward(
         &self,
         key: ApiKey,
         frame: Bytes,
-        until: Monotonic,
+        deadline: Monotonic,
     ) -> Arc<Promise<Result<Bytes, ErrorCode>>> {
         let promise = Promise::new();
-        let kept = Arc::clone(&promise);
-        let accept = move |answer: Result<Bytes, ErrorCode>| {
-            let inner = answer.and_then(crate::envelope::open);
-            let is_there = inner != Err(ErrorCode::NotController);
-            if is_there {
-                kept.complete(inner);
+        let result = Arc::clone(&promise);
+        let handler = move |response: Result<Bytes, ErrorCode>| {
+            let inner = response.and_then(crate::envelope::unwrap_response);
+            let is_final = inner != Err(ErrorCode::NotController);
+            if is_final {
+                result.complete(inner);
             }
-            is_there
+            is_final
         };
-        let traffic = match key {
-            ApiKey::AddRaftVoter | ApiKey::RemoveRaftVoter => Traffic::VoterChange,
-            _ => Traffic::Forwarded,
+        let class = match key {
+            ApiKey::AddRaftVoter | ApiKey::RemoveRaftVoter => RequestClass::VoterChange,
+            _ => RequestClass::Forwarded,
         };
-        self.ask(Ask { traffic, frame, until, accept: Box::new(accept) });
+        self.enqueue(ControllerRequest { class, frame, deadline, handler: Box::new(handler) });
         promise
     }
 
-    /// Sends a request to whoever is the active controller.
-    fn ask(&self, ask: Ask) {
-        let tried = Tried { ask, sent_to: None, attempt: 0, again_at: Monotonic(0) };
-        let number = {
-            let mut asks = self.asks.lock();
-            asks.last += 1;
-            let number = asks.last;
-            asks.tried.insert(number, tried);
-            number
+    /// Registers a request as pending and makes its first attempt.
+    fn enqueue(&self, request: ControllerRequest) {
+        let pending = Pending { request, sent_to: None, attempt: 0, retry_at: Monotonic(0) };
+        let id = {
+            let mut requests = self.requests.lock();
+            requests.last_id += 1;
+            let id = requests.last_id;
+            requests.by_id.insert(id, pending);
+            id
         };
-        self.send(number);
+        self.send(id);
     }
 
-    fn send(&self, number: u64) {
+    fn send(&self, id: u64) {
         let leader = (self.leader)();
         let now = self.runtime.monotonic();
-        let mut asks = self.asks.lock();
-        let Some(tried) = asks.tried.get_mut(&number) else { return };
-        if now >= tried.ask.until {
-            let tried = asks.tried.remove(&number);
-            drop(asks);
-            if let Some(Tried { mut ask, .. }) = tried {
-                (ask.accept)(Err(ErrorCode::RequestTimedOut));
+        let mut requests = self.requests.lock();
+        let Some(pending) = requests.by_id.get_mut(&id) else { return };
+        if now >= pending.request.deadline {
+            let pending = requests.by_id.remove(&id);
+            drop(requests);
+            if let Some(Pending { mut request, .. }) = pending {
+                (request.handler)(Err(ErrorCode::RequestTimedOut));
             }
             return;
         }
-        tried.sent_to.clone_from(&leader);
+        pending.sent_to.clone_from(&leader);
         let Some(address) = leader else {
-            tried.again_at = now.plus(AGAIN_AFTER);
-            return self.runtime.schedule_control(tried.again_at);
+            pending.retry_at = now.plus(RETRY_BACKOFF);
+            return self.runtime.schedule_control(pending.retry_at);
         };
-        tried.attempt += 1;
+        pending.attempt += 1;
         let socket_timeout = millis(self.cache.config().get(keys::CONTROLLER_SOCKET_TIMEOUT_MS));
-        let (attempt, timeout) = (tried.attempt, tried.ask.until.since(now).min(socket_timeout));
-        let route =
-            Route { line: TrafficClass::Controller, channel: Channel(tried.ask.traffic as u8) };
-        let frame = tried.ask.frame.clone();
-        drop(asks);
-        let then = move |this: &Self, answer| this.answered(number, attempt, answer);
+        let (attempt, timeout) =
+            (pending.attempt, pending.request.deadline.since(now).min(socket_timeout));
+        let route = Route {
+            class: TrafficClass::Controller,
+            channel: Channel(pending.request.class as u8),
+        };
+        let frame = pending.request.frame.clone();
+        drop(requests);
+        let then = move |this: &Self, response| this.on_response(id, attempt, response);
         self.transport.send(route, address, frame, timeout, Box::new(then));
     }
 
-    fn answered(&self, number: u64, attempt: u32, answer: Result<Bytes, CallError>) {
-        let Some(mut tried) = self.asks.lock().tried.remove(&number) else { return };
-        let accepted = match answer {
-            Ok(answer) => (tried.ask.accept)(Ok(answer)),
+    fn on_response(&self, id: u64, attempt: u32, response: Result<Bytes, CallError>) {
+        let Some(mut pending) = self.requests.lock().by_id.remove(&id) else { return };
+        let is_final = match response {
+            Ok(response) => (pending.request.handler)(Ok(response)),
             Err(error) => {
                 tracing::debug!("no response from the controller: {error}");
                 false
             }
         };
-        if accepted {
+        if is_final {
             return;
         }
-        if attempt == tried.attempt {
-            tried.sent_to = None;
-            tried.again_at = self.runtime.monotonic().plus(AGAIN_AFTER);
+        if attempt == pending.attempt {
+            pending.sent_to = None;
+            pending.retry_at = self.runtime.monotonic().plus(RETRY_BACKOFF);
         }
-        let again_at = tried.again_at;
-        self.asks.lock().tried.insert(number, tried);
-        self.runtime.schedule_control(again_at);
+        let retry_at = pending.retry_at;
+        self.requests.lock().by_id.insert(id, pending);
+        self.runtime.schedule_control(retry_at);
     }
 
-    /// Sends what is due again. Returns when to be called next.
+    /// Resends requests whose backoff has ended or whose controller has changed. Returns the next deadline.
     pub fn tick(&self, now: Now) -> Monotonic {
-        if self.asks.lock().tried.is_empty() {
+        if self.requests.lock().by_id.is_empty() {
             return Monotonic::NEVER;
         }
         let leader = (self.leader)();
-        let is_due = |tried: &Tried| match &tried.sent_to {
-            None => tried.again_at <= now.monotonic,
+        let is_due = |pending: &Pending| match &pending.sent_to {
+            None => pending.retry_at <= now.monotonic,
             Some(sent_to) => leader.as_ref().is_some_and(|leader| leader != sent_to),
         };
         let due: Vec<_> = {
-            let asks = self.asks.lock();
-            asks.tried
+            let requests = self.requests.lock();
+            requests
+                .by_id
                 .iter()
-                .filter(|(_, tried)| is_due(tried))
-                .map(|(number, _)| *number)
+                .filter(|(_, pending)| is_due(pending))
+                .map(|(id, _)| *id)
                 .collect()
         };
-        for number in due {
-            self.send(number);
+        for id in due {
+            self.send(id);
         }
-        let asks = self.asks.lock();
-        let waiting = asks.tried.values().filter(|tried| tried.sent_to.is_none());
-        waiting.map(|tried| tried.again_at).min().unwrap_or(Monotonic::NEVER)
+        let requests = self.requests.lock();
+        let waiting = requests.by_id.values().filter(|pending| pending.sent_to.is_none());
+        waiting.map(|pending| pending.retry_at).min().unwrap_or(Monotonic::NEVER)
     }
 
-    /// Hands a command of this node to the controller.
+    /// Sends one of this node's own commands to the controller.
     pub fn command(&self, command: &Command, now: Now) -> Arc<Promise<CommandResult>> {
         let client_id = self.cache.node_id().to_string().into();
         let level = self.cache.image().metadata_version();
-        let request = match command.to_request((&client_id, level)) {
-            Some(Ok(request)) => request,
+        let encoded = match command.to_request((&client_id, level)) {
+            Some(Ok(encoded)) => encoded,
             Some(Err(error)) => {
                 tracing::error!("failed to encode a request to the controller: {error}");
                 return Promise::completed(Err(ErrorCode::UnknownServerError));
@@ -254,37 +253,48 @@ impl ControllerChannel {
             None => return Promise::completed(Err(ErrorCode::NotController)),
         };
         let promise = Promise::new();
-        let kept = Arc::clone(&promise);
-        let accept = move |answer: Result<Bytes, ErrorCode>| {
-            let response = answer.and_then(|answer| {
-                (request.decode)(answer, request.version).map_err(|error| {
+        let result = Arc::clone(&promise);
+        let handler = move |response: Result<Bytes, ErrorCode>| {
+            let response = response.and_then(|response| {
+                (encoded.decode)(response, encoded.version).map_err(|error| {
                     tracing::warn!("failed to decode the controller's response: {error}");
                     ErrorCode::UnknownServerError
                 })
             });
-            let is_there = !response.as_ref().is_ok_and(is_misdirected);
-            if is_there {
-                kept.complete(response);
+            let is_final = !response.as_ref().is_ok_and(is_not_controller);
+            if is_final {
+                result.complete(response);
             }
-            is_there
+            is_final
         };
-        let traffic = Traffic::of(command);
-        let until = now.monotonic.plus(traffic.timeout(&self.cache.config()));
-        self.ask(Ask { traffic, frame: request.frame, until, accept: Box::new(accept) });
+        let class = RequestClass::of(command);
+        let deadline = now.monotonic.plus(class.timeout(&self.cache.config()));
+        self.enqueue(ControllerRequest {
+            class,
+            frame: encoded.frame,
+            deadline,
+            handler: Box::new(handler),
+        });
         promise
     }
 }
 
-/// Whether a response says that whoever gave it is not the active controller.
-fn is_misdirected(response: &Response) -> bool {
+fn millis(setting: i32) -> Duration {
+    Duration::from_millis(setting.max(1).unsigned_abs().into())
+}
+
+/// Whether a response carries the error NOT_CONTROLLER.
+fn is_not_controller(response: &Response) -> bool {
     let code = match response {
-        Response::BrokerRegistration(answer) => answer.error_code,
-        Response::BrokerHeartbeat(answer) => answer.error_code,
-        Response::AllocateProducerIds(answer) => answer.error_code,
-        Response::AlterPartition(answer) => answer.error_code,
-        Response::AssignReplicasToDirs(answer) => answer.error_code,
-        Response::ControllerRegistration(answer) => answer.error_code,
-        Response::CreateTopics(answer) => answer.topics.first().map_or(0, |topic| topic.error_code),
+        Response::BrokerRegistration(response) => response.error_code,
+        Response::BrokerHeartbeat(response) => response.error_code,
+        Response::AllocateProducerIds(response) => response.error_code,
+        Response::AlterPartition(response) => response.error_code,
+        Response::AssignReplicasToDirs(response) => response.error_code,
+        Response::ControllerRegistration(response) => response.error_code,
+        Response::CreateTopics(response) => {
+            response.topics.first().map_or(0, |topic| topic.error_code)
+        }
         _ => return false,
     };
     code == ErrorCode::NotController.code()

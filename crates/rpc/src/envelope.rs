@@ -10,21 +10,21 @@ use ottla_protocol::frame::decode_response;
 use ottla_protocol::ids::BrokerId;
 use ottla_protocol::messages::{DefaultPrincipalData, EnvelopeRequest};
 
-use crate::encode;
+use crate::client::encode;
 
-/// Somebody for whom a node asks another one.
+/// The client on whose behalf a request is forwarded.
 #[derive(Debug, Clone)]
 pub struct ForwardedClient {
-    /// Such as `User:alice`.
+    /// The client's principal, such as `User:alice`.
     pub principal: ByteString,
-    /// It was a delegation token that proved who that is.
+    /// Whether the client authenticated with a delegation token.
     pub is_by_token: bool,
-    /// Where the person is.
+    /// The client's IP address.
     pub address: IpAddr,
 }
 
 impl ForwardedClient {
-    /// A request frame of this person, as one node gives it to another (KIP-590).
+    /// Wraps one of the client's request frames in an Envelope request from the node `sender`.
     ///
     /// # Errors
     /// The principal or the frame is too large to encode.
@@ -55,8 +55,8 @@ impl ForwardedClient {
 }
 
 /// Returns the response inside an Envelope response.
-pub(crate) fn open(answer: Bytes) -> Result<Bytes, ErrorCode> {
-    let decoded = decode_response::<EnvelopeRequest>(answer, *EnvelopeRequest::VERSIONS.end());
+pub(crate) fn unwrap_response(response: Bytes) -> Result<Bytes, ErrorCode> {
+    let decoded = decode_response::<EnvelopeRequest>(response, *EnvelopeRequest::VERSIONS.end());
     let (_, envelope) = decoded.map_err(|error| {
         tracing::warn!("failed to decode the controller's response: {error}");
         ErrorCode::UnknownServerError

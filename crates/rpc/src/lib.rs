@@ -2,7 +2,7 @@
 //!
 //! - [`Sender`]: typed requests to any node.
 //! - [`ControllerChannel`]: requests that follow the active controller.
-//! - [`BrokerLiveness`]: evidence that a broker's process is gone.
+//! - [`BrokerLiveness`]: detects dead brokers before their sessions expire.
 
 mod client;
 mod controller;
@@ -12,7 +12,7 @@ mod probe;
 
 pub use client::{
     CallError, Channel, OnResponse, PeerClient, Route, Sender, TrafficClass, Transport,
-    broker_address, encode,
+    broker_address,
 };
 pub use controller::{CommandResult, ControllerChannel, ControllerClient, FORWARD_TIMEOUT};
 pub use envelope::ForwardedClient;

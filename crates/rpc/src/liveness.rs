@@ -1,4 +1,6 @@
 //! Tracks other brokers' heartbeat connections and the failed requests to them.
+//!
+//! Lock order: `failed_since`, then the probes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,33 +14,32 @@ use parking_lot::Mutex;
 use crate::probe::Probes;
 use crate::{CallError, Probe, Transport};
 
-/// How long clients wait for news of a leader to which this node's connection broke. If there are none then,
-/// they are told of that leader as before.
-const NEWS_WITHIN: Duration = Duration::from_millis(500);
+/// How long clients wait for a leader change after this node's connection to the leader broke. After that
+/// they get the old leader again.
+const LEADER_CHANGE_WAIT: Duration = Duration::from_millis(500);
 
-/// Liveness signals of other brokers.
+/// Detects dead brokers from broken connections, before their sessions expire.
 pub struct BrokerLiveness {
     pub(crate) runtime: Arc<dyn Scheduler<Probe>>,
     pub(crate) transport: Arc<dyn Transport<Self>>,
     pub(crate) cache: Arc<MetadataCache>,
 
-    /// How many connections each broker sends its heartbeats through. Bounded by the connections.
+    /// The number of open heartbeat connections per broker. Bounded by the node's connections.
     connections: Mutex<BTreeMap<BrokerId, u32>>,
-    /// When this node's requests to a broker began to fail because the connection broke. Bounded by the
-    /// brokers that were registered.
-    broken: Mutex<BTreeMap<BrokerId, Monotonic>>,
+    /// When requests to each broker began to fail with connection errors. Bounded by the known brokers.
+    failed_since: Mutex<BTreeMap<BrokerId, Monotonic>>,
     pub(crate) probes: Probes,
 }
 
 impl BrokerLiveness {
-    /// Creates the tracker. It submits a [`Probe`] as a job when that proves a broker dead.
+    /// Creates the tracker. It submits a [`Probe`] job for each broker that it finds dead.
     pub fn new(
         runtime: Arc<dyn Scheduler<Probe>>,
         transport: Arc<dyn Transport<Self>>,
         cache: Arc<MetadataCache>,
     ) -> Self {
-        let (connections, broken, probes) = <_>::default();
-        Self { runtime, transport, cache, connections, broken, probes }
+        let (connections, failed_since, probes) = <_>::default();
+        Self { runtime, transport, cache, connections, failed_since, probes }
     }
 
     /// Sends the probes that are due. Returns the time of the next one.
@@ -46,37 +47,37 @@ impl BrokerLiveness {
         self.probes.tick(self, now)
     }
 
-    /// Probes every broker: a new active controller has not heard from any.
+    /// Probes every broker. A newly active controller calls this, as it has had no heartbeats yet.
     pub fn probe_all(&self) {
         for broker in self.cache.image().brokers() {
             self.probes.suspect(self, broker.id);
         }
     }
 
-    /// Takes note of what became of a request to a broker.
-    pub(crate) fn on_response<T>(&self, id: BrokerId, answer: &Result<T, CallError>) {
-        let mut broken = self.broken.lock();
-        match answer {
-            Ok(_) if broken.is_empty() => {}
-            Ok(_) => drop(broken.remove(&id)),
+    /// Records the outcome of a request to a broker. The first connection failure starts a probe.
+    pub(crate) fn on_response<T>(&self, id: BrokerId, response: &Result<T, CallError>) {
+        let mut failed_since = self.failed_since.lock();
+        match response {
+            Ok(_) if failed_since.is_empty() => {}
+            Ok(_) => drop(failed_since.remove(&id)),
             Err(CallError::Refused(_) | CallError::Disconnected(_))
-                if !broken.contains_key(&id) =>
+                if !failed_since.contains_key(&id) =>
             {
-                broken.insert(id, self.runtime.monotonic());
-                // A standby controller probes too: a container's address may be gone by the end of the election.
+                failed_since.insert(id, self.runtime.monotonic());
+                // Standby controllers probe too: a container's address may be gone after the election.
                 self.probes.suspect(self, id);
             }
             Err(_) => {}
         }
     }
 
-    /// Until when there may be news of brokers that the metadata calls active, and that seem to be gone.
+    /// Returns until when to wait for a leader change, if the connection to an active broker just broke.
     pub fn awaits_leader_change_until(&self, image: &Image, now: Monotonic) -> Option<Monotonic> {
-        let broken = self.broken.lock();
+        let failed_since = self.failed_since.lock();
         let is_active =
             |id: &BrokerId| image.broker(*id).is_some_and(BrokerRegistration::is_active);
-        let active = broken.iter().filter(|(id, _)| is_active(id));
-        active.map(|(_, since)| since.plus(NEWS_WITHIN)).filter(|until| *until > now).max()
+        let active = failed_since.iter().filter(|(id, _)| is_active(id));
+        active.map(|(_, since)| since.plus(LEADER_CHANGE_WAIT)).filter(|until| *until > now).max()
     }
 
     /// Counts a new connection that carries a broker's heartbeats.
@@ -87,8 +88,8 @@ impl BrokerLiveness {
     /// Counts a closed heartbeat connection, and probes the broker if it has no other.
     pub fn disconnected(&self, id: BrokerId) {
         let mut connections = self.connections.lock();
-        if let Some(left) = connections.get_mut(&id).filter(|count| **count > 1) {
-            *left -= 1;
+        if let Some(count) = connections.get_mut(&id).filter(|count| **count > 1) {
+            *count -= 1;
             return;
         }
         connections.remove(&id);

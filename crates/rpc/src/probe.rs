@@ -1,8 +1,8 @@
-//! Proof that a broker's process is gone, which lets the controller fence it before its session expires.
+//! Probes that prove a broker's process dead, so that the controller can fence it before its session expires.
 //!
-//! Every controller, active or not, connects to a broker's listeners once it is unfenced. Only a listener that
-//! accepted in this broker epoch can prove anything later: the others may never have been reachable from here.
-//! Without proof, `broker.session.timeout.ms` decides.
+//! Every controller, active or not, connects to a broker's listeners once it is unfenced. Only a listener
+//! that accepted in this broker epoch can prove anything later: the others may never have been reachable from
+//! here. Without proof, `broker.session.timeout.ms` decides.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,12 +14,13 @@ use ottla_protocol::messages::ApiVersionsRequest;
 use ottla_raft::Address;
 use parking_lot::Mutex;
 
-use crate::{BrokerLiveness, CallError, TrafficClass, encode};
+use crate::client::encode;
+use crate::{BrokerLiveness, CallError, TrafficClass};
 
-/// How long a listener may take to accept.
+/// The timeout of one probe.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The pause after the first probe; it doubles with each further one. A dying process closes its sockets one by one.
+/// The delay after the first probe, doubled after each one: a dying process closes its sockets one by one.
 const BACKOFF: Duration = Duration::from_millis(10);
 
 /// The number of probes of a suspected broker, over about a second.
@@ -28,7 +29,7 @@ const SUSPECT_PROBES: u32 = 8;
 /// The longest pause between probes of a broker that has never been reached.
 const BACKOFF_MAX: Duration = Duration::from_mins(1);
 
-/// How long a refusal stays valid: a controller election may lie between it and its use.
+/// How long a refused connection counts as proof. It must outlast a controller election.
 const PROOF_VALID: Duration = Duration::from_secs(2);
 
 /// The probes of all other unfenced brokers.
@@ -73,7 +74,7 @@ impl Probes {
         liveness.runtime.schedule_control(now);
     }
 
-    /// Sends the probes that are due and acts on proof. Returns when to be called again.
+    /// Sends the probes that are due and submits a job for each dead broker. Returns the next deadline.
     pub(crate) fn tick(&self, liveness: &BrokerLiveness, now: Monotonic) -> Monotonic {
         let (image, config) = (liveness.cache.image(), liveness.cache.config());
         if !config.is_controller() {
@@ -82,13 +83,13 @@ impl Probes {
         let (mut due, mut next) = (Vec::new(), Monotonic::NEVER);
         let mut targets = self.0.lock();
         targets.retain(|id, target| {
-            image.broker(*id).is_some_and(|known| known.epoch == target.epoch && !known.fenced)
+            image.broker(*id).is_some_and(|broker| broker.epoch == target.epoch && !broker.fenced)
         });
-        for known in
-            image.brokers().filter(|known| !known.fenced && known.id != liveness.cache.node_id())
+        for broker in
+            image.brokers().filter(|broker| !broker.fenced && broker.id != liveness.cache.node_id())
         {
-            let target = targets.entry(known.id).or_insert_with(|| Target::new(known, &config));
-            let probe = Probe { id: known.id, epoch: known.epoch };
+            let target = targets.entry(broker.id).or_insert_with(|| Target::new(broker, &config));
+            let probe = Probe { id: broker.id, epoch: broker.epoch };
             if target.is_suspected && target.is_dead(now) {
                 target.is_suspected = false;
                 liveness.runtime.submit(probe);
@@ -122,22 +123,22 @@ impl Probes {
 }
 
 impl Target {
-    /// A dedicated controller need not know the inter-broker listener, so it tries them all.
-    fn new(known: &BrokerRegistration, config: &BrokerConfig) -> Self {
+    /// Targets the inter-broker listener, or all listeners if a dedicated controller lacks its name.
+    fn new(broker: &BrokerRegistration, config: &BrokerConfig) -> Self {
         let is_named = config.is_broker() || config.is_set("inter.broker.listener.name");
-        let named = known.listener(config.inter_broker_listener()).filter(|_| is_named);
+        let named = broker.listener(config.inter_broker_listener()).filter(|_| is_named);
         let listeners =
-            named.map_or(&*known.listeners, std::slice::from_ref).iter().map(|listener| {
+            named.map_or(&*broker.listeners, std::slice::from_ref).iter().map(|listener| {
                 (Address { host: listener.host.clone(), port: listener.port }, Endpoint::default())
             });
-        Self { epoch: known.epoch, is_suspected: false, listeners: listeners.collect() }
+        Self { epoch: broker.epoch, is_suspected: false, listeners: listeners.collect() }
     }
 
     fn was_reached(&self) -> bool {
         self.listeners.values().any(|endpoint| endpoint.was_reached)
     }
 
-    /// Whether every listener that once accepted now refuses.
+    /// Whether every listener that once accepted connections now refuses them.
     fn is_dead(&self, now: Monotonic) -> bool {
         let mut reached = self.listeners.values().filter(|endpoint| endpoint.was_reached);
         self.was_reached()
@@ -157,7 +158,7 @@ impl Target {
 }
 
 impl Probe {
-    /// The environment only has to connect; any response counts.
+    /// Sends an ApiVersions request. The transport only has to connect; any response counts as success.
     fn send(self, liveness: &BrokerLiveness, address: Address) {
         let frame =
             encode(liveness.cache.node_id(), 0, &ApiVersionsRequest::default()).unwrap_or_default();

@@ -1,4 +1,4 @@
-//! The node's read-only view of the cluster.
+//! The node's metadata image and configuration, shared by all components.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -11,16 +11,16 @@ use parking_lot::Mutex;
 
 use crate::wait::{WaitList, Waiter, Wakes};
 
-/// Who this node is.
+/// The ids of a node and its cluster.
 #[derive(Debug, Clone)]
 pub struct Identity {
-    /// `node.id`.
+    /// The value of `node.id`.
     pub node_id: BrokerId,
-    /// From `meta.properties`.
+    /// The cluster id from `meta.properties`.
     pub cluster_id: String,
 }
 
-/// The published metadata image, the configuration in force and this broker's epoch. Reading takes no lock.
+/// Holds the metadata image, the effective configuration and the broker epoch. Reads take no lock.
 pub struct MetadataCache {
     identity: Identity,
     static_config: Arc<BrokerConfig>,
@@ -58,12 +58,12 @@ impl MetadataCache {
         &self.static_config
     }
 
-    /// Returns the configuration in force, including dynamic settings.
+    /// Returns the effective configuration, including dynamic settings.
     pub fn config(&self) -> Guard<Arc<BrokerConfig>> {
         self.config.load()
     }
 
-    /// Replaces the configuration in force.
+    /// Replaces the effective configuration.
     pub fn set_config(&self, config: BrokerConfig) {
         self.config.store(Arc::new(config));
     }

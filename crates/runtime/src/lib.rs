@@ -1,7 +1,7 @@
 //! The base that the broker's components share. It has no threads, clocks or sockets of its own.
 //!
 //! - [`Runtime`] and [`Scheduler`]: time, randomness and job submission, from the server or the simulation.
-//! - [`MetadataCache`]: the committed metadata and the configuration in force.
+//! - [`MetadataCache`]: the committed metadata and the effective configuration.
 //! - [`wait`]: parked requests and promises.
 
 mod cache;
@@ -19,4 +19,4 @@ pub use counter::Counter;
 pub use log_limit::LogLimit;
 pub use memory::MemoryPlan;
 pub use scheduler::{Runtime, Scheduler};
-pub use token_bucket::{Bucket, Supply};
+pub use token_bucket::{TokenBucket, TokenRate};

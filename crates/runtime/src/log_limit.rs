@@ -1,4 +1,4 @@
-//! Rate limit for log lines that one event can cause thousands of, such as ISR changes.
+//! Rate limit for messages that a single event can log thousands of times, such as ISR changes.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 const LINES_MAX: u32 = 100;
 const WINDOW: Duration = Duration::from_secs(10);
 
-/// Allows 100 lines in ten seconds and counts the rest.
+/// Allows 100 log lines per ten seconds and counts the suppressed ones.
 #[derive(Debug, Default)]
 pub struct LogLimit {
     window: Mutex<Window>,

@@ -25,11 +25,12 @@ pub trait Runtime: Send + Sync + 'static {
     fn schedule_control(&self, at: Monotonic);
     /// Returns the default memory budgets of this process.
     fn memory(&self) -> MemoryPlan;
-    /// Runs a long computation on the calling thread, while other threads serve that thread's connections.
+    /// Runs a long computation on the calling thread; other threads take over its connections meanwhile.
     fn run_blocking(&self, work: &mut dyn FnMut());
     /// Returns how long the oldest unfinished disk operation in a log directory has been running.
     fn disk_stall(&self, log_dir: &Path) -> Duration;
-    /// Whether that operation may block request threads. An fsync that holds no partition lock does not.
+    /// Whether the oldest unfinished disk operation in a log directory may block request threads. An fsync
+    /// that holds no partition lock does not.
     fn disk_stall_blocks(&self, log_dir: &Path) -> bool;
     /// Ends the process after a fatal error that a restart may fix.
     fn exit(&self, reason: &str);

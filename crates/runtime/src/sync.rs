@@ -1,5 +1,4 @@
-//! What [`crate::wait`] is made of. `tests/wait_model.rs` compiles that file with a model checker's
-//! versions in their place.
+//! The synchronization primitives of [`crate::wait`]. `tests/wait_model.rs` replaces them with loom's.
 
 pub(crate) use std::sync::atomic::{AtomicBool, Ordering};
 

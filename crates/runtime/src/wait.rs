@@ -1,20 +1,20 @@
-//! Waiting as data: a parked request registers a [`Waiter`] where the event it waits for happens,
-//! and whoever makes the event happen collects the waiters under the lock and wakes them after its
-//! release. A wake only says "look again"; the waiter's own task reads the state anew.
+//! Wake-ups for parked requests, in the role of Kafka's purgatory. A request registers a [`Waiter`] with an
+//! event source. The source collects its waiters under its lock and wakes them after releasing it. A wake-up
+//! carries no data: the request checks its condition again.
 
 use std::sync::Arc;
 
 use crate::sync::{AtomicBool, Mutex, Ordering};
 
-/// How a connection is told that one of its parked requests should be polled. Implemented by the
-/// runtime (a task's wake-up) and by the simulation (a queue). Must not block.
+/// Notifies a connection that a parked request needs polling. The server wakes a task; the simulation queues
+/// an event. Must not block.
 pub trait Wake: Send + Sync + 'static {
-    /// Asks for `Connection::poll` soon. Called without any of the broker's locks.
+    /// Schedules a call of `Connection::poll`. The caller holds none of the broker's locks.
     fn wake(&self);
 }
 
-/// One registration of one parked request. A new one is made for every poll, so that old entries in
-/// wait lists are recognised as spent.
+/// The registration of a parked request. Each poll creates a new one and marks the previous one as spent, so
+/// that wait lists can drop stale entries.
 pub struct Waiter {
     fired: AtomicBool,
     spent: AtomicBool,
@@ -22,19 +22,19 @@ pub struct Waiter {
 }
 
 impl Waiter {
-    /// A waiter that wakes through `wake`.
+    /// Creates a waiter that notifies `wake` when it fires.
     #[must_use]
     pub fn new(wake: Arc<dyn Wake>) -> Arc<Self> {
         Arc::new(Self { fired: AtomicBool::new(false), spent: AtomicBool::new(false), wake })
     }
 
-    /// Whether the event happened since this waiter was made.
+    /// Whether the waiter has fired.
     #[must_use]
     pub fn has_fired(&self) -> bool {
         self.fired.load(Ordering::Acquire)
     }
 
-    /// Marks the registration as no longer of interest; lists drop it when they grow.
+    /// Cancels the registration. Wait lists drop spent waiters as they grow.
     pub fn spend(&self) {
         self.spent.store(true, Ordering::Release);
     }
@@ -43,7 +43,7 @@ impl Waiter {
         self.spent.load(Ordering::Acquire)
     }
 
-    /// Marks the event as happened and wakes the connection, once.
+    /// Wakes the connection, unless the waiter is spent or has already fired.
     pub fn fire(&self) {
         if !self.is_spent() && !self.fired.swap(true, Ordering::AcqRel) {
             self.wake.wake();
@@ -51,54 +51,54 @@ impl Waiter {
     }
 }
 
-/// The waiters of one event source, kept under that source's lock.
+/// The waiters of one event source, guarded by that source's lock.
 ///
-/// Bounded: every live waiter belongs to one parked request of one connection (both bounded), and
-/// spent ones are dropped whenever the list has doubled since the last clean-up.
+/// The list is bounded: each live waiter belongs to a parked request, whose number is limited, and spent
+/// waiters are purged whenever the list has doubled.
 #[derive(Default)]
 pub struct WaitList {
     waiters: Vec<Arc<Waiter>>,
-    clean_at: usize,
+    purge_at: usize,
 }
 
 impl WaitList {
-    /// Fewest entries at which a clean-up is worth its scan.
-    const CLEAN_MIN: usize = 8;
+    /// The minimum length at which spent waiters are purged.
+    const PURGE_MIN: usize = 8;
 
     /// Adds a waiter; it is dropped from the list when taken or spent.
     pub fn register(&mut self, waiter: &Arc<Waiter>) {
-        if self.waiters.len() >= self.clean_at.max(Self::CLEAN_MIN) {
+        if self.waiters.len() >= self.purge_at.max(Self::PURGE_MIN) {
             self.waiters.retain(|waiter| !waiter.is_spent());
-            self.clean_at = self.waiters.len() * 2;
+            self.purge_at = self.waiters.len() * 2;
         }
         self.waiters.push(Arc::clone(waiter));
     }
 
-    /// Takes every waiter into `wakes`, to be delivered after the lock's release.
+    /// Moves all waiters into `wakes`, to be delivered after the lock is released.
     pub fn take_into(&mut self, wakes: &mut Wakes) {
         wakes.0.append(&mut self.waiters);
     }
 
-    /// Number of registrations, spent ones included.
+    /// Returns the number of waiters, including spent ones.
     #[must_use]
     pub fn len(&self) -> usize {
         self.waiters.len()
     }
 
-    /// Whether nobody waits.
+    /// Whether the list has no waiters.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.waiters.is_empty()
     }
 }
 
-/// Wakes collected under a lock. Deliver them after it was released.
+/// Waiters collected under a lock, to be fired after it is released.
 #[derive(Default)]
 #[must_use = "wakes must be delivered after the lock is released"]
 pub struct Wakes(Vec<Arc<Waiter>>);
 
 impl Wakes {
-    /// Whether nobody is to be woken.
+    /// Whether no waiter was collected.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
@@ -112,18 +112,18 @@ impl Wakes {
     }
 }
 
-/// An answer that one party will give and that goes to the first request that takes it.
+/// A one-shot result: one side completes it, and the first caller to take the value gets it.
 pub struct Promise<T> {
     state: Mutex<PromiseState<T>>,
 }
 
-/// Looks at an answer before it is taken.
-type Look<T> = Box<dyn FnOnce(&T) + Send>;
+/// A callback that sees the value before it is taken.
+type Callback<T> = Box<dyn FnOnce(&T) + Send>;
 
 struct PromiseState<T> {
     value: Option<T>,
-    look: Option<Look<T>>,
-    waiting: WaitList,
+    callback: Option<Callback<T>>,
+    waiters: WaitList,
 }
 
 impl<T> Default for Promise<T> {
@@ -131,62 +131,63 @@ impl<T> Default for Promise<T> {
         Self {
             state: Mutex::new(PromiseState {
                 value: None,
-                look: None,
-                waiting: WaitList::default(),
+                callback: None,
+                waiters: WaitList::default(),
             }),
         }
     }
 }
 
 impl<T> Promise<T> {
-    /// A promise without an answer, to be shared between the two parties.
+    /// Creates an incomplete promise.
     #[must_use]
     pub fn new() -> Arc<Self> {
         Arc::new(Self::default())
     }
 
-    /// A promise that is kept already.
+    /// Creates a promise that is already complete.
     #[must_use]
     pub fn completed(value: T) -> Arc<Self> {
-        let state = PromiseState { value: Some(value), look: None, waiting: WaitList::default() };
+        let state =
+            PromiseState { value: Some(value), callback: None, waiters: WaitList::default() };
         Arc::new(Self { state: Mutex::new(state) })
     }
 
-    /// Gives the answer and wakes who waits. Call it without holding a lock of the broker.
+    /// Stores the value and wakes the waiters. The caller must hold none of the broker's locks.
     pub fn complete(&self, value: T) {
         let mut wakes = Wakes::default();
         {
             let mut state = self.state.lock();
-            if let Some(look) = state.look.take() {
-                look(&value);
+            if let Some(callback) = state.callback.take() {
+                callback(&value);
             }
             state.value = Some(value);
-            state.waiting.take_into(&mut wakes);
+            state.waiters.take_into(&mut wakes);
         }
         wakes.deliver();
     }
 
-    /// Has `look` see the answer before anybody takes it: now, or when it is given. It must not wait,
-    /// nor use the promise.
-    pub fn on_complete(&self, look: impl FnOnce(&T) + Send + 'static) {
+    /// Runs `callback` on the value before it can be taken: now if complete, otherwise on completion. The
+    /// callback must not block or use the promise.
+    pub fn on_complete(&self, callback: impl FnOnce(&T) + Send + 'static) {
         let mut state = self.state.lock();
         match &state.value {
-            Some(value) => look(value),
-            None => state.look = Some(Box::new(look)),
+            Some(value) => callback(value),
+            None => state.callback = Some(Box::new(callback)),
         }
     }
 
-    /// The answer, if it was given, without waiting for it.
+    /// Takes the value if the promise is complete, without registering a waiter.
     pub fn peek(&self) -> Option<T> {
         self.state.lock().value.take()
     }
 
-    /// Takes the answer, once; without one, registers `waiter`.
+    /// Takes the value if the promise is complete; otherwise registers `waiter`.
     pub fn take(&self, waiter: &Arc<Waiter>) -> Option<T> {
         let mut state = self.state.lock();
         let value = state.value.take();
         if value.is_none() {
-            state.waiting.register(waiter);
+            state.waiters.register(waiter);
         }
         value
     }

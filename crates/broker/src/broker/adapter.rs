@@ -152,7 +152,7 @@ impl<C: Component> Transport<C> for EnvAdapter {
         then: OnResponse<C>,
     ) {
         let then = Box::new(move |broker: &Broker, response| then(C::of(broker), response));
-        self.env.send(Call { to, line: route.line, channel: route.channel, frame, timeout, then });
+        self.env.send(Call { to, line: route.class, channel: route.channel, frame, timeout, then });
     }
 }
 

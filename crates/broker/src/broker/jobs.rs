@@ -287,11 +287,11 @@ impl Broker {
             }
             Job::OpenPartitions => self.publisher.open_postponed(),
             Job::Flush(partition) => self.logs.flush(&partition),
-            Job::Fetch(partition, cold) => partition.fetch(&cold),
+            Job::Fetch(partition, cold) => partition.load_cold(&cold),
             Job::LoadShard(partition) => self.coordinators.load(&partition),
             Job::Committed(partition) => self.coordinators.on_committed(&partition),
             Job::Replicate(fetched) => self.replicas.replicate(fetched),
-            Job::FitReplica(fit) => self.replicas.fit_replica(fit),
+            Job::FitReplica(fit) => self.replicas.truncate_to_leader(fit),
             Job::FinishMarkers => self.coordinators.finish_markers(),
             Job::ShareBegun(key) => self.coordinators.share_begun(key),
             Job::ShareForgotten(key) => self.coordinators.share_state_fenced(&key),

@@ -83,7 +83,7 @@ pub(crate) struct Slot {
 
 impl Slot {
     pub(crate) const fn route(self) -> Route {
-        Route { line: TrafficClass::Transactions, channel: self.channel }
+        Route { class: TrafficClass::Transactions, channel: self.channel }
     }
 
     /// Frees the channel for the next batch. Without a response the queued items fail too, so that their owners look

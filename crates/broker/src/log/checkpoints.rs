@@ -117,7 +117,7 @@ impl LogManager {
             };
             if postponed.iter().any(is_here) {
                 // That log was never recovered.
-                directory.leave_unclean();
+                directory.mark_unclean();
             }
             let here: Vec<_> = all.iter().filter(|p| p.directory().id == directory.id).collect();
             if directory.offline().is_none()
@@ -129,7 +129,7 @@ impl LogManager {
                     tracing::warn!(
                         "failed to close the logs: {error}; the next start recovers them"
                     );
-                    directory.leave_unclean();
+                    directory.mark_unclean();
                 }
             }
             // A clean stop leaves them, whatever moved.
@@ -166,7 +166,7 @@ impl LogManager {
         let end = self.runtime.monotonic().plus_millis(CLOSE_MS);
         for (at, (partition, _)) in open.iter().enumerate() {
             if self.runtime.monotonic() >= end {
-                directory.leave_unclean();
+                directory.mark_unclean();
                 tracing::warn!(
                     "timed out syncing {}: {} of {} logs were synced; the next start recovers the \
                      others",
@@ -185,7 +185,7 @@ impl LogManager {
     pub(crate) fn close_directories(&self) {
         let Some(mut dirs) = self.dirs.lock().take() else { return };
         for directory in &self.directories {
-            if let Some(reason) = directory.why_unclean() {
+            if let Some(reason) = directory.unclean_reason() {
                 dirs.set_offline(&directory.path, reason.to_owned());
             }
         }

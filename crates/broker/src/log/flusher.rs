@@ -42,7 +42,7 @@ impl LogManager {
             };
             if let Some(error) = result.as_ref().err().filter(|error| is_temporary(error)) {
                 let id = (partition.name.topic_id, partition.name.index);
-                partition.directory().flush_refused(id, error);
+                partition.directory().flush_deferred(id, error);
                 return self.runtime.retry(LogJob::Flush(Arc::clone(partition)));
             }
             if result.is_ok() {
@@ -102,11 +102,11 @@ impl LogManager {
         let mut due = false;
         for partition in all {
             match partition.unsynced(now) {
-                Unsynced::Asked if partition.request_flush() => {
+                Unsynced::Due if partition.request_flush() => {
                     self.runtime.submit(LogJob::Flush(Arc::clone(partition)));
                 }
                 Unsynced::Since(waited_ms) => due |= age_ms >= 0 && waited_ms >= age_ms,
-                Unsynced::Asked | Unsynced::Nothing => {}
+                Unsynced::Due | Unsynced::Nothing => {}
             }
         }
         due

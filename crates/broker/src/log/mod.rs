@@ -180,7 +180,7 @@ impl LogManager {
 
     /// Loads a range into the page cache in the background, unless a load for the partition is running.
     pub(crate) fn load_cold(&self, partition: &Arc<Partition>, cold: ColdRead) {
-        if partition.begin_fetch() {
+        if partition.begin_cold_read() {
             self.runtime.submit(LogJob::Fetch(Arc::clone(partition), cold));
         }
     }

@@ -120,7 +120,7 @@ impl LogManager {
                 };
                 let opened = Partition::new(name, Arc::clone(directory), log, Arc::clone(config));
                 if partition.replicas.len() > 1 {
-                    opened.resume_high_watermark(high_watermark);
+                    opened.restore_high_watermark(high_watermark);
                 }
                 opened.apply_metadata(partition, &self.cache, self.runtime.now());
                 let opened = Arc::new(opened);

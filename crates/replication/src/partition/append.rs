@@ -1,4 +1,4 @@
-//! Appends of a leader, and whom they wake.
+//! Appends on the leader, and the wake-ups that they cause.
 
 use ottla_protocol::ids::{LeaderEpoch, Now};
 use ottla_runtime::wait::Wakes;
@@ -6,17 +6,17 @@ use ottla_storage::{
     AppendError, Appended, Log, TxnMarker, Unverified, ValidatedBatch, VerificationGuard,
 };
 
-use super::{GATHERED, Partition, PartitionError, State};
+use super::{APPENDS_PER_WAKE, Partition, PartitionError, State};
 
-/// An append and what must follow it, after the lock is released.
+/// The result of a leader append, and the work left for the caller.
 pub struct AppendOutcome {
-    /// Where the batch is.
+    /// The offsets that the log assigned to the batch.
     pub appended: Appended,
-    /// The leader epoch in which it was appended: in another one it may be gone.
+    /// The leader epoch of the append. After a leader change, the batch may have been truncated.
     pub epoch: LeaderEpoch,
-    /// Whether everything up to the batch's end is committed already.
+    /// Whether the high watermark has already passed the batch.
     pub committed: bool,
-    /// Whether the leader has it as safe as it makes it: what `acks=1` waits for.
+    /// Whether `acks=1` is satisfied: the batch is committed, or needs no fsync before its acknowledgement.
     pub taken: bool,
     /// Whether the caller must submit a flush job for this partition.
     pub flush: bool,
@@ -24,10 +24,10 @@ pub struct AppendOutcome {
 
 impl Partition {
     /// Appends a validated batch as leader. The first batch of a transaction needs the guard that
-    /// [`Partition::begin_verification`] gave before its coordinator was asked.
+    /// [`Partition::begin_verification`] returned before the check with the coordinator (KIP-890).
     ///
     /// # Errors
-    /// Not leader, directory offline, or the log refuses ([`AppendError`]). The log is unchanged.
+    /// Not leader, directory offline, or the log rejects the batch ([`AppendError`]). The log is unchanged.
     pub fn append(
         &self,
         batch: &ValidatedBatch<'_>,
@@ -37,8 +37,7 @@ impl Partition {
         self.append_with(now, |log, epoch| log.append_as_leader(batch, guard, epoch, now))
     }
 
-    /// Appends a batch that this broker made itself: a coordinator's records. Those that belong to a
-    /// client's transaction need a guard.
+    /// Appends a batch of a local coordinator's records. Records in a client's transaction need a guard.
     ///
     /// # Errors
     /// As [`Partition::append`].
@@ -64,7 +63,7 @@ impl Partition {
         self.append_with(now, |log, epoch| log.append_marker(marker, bumped, epoch, now))
     }
 
-    /// Says what the first batch of a transaction needs; `None` if no guard is needed.
+    /// Starts verifying a transaction's first batch (KIP-890). Returns its guard, or `None` if it needs none.
     ///
     /// # Errors
     /// Not leader, directory offline.
@@ -79,8 +78,8 @@ impl Partition {
         Ok(state.log.begin_verification(batch, now.wall))
     }
 
-    /// Appends batches of a producer with one write; see [`Log::append_together`]. Returns nothing if they are to
-    /// be appended one by one.
+    /// Appends several batches of a producer with one write; see [`Log::append_together`]. An empty result
+    /// means that the caller must append them one by one.
     ///
     /// # Errors
     /// Not leader, directory offline, or an I/O error.
@@ -91,7 +90,8 @@ impl Partition {
     ) -> Result<Vec<AppendOutcome>, PartitionError> {
         self.as_leader(|state, wakes| {
             let all = state.log.append_together(batches, state.leader_epoch, now)?;
-            let mut all: Vec<_> = all.into_iter().map(|one| state.announce(one, wakes)).collect();
+            let mut all: Vec<_> =
+                all.into_iter().map(|one| state.complete_append(one, wakes)).collect();
             // One flush covers them all.
             if let Some(first) = all.first_mut() {
                 first.flush = self.after_append(state, false, now);
@@ -107,7 +107,7 @@ impl Partition {
     ) -> Result<AppendOutcome, PartitionError> {
         self.as_leader(|state, wakes| {
             let appended = append(&mut state.log, state.leader_epoch)?;
-            let outcome = state.announce(appended, wakes);
+            let outcome = state.complete_append(appended, wakes);
             Ok(AppendOutcome { flush: self.after_append(state, appended.rolled, now), ..outcome })
         })
     }
@@ -128,9 +128,9 @@ impl Partition {
         Ok(outcome)
     }
 
-    /// Sees to it that what was appended is synced some time. Whether the caller must submit a flush.
+    /// Starts a flush or queues the log for a background flush. If true, the caller must submit the job.
     pub(super) fn after_append(&self, state: &mut State, rolled: bool, now: Now) -> bool {
-        // A segment that was rolled is synced behind the producers' backs: it bounds recovery.
+        // Sync a rolled segment in the background, to bound the recovery time.
         let wanted = state.awaits_sync() || rolled || state.log.needs_flush(now);
         let flush = wanted && state.begin_flush();
         if !flush && !state.synced_acks && state.unsynced_since.is_none() {
@@ -142,14 +142,14 @@ impl Partition {
 }
 
 impl State {
-    /// Commits what can be committed of a batch, and collects those who wait for it.
-    fn announce(&mut self, appended: Appended, wakes: &mut Wakes) -> AppendOutcome {
+    /// Advances the high watermark after an append and collects the waiters to wake.
+    fn complete_append(&mut self, appended: Appended, wakes: &mut Wakes) -> AppendOutcome {
         self.advance_high_watermark(wakes);
-        self.appended.take_into(wakes);
-        self.gathered += 1;
-        if self.gathered >= GATHERED {
-            self.gathered = 0;
-            self.gathering.take_into(wakes);
+        self.append_waiters.take_into(wakes);
+        self.appends_since_wake += 1;
+        if self.appends_since_wake >= APPENDS_PER_WAKE {
+            self.appends_since_wake = 0;
+            self.batch_waiters.take_into(wakes);
         }
         let committed = self.high_watermark > appended.last_offset;
         let taken = committed || !self.synced_acks;

@@ -1,4 +1,4 @@
-//! A log directory, and which of its checkpoints are to be written.
+//! The health of a log directory, and which of its checkpoint files are out of date.
 
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
@@ -14,12 +14,12 @@ use ottla_runtime::Runtime;
 use ottla_storage::dirs::DirsError;
 use parking_lot::Mutex;
 
-/// A log directory as its partitions see it. Once offline it stays so until a restart has recovered
-/// it: after a failed fsync, pages may be marked clean that never reached the disk.
+/// A log directory. Once offline, it stays offline until a restart recovers it: after a failed fsync, the
+/// kernel may mark pages clean that never reached the disk.
 pub struct Directory {
-    /// Its id in `meta.properties`.
+    /// The directory id from `meta.properties`.
     pub id: Uuid,
-    /// Its path, as configured.
+    /// The configured path.
     pub path: PathBuf,
     purpose: Purpose,
     node: Arc<NodeDirs>,
@@ -28,16 +28,16 @@ pub struct Directory {
     /// A disk operation has not returned for half of `log.dir.failure.timeout.ms`.
     is_hung: AtomicBool,
     offline: OnceLock<String>,
-    /// A stop did not wait until every log was synced.
+    /// Shutdown did not wait for every log to be synced.
     unclean: AtomicBool,
-    /// Partitions whose flush was refused and has not succeeded since.
-    refused: Mutex<BTreeSet<PartitionId>>,
-    /// Partitions with records that no flush is asked for, each once.
+    /// Partitions whose last flush failed for lack of disk space or file descriptors.
+    deferred_flushes: Mutex<BTreeSet<PartitionId>>,
+    /// Partitions that await a background flush, each listed once.
     unsynced: Mutex<Vec<PartitionId>>,
-    /// Held while its checkpoints are written: partitions of deleted topics that they may name.
+    /// Locked while checkpoints are written. Holds the deleted partitions that the files may still list.
     pub checkpoints: Mutex<BTreeSet<(ByteString, PartitionIndex)>>,
-    /// What its checkpoints do not say yet.
-    pub changed: Changed,
+    /// The checkpoint files that are out of date.
+    pub changed: DirtyFlags,
 }
 
 /// What a directory stores.
@@ -47,31 +47,31 @@ pub enum Purpose {
     Replicas,
     /// A `metadata.log.dir` outside `log.dirs`.
     Metadata,
-    /// The same with replicas that an earlier release placed there. They stay in service; no new ones join them.
+    /// A `metadata.log.dir` outside `log.dirs` with replicas from an earlier release. They stay in service,
+    /// but no new ones are added.
     MetadataWithReplicas,
 }
 
-/// Whether `id` names a directory. The first hundred ids mean unassigned, lost and the like (KIP-858).
+/// Whether `id` identifies a real directory. The first hundred ids are reserved, e.g. for "lost" (KIP-858).
 pub fn is_directory_id(id: Uuid) -> bool {
     u128::from_be_bytes(id.0) >= 100
 }
 
-/// What the node needs of its directories to go on.
+/// The directories that the node depends on. It exits if the metadata directory or all of `log.dirs` fail.
 pub struct NodeDirs {
-    env: Arc<dyn Runtime>,
-    /// `metadata.log.dir`.
+    runtime: Arc<dyn Runtime>,
+    /// The path of `metadata.log.dir`.
     metadata: PathBuf,
-    /// `log.dirs`, without those that failed.
+    /// The entries of `log.dirs` that have not failed.
     data: Mutex<BTreeSet<PathBuf>>,
 }
 
-/// Topic id and index.
+/// A partition's topic id and index.
 pub type PartitionId = (Uuid, PartitionIndex);
 
-/// Which checkpoints of a directory are to be written: set by what changes an offset, taken by who
-/// writes.
+/// The dirty flags of a directory's checkpoint files. Offset changes set them; the writer clears them.
 #[derive(Debug, Default)]
-pub struct Changed {
+pub struct DirtyFlags {
     high_watermarks: AtomicBool,
     recovery_points: AtomicBool,
     log_starts: AtomicBool,
@@ -79,33 +79,33 @@ pub struct Changed {
     condition: AtomicBool,
 }
 
-impl Changed {
-    /// A high watermark moved. Cheap where it is set already.
+impl DirtyFlags {
+    /// Marks the high watermark checkpoint dirty. Cheap if it already is.
     pub fn high_watermark(&self) {
         set(&self.high_watermarks);
     }
 
-    /// A recovery point moved.
+    /// Marks the recovery point checkpoint dirty.
     pub fn recovery_point(&self) {
         set(&self.recovery_points);
     }
 
-    /// A log start offset moved.
+    /// Marks the log start offset checkpoint dirty.
     pub fn log_start(&self) {
         set(&self.log_starts);
     }
 
-    /// A partition came or went.
+    /// Marks all three checkpoints dirty, as when a partition is added or removed.
     pub fn everything(&self) {
         [&self.high_watermarks, &self.recovery_points, &self.log_starts].into_iter().for_each(set);
     }
 
-    /// Whether recovery points are to be written.
+    /// Whether the recovery point checkpoint is dirty.
     pub fn has_recovery_points(&self) -> bool {
         self.recovery_points.load(Ordering::Relaxed)
     }
 
-    /// The followers in the directory have to report its condition again.
+    /// Makes the directory's followers report again to their leaders whether it is stalled.
     pub fn condition(&self) {
         set(&self.condition);
     }
@@ -137,7 +137,7 @@ fn set(flag: &AtomicBool) {
 }
 
 impl Directory {
-    /// A directory that is online.
+    /// Creates an online directory.
     pub fn new(id: Uuid, path: PathBuf, purpose: Purpose, node: &Arc<NodeDirs>) -> Arc<Self> {
         Arc::new(Self {
             id,
@@ -148,19 +148,19 @@ impl Directory {
             is_hung: AtomicBool::new(false),
             offline: OnceLock::new(),
             unclean: AtomicBool::new(false),
-            refused: Mutex::default(),
+            deferred_flushes: Mutex::default(),
             unsynced: Mutex::default(),
             checkpoints: Mutex::default(),
-            changed: Changed::default(),
+            changed: DirtyFlags::default(),
         })
     }
 
-    /// Whether the controller and clients know it as a log directory.
+    /// Whether the directory is reported to the controller and to clients as a log directory.
     pub fn holds_replicas(&self) -> bool {
         self.purpose != Purpose::Metadata
     }
 
-    /// Whether replicas may be created in it or moved to it.
+    /// Whether replicas may be created in or moved to the directory.
     pub fn accepts_replicas(&self) -> bool {
         self.purpose == Purpose::Replicas
     }
@@ -170,18 +170,18 @@ impl Directory {
         self.path == self.node.metadata
     }
 
-    /// Whether the node can run without it.
+    /// Whether the node can keep running if this directory fails.
     pub fn is_dispensable(&self) -> bool {
         !self.has_metadata_log() && self.node.data.lock().len() > 1
     }
 
-    /// Whether it is full or hung. Unlike being offline, this ends without a restart.
+    /// Whether the directory is full or hung. Unlike being offline, this can end without a restart.
     pub fn is_stalled(&self) -> bool {
         self.is_full() || self.is_hung.load(Ordering::Acquire)
     }
 
     /// Whether a write found no disk space and none has been freed since.
-    pub fn is_full(&self) -> bool {
+    fn is_full(&self) -> bool {
         self.is_full.load(Ordering::Acquire)
     }
 
@@ -190,7 +190,7 @@ impl Directory {
         self.set_condition(&self.is_full, is_full);
     }
 
-    /// Returns whether that is a change.
+    /// Marks the directory as hung or not. Returns whether the state changed.
     pub fn set_hung(&self, is_hung: bool) -> bool {
         self.set_condition(&self.is_hung, is_hung)
     }
@@ -204,58 +204,57 @@ impl Directory {
         is_change
     }
 
-    /// Why it is offline, if it is.
+    /// Returns the reason why the directory is offline; `None` if it is online.
     #[must_use]
     pub fn offline(&self) -> Option<&str> {
         self.offline.get().map(String::as_str)
     }
 
-    /// The next start is to recover the logs.
-    pub fn leave_unclean(&self) {
+    /// Prevents a clean shutdown marker, so that the next start recovers the logs.
+    pub fn mark_unclean(&self) {
         self.unclean.store(true, Ordering::Relaxed);
     }
 
-    /// Why the directory is not to be marked as closed in order, if so.
-    pub fn why_unclean(&self) -> Option<&str> {
+    /// Returns the reason why the clean shutdown marker must not be written, if any.
+    pub fn unclean_reason(&self) -> Option<&str> {
         let unclean = self.unclean.load(Ordering::Relaxed);
         self.offline().or(unclean.then_some("it was not synced"))
     }
 
-    /// A flush of this partition was refused for want of room or open files: the log says so when it
-    /// begins.
-    pub fn flush_refused(&self, id: PartitionId, error: &std::io::Error) {
-        let mut refused = self.refused.lock();
-        if refused.is_empty() {
+    /// Records a flush that failed for lack of disk space or file descriptors. Logs only the first.
+    pub fn flush_deferred(&self, id: PartitionId, error: &std::io::Error) {
+        let mut deferred_flushes = self.deferred_flushes.lock();
+        if deferred_flushes.is_empty() {
             let path = self.path.display();
             tracing::warn!(
                 "failed to flush logs in {path}: {error}; retrying until the flush succeeds"
             );
         }
-        refused.insert(id);
+        deferred_flushes.insert(id);
         if matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded) {
             self.set_full(true);
         }
     }
 
-    /// A flush of this partition succeeded, or it needs none any more.
+    /// Records that a partition's flush succeeded or is no longer needed.
     pub fn flush_done(&self, id: PartitionId) {
-        let mut refused = self.refused.lock();
-        if refused.remove(&id) && refused.is_empty() {
+        let mut deferred_flushes = self.deferred_flushes.lock();
+        if deferred_flushes.remove(&id) && deferred_flushes.is_empty() {
             tracing::info!("flushes in {} succeed again", self.path.display());
         }
     }
 
-    /// Notes a partition that has records which no flush is asked for.
+    /// Queues a partition for a background flush.
     pub fn add_unsynced(&self, id: PartitionId) {
         self.unsynced.lock().push(id);
     }
 
-    /// Whether there are such partitions.
+    /// Whether any partition awaits a background flush.
     pub fn has_unsynced(&self) -> bool {
         !self.unsynced.lock().is_empty()
     }
 
-    /// Takes them; who still has such records is to be added again.
+    /// Drains the background flush queue. The caller must add back the partitions that remain unsynced.
     pub fn take_unsynced(&self) -> Vec<PartitionId> {
         std::mem::take(&mut *self.unsynced.lock())
     }
@@ -270,7 +269,7 @@ impl Directory {
         }
     }
 
-    /// Takes it offline; the first reason stays. Ends the node if that cannot go on without it.
+    /// Takes the directory offline; only the first reason is recorded. Exits if the node depends on it.
     pub fn take_offline(&self, reason: &str) {
         if self.offline.set(reason.to_owned()).is_ok() {
             tracing::error!(
@@ -291,10 +290,10 @@ impl std::fmt::Debug for Directory {
 }
 
 impl NodeDirs {
-    /// Those that `config` names, all of them usable.
-    pub fn new(env: Arc<dyn Runtime>, config: &BrokerConfig) -> Arc<Self> {
+    /// Creates the set from `config`, with every directory online.
+    pub fn new(runtime: Arc<dyn Runtime>, config: &BrokerConfig) -> Arc<Self> {
         let data = Mutex::new(config.log_dirs().iter().map(PathBuf::from).collect());
-        Arc::new(Self { env, metadata: config.metadata_log_dir().into(), data })
+        Arc::new(Self { runtime, metadata: config.metadata_log_dir().into(), data })
     }
 
     /// Whether `path` is one of `log.dirs` and has not failed.
@@ -304,9 +303,9 @@ impl NodeDirs {
 
     /// Lets the broker lifecycle and the replica fetchers react to a directory's new condition.
     fn wake_timers(&self) {
-        let now = self.env.monotonic();
-        self.env.schedule_control(now);
-        self.env.schedule(now);
+        let now = self.runtime.monotonic();
+        self.runtime.schedule_control(now);
+        self.runtime.schedule(now);
     }
 
     fn failed(&self, path: &Path, reason: &str) {
@@ -322,7 +321,7 @@ impl NodeDirs {
         } else {
             return;
         };
-        self.env.exit(&format!(
+        self.runtime.exit(&format!(
             "{what}: {reason}; exiting. Repair the disk and restart the node to recover the logs"
         ));
     }

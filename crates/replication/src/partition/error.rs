@@ -1,26 +1,26 @@
-//! Why a partition refuses, and what clients are told.
+//! The errors of partition operations, and their Kafka error codes.
 
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::{LeaderEpoch, Offset};
 use ottla_storage::{AppendError, ReadError};
 
-/// Why a partition did not do what was asked.
+/// The reason why a partition operation failed.
 #[derive(Debug, thiserror::Error)]
 pub enum PartitionError {
-    /// The client's idea of the leader epoch is older than ours (KIP-320).
+    /// The request's leader epoch is older than the replica's (KIP-320).
     #[error("the request's leader epoch {got} is older than the current epoch {ours}")]
     FencedLeaderEpoch {
-        /// In the request.
+        /// The value in the request.
         got: LeaderEpoch,
-        /// Ours.
+        /// The replica's leader epoch.
         ours: LeaderEpoch,
     },
-    /// The client's idea of the leader epoch is newer than ours.
+    /// The request's leader epoch is newer than the replica's.
     #[error("the request's leader epoch {got} is newer than the current epoch {ours}")]
     UnknownLeaderEpoch {
-        /// In the request.
+        /// The value in the request.
         got: LeaderEpoch,
-        /// Ours.
+        /// The replica's leader epoch.
         ours: LeaderEpoch,
     },
     /// The topic is deleted.
@@ -29,47 +29,47 @@ pub enum PartitionError {
     /// This broker does not lead the partition.
     #[error("this broker is not the leader of the partition")]
     NotLeader,
-    /// Too few replicas are in sync for a batch whose producer waits for all.
+    /// The ISR is too small for a produce with `acks=all`.
     #[error("the ISR size {in_sync} is below min.insync.replicas={wanted}")]
     NotEnoughReplicas {
-        /// How many are.
+        /// The size of the ISR.
         in_sync: usize,
-        /// How many have to be.
+        /// The value of `min.insync.replicas`.
         wanted: usize,
     },
     /// The log directory is offline.
     #[error("the log directory is offline: {0}")]
     Offline(String),
-    /// The disk is full: the log is unchanged, reads go on.
+    /// The disk is full. The log is unchanged and still readable.
     #[error("{0}")]
     DiskFull(String),
-    /// Bytes on the disk are not what they must be.
+    /// The data on disk is corrupt.
     #[error("{0}")]
     Damaged(String),
-    /// No descriptor is left to open a file: the log is unchanged.
+    /// The process is out of file descriptors. The log is unchanged.
     #[error("{0}")]
     TooManyFiles(String),
-    /// The log refused the batch.
+    /// The log rejected the batch.
     #[error(transparent)]
     Append(AppendError),
-    /// The log refused the read.
+    /// The log rejected the read.
     #[error(transparent)]
     Read(ReadError),
-    /// A DeleteRecords offset outside the log.
+    /// The offset of a read or of DeleteRecords is outside the log.
     #[error(
         "offset {got} is not between the log start offset {start} and the high watermark {end}"
     )]
     OffsetOutOfRange {
-        /// In the request.
+        /// The value in the request.
         got: Offset,
-        /// Log start.
+        /// The log start offset.
         start: Offset,
-        /// High watermark.
+        /// The high watermark for DeleteRecords; the log end offset for a read.
         end: Offset,
     },
 }
 
-/// Why this broker has a replica no longer.
+/// The reason why a local replica was removed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RemovalReason {
     /// The topic was deleted.
@@ -79,8 +79,8 @@ pub enum RemovalReason {
 }
 
 impl From<RemovalReason> for PartitionError {
-    fn from(why: RemovalReason) -> Self {
-        match why {
+    fn from(reason: RemovalReason) -> Self {
+        match reason {
             RemovalReason::TopicDeleted => Self::Deleted,
             RemovalReason::MovedAway => Self::NotLeader,
         }
@@ -88,8 +88,8 @@ impl From<RemovalReason> for PartitionError {
 }
 
 impl PartitionError {
-    /// Whether the node or the cluster cannot do it now, rather than the client asks for something
-    /// wrong: then the client is told why.
+    /// Whether the fault lies with the node or the cluster, not the request; the client then gets the
+    /// message.
     #[must_use]
     pub fn is_ours(&self) -> bool {
         match self {

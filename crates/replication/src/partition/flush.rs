@@ -1,5 +1,5 @@
-//! When a partition's log is synced: asked for by acknowledgements, in the background, held while the log
-//! is replaced, and at the end.
+//! The flush state of a partition: flushes for acknowledgements, in the background and at shutdown, and their
+//! suspension while the log moves to another directory.
 
 use ottla_protocol::ids::{Now, Offset};
 use ottla_runtime::wait::Wakes;
@@ -7,28 +7,28 @@ use ottla_storage::{FlushWork, Flushed, SharedFlush, StorageError};
 
 use super::{Partition, State};
 
-/// Whether a flush job of the partition is under way: at most one is, and it covers all that was
-/// appended before it began (group commit).
+/// The state of a partition's flush job. At most one runs, and it covers everything appended before it began
+/// (group commit).
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Flush {
     Idle,
     Running,
-    /// None may begin: the log is about to be replaced by its copy in another directory.
+    /// No flush may start: the log is about to be replaced by its copy in another directory.
     Held,
 }
 
-/// What of a log is not synced, for the flush in the background.
+/// Whether a log needs the background flusher.
 pub enum Unsynced {
-    /// Everything is, or its acknowledgements see to it.
+    /// The log is fully synced or removed, or its acknowledgements trigger the flushes.
     Nothing,
-    /// `flush.ms` or `flush.messages` ask for a flush.
-    Asked,
-    /// Records wait for so many milliseconds.
+    /// A flush is due under `flush.ms` or `flush.messages`.
+    Due,
+    /// The log has had unsynced records for this many milliseconds.
     Since(i64),
 }
 
 impl Partition {
-    /// The work of a flush; it covers everything appended so far.
+    /// Returns the fsync work that covers everything appended so far.
     ///
     /// # Errors
     /// The log is offline.
@@ -36,30 +36,30 @@ impl Partition {
         self.state.lock().log.flush_work()
     }
 
-    /// Begins a flush that is run together with those of other logs. `None` if one is under way, or
-    /// the topic was deleted. To be ended by [`Partition::flushed`], [`Partition::flush_failed`] or
+    /// Starts a flush that runs together with those of other logs; `None` if the flush state is not idle or
+    /// the replica was removed. End it with [`Partition::flushed`], [`Partition::flush_failed`] or
     /// [`Partition::end_flush`].
     pub fn begin_shared_flush(&self) -> Option<Result<SharedFlush, StorageError>> {
         let mut state = self.state.lock();
-        if state.given_up.is_some() || !state.begin_flush() {
+        if state.removed.is_some() || !state.begin_flush() {
             return None;
         }
         Some(state.log.shared_flush())
     }
 
-    /// A flush that was begun did not happen.
+    /// Cancels a flush that was started but not run.
     pub fn end_flush(&self) {
         self.state.lock().flush = Flush::Idle;
     }
 
-    /// What of the log is not synced.
+    /// Returns whether the log needs a background flush.
     pub fn unsynced(&self, now: Now) -> Unsynced {
         let state = self.state.lock();
-        let all = state.log.flushed_offset() >= state.log.log_end_offset();
+        let is_synced = state.log.flushed_offset() >= state.log.log_end_offset();
         match state.unsynced_since {
-            Some(since) if !all && state.given_up.is_none() && !state.synced_acks => {
+            Some(since) if !is_synced && state.removed.is_none() && !state.synced_acks => {
                 if state.log.needs_flush(now) {
-                    return Unsynced::Asked;
+                    return Unsynced::Due;
                 }
                 let waited = now.monotonic.since(since).as_millis();
                 Unsynced::Since(i64::try_from(waited).unwrap_or(i64::MAX))
@@ -68,85 +68,84 @@ impl Partition {
         }
     }
 
-    /// Whether the partition is to be in the directory's list again, after a look at `now` that may
-    /// have flushed it.
+    /// Updates the age of the unsynced records after a background flush pass that began at `now`. Returns
+    /// whether any remain, in which case the caller adds the partition to the directory's list again.
     pub fn stays_unsynced(&self, now: Now) -> bool {
         let mut state = self.state.lock();
-        let left =
-            state.log.flushed_offset() < state.log.log_end_offset() && state.given_up.is_none();
+        let remains =
+            state.log.flushed_offset() < state.log.log_end_offset() && state.removed.is_none();
         state.unsynced_since = match state.unsynced_since {
-            Some(since) if left && state.log.last_flush() < since => Some(since),
-            _ => left.then_some(now.monotonic),
+            Some(since) if remains && state.log.last_flush() < since => Some(since),
+            _ => remains.then_some(now.monotonic),
         };
-        left
+        remains
     }
 
-    /// Notes what the checkpoint durably says.
+    /// Records the recovery point that the checkpoint file durably holds.
     pub fn checkpointed(&self, recovery_point: Offset) {
         self.state.lock().log.checkpointed(recovery_point);
     }
 
-    /// Takes the result of a flush. Returns whether more was appended meanwhile that waits for the
-    /// next one.
+    /// Completes a flush. Returns true if later appends await a sync: the caller must then run another flush.
     pub fn flushed(&self, result: std::io::Result<Flushed>, now: Now) -> bool {
-        let covers = match result {
-            Ok(covers) => covers,
+        let flushed = match result {
+            Ok(flushed) => flushed,
             Err(error) => {
                 self.flush_failed(&error.to_string());
                 return false;
             }
         };
         let mut wakes = Wakes::default();
-        let again = {
+        let flush_again = {
             let mut state = self.state.lock();
             state.flush = Flush::Idle;
-            if state.given_up.is_some() {
+            if state.removed.is_some() {
                 return false;
             }
-            state.log.flushed(covers, now);
+            state.log.flushed(flushed, now);
             state.advance_high_watermark(&mut wakes);
-            if state.is_held() {
-                // Some wait for this replica alone.
-                state.committed.take_into(&mut wakes);
+            if state.commit_needs_others() {
+                // The high watermark may not have moved, but `acks=1` produces wait only for the local sync.
+                state.commit_waiters.take_into(&mut wakes);
             }
             state.awaits_sync() && state.begin_flush()
         };
         self.directory.load().changed.recovery_point();
         wakes.deliver();
-        again
+        flush_again
     }
 
-    /// A flush failed: nothing may be assumed about what is on the disk. One of a partition that was
-    /// deleted meanwhile has no meaning: its files were renamed under it.
+    /// Takes the directory offline after a failed flush, as the data on disk is now unknown. Ignores the
+    /// failure if the replica was removed meanwhile, because its files were renamed during the flush.
     pub fn flush_failed(&self, reason: &str) {
         let mut wakes = Wakes::default();
         {
             let mut state = self.state.lock();
             state.flush = Flush::Idle;
-            if state.given_up.is_some() {
+            if state.removed.is_some() {
                 return;
             }
             let directory = self.directory.load();
             directory.take_offline(&format!("failed to fsync {}: {reason}", self.name));
             state.log.go_offline();
-            state.take_readers(&mut wakes);
+            state.take_waiters(&mut wakes);
         }
         wakes.deliver();
     }
 
-    /// Whether records are acknowledged when they are synced (`flush.messages=1`), and some are not yet.
+    /// Whether acknowledgements wait for fsync (`flush.messages=1`) and the log has unsynced records.
     pub(crate) fn is_sync_awaited(&self) -> bool {
         self.state.lock().awaits_sync()
     }
 
-    /// Marks a flush as wanted. True if the caller must submit the job.
+    /// Starts a flush unless one is running or flushes are held. If true, the caller must submit the job.
     #[must_use]
     pub fn request_flush(&self) -> bool {
         self.state.lock().begin_flush()
     }
 
-    /// Lets no flush begin until [`Partition::release_flushes`] or [`Partition::switch_log`]. False if
-    /// one is running.
+    /// Blocks new flushes until [`Partition::release_flushes`] or [`Partition::switch_log`]. Returns false,
+    /// and does nothing, if a flush is running.
     pub fn hold_flushes(&self) -> bool {
         let mut state = self.state.lock();
         if state.flush == Flush::Running {
@@ -156,7 +155,7 @@ impl Partition {
         true
     }
 
-    /// Lets flushes begin again. True if the caller must submit one.
+    /// Allows flushes again. Returns true if the caller must submit one.
     pub fn release_flushes(&self) -> bool {
         let mut state = self.state.lock();
         if state.flush == Flush::Held {
@@ -165,7 +164,7 @@ impl Partition {
         state.awaits_sync() && state.begin_flush()
     }
 
-    /// Closes the log for a clean stop.
+    /// Syncs and closes the log for a clean shutdown.
     ///
     /// # Errors
     /// An I/O error; the next start will recover the log.
@@ -173,7 +172,7 @@ impl Partition {
         self.state.lock().log.close(now)
     }
 
-    /// As [`Partition::close`], without the syncs, which are to be run together with those of other
+    /// Like [`Partition::close`], but returns the syncs so that they can run together with those of other
     /// logs; `None` if there is nothing to sync.
     ///
     /// # Errors
@@ -184,7 +183,7 @@ impl Partition {
 }
 
 impl State {
-    /// Whether somebody may wait for a sync of what is in the log.
+    /// Whether acknowledgements wait for fsync and the log has unsynced records.
     pub(super) fn awaits_sync(&self) -> bool {
         self.synced_acks && self.log.flushed_offset() < self.log.log_end_offset()
     }

@@ -1,49 +1,54 @@
-//! A replica of a partition: its log behind one lock, its high watermark, and who waits.
+//! A local replica: its log, high watermark and waiting requests behind one lock.
 //!
-//! Role, leader epoch and configuration are checked here, under the lock; the metadata image only
-//! routes. The lock is never held across a wait, and wakes are delivered after its release.
+//! The role, leader epoch and configuration are checked under that lock; the metadata image only routes
+//! requests. The lock is never held while a request is parked, and waiters are woken after it is released.
 
 mod append;
 mod directory;
 mod error;
 mod flush;
+mod follower;
+mod leader;
+mod read;
 mod role;
 
+pub use append::AppendOutcome;
+pub use directory::{Directory, DirtyFlags, NodeDirs, PartitionId, Purpose, is_directory_id};
+pub use error::{PartitionError, RemovalReason};
+pub use flush::Unsynced;
+pub(crate) use follower::{FollowerLog, LeaderOffsets};
+pub use read::{Isolation, Read, ReadOutcome};
+
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-pub use append::AppendOutcome;
 use arc_swap::ArcSwap;
 use bytestring::ByteString;
-pub use directory::{Changed, Directory, NodeDirs, PartitionId, Purpose, is_directory_id};
-pub use error::{PartitionError, RemovalReason};
-use flush::Flush;
-pub use flush::Unsynced;
 use ottla_config::{CompressionType, TimestampType as TopicTimestampType, TopicConfig};
 use ottla_protocol::Uuid;
 use ottla_protocol::ids::{LeaderEpoch, Monotonic, Now, Offset, PartitionIndex};
 use ottla_protocol::records::{Compression, TimestampType};
 use ottla_runtime::Counter;
 use ottla_runtime::wait::{WaitList, Waiter, Wakes};
-use ottla_storage::{
-    AbortedTxn, AppendError, ColdRead, Log, LogConfig, LogSlice, ProduceRules, ReadError,
-    StorageError,
-};
+use ottla_storage::{AppendError, Log, LogConfig, ProduceRules, StorageError};
 use parking_lot::Mutex;
-use role::Replicas;
-pub(crate) use role::{FollowerLog, Told};
 
+use self::flush::Flush;
+use self::role::Replicas;
 use crate::Leader;
 
-/// Names a partition for people and for the wire.
+/// The number of appends between wake-ups of the waiters of [`Partition::on_append_batch`].
+pub const APPENDS_PER_WAKE: i64 = 3;
+
+/// A partition's topic name, topic id and index. Displays as `topic-index`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PartitionName {
-    /// Topic name.
+    /// The topic's name.
     pub topic: ByteString,
-    /// Topic id.
+    /// The topic's id.
     pub topic_id: Uuid,
-    /// Index within the topic.
+    /// The partition's index.
     pub index: PartitionIndex,
 }
 
@@ -53,7 +58,7 @@ impl std::fmt::Display for PartitionName {
     }
 }
 
-/// What went in and out of one partition since its log was opened.
+/// A partition's traffic counters since its log was opened.
 #[derive(Debug, Default)]
 pub struct Traffic {
     /// Records appended for producers.
@@ -64,118 +69,66 @@ pub struct Traffic {
     pub bytes_out: Counter,
 }
 
-/// What a fetch may see.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Isolation {
-    /// Up to the high watermark (READ_UNCOMMITTED).
-    Uncommitted,
-    /// Up to the last stable offset (READ_COMMITTED).
-    Committed,
-    /// All of it: a follower reads.
-    Replica,
-}
-
-/// A read of one partition.
-#[derive(Debug, Clone, Copy)]
-pub struct Read {
-    /// The first offset wanted.
-    pub offset: Offset,
-    /// The epoch the client believes in, if it says one.
-    pub leader_epoch: Option<LeaderEpoch>,
-    /// What may be seen.
-    pub isolation: Isolation,
-    /// Most bytes wanted.
-    pub bytes_max: u32,
-    /// Give the first batch whole even if it is larger.
-    pub at_least_one_batch: bool,
-    /// Wait for the disk, in place of [`ReadOutcome::cold`].
-    pub waits: bool,
-    /// A follower refuses it.
-    pub leader_only: bool,
-}
-
-/// Where a partition's log stands.
+/// A snapshot of a replica's offsets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Offsets {
-    /// First offset that can be read.
+    /// The log start offset.
     pub log_start: Offset,
-    /// Everything below is committed.
+    /// The high watermark.
     pub high_watermark: Offset,
-    /// Everything below is decided (no open transaction).
+    /// The last stable offset: no transaction below it is open.
     pub last_stable: Offset,
-    /// One past the last record.
+    /// The log end offset.
     pub log_end: Offset,
-    /// This broker leads since a moment ago: the leader before may have told a larger high watermark.
+    /// Whether the high watermark is still below the start of this leader's epoch. The previous leader may
+    /// then have reported a higher one (KIP-207).
     pub is_young: bool,
 }
 
-/// After so many appends those are woken who want several at once.
-pub const GATHERED: i64 = 3;
-
-/// What a read found.
-#[derive(Debug)]
-pub struct ReadOutcome {
-    /// The offsets at the time of the read.
-    pub offsets: Offsets,
-    /// The bytes; `None` when there is nothing yet at the offset.
-    pub slice: Option<LogSlice>,
-    /// Aborted transactions that overlap the slice, for a read of committed records.
-    pub aborted: Vec<AbortedTxn>,
-    /// There may be something: this is to be fetched from the disk first.
-    pub cold: Option<ColdRead>,
-}
-
-impl ReadOutcome {
-    /// Nothing at the offset.
-    pub const fn nothing(offsets: Offsets) -> Self {
-        Self { offsets, slice: None, aborted: Vec::new(), cold: None }
-    }
-}
-
-/// A partition of this broker.
+/// The local replica of a partition, as leader or follower.
 pub struct Partition {
-    /// Which one.
+    /// The partition's topic and index.
     pub name: PartitionName,
-    /// What went in and out.
+    /// The partition's traffic counters.
     pub traffic: Traffic,
     directory: ArcSwap<Directory>,
     config: ArcSwap<TopicConfig>,
-    /// A job fetches what readers found cold.
-    is_fetching: AtomicBool,
+    /// Whether a job is loading a cold range into the page cache.
+    is_loading_cold: AtomicBool,
     state: Mutex<State>,
 }
 
 struct State {
     log: Log,
-    /// In the directory's list of partitions with unsynced records, since then.
+    /// Since when the log has had unsynced records, while it is queued for a background flush.
     unsynced_since: Option<Monotonic>,
     leader_epoch: LeaderEpoch,
-    leads: bool,
+    is_leader: bool,
     replicas: Replicas,
-    /// What is known of the followers, if this broker leads and has some.
+    /// The followers' progress, if this broker leads and the partition has other replicas.
     leader: Option<Leader>,
-    /// The latest time that was told, by which followers lag.
-    seen: Monotonic,
-    /// `replica.lag.time.max.ms`.
+    /// The latest time passed in by a caller, against which follower lag is measured.
+    latest_time: Monotonic,
+    /// The value of `replica.lag.time.max.ms`.
     lag_max: Duration,
-    /// `min.insync.replicas`.
+    /// The value of `min.insync.replicas`.
     min_isr: usize,
-    /// This broker has no replica any more: the files are about to be renamed.
-    given_up: Option<RemovalReason>,
+    /// Set once the replica is removed from this broker; its files are about to be renamed.
+    removed: Option<RemovalReason>,
     /// Acknowledgements and the high watermark wait for fsync (`flush.messages=1`).
     synced_acks: bool,
     high_watermark: Offset,
     flush: Flush,
-    appended: WaitList,
-    /// Those who want several appends at once, and how many there were since they were woken.
-    gathering: WaitList,
-    gathered: i64,
-    committed: WaitList,
+    append_waiters: WaitList,
+    /// Waiters that are woken only on every [`APPENDS_PER_WAKE`]th append.
+    batch_waiters: WaitList,
+    appends_since_wake: i64,
+    commit_waiters: WaitList,
 }
 
 impl Partition {
-    /// A partition that nobody leads yet. Without other replicas everything that survived in its log
-    /// is committed.
+    /// Creates a replica without a leader. The high watermark starts at the log end offset, which is correct
+    /// if there are no other replicas; otherwise call [`Partition::restore_high_watermark`].
     #[must_use]
     pub fn new(
         name: PartitionName,
@@ -190,174 +143,41 @@ impl Partition {
             log,
             unsynced_since: None,
             leader_epoch: LeaderEpoch::NONE,
-            leads: false,
-            replicas: Replicas::ALONE,
+            is_leader: false,
+            replicas: Replicas::SINGLE,
             leader: None,
-            seen: Monotonic(0),
+            latest_time: Monotonic(0),
             lag_max: Duration::ZERO,
             min_isr,
-            given_up: None,
+            removed: None,
             synced_acks,
             high_watermark,
             flush: Flush::Idle,
-            appended: WaitList::default(),
-            gathering: WaitList::default(),
-            gathered: 0,
-            committed: WaitList::default(),
+            append_waiters: WaitList::default(),
+            batch_waiters: WaitList::default(),
+            appends_since_wake: 0,
+            commit_waiters: WaitList::default(),
         };
         Self {
             name,
             traffic: Traffic::default(),
             directory: ArcSwap::new(directory),
             config: ArcSwap::new(config),
-            is_fetching: AtomicBool::new(false),
+            is_loading_cold: AtomicBool::new(false),
             state: Mutex::new(state),
         }
     }
 
-    /// The log directory it lives in.
+    /// Returns the replica's log directory.
     #[must_use]
     pub fn directory(&self) -> Arc<Directory> {
         self.directory.load_full()
     }
 
-    /// Reads from the log.
+    /// Runs a change other than an append (retention, DeleteRecords, configuration) under the partition lock.
     ///
     /// # Errors
-    /// Wrong leader epoch, not leader, offset out of range, directory offline.
-    pub fn read(&self, read: &Read) -> Result<ReadOutcome, PartitionError> {
-        self.check_online()?;
-        let state = self.state.lock();
-        state.check_replica(read.leader_epoch, read.leader_only)?;
-        let offsets = state.offsets();
-        if read.offset < offsets.log_start || read.offset > offsets.log_end {
-            return Err(PartitionError::OffsetOutOfRange {
-                got: read.offset,
-                start: offsets.log_start,
-                end: offsets.log_end,
-            });
-        }
-        let upper_bound = match read.isolation {
-            Isolation::Uncommitted => offsets.high_watermark,
-            Isolation::Committed => offsets.last_stable,
-            Isolation::Replica => offsets.log_end,
-        };
-        let wants_nothing = read.bytes_max == 0 && !read.at_least_one_batch;
-        if read.offset >= upper_bound || wants_nothing {
-            return Ok(ReadOutcome::nothing(offsets));
-        }
-        let reader = if read.waits { state.log.reader() } else { state.log.cached_reader() };
-        let found = reader
-            .read(read.offset, read.bytes_max, upper_bound, read.at_least_one_batch)
-            .and_then(|slice| {
-                let aborted = match read.isolation {
-                    Isolation::Committed if slice.len > 0 => {
-                        reader.aborted_in(&slice, upper_bound)?
-                    }
-                    _ => Vec::new(),
-                };
-                Ok((Some(slice).filter(|slice| slice.len > 0), aborted))
-            });
-        match found {
-            Ok((slice, aborted)) => Ok(ReadOutcome { offsets, slice, aborted, cold: None }),
-            Err(ReadError::Storage(StorageError::Cold(cold))) => {
-                Ok(ReadOutcome { cold: Some(cold), ..ReadOutcome::nothing(offsets) })
-            }
-            Err(error) => Err(self.read_failed(error)),
-        }
-    }
-
-    /// Whether the caller is to fetch what a read found cold: one does at a time. Who registered with
-    /// [`Partition::on_append`] or [`Partition::on_commit`] is woken when it is done.
-    pub fn begin_fetch(&self) -> bool {
-        !self.is_fetching.swap(true, Ordering::AcqRel)
-    }
-
-    /// Fetches a range from the disk, which may take long, and has the readers look again.
-    pub fn fetch(&self, cold: &ColdRead) {
-        let fetched = cold.fetch();
-        self.is_fetching.store(false, Ordering::Release);
-        if let Err(error) = fetched {
-            let directory = self.directory.load();
-            self.storage_failed(&StorageError::io("read", &directory.path, error));
-        }
-        let mut wakes = Wakes::default();
-        self.state.lock().take_readers(&mut wakes);
-        wakes.deliver();
-    }
-
-    /// Where the log stands, for a client that believes in `leader_epoch`.
-    ///
-    /// # Errors
-    /// Wrong leader epoch, not leader, directory offline.
-    pub fn offsets(&self, leader_epoch: Option<LeaderEpoch>) -> Result<Offsets, PartitionError> {
-        self.with_log(leader_epoch, |_, offsets| offsets)
-    }
-
-    /// Looks something up in the log under the lock.
-    ///
-    /// # Errors
-    /// Wrong leader epoch, not leader, directory offline.
-    pub fn with_log<T>(
-        &self,
-        leader_epoch: Option<LeaderEpoch>,
-        look: impl FnOnce(&Log, Offsets) -> T,
-    ) -> Result<T, PartitionError> {
-        self.with_log_of((leader_epoch, true), look)
-    }
-
-    /// The same, also of a follower unless it is `leader_only`.
-    ///
-    /// # Errors
-    /// As [`Partition::with_log`].
-    pub fn with_log_of<T>(
-        &self,
-        (leader_epoch, leader_only): (Option<LeaderEpoch>, bool),
-        look: impl FnOnce(&Log, Offsets) -> T,
-    ) -> Result<T, PartitionError> {
-        self.check_online()?;
-        let state = self.state.lock();
-        state.check_replica(leader_epoch, leader_only)?;
-        Ok(look(&state.log, state.offsets()))
-    }
-
-    /// Where an epoch ends in the log of this leader; (-1, -1) if unknown.
-    ///
-    /// # Errors
-    /// As [`Partition::with_log`].
-    pub fn end_of_epoch(
-        &self,
-        leader_epoch: Option<LeaderEpoch>,
-        epoch: LeaderEpoch,
-    ) -> Result<((LeaderEpoch, Offset), Offsets), PartitionError> {
-        self.check_online()?;
-        let state = self.state.lock();
-        state.check_leader(leader_epoch)?;
-        let end = state.log.end_offset_as_leader(epoch, state.leader_epoch);
-        Ok((end, state.offsets()))
-    }
-
-    /// Looks something up in the log under the lock, whoever leads.
-    ///
-    /// # Errors
-    /// The replica was given up, or the directory is offline.
-    pub fn with_replica<T>(
-        &self,
-        look: impl FnOnce(&Log, Offsets) -> T,
-    ) -> Result<T, PartitionError> {
-        self.check_online()?;
-        let state = self.state.lock();
-        if state.given_up.is_some() {
-            return Err(PartitionError::NotLeader);
-        }
-        Ok(look(&state.log, state.offsets()))
-    }
-
-    /// Changes the log under the lock, in ways that do not append (retention, DeleteRecords,
-    /// configuration).
-    ///
-    /// # Errors
-    /// The replica was given up, the directory is offline, or an I/O error takes it offline now.
+    /// The replica was removed, the directory is offline, or an I/O error takes it offline now.
     pub fn update_log<T>(
         &self,
         update: impl FnOnce(&mut Log, Offsets) -> Result<T, StorageError>,
@@ -366,9 +186,9 @@ impl Partition {
         let mut wakes = Wakes::default();
         let result = {
             let mut state = self.state.lock();
-            if let Some(why) = state.given_up {
-                // Its directory may be another one's by now.
-                return Err(why.into());
+            if let Some(reason) = state.removed {
+                // The log's path may belong to another replica by now.
+                return Err(reason.into());
             }
             let offsets = state.offsets();
             let result = update(&mut state.log, offsets);
@@ -377,50 +197,48 @@ impl Partition {
             if log_start != offsets.log_start {
                 self.directory.load().changed.everything();
             }
-            state.take_readers(&mut wakes);
+            state.take_waiters(&mut wakes);
             result
         };
         wakes.deliver();
         result.map_err(|error| self.storage_failed(&error))
     }
 
-    /// Forgets the producers of the log that have been idle for too long.
+    /// Removes the state of producers that have been idle for too long.
     pub fn expire_producers(&self, now: Now) {
         self.state.lock().log.expire_producers(now.wall);
     }
 
-    /// Replaces segments of the log by compacted ones, under the lock. Nothing changes for readers.
+    /// Swaps in compacted segments under the partition lock. Readers are not woken.
     ///
     /// # Errors
-    /// The partition was given up meanwhile, its directory is offline, or an I/O error takes it
-    /// offline now.
+    /// As [`Partition::update_log`].
     pub fn replace_segments<T>(
         &self,
         replace: impl FnOnce(&mut Log) -> Result<T, StorageError>,
     ) -> Result<T, PartitionError> {
         self.check_online()?;
         let mut state = self.state.lock();
-        if let Some(why) = state.given_up {
-            // Names are not changed any more.
-            return Err(why.into());
+        if let Some(reason) = state.removed {
+            // The files of a removed replica must not be renamed.
+            return Err(reason.into());
         }
         replace(&mut state.log).map_err(|error| self.storage_failed(&error))
     }
 
-    /// The topic's configuration.
+    /// Returns the topic's configuration.
     #[must_use]
     pub fn topic_config(&self) -> Arc<TopicConfig> {
         self.config.load_full()
     }
 
-    /// The leader epoch of this leadership.
+    /// Returns the current leader epoch.
     #[must_use]
     pub fn leader_epoch(&self) -> LeaderEpoch {
         self.state.lock().leader_epoch
     }
 
-    /// Applies a new configuration. A change to acknowledged-after-fsync holds for what is appended
-    /// from now on.
+    /// Applies a new configuration. A change to `flush.messages=1` takes effect for later appends.
     pub fn configure(&self, log_config: LogConfig, config: Arc<TopicConfig>) {
         let mut wakes = Wakes::default();
         {
@@ -434,7 +252,7 @@ impl Partition {
         wakes.deliver();
     }
 
-    /// What a client's batch must be, in a Produce request of this version.
+    /// Returns the validation rules for batches in a Produce request of `version`.
     #[must_use]
     pub fn produce_rules(&self, version: i16) -> ProduceRules {
         let config = self.config.load();
@@ -463,26 +281,26 @@ impl Partition {
         }
     }
 
-    /// The high watermark.
+    /// Returns the high watermark.
     #[must_use]
     pub fn high_watermark(&self) -> Offset {
         self.state.lock().high_watermark
     }
 
-    /// The log end offset.
+    /// Returns the log end offset.
     #[must_use]
     pub fn log_end_offset(&self) -> Offset {
         self.state.lock().log.log_end_offset()
     }
 
-    /// Everything below is on the disk.
+    /// Returns the recovery point: all offsets below it are synced to disk.
     #[must_use]
     pub fn recovery_point(&self) -> Offset {
         self.state.lock().log.flushed_offset()
     }
 
-    /// The log start offset, if the files alone do not tell it, also because retention's have their
-    /// names still.
+    /// Returns the log start offset if it cannot be derived from the segment files: it is above the first
+    /// base offset, or segments that retention removed have not been renamed yet.
     #[must_use]
     pub fn log_start_to_checkpoint(&self) -> Option<Offset> {
         let state = self.state.lock();
@@ -491,46 +309,45 @@ impl Partition {
         (start > first || state.log.is_retiring()).then_some(start)
     }
 
-    /// Registers for the next append, or anything else that changes what a follower's fetch would answer. The
-    /// high watermark does not: followers hear of it with their next records.
+    /// Wakes `waiter` on the next append or other change to a follower's fetch response. A high watermark
+    /// change does not wake it: followers learn of that with their next records.
     pub fn on_append(&self, waiter: &Arc<Waiter>) {
-        self.state.lock().appended.register(waiter);
+        self.state.lock().append_waiters.register(waiter);
     }
 
-    /// Registers for one of the next [`GATHERED`] appends, after which there are as many as that.
-    pub fn on_gathered(&self, waiter: &Arc<Waiter>) {
-        self.state.lock().gathering.register(waiter);
+    /// Wakes `waiter` within the next [`APPENDS_PER_WAKE`] appends, to fetch several batches at once.
+    pub fn on_append_batch(&self, waiter: &Arc<Waiter>) {
+        self.state.lock().batch_waiters.register(waiter);
     }
 
-    /// Registers for the next advance of the high watermark, or anything else that changes what a consumer's fetch
-    /// would answer.
+    /// Wakes `waiter` on the next high watermark advance or other change to a consumer's fetch response.
     pub fn on_commit(&self, waiter: &Arc<Waiter>) {
-        self.state.lock().committed.register(waiter);
+        self.state.lock().commit_waiters.register(waiter);
     }
 
-    /// The same, unless there was one since these offsets were told.
+    /// Like [`Partition::on_commit`], but returns false instead if the high watermark moved since `seen`.
     pub fn on_commit_after(&self, seen: Offsets, waiter: &Arc<Waiter>) -> bool {
         let mut state = self.state.lock();
-        let is_news = state.high_watermark != seen.high_watermark;
-        if !is_news {
-            state.committed.register(waiter);
+        let has_moved = state.high_watermark != seen.high_watermark;
+        if !has_moved {
+            state.commit_waiters.register(waiter);
         }
-        !is_news
+        !has_moved
     }
 
-    /// Whether this broker leads it.
+    /// Whether this broker is the partition's leader.
     #[must_use]
     pub fn is_leader(&self) -> bool {
-        self.state.lock().leads
+        self.state.lock().is_leader
     }
 
-    /// Whether this broker has no replica any more.
+    /// Whether the replica was removed from this broker.
     #[must_use]
     pub fn is_removed(&self) -> bool {
-        self.state.lock().given_up.is_some()
+        self.state.lock().removed.is_some()
     }
 
-    /// Whether this replica has everything below `end` as safe as it makes it.
+    /// Whether `acks=1` is satisfied below `end`: the records are synced, committed or need no fsync.
     ///
     /// # Errors
     /// Not leader, directory offline.
@@ -541,16 +358,16 @@ impl Partition {
         Ok(!state.synced_acks || state.log.flushed_offset() >= end || state.high_watermark >= end)
     }
 
-    /// Whether replicas enough are in sync for a batch whose producer waits for all of them.
+    /// Checks that the ISR is large enough for a produce with `acks=all`.
     ///
     /// # Errors
-    /// They are fewer than `min.insync.replicas`, and than there are replicas.
+    /// The ISR is smaller than both `min.insync.replicas` and the replica count.
     pub fn check_in_sync(&self) -> Result<(), PartitionError> {
         if self.config.load().min_insync_replicas <= 1 {
             return Ok(()); // The leader is in sync.
         }
         let state = self.state.lock();
-        if state.replicas.suffice(state.min_isr) {
+        if state.replicas.has_min_isr(state.min_isr) {
             return Ok(());
         }
         Err(PartitionError::NotEnoughReplicas {
@@ -559,51 +376,30 @@ impl Partition {
         })
     }
 
-    /// Ends leadership and replica for good: every request from now on, and every one that waits, is
-    /// refused.
-    pub fn mark_removed(&self, why: RemovalReason) {
+    /// Marks the replica as permanently removed. All waiting and future requests fail.
+    pub fn mark_removed(&self, reason: RemovalReason) {
         let mut wakes = Wakes::default();
         {
             let mut state = self.state.lock();
-            state.given_up = Some(why);
+            state.removed = Some(reason);
             state.log.leave_directory();
-            (state.leads, state.leader_epoch, state.leader) = (false, LeaderEpoch::NONE, None);
-            state.take_readers(&mut wakes);
+            (state.is_leader, state.leader_epoch, state.leader) = (false, LeaderEpoch::NONE, None);
+            state.take_waiters(&mut wakes);
         }
         wakes.deliver();
     }
 
-    /// Reads batches from `offset` on, committed or not and whoever leads, with the log's start and
-    /// end.
-    ///
-    /// # Errors
-    /// The directory is offline, or an I/O error takes it offline now.
-    pub fn read_to_copy(
-        &self,
-        offset: Offset,
-        bytes_max: u32,
-    ) -> Result<(Offset, Offset, Option<LogSlice>), PartitionError> {
-        self.check_online()?;
-        let state = self.state.lock();
-        let (start, end) = (state.log.log_start_offset(), state.log.log_end_offset());
-        if offset < start || offset >= end {
-            return Ok((start, end, None));
-        }
-        let slice = state.log.read(offset, bytes_max, end, true);
-        let slice = slice.map_err(|error| self.read_failed(error))?;
-        Ok((start, end, Some(slice)))
-    }
-
-    /// The settings of the log.
+    /// Returns the log's configuration.
     pub fn log_config(&self) -> LogConfig {
         self.state.lock().log.config().clone()
     }
 
-    /// Puts `copy` in the place of the log, which it then holds, if `take_over` says that it has all
-    /// of it and its name. Flushes are held. True if it is done: the caller must submit a flush.
+    /// Swaps the log with its `copy` in `directory`, if `take_over` confirms that the copy is complete and
+    /// renamed. Flushes must be held. Returns true after a swap: `copy` is then the old log, and the caller
+    /// must submit a flush.
     ///
     /// # Errors
-    /// Those of `take_over`; nothing changes then.
+    /// The error of `take_over`; the log is then unchanged.
     pub fn switch_log<E>(
         &self,
         copy: &mut Log,
@@ -613,18 +409,18 @@ impl Partition {
         let mut wakes = Wakes::default();
         {
             let mut state = self.state.lock();
-            if state.given_up.is_some() || !take_over(copy, &state.log)? {
+            if state.removed.is_some() || !take_over(copy, &state.log)? {
                 return Ok(false);
             }
             std::mem::swap(&mut state.log, copy);
             let (epoch, high_watermark) = (state.leader_epoch, state.high_watermark);
-            if state.leads && state.log.log_end_offset() > Offset::ZERO {
+            if state.is_leader && state.log.log_end_offset() > Offset::ZERO {
                 state.log.assign_epoch_start(epoch);
             }
             state.log.on_high_watermark(high_watermark);
             self.directory.store(Arc::clone(directory));
             state.flush = Flush::Running;
-            state.take_readers(&mut wakes);
+            state.take_waiters(&mut wakes);
         }
         wakes.deliver();
         Ok(true)
@@ -640,14 +436,7 @@ impl Partition {
     fn append_failed(&self, error: AppendError) -> PartitionError {
         match error {
             AppendError::Storage(error) => self.storage_failed(&error),
-            refused => PartitionError::Append(refused),
-        }
-    }
-
-    fn read_failed(&self, error: ReadError) -> PartitionError {
-        match error {
-            ReadError::Storage(error) => self.storage_failed(&error),
-            refused => PartitionError::Read(refused),
+            rejected => PartitionError::Append(rejected),
         }
     }
 
@@ -664,7 +453,7 @@ impl Partition {
             _ => {}
         }
         if let StorageError::Corrupt { .. } = error {
-            // Only who wants these records is refused: nothing is known to be wrong with the disk.
+            // Fail only the requests for these records: the disk itself may be healthy.
             tracing::error!(partition = %self.name, "{error}");
             return PartitionError::Damaged(error.to_string());
         }
@@ -679,20 +468,20 @@ impl State {
         self.check_replica(got, true)
     }
 
-    /// Whether this replica answers who believes in the leader epoch `got`.
+    /// Checks that this replica may serve a request with the leader epoch `got`.
     fn check_replica(
         &self,
         got: Option<LeaderEpoch>,
         leader_only: bool,
     ) -> Result<(), PartitionError> {
-        if let Some(why) = self.given_up {
-            return Err(why.into());
+        if let Some(reason) = self.removed {
+            return Err(reason.into());
         }
         let ours = self.leader_epoch;
         match got {
             Some(got) if got < ours => Err(PartitionError::FencedLeaderEpoch { got, ours }),
             Some(got) if got > ours => Err(PartitionError::UnknownLeaderEpoch { got, ours }),
-            _ if leader_only && !self.leads => Err(PartitionError::NotLeader),
+            _ if leader_only && !self.is_leader => Err(PartitionError::NotLeader),
             _ => Ok(()),
         }
     }
@@ -708,38 +497,38 @@ impl State {
         }
     }
 
-    /// What the leader itself counts is its log end, or only what is synced where acknowledgements wait
-    /// for fsync. A follower's high watermark comes from its leader.
+    /// Advances a leader's high watermark. Its own log counts up to the log end offset, or only up to the
+    /// recovery point if acknowledgements wait for fsync. A follower gets its high watermark from the leader.
     fn advance_high_watermark(&mut self, wakes: &mut Wakes) {
-        if !self.leads && self.replicas.assigned > 1 {
+        if !self.is_leader && self.replicas.assigned > 1 {
             return;
         }
         let end = self.log.log_end_offset();
-        let counted = if self.synced_acks { self.log.flushed_offset().min(end) } else { end };
+        let local_end = if self.synced_acks { self.log.flushed_offset().min(end) } else { end };
         let committed = match &self.leader {
             Some(leader) => {
-                let known = (self.high_watermark, counted);
-                leader.high_watermark(known, self.min_isr, (self.lag_max, self.seen))
+                let offsets = (self.high_watermark, local_end);
+                leader.high_watermark(offsets, self.min_isr, (self.lag_max, self.latest_time))
             }
-            None if self.replicas.suffice(self.min_isr) => counted,
+            None if self.replicas.has_min_isr(self.min_isr) => local_end,
             None => return,
         };
         if committed > self.high_watermark {
             self.high_watermark = committed;
             self.log.on_high_watermark(committed);
-            self.committed.take_into(wakes);
+            self.commit_waiters.take_into(wakes);
         }
     }
 
-    /// Has all look again who wait for records or for their commit.
-    fn take_readers(&mut self, wakes: &mut Wakes) {
-        self.committed.take_into(wakes);
-        self.appended.take_into(wakes);
+    /// Collects the waiters for appends and for commits.
+    fn take_waiters(&mut self, wakes: &mut Wakes) {
+        self.commit_waiters.take_into(wakes);
+        self.append_waiters.take_into(wakes);
     }
 
-    /// Whether what this replica has synced need not be committed by that.
-    fn is_held(&self) -> bool {
-        self.leader.is_some() || !self.replicas.suffice(self.min_isr)
+    /// Whether a local sync may be insufficient to commit: there are followers, or the ISR is too small.
+    fn commit_needs_others(&self) -> bool {
+        self.leader.is_some() || !self.replicas.has_min_isr(self.min_isr)
     }
 }
 

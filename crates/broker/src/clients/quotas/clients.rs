@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use hashbrown::{Equivalent, HashMap};
 use ottla_protocol::ids::Monotonic;
-use ottla_runtime::Bucket;
+use ottla_runtime::TokenBucket;
 
 use super::limits::{Sharing, Who};
 use super::windows::{Span, Windows};
@@ -17,7 +17,7 @@ pub(crate) const CLIENTS_MAX: usize = 10_000;
 #[derive(Debug, Default)]
 pub(crate) struct Meter {
     pub(crate) rate: Windows,
-    pub(crate) bucket: Bucket,
+    pub(crate) bucket: TokenBucket,
     /// Milliseconds of throttling, and how often.
     throttled: (Windows, Windows),
     used: Monotonic,

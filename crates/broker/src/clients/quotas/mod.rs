@@ -24,7 +24,7 @@ pub(crate) use limits::Who;
 use ottla_config::{BrokerConfig, keys};
 use ottla_metadata::{Image, MutationQuota, QuotaExceeded};
 use ottla_protocol::ids::Monotonic;
-use ottla_runtime::Supply;
+use ottla_runtime::TokenRate;
 use parking_lot::Mutex;
 use windows::Span;
 
@@ -183,8 +183,8 @@ impl Quotas {
 
     /// Of a quota on bytes or time. A client that was idle may burst as long as Kafka lets it: for
     /// all windows but one.
-    fn supply(&self, per_second: f64) -> Supply {
-        Supply { per_second, burst: per_second * self.span.seconds_min() }
+    fn supply(&self, per_second: f64) -> TokenRate {
+        TokenRate { per_second, burst: per_second * self.span.seconds_min() }
     }
 
     fn span_of(&self, quota: Quota) -> Span {
@@ -211,11 +211,11 @@ struct Mutations<'a> {
 impl MutationQuota for Mutations<'_> {
     fn record(&mut self, partitions: usize) -> Result<(), QuotaExceeded> {
         let (now, span) = (self.now, self.quotas.mutation_span);
-        let supply = Supply { per_second: self.bound, burst: self.bound * span.seconds() };
+        let supply = TokenRate { per_second: self.bound, burst: self.bound * span.seconds() };
         let mut used = self.quotas.used_of(Quota::Mutation).lock();
         let meter = used.meter((self.who, self.sharing), now, span);
         if self.strict {
-            let seconds = meter.bucket.overdrawn(supply, now);
+            let seconds = meter.bucket.debt_seconds(supply, now);
             if seconds > 0.0 {
                 self.pause_ms = meter.pause(seconds * 1e3, now, span);
                 return Err(QuotaExceeded);

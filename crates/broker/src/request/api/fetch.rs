@@ -16,7 +16,7 @@ use ottla_protocol::messages::fetch_response::{
 use ottla_protocol::messages::{FetchRequest, FetchResponse};
 use ottla_protocol::{ErrorCode, Records};
 use ottla_replication::partition::{
-    GATHERED, Isolation, Partition, PartitionError, Read, ReadOutcome,
+    APPENDS_PER_WAKE, Isolation, Partition, PartitionError, Read, ReadOutcome,
 };
 use ottla_replication::{FollowerFetch, STALLED_FETCH_BYTES, Side};
 use ottla_security::Resource;
@@ -378,7 +378,7 @@ impl Wait<FetchResponse> for FetchWait {
     fn poll(&mut self, ctx: &Context<'_>, expired: bool) -> Option<FetchResponse> {
         if let Hold::Begins(until) = self.hold {
             for partition in self.targets.iter().filter_map(|target| target.found.as_ref().ok()) {
-                partition.on_gathered(ctx.waiter);
+                partition.on_append_batch(ctx.waiter);
             }
             self.hold = Hold::Until(until);
             return None;
@@ -419,7 +419,9 @@ impl FetchWait {
         let (id, _) = self.follower.filter(|_| !read.urgent && !read.results.is_empty())?;
         let pause = ctx.replicas.followers().pause(id);
         let is_behind = |(target, result): (&Target, &Result<Found, ErrorCode>)| match result {
-            Ok(Found::Data(found)) => found.offsets.log_end.0 - target.want.offset >= GATHERED,
+            Ok(Found::Data(found)) => {
+                found.offsets.log_end.0 - target.want.offset >= APPENDS_PER_WAKE
+            }
             _ => true,
         };
         let waits = !pause.is_zero() && !self.targets.iter().zip(&read.results).any(is_behind);
@@ -430,7 +432,7 @@ impl FetchWait {
     /// whole, so that a client makes progress whatever its limits are.
     fn read(&mut self, ctx: &Context<'_>) -> Pass {
         self.throttles =
-            self.follower.is_some() && ctx.replicas.throttles_followers(ctx.now.monotonic);
+            self.follower.is_some() && ctx.replicas.is_leader_quota_exceeded(ctx.now.monotonic);
         let results = Vec::with_capacity(self.targets.len());
         let mut pass = Pass { results, bytes: 0, urgent: false, cold: 0 };
         let mut left = self.bytes_max;
@@ -446,7 +448,7 @@ impl FetchWait {
                 Ok(Found::Data(outcome)) => {
                     if let (Some(cold), Ok(partition)) = (&outcome.cold, &target.found) {
                         pass.cold += 1;
-                        if partition.begin_fetch() {
+                        if partition.begin_cold_read() {
                             self.fetches += 1;
                             let job = Job::Fetch(Arc::clone(partition), cold.clone());
                             ctx.env.submit(job);
@@ -547,7 +549,7 @@ impl FetchWait {
         }
         if let Some((id, _)) = self.follower {
             let bytes = u64::try_from(pass.bytes).unwrap_or(0);
-            ctx.replicas.followers().answered(id, bytes, ctx.now.monotonic);
+            ctx.replicas.followers().record_response(id, bytes, ctx.now.monotonic);
             let results = self.targets.iter().zip(&pass.results);
             let sent = results.filter_map(|(target, result)| match (&target.found, result) {
                 (Ok(partition), Ok(Found::Data(outcome))) => {
@@ -555,7 +557,7 @@ impl FetchWait {
                 }
                 _ => None,
             });
-            ctx.replicas.count_replicated(Side::Leader, sent, ctx.now.monotonic);
+            ctx.replicas.record_replicated(Side::Leader, sent, ctx.now.monotonic);
         }
         if self.follower.is_none() && self.rests(ctx, &pass) {
             ctx.rest(ctx.now.monotonic.plus(REST));
@@ -660,7 +662,8 @@ fn count(
     };
     let leader_epoch = (want.leader_epoch >= 0).then_some(LeaderEpoch(want.leader_epoch));
     let is_stalled = want.bytes_max == STALLED_FETCH_BYTES;
-    let joins = partition.count_follower((follower, fetch), leader_epoch, is_stalled, ctx.now)?;
+    let joins =
+        partition.record_follower_fetch(follower, fetch, leader_epoch, is_stalled, ctx.now)?;
     // A healthy follower outside the ISR may join it; a stalled one inside may have to leave.
     if joins != is_stalled {
         ctx.replicas.maybe_update_isr(id, ctx.now);

@@ -224,7 +224,7 @@ fn list(
     match found {
         Ok(Ok(found)) => found.map(Outcome::Found),
         Ok(Err(StorageError::Cold(cold))) => {
-            if partition.begin_fetch() {
+            if partition.begin_cold_read() {
                 ctx.env.submit(Job::Fetch(Arc::clone(partition), cold));
             }
             Ok(Outcome::Cold)

@@ -1,0 +1,146 @@
+//! Truncates a follower's log after OFFSET_OUT_OF_RANGE, and logs the offsets that any truncation removes.
+
+use std::sync::Arc;
+
+use ottla_metadata::LeaderRecovery;
+use ottla_protocol::ids::{BrokerId, LeaderEpoch, Offset};
+use ottla_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use ottla_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
+
+use super::State;
+use crate::partition::{FollowerLog, Partition};
+use crate::{FetchWish, PartitionKey, ReplicaJob, ReplicaManager};
+
+/// A ListOffsets version that every Kafka 4 broker supports.
+const LIST_OFFSETS_VERSION: i16 = 9;
+
+/// The ListOffsets timestamps that select the latest and the earliest offset.
+const LATEST: i64 = -1;
+const EARLIEST: i64 = -2;
+
+/// A replica whose fetch offset is outside its leader's log, which [`ReplicaJob::FitReplica`] truncates.
+pub struct FitReplica {
+    from: BrokerId,
+    key: PartitionKey,
+    partition: Arc<Partition>,
+    epoch: LeaderEpoch,
+    /// The leader's log start and end offsets; `None` if a ListOffsets request failed.
+    leader_range: Option<(Offset, Offset)>,
+}
+
+impl ReplicaManager {
+    /// Handles OFFSET_OUT_OF_RANGE: requests the leader's offset range, then submits a [`FitReplica`].
+    pub(super) fn request_leader_offsets(
+        &self,
+        from: BrokerId,
+        key: PartitionKey,
+        partition: &Arc<Partition>,
+        epoch: LeaderEpoch,
+    ) {
+        let request = |timestamp| ListOffsetsRequest {
+            replica_id: self.cache.node_id().0,
+            topics: vec![ListOffsetsTopic {
+                name: partition.name.topic.clone(),
+                partitions: vec![ListOffsetsPartition {
+                    partition_index: key.index.0,
+                    current_leader_epoch: epoch.0,
+                    timestamp,
+                    ..ListOffsetsPartition::default()
+                }],
+                ..ListOffsetsTopic::default()
+            }],
+            ..ListOffsetsRequest::default()
+        };
+        let offset = |response: Option<ListOffsetsResponse>| {
+            let response = response?;
+            let partition = response.topics.first()?.partitions.first()?;
+            (partition.error_code == 0).then_some(Offset(partition.offset))
+        };
+        // Omit the partition from fetches until both offsets are known.
+        let retry_at = self.runtime.now().monotonic.plus_millis(self.isr_check_interval_ms());
+        if let Some(fetcher) = self.fetchers.state.lock().by_leader.get_mut(&from) {
+            fetcher.delay(key, retry_at);
+        }
+        let partition = Arc::clone(partition);
+        let earliest = request(EARLIEST);
+        self.send_to_leader(
+            from,
+            LIST_OFFSETS_VERSION,
+            &request(LATEST),
+            move |manager, latest| {
+                let latest = offset(latest);
+                manager.send_to_leader(
+                    from,
+                    LIST_OFFSETS_VERSION,
+                    &earliest,
+                    move |manager, earliest| {
+                        let leader_range = offset(earliest).zip(latest);
+                        manager.runtime.submit(ReplicaJob::FitReplica(FitReplica {
+                            from,
+                            key,
+                            partition,
+                            epoch,
+                            leader_range,
+                        }));
+                    },
+                );
+            },
+        );
+    }
+
+    /// Truncates a replica into its leader's offset range after OFFSET_OUT_OF_RANGE, and resumes fetching.
+    pub fn truncate_to_leader(&self, job: FitReplica) {
+        let FitReplica { from, key, partition, epoch, leader_range } = job;
+        let now = self.runtime.now();
+        let Some((start, end)) = leader_range else { return };
+        let before = partition.follower_log().end;
+        let result = partition.truncate_to_range(start, end, epoch);
+        if let Ok(log) = &result {
+            self.log_truncation(key, &partition, before, log);
+        }
+        let mut state = self.fetchers.state.lock();
+        let State { by_leader, leaders, .. } = &mut *state;
+        let is_current = leaders.get(&key) == Some(&(from, epoch));
+        let fetcher = by_leader.get_mut(&from).filter(|_| is_current);
+        if let (Some(fetcher), Ok(log)) = (fetcher, &result) {
+            let (offset, last_epoch, log_start) = (log.end, log.last_epoch, log.start);
+            fetcher.follow(key, FetchWish { offset, last_epoch, leader_epoch: epoch, log_start });
+        }
+        drop(state);
+        if let Err(error) = result {
+            self.fetchers.log_failure(&partition, from, &error, now.monotonic);
+        }
+        let next = self.fetch_from_leaders(now);
+        self.runtime.schedule(next);
+    }
+
+    /// Logs the offsets that a truncation removed. `end` is the log end offset before it.
+    pub(super) fn log_truncation(
+        &self,
+        key: PartitionKey,
+        partition: &Partition,
+        end: Offset,
+        log: &FollowerLog,
+    ) {
+        if log.end >= end {
+            return;
+        }
+        let image = self.cache.image();
+        let topic = image.topic_by_id(key.topic_id);
+        let state = topic.and_then(|topic| topic.partition(key.index));
+        let (first, last) = (log.end, end.0 - 1);
+        // After an unclean election, the leader is `Recovering` until another replica is in sync with it.
+        if state.is_some_and(|state| state.leader_recovery == LeaderRecovery::Recovering) {
+            tracing::error!(
+                partition = %partition.name,
+                "offsets {first} to {last} are lost: the leader does not have them after an \
+                 unclean leader election"
+            );
+        } else {
+            tracing::info!(
+                partition = %partition.name,
+                "truncated offsets {first} to {last}, which the leader does not have"
+            );
+        }
+    }
+}

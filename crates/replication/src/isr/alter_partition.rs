@@ -1,0 +1,210 @@
+//! Sends ISR proposals to the controller, batched in one AlterPartition request at a time (KIP-497).
+//!
+//! A proposal stays in the leader's maximal ISR until the controller definitely rejects it or the metadata
+//! brings a newer partition epoch. A proposal with an unknown outcome is resent unchanged, indefinitely.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use ottla_metadata::{Command, Response};
+use ottla_protocol::ids::{LeaderEpoch, Monotonic, Now, PartitionIndex};
+use ottla_protocol::messages::AlterPartitionRequest;
+use ottla_protocol::messages::alter_partition_request::{BrokerState, PartitionData, TopicData};
+use ottla_protocol::{ErrorCode, Uuid};
+use ottla_rpc::CommandResult;
+use ottla_runtime::wait::Promise;
+use ottla_runtime::{LogLimit, MetadataCache};
+use parking_lot::Mutex;
+
+use crate::partition::{Partition, PartitionId};
+use crate::partitions::Partitions;
+use crate::{IsrMember, IsrWish, ReplicaManager};
+
+/// The backoff after a request with a rejected or undecided proposal, in milliseconds.
+const RETRY_BACKOFF_MS: i64 = 50;
+
+/// The queue of ISR changes for the controller. Bounded by this broker's partitions.
+#[derive(Default)]
+pub(crate) struct Proposals {
+    state: Mutex<State>,
+    log_limit: LogLimit,
+}
+
+#[derive(Default)]
+struct State {
+    /// Partitions to evaluate for the next request.
+    candidates: BTreeSet<PartitionId>,
+    /// The proposals of the request in flight, or those to send again.
+    undecided: BTreeMap<PartitionId, PartitionData>,
+    in_flight: Option<Arc<Promise<CommandResult>>>,
+    next_at: Monotonic,
+}
+
+/// The outcome of one proposal, according to the response.
+enum Outcome {
+    /// Committed or superseded: the metadata brings a newer partition epoch.
+    AwaitMetadata,
+    /// Not applied, and the partition epoch was current.
+    Rejected,
+    Unknown,
+}
+
+impl Outcome {
+    fn of(error: Option<ErrorCode>) -> Self {
+        match error {
+            Some(ErrorCode::IneligibleReplica | ErrorCode::OperationNotAttempted) => Self::Rejected,
+            Some(
+                ErrorCode::None
+                | ErrorCode::UnknownTopicId
+                | ErrorCode::UnknownTopicOrPartition
+                | ErrorCode::FencedLeaderEpoch
+                | ErrorCode::InvalidUpdateVersion
+                | ErrorCode::InvalidRequest
+                | ErrorCode::NewLeaderElected,
+            ) => Self::AwaitMetadata,
+            _ => Self::Unknown,
+        }
+    }
+}
+
+impl State {
+    fn complete(&mut self, result: &CommandResult, partitions: &Partitions, now: Monotonic) {
+        let errors = partition_errors(result);
+        for (id, proposal) in std::mem::take(&mut self.undecided) {
+            let Some(partition) = partitions.get(id.0, id.1.0) else { continue };
+            match Outcome::of(errors.get(&id).copied()) {
+                Outcome::AwaitMetadata => continue,
+                Outcome::Rejected => {
+                    partition
+                        .isr_rejected(LeaderEpoch(proposal.leader_epoch), proposal.partition_epoch);
+                    self.candidates.insert(id);
+                }
+                Outcome::Unknown => drop(self.undecided.insert(id, proposal)),
+            }
+            self.next_at = now.plus_millis(RETRY_BACKOFF_MS);
+        }
+    }
+}
+
+impl Proposals {
+    /// Queues partitions for an ISR check on the next tick.
+    pub(super) fn add_candidates(&self, ids: impl IntoIterator<Item = PartitionId>) {
+        self.state.lock().candidates.extend(ids);
+    }
+
+    /// Handles the controller's response and sends the next request. Returns the next deadline.
+    pub(crate) fn tick(&self, manager: &ReplicaManager, now: Now) -> Monotonic {
+        let mut state = self.state.lock();
+        if let Some(in_flight) = &state.in_flight {
+            let Some(result) = in_flight.peek() else { return Monotonic::NEVER };
+            state.in_flight = None;
+            state.complete(&result, &manager.partitions, now.monotonic);
+        }
+        if state.candidates.is_empty() && state.undecided.is_empty() {
+            return Monotonic::NEVER;
+        }
+        if now.monotonic < state.next_at {
+            return state.next_at;
+        }
+        state.undecided.retain(|(topic, index), sent| {
+            manager.partitions.get(*topic, index.0).is_some_and(|partition| {
+                partition.is_proposing_isr(LeaderEpoch(sent.leader_epoch), sent.partition_epoch)
+            })
+        });
+        let image = manager.cache.image();
+        for id @ (topic, index) in std::mem::take(&mut state.candidates) {
+            let Some(partition) = manager.partitions.get(topic, index.0) else { continue };
+            let may_join = |follower| image.may_join(id, follower);
+            if let Some((epoch, proposal)) = partition.propose_isr(now.monotonic, may_join) {
+                self.log(manager, &partition, &proposal, now);
+                state.undecided.insert(id, partition_data(manager, index, epoch, &proposal));
+            }
+        }
+        if !state.undecided.is_empty() {
+            let proposals = state.undecided.iter().map(|(id, data)| (id.0, data.clone()));
+            let response =
+                manager.controller.send_command(now, alter_partition(&manager.cache, proposals));
+            let runtime = Arc::clone(&manager.runtime);
+            response.on_complete(move |_| runtime.schedule(runtime.monotonic()));
+            state.in_flight = Some(response);
+        }
+        Monotonic::NEVER
+    }
+
+    fn log(&self, manager: &ReplicaManager, partition: &Partition, proposal: &IsrWish, now: Now) {
+        let (image, name) = (manager.cache.image(), &partition.name);
+        let Some(committed) = image.partition(name.topic_id, name.index) else { return };
+        if !self.log_limit.allows("ISR proposals", now.monotonic) {
+            return;
+        }
+        let old: Vec<_> = committed.isr.iter().map(|id| id.0).collect();
+        let new: Vec<_> = proposal.isr.iter().map(|member| member.id.0).collect();
+        if old.iter().all(|id| new.contains(id)) {
+            tracing::info!(
+                "expanding the ISR of {name} from {old:?} to {new:?}: a follower caught up"
+            );
+        } else {
+            tracing::info!(
+                "shrinking the ISR of {name} from {old:?} to {new:?}: a follower did not catch up within \
+                 replica.lag.time.max.ms or cannot write to its disk"
+            );
+        }
+    }
+}
+
+/// Builds this broker's AlterPartition request from proposals and their topic ids.
+pub fn alter_partition(
+    cache: &MetadataCache,
+    proposals: impl IntoIterator<Item = (Uuid, PartitionData)>,
+) -> Command {
+    let mut topics: BTreeMap<Uuid, Vec<PartitionData>> = BTreeMap::new();
+    for (topic, proposal) in proposals {
+        topics.entry(topic).or_default().push(proposal);
+    }
+    let topic = |(topic_id, partitions)| TopicData { topic_id, partitions, ..TopicData::default() };
+    let mut request = AlterPartitionRequest {
+        broker_id: cache.node_id().0,
+        broker_epoch: cache.epoch(),
+        topics: topics.into_iter().map(topic).collect(),
+        ..AlterPartitionRequest::default()
+    };
+    ottla_metadata::fence_duplicates(&mut request);
+    Command::AlterPartition(request)
+}
+
+/// Returns the error code of each partition in an AlterPartition response; empty if the request failed.
+pub fn partition_errors(result: &CommandResult) -> BTreeMap<PartitionId, ErrorCode> {
+    let Ok(Response::AlterPartition(response)) = result else { return BTreeMap::new() };
+    let topics = response.topics.iter().filter(|_| response.error_code == 0);
+    let errors = topics.flat_map(|topic| {
+        topic.partitions.iter().filter_map(|partition| {
+            let id = (topic.topic_id, PartitionIndex(partition.partition_index));
+            Some((id, ErrorCode::from_code(partition.error_code)?))
+        })
+    });
+    errors.collect()
+}
+
+fn partition_data(
+    manager: &ReplicaManager,
+    index: PartitionIndex,
+    leader_epoch: LeaderEpoch,
+    proposal: &IsrWish,
+) -> PartitionData {
+    let member = |member: &IsrMember| BrokerState {
+        broker_id: member.id.0,
+        broker_epoch: if member.id == manager.cache.node_id() {
+            manager.cache.epoch()
+        } else {
+            member.broker_epoch
+        },
+        ..BrokerState::default()
+    };
+    PartitionData {
+        partition_index: index.0,
+        leader_epoch: leader_epoch.0,
+        new_isr_with_epochs: proposal.isr.iter().map(member).collect(),
+        partition_epoch: proposal.partition_epoch,
+        ..PartitionData::default()
+    }
+}

@@ -1,0 +1,216 @@
+//! A leader's view of its followers' progress, and the high and low watermarks that follow from it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use ottla_protocol::ids::{BrokerId, Monotonic, Offset};
+
+/// The committed metadata of a partition that this broker leads.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LeaderState {
+    /// The leader's broker id.
+    pub me: BrokerId,
+    /// All assigned replicas.
+    pub replicas: Vec<BrokerId>,
+    /// The committed in-sync replicas.
+    pub isr: BTreeSet<BrokerId>,
+    /// The partition epoch, bumped by every partition change. A proposal carries the one it is based on.
+    pub partition_epoch: i32,
+}
+
+/// The position that a follower reports in a fetch.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct FollowerFetch {
+    /// The fetch offset, which is the follower's log end offset.
+    pub offset: Offset,
+    /// The follower's log start offset.
+    pub log_start: Offset,
+    /// The follower's broker epoch, which the controller validates (KIP-903); -1 if the fetch has none.
+    pub broker_epoch: i64,
+    /// Whether the follower is eligible for the ISR: neither fenced nor shutting down.
+    pub may_join: bool,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Progress {
+    log_start: Offset,
+    pub(super) log_end: Offset,
+    pub(super) broker_epoch: i64,
+    /// Whether the follower was eligible for the ISR at its last fetch. Cleared when it leaves the ISR.
+    pub(super) may_join: bool,
+    /// The last time at which the follower was caught up with the leader's log end offset.
+    pub(super) caught_up: Monotonic,
+    pub(super) fetched: Monotonic,
+    /// The leader's log end offset at the follower's last fetch.
+    leader_end: Offset,
+    /// The follower reported that it cannot store records, and the ISR is large enough without it.
+    is_stalled: bool,
+}
+
+/// The replicas of a partition as its leader sees them, in one leader epoch.
+#[derive(Debug, Clone)]
+pub struct Leader {
+    pub(super) state: LeaderState,
+    /// The first offset of this leader epoch. A follower must reach it to join the ISR.
+    pub(super) epoch_start: Offset,
+    pub(super) followers: BTreeMap<BrokerId, Progress>,
+    /// The proposed ISR, while the controller's decision is unknown.
+    pub(super) proposed: Option<BTreeSet<BrokerId>>,
+    pub(super) since: Monotonic,
+}
+
+impl Leader {
+    /// Starts a leader epoch. `epoch_start` is the log end offset at that moment.
+    #[must_use]
+    pub fn new(state: LeaderState, epoch_start: Offset, now: Monotonic) -> Self {
+        Self { state, epoch_start, followers: BTreeMap::new(), proposed: None, since: now }
+    }
+
+    /// Applies new metadata. A newer partition epoch ends the pending proposal; an older one is ignored.
+    pub fn replace(&mut self, state: LeaderState) {
+        if state.partition_epoch < self.state.partition_epoch {
+            return;
+        }
+        if state.partition_epoch > self.state.partition_epoch {
+            self.proposed = None;
+        }
+        self.followers.retain(|id, _| state.replicas.contains(id));
+        for id in self.state.isr.difference(&state.isr) {
+            if let Some(progress) = self.followers.get_mut(id) {
+                progress.may_join = false;
+            }
+        }
+        self.state = state;
+    }
+
+    /// Returns the committed replicas and ISR.
+    #[must_use]
+    pub fn state(&self) -> &LeaderState {
+        &self.state
+    }
+
+    /// Returns the first offset of this leader epoch. Until the high watermark reaches it, the high watermark
+    /// may be lower than the one that the previous leader reported.
+    #[must_use]
+    pub fn epoch_start(&self) -> Offset {
+        self.epoch_start
+    }
+
+    /// Whether `id` is assigned a replica.
+    #[must_use]
+    pub fn is_replica(&self, id: BrokerId) -> bool {
+        self.state.replicas.contains(&id)
+    }
+
+    /// Updates a follower's progress from its fetch. `leader_end` is the leader's log end offset.
+    pub fn fetched(
+        &mut self,
+        from: BrokerId,
+        fetch: FollowerFetch,
+        leader_end: Offset,
+        now: Monotonic,
+    ) {
+        let previous = self.followers.get(&from).copied();
+        let caught_up = match previous {
+            _ if fetch.offset >= leader_end => now,
+            Some(previous) if fetch.offset >= previous.leader_end => {
+                previous.caught_up.max(previous.fetched)
+            }
+            Some(previous) => previous.caught_up,
+            None => Monotonic(0),
+        };
+        let progress = Progress {
+            log_start: fetch.log_start,
+            log_end: fetch.offset,
+            broker_epoch: fetch.broker_epoch,
+            may_join: fetch.may_join,
+            caught_up,
+            fetched: now,
+            leader_end,
+            is_stalled: false,
+        };
+        self.followers.insert(from, progress);
+    }
+
+    /// Records that a follower's last fetch reported a full or hung disk. The follower does not join the ISR,
+    /// and leaves it as soon as it lacks a record, without the wait for `replica.lag.time.max.ms`, if
+    /// `min_isr` other members remain. Otherwise it stays: all disks may be slow, and it may still keep up.
+    pub fn stalled(&mut self, id: BrokerId, min_isr: usize) {
+        let isr = &self.state.isr;
+        let others = isr.iter().filter(|other| **other != id && !self.is_stalled(**other)).count();
+        let is_needed = isr.contains(&id) && others < min_isr.min(self.state.replicas.len());
+        if let Some(progress) = self.followers.get_mut(&id) {
+            progress.is_stalled = !is_needed;
+            progress.may_join = false;
+        }
+    }
+
+    pub(super) fn is_stalled(&self, id: BrokerId) -> bool {
+        self.followers.get(&id).is_some_and(|progress| progress.is_stalled)
+    }
+
+    /// Returns the log start offset from a follower's last fetch.
+    #[must_use]
+    pub fn log_start_of(&self, id: BrokerId) -> Option<Offset> {
+        self.followers.get(&id).map(|progress| progress.log_start)
+    }
+
+    /// Returns the smallest log start offset of the leader and its live followers (KIP-107). A follower that
+    /// has not fetched yet may still hold every record.
+    #[must_use]
+    pub fn low_watermark(&self, log_start: Offset, is_live: impl Fn(BrokerId) -> bool) -> Offset {
+        let live = self.state.replicas.iter().filter(|id| **id != self.state.me && is_live(**id));
+        // A stalled follower outside the ISR cannot advance, and learns the offset before it rejoins.
+        let live = live.filter(|id| self.state.isr.contains(id) || !self.is_stalled(**id));
+        live.map(|id| self.log_start_of(*id).unwrap_or(Offset::ZERO)).fold(log_start, Offset::min)
+    }
+
+    /// Selects a consumer's preferred read replica (KIP-392): of the in-sync followers that have `offset` and
+    /// satisfy `is_close`, the one with the highest log end offset.
+    #[must_use]
+    pub fn closest(&self, offset: Offset, is_close: impl Fn(BrokerId) -> bool) -> Option<BrokerId> {
+        let in_sync = self.followers.iter().filter(|(id, _)| self.state.isr.contains(id));
+        let has_offset = in_sync.filter(|(_, f)| (f.log_start..=f.log_end).contains(&offset));
+        let close = has_offset.filter(|(id, _)| is_close(**id));
+        close.max_by_key(|(_, f)| (f.log_end, f.caught_up)).map(|(id, _)| *id)
+    }
+
+    /// Whether the ISR has at least `min_isr` members, or all replicas if there are fewer.
+    #[must_use]
+    pub fn has_quorum(&self, min_isr: usize) -> bool {
+        self.state.isr.len() >= min_isr.min(self.state.replicas.len())
+    }
+
+    /// Computes the new high watermark: the smallest log end offset of the leader, the maximal ISR and the
+    /// caught-up followers about to join it. It does not advance below min ISR (KIP-966). `current` is the
+    /// previous high watermark, and `leader_end` the offset up to which the leader's own log counts.
+    #[must_use]
+    pub fn high_watermark(
+        &self,
+        (current, leader_end): (Offset, Offset),
+        min_isr: usize,
+        (lag_max, now): (Duration, Monotonic),
+    ) -> Offset {
+        if !self.has_quorum(min_isr) {
+            return current;
+        }
+        let others = self.state.replicas.iter().filter(|id| **id != self.state.me);
+        let ends = others.filter_map(|id| {
+            let progress = self.followers.get(id);
+            if self.is_in_maximal_isr(*id) {
+                // A member that has not fetched from this leader yet holds the high watermark in place.
+                return Some(progress.map_or(current, |progress| progress.log_end));
+            }
+            let progress = progress?;
+            let joins = progress.log_end >= current && now.since(progress.caught_up) <= lag_max;
+            (joins && progress.may_join && progress.caught_up > Monotonic(0))
+                .then_some(progress.log_end)
+        });
+        ends.fold(leader_end, Offset::min).max(current)
+    }
+
+    fn is_in_maximal_isr(&self, id: BrokerId) -> bool {
+        let proposed = self.proposed.as_ref().is_some_and(|proposed| proposed.contains(&id));
+        proposed || self.state.isr.contains(&id)
+    }
+}

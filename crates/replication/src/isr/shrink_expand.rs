@@ -1,0 +1,123 @@
+//! The rules by which a leader shrinks and expands the ISR, and the checks that apply them.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use ottla_config::keys;
+use ottla_protocol::ids::{BrokerId, Monotonic, Now, Offset};
+
+use crate::partition::PartitionId;
+use crate::{Leader, ReplicaManager};
+
+/// A replica of a proposed ISR.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct IsrMember {
+    /// The replica's broker id.
+    pub id: BrokerId,
+    /// The broker epoch from the replica's last fetch; -1 skips the controller's check.
+    pub broker_epoch: i64,
+}
+
+/// An ISR change that the leader proposes to the controller.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct IsrWish {
+    /// The whole new ISR, the leader included.
+    pub isr: Vec<IsrMember>,
+    /// The partition epoch that the proposal is based on.
+    pub partition_epoch: i32,
+}
+
+impl Leader {
+    /// Proposes a new ISR, or returns `None` if it would be unchanged or a proposal is pending.
+    ///
+    /// Shrinks by the followers that have not caught up within `lag_max`, or are stalled and behind. Expands
+    /// by those that have reached the high watermark and the start of this leader epoch. `may_join` returns
+    /// whether a broker is neither fenced nor shutting down.
+    pub fn wish(
+        &mut self,
+        (high_watermark, leader_end): (Offset, Offset),
+        (lag_max, now): (Duration, Monotonic),
+        may_join: impl Fn(BrokerId) -> bool,
+    ) -> Option<IsrWish> {
+        if self.proposed.is_some() {
+            return None;
+        }
+        let me = self.state.me;
+        let stays = |id: &BrokerId| {
+            let progress = self.followers.get(id);
+            let caught_up = progress.map_or(self.since, |f| f.caught_up.max(self.since));
+            let is_at_log_end = progress.is_some_and(|f| f.log_end >= leader_end);
+            *id == me || is_at_log_end || (!self.is_stalled(*id) && now.since(caught_up) <= lag_max)
+        };
+        let joins = |id: &BrokerId| {
+            let progress = self.followers.get(id);
+            let in_sync = progress
+                .is_some_and(|f| f.log_end >= high_watermark && f.log_end >= self.epoch_start);
+            // Below min ISR the high watermark is frozen, so a recent fetch is required too.
+            let is_fetching =
+                progress.is_some_and(|f| f.may_join && now.since(f.fetched) <= lag_max);
+            in_sync && is_fetching && may_join(*id)
+        };
+        let new_isr: BTreeSet<BrokerId> = (self.state.replicas.iter())
+            .filter(|id| if self.state.isr.contains(id) { stays(id) } else { joins(id) })
+            .copied()
+            .collect();
+        if new_isr == self.state.isr {
+            return None;
+        }
+        let member = |id: &BrokerId| IsrMember {
+            id: *id,
+            broker_epoch: self.followers.get(id).map_or(-1, |f| f.broker_epoch),
+        };
+        let isr = new_isr.iter().map(member).collect();
+        self.proposed = Some(new_isr);
+        Some(IsrWish { isr, partition_epoch: self.state.partition_epoch })
+    }
+
+    /// Whether a proposal that is based on this partition epoch is still undecided.
+    #[must_use]
+    pub fn is_proposing(&self, partition_epoch: i32) -> bool {
+        self.proposed.is_some() && self.state.partition_epoch == partition_epoch
+    }
+
+    /// Whether the controller may have changed the ISR without this leader's knowledge.
+    #[must_use]
+    pub const fn has_undecided_proposal(&self) -> bool {
+        self.proposed.is_some()
+    }
+
+    /// Drops the proposal after a definite rejection. After a timeout the controller may have committed it,
+    /// so it must stay in the maximal ISR.
+    pub fn refused(&mut self) {
+        self.proposed = None;
+    }
+
+    /// Lets followers join the ISR only after their next fetch, as their broker epochs may be stale.
+    pub fn await_fetches(&mut self) {
+        self.followers.values_mut().for_each(|progress| progress.may_join = false);
+    }
+}
+
+impl ReplicaManager {
+    /// Proposes a new ISR for a partition if a follower has caught up or fallen behind.
+    pub fn maybe_update_isr(&self, id: PartitionId, now: Now) {
+        self.proposals.add_candidates([id]);
+        let next = self.proposals.tick(self, now);
+        if next != Monotonic::NEVER {
+            self.runtime.schedule(next);
+        }
+    }
+
+    /// Queues every led partition that has followers for a lag check, which the next tick runs.
+    pub fn maybe_shrink_isr(&self, now: Now) {
+        let all = self.partitions.all();
+        let led = all.iter().filter(|partition| partition.expire_followers(now.monotonic));
+        let ids: Vec<_> = led.map(|led| (led.name.topic_id, led.name.index)).collect();
+        self.proposals.add_candidates(ids);
+    }
+
+    /// Returns the interval of [`ReplicaManager::maybe_shrink_isr`]: half of `replica.lag.time.max.ms`.
+    pub fn isr_check_interval_ms(&self) -> i64 {
+        (self.cache.config().get(keys::REPLICA_LAG_TIME_MAX_MS) / 2).max(1)
+    }
+}

@@ -1,0 +1,155 @@
+//! A replica as follower: appends the leader's batches and truncates the log.
+
+use ottla_protocol::ids::{LeaderEpoch, Now, Offset, Timestamp};
+use ottla_protocol::records::batches;
+use ottla_runtime::wait::Wakes;
+use ottla_storage::StorageError;
+
+use super::{Partition, PartitionError, State};
+
+/// The position of a follower's log, which its next fetch reports.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct FollowerLog {
+    pub(crate) end: Offset,
+    /// The leader epoch of the last record.
+    pub(crate) last_epoch: LeaderEpoch,
+    pub(crate) start: Offset,
+}
+
+/// The leader's offsets from a fetch response.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct LeaderOffsets {
+    /// The leader epoch that the follower is fetching in.
+    pub(crate) leader_epoch: LeaderEpoch,
+    pub(crate) high_watermark: Offset,
+    pub(crate) log_start: Offset,
+}
+
+impl Partition {
+    /// Returns the log's position, for a fetch from the leader.
+    pub(crate) fn follower_log(&self) -> FollowerLog {
+        self.state.lock().follower_log()
+    }
+
+    /// Appends the leader's batches unchanged and adopts its high watermark and log start offset. Returns the
+    /// new position, and whether the caller must run a flush.
+    ///
+    /// # Errors
+    /// The leader epoch has changed, the directory is offline, or the log rejects the batches.
+    pub(crate) fn append_as_follower(
+        &self,
+        records: &[u8],
+        leader: &LeaderOffsets,
+        now: Now,
+    ) -> Result<(FollowerLog, bool), PartitionError> {
+        self.check_online()?;
+        let mut wakes = Wakes::default();
+        let done = {
+            let mut state = self.state.lock();
+            state.check_following(leader.leader_epoch)?;
+            // Batches from a later leader epoch must be fetched again once this broker knows that epoch.
+            let is_later = |epoch| epoch > leader.leader_epoch;
+            if batches(records)
+                .flatten()
+                .any(|batch| is_later(batch.header().partition_leader_epoch))
+            {
+                return Err(PartitionError::NotLeader);
+            }
+            let mut flush = false;
+            if !records.is_empty() {
+                let appended = state.log.append_as_follower(records, now);
+                let appended = appended.map_err(|error| self.append_failed(error))?;
+                let rolled = appended.is_some_and(|appended| appended.rolled);
+                flush = self.after_append(&mut state, rolled, now);
+            }
+            if state.log.increase_log_start_offset(leader.log_start) {
+                self.directory.load().changed.everything();
+            }
+            let end = state.log.log_end_offset();
+            let committed = leader.high_watermark.min(end).max(state.log.log_start_offset());
+            if committed > state.high_watermark {
+                state.high_watermark = committed;
+                state.log.on_high_watermark(committed);
+                state.take_waiters(&mut wakes);
+                self.directory.load().changed.high_watermark();
+            }
+            (state.follower_log(), flush)
+        };
+        wakes.deliver();
+        Ok(done)
+    }
+
+    /// Truncates a diverged log, given the leader's end offset `end` of the diverging `epoch` (KIP-595).
+    ///
+    /// # Errors
+    /// As [`Partition::append_as_follower`].
+    pub(crate) fn truncate_diverged(
+        &self,
+        epoch: LeaderEpoch,
+        end: Offset,
+        leader_epoch: LeaderEpoch,
+    ) -> Result<FollowerLog, PartitionError> {
+        self.truncate_with(leader_epoch, |state| {
+            let log_end = state.log.log_end_offset();
+            let (local_epoch, local_end) = state.log.end_offset_for_epoch(epoch);
+            let local_end = if local_epoch == LeaderEpoch::NONE { Offset::ZERO } else { local_end };
+            let end = end.min(local_end).min(log_end);
+            state.log.truncate_to(end)?;
+            // The next fetch continues the search for the divergence point from this epoch.
+            Ok(FollowerLog { last_epoch: local_epoch.min(epoch), ..state.follower_log() })
+        })
+    }
+
+    /// Handles a fetch offset outside the leader's log, `start..end`: truncates to `end`, or empties the log
+    /// and restarts it at `start`.
+    ///
+    /// # Errors
+    /// As [`Partition::append_as_follower`].
+    pub(crate) fn truncate_to_range(
+        &self,
+        start: Offset,
+        end: Offset,
+        leader_epoch: LeaderEpoch,
+    ) -> Result<FollowerLog, PartitionError> {
+        self.truncate_with(leader_epoch, |state| {
+            let log_end = state.log.log_end_offset();
+            if end < log_end {
+                state.log.truncate_to(end)?;
+            } else if start > log_end {
+                let none = Timestamp::NONE;
+                state.log.truncate_fully_and_start_at(start, none)?;
+            }
+            Ok(state.follower_log())
+        })
+    }
+
+    fn truncate_with(
+        &self,
+        leader_epoch: LeaderEpoch,
+        change: impl FnOnce(&mut State) -> Result<FollowerLog, StorageError>,
+    ) -> Result<FollowerLog, PartitionError> {
+        self.check_online()?;
+        let mut state = self.state.lock();
+        state.check_following(leader_epoch)?;
+        let log = change(&mut state).map_err(|error| self.storage_failed(&error))?;
+        state.high_watermark = state.high_watermark.min(log.end).max(log.start);
+        self.directory.load().changed.everything();
+        Ok(log)
+    }
+}
+
+impl State {
+    fn follower_log(&self) -> FollowerLog {
+        FollowerLog {
+            end: self.log.log_end_offset(),
+            last_epoch: self.log.latest_epoch().unwrap_or(LeaderEpoch::NONE),
+            start: self.log.log_start_offset(),
+        }
+    }
+
+    fn check_following(&self, leader_epoch: LeaderEpoch) -> Result<(), PartitionError> {
+        let follows =
+            !self.is_leader && self.removed.is_none() && self.leader_epoch == leader_epoch;
+        if follows { Ok(()) } else { Err(PartitionError::NotLeader) }
+    }
+}

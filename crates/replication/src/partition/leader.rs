@@ -1,0 +1,145 @@
+//! A replica as leader: runs the follower tracking and the ISR rules of [`Leader`] under the partition lock.
+
+use ottla_protocol::ids::{BrokerId, LeaderEpoch, Monotonic, Now, Offset};
+use ottla_runtime::wait::Wakes;
+
+use super::{Partition, PartitionError, State};
+use crate::{FollowerFetch, IsrWish, Leader};
+
+impl Partition {
+    /// Records a follower's fetch and advances the high watermark. `is_stalled` means that the follower
+    /// cannot store records. Returns whether the follower is outside the ISR.
+    ///
+    /// # Errors
+    /// Wrong leader epoch, not leader, directory offline, or `from` is not a replica.
+    pub fn record_follower_fetch(
+        &self,
+        from: BrokerId,
+        fetch: FollowerFetch,
+        leader_epoch: Option<LeaderEpoch>,
+        is_stalled: bool,
+        now: Now,
+    ) -> Result<bool, PartitionError> {
+        self.check_online()?;
+        let mut wakes = Wakes::default();
+        let is_outside_isr = {
+            let mut state = self.state.lock();
+            state.check_leader(leader_epoch)?;
+            let (end, min_isr) = (state.log.log_end_offset(), state.min_isr);
+            state.latest_time = state.latest_time.max(now.monotonic);
+            let leader = state.leader.as_mut().filter(|leader| leader.is_replica(from));
+            let leader = leader.ok_or(PartitionError::NotLeader)?;
+            let log_start = leader.log_start_of(from);
+            if fetch.offset <= end {
+                leader.fetched(from, fetch, end, now.monotonic);
+            }
+            if is_stalled {
+                leader.stalled(from, min_isr);
+            }
+            let is_outside_isr = !leader.state().isr.contains(&from);
+            if leader.log_start_of(from) != log_start {
+                // DeleteRecords waits for the low watermark.
+                state.commit_waiters.take_into(&mut wakes);
+            }
+            state.advance_high_watermark(&mut wakes);
+            is_outside_isr
+        };
+        wakes.deliver();
+        Ok(is_outside_isr)
+    }
+
+    /// Selects a consumer's preferred read replica; see [`Leader::closest`].
+    pub fn closest_replica(
+        &self,
+        offset: Offset,
+        is_close: impl Fn(BrokerId) -> bool,
+    ) -> Option<BrokerId> {
+        self.state.lock().leader.as_ref()?.closest(offset, is_close)
+    }
+
+    /// Proposes a new ISR if it has to shrink or expand; see [`Leader::wish`].
+    pub(crate) fn propose_isr(
+        &self,
+        now: Monotonic,
+        may_join: impl Fn(BrokerId) -> bool,
+    ) -> Option<(LeaderEpoch, IsrWish)> {
+        let mut state = self.state.lock();
+        let (high_watermark, end) = (state.high_watermark, state.log.log_end_offset());
+        let (epoch, lag_max) = (state.leader_epoch, state.lag_max);
+        let leader = state.leader.as_mut()?;
+        let proposal = leader.wish((high_watermark, end), (lag_max, now), may_join)?;
+        Some((epoch, proposal))
+    }
+
+    /// Whether the ISR proposal that is based on these epochs is still undecided.
+    pub(crate) fn is_proposing_isr(&self, leader_epoch: LeaderEpoch, partition_epoch: i32) -> bool {
+        self.state.lock().proposing_leader(leader_epoch, partition_epoch).is_some()
+    }
+
+    /// Whether any ISR proposal is undecided. Does not wait for the lock, which a hung write may hold.
+    pub fn has_undecided_isr_proposal(&self) -> bool {
+        let state = self.state.try_lock();
+        state.is_some_and(|state| state.leader.as_ref().is_some_and(Leader::has_undecided_proposal))
+    }
+
+    /// Drops the ISR proposal that is based on these epochs: the controller definitely rejected it.
+    pub(crate) fn isr_rejected(&self, leader_epoch: LeaderEpoch, partition_epoch: i32) {
+        let mut wakes = Wakes::default();
+        {
+            let mut state = self.state.lock();
+            if let Some(leader) = state.proposing_leader(leader_epoch, partition_epoch) {
+                leader.refused();
+                leader.await_fetches();
+                state.advance_high_watermark(&mut wakes);
+            }
+        }
+        wakes.deliver();
+    }
+
+    /// Returns the smallest log start offset of the live replicas. Wait for it with [`Partition::on_commit`].
+    ///
+    /// # Errors
+    /// Not leader, directory offline.
+    pub fn low_watermark(
+        &self,
+        is_live: impl Fn(BrokerId) -> bool,
+    ) -> Result<Offset, PartitionError> {
+        self.check_online()?;
+        let state = self.state.lock();
+        state.check_leader(None)?;
+        let start = state.log.log_start_offset();
+        Ok(state.leader.as_ref().map_or(start, |leader| leader.low_watermark(start, is_live)))
+    }
+
+    /// Whether this broker leads the partition and it has other replicas.
+    pub fn has_followers(&self) -> bool {
+        self.state.lock().leader.is_some()
+    }
+
+    /// Advances the high watermark past followers outside the ISR that stopped fetching just before they
+    /// could join it. Returns whether this broker leads the partition and has followers.
+    pub(crate) fn expire_followers(&self, now: Monotonic) -> bool {
+        let mut wakes = Wakes::default();
+        {
+            let mut state = self.state.lock();
+            if state.leader.is_none() {
+                return false;
+            }
+            state.latest_time = state.latest_time.max(now);
+            state.advance_high_watermark(&mut wakes);
+        }
+        wakes.deliver();
+        true
+    }
+}
+
+impl State {
+    fn proposing_leader(
+        &mut self,
+        epoch: LeaderEpoch,
+        partition_epoch: i32,
+    ) -> Option<&mut Leader> {
+        let leader = self.leader.as_mut().filter(|_| self.leader_epoch == epoch);
+        leader.filter(|leader| leader.is_proposing(partition_epoch))
+    }
+}

@@ -1,0 +1,222 @@
+//! Reads from a replica's log.
+
+use std::sync::atomic::Ordering;
+
+use ottla_protocol::ids::{LeaderEpoch, Offset};
+use ottla_runtime::wait::Wakes;
+use ottla_storage::{AbortedTxn, ColdRead, Log, LogSlice, ReadError, StorageError};
+
+use super::{Offsets, Partition, PartitionError};
+
+/// The isolation level, which sets the upper bound of a read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Isolation {
+    /// Up to the high watermark (READ_UNCOMMITTED).
+    Uncommitted,
+    /// Up to the last stable offset (READ_COMMITTED).
+    Committed,
+    /// Up to the log end offset, for followers.
+    Replica,
+}
+
+/// The parameters of a read from one partition.
+#[derive(Debug, Clone, Copy)]
+pub struct Read {
+    /// The first offset to read.
+    pub offset: Offset,
+    /// The client's current leader epoch, if it sent one (KIP-320).
+    pub leader_epoch: Option<LeaderEpoch>,
+    /// The isolation level.
+    pub isolation: Isolation,
+    /// The maximum number of bytes to return.
+    pub bytes_max: u32,
+    /// Whether to return the first batch even if it exceeds `bytes_max`.
+    pub at_least_one_batch: bool,
+    /// Whether to block on disk I/O instead of returning [`ReadOutcome::cold`].
+    pub waits: bool,
+    /// Whether the read fails on a follower.
+    pub leader_only: bool,
+}
+
+/// The result of a read from one partition.
+#[derive(Debug)]
+pub struct ReadOutcome {
+    /// The offsets at the time of the read.
+    pub offsets: Offsets,
+    /// The batches; `None` if there are none at the offset yet.
+    pub slice: Option<LogSlice>,
+    /// The aborted transactions that overlap the slice, for READ_COMMITTED.
+    pub aborted: Vec<AbortedTxn>,
+    /// A range outside the page cache. The caller must load it from disk and repeat the read.
+    pub cold: Option<ColdRead>,
+}
+
+impl ReadOutcome {
+    /// Creates a result without records.
+    pub const fn nothing(offsets: Offsets) -> Self {
+        Self { offsets, slice: None, aborted: Vec::new(), cold: None }
+    }
+}
+
+impl Partition {
+    /// Reads from the log.
+    ///
+    /// # Errors
+    /// Wrong leader epoch, not leader, offset out of range, directory offline.
+    pub fn read(&self, read: &Read) -> Result<ReadOutcome, PartitionError> {
+        self.check_online()?;
+        let state = self.state.lock();
+        state.check_replica(read.leader_epoch, read.leader_only)?;
+        let offsets = state.offsets();
+        if read.offset < offsets.log_start || read.offset > offsets.log_end {
+            return Err(PartitionError::OffsetOutOfRange {
+                got: read.offset,
+                start: offsets.log_start,
+                end: offsets.log_end,
+            });
+        }
+        let upper_bound = match read.isolation {
+            Isolation::Uncommitted => offsets.high_watermark,
+            Isolation::Committed => offsets.last_stable,
+            Isolation::Replica => offsets.log_end,
+        };
+        let is_empty_read = read.bytes_max == 0 && !read.at_least_one_batch;
+        if read.offset >= upper_bound || is_empty_read {
+            return Ok(ReadOutcome::nothing(offsets));
+        }
+        let reader = if read.waits { state.log.reader() } else { state.log.cached_reader() };
+        let result = reader
+            .read(read.offset, read.bytes_max, upper_bound, read.at_least_one_batch)
+            .and_then(|slice| {
+                let aborted = match read.isolation {
+                    Isolation::Committed if slice.len > 0 => {
+                        reader.aborted_in(&slice, upper_bound)?
+                    }
+                    _ => Vec::new(),
+                };
+                Ok((Some(slice).filter(|slice| slice.len > 0), aborted))
+            });
+        match result {
+            Ok((slice, aborted)) => Ok(ReadOutcome { offsets, slice, aborted, cold: None }),
+            Err(ReadError::Storage(StorageError::Cold(cold))) => {
+                Ok(ReadOutcome { cold: Some(cold), ..ReadOutcome::nothing(offsets) })
+            }
+            Err(error) => Err(self.read_failed(error)),
+        }
+    }
+
+    /// Claims the partition's one cold read; if true, the caller must run [`Partition::load_cold`]. Its
+    /// completion wakes the waiters of [`Partition::on_append`] and [`Partition::on_commit`].
+    pub fn begin_cold_read(&self) -> bool {
+        !self.is_loading_cold.swap(true, Ordering::AcqRel)
+    }
+
+    /// Loads a cold range into the page cache and wakes the readers. Blocks on the disk.
+    pub fn load_cold(&self, cold: &ColdRead) {
+        let fetched = cold.fetch();
+        self.is_loading_cold.store(false, Ordering::Release);
+        if let Err(error) = fetched {
+            let directory = self.directory.load();
+            self.storage_failed(&StorageError::io("read", &directory.path, error));
+        }
+        let mut wakes = Wakes::default();
+        self.state.lock().take_waiters(&mut wakes);
+        wakes.deliver();
+    }
+
+    /// Returns the leader's offsets, after validating the client's `leader_epoch`.
+    ///
+    /// # Errors
+    /// Wrong leader epoch, not leader, directory offline.
+    pub fn offsets(&self, leader_epoch: Option<LeaderEpoch>) -> Result<Offsets, PartitionError> {
+        self.with_log(leader_epoch, |_, offsets| offsets)
+    }
+
+    /// Runs `inspect` on the leader's log under the partition lock, after validating `leader_epoch`.
+    ///
+    /// # Errors
+    /// Wrong leader epoch, not leader, directory offline.
+    pub fn with_log<T>(
+        &self,
+        leader_epoch: Option<LeaderEpoch>,
+        inspect: impl FnOnce(&Log, Offsets) -> T,
+    ) -> Result<T, PartitionError> {
+        self.with_log_of((leader_epoch, true), inspect)
+    }
+
+    /// Like [`Partition::with_log`], but also works on a follower unless `leader_only` is set.
+    ///
+    /// # Errors
+    /// As [`Partition::with_log`].
+    pub fn with_log_of<T>(
+        &self,
+        (leader_epoch, leader_only): (Option<LeaderEpoch>, bool),
+        inspect: impl FnOnce(&Log, Offsets) -> T,
+    ) -> Result<T, PartitionError> {
+        self.check_online()?;
+        let state = self.state.lock();
+        state.check_replica(leader_epoch, leader_only)?;
+        Ok(inspect(&state.log, state.offsets()))
+    }
+
+    /// Returns the largest epoch up to `epoch` and its end offset (OffsetForLeaderEpoch); (-1, -1) if
+    /// unknown.
+    ///
+    /// # Errors
+    /// As [`Partition::with_log`].
+    pub fn end_of_epoch(
+        &self,
+        leader_epoch: Option<LeaderEpoch>,
+        epoch: LeaderEpoch,
+    ) -> Result<((LeaderEpoch, Offset), Offsets), PartitionError> {
+        self.check_online()?;
+        let state = self.state.lock();
+        state.check_leader(leader_epoch)?;
+        let end = state.log.end_offset_as_leader(epoch, state.leader_epoch);
+        Ok((end, state.offsets()))
+    }
+
+    /// Runs `inspect` on the log under the partition lock, whatever the replica's role.
+    ///
+    /// # Errors
+    /// The replica was removed, or the directory is offline.
+    pub fn with_replica<T>(
+        &self,
+        inspect: impl FnOnce(&Log, Offsets) -> T,
+    ) -> Result<T, PartitionError> {
+        self.check_online()?;
+        let state = self.state.lock();
+        if state.removed.is_some() {
+            return Err(PartitionError::NotLeader);
+        }
+        Ok(inspect(&state.log, state.offsets()))
+    }
+
+    /// Reads batches for a move between log directories, whatever the role and the high watermark. Returns
+    /// the log start offset, the log end offset and the batches.
+    ///
+    /// # Errors
+    /// The directory is offline, or an I/O error takes it offline now.
+    pub fn read_to_copy(
+        &self,
+        offset: Offset,
+        bytes_max: u32,
+    ) -> Result<(Offset, Offset, Option<LogSlice>), PartitionError> {
+        self.check_online()?;
+        let state = self.state.lock();
+        let (start, end) = (state.log.log_start_offset(), state.log.log_end_offset());
+        if offset < start || offset >= end {
+            return Ok((start, end, None));
+        }
+        let slice = state.log.read(offset, bytes_max, end, true);
+        let slice = slice.map_err(|error| self.read_failed(error))?;
+        Ok((start, end, Some(slice)))
+    }
+
+    fn read_failed(&self, error: ReadError) -> PartitionError {
+        match error {
+            ReadError::Storage(error) => self.storage_failed(&error),
+            rejected => PartitionError::Read(rejected),
+        }
+    }
+}
