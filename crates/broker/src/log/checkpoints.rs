@@ -115,7 +115,7 @@ impl LogManager {
             };
             if postponed.iter().any(is_local) {
                 // A postponed log was never recovered, so the next start must recover this directory.
-                directory.leave_unclean();
+                directory.mark_unclean();
             }
             let local: Vec<_> = all.iter().filter(|p| p.directory().id == directory.id).collect();
             if directory.offline().is_none()
@@ -127,7 +127,7 @@ impl LogManager {
                     tracing::warn!(
                         "failed to close the logs: {error}; the next start recovers them"
                     );
-                    directory.leave_unclean();
+                    directory.mark_unclean();
                 }
             }
             // A clean shutdown writes every checkpoint, changed or not.
@@ -164,7 +164,7 @@ impl LogManager {
         let deadline = self.runtime.monotonic().plus_millis(CLOSE_TIMEOUT_MS);
         for (synced, (partition, _)) in open.iter().enumerate() {
             if self.runtime.monotonic() >= deadline {
-                directory.leave_unclean();
+                directory.mark_unclean();
                 tracing::warn!(
                     "timed out syncing {}: {} of {} logs were synced; the next start recovers the \
                      others",
@@ -183,7 +183,7 @@ impl LogManager {
     pub(crate) fn close_directories(&self) {
         let Some(mut dirs) = self.dirs.lock().take() else { return };
         for directory in &self.directories {
-            if let Some(reason) = directory.why_unclean() {
+            if let Some(reason) = directory.unclean_reason() {
                 dirs.set_offline(&directory.path, reason.to_owned());
             }
         }

@@ -38,7 +38,7 @@ impl LogManager {
                 Err(error) => Err(io::Error::other(error)),
             };
             if let Some(error) = result.as_ref().err().filter(|error| is_temporary(error)) {
-                partition.directory().flush_refused(id(partition), error);
+                partition.directory().flush_deferred(id(partition), error);
                 return self.runtime.retry(LogJob::Flush(Arc::clone(partition)));
             }
             if result.is_ok() {
@@ -95,11 +95,11 @@ impl LogManager {
         let mut due = false;
         for partition in all {
             match partition.unsynced(now) {
-                Unsynced::Asked if partition.request_flush() => {
+                Unsynced::Due if partition.request_flush() => {
                     self.runtime.submit(LogJob::Flush(Arc::clone(partition)));
                 }
                 Unsynced::Since(waited_ms) => due |= age_ms >= 0 && waited_ms >= age_ms,
-                Unsynced::Asked | Unsynced::Nothing => {}
+                Unsynced::Due | Unsynced::Nothing => {}
             }
         }
         due

@@ -16,7 +16,7 @@ use ottla_protocol::messages::fetch_response::{
 use ottla_protocol::messages::{FetchRequest, FetchResponse};
 use ottla_protocol::{ErrorCode, Records};
 use ottla_replication::partition::{
-    GATHERED, Isolation, Partition, PartitionError, Read, ReadOutcome,
+    APPENDS_PER_WAKE, Isolation, Partition, PartitionError, Read, ReadOutcome,
 };
 use ottla_replication::{FollowerFetch, STALLED_FETCH_BYTES, Side};
 use ottla_security::Resource;
@@ -381,7 +381,7 @@ impl Wait<FetchResponse> for FetchWait {
     fn poll(&mut self, ctx: &Context<'_>, expired: bool) -> Option<FetchResponse> {
         if let Linger::Pending(until) = self.linger {
             for partition in self.targets.iter().filter_map(|target| target.found.as_ref().ok()) {
-                partition.on_gathered(ctx.waiter);
+                partition.on_append_batch(ctx.waiter);
             }
             self.linger = Linger::Until(until);
             return None;
@@ -422,7 +422,9 @@ impl FetchWait {
         let (id, _) = self.follower.filter(|_| !read.urgent && !read.results.is_empty())?;
         let pause = ctx.replicas.followers().pause(id);
         let is_behind = |(target, result): (&Target, &Result<Fetched, ErrorCode>)| match result {
-            Ok(Fetched::Data(found)) => found.offsets.log_end.0 - target.want.offset >= GATHERED,
+            Ok(Fetched::Data(found)) => {
+                found.offsets.log_end.0 - target.want.offset >= APPENDS_PER_WAKE
+            }
             _ => true,
         };
         let lingers = !pause.is_zero() && !self.targets.iter().zip(&read.results).any(is_behind);
@@ -433,7 +435,7 @@ impl FetchWait {
     /// them, so that the client always makes progress.
     fn read(&mut self, ctx: &Context<'_>) -> ReadPass {
         self.throttles =
-            self.follower.is_some() && ctx.replicas.throttles_followers(ctx.now.monotonic);
+            self.follower.is_some() && ctx.replicas.is_leader_quota_exceeded(ctx.now.monotonic);
         let results = Vec::with_capacity(self.targets.len());
         let mut pass = ReadPass { results, bytes: 0, urgent: false, cold: 0 };
         let mut left = self.bytes_max;
@@ -449,7 +451,7 @@ impl FetchWait {
                 Ok(Fetched::Data(outcome)) => {
                     if let (Some(cold), Ok(partition)) = (&outcome.cold, &target.found) {
                         pass.cold += 1;
-                        if partition.begin_fetch() {
+                        if partition.begin_cold_read() {
                             self.cold_loads += 1;
                             let job = Job::Fetch(Arc::clone(partition), cold.clone());
                             ctx.env.submit(job);
@@ -550,7 +552,7 @@ impl FetchWait {
         }
         if let Some((id, _)) = self.follower {
             let bytes = u64::try_from(pass.bytes).unwrap_or(0);
-            ctx.replicas.followers().answered(id, bytes, ctx.now.monotonic);
+            ctx.replicas.followers().record_response(id, bytes, ctx.now.monotonic);
             let results = self.targets.iter().zip(&pass.results);
             let sent = results.filter_map(|(target, result)| match (&target.found, result) {
                 (Ok(partition), Ok(Fetched::Data(outcome))) => {
@@ -558,7 +560,7 @@ impl FetchWait {
                 }
                 _ => None,
             });
-            ctx.replicas.count_replicated(Side::Leader, sent, ctx.now.monotonic);
+            ctx.replicas.record_replicated(Side::Leader, sent, ctx.now.monotonic);
         }
         if self.follower.is_none() && self.is_tailing(ctx, &pass) {
             ctx.defer_read(ctx.now.monotonic.plus(READ_DEFERRAL));
@@ -666,7 +668,7 @@ fn record_follower_fetch(
     let leader_epoch = (want.leader_epoch >= 0).then_some(LeaderEpoch(want.leader_epoch));
     let is_stalled = want.bytes_max == STALLED_FETCH_BYTES;
     let may_join =
-        partition.count_follower((follower, fetch), leader_epoch, is_stalled, ctx.now)?;
+        partition.record_follower_fetch(follower, fetch, leader_epoch, is_stalled, ctx.now)?;
     // A healthy follower outside the ISR may join it; a stalled one inside may have to leave.
     if may_join != is_stalled {
         ctx.replicas.maybe_update_isr(id, ctx.now);

@@ -1,12 +1,11 @@
-//! ISR changes of the partitions that this broker leads: batched in one AlterPartition request at a time (KIP-497).
+//! Sends ISR proposals to the controller, batched in one AlterPartition request at a time (KIP-497).
 //!
-//! A proposal stays in the leader's maximal ISR until the controller definitely rejects it or the metadata brings a
-//! newer partition epoch. A proposal with an unknown outcome is sent again, unchanged and without limit.
+//! A proposal stays in the leader's maximal ISR until the controller definitely rejects it or the metadata
+//! brings a newer partition epoch. A proposal with an unknown outcome is resent unchanged, indefinitely.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use ottla_config::keys;
 use ottla_metadata::{Command, Response};
 use ottla_protocol::ids::{LeaderEpoch, Monotonic, Now, PartitionIndex};
 use ottla_protocol::messages::AlterPartitionRequest;
@@ -19,12 +18,12 @@ use parking_lot::Mutex;
 
 use crate::partition::{Partition, PartitionId};
 use crate::partitions::Partitions;
-use crate::{IsrWish, ReplicaManager};
+use crate::{IsrMember, IsrWish, ReplicaManager};
 
 /// The backoff after a request with a rejected or undecided proposal, in milliseconds.
 const RETRY_BACKOFF_MS: i64 = 50;
 
-/// Partitions whose ISR may have to change. Bounded by the partitions of this broker.
+/// The queue of ISR changes for the controller. Bounded by this broker's partitions.
 #[derive(Default)]
 pub(crate) struct Proposals {
     state: Mutex<State>,
@@ -41,7 +40,7 @@ struct State {
     next_at: Monotonic,
 }
 
-/// The outcome of one proposal, as far as the response proves it.
+/// The outcome of one proposal, according to the response.
 enum Outcome {
     /// Committed or superseded: the metadata brings a newer partition epoch.
     AwaitMetadata,
@@ -88,7 +87,12 @@ impl State {
 }
 
 impl Proposals {
-    /// Handles the controller's response and sends the next request. Returns when to be called again.
+    /// Queues partitions for an ISR check on the next tick.
+    pub(super) fn add_candidates(&self, ids: impl IntoIterator<Item = PartitionId>) {
+        self.state.lock().candidates.extend(ids);
+    }
+
+    /// Handles the controller's response and sends the next request. Returns the next deadline.
     pub(crate) fn tick(&self, manager: &ReplicaManager, now: Now) -> Monotonic {
         let mut state = self.state.lock();
         if let Some(in_flight) = &state.in_flight {
@@ -111,30 +115,30 @@ impl Proposals {
         for id @ (topic, index) in std::mem::take(&mut state.candidates) {
             let Some(partition) = manager.partitions.get(topic, index.0) else { continue };
             let may_join = |follower| image.may_join(id, follower);
-            if let Some((epoch, wish)) = partition.propose_isr(now.monotonic, may_join) {
-                self.log(manager, &partition, &wish, now);
-                state.undecided.insert(id, partition_data(manager, index, epoch, &wish));
+            if let Some((epoch, proposal)) = partition.propose_isr(now.monotonic, may_join) {
+                self.log(manager, &partition, &proposal, now);
+                state.undecided.insert(id, partition_data(manager, index, epoch, &proposal));
             }
         }
         if !state.undecided.is_empty() {
             let proposals = state.undecided.iter().map(|(id, data)| (id.0, data.clone()));
             let response =
                 manager.controller.send_command(now, alter_partition(&manager.cache, proposals));
-            let env = Arc::clone(&manager.runtime);
-            response.on_complete(move |_| env.schedule(env.monotonic()));
+            let runtime = Arc::clone(&manager.runtime);
+            response.on_complete(move |_| runtime.schedule(runtime.monotonic()));
             state.in_flight = Some(response);
         }
         Monotonic::NEVER
     }
 
-    fn log(&self, manager: &ReplicaManager, partition: &Partition, wish: &IsrWish, now: Now) {
+    fn log(&self, manager: &ReplicaManager, partition: &Partition, proposal: &IsrWish, now: Now) {
         let (image, name) = (manager.cache.image(), &partition.name);
-        let Some(known) = image.partition(name.topic_id, name.index) else { return };
+        let Some(committed) = image.partition(name.topic_id, name.index) else { return };
         if !self.log_limit.allows("ISR proposals", now.monotonic) {
             return;
         }
-        let old: Vec<_> = known.isr.iter().map(|id| id.0).collect();
-        let new: Vec<_> = wish.isr.iter().map(|member| member.id.0).collect();
+        let old: Vec<_> = committed.isr.iter().map(|id| id.0).collect();
+        let new: Vec<_> = proposal.isr.iter().map(|member| member.id.0).collect();
         if old.iter().all(|id| new.contains(id)) {
             tracing::info!(
                 "expanding the ISR of {name} from {old:?} to {new:?}: a follower caught up"
@@ -145,31 +149,6 @@ impl Proposals {
                  replica.lag.time.max.ms or cannot write to its disk"
             );
         }
-    }
-}
-
-impl ReplicaManager {
-    /// Looks whether the ISR of a partition has to change, and has it changed.
-    pub fn maybe_update_isr(&self, id: PartitionId, now: Now) {
-        let proposals = &self.proposals;
-        proposals.state.lock().candidates.insert(id);
-        let next = proposals.tick(self, now);
-        if next != Monotonic::NEVER {
-            self.runtime.schedule(next);
-        }
-    }
-
-    /// Looks for followers that lag behind, in all partitions that this broker leads.
-    pub fn maybe_shrink_isr(&self, now: Now) {
-        let all = self.partitions.all();
-        let led = all.iter().filter(|partition| partition.expire_followers(now.monotonic));
-        let ids: Vec<_> = led.map(|led| (led.name.topic_id, led.name.index)).collect();
-        self.proposals.state.lock().candidates.extend(ids);
-    }
-
-    /// How often [`ReplicaManager::maybe_shrink_isr`] is called, in milliseconds.
-    pub fn isr_check_interval_ms(&self) -> i64 {
-        (self.cache.config().get(keys::REPLICA_LAG_TIME_MAX_MS) / 2).max(1)
     }
 }
 
@@ -193,7 +172,7 @@ pub fn alter_partition(
     Command::AlterPartition(request)
 }
 
-/// The error code of each partition in an AlterPartition response; empty if the whole request failed.
+/// Returns the error code of each partition in an AlterPartition response; empty if the request failed.
 pub fn partition_errors(result: &CommandResult) -> BTreeMap<PartitionId, ErrorCode> {
     let Ok(Response::AlterPartition(response)) = result else { return BTreeMap::new() };
     let topics = response.topics.iter().filter(|_| response.error_code == 0);
@@ -210,9 +189,9 @@ fn partition_data(
     manager: &ReplicaManager,
     index: PartitionIndex,
     leader_epoch: LeaderEpoch,
-    wish: &IsrWish,
+    proposal: &IsrWish,
 ) -> PartitionData {
-    let member = |member: &crate::IsrMember| BrokerState {
+    let member = |member: &IsrMember| BrokerState {
         broker_id: member.id.0,
         broker_epoch: if member.id == manager.cache.node_id() {
             manager.cache.epoch()
@@ -224,8 +203,8 @@ fn partition_data(
     PartitionData {
         partition_index: index.0,
         leader_epoch: leader_epoch.0,
-        new_isr_with_epochs: wish.isr.iter().map(member).collect(),
-        partition_epoch: wish.partition_epoch,
+        new_isr_with_epochs: proposal.isr.iter().map(member).collect(),
+        partition_epoch: proposal.partition_epoch,
         ..PartitionData::default()
     }
 }

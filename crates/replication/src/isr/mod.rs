@@ -1,0 +1,11 @@
+//! The leader's side of replication: `leader` tracks the followers, `shrink_expand` decides on ISR changes,
+//! and `alter_partition` sends them to the controller.
+
+mod alter_partition;
+mod leader;
+mod shrink_expand;
+
+pub(crate) use alter_partition::Proposals;
+pub use alter_partition::{alter_partition, partition_errors};
+pub use leader::{FollowerFetch, Leader, LeaderState};
+pub use shrink_expand::{IsrMember, IsrWish};
