@@ -293,7 +293,7 @@ impl Broker {
             Job::Replicate(fetched) => self.replicas.replicate(fetched),
             Job::FitReplica(fit) => self.replicas.fit_replica(fit),
             Job::FinishMarkers => self.coordinators.finish_markers(),
-            Job::ShareBegun(key) => self.coordinators.share_begun(key),
+            Job::ShareBegun(key) => self.coordinators.share_state_initialized(key),
             Job::ShareForgotten(key) => self.coordinators.share_state_fenced(&key),
             Job::DeadLetters(work) => self.shares.write_dead_letters(work),
             Job::Retention => self.logs.run_retention(),

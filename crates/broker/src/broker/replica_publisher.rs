@@ -36,7 +36,7 @@ impl ReplicaPublisher {
         let mut applied = self.applied.lock();
         self.logs.set_serving();
         let image = self.cache.image();
-        self.coordinators.take_over_shards();
+        self.coordinators.load_led_shards();
         self.apply_delta(&applied, &image, &image.difference(&applied));
         self.logs.retry_postponed(&image, |topic| self.apply_topic(&image, topic));
         self.logs.resume_moves();

@@ -1,4 +1,4 @@
-//! The group coordinator on this broker: a shard per partition of `__consumer_offsets` that it leads.
+//! The group coordinator: one shard per partition of `__consumer_offsets` that this broker leads.
 
 use ottla_config::{BrokerConfig, Key, TopicConfig, keys};
 use ottla_coordinator::{
@@ -13,13 +13,51 @@ use crate::coordinator::runtime::{Coordinator, Shards};
 use crate::coordinator::shard_log::LogSettings;
 use crate::log::topic_config;
 
-/// The topic that group state is stored in.
+/// The internal topic that stores group metadata and committed offsets.
 pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
-/// All group shards of this broker.
+/// The group coordinator's shards on this broker.
 pub type Groups = Shards<GroupShard>;
 
-/// A time with its bounds.
+impl Coordinator for GroupShard {
+    const TOPIC: &'static str = OFFSETS_TOPIC;
+
+    fn config(config: &BrokerConfig, image: &Image) -> GroupConfig {
+        let count = |value: i32| usize::try_from(value).unwrap_or(0);
+        let (topic, _) =
+            TopicConfig::defaults(config).with(&topic_config::overrides(image, OFFSETS_TOPIC));
+        GroupConfig {
+            group_size_max: count(config.get(keys::GROUP_MAX_SIZE)),
+            session_timeout_ms_min: config.get(keys::GROUP_MIN_SESSION_TIMEOUT_MS),
+            session_timeout_ms_max: config.get(keys::GROUP_MAX_SESSION_TIMEOUT_MS),
+            initial_rebalance_delay_ms: config.get(keys::GROUP_INITIAL_REBALANCE_DELAY_MS),
+            offset_metadata_max: count(config.get(keys::OFFSET_METADATA_MAX_BYTES)),
+            offsets_retention_ms: i64::from(config.get(keys::OFFSETS_RETENTION_MINUTES)) * 60_000,
+            retention_check_interval_ms: config.get(keys::OFFSETS_RETENTION_CHECK_INTERVAL_MS),
+            message_bytes_max: count(topic.max_message_bytes),
+            consumer: consumer_config(config),
+            share: share_config(config),
+            streams: streams_config(config),
+            ..GroupConfig::default()
+        }
+    }
+
+    fn log_settings(config: &BrokerConfig) -> LogSettings {
+        let codec = i16::try_from(config.get(keys::OFFSETS_TOPIC_COMPRESSION_CODEC)).ok();
+        LogSettings {
+            // Other codec ids are rejected at startup.
+            compression: codec.and_then(Compression::from_id).unwrap_or(Compression::None),
+            commit_timeout_ms: Some(config.get(keys::OFFSETS_COMMIT_TIMEOUT_MS).into()),
+            load_bytes: config.get(keys::OFFSETS_LOAD_BUFFER_SIZE).unsigned_abs(),
+        }
+    }
+
+    fn run_action(coordinators: &Coordinators, _index: i32, action: GroupAction) {
+        coordinators.run_group_action(action);
+    }
+}
+
+/// Reads a duration from the config keys of its default, minimum and maximum.
 fn time(config: &BrokerConfig, keys: [Key<i32>; 3]) -> GroupTime {
     let [default, min, max] = keys.map(|key| config.get(key));
     GroupTime { default, min, max }
@@ -54,7 +92,7 @@ fn consumer_config(config: &BrokerConfig) -> ConsumerConfig {
 
 fn streams_config(config: &BrokerConfig) -> StreamsConfig {
     let time = |default, min, max| time(config, [default, min, max]);
-    let free = |default| GroupTime { default: config.get(default), min: 0, max: i32::MAX };
+    let unbounded = |default| GroupTime { default: config.get(default), min: 0, max: i32::MAX };
     StreamsConfig {
         size_max: usize::try_from(config.get(keys::GROUP_STREAMS_MAX_SIZE)).unwrap_or(0),
         session_timeout: time(
@@ -72,10 +110,10 @@ fn streams_config(config: &BrokerConfig) -> StreamsConfig {
             keys::GROUP_STREAMS_MIN_ASSIGNMENT_INTERVAL_MS,
             keys::GROUP_STREAMS_MAX_ASSIGNMENT_INTERVAL_MS,
         ),
-        initial_delay: free(keys::GROUP_STREAMS_INITIAL_REBALANCE_DELAY_MS),
+        initial_delay: unbounded(keys::GROUP_STREAMS_INITIAL_REBALANCE_DELAY_MS),
         standbys: GroupTime {
             max: config.get(keys::GROUP_STREAMS_MAX_STANDBY_REPLICAS),
-            ..free(keys::GROUP_STREAMS_NUM_STANDBY_REPLICAS)
+            ..unbounded(keys::GROUP_STREAMS_NUM_STANDBY_REPLICAS)
         },
     }
 }
@@ -99,43 +137,5 @@ fn share_config(config: &BrokerConfig) -> ShareGroupConfig {
             keys::GROUP_SHARE_MIN_ASSIGNMENT_INTERVAL_MS,
             keys::GROUP_SHARE_MAX_ASSIGNMENT_INTERVAL_MS,
         ),
-    }
-}
-
-impl Coordinator for GroupShard {
-    const TOPIC: &'static str = OFFSETS_TOPIC;
-
-    fn config(config: &BrokerConfig, image: &Image) -> GroupConfig {
-        let count = |value: i32| usize::try_from(value).unwrap_or(0);
-        let (topic, _) =
-            TopicConfig::defaults(config).with(&topic_config::overrides(image, OFFSETS_TOPIC));
-        GroupConfig {
-            group_size_max: count(config.get(keys::GROUP_MAX_SIZE)),
-            session_timeout_ms_min: config.get(keys::GROUP_MIN_SESSION_TIMEOUT_MS),
-            session_timeout_ms_max: config.get(keys::GROUP_MAX_SESSION_TIMEOUT_MS),
-            initial_rebalance_delay_ms: config.get(keys::GROUP_INITIAL_REBALANCE_DELAY_MS),
-            offset_metadata_max: count(config.get(keys::OFFSET_METADATA_MAX_BYTES)),
-            offsets_retention_ms: i64::from(config.get(keys::OFFSETS_RETENTION_MINUTES)) * 60_000,
-            retention_check_interval_ms: config.get(keys::OFFSETS_RETENTION_CHECK_INTERVAL_MS),
-            message_bytes_max: count(topic.max_message_bytes),
-            consumer: consumer_config(config),
-            share: share_config(config),
-            streams: streams_config(config),
-            ..GroupConfig::default()
-        }
-    }
-
-    fn log_settings(config: &BrokerConfig) -> LogSettings {
-        let codec = i16::try_from(config.get(keys::OFFSETS_TOPIC_COMPRESSION_CODEC)).ok();
-        LogSettings {
-            // A start refuses other numbers.
-            compression: codec.and_then(Compression::from_id).unwrap_or(Compression::None),
-            commit_timeout_ms: Some(config.get(keys::OFFSETS_COMMIT_TIMEOUT_MS).into()),
-            load_bytes: config.get(keys::OFFSETS_LOAD_BUFFER_SIZE).unsigned_abs(),
-        }
-    }
-
-    fn act(coordinators: &Coordinators, _index: i32, action: GroupAction) {
-        coordinators.act_for_group(action);
     }
 }

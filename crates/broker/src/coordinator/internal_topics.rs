@@ -6,16 +6,16 @@ use ottla_protocol::ids::Now;
 use ottla_protocol::messages::create_topics_request::CreatableTopic;
 use ottla_runtime::MetadataCache;
 
-use super::share::SHARE_STATE_TOPIC;
 use crate::coordinator::group::OFFSETS_TOPIC;
+use crate::coordinator::share::SHARE_STATE_TOPIC;
 use crate::coordinator::transaction::TRANSACTIONS_TOPIC;
 use crate::observability::health::{Cause, HEALTH_CHECK_INTERVAL_MS, HealthIssues};
 
-/// The smallest `segment.bytes` of a topic. The keys of the internal topics allow less, with which these
-/// could not be made.
+/// The minimum `segment.bytes` of a topic. The broker configs for internal topics allow smaller values, with
+/// which topic creation would fail.
 const SEGMENT_BYTES_MIN: i32 = 1 << 20;
 
-/// Returns the definition with which a topic is created automatically.
+/// Returns the CreateTopics entry for a topic that is created automatically.
 pub(crate) fn automatic_topic(cache: &MetadataCache, name: &ByteString) -> CreatableTopic {
     let mut topic = CreatableTopic {
         name: name.clone(),
@@ -24,7 +24,7 @@ pub(crate) fn automatic_topic(cache: &MetadataCache, name: &ByteString) -> Creat
         ..CreatableTopic::default()
     };
     let config = cache.config();
-    // As in Kafka, a value that is set on this broker wins over the controller's default.
+    // As in Kafka, a value set on this broker overrides the controller's default.
     if config.is_set("num.partitions") {
         topic.num_partitions = config.get(keys::NUM_PARTITIONS);
     }
@@ -78,36 +78,37 @@ pub(crate) fn automatic_topic(cache: &MetadataCache, name: &ByteString) -> Creat
     topic
 }
 
-/// Updates the health issues of topics that cannot be created. `is_only_voter`: no other node is a controller.
+/// Updates the health issues for topics that cannot be created. `is_only_voter` is true if this node is the
+/// only controller.
 pub(crate) fn check_health(
     cache: &MetadataCache,
     health: &HealthIssues,
     is_only_voter: bool,
     now: Now,
 ) {
-    // Where there are controllers on other nodes, more brokers may be about to come.
+    // With controllers on other nodes, more brokers may be about to register.
     let is_alone = is_only_voter && cache.config().is_broker();
     for topic in [OFFSETS_TOPIC, TRANSACTIONS_TOPIC].into_iter().filter(|_| is_alone) {
-        if let Some(sentence) = creation_obstacle(cache, topic) {
-            health.raise(Cause::CoordinatorTopic, topic, now, || sentence);
+        if let Some(message) = creation_error(cache, topic) {
+            health.raise(Cause::CoordinatorTopic, topic, now, || message);
         }
     }
     let image = cache.image();
-    health.resolve(now, |trouble| match trouble.cause {
+    health.resolve(now, |issue| match issue.cause {
         Cause::CoordinatorTopic => {
-            image.topic(&trouble.subject).is_some()
-                || (creation_obstacle(cache, &trouble.subject).is_none()
-                    && trouble.is_quiet(HEALTH_CHECK_INTERVAL_MS, now))
+            image.topic(&issue.subject).is_some()
+                || (creation_error(cache, &issue.subject).is_none()
+                    && issue.is_quiet(HEALTH_CHECK_INTERVAL_MS, now))
         }
-        Cause::TopicCreation => image.topic(&trouble.subject).is_some(),
+        Cause::TopicCreation => image.topic(&issue.subject).is_some(),
         _ => false,
     });
 }
 
-/// Why a coordinator's topic that does not exist yet cannot be created.
-pub(crate) fn creation_obstacle(cache: &MetadataCache, topic: &str) -> Option<String> {
+/// Returns an error message if a coordinator topic is missing and there are too few brokers to create it.
+pub(crate) fn creation_error(cache: &MetadataCache, topic: &str) -> Option<String> {
     let config = cache.config();
-    let (key, replicas, what) = match topic {
+    let (key, replicas, impact) = match topic {
         OFFSETS_TOPIC => (
             "offsets.topic.replication.factor",
             config.get(keys::OFFSETS_TOPIC_REPLICATION_FACTOR),
@@ -127,14 +128,14 @@ pub(crate) fn creation_obstacle(cache: &MetadataCache, topic: &str) -> Option<St
     };
     let image = cache.image();
     let brokers = image.broker_count();
-    let is_out_of_reach = usize::try_from(replicas).is_ok_and(|replicas| replicas > brokers);
-    let there = match brokers {
+    let has_too_few_brokers = usize::try_from(replicas).is_ok_and(|replicas| replicas > brokers);
+    let available = match brokers {
         1 => "there is 1 broker".to_owned(),
         brokers => format!("there are {brokers} brokers"),
     };
-    (is_out_of_reach && image.topic(topic).is_none()).then(|| {
+    (has_too_few_brokers && image.topic(topic).is_none()).then(|| {
             format!(
-                "{topic} cannot be created, so {what}: {key} is {replicas} and {there}. Set {key}=1 in server.properties and restart, or start more brokers"
+                "{topic} cannot be created, so {impact}: {key} is {replicas} and {available}. Set {key}=1 in server.properties and restart, or start more brokers"
             )
         })
 }

@@ -1,6 +1,7 @@
-//! The group, transaction and share coordinators of this broker, on one [`runtime`].
+//! The group, transaction and share coordinators of this broker, which share one [`runtime`].
 //!
-//! Lock order: a shard's state, then its partition. Responses and actions run after both are released; the other
+//! Lock order: a shard's `state` or `commit_waiter`, then its partition. Responses and actions run after
+//! these are released. The producer id lock is held while a block is requested from the controller. All other
 //! locks are leaves.
 
 pub mod group;
@@ -37,7 +38,7 @@ use self::transaction_markers::UncommittedMarkers;
 use crate::log::FlushListener;
 use crate::observability::health::HealthIssues;
 
-/// The coordinators' blocking work.
+/// The background jobs of the coordinators, which may block.
 pub(crate) enum CoordinatorJob {
     Flush(Arc<Partition>),
     LoadShard(Arc<Partition>),
@@ -47,7 +48,7 @@ pub(crate) enum CoordinatorJob {
     ShareForgotten(ShareKey),
 }
 
-/// Runs the three coordinators, and carries the markers and share state that pass between them.
+/// Runs the three coordinators, and sends their transaction markers and share state requests.
 pub struct Coordinators {
     runtime: Arc<dyn Scheduler<CoordinatorJob>>,
     cache: Arc<MetadataCache>,
@@ -64,7 +65,7 @@ pub struct Coordinators {
 }
 
 impl Coordinators {
-    /// Creates the coordinators without any shard.
+    /// Creates the coordinators with no shards loaded.
     pub(crate) fn new(
         runtime: Arc<dyn Scheduler<CoordinatorJob>>,
         cache: Arc<MetadataCache>,
@@ -118,64 +119,70 @@ impl Coordinators {
             .fold(Monotonic::NEVER, Monotonic::min)
     }
 
-    /// Passes a new image to the shards. They must see it before the request handlers do.
-    pub(crate) fn publish(&self, image: &Arc<Image>, touched: &Difference) {
-        let topics_deleted = touched.topics.iter().any(|id| image.topic_by_id(*id).is_none());
+    /// Passes a new metadata image to the shards. They must see it before the request handlers do.
+    pub(crate) fn publish(&self, image: &Arc<Image>, changed: &Difference) {
+        let topics_deleted = changed.topics.iter().any(|id| image.topic_by_id(*id).is_none());
         for (topic, shards) in self.all() {
-            if touched.broker_configs || touched.features || touched.topic_configs.contains(topic) {
+            if changed.broker_configs || changed.features || changed.topic_configs.contains(topic) {
                 shards.reconfigure(&self.cache.config(), image);
             }
             shards.publish(image, topics_deleted, self);
         }
     }
 
-    /// The coordinator of a partition is where its leader is: loads its state when the leadership comes
-    /// here, and unloads it when it goes. `led_in` is the epoch in which this broker led before.
-    pub(crate) fn on_leader_change(&self, partition: &Arc<Partition>, led_in: Option<LeaderEpoch>) {
+    /// Loads a partition's shard when this broker becomes its leader, and unloads it when it no longer is.
+    /// `previous_epoch` is the leader epoch before the change, if this broker was the leader.
+    pub(crate) fn on_leader_change(
+        &self,
+        partition: &Arc<Partition>,
+        previous_epoch: Option<LeaderEpoch>,
+    ) {
         let Some(shards) = self.coordinator_of(&partition.name.topic) else { return };
-        let leads = partition.is_leader();
-        // If the delta skips an epoch, another broker may have coordinated in between.
-        if leads && led_in.is_some_and(|before| partition.leader_epoch().0 - before.0 <= 1) {
+        let is_leader = partition.is_leader();
+        // If the leader epoch skips a number, another broker may have been the coordinator in between.
+        if is_leader
+            && previous_epoch.is_some_and(|before| partition.leader_epoch().0 - before.0 <= 1)
+        {
             return;
         }
-        if led_in.is_some() {
-            shards.give_up(partition.name.index.0, self.runtime.now());
+        if previous_epoch.is_some() {
+            shards.unload(partition.name.index.0, self.runtime.now());
         }
-        if leads {
-            shards.take_over(partition);
+        if is_leader {
+            shards.begin_load(partition);
             self.runtime.submit(CoordinatorJob::LoadShard(Arc::clone(partition)));
         }
     }
 
-    /// Hands the partitions of their topics to the coordinators.
-    pub(crate) fn take_over_shards(&self) {
+    /// Starts to load a shard for each partition of a coordinator topic that this broker leads.
+    pub(crate) fn load_led_shards(&self) {
         let image = self.cache.image();
         for (name, shards) in self.all() {
             let Some(topic) = image.topic(name) else { continue };
-            let here = |(index, _): (PartitionIndex, _)| {
+            let led_partition = |(index, _): (PartitionIndex, _)| {
                 let partition = self.partitions.get(topic.id, index.0);
                 partition.filter(|partition| partition.is_leader())
             };
-            let partitions: Vec<_> = topic.partitions().filter_map(here).collect();
-            // All before the first is loaded: the log tells of them together.
-            partitions.iter().for_each(|partition| shards.take_over(partition));
+            let partitions: Vec<_> = topic.partitions().filter_map(led_partition).collect();
+            // Register all shards before loading any, so that one log line reports them all.
+            partitions.iter().for_each(|partition| shards.begin_load(partition));
             for partition in partitions {
                 self.runtime.submit(CoordinatorJob::LoadShard(partition));
             }
         }
     }
 
-    /// Loads the shard of a partition that was just opened, on this thread, if this broker leads it.
+    /// Loads the shard of a newly opened partition on this thread, if this broker is its leader.
     pub(crate) fn on_opened(&self, partition: &Arc<Partition>) {
         if let Some(shards) = self.coordinator_of(&partition.name.topic)
             && partition.is_leader()
         {
-            shards.take_over(partition);
+            shards.begin_load(partition);
             shards.load(partition.name.index.0, self);
         }
     }
 
-    /// Replays a partition into its shard. Blocks.
+    /// Replays a partition's log into its shard. Blocks on disk reads.
     pub(crate) fn load(&self, partition: &Partition) {
         if let Some(shards) = self.coordinator_of(&partition.name.topic) {
             shards.load(partition.name.index.0, self);
@@ -192,7 +199,7 @@ impl Coordinators {
     /// Unloads a partition's shard, if it has one, and fails the requests that wait for it.
     pub(crate) fn unload(&self, partition: &Partition) {
         if let Some(shards) = self.coordinator_of(&partition.name.topic) {
-            shards.give_up(partition.name.index.0, self.runtime.now());
+            shards.unload(partition.name.index.0, self.runtime.now());
         }
     }
 
@@ -203,10 +210,10 @@ impl Coordinators {
 
     /// Returns each coordinator with the topic that stores its state.
     fn all(&self) -> [(&'static str, &dyn AnyShards); 3] {
-        fn of<M: Coordinator>(shards: &Shards<M>) -> (&'static str, &dyn AnyShards) {
+        fn with_topic<M: Coordinator>(shards: &Shards<M>) -> (&'static str, &dyn AnyShards) {
             (M::TOPIC, shards)
         }
-        [of(&self.groups), of(&self.transactions), of(&self.share_states)]
+        [with_topic(&self.groups), with_topic(&self.transactions), with_topic(&self.share_states)]
     }
 
     fn coordinator_of(&self, topic: &str) -> Option<&dyn AnyShards> {

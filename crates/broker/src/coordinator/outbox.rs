@@ -1,8 +1,8 @@
-//! Batches and pipelines the requests of coordinators, per destination.
+//! Batches and pipelines the coordinators' requests to other brokers, per destination.
 //!
-//! An item is sent at once if a channel is free; otherwise it joins the next batch. The destination responds to a
-//! batch when its slowest item is replicated. So only partitions with the same ISR share a batch, and neither one
-//! partition nor one ISR can occupy all channels. The outbox never sends an item twice: its owner decides on retries.
+//! An item is sent at once if a channel is free; otherwise it joins the next batch. The destination responds
+//! to a batch when its slowest item is replicated. So only partitions with the same ISR share a batch, and
+//! neither one partition nor one ISR can occupy all channels. The outbox never retries: the caller does.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -17,18 +17,19 @@ use crate::coordinator::Coordinators;
 use crate::coordinator::share_rpc::ShareBatch;
 use crate::coordinator::transaction_rpc::{MarkerBatch, VerificationBatch};
 
-/// Requests of one kind in flight to one broker. Connections are opened on demand, lowest channel first.
-pub(crate) const CHANNELS: u8 = 16;
+/// The maximum requests of one kind in flight to one broker. Connections open on demand, lowest channel
+/// first.
+pub(super) const CHANNELS: u8 = 16;
 const CHANNELS_PER_ISR: usize = 4;
 const CHANNELS_PER_PARTITION: usize = 3;
 const BATCH_ITEMS_MAX: usize = 1000;
-/// Items that wait for one partition; further ones fail with a retriable error.
+/// The maximum queued items per partition; further ones fail with a retriable error.
 const QUEUED_MAX: usize = 10_000;
 
-/// The items of one request.
-pub(crate) trait Batch: Default + Sized + 'static {
+/// The items that are sent in one request.
+pub(super) trait Batch: Default + Sized + 'static {
     type Item: Send;
-    /// The first of this kind's [`CHANNELS`] on [`TrafficClass::Transactions`].
+    /// The first of the [`CHANNELS`] channels that this request kind uses on [`TrafficClass::Transactions`].
     const FIRST_CHANNEL: u8;
 
     fn outbox(outboxes: &Outboxes) -> &Outbox<Self>;
@@ -37,34 +38,34 @@ pub(crate) trait Batch: Default + Sized + 'static {
     fn push(&mut self, item: Self::Item);
     /// Sends the request, then releases the slot and completes every item.
     fn send(self, coordinators: &Coordinators, slot: Slot);
-    /// Completes an item that was not sent with a retriable error.
+    /// Completes an unsent item with a retriable error.
     fn fail(coordinators: &Coordinators, item: Self::Item);
 }
 
-/// The error of an item. Without a result the outcome is unknown, and the error is retriable.
-pub(crate) fn error_of(code: Option<i16>) -> ErrorCode {
+/// Decodes an item's error code. A missing code means an unknown outcome, and gives a retriable error.
+pub(super) fn decode_error(code: Option<i16>) -> ErrorCode {
     let Some(code) = code else { return ErrorCode::NetworkException };
     ErrorCode::from_code(code).unwrap_or(ErrorCode::UnknownServerError)
 }
 
 /// One outbox per kind of request.
 #[derive(Default)]
-pub(crate) struct Outboxes {
-    pub(crate) markers: Outbox<MarkerBatch>,
-    pub(crate) verifications: Outbox<VerificationBatch>,
-    pub(crate) share_states: Outbox<ShareBatch>,
+pub(super) struct Outboxes {
+    pub(super) markers: Outbox<MarkerBatch>,
+    pub(super) verifications: Outbox<VerificationBatch>,
+    pub(super) share_states: Outbox<ShareBatch>,
 }
 
-/// The partition that an item is written to.
+/// The partition that an item is written to, with its leader and ISR.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Target {
     pub(crate) leader: BrokerId,
-    pub(crate) partition: TopicPartition,
+    pub(super) partition: TopicPartition,
     isr: Vec<BrokerId>,
 }
 
 impl Target {
-    /// `None` if the partition does not exist or has no leader.
+    /// Looks up a partition's leader and ISR; `None` if it does not exist or has no leader.
     pub(crate) fn find(image: &Image, partition: TopicPartition) -> Option<Self> {
         let found =
             image.topic(&partition.topic)?.partition(PartitionIndex(partition.partition))?;
@@ -74,21 +75,21 @@ impl Target {
     }
 }
 
-/// The channel that a request in flight occupies.
+/// The broker and channel that an in-flight request occupies.
 #[derive(Clone, Copy)]
-pub(crate) struct Slot {
-    pub(crate) to: BrokerId,
+pub(super) struct Slot {
+    pub(super) to: BrokerId,
     channel: Channel,
 }
 
 impl Slot {
-    pub(crate) const fn route(self) -> Route {
+    pub(super) const fn route(self) -> Route {
         Route { line: TrafficClass::Transactions, channel: self.channel }
     }
 
-    /// Frees the channel for the next batch. Without a response the queued items fail too, so that their owners look
-    /// up the leader again instead of waiting for one timeout after another.
-    pub(crate) fn release<B: Batch>(self, coordinators: &Coordinators, has_response: bool) {
+    /// Frees the channel for the next batch. If there was no response, the queued items fail too, so that
+    /// their callers look up the leader again instead of waiting for one timeout after another.
+    pub(super) fn release<B: Batch>(self, coordinators: &Coordinators, has_response: bool) {
         let outbox = B::outbox(&coordinators.outboxes);
         let mut failed = BTreeMap::new();
         if let Some(destination) = outbox.destinations.lock().get_mut(&self.to) {
@@ -102,15 +103,15 @@ impl Slot {
     }
 }
 
-/// The queued items and the requests in flight of one kind.
+/// The queued items and in-flight requests of one request kind, by destination broker.
 #[derive(Default)]
-pub(crate) struct Outbox<B: Batch> {
+pub(super) struct Outbox<B: Batch> {
     destinations: Mutex<BTreeMap<BrokerId, Destination<B>>>,
 }
 
 impl<B: Batch> Outbox<B> {
     /// Queues items and sends as many as the channels allow.
-    pub(crate) fn send(
+    pub(super) fn send(
         &self,
         coordinators: &Coordinators,
         items: impl IntoIterator<Item = (Target, B::Item)>,
@@ -137,7 +138,7 @@ impl<B: Batch> Outbox<B> {
 
 struct Destination<B: Batch> {
     queues: BTreeMap<Target, VecDeque<Queued<B::Item>>>,
-    /// The targets of each request, sorted; they all have the same ISR.
+    /// The sorted targets of each in-flight request; those of one request have the same ISR.
     in_flight: BTreeMap<Channel, Vec<Target>>,
     sequence: u64,
 }
@@ -166,21 +167,27 @@ impl<B: Batch> Destination<B> {
 
     fn may_send(&self, target: &Target) -> bool {
         let requests = self.in_flight.values();
-        let of_isr = requests.filter(|all| all.first().is_some_and(|one| one.isr == target.isr));
-        of_isr.clone().count() < CHANNELS_PER_ISR
-            && of_isr.filter(|all| all.binary_search(target).is_ok()).count()
+        let same_isr =
+            requests.filter(|targets| targets.first().is_some_and(|first| first.isr == target.isr));
+        same_isr.clone().count() < CHANNELS_PER_ISR
+            && same_isr.filter(|targets| targets.binary_search(target).is_ok()).count()
                 < CHANNELS_PER_PARTITION
     }
 
-    /// Takes the oldest item that may be sent, and those that can share its request.
+    /// Builds the next batch from the oldest sendable item and the items that can share its request.
     fn next_batch(&mut self) -> Option<(Channel, B)> {
         let mut channels = (B::FIRST_CHANNEL..B::FIRST_CHANNEL + CHANNELS).map(Channel);
         let channel = channels.find(|channel| !self.in_flight.contains_key(channel))?;
-        let mut ready: Vec<_> = self.queues.iter().filter(|(of, _)| self.may_send(of)).collect();
+        let mut ready: Vec<_> =
+            self.queues.iter().filter(|(target, _)| self.may_send(target)).collect();
         ready.sort_by_key(|(_, queue)| queue.front().map(|queued| queued.sequence));
         let isr = &ready.first()?.0.isr;
-        let mut targets: Vec<Target> =
-            ready.iter().map(|(of, _)| *of).filter(|of| of.isr == *isr).cloned().collect();
+        let mut targets: Vec<Target> = ready
+            .iter()
+            .map(|(target, _)| *target)
+            .filter(|target| target.isr == *isr)
+            .cloned()
+            .collect();
         let (mut batch, mut count) = (B::default(), 0);
         targets.retain(|target| {
             let Some(queue) = self.queues.get_mut(target) else { return false };

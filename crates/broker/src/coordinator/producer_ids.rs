@@ -1,5 +1,4 @@
-//! Producer ids: taken one by one from a block that the controller gave to this broker, so that no
-//! id is given twice in a cluster (KIP-730).
+//! Allocates producer ids from blocks that the controller assigns, so they are unique in a cluster (KIP-730).
 
 use std::sync::Arc;
 
@@ -10,7 +9,7 @@ use ottla_rpc::CommandResult;
 use ottla_runtime::wait::{Promise, WaitList, Waiter, Wakes};
 use parking_lot::Mutex;
 
-/// The block in use.
+/// This broker's current block of producer ids.
 #[derive(Default)]
 pub(crate) struct ProducerIds {
     state: Mutex<State>,
@@ -20,29 +19,29 @@ pub(crate) struct ProducerIds {
 struct State {
     next: i64,
     end: i64,
-    /// The controller was asked for a block; its answer comes here.
-    asked: Option<Arc<Promise<CommandResult>>>,
+    /// The response to the AllocateProducerIds request in flight.
+    in_flight: Option<Arc<Promise<CommandResult>>>,
     waiting: WaitList,
 }
 
 impl ProducerIds {
-    /// The next id; `None` while a block is on its way: `waiter` is woken when it came. `ask` hands
-    /// the request for a block to the controller.
+    /// Returns the next producer id, or `None` while a new block is being requested; `waiter` is woken when
+    /// it arrives. `request_block` sends AllocateProducerIds to the controller.
     ///
     /// # Errors
-    /// What the controller answers instead of a block.
+    /// The error in the controller's response.
     pub(crate) fn next(
         &self,
         waiter: &Arc<Waiter>,
-        ask: impl FnOnce() -> Arc<Promise<CommandResult>>,
+        request_block: impl FnOnce() -> Arc<Promise<CommandResult>>,
     ) -> Result<Option<ProducerId>, ErrorCode> {
         let mut wakes = Wakes::default();
         let result = {
             let mut state = self.state.lock();
-            if state.next == state.end && state.asked.is_none() {
-                state.asked = Some(ask());
+            if state.next == state.end && state.in_flight.is_none() {
+                state.in_flight = Some(request_block());
             }
-            state.look(waiter, &mut wakes)
+            state.poll(waiter, &mut wakes)
         };
         wakes.deliver();
         result
@@ -50,18 +49,18 @@ impl ProducerIds {
 }
 
 impl State {
-    fn look(
+    fn poll(
         &mut self,
         waiter: &Arc<Waiter>,
         wakes: &mut Wakes,
     ) -> Result<Option<ProducerId>, ErrorCode> {
-        if let Some(asked) = &self.asked
-            && let Some(answer) = asked.take(waiter)
+        if let Some(in_flight) = &self.in_flight
+            && let Some(response) = in_flight.take(waiter)
         {
-            self.asked = None;
-            // The others look again: one of them asks for the next block if this one is used up.
+            self.in_flight = None;
+            // Wake the other waiters: one of them requests the next block if this one runs out.
             self.waiting.take_into(wakes);
-            self.accept(answer)?;
+            self.accept(response)?;
         }
         if self.next < self.end {
             let id = ProducerId(self.next);
@@ -72,8 +71,8 @@ impl State {
         Ok(None)
     }
 
-    fn accept(&mut self, answer: CommandResult) -> Result<(), ErrorCode> {
-        let Response::AllocateProducerIds(block) = answer? else {
+    fn accept(&mut self, response: CommandResult) -> Result<(), ErrorCode> {
+        let Response::AllocateProducerIds(block) = response? else {
             return Err(ErrorCode::UnknownServerError);
         };
         match ErrorCode::from_code(block.error_code) {

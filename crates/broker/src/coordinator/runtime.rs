@@ -1,10 +1,9 @@
-//! Runs coordinators: one [`Machine`] per partition of an internal topic that this broker leads.
+//! The coordinator runtime: one [`Machine`] per partition of an internal topic that this broker leads.
 //!
-//! A command is handled under its shard's lock; its records are appended to the partition and replayed
-//! at once; its answers and actions wait until everything appended so far is below the high watermark.
-//! A read that does not depend on uncommitted records gets its response at once.
-//! Answers are given and actions carried out after the lock is released. Loading a shard after a start
-//! is the same replay, over the whole partition.
+//! A command is handled under its shard's lock. Its records are appended to the partition and replayed at
+//! once; its responses and actions wait until the high watermark reaches the log end offset of that moment. A
+//! read that does not depend on uncommitted records gets its response at once. Responses are completed and
+//! actions run after the lock is released. Loading a shard is the same replay, over the whole partition.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -25,25 +24,25 @@ use parking_lot::{Mutex, RwLock};
 use crate::coordinator::shard_log::{LoadError, LogSettings};
 use crate::coordinator::{CoordinatorJob, Coordinators, shard_log};
 
-/// Most timers of one shard that run in one tick; the next tick follows at once.
+/// The maximum timers of one shard that run in one tick; if more are due, the next tick follows at once.
 const TIMERS_PER_TICK_MAX: usize = 1000;
 
-/// How often a step may try to append: what puts right a failed append may have records of its own.
+/// The maximum appends per step: the machine's handling of a failed append may produce more records.
 const APPENDS_PER_STEP_MAX: usize = 3;
 
-/// What this broker does for a coordinator's machines.
+/// Connects a coordinator's state machine to the broker's configuration, logs and other coordinators.
 pub trait Coordinator: Machine + 'static {
-    /// The topic that its state is stored in.
+    /// The internal topic that stores the coordinator's state.
     const TOPIC: &'static str;
 
-    /// Its settings.
+    /// Builds the state machine's configuration.
     fn config(config: &BrokerConfig, image: &Image) -> Self::Config;
 
-    /// How it keeps its records.
+    /// Returns the settings for writing and loading the coordinator's log.
     fn log_settings(config: &BrokerConfig) -> LogSettings;
 
-    /// Carries out what the shard with this index wants done. Called without any lock.
-    fn act(coordinators: &Coordinators, index: i32, action: Self::Action);
+    /// Runs an action of the shard with this partition index. Called with no lock held.
+    fn run_action(coordinators: &Coordinators, index: i32, action: Self::Action);
 
     /// Logs what the last [`Machine::tick`] did. Called under the shard's lock.
     fn log_tick(&self, _coordinators: &Coordinators) {}
@@ -53,16 +52,16 @@ pub trait Coordinator: Machine + 'static {
 pub struct Shards<M: Machine> {
     shards: RwLock<BTreeMap<i32, Arc<Shard<M>>>>,
     loads: Mutex<Loads>,
-    /// Limits the lines of [`Coordinator::log_tick`].
-    pub(crate) log_limit: LogLimit,
-    /// The metadata that the machines know. Each is given it when it is loaded, and when it changes.
+    /// Rate-limits the log lines of [`Coordinator::log_tick`].
+    pub(super) log_limit: LogLimit,
+    /// The metadata image that each state machine receives when it is loaded and when the image changes.
     image: RwLock<Arc<Image>>,
 }
 
-/// What is being loaded, for one line of the log rather than one for each partition.
+/// Totals of the shard loads in progress, so that one log line reports them all.
 #[derive(Default)]
 struct Loads {
-    left: usize,
+    remaining: usize,
     partitions: usize,
     records: u64,
 }
@@ -70,15 +69,15 @@ struct Loads {
 struct Shard<M: Machine> {
     partition: Arc<Partition>,
     state: Mutex<State<M>>,
-    /// Registered for the next advance of the high watermark, where that takes other replicas.
-    advance: Mutex<Option<Arc<Waiter>>>,
+    /// Waits for the next advance of the high watermark, if the partition has followers.
+    commit_waiter: Mutex<Option<Arc<Waiter>>>,
 }
 
 enum State<M: Machine> {
     /// The partition's records are being replayed.
     Loading,
     Active(Box<Active<M>>),
-    /// The partition is led elsewhere now, or its records could not be read.
+    /// This broker no longer leads the partition, or its log could not be read.
     Unloaded(ErrorCode),
 }
 
@@ -86,84 +85,82 @@ struct Active<M: Machine> {
     machine: M,
     settings: LogSettings,
     promises: BTreeMap<Ticket, Arc<Promise<M::Response>>>,
-    /// What waits for the high watermark to reach an offset.
+    /// The responses and actions that wait for the high watermark, in offset order.
     uncommitted: VecDeque<Uncommitted<M>>,
     next_ticket: u64,
-    /// The log end at the load. The previous leader may have acknowledged anything below it, so reads wait until
-    /// the high watermark is here.
+    /// The log end offset at load time. The previous leader may have acknowledged anything below it, so reads
+    /// wait until the high watermark reaches it.
     loaded_end: Offset,
 }
 
 struct Uncommitted<M: Machine> {
     end: Offset,
-    /// When those who wait for the completions are told that it took too long.
+    /// When the `completions` fail with REQUEST_TIMED_OUT.
     deadline: Monotonic,
     completions: Vec<(Ticket, M::Response)>,
     actions: Vec<M::Action>,
 }
 
-/// An answer, and where it goes.
-type Answer<M> = (Arc<Promise<<M as Machine>::Response>>, <M as Machine>::Response);
+/// A response and the promise that it completes.
+type Completion<M> = (Arc<Promise<<M as Machine>::Response>>, <M as Machine>::Response);
 
-/// What follows a step once the shard's lock is released.
+/// The work left from a step, to do after the shard's lock is released.
 struct Effects<M: Machine> {
-    answers: Vec<Answer<M>>,
+    responses: Vec<Completion<M>>,
     actions: Vec<M::Action>,
     flush: bool,
-    /// Why records were not appended.
-    refused: Option<PartitionError>,
+    /// The error of a failed append.
+    append_error: Option<PartitionError>,
 }
 
 impl<M: Machine> Default for Effects<M> {
     fn default() -> Self {
-        Self { answers: Vec::new(), actions: Vec::new(), flush: false, refused: None }
+        Self { responses: Vec::new(), actions: Vec::new(), flush: false, append_error: None }
     }
 }
 
-/// What a command comes with.
+/// A command for a shard, with its request context.
 pub(crate) struct Submission<M: Machine> {
-    /// The command.
     pub command: M::Command,
-    /// Who asks, and when.
+    /// The client that sent the command, and the current time.
     pub context: CommandContext,
-    /// If it makes records in a client's transaction: that this was verified.
+    /// Proof that the partition is in the client's transaction, if the command writes transactional records.
     pub guard: Option<VerificationGuard>,
 }
 
-/// The shards of a coordinator, whichever it is.
-pub(crate) trait AnyShards {
-    /// Takes over a partition: its records are replayed by [`CoordinatorJob::LoadShard`], which the caller
-    /// submits. Until then commands are answered COORDINATOR_LOAD_IN_PROGRESS.
-    fn take_over(&self, partition: &Arc<Partition>);
-    /// Gives up one shard, failing what waits: its partition was deleted, or cannot be written.
-    fn give_up(&self, index: i32, now: Now);
-    /// Gives up every shard, at shutdown.
+/// [`Shards`] with the coordinator's type erased.
+pub(super) trait AnyShards {
+    /// Adds a partition's shard in the loading state; the caller must then have [`Self::load`] run. Until
+    /// then commands fail with COORDINATOR_LOAD_IN_PROGRESS.
+    fn begin_load(&self, partition: &Arc<Partition>);
+    /// Removes a shard and fails its waiting requests with NOT_COORDINATOR.
+    fn unload(&self, index: i32, now: Now);
+    /// Unloads every shard, at shutdown.
     fn unload_all(&self, now: Now);
     /// Replays a partition and makes its shard active.
     fn load(&self, index: i32, coordinators: &Coordinators);
-    /// The high watermark of a partition advanced: gives the answers that waited for it, and does
-    /// the actions.
+    /// Releases the responses and actions that are now below the partition's high watermark.
     fn committed(&self, index: i32, coordinators: &Coordinators);
-    /// Runs the shards whose deadline passed. Returns the earliest deadline that is left.
+    /// Runs the shards' timers that are due. Returns the earliest remaining deadline.
     fn tick(&self, coordinators: &Coordinators, now: Now) -> Monotonic;
-    /// Tells the machines the configuration that holds from now on.
+    /// Passes a changed configuration to the state machines.
     fn reconfigure(&self, config: &BrokerConfig, image: &Image);
-    /// Tells the machines the metadata that handlers see from now on, and whether topics are gone.
+    /// Passes a new metadata image to the state machines, and notifies them if topics were deleted.
     fn publish(&self, image: &Arc<Image>, topics_deleted: bool, coordinators: &Coordinators);
 }
 
 impl<M: Coordinator> AnyShards for Shards<M> {
-    fn take_over(&self, partition: &Arc<Partition>) {
+    fn begin_load(&self, partition: &Arc<Partition>) {
         let shard = Shard {
             partition: Arc::clone(partition),
             state: Mutex::new(State::Loading),
-            advance: Mutex::default(),
+            commit_waiter: Mutex::default(),
         };
         self.shards.write().insert(partition.name.index.0, Arc::new(shard));
-        self.loads.lock().left += 1;
+        self.loads.lock().remaining += 1;
     }
 
-    fn give_up(&self, index: i32, now: Now) {
+    fn unload(&self, index: i32, now: Now) {
         let shard = self.shards.write().remove(&index);
         if let Some(shard) = shard {
             shard.unload(ErrorCode::NotCoordinator, now);
@@ -180,10 +177,10 @@ impl<M: Coordinator> AnyShards for Shards<M> {
     fn load(&self, index: i32, coordinators: &Coordinators) {
         let records = self.load_one(index, coordinators);
         let mut loads = self.loads.lock();
-        loads.left = loads.left.saturating_sub(1);
+        loads.remaining = loads.remaining.saturating_sub(1);
         loads.partitions += usize::from(records > 0);
         loads.records += records;
-        if loads.left > 0 {
+        if loads.remaining > 0 {
             return;
         }
         let Loads { partitions, records, .. } = std::mem::take(&mut *loads);
@@ -204,20 +201,20 @@ impl<M: Coordinator> AnyShards for Shards<M> {
         let deadlines = shards.map(|shard| {
             let mut state = shard.state.lock();
             let State::Active(active) = &mut *state else { return Monotonic::NEVER };
-            let mut effects = Effects { answers: active.time_out(now), ..Effects::default() };
-            // One step writes one batch at most; several timers may be due.
+            let mut effects = Effects { responses: active.time_out(now), ..Effects::default() };
+            // One step writes at most one batch, but several timers may be due.
             for _ in 0..TIMERS_PER_TICK_MAX {
                 if active.deadline() > now.monotonic {
                     break;
                 }
                 active.update_position(&shard.partition);
                 let output = active.machine.tick(now);
-                effects.add(active.carry_out(&shard.partition, output, None, now));
+                effects.add(active.apply_output(&shard.partition, output, None, now));
                 active.machine.log_tick(coordinators);
             }
             let deadline = active.deadline();
             drop(state);
-            shard.after(coordinators, effects, deadline);
+            shard.apply_effects(coordinators, effects, deadline);
             deadline
         });
         deadlines.min().unwrap_or(Monotonic::NEVER)
@@ -255,8 +252,7 @@ impl<M: Coordinator> AnyShards for Shards<M> {
 }
 
 impl<M: Coordinator> Shards<M> {
-    /// None yet.
-    pub(crate) fn new(image: &Arc<Image>) -> Self {
+    pub(super) fn new(image: &Arc<Image>) -> Self {
         let image = RwLock::new(Arc::clone(image));
         Self {
             shards: RwLock::default(),
@@ -277,9 +273,9 @@ impl<M: Coordinator> Shards<M> {
         let replayed = shard_log::replay(partition, settings.load_bytes, &mut machine);
         let mut state = shard.state.lock();
         if !matches!(*state, State::Loading) {
-            return 0; // Given up, or loaded by another job.
+            return 0; // Unloaded, or loaded by another job.
         }
-        // Sessions and timeouts start now: clients could not reach the shard during the load.
+        // Session timeouts and other timers start now: clients could not reach the shard during the load.
         let now = coordinators.runtime.now();
         let (records, position) = match (replayed, shard_log::position(partition)) {
             (Ok(records), Some(position)) => (records, position),
@@ -300,7 +296,7 @@ impl<M: Coordinator> Shards<M> {
                 return 0;
             }
         };
-        // Metadata and settings may have changed during the load; later changes find the shard active.
+        // The image and config may have changed during the load; later changes find the shard active.
         let image = self.image();
         machine.set_image(&image);
         machine.set_config(M::config(&coordinators.cache.config(), &image));
@@ -314,37 +310,37 @@ impl<M: Coordinator> Shards<M> {
             next_ticket: 0,
             loaded_end: position.log_end,
         });
-        let effects = active.carry_out(partition, output, None, now);
+        let effects = active.apply_output(partition, output, None, now);
         let deadline = active.deadline();
         *state = State::Active(active);
         drop(state);
-        shard.after(coordinators, effects, deadline);
+        shard.apply_effects(coordinators, effects, deadline);
         tracing::debug!(partition = %partition.name, records, "coordinator loaded");
         records
     }
 
-    /// The metadata that the machines know. While an image is being published it is newer than [`Coordinators::image`].
-    pub(crate) fn image(&self) -> Arc<Image> {
+    /// Returns the state machines' metadata image. During a publish it is newer than the metadata cache's.
+    pub(super) fn image(&self) -> Arc<Image> {
         Arc::clone(&self.image.read())
     }
 
-    /// The indexes of all shards of this broker.
+    /// Returns the partition indexes of this broker's shards.
     #[must_use]
     pub fn indexes(&self) -> Vec<i32> {
         self.shards.read().keys().copied().collect()
     }
 
-    /// Looks at the machines that are loaded, one after the other, for metrics.
-    pub fn look<T>(&self, mut look: impl FnMut(&M) -> T) -> Vec<T> {
+    /// Calls `inspect` on each loaded state machine in turn and collects the results, for metrics.
+    pub fn look<T>(&self, mut inspect: impl FnMut(&M) -> T) -> Vec<T> {
         let shards: Vec<_> = self.shards.read().values().cloned().collect();
-        let looks = shards.iter().filter_map(|shard| match &*shard.state.lock() {
-            State::Active(active) => Some(look(&active.machine)),
+        let results = shards.iter().filter_map(|shard| match &*shard.state.lock() {
+            State::Active(active) => Some(inspect(&active.machine)),
             State::Loading | State::Unloaded(_) => None,
         });
-        looks.collect()
+        results.collect()
     }
 
-    /// Hands a command to the shard with this index.
+    /// Submits a command to the shard with this partition index. Returns the promise of its response.
     pub(crate) fn submit_as(
         &self,
         coordinators: &Coordinators,
@@ -352,18 +348,18 @@ impl<M: Coordinator> Shards<M> {
         submission: Submission<M>,
     ) -> Arc<Promise<M::Response>> {
         let Submission { command, context, guard } = submission;
-        let refuse = |error| Promise::completed(M::refuse(&command, error));
+        let reject = |error| Promise::completed(M::refuse(&command, error));
         let Some(shard) = self.online_shard(index, context.now) else {
-            return refuse(ErrorCode::NotCoordinator);
+            return reject(ErrorCode::NotCoordinator);
         };
         let mut state = shard.state.lock();
         let active = match &mut *state {
             State::Active(active) => active,
-            State::Loading => return refuse(ErrorCode::CoordinatorLoadInProgress),
-            State::Unloaded(error) => return refuse(*error),
+            State::Loading => return reject(ErrorCode::CoordinatorLoadInProgress),
+            State::Unloaded(error) => return reject(*error),
         };
         let Some(position) = active.update_position(&shard.partition) else {
-            return refuse(ErrorCode::NotCoordinator);
+            return reject(ErrorCode::NotCoordinator);
         };
         let is_early = (active.loaded_end..position.log_end).contains(&position.high_watermark)
             && active.machine.can_respond_early(&command);
@@ -374,21 +370,23 @@ impl<M: Coordinator> Shards<M> {
         let before = active.deadline();
         let mut output = active.machine.handle(ticket, command, &context);
         let is_early = is_early && output.records.is_empty();
-        let early = output.completions.pop_if(|(of, _)| is_early && *of == ticket);
-        let mut effects = active.carry_out(&shard.partition, output, guard, context.now);
+        let early = output.completions.pop_if(|(completed, _)| is_early && *completed == ticket);
+        let mut effects = active.apply_output(&shard.partition, output, guard, context.now);
         if let Some((_, response)) = early {
-            effects.answers.extend(active.promises.remove(&ticket).map(|own| (own, response)));
+            effects
+                .responses
+                .extend(active.promises.remove(&ticket).map(|promise| (promise, response)));
         }
         let deadline = active.deadline();
         drop(state);
-        // The timer knows about deadlines up to the one before.
-        let news = if deadline < before { deadline } else { Monotonic::NEVER };
-        shard.after(coordinators, effects, news);
+        // A tick is already scheduled for the previous deadline, so only an earlier one is new.
+        let new_deadline = if deadline < before { deadline } else { Monotonic::NEVER };
+        shard.apply_effects(coordinators, effects, new_deadline);
         promise
     }
 
     /// Runs a step that has no response, if the shard is active.
-    pub(crate) fn step(
+    pub(super) fn step(
         &self,
         coordinators: &Coordinators,
         index: i32,
@@ -399,18 +397,18 @@ impl<M: Coordinator> Shards<M> {
         let State::Active(active) = &mut *state else { return };
         active.update_position(&shard.partition);
         let output = step(&active.machine);
-        let effects = active.carry_out(&shard.partition, output, None, coordinators.runtime.now());
+        let effects =
+            active.apply_output(&shard.partition, output, None, coordinators.runtime.now());
         let deadline = active.deadline();
         drop(state);
-        shard.after(coordinators, effects, deadline);
+        shard.apply_effects(coordinators, effects, deadline);
     }
 
-    /// Appends the marker that ends a transaction to a partition of the coordinator's topic, and
-    /// applies it to the shard at once.
+    /// Appends a transaction marker to a partition of the coordinator's topic, and applies it to the shard.
     ///
     /// # Errors
-    /// As [`Partition::append_marker`]; not leader also while the shard is being loaded.
-    pub(crate) fn append_marker(
+    /// As [`Partition::append_marker`]; also `NotLeader` while the shard is loading.
+    pub(super) fn append_marker(
         &self,
         index: i32,
         marker: &TxnMarker,
@@ -430,12 +428,12 @@ impl<M: Coordinator> Shards<M> {
         self.shards.read().get(&index).cloned()
     }
 
-    /// The shard, unless its log directory is offline: what is in memory may then be more than what
-    /// the disk will give back, so the shard is given up, and who waits is told.
+    /// Returns the shard, or unloads it if its log directory is offline: the state in memory may then be
+    /// ahead of the disk.
     fn online_shard(&self, index: i32, now: Now) -> Option<Arc<Shard<M>>> {
         let shard = self.shard(index)?;
         if shard.partition.directory().offline().is_some() {
-            self.give_up(index, now);
+            self.unload(index, now);
             return None;
         }
         Some(shard)
@@ -443,12 +441,12 @@ impl<M: Coordinator> Shards<M> {
 }
 
 impl<M: Coordinator> Shard<M> {
-    /// What follows a step once the lock is released.
-    fn after(&self, coordinators: &Coordinators, effects: Effects<M>, deadline: Monotonic) {
+    /// Applies a step's effects and schedules a tick at `deadline`. Call it without the state lock.
+    fn apply_effects(&self, coordinators: &Coordinators, effects: Effects<M>, deadline: Monotonic) {
         if effects.flush {
             coordinators.runtime.submit(CoordinatorJob::Flush(Arc::clone(&self.partition)));
         }
-        if let Some(error) = &effects.refused {
+        if let Some(error) = &effects.append_error {
             coordinators.health.on_partition_error(
                 &self.partition,
                 error,
@@ -458,11 +456,11 @@ impl<M: Coordinator> Shard<M> {
         if deadline != Monotonic::NEVER {
             coordinators.runtime.schedule(deadline);
         }
-        for (promise, response) in effects.answers {
+        for (promise, response) in effects.responses {
             promise.complete(response);
         }
         for action in effects.actions {
-            M::act(coordinators, self.partition.name.index.0, action);
+            M::run_action(coordinators, self.partition.name.index.0, action);
         }
         self.await_followers(coordinators);
     }
@@ -472,30 +470,30 @@ impl<M: Coordinator> Shard<M> {
             State::Active(active) => active.release(self.partition.high_watermark()),
             State::Loading | State::Unloaded(_) => return,
         };
-        self.after(coordinators, effects, Monotonic::NEVER);
+        self.apply_effects(coordinators, effects, Monotonic::NEVER);
     }
 
-    /// Has [`CoordinatorJob::Committed`] run once more is committed. Without followers, the flush that commits
-    /// does so itself.
+    /// Arranges for [`CoordinatorJob::Committed`] to run when the high watermark advances. Without followers,
+    /// the flush advances it and notifies the shard itself.
     fn await_followers(&self, coordinators: &Coordinators) {
         if !self.partition.has_followers() {
             return;
         }
-        let waits =
+        let is_waiting =
             matches!(&*self.state.lock(), State::Active(active) if !active.uncommitted.is_empty());
-        let mut advance = self.advance.lock();
-        if !waits || advance.as_ref().is_some_and(|waiter| !waiter.has_fired()) {
+        let mut commit_waiter = self.commit_waiter.lock();
+        if !is_waiting || commit_waiter.as_ref().is_some_and(|waiter| !waiter.has_fired()) {
             return;
         }
-        let wake = Advance {
-            env: Arc::clone(&coordinators.runtime),
+        let wake = CommitWake {
+            runtime: Arc::clone(&coordinators.runtime),
             partition: Arc::clone(&self.partition),
         };
         let waiter = Waiter::new(Arc::new(wake));
         self.partition.on_commit(&waiter);
-        *advance = Some(waiter);
-        drop(advance);
-        // What was committed just before.
+        *commit_waiter = Some(waiter);
+        drop(commit_waiter);
+        // The high watermark may have advanced before the waiter was registered.
         self.committed(coordinators);
     }
 
@@ -513,15 +511,15 @@ impl<M: Coordinator> Shard<M> {
     }
 }
 
-/// Has the coordinator of a partition look at what is committed.
-struct Advance {
-    env: Arc<dyn Scheduler<CoordinatorJob>>,
+/// Submits [`CoordinatorJob::Committed`] when a partition's high watermark advances.
+struct CommitWake {
+    runtime: Arc<dyn Scheduler<CoordinatorJob>>,
     partition: Arc<Partition>,
 }
 
-impl Wake for Advance {
+impl Wake for CommitWake {
     fn wake(&self) {
-        self.env.submit(CoordinatorJob::Committed(Arc::clone(&self.partition)));
+        self.runtime.submit(CoordinatorJob::Committed(Arc::clone(&self.partition)));
     }
 }
 
@@ -533,22 +531,24 @@ impl<M: Machine> Active<M> {
 
     fn deadline(&self) -> Monotonic {
         let timer = self.machine.next_deadline().unwrap_or(Monotonic::NEVER);
-        // They were queued in the order of their deadlines.
-        let waits = |u: &&Uncommitted<M>| !u.completions.is_empty();
-        let oldest = self.uncommitted.iter().find(waits).map_or(Monotonic::NEVER, |u| u.deadline);
+        // The queue is in deadline order.
+        let is_waiting = |u: &&Uncommitted<M>| !u.completions.is_empty();
+        let oldest =
+            self.uncommitted.iter().find(is_waiting).map_or(Monotonic::NEVER, |u| u.deadline);
         timer.min(oldest)
     }
 
-    /// Takes the answers that have waited too long for the high watermark, and makes them say so.
-    /// What they answer stays in the log, and is done all the same if it gets committed.
-    fn time_out(&mut self, now: Now) -> Vec<Answer<M>> {
-        let late = self.uncommitted.iter_mut().take_while(|u| u.deadline <= now.monotonic);
-        let late: Vec<_> = late.flat_map(|u| std::mem::take(&mut u.completions)).collect();
-        if late.is_empty() {
+    /// Removes the responses whose commit timed out, and sets their error to REQUEST_TIMED_OUT. Their records
+    /// stay in the log, and their actions still run if the records are committed.
+    fn time_out(&mut self, now: Now) -> Vec<Completion<M>> {
+        let expired = self.uncommitted.iter_mut().take_while(|u| u.deadline <= now.monotonic);
+        let expired: Vec<_> = expired.flat_map(|u| std::mem::take(&mut u.completions)).collect();
+        if expired.is_empty() {
             return Vec::new();
         }
         self.uncommitted.retain(|u| !u.completions.is_empty() || !u.actions.is_empty());
-        late.into_iter()
+        expired
+            .into_iter()
             .filter_map(|(ticket, mut response)| {
                 M::fail_uncommitted(&mut response, ErrorCode::RequestTimedOut);
                 Some((self.promises.remove(&ticket)?, response))
@@ -556,17 +556,16 @@ impl<M: Machine> Active<M> {
             .collect()
     }
 
-    /// Appends the output's records and replays them; returns what is committed already.
-    fn carry_out(
+    /// Appends and replays the output's records. Returns the effects that are already committed.
+    fn apply_output(
         &mut self,
         partition: &Partition,
-        output: Output<M>,
+        mut output: Output<M>,
         guard: Option<VerificationGuard>,
         now: Now,
     ) -> Effects<M> {
-        let mut output = output;
         let mut flush = false;
-        let mut refused = None;
+        let mut append_error = None;
         let mut appended = output.records.is_empty();
         for _ in 0..APPENDS_PER_STEP_MAX {
             if appended {
@@ -581,7 +580,7 @@ impl<M: Machine> Active<M> {
                     self.replay(partition, &output, outcome.appended.base_offset);
                 }
                 Err(error) => {
-                    // What is the node's fault is told once, with the partition's other refusals.
+                    // A fault of this broker is reported once as a health issue, so it is not a warning here.
                     match error.is_ours() {
                         true => {
                             tracing::debug!(partition = %partition.name, "failed to append coordinator records: {error}")
@@ -592,7 +591,7 @@ impl<M: Machine> Active<M> {
                     }
                     output = self.machine.append_failed(output, ErrorCode::from(&error), now);
                     appended = output.records.is_empty();
-                    refused = Some(error);
+                    append_error = Some(error);
                 }
             }
         }
@@ -605,7 +604,7 @@ impl<M: Machine> Active<M> {
         }
         let mut effects = self.release(partition.high_watermark());
         effects.flush = flush;
-        effects.refused = refused;
+        effects.append_error = append_error;
         effects
     }
 
@@ -623,7 +622,7 @@ impl<M: Machine> Active<M> {
         while let Some(ready) = self.uncommitted.pop_front_if(|u| u.end <= high_watermark) {
             for (ticket, response) in ready.completions {
                 let promise = self.promises.remove(&ticket);
-                effects.answers.extend(promise.map(|promise| (promise, response)));
+                effects.responses.extend(promise.map(|promise| (promise, response)));
             }
             effects.actions.extend(ready.actions);
         }
@@ -633,21 +632,21 @@ impl<M: Machine> Active<M> {
 
 impl<M: Machine> Effects<M> {
     fn add(&mut self, more: Self) {
-        self.answers.extend(more.answers);
+        self.responses.extend(more.responses);
         self.actions.extend(more.actions);
         self.flush |= more.flush;
-        self.refused = self.refused.take().or(more.refused);
+        self.append_error = self.append_error.take().or(more.append_error);
     }
 }
 
-/// The context of a command that this broker gives itself.
-pub(crate) fn own_context(env: &dyn Runtime) -> CommandContext {
+/// Returns the context for a command that comes from this broker rather than a client.
+pub(crate) fn internal_context(runtime: &dyn Runtime) -> CommandContext {
     CommandContext {
-        now: env.now(),
+        now: runtime.now(),
         client_id: ByteString::new(),
         client_host: ByteString::new(),
         principal: ByteString::new(),
         api_version: 0,
-        random: env.random_u128(),
+        random: runtime.random_u128(),
     }
 }

@@ -1,4 +1,4 @@
-//! A coordinator's records in and out of the partitions of its topic.
+//! Appends a coordinator's records to a partition of its topic, and replays them from it.
 
 use bytes::Bytes;
 use ottla_coordinator::{LogPosition, LogRecord, Machine, Output};
@@ -10,43 +10,35 @@ use ottla_protocol::records::{
 use ottla_replication::partition::{AppendOutcome, Isolation, Partition, PartitionError, Read};
 use ottla_storage::VerificationGuard;
 
-/// Most bytes that a batch of a coordinator's records may inflate to.
+/// The maximum decompressed size of a batch of coordinator records.
 const LIMITS: WalkLimits = WalkLimits { inflated_bytes_max: 256 << 20 };
 
-/// How a coordinator keeps its records. What it is made of cannot be changed while the broker runs.
+/// The settings for writing and loading a coordinator's log. They come from static broker configs.
 #[derive(Debug, Clone, Copy)]
 pub struct LogSettings {
-    /// The codec of the batches it writes.
+    /// The compression codec of appended batches.
     pub compression: Compression,
-    /// How long an answer may wait for the high watermark, in milliseconds; `None`: as long as it
-    /// takes.
+    /// How long a response may wait for the high watermark; `None` for no limit.
     pub commit_timeout_ms: Option<i64>,
-    /// Bytes read at a time while loading. A larger batch is read all the same.
+    /// The bytes per read while loading. A larger batch is still read whole.
     pub load_bytes: u32,
 }
 
-/// Why a partition of a coordinator's topic could not be loaded.
+/// The reason that a shard could not be loaded from its partition.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum LoadError {
-    /// The partition refuses.
+pub(super) enum LoadError {
     #[error(transparent)]
     Partition(#[from] PartitionError),
-    /// The file cannot be read.
     #[error("failed to read the log: {0}")]
     Io(#[from] std::io::Error),
-    /// A batch or record is damaged.
+    /// A batch or record is corrupt.
     #[error("at offset {offset}: {reason}")]
-    Damaged {
-        /// Where reading stopped.
-        offset: Offset,
-        /// What is wrong.
-        reason: String,
-    },
+    Corrupt { offset: Offset, reason: String },
 }
 
-/// The position of a partition, if this broker leads it.
-pub(crate) fn position(partition: &Partition) -> Option<LogPosition> {
-    // The epoch is read first: after a later check of the role it cannot be another leader's.
+/// Returns a partition's leader epoch, high watermark and log end offset, if this broker leads it.
+pub(super) fn position(partition: &Partition) -> Option<LogPosition> {
+    // Read the epoch before `offsets` checks the leadership, so that it cannot be a later leader's.
     let leader_epoch = partition.leader_epoch();
     let offsets = partition.offsets(None).ok()?;
     Some(LogPosition {
@@ -56,13 +48,11 @@ pub(crate) fn position(partition: &Partition) -> Option<LogPosition> {
     })
 }
 
-/// Appends the records of an output as one batch. Those of a client's transaction need the guard of
-/// its verification.
+/// Appends an output's records as one batch. Transactional records need a verification `guard`.
 ///
 /// # Errors
-/// As [`Partition::check_in_sync`] and [`Partition::append_own`];
-/// a batch that cannot be built is refused like a corrupt one.
-pub(crate) fn append<M: Machine>(
+/// As [`Partition::check_in_sync`] and [`Partition::append_own`]; `Corrupt` if the batch cannot be built.
+pub(super) fn append<M: Machine>(
     partition: &Partition,
     output: &Output<M>,
     options: BatchOptions,
@@ -94,21 +84,18 @@ fn build<M: Machine>(
     batch.build()
 }
 
-/// Feeds every record of a partition to a machine, `bytes_max` at a time. Returns how many there
-/// were. Who has just become the leader may not know yet that the last ones are committed.
-///
-/// # Errors
-/// See [`LoadError`].
-pub(crate) fn replay<M: Machine>(
+/// Replays a partition's log into `machine`, `bytes_max` per read, and returns the number of records. It
+/// reads past the high watermark, because a new leader may not know yet that the last records are committed.
+pub(super) fn replay<M: Machine>(
     partition: &Partition,
     bytes_max: u32,
     machine: &mut M,
 ) -> Result<u64, LoadError> {
     let offsets = partition.offsets(None)?;
-    let (mut at, mut count) = (offsets.log_start, 0);
-    while at < offsets.log_end {
+    let (mut offset, mut count) = (offsets.log_start, 0);
+    while offset < offsets.log_end {
         let read = Read {
-            offset: at,
+            offset,
             leader_epoch: None,
             isolation: Isolation::Replica,
             bytes_max,
@@ -118,18 +105,18 @@ pub(crate) fn replay<M: Machine>(
         };
         let Some(slice) = partition.read(&read)?.slice else { break };
         let bytes = slice.read()?;
-        let before = at;
+        let before = offset;
         for batch in batches(&bytes) {
-            // The read may end inside a batch; the next one starts there.
+            // The read may end inside a batch; the next read starts at that batch.
             let Ok(batch) = batch else { break };
-            if batch.header().last_offset() >= at {
+            if batch.header().last_offset() >= offset {
                 count += replay_batch(&batch, machine)?;
-                at = batch.header().last_offset().plus(1);
+                offset = batch.header().last_offset().plus(1);
             }
         }
-        if at == before {
+        if offset == before {
             let reason = "no whole batch can be read here".to_owned();
-            return Err(LoadError::Damaged { offset: at, reason });
+            return Err(LoadError::Corrupt { offset, reason });
         }
     }
     Ok(count)
@@ -137,11 +124,11 @@ pub(crate) fn replay<M: Machine>(
 
 fn replay_batch<M: Machine>(batch: &BatchView<'_>, machine: &mut M) -> Result<u64, LoadError> {
     let header = batch.header();
-    let damaged = |reason: String| LoadError::Damaged { offset: header.base_offset, reason };
+    let corrupt = |reason: String| LoadError::Corrupt { offset: header.base_offset, reason };
     let mut count = 0;
     let producer = if header.is_transactional() { header.producer_id } else { ProducerId::NONE };
-    for record in records(batch, &LIMITS).map_err(|e| damaged(e.to_string()))? {
-        let record = record.map_err(|error| damaged(error.to_string()))?;
+    for record in records(batch, &LIMITS).map_err(|e| corrupt(e.to_string()))? {
+        let record = record.map_err(|error| corrupt(error.to_string()))?;
         let Some(key) = record.key else { continue };
         if header.is_control() {
             let value = record.value.as_deref().unwrap_or_default();
@@ -154,7 +141,7 @@ fn replay_batch<M: Machine>(batch: &BatchView<'_>, machine: &mut M) -> Result<u6
         let value = record.value.map(|value| Bytes::copy_from_slice(&value));
         machine
             .replay(&LogRecord { key, value }, record.offset, producer)
-            .map_err(|error| damaged(error.to_string()))?;
+            .map_err(|error| corrupt(error.to_string()))?;
         count += 1;
     }
     Ok(count)

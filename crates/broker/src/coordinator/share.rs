@@ -1,5 +1,6 @@
 //! The share coordinator on this broker (KIP-932).
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytestring::ByteString;
@@ -14,14 +15,14 @@ use ottla_protocol::ids::Offset;
 use ottla_protocol::records::Compression;
 
 use crate::coordinator::group::OFFSETS_TOPIC;
-use crate::coordinator::runtime::{Coordinator, Shards, Submission, own_context};
+use crate::coordinator::runtime::{Coordinator, Shards, Submission, internal_context};
 use crate::coordinator::shard_log::LogSettings;
 use crate::coordinator::{CoordinatorJob, Coordinators};
 
-/// The topic that the state of share groups is stored in.
+/// The internal topic that stores the state of share partitions.
 pub(crate) const SHARE_STATE_TOPIC: &str = "__share_group_state";
 
-/// All share-state shards of this broker.
+/// The share coordinator's shards on this broker.
 pub(crate) type ShareStates = Shards<ShareStateShard>;
 
 impl Coordinator for ShareStateShard {
@@ -42,7 +43,7 @@ impl Coordinator for ShareStateShard {
         }
     }
 
-    fn act(
+    fn run_action(
         coordinators: &Coordinators,
         index: i32,
         ShareStateAction::Trim(offset): ShareStateAction,
@@ -52,17 +53,19 @@ impl Coordinator for ShareStateShard {
 }
 
 impl Coordinators {
-    /// Does for share groups what their coordinator wants.
-    pub(crate) fn act_for_group(&self, action: GroupAction) {
+    /// Initializes or deletes a share partition's state on behalf of the group coordinator.
+    pub(super) fn run_group_action(&self, action: GroupAction) {
         let persister = &self.persister;
         match action {
             GroupAction::BeginShare { key, state_epoch, start_offset } => {
                 let ask = ShareStateAsk::Initialize { state_epoch, start_offset };
                 let command = ShareStateCommand { key: key.clone(), ask };
-                let env = std::sync::Arc::clone(&self.runtime);
+                let runtime = Arc::clone(&self.runtime);
                 persister.try_once(self, command, move |state| match state.error {
-                    ErrorCode::None => env.submit(CoordinatorJob::ShareBegun(key)),
-                    ErrorCode::FencedStateEpoch => env.submit(CoordinatorJob::ShareForgotten(key)),
+                    ErrorCode::None => runtime.submit(CoordinatorJob::ShareBegun(key)),
+                    ErrorCode::FencedStateEpoch => {
+                        runtime.submit(CoordinatorJob::ShareForgotten(key))
+                    }
                     error => tracing::debug!("failed to initialize {key}; retrying: {error}"),
                 });
             }
@@ -72,21 +75,21 @@ impl Coordinators {
         }
     }
 
-    /// Tells the coordinator of a group that the state of a partition exists.
-    pub(crate) fn share_begun(&self, key: ShareKey) {
+    /// Reports to the group coordinator that a share partition's state is initialized.
+    pub(crate) fn share_state_initialized(&self, key: ShareKey) {
         let Some(index) = group_shard_of(&self.cache.image(), &key) else { return };
-        let (command, context) = (Command::ShareBegun(key), own_context(&*self.runtime));
+        let (command, context) = (Command::ShareBegun(key), internal_context(&*self.runtime));
         let submission = Submission { command, context, guard: None };
         drop(self.groups.submit_as(self, index, submission));
     }
 
-    /// Reports to the group's coordinator that the state of a partition has a later epoch than the group.
+    /// Reports to the group coordinator that a share partition's state epoch is newer than the group's.
     pub(crate) fn share_state_fenced(&self, key: &ShareKey) {
         let Some(index) = group_shard_of(&self.cache.image(), key) else { return };
         self.groups.step(self, index, |shard| shard.share_state_fenced(key));
     }
 
-    /// The log of the share coordinator is not needed before `offset`.
+    /// Advances the log start offset of a `__share_group_state` partition to `offset`.
     fn trim_share_states(&self, index: i32, offset: Offset) {
         let image = self.cache.image();
         let Some(topic) = image.topic(SHARE_STATE_TOPIC) else { return };
@@ -97,14 +100,15 @@ impl Coordinators {
         }
     }
 
-    /// The timeout of one request to another broker: short enough for a retry to reach the successor of a silent one.
-    pub(crate) fn share_timeout(&self) -> Duration {
+    /// The timeout of a share state request: short enough that a retry can reach the new coordinator after a
+    /// failover.
+    pub(super) fn share_timeout(&self) -> Duration {
         let millis = self.cache.config().get(keys::SHARE_COORDINATOR_WRITE_TIMEOUT_MS);
         Duration::from_millis(u64::try_from(millis).unwrap_or(0)) + Duration::from_secs(1)
     }
 }
 
-/// The shard of a key on this broker.
+/// Returns the index of the `__share_group_state` partition that stores `key`.
 pub(crate) fn shard_of(image: &Image, key: &ShareKey) -> Result<i32, ErrorCode> {
     let topic = image.topic(SHARE_STATE_TOPIC).ok_or(ErrorCode::CoordinatorNotAvailable)?;
     let partitions = i32::try_from(topic.partition_count()).unwrap_or(i32::MAX);

@@ -1,7 +1,8 @@
-//! Delivers commands to the share coordinator, wherever it is, and retries them while it moves or loads.
+//! Sends commands to the local or remote share coordinator, and retries them while it moves or loads.
 //!
-//! A share partition has one request in flight to another broker, so that a read follows the writes before it. Writes
-//! that wait are merged. Repeating a write is safe: the start offset and the delivery states only move forward.
+//! A share partition has at most one request in flight to another broker, so a read follows earlier writes.
+//! Queued writes are merged. Repeating a write is safe: the start offset and delivery states only move
+//! forward.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,21 +16,21 @@ use ottla_runtime::{LogLimit, Runtime};
 use parking_lot::Mutex;
 
 use crate::coordinator::outbox::Target;
-use crate::coordinator::runtime::{Submission, own_context};
+use crate::coordinator::runtime::{Submission, internal_context};
 use crate::coordinator::share::{SHARE_STATE_TOPIC, shard_of};
 use crate::coordinator::{Coordinators, share_rpc};
 use crate::observability::health::quoted;
 
-/// Longer than a failover by session timeout (9 s), shorter than a client's request timeout (30 s).
+/// The retry period: longer than a failover by session timeout (9 s), shorter than a request timeout (30 s).
 const RETRY_FOR_MS: i64 = 20_000;
 const BACKOFF_MS: i64 = 20;
 const BACKOFF_MAX_MS: i64 = 500;
-/// Commands that wait for one share partition; further ones fail with COORDINATOR_NOT_AVAILABLE.
+/// The maximum queued commands per share partition; further ones fail with COORDINATOR_NOT_AVAILABLE.
 const QUEUED_MAX: usize = 10_000;
 
 type OnResponse = Box<dyn FnOnce(ShareState) + Send>;
 
-/// The commands that are not complete yet, by share partition.
+/// The queues of incomplete share state commands, by share partition.
 #[derive(Default)]
 pub(crate) struct Persister {
     queues: Mutex<BTreeMap<ShareKey, Queue>>,
@@ -39,7 +40,7 @@ pub(crate) struct Persister {
 
 #[derive(Default)]
 struct Queue {
-    /// By sequence number, so that a retry returns to its place.
+    /// The queued operations by sequence number, so that a retry keeps its position.
     waiting: BTreeMap<u64, Operation>,
     is_sending: bool,
     retry_at: Monotonic,
@@ -48,14 +49,15 @@ struct Queue {
 struct Operation {
     sequence: u64,
     command: ShareStateCommand,
-    /// `None`: the caller retries.
+    /// When retries stop; `None` if the operation is not retried here.
     deadline: Option<Monotonic>,
     backoff_ms: i64,
     callbacks: Vec<OnResponse>,
 }
 
 impl Persister {
-    /// Sends a command, with retries. `on_response` runs once, perhaps at once, and must not block.
+    /// Sends a command, with retries. `on_response` runs once, possibly before this returns, and must not
+    /// block.
     pub(crate) fn submit(
         self: &Arc<Self>,
         coordinators: &Coordinators,
@@ -63,7 +65,7 @@ impl Persister {
         on_response: impl FnOnce(ShareState) + Send + 'static,
     ) {
         if coordinators.cache.image().topic(SHARE_STATE_TOPIC).is_none() {
-            // No state exists yet. Only an initialization waits for the topic.
+            // Without the topic no state exists. Only an initialization waits for it to be created.
             match command.ask {
                 ShareStateAsk::Initialize { .. } => {}
                 ShareStateAsk::Summarize | ShareStateAsk::Delete => {
@@ -81,8 +83,9 @@ impl Persister {
         self.enqueue(coordinators, command, deadline, Box::new(on_response));
     }
 
-    /// Sends a command that the caller repeats periodically. It fails while another one is in progress.
-    pub(crate) fn try_once(
+    /// Sends a command without retries; the caller repeats it. Fails if the share partition has one in
+    /// progress.
+    pub(super) fn try_once(
         self: &Arc<Self>,
         coordinators: &Coordinators,
         command: ShareStateCommand,
@@ -132,20 +135,20 @@ impl Persister {
             let (this, command) = (Arc::clone(self), operation.command.clone());
             let is_expired =
                 operation.deadline.is_some_and(|at| at <= coordinators.runtime.monotonic());
-            match coordinator(coordinators, key).filter(|_| !is_expired) {
+            match find_coordinator(coordinators, key).filter(|_| !is_expired) {
                 None => self.finish(&*coordinators.runtime, operation, &unavailable()),
-                // The local shard keeps the order itself, so the next command need not wait.
+                // A local shard preserves the order itself, so the next command need not wait.
                 Some(target) if target.leader == coordinators.cache.node_id() => {
                     let submission = Submission {
                         command,
-                        context: own_context(&*coordinators.runtime),
+                        context: internal_context(&*coordinators.runtime),
                         guard: None,
                     };
-                    let (index, env) =
+                    let (index, runtime) =
                         (target.partition.partition, Arc::clone(&coordinators.runtime));
                     let promise =
                         coordinators.share_states.submit_as(coordinators, index, submission);
-                    promise.on_complete(move |state| this.finish(&*env, operation, state));
+                    promise.on_complete(move |state| this.finish(&*runtime, operation, state));
                 }
                 Some(target) => {
                     let key = key.clone();
@@ -161,11 +164,11 @@ impl Persister {
         }
     }
 
-    fn begin_sending(&self, key: &ShareKey, env: &dyn Runtime) -> Option<Operation> {
+    fn begin_sending(&self, key: &ShareKey, runtime: &dyn Runtime) -> Option<Operation> {
         let mut queues = self.queues.lock();
         let queue = queues.get_mut(key).filter(|queue| !queue.is_sending)?;
-        if queue.retry_at > env.monotonic() {
-            env.schedule(queue.retry_at);
+        if queue.retry_at > runtime.monotonic() {
+            runtime.schedule(queue.retry_at);
             return None;
         }
         let Some((_, mut operation)) = queue.waiting.pop_first() else {
@@ -189,17 +192,17 @@ impl Persister {
     }
 
     /// Completes an operation, or queues its retry.
-    fn finish(&self, env: &dyn Runtime, mut operation: Operation, state: &ShareState) {
+    fn finish(&self, runtime: &dyn Runtime, mut operation: Operation, state: &ShareState) {
         let ShareStateCommand { key, ask } = &operation.command;
         if let Some(deadline) = operation.deadline.filter(|_| is_retriable(ask, state.error)) {
-            let now = env.monotonic();
+            let now = runtime.monotonic();
             if now < deadline {
                 let mut queues = self.queues.lock();
                 let queue = queues.entry(key.clone()).or_default();
                 queue.retry_at = now.plus_millis(operation.backoff_ms);
                 operation.backoff_ms = (operation.backoff_ms * 2).min(BACKOFF_MAX_MS);
                 queue.waiting.insert(operation.sequence, operation);
-                return env.schedule(queue.retry_at);
+                return runtime.schedule(queue.retry_at);
             }
             if self.failures.allows("share state requests", now) {
                 tracing::warn!(
@@ -213,7 +216,7 @@ impl Persister {
     }
 }
 
-fn coordinator(coordinators: &Coordinators, key: &ShareKey) -> Option<Target> {
+fn find_coordinator(coordinators: &Coordinators, key: &ShareKey) -> Option<Target> {
     let image = coordinators.cache.image();
     let topic = ByteString::from_static(SHARE_STATE_TOPIC);
     Target::find(&image, TopicPartition { topic, partition: shard_of(&image, key).ok()? })
@@ -250,7 +253,7 @@ fn merge_writes(first: &mut ShareStateAsk, next: &ShareStateAsk) -> bool {
                 batches: more,
             },
         ) if (*state_epoch, *leader_epoch) == (*state, *leader) => {
-            // The count is relative to the start offset.
+            // The count is relative to the start offset, so both must come from the same write.
             (*start_offset, *complete_count) =
                 (*start_offset, *complete_count).max((*start, *count));
             batches.extend(more);

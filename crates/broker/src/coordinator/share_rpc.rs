@@ -3,13 +3,18 @@
 use std::collections::{BTreeMap, btree_map};
 use std::mem::discriminant;
 
-use bytestring::ByteString;
 use ottla_coordinator::{DeliveryState, ShareState, ShareStateAsk, ShareStateCommand, StateBatch};
+use ottla_protocol::codec::Request;
+use ottla_protocol::messages::{
+    delete_share_group_state_request as delete, initialize_share_group_state_request as initialize,
+    read_share_group_state_request as read, read_share_group_state_summary_request as summarize,
+    write_share_group_state_request as write,
+};
 use ottla_protocol::{ErrorCode, Uuid, messages as m};
 use ottla_rpc::Sender;
 
 use crate::coordinator::Coordinators;
-use crate::coordinator::outbox::{Batch, CHANNELS, Outbox, Outboxes, Slot, Target, error_of};
+use crate::coordinator::outbox::{Batch, CHANNELS, Outbox, Outboxes, Slot, Target, decode_error};
 
 type OnResponse = Box<dyn FnOnce(&Coordinators, ShareState) + Send>;
 
@@ -17,7 +22,7 @@ type OnResponse = Box<dyn FnOnce(&Coordinators, ShareState) + Send>;
 type ByPartition<T> = BTreeMap<(Uuid, i32), T>;
 
 /// Sends a command to the leader of `target`. `on_response` runs once.
-pub(crate) fn send(
+pub(super) fn send(
     coordinators: &Coordinators,
     target: Target,
     command: ShareStateCommand,
@@ -29,14 +34,32 @@ pub(crate) fn send(
         .send(coordinators, [(target, ShareItem { command, on_response })]);
 }
 
-pub(crate) struct ShareItem {
+pub(super) struct ShareItem {
     command: ShareStateCommand,
     on_response: OnResponse,
 }
 
-/// One request: commands of one kind for distinct partitions of one group.
+/// The items of one request: commands of one kind for distinct partitions of one group.
 #[derive(Default)]
-pub(crate) struct ShareBatch(ByPartition<ShareItem>);
+pub(super) struct ShareBatch(ByPartition<ShareItem>);
+
+/// Makes a function that collects a response's states by partition; without `$state`, only their errors.
+macro_rules! decoder {
+    () => {
+        decoder!(|found| ShareState::none(decode_error(Some(found.error_code))))
+    };
+    (|$found:ident| $state:expr) => {
+        |response| {
+            let mut states = ByPartition::new();
+            for topic in response.results {
+                for $found in topic.partitions {
+                    states.insert((topic.topic_id, $found.partition), $state);
+                }
+            }
+            states
+        }
+    };
+}
 
 impl Batch for ShareBatch {
     type Item = ShareItem;
@@ -61,34 +84,45 @@ impl Batch for ShareBatch {
 
     fn send(self, coordinators: &Coordinators, slot: Slot) {
         let Some(first) = self.first() else { return slot.release::<Self>(coordinators, true) };
-        let group = first.key.group.clone();
+        let group_id = first.key.group.clone();
+        // The five share state APIs have the same shape but no common trait.
+        macro_rules! send {
+            ($request:ident, $version:literal, $api:ident::$topic:ident, $encode:expr, $decode:expr) => {{
+                let topics = self.by_topic($encode).map(|(topic_id, partitions)| $api::$topic {
+                    topic_id,
+                    partitions,
+                    ..Default::default()
+                });
+                let request =
+                    m::$request { group_id, topics: topics.collect(), ..Default::default() };
+                self.send_request(coordinators, slot, $version, &request, $decode);
+            }};
+        }
         match first.ask {
-            ShareStateAsk::Initialize { .. } => self.initialize(coordinators, slot, group),
-            ShareStateAsk::Read { .. } => self.read(coordinators, slot, group),
-            ShareStateAsk::Write { .. } => self.write(coordinators, slot, group),
-            ShareStateAsk::Summarize => self.summarize(coordinators, slot, group),
-            ShareStateAsk::Delete => self.delete(coordinators, slot, group),
+            ShareStateAsk::Initialize { .. } => send! {
+                InitializeShareGroupStateRequest, 0, initialize::InitializeStateData,
+                encode_initialize, decoder!()
+            },
+            ShareStateAsk::Read { .. } => send! {
+                ReadShareGroupStateRequest, 0, read::ReadStateData,
+                encode_read, decoder!(|found| state(&found))
+            },
+            ShareStateAsk::Write { .. } => send! {
+                WriteShareGroupStateRequest, 1, write::WriteStateData, encode_write, decoder!()
+            },
+            ShareStateAsk::Summarize => send! {
+                ReadShareGroupStateSummaryRequest, 1, summarize::ReadStateSummaryData,
+                encode_summarize, decoder!(|found| summary(&found))
+            },
+            ShareStateAsk::Delete => send! {
+                DeleteShareGroupStateRequest, 0, delete::DeleteStateData, encode_delete, decoder!()
+            },
         }
     }
 
     fn fail(coordinators: &Coordinators, item: ShareItem) {
         (item.on_response)(coordinators, ShareState::none(ErrorCode::NetworkException));
     }
-}
-
-/// The states in a response, by partition. The five response types have the same shape but no common trait.
-macro_rules! states {
-    ($response:expr, |$found:ident| $state:expr) => {
-        $response.map(|response| {
-            let mut states = ByPartition::new();
-            for topic in response.results {
-                for $found in topic.partitions {
-                    states.insert((topic.topic_id, $found.partition), $state);
-                }
-            }
-            states
-        })
-    };
 }
 
 impl ShareBatch {
@@ -107,193 +141,75 @@ impl ShareBatch {
         topics.into_iter()
     }
 
-    fn complete(
+    /// Sends the batch's request, then releases the slot and completes each item with its decoded state.
+    fn send_request<R: Request + 'static>(
         self,
         coordinators: &Coordinators,
         slot: Slot,
-        mut states: Option<ByPartition<ShareState>>,
+        version: i16,
+        request: &R,
+        decode: fn(R::Response) -> ByPartition<ShareState>,
     ) {
-        slot.release::<Self>(coordinators, states.is_some());
-        for (partition, item) in self.0 {
-            match states.as_mut().and_then(|states| states.remove(&partition)) {
-                Some(state) => (item.on_response)(coordinators, state),
-                None => Self::fail(coordinators, item),
+        let on_response = move |coordinators: &Coordinators, response: Option<R::Response>| {
+            let mut states = response.map(decode);
+            slot.release::<Self>(coordinators, states.is_some());
+            for (partition, item) in self.0 {
+                match states.as_mut().and_then(|states| states.remove(&partition)) {
+                    Some(state) => (item.on_response)(coordinators, state),
+                    None => Self::fail(coordinators, item),
+                }
             }
-        }
-    }
-
-    fn initialize(self, coordinators: &Coordinators, slot: Slot, group_id: ByteString) {
-        use m::initialize_share_group_state_request as r;
-        let topics = self.by_topic(|partition, ask| {
-            let ShareStateAsk::Initialize { state_epoch, start_offset } = *ask else { return None };
-            Some(r::PartitionData { partition, state_epoch, start_offset, ..Default::default() })
-        });
-        let topics = topics.map(|(topic_id, partitions)| r::InitializeStateData {
-            topic_id,
-            partitions,
-            ..Default::default()
-        });
-        let request = m::InitializeShareGroupStateRequest {
-            group_id,
-            topics: topics.collect(),
-            ..Default::default()
         };
-        coordinators.send_to_broker(
-            slot.route(),
-            slot.to,
-            0,
-            &request,
-            coordinators.share_timeout(),
-            move |coordinators, response| {
-                self.complete(
-                    coordinators,
-                    slot,
-                    states!(response, |found| ShareState::none(error_of(Some(found.error_code)))),
-                );
-            },
-        );
+        let timeout = coordinators.share_timeout();
+        coordinators.send_to_broker(slot.route(), slot.to, version, request, timeout, on_response);
     }
+}
 
-    fn read(self, coordinators: &Coordinators, slot: Slot, group_id: ByteString) {
-        use m::read_share_group_state_request as r;
-        let topics = self.by_topic(|partition, ask| {
-            let ShareStateAsk::Read { leader_epoch } = *ask else { return None };
-            Some(r::PartitionData { partition, leader_epoch, ..Default::default() })
-        });
-        let topics = topics.map(|(topic_id, partitions)| r::ReadStateData {
-            topic_id,
-            partitions,
-            ..Default::default()
-        });
-        let request = m::ReadShareGroupStateRequest {
-            group_id,
-            topics: topics.collect(),
-            ..Default::default()
-        };
-        coordinators.send_to_broker(
-            slot.route(),
-            slot.to,
-            0,
-            &request,
-            coordinators.share_timeout(),
-            move |coordinators, response| {
-                self.complete(coordinators, slot, states!(response, |found| state(&found)));
-            },
-        );
-    }
+fn encode_initialize(partition: i32, command: &ShareStateAsk) -> Option<initialize::PartitionData> {
+    let ShareStateAsk::Initialize { state_epoch, start_offset } = *command else { return None };
+    Some(initialize::PartitionData { partition, state_epoch, start_offset, ..Default::default() })
+}
 
-    fn write(self, coordinators: &Coordinators, slot: Slot, group_id: ByteString) {
-        use m::write_share_group_state_request as r;
-        let topics = self.by_topic(|partition, ask| {
-            let ShareStateAsk::Write {
-                state_epoch,
-                leader_epoch,
-                start_offset,
-                complete_count,
-                ref batches,
-            } = *ask
-            else {
-                return None;
-            };
-            let batches = batches.iter().map(|batch| r::StateBatch {
-                first_offset: batch.first,
-                last_offset: batch.last,
-                delivery_state: batch.state as i8,
-                delivery_count: batch.count,
-                ..Default::default()
-            });
-            Some(r::PartitionData {
-                partition,
-                state_epoch,
-                leader_epoch,
-                start_offset,
-                delivery_complete_count: complete_count,
-                state_batches: batches.collect(),
-                ..Default::default()
-            })
-        });
-        let topics = topics.map(|(topic_id, partitions)| r::WriteStateData {
-            topic_id,
-            partitions,
-            ..Default::default()
-        });
-        let request = m::WriteShareGroupStateRequest {
-            group_id,
-            topics: topics.collect(),
-            ..Default::default()
-        };
-        coordinators.send_to_broker(
-            slot.route(),
-            slot.to,
-            1,
-            &request,
-            coordinators.share_timeout(),
-            move |coordinators, response| {
-                self.complete(
-                    coordinators,
-                    slot,
-                    states!(response, |found| ShareState::none(error_of(Some(found.error_code)))),
-                );
-            },
-        );
-    }
+fn encode_read(partition: i32, command: &ShareStateAsk) -> Option<read::PartitionData> {
+    let ShareStateAsk::Read { leader_epoch } = *command else { return None };
+    Some(read::PartitionData { partition, leader_epoch, ..Default::default() })
+}
 
-    fn summarize(self, coordinators: &Coordinators, slot: Slot, group_id: ByteString) {
-        use m::read_share_group_state_summary_request as r;
-        let topics = self.by_topic(|partition, _| {
-            Some(r::PartitionData { partition, leader_epoch: -1, ..Default::default() })
-        });
-        let topics = topics.map(|(topic_id, partitions)| r::ReadStateSummaryData {
-            topic_id,
-            partitions,
-            ..Default::default()
-        });
-        let request = m::ReadShareGroupStateSummaryRequest {
-            group_id,
-            topics: topics.collect(),
-            ..Default::default()
-        };
-        coordinators.send_to_broker(
-            slot.route(),
-            slot.to,
-            1,
-            &request,
-            coordinators.share_timeout(),
-            move |coordinators, response| {
-                self.complete(coordinators, slot, states!(response, |found| summary(&found)));
-            },
-        );
-    }
+fn encode_write(partition: i32, command: &ShareStateAsk) -> Option<write::PartitionData> {
+    let ShareStateAsk::Write {
+        state_epoch,
+        leader_epoch,
+        start_offset,
+        complete_count,
+        ref batches,
+    } = *command
+    else {
+        return None;
+    };
+    let batches = batches.iter().map(|batch| write::StateBatch {
+        first_offset: batch.first,
+        last_offset: batch.last,
+        delivery_state: batch.state as i8,
+        delivery_count: batch.count,
+        ..Default::default()
+    });
+    Some(write::PartitionData {
+        partition,
+        state_epoch,
+        leader_epoch,
+        start_offset,
+        delivery_complete_count: complete_count,
+        state_batches: batches.collect(),
+        ..Default::default()
+    })
+}
 
-    fn delete(self, coordinators: &Coordinators, slot: Slot, group_id: ByteString) {
-        use m::delete_share_group_state_request as r;
-        let topics = self
-            .by_topic(|partition, _| Some(r::PartitionData { partition, ..Default::default() }));
-        let topics = topics.map(|(topic_id, partitions)| r::DeleteStateData {
-            topic_id,
-            partitions,
-            ..Default::default()
-        });
-        let request = m::DeleteShareGroupStateRequest {
-            group_id,
-            topics: topics.collect(),
-            ..Default::default()
-        };
-        coordinators.send_to_broker(
-            slot.route(),
-            slot.to,
-            0,
-            &request,
-            coordinators.share_timeout(),
-            move |coordinators, response| {
-                self.complete(
-                    coordinators,
-                    slot,
-                    states!(response, |found| ShareState::none(error_of(Some(found.error_code)))),
-                );
-            },
-        );
-    }
+fn encode_summarize(partition: i32, _: &ShareStateAsk) -> Option<summarize::PartitionData> {
+    Some(summarize::PartitionData { partition, leader_epoch: -1, ..Default::default() })
+}
+
+fn encode_delete(partition: i32, _: &ShareStateAsk) -> Option<delete::PartitionData> {
+    Some(delete::PartitionData { partition, ..Default::default() })
 }
 
 fn state(found: &m::read_share_group_state_response::PartitionResult) -> ShareState {
@@ -304,7 +220,7 @@ fn state(found: &m::read_share_group_state_response::PartitionResult) -> ShareSt
         count: batch.delivery_count,
     });
     ShareState {
-        error: error_of(Some(found.error_code)),
+        error: decode_error(Some(found.error_code)),
         state_epoch: found.state_epoch,
         leader_epoch: 0,
         start_offset: found.start_offset,
@@ -315,7 +231,7 @@ fn state(found: &m::read_share_group_state_response::PartitionResult) -> ShareSt
 
 fn summary(found: &m::read_share_group_state_summary_response::PartitionResult) -> ShareState {
     ShareState {
-        error: error_of(Some(found.error_code)),
+        error: decode_error(Some(found.error_code)),
         state_epoch: found.state_epoch,
         leader_epoch: found.leader_epoch,
         start_offset: found.start_offset,

@@ -1,4 +1,4 @@
-//! The transaction coordinator on this broker: one shard per partition of `__transaction_state` that it leads.
+//! The transaction coordinator: one shard per partition of `__transaction_state` that this broker leads.
 
 use ottla_config::{BrokerConfig, keys};
 use ottla_coordinator::{TransactionConfig, TransactionShard, TxnAction};
@@ -10,13 +10,13 @@ use crate::coordinator::runtime::{Coordinator, Shards};
 use crate::coordinator::shard_log::LogSettings;
 use crate::observability::health::quoted;
 
-/// The topic that transaction state is stored in.
+/// The internal topic that stores transaction state.
 pub const TRANSACTIONS_TOPIC: &str = "__transaction_state";
 
-/// The feature that says which protocol transactions follow (KIP-890).
+/// The feature that selects the transaction protocol version (KIP-890).
 const FEATURE: &str = "transaction.version";
 
-/// All transaction shards of this broker.
+/// The transaction coordinator's shards on this broker.
 pub type Transactions = Shards<TransactionShard>;
 
 impl Coordinator for TransactionShard {
@@ -64,7 +64,7 @@ impl Coordinator for TransactionShard {
         }
     }
 
-    fn act(coordinators: &Coordinators, index: i32, action: TxnAction) {
+    fn run_action(coordinators: &Coordinators, index: i32, action: TxnAction) {
         match action {
             TxnAction::WriteMarkers(markers) => coordinators.write_markers(index, markers),
         }

@@ -1,9 +1,9 @@
-//! Writes the markers of a decided transaction to its partitions, and reports the results to its shard.
+//! Writes the commit or abort markers of a transaction, and reports the results to its shard.
 //!
-//! A decision that is committed comes out of a shard as [`TxnAction::WriteMarkers`]. Each marker is
-//! appended to its partition; one of `__consumer_offsets` is applied to the group shard, too. What
-//! became of a marker goes back into the shard: at once, or, where the high watermark waits for an
-//! fsync, when it has passed the marker ([`CoordinatorJob::FinishMarkers`]). The shard tries failed ones again.
+//! A shard emits `TxnAction::WriteMarkers` once its decision is committed. Each marker is appended to its
+//! partition; a marker for `__consumer_offsets` is also applied to the group shard. The result is reported
+//! when the high watermark passes the marker, at once or in [`CoordinatorJob::FinishMarkers`]. The shard
+//! retries failures.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,23 +21,22 @@ use ottla_runtime::{LogLimit, Scheduler};
 use ottla_storage::{TxnEnd, TxnMarker};
 use parking_lot::Mutex;
 
-use super::Coordinators;
 use crate::coordinator::group::OFFSETS_TOPIC;
 use crate::coordinator::outbox::Target;
-use crate::coordinator::runtime::{Submission, own_context};
-use crate::coordinator::{CoordinatorJob, transaction_rpc};
+use crate::coordinator::runtime::{Submission, internal_context};
+use crate::coordinator::{CoordinatorJob, Coordinators, transaction_rpc};
 use crate::observability::health::quoted;
 
-/// From this `transaction.version` on markers have a later epoch than the records before them.
-const BUMPED_FROM: i16 = 2;
+/// The first `transaction.version` in which a marker bumps the producer epoch (KIP-890).
+const EPOCH_BUMP_VERSION: i16 = 2;
 
-/// Markers that were appended and are not committed yet.
+/// The markers that are appended locally but not yet committed.
 ///
-/// Bounded by the transactions that the shards of this broker have open, and their partitions.
+/// Bounded by the partitions of the open transactions that this broker coordinates.
 #[derive(Default)]
-pub(crate) struct UncommittedMarkers {
+pub(super) struct UncommittedMarkers {
     waiting: Mutex<Vec<UncommittedMarker>>,
-    /// The job that looks at them is submitted: one look is for all that were woken before it.
+    /// Whether a [`CoordinatorJob::FinishMarkers`] is queued; one job serves all wakes before it starts.
     submitted: Arc<AtomicBool>,
     failures: LogLimit,
 }
@@ -45,15 +44,15 @@ pub(crate) struct UncommittedMarkers {
 /// A marker in the log of a partition that this broker leads.
 pub(crate) struct AppendedMarker {
     partition: Arc<Partition>,
-    /// In a later epoch the offset may hold another record.
+    /// The leader epoch of the append; in a later epoch the offset may hold another record.
     epoch: LeaderEpoch,
     end: Offset,
 }
 
 impl AppendedMarker {
-    /// The result of the write, once it is known. Until then `waiter` is woken by the next commit.
+    /// Returns the result of the write once it is known. Until then the next commit wakes `waiter`.
     pub(crate) fn poll(&self, waiter: &Arc<Waiter>) -> Option<ErrorCode> {
-        // Register first: the marker may be committed in between.
+        // Register first, so that a commit during the check is not missed.
         self.partition.on_commit(waiter);
         match self.partition.offsets(Some(self.epoch)) {
             Ok(offsets) if offsets.high_watermark >= self.end => Some(ErrorCode::None),
@@ -71,34 +70,34 @@ impl AppendedMarker {
 struct UncommittedMarker {
     appended: AppendedMarker,
     waiter: Arc<Waiter>,
-    report: Report,
+    origin: MarkerOrigin,
 }
 
-/// Whom to tell about a marker.
+/// Identifies a marker when its result is reported to the transaction shard.
 #[derive(Clone)]
-struct Report {
+struct MarkerOrigin {
     shard: i32,
     id: MarkersId,
     transactional_id: bytestring::ByteString,
-    of: TopicPartition,
+    topic_partition: TopicPartition,
 }
 
-/// Has the uncommitted markers looked at again.
+/// Submits [`CoordinatorJob::FinishMarkers`] when a marker's partition advances its high watermark.
 struct FinishMarkers {
-    env: Arc<dyn Scheduler<CoordinatorJob>>,
+    runtime: Arc<dyn Scheduler<CoordinatorJob>>,
     submitted: Arc<AtomicBool>,
 }
 
 impl Wake for FinishMarkers {
     fn wake(&self) {
         if !self.submitted.swap(true, Ordering::AcqRel) {
-            self.env.submit(CoordinatorJob::FinishMarkers);
+            self.runtime.submit(CoordinatorJob::FinishMarkers);
         }
     }
 }
 
 impl Coordinators {
-    /// How many transactional ids this broker coordinates, by the name of their state.
+    /// Counts the transactional ids that this broker coordinates, by transaction state.
     #[must_use]
     pub(crate) fn transactional_ids(&self) -> BTreeMap<&'static str, usize> {
         let mut all = BTreeMap::new();
@@ -110,7 +109,7 @@ impl Coordinators {
         all
     }
 
-    /// Appends the markers of a transaction, or has their leaders append them.
+    /// Appends a transaction's markers to local partitions, and sends the others to their leaders.
     pub(super) fn write_markers(&self, shard: i32, markers: Markers) {
         let marker = TxnMarker {
             producer_id: markers.producer_id,
@@ -122,41 +121,44 @@ impl Coordinators {
         let bumped = is_bumped(markers.transaction_version);
         let mut results = Vec::with_capacity(markers.partitions.len());
         let mut uncommitted = Vec::new();
-        let mut elsewhere = Vec::new();
-        // A shard may load before handlers see the image that moved it here. In an older image a new topic would
-        // look deleted, and its marker would be skipped.
+        let mut remote = Vec::new();
+        // A shard may load before the metadata cache has the image that made this broker its leader. In an
+        // older image a new topic would look deleted, and its marker would be skipped.
         let image = self.transactions.image();
-        for of in &markers.partitions {
-            let target = Target::find(&image, of.clone());
+        for topic_partition in &markers.partitions {
+            let target = Target::find(&image, topic_partition.clone());
             if let Some(target) = target.filter(|target| target.leader != self.cache.node_id()) {
-                elsewhere.push(target);
+                remote.push(target);
                 continue;
             }
-            let partition = match self.marker_target(&image, of) {
+            let partition = match self.marker_target(&image, topic_partition) {
                 Ok(Some(partition)) => partition,
                 Ok(None) => {
-                    results.push((of.clone(), MarkerOutcome::Deleted));
+                    results.push((topic_partition.clone(), MarkerOutcome::Deleted));
                     continue;
                 }
                 Err(error) => {
-                    results.push((of.clone(), MarkerOutcome::Failed(error)));
+                    results.push((topic_partition.clone(), MarkerOutcome::Failed(error)));
                     continue;
                 }
             };
             match self.append_marker(&partition, &marker, bumped) {
-                Ok(None) => results.push((of.clone(), MarkerOutcome::Written)),
+                Ok(None) => results.push((topic_partition.clone(), MarkerOutcome::Written)),
                 Ok(Some(appended)) => uncommitted.push(UncommittedMarker {
                     appended,
                     waiter: self.marker_waiter(),
-                    report: Report {
+                    origin: MarkerOrigin {
                         shard,
                         id: markers.id,
                         transactional_id: markers.transactional_id.clone(),
-                        of: of.clone(),
+                        topic_partition: topic_partition.clone(),
                     },
                 }),
                 Err(error) => {
-                    results.push((of.clone(), MarkerOutcome::Failed(ErrorCode::from(&error))));
+                    results.push((
+                        topic_partition.clone(),
+                        MarkerOutcome::Failed(ErrorCode::from(&error)),
+                    ));
                 }
             }
         }
@@ -168,27 +170,27 @@ impl Coordinators {
             self.markers.waiting.lock().extend(uncommitted);
             self.finish_markers();
         }
-        if !elsewhere.is_empty() {
-            transaction_rpc::send_markers(self, shard, markers, elsewhere);
+        if !remote.is_empty() {
+            transaction_rpc::send_markers(self, shard, markers, remote);
         }
     }
 
-    /// Where a marker goes; `None` if the partition does not exist any more.
+    /// Returns the local partition for a marker; `None` if the partition was deleted.
     fn marker_target(
         &self,
         image: &Image,
-        of: &TopicPartition,
+        topic_partition: &TopicPartition,
     ) -> Result<Option<Arc<Partition>>, ErrorCode> {
-        let Some(topic) = image.topic(&of.topic) else { return Ok(None) };
-        match self.partitions.find(topic, of.partition) {
+        let Some(topic) = image.topic(&topic_partition.topic) else { return Ok(None) };
+        match self.partitions.find(topic, topic_partition.partition) {
             Ok(partition) => Ok(Some(partition)),
             Err(ErrorCode::UnknownTopicOrPartition) => Ok(None),
             Err(error) => Err(error),
         }
     }
 
-    /// Appends a marker to a partition of this broker, and applies it where it changes a group. Returns `None`
-    /// if it is committed already.
+    /// Appends a marker to a local partition, and applies it to the group shard for `__consumer_offsets`.
+    /// Returns `None` if the marker is already committed.
     ///
     /// # Errors
     /// As [`Partition::check_in_sync`] and [`Partition::append_marker`].
@@ -215,17 +217,17 @@ impl Coordinators {
         }))
     }
 
-    /// Reports the markers that are committed by now, or that never will be here.
+    /// Reports the results of the local markers that have been committed or have failed.
     pub(crate) fn finish_markers(&self) {
         self.markers.submitted.store(false, Ordering::Release);
-        // A wake for a marker that is being looked at here finds it nowhere: look again.
-        while self.look_at_markers() {}
+        // A concurrent job cannot see the markers that this one has taken out, so repeat if any was woken.
+        while self.poll_markers() {}
     }
 
-    /// Looks at every uncommitted marker once. Whether one of those that are left was woken meanwhile.
-    fn look_at_markers(&self) -> bool {
+    /// Polls each uncommitted marker once. Returns whether a remaining one was woken meanwhile.
+    fn poll_markers(&self) -> bool {
         let waiting = std::mem::take(&mut *self.markers.waiting.lock());
-        let mut left = Vec::new();
+        let mut remaining = Vec::new();
         for mut marker in waiting {
             if marker.waiter.has_fired() {
                 marker.waiter = self.marker_waiter();
@@ -234,22 +236,22 @@ impl Coordinators {
                 Some(ErrorCode::None) => MarkerOutcome::Written,
                 Some(error) => MarkerOutcome::Failed(error),
                 None => {
-                    left.push(marker);
+                    remaining.push(marker);
                     continue;
                 }
             };
             marker.waiter.spend();
-            let Report { shard, id, transactional_id, of } = marker.report;
-            let results = vec![(of, outcome)];
+            let MarkerOrigin { shard, id, transactional_id, topic_partition } = marker.origin;
+            let results = vec![(topic_partition, outcome)];
             self.report_markers(shard, MarkerResults { id, transactional_id, results });
         }
         let mut waiting = self.markers.waiting.lock();
-        waiting.extend(left);
+        waiting.extend(remaining);
         waiting.iter().any(|marker| marker.waiter.has_fired())
     }
 
     /// Passes the results of markers to their shard, which retries the failed ones.
-    pub(crate) fn report_markers(&self, shard: i32, results: MarkerResults) {
+    pub(super) fn report_markers(&self, shard: i32, results: MarkerResults) {
         for (TopicPartition { topic, partition }, outcome) in &results.results {
             if let MarkerOutcome::Failed(error) = outcome
                 && self.markers.failures.allows("transaction markers", self.runtime.monotonic())
@@ -264,20 +266,20 @@ impl Coordinators {
         }
         let submission = Submission {
             command: TxnCommand::MarkerResults(results),
-            context: own_context(&*self.runtime),
+            context: internal_context(&*self.runtime),
             guard: None,
         };
-        // Nobody waits for the answer. A shard that is gone has a successor that writes them again.
+        // The response is not needed: if the shard has moved, the new coordinator rewrites the markers.
         drop(self.transactions.submit_as(self, shard, submission));
     }
 
     fn marker_waiter(&self) -> Arc<Waiter> {
         let submitted = Arc::clone(&self.markers.submitted);
-        Waiter::new(Arc::new(FinishMarkers { env: Arc::clone(&self.runtime), submitted }))
+        Waiter::new(Arc::new(FinishMarkers { runtime: Arc::clone(&self.runtime), submitted }))
     }
 }
 
-/// Whether markers of this `transaction.version` have a later epoch than the records before them.
+/// Whether markers of this `transaction.version` bump the producer epoch.
 pub(crate) const fn is_bumped(transaction_version: i16) -> bool {
-    transaction_version >= BUMPED_FROM
+    transaction_version >= EPOCH_BUMP_VERSION
 }

@@ -1,5 +1,4 @@
-//! Transactions over several brokers: markers for partitions that others lead, and questions to a
-//! coordinator that is another broker.
+//! Batched WriteTxnMarkers and AddPartitionsToTxn requests to other brokers.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,13 +24,13 @@ use ottla_rpc::Sender;
 use ottla_runtime::wait::Promise;
 
 use crate::coordinator::Coordinators;
-use crate::coordinator::outbox::{Batch, CHANNELS, Outbox, Outboxes, Slot, Target, error_of};
+use crate::coordinator::outbox::{Batch, CHANNELS, Outbox, Outboxes, Slot, Target, decode_error};
 
-/// The version of AddPartitionsToTxn that brokers speak with each other (KIP-890).
-const PARTITIONS_VERSION: i16 = 5;
+/// The AddPartitionsToTxn version used between brokers (KIP-890).
+const ADD_PARTITIONS_VERSION: i16 = 5;
 
 /// Sends the markers of a transaction to the leaders of `targets`, and reports the results to its shard.
-pub(crate) fn send_markers(
+pub(super) fn send_markers(
     coordinators: &Coordinators,
     shard: i32,
     markers: Markers,
@@ -65,7 +64,7 @@ pub(crate) fn verify(
 }
 
 /// The marker of one transaction for some of its partitions.
-pub(crate) struct MarkerItem {
+pub(super) struct MarkerItem {
     shard: i32,
     markers: Arc<Markers>,
     partitions: Vec<TopicPartition>,
@@ -89,14 +88,16 @@ impl MarkerItem {
 
     fn complete(self, coordinators: &Coordinators, response: Option<&WriteTxnMarkersResponse>) {
         let all = response.into_iter().flat_map(|response| &response.markers);
-        let own = all.filter(|marker| marker.producer_id == self.markers.producer_id.0);
-        let results = self.partitions.into_iter().map(|of| {
-            let topics = own.clone().flat_map(|marker| &marker.topics);
-            let mut partitions = topics.filter(|t| t.name == of.topic).flat_map(|t| &t.partitions);
-            let found = partitions.find(|partition| partition.partition_index == of.partition);
-            match error_of(found.map(|partition| partition.error_code)) {
-                ErrorCode::None => (of, MarkerOutcome::Written),
-                error => (of, MarkerOutcome::Failed(error)),
+        let matching = all.filter(|marker| marker.producer_id == self.markers.producer_id.0);
+        let results = self.partitions.into_iter().map(|requested| {
+            let topics = matching.clone().flat_map(|marker| &marker.topics);
+            let mut partitions =
+                topics.filter(|t| t.name == requested.topic).flat_map(|t| &t.partitions);
+            let found =
+                partitions.find(|partition| partition.partition_index == requested.partition);
+            match decode_error(found.map(|partition| partition.error_code)) {
+                ErrorCode::None => (requested, MarkerOutcome::Written),
+                error => (requested, MarkerOutcome::Failed(error)),
             }
         });
         let (id, transactional_id) = (self.markers.id, self.markers.transactional_id.clone());
@@ -107,7 +108,7 @@ impl MarkerItem {
 
 /// One WriteTxnMarkers request. The response identifies markers by producer id, so each id occurs once.
 #[derive(Default)]
-pub(crate) struct MarkerBatch(BTreeMap<i64, MarkerItem>);
+pub(super) struct MarkerBatch(BTreeMap<i64, MarkerItem>);
 
 impl Batch for MarkerBatch {
     type Item = MarkerItem;
@@ -118,8 +119,8 @@ impl Batch for MarkerBatch {
     }
 
     fn accepts(&self, item: &MarkerItem) -> bool {
-        let known = self.0.get(&item.markers.producer_id.0);
-        known.is_none_or(|known| Arc::ptr_eq(&known.markers, &item.markers))
+        let existing = self.0.get(&item.markers.producer_id.0);
+        existing.is_none_or(|existing| Arc::ptr_eq(&existing.markers, &item.markers))
     }
 
     fn push(&mut self, mut item: MarkerItem) {
@@ -156,8 +157,8 @@ impl Batch for MarkerBatch {
     }
 }
 
-/// The partitions of one Produce or TxnOffsetCommit request.
-pub(crate) struct VerificationItem {
+/// The partitions to verify or add for one Produce or TxnOffsetCommit request.
+pub(super) struct VerificationItem {
     add: AddPartitions,
     verify_only: bool,
     promise: Arc<Promise<TxnResponse>>,
@@ -181,14 +182,14 @@ impl VerificationItem {
     fn complete(self, response: Option<&AddPartitionsToTxnResponse>) {
         let top_level = response.map(|response| response.error_code).filter(|code| *code != 0);
         let mut all = response.into_iter().flat_map(|response| &response.results_by_transaction);
-        let own = all.find(|result| result.transactional_id == self.add.transactional_id);
-        let results = self.add.partitions.into_iter().map(|of| {
-            let topics = own.into_iter().flat_map(|own| &own.topic_results);
+        let matching = all.find(|result| result.transactional_id == self.add.transactional_id);
+        let results = self.add.partitions.into_iter().map(|requested| {
+            let topics = matching.into_iter().flat_map(|matching| &matching.topic_results);
             let mut partitions =
-                topics.filter(|t| t.name == of.topic).flat_map(|t| &t.results_by_partition);
-            let found = partitions.find(|result| result.partition_index == of.partition);
-            let error = error_of(top_level.or(found.map(|result| result.partition_error_code)));
-            (of, error)
+                topics.filter(|t| t.name == requested.topic).flat_map(|t| &t.results_by_partition);
+            let found = partitions.find(|result| result.partition_index == requested.partition);
+            let error = decode_error(top_level.or(found.map(|result| result.partition_error_code)));
+            (requested, error)
         });
         self.promise.complete(TxnResponse::VerifyPartitions(results.collect()));
     }
@@ -196,7 +197,7 @@ impl VerificationItem {
 
 /// One AddPartitionsToTxn request, in which each transactional id occurs once.
 #[derive(Default)]
-pub(crate) struct VerificationBatch(BTreeMap<ByteString, VerificationItem>);
+pub(super) struct VerificationBatch(BTreeMap<ByteString, VerificationItem>);
 
 impl Batch for VerificationBatch {
     type Item = VerificationItem;
@@ -220,7 +221,7 @@ impl Batch for VerificationBatch {
         coordinators.send_to_broker(
             slot.route(),
             slot.to,
-            PARTITIONS_VERSION,
+            ADD_PARTITIONS_VERSION,
             &request,
             request_timeout(coordinators),
             move |coordinators, response| {
@@ -242,8 +243,8 @@ fn request_timeout(coordinators: &Coordinators) -> Duration {
 
 fn by_topic(partitions: &[TopicPartition]) -> BTreeMap<ByteString, Vec<i32>> {
     let mut topics: BTreeMap<_, Vec<i32>> = BTreeMap::new();
-    for of in partitions {
-        topics.entry(of.topic.clone()).or_default().push(of.partition);
+    for requested in partitions {
+        topics.entry(requested.topic.clone()).or_default().push(requested.partition);
     }
     topics
 }

@@ -8,7 +8,7 @@ use ottla_protocol::messages::CreateTopicsRequest;
 use ottla_protocol::messages::create_topics_request::CreatableTopic;
 use ottla_runtime::Runtime;
 
-use crate::coordinator::internal_topics::{automatic_topic, creation_obstacle};
+use crate::coordinator::internal_topics::{automatic_topic, creation_error};
 use crate::observability::audit;
 use crate::observability::health::Cause;
 use crate::request::context::Context;
@@ -16,7 +16,7 @@ use crate::request::context::Context;
 impl Context<'_> {
     /// Requests the creation of missing topics without waiting for it: the client retries.
     pub(crate) fn create_automatically(&self, mut names: Vec<ByteString>) {
-        names.retain(|name| match creation_obstacle(self.cache, name) {
+        names.retain(|name| match creation_error(self.cache, name) {
             Some(sentence) => {
                 self.health.record(Cause::CoordinatorTopic, name, self.now, || sentence);
                 false
