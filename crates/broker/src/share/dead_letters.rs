@@ -1,7 +1,7 @@
-//! The way of records that a share group gives up to its dead-letter topic (KIP-1191).
+//! Writes the records that a share group rejects or fails to process to its dead-letter topic (KIP-1191).
 //!
-//! They are stored as being archived, written to the topic, and stored as archived. What was on its way
-//! when the partition's leader was lost is written once more by the next one.
+//! The records are stored as archiving, written to the topic, and then stored as archived. After a leader
+//! change, the new leader writes the records that are still archiving again.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, VecDeque};
@@ -23,89 +23,88 @@ use ottla_protocol::{ErrorCode, Records};
 use ottla_replication::partition::{Isolation, Partition, Read};
 use ottla_rpc::{Sender, TrafficClass};
 
-use super::{SharedPartition, settings};
+use super::{SharePartitionManager, SharedPartition, settings};
 use crate::log::append::BatchValidator;
 use crate::log::topic_config;
 use crate::observability::health::Cause;
-use crate::share::SharePartitionManager;
 
-/// The version of Produce that all brokers speak that this one may be in a cluster with; it names topics.
+/// A Produce version that every broker in the cluster supports, and that identifies topics by name.
 const PRODUCE_VERSION: i16 = 11;
 
-/// How often a batch is tried; then its records are given up without a copy.
-const TRIES_MAX: u32 = 5;
+/// The maximum attempts to write a batch; then the records are archived without a dead letter.
+const ATTEMPTS_MAX: u32 = 5;
 
-/// The pause after the first failure, in milliseconds; each is twice as long as the one before.
-const PAUSE_MS: i64 = 1000;
-const PAUSE_MAX_MS: i64 = 30_000;
+/// The backoff after the first failure; it doubles with each further one.
+const BACKOFF_MS: i64 = 1000;
+const BACKOFF_MAX_MS: i64 = 30_000;
 
-/// How soon a look is taken again at whether the other replicas have a batch, in milliseconds.
-const LOOK_MS: i64 = 20;
+/// The interval between checks of whether an appended batch is replicated.
+const REPLICATION_CHECK_MS: i64 = 20;
 
-/// Most records of a batch.
+/// The maximum records in a dead-letter batch.
 const RECORDS_MAX: i64 = 500;
 
-/// Most bytes of the source that are read at once for copies. A larger batch is read all the same.
+/// The bytes per read of the source partition. A larger batch is still read whole.
 const READ_BYTES: u32 = 1 << 20;
 
-/// Most bytes that a batch of the source may inflate to.
+/// The maximum decompressed size of a source batch.
 const LIMITS: WalkLimits = WalkLimits { inflated_bytes_max: 256 << 20 };
 
-/// Bytes of a dead letter beside key, value and the group's name, at most.
-const ENVELOPE_BYTES: usize = 700;
+/// An upper bound on a dead letter's size, excluding its key, value and group id.
+const OVERHEAD_BYTES: usize = 700;
 
-/// Records of one partition on their way to the dead-letter topic of a group.
+/// The records of one share partition that have yet to be written to the group's dead-letter topic.
 pub struct DeadLetterWork {
     shared: Arc<SharedPartition>,
-    left: VecDeque<DeadLetters>,
+    remaining: VecDeque<DeadLetters>,
     failures: u32,
     appended: Option<Appended>,
 }
 
-/// A batch that this broker has appended; the other replicas may not have it yet.
+/// A dead-letter batch that is appended locally but may not be replicated yet.
 struct Appended {
     partition: Arc<Partition>,
     epoch: LeaderEpoch,
     end: Offset,
-    /// The last record of the source in it.
+    /// The source offset of the batch's last record.
     last: i64,
-    /// How long to wait for the other replicas.
-    until: Monotonic,
+    /// When to stop waiting for replication.
+    deadline: Monotonic,
 }
 
-/// Where the next records go.
+/// The dead-letter partition to write to, and its settings.
 struct Target {
     topic: ByteString,
     index: PartitionIndex,
     leader: BrokerId,
-    /// Whether keys and values are copied.
-    copies: bool,
+    /// Whether dead letters include the source record's key and value.
+    copy_records: bool,
     bytes_max: usize,
 }
 
-/// Why there is no way to the topic now.
-enum Obstacle {
-    /// The group has none any more.
-    Unwanted,
-    /// Somebody has to do something about it.
-    Lasting(String),
-    /// It may be gone soon.
-    Passing(String),
+/// The reason that the dead-letter topic cannot be written.
+enum TargetError {
+    /// The group no longer has a dead-letter topic.
+    Disabled,
+    /// An operator must fix the configuration.
+    Permanent(String),
+    /// A retry may succeed.
+    Retriable(String),
 }
 
 impl DeadLetterWork {
     pub(super) fn new(shared: &Arc<SharedPartition>, letters: Vec<DeadLetters>) -> Box<Self> {
-        let (shared, left) = (Arc::clone(shared), letters.into());
-        Box::new(Self { shared, left, failures: 0, appended: None })
+        let (shared, remaining) = (Arc::clone(shared), letters.into());
+        Box::new(Self { shared, remaining, failures: 0, appended: None })
     }
 
-    /// What the stored state says is on its way.
-    pub(super) fn left_over(shared: &Arc<SharedPartition>) -> Option<Box<Self>> {
+    /// Returns the work for the records that a newly loaded state has as archiving, if any.
+    pub(super) fn resume(shared: &Arc<SharedPartition>) -> Option<Box<Self>> {
         let letters = shared.dead_letters();
         (!letters.is_empty()).then(|| Self::new(shared, letters))
     }
 
-    /// Whose records they are.
+    /// Returns the share partition that the records belong to.
     #[must_use]
     pub fn key(&self) -> &ShareKey {
         &self.shared.key
@@ -113,23 +112,23 @@ impl DeadLetterWork {
 }
 
 impl SharePartitionManager {
-    /// Goes on with a group's dead letters.
+    /// Runs the next step of `work`: writes a batch, or checks the replication of the last one.
     pub(crate) fn write_dead_letters(&self, mut work: Box<DeadLetterWork>) {
-        // Who leads the partition now, or reads its state again, finds them there.
+        // The records stay stored as archiving, so the next load of the state resumes the work.
         if work.shared.is_stale() || work.shared.has_failed() {
             return;
         }
         let now = self.deps.runtime.now();
         if let Some(appended) = work.appended.take() {
-            return self.look_at_appended(work, appended, now);
+            return self.check_replication(work, appended, now);
         }
-        let Some(next) = work.left.front().copied() else { return };
+        let Some(next) = work.remaining.front().copied() else { return };
         let target = match self.dead_letter_target(&work.shared) {
             Ok(target) => target,
-            Err(Obstacle::Passing(reason)) => return self.dead_letters_failed(work, &reason),
-            Err(obstacle) => {
-                if let Obstacle::Lasting(reason) = obstacle {
-                    self.tell_of_dead_letters(&work, &reason, now);
+            Err(TargetError::Retriable(reason)) => return self.dead_letters_failed(work, &reason),
+            Err(error) => {
+                if let TargetError::Permanent(reason) = error {
+                    self.report_dead_letter_failure(&work, &reason, now);
                 }
                 return self.archive_all(&work);
             }
@@ -141,20 +140,20 @@ impl SharePartitionManager {
         let [total, _] = &self.deps.metrics.dead_letter_batches;
         total.add(1);
         if target.leader == self.deps.cache.node_id() {
-            self.append_dead_letters(work, &target, (&batch, last), now);
+            self.append_dead_letters(work, &target, &batch, last, now);
         } else {
             self.send_dead_letters(work, target, batch, last);
         }
     }
 
-    fn look_at_appended(&self, mut work: Box<DeadLetterWork>, appended: Appended, now: Now) {
+    fn check_replication(&self, mut work: Box<DeadLetterWork>, appended: Appended, now: Now) {
         match appended.partition.offsets(Some(appended.epoch)) {
             Ok(offsets) if offsets.high_watermark >= appended.end => {
                 self.dead_letters_written(work, appended.last);
             }
-            Ok(_) if now.monotonic < appended.until => {
+            Ok(_) if now.monotonic < appended.deadline => {
                 work.appended = Some(appended);
-                self.deps.runtime.submit_at(now.monotonic.plus_millis(LOOK_MS), work);
+                self.deps.runtime.submit_at(now.monotonic.plus_millis(REPLICATION_CHECK_MS), work);
             }
             Ok(_) => {
                 self.dead_letters_failed(work, "timed out waiting for the records to be replicated")
@@ -167,7 +166,8 @@ impl SharePartitionManager {
         &self,
         mut work: Box<DeadLetterWork>,
         target: &Target,
-        (batch, last): (&[u8], i64),
+        batch: &[u8],
+        last: i64,
         now: Now,
     ) {
         let image = self.deps.cache.image();
@@ -188,9 +188,9 @@ impl SharePartitionManager {
         ) {
             Ok(outcome) => {
                 let wait = i64::try_from(self.dead_letter_timeout().as_millis());
-                let until = now.monotonic.plus_millis(wait.unwrap_or(i64::MAX));
+                let deadline = now.monotonic.plus_millis(wait.unwrap_or(i64::MAX));
                 let (epoch, end) = (outcome.epoch, outcome.appended.last_offset.plus(1));
-                work.appended = Some(Appended { partition, epoch, end, last, until });
+                work.appended = Some(Appended { partition, epoch, end, last, deadline });
                 self.deps.runtime.submit(work);
             }
             Err(error) => self.dead_letters_failed(work, &error.to_string()),
@@ -227,23 +227,24 @@ impl SharePartitionManager {
             PRODUCE_VERSION,
             &request,
             timeout,
-            move |shares, answer| match refusal(answer) {
+            move |shares, response| match produce_error(response) {
                 None => shares.dead_letters_written(work, last),
                 Some(reason) => shares.dead_letters_failed(work, &reason),
             },
         );
     }
 
-    /// Records up to `last` are in the topic.
+    /// Archives the records up to source offset `last`, which are now in the dead-letter topic, and
+    /// continues.
     fn dead_letters_written(&self, mut work: Box<DeadLetterWork>, last: i64) {
         work.failures = 0;
-        if let Some(first) = work.left.front_mut() {
+        if let Some(first) = work.remaining.front_mut() {
             self.archive_dead_letters(&work.shared, first.first, last);
             first.first = last + 1;
         }
-        work.left.retain(|letters| letters.first <= letters.last);
-        if work.left.is_empty() {
-            self.forget_left(&work.key().group);
+        work.remaining.retain(|letters| letters.first <= letters.last);
+        if work.remaining.is_empty() {
+            self.evict_group(&work.key().group);
         } else {
             self.deps.runtime.submit(work);
         }
@@ -254,33 +255,33 @@ impl SharePartitionManager {
         let [_, failed] = &self.deps.metrics.dead_letter_batches;
         failed.add(1);
         work.failures += 1;
-        if work.failures >= TRIES_MAX {
-            self.tell_of_dead_letters(&work, reason, now);
+        if work.failures >= ATTEMPTS_MAX {
+            self.report_dead_letter_failure(&work, reason, now);
             return self.archive_all(&work);
         }
         tracing::debug!(
             "failed to write dead-letter records of {}: {reason}; retrying",
             work.key()
         );
-        let pause = PAUSE_MS.saturating_mul(1 << (work.failures - 1)).min(PAUSE_MAX_MS);
-        self.deps.runtime.submit_at(now.monotonic.plus_millis(pause), work);
+        let backoff = BACKOFF_MS.saturating_mul(1 << (work.failures - 1)).min(BACKOFF_MAX_MS);
+        self.deps.runtime.submit_at(now.monotonic.plus_millis(backoff), work);
     }
 
-    /// Gives up records without a copy.
+    /// Archives the remaining records without writing dead letters.
     fn archive_all(&self, work: &DeadLetterWork) {
-        for letters in &work.left {
+        for letters in &work.remaining {
             self.archive_dead_letters(&work.shared, letters.first, letters.last);
         }
-        self.forget_left(&work.key().group);
+        self.evict_group(&work.key().group);
     }
 
     fn archive_dead_letters(&self, shared: &Arc<SharedPartition>, first: i64, last: i64) {
-        if let Some(change) = shared.with(|records| records.archive(first, last)) {
+        if let Some(change) = shared.update_records(|records| records.archive(first, last)) {
             drop(self.persist(shared, change));
         }
     }
 
-    fn tell_of_dead_letters(&self, work: &DeadLetterWork, reason: &str, now: Now) {
+    fn report_dead_letter_failure(&self, work: &DeadLetterWork, reason: &str, now: Now) {
         let group = &work.key().group;
         self.deps.health.record(Cause::DeadLetters, group, now, || {
             format!(
@@ -290,17 +291,18 @@ impl SharePartitionManager {
         });
     }
 
-    /// Where the next records of a partition go.
-    fn dead_letter_target(&self, shared: &SharedPartition) -> Result<Target, Obstacle> {
+    /// Resolves the dead-letter partition for `shared`, and creates the topic if it is missing and that is
+    /// enabled.
+    fn dead_letter_target(&self, shared: &SharedPartition) -> Result<Target, TargetError> {
         let group = settings(&self.deps.cache, &shared.key.group);
         let name = group.share_dead_letter_topic;
         if name.is_empty() {
-            return Err(Obstacle::Unwanted);
+            return Err(TargetError::Disabled);
         }
         let config = self.deps.cache.config();
         let prefix = config.get(keys::ERRORS_DEADLETTERQUEUE_TOPIC_NAME_PREFIX);
         if !name.starts_with(prefix) {
-            return Err(Obstacle::Lasting(format!(
+            return Err(TargetError::Permanent(format!(
                 "errors.deadletterqueue.topic.name={name} does not start with {prefix}, which \
                  errors.deadletterqueue.topic.name.prefix requires"
             )));
@@ -308,17 +310,17 @@ impl SharePartitionManager {
         let image = self.deps.cache.image();
         let Some(topic) = image.topic(&name) else {
             if !config.get(keys::ERRORS_DEADLETTERQUEUE_AUTO_CREATE_TOPICS_ENABLE) {
-                return Err(Obstacle::Lasting(format!(
+                return Err(TargetError::Permanent(format!(
                     "topic {name} does not exist; create it with \
                      errors.deadletterqueue.group.enable=true"
                 )));
             }
             self.create_dead_letter_topic(&name);
-            return Err(Obstacle::Passing(format!("topic {name} does not exist yet")));
+            return Err(TargetError::Retriable(format!("topic {name} does not exist yet")));
         };
         let settings = topic_config::config(&image, &config, &name);
         if !settings.takes_dead_letters {
-            return Err(Obstacle::Lasting(format!(
+            return Err(TargetError::Permanent(format!(
                 "topic {name} is not enabled as a dead-letter topic; set \
                  errors.deadletterqueue.group.enable=true on it"
             )));
@@ -326,13 +328,13 @@ impl SharePartitionManager {
         let count = i32::try_from(topic.partition_count()).unwrap_or(i32::MAX).max(1);
         let index = PartitionIndex(shared.key.partition.rem_euclid(count));
         let leader = topic.partition(index).and_then(|partition| partition.leader());
-        let leader =
-            leader.ok_or_else(|| Obstacle::Passing(format!("{name}-{} has no leader", index.0)))?;
+        let leader = leader
+            .ok_or_else(|| TargetError::Retriable(format!("{name}-{} has no leader", index.0)))?;
         Ok(Target {
             topic: name.into(),
             index,
             leader,
-            copies: group.share_dead_letter_copies,
+            copy_records: group.share_dead_letter_copies,
             bytes_max: usize::try_from(settings.max_message_bytes).unwrap_or(0),
         })
     }
@@ -357,7 +359,7 @@ impl SharePartitionManager {
         );
     }
 
-    /// A batch for the first of these records, and the last one in it.
+    /// Builds a batch for a prefix of `letters`. Returns it with the source offset of its last record.
     fn dead_letter_batch(
         &self,
         shared: &SharedPartition,
@@ -366,20 +368,20 @@ impl SharePartitionManager {
         now: Now,
     ) -> Result<(Vec<u8>, i64), String> {
         let last = letters.last.min(letters.first.saturating_add(RECORDS_MAX - 1));
-        let sources = match target.copies {
+        let sources = match target.copy_records {
             true => sources(&shared.partition, letters.first, last)?,
             false => Sources { found: BTreeMap::new(), until: last },
         };
-        let envelope = ENVELOPE_BYTES + shared.key.group.len();
+        let overhead = OVERHEAD_BYTES + shared.key.group.len();
         let mut batch = BatchBuilder::new(BatchOptions::default());
         let (mut bytes, mut until) = (0, letters.first);
         for offset in letters.first..=sources.until {
             let source = sources.found.get(&offset);
             let len = |part: &Option<Vec<u8>>| part.as_ref().map_or(0, Vec::len);
             let copied = source.map_or(0, |(key, value)| len(key) + len(value));
-            // A record that only just fits into its own topic goes without its content.
-            let source = source.filter(|_| envelope + copied <= target.bytes_max);
-            let size = envelope + source.map_or(0, |_| copied);
+            // Omit the key and value if they would exceed the dead-letter topic's `max.message.bytes`.
+            let source = source.filter(|_| overhead + copied <= target.bytes_max);
+            let size = overhead + source.map_or(0, |_| copied);
             if offset > letters.first && bytes + size > target.bytes_max {
                 break;
             }
@@ -403,7 +405,7 @@ impl SharePartitionManager {
     }
 }
 
-/// Where a dead letter comes from, and why it is one, under Kafka's names.
+/// Returns the KIP-1191 headers that give a dead letter's origin and cause.
 fn headers(
     shared: &SharedPartition,
     letters: &DeadLetters,
@@ -430,23 +432,23 @@ fn header<'a>((name, value): &'a (&'static str, String)) -> RecordHeader<'a> {
     }
 }
 
-/// Key and value.
+/// A record's key and value.
 type Content = (Option<Vec<u8>>, Option<Vec<u8>>);
 
-/// What given-up records hold.
+/// The keys and values read from the source partition.
 struct Sources {
-    /// By offset. What compaction or retention took away is missing.
+    /// The records by offset; those removed by compaction or retention are missing.
     found: BTreeMap<i64, Content>,
-    /// The last record that was looked for.
+    /// The last offset that the read covered.
     until: i64,
 }
 
-/// Reads records, not all of them if they are large.
+/// Reads the source records from `first` to `last`, or as many as fit in [`READ_BYTES`].
 fn sources(partition: &Partition, first: i64, last: i64) -> Result<Sources, String> {
     let start = partition.offsets(None).map_err(|error| error.to_string())?.log_start.0;
-    let nothing = |until| Sources { found: BTreeMap::new(), until };
+    let empty = |until| Sources { found: BTreeMap::new(), until };
     if start > first {
-        return Ok(nothing(last.min(start - 1)));
+        return Ok(empty(last.min(start - 1)));
     }
     let read = Read {
         offset: Offset(first),
@@ -458,9 +460,9 @@ fn sources(partition: &Partition, first: i64, last: i64) -> Result<Sources, Stri
         leader_only: true,
     };
     let outcome = partition.read(&read).map_err(|error| error.to_string())?;
-    let Some(slice) = outcome.slice else { return Ok(nothing(last)) };
+    let Some(slice) = outcome.slice else { return Ok(empty(last)) };
     let bytes = slice.read().map_err(|error| error.to_string())?;
-    let mut sources = nothing(first);
+    let mut sources = empty(first);
     // The read may end inside a batch.
     for batch in batches(&bytes).map_while(Result::ok) {
         if batch.header().base_offset.0 > last {
@@ -468,7 +470,7 @@ fn sources(partition: &Partition, first: i64, last: i64) -> Result<Sources, Stri
             break;
         }
         for record in records(&batch, &LIMITS).into_iter().flatten() {
-            // One that cannot be read goes without its content.
+            // An unreadable record gets a dead letter without key and value.
             let Ok(record) = record else { break };
             if (first..=last).contains(&record.offset.0) {
                 let content = (record.key.map(Cow::into_owned), record.value.map(Cow::into_owned));
@@ -480,9 +482,9 @@ fn sources(partition: &Partition, first: i64, last: i64) -> Result<Sources, Stri
     Ok(sources)
 }
 
-/// Why a leader did not take a batch.
-fn refusal(answer: Option<ProduceResponse>) -> Option<String> {
-    let topics = answer.into_iter().flat_map(|answer| answer.responses);
+/// Returns the error message of a Produce response; `None` if the batch was written.
+fn produce_error(response: Option<ProduceResponse>) -> Option<String> {
+    let topics = response.into_iter().flat_map(|response| response.responses);
     let part = topics.flat_map(|topic| topic.partition_responses).next();
     let Some(part) = part else { return Some("no response from the partition leader".to_owned()) };
     match ErrorCode::from_code(part.error_code).unwrap_or(ErrorCode::UnknownServerError) {

@@ -1,5 +1,5 @@
-//! Share sessions (KIP-932): which partitions a member reads on this broker. They end with the connection
-//! that began them, and never make room for others.
+//! Share sessions (KIP-932): the partitions that each member fetches from this broker. A session ends with
+//! the connection that opened it, and is never evicted.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -10,10 +10,10 @@ use indexmap::IndexSet;
 use ottla_protocol::{ErrorCode, Uuid};
 use parking_lot::Mutex;
 
-/// The epoch of a request that begins a session.
-pub(crate) const INITIAL: i32 = 0;
-/// The epoch of a request that ends one.
-pub(crate) const FINAL: i32 = -1;
+/// The session epoch of a request that opens a session.
+pub(crate) const INITIAL_EPOCH: i32 = 0;
+/// The session epoch of a request that closes a session.
+pub(crate) const FINAL_EPOCH: i32 = -1;
 
 /// A member of a share group.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -22,21 +22,21 @@ pub(crate) struct Member {
     pub(crate) id: ByteString,
 }
 
-/// What a member reads here.
+/// One member's share session.
 #[derive(Debug)]
 pub(crate) struct ShareSession {
-    /// By topic and index, in the order of the member.
+    /// The topic ids and partition indexes, in the order that the member added them.
     pub(crate) partitions: IndexSet<(Uuid, i32), crate::Hasher>,
     next_epoch: i32,
     connection: SocketAddr,
 }
 
-/// All share sessions of a broker.
+/// The share sessions of this broker, by member.
 #[derive(Default)]
 pub(crate) struct ShareSessions(Mutex<BTreeMap<Member, Arc<Mutex<ShareSession>>>>);
 
 impl ShareSessions {
-    /// Begins a session, in the place of one that the member has.
+    /// Opens a session, replacing the member's existing one.
     ///
     /// # Errors
     /// SHARE_SESSION_LIMIT_REACHED.
@@ -56,7 +56,7 @@ impl ShareSessions {
         Ok(session)
     }
 
-    /// The session of a request that goes on with one, its epoch advanced.
+    /// Returns the member's session and advances its epoch.
     ///
     /// # Errors
     /// SHARE_SESSION_NOT_FOUND, INVALID_SHARE_SESSION_EPOCH.
@@ -77,7 +77,7 @@ impl ShareSessions {
         Ok(session)
     }
 
-    /// Ends a session.
+    /// Removes and returns the member's session.
     ///
     /// # Errors
     /// SHARE_SESSION_NOT_FOUND.
@@ -91,8 +91,8 @@ impl ShareSessions {
         self.0.lock().range(first..).next().is_some_and(|(member, _)| member.group == *group)
     }
 
-    /// Ends the sessions that a connection began.
-    pub(crate) fn remove_of(
+    /// Removes and returns the sessions that a connection opened.
+    pub(super) fn remove_by_connection(
         &self,
         connection: SocketAddr,
     ) -> Vec<(Member, Arc<Mutex<ShareSession>>)> {

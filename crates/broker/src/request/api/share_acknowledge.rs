@@ -11,7 +11,7 @@ use ottla_protocol::messages::{ShareAcknowledgeRequest, ShareAcknowledgeResponse
 use super::share::{Acknowledged, member};
 use super::{Handler, Operation, Reply, Rule, Wait};
 use crate::request::context::Context;
-use crate::share::{FINAL, INITIAL, settings};
+use crate::share::{FINAL_EPOCH, INITIAL_EPOCH, settings};
 
 /// The ShareAcknowledge API.
 pub(super) struct ShareAcknowledge;
@@ -47,8 +47,8 @@ fn begin(ctx: &Context<'_>, request: ShareAcknowledgeRequest) -> Result<Storing,
     let member = member(ctx, request.group_id.as_ref(), request.member_id.as_ref())?;
     let sessions = ctx.shares.sessions();
     let ended = match request.share_session_epoch {
-        INITIAL => return Err(ErrorCode::InvalidShareSessionEpoch),
-        FINAL => Some(sessions.end(&member)?),
+        INITIAL_EPOCH => return Err(ErrorCode::InvalidShareSessionEpoch),
+        FINAL_EPOCH => Some(sessions.end(&member)?),
         epoch => {
             sessions.resume(&member, epoch)?;
             None

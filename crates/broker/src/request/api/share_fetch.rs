@@ -17,7 +17,8 @@ use super::share::{Acknowledged, Place, member};
 use super::{Handler, Operation, Reply, Rule, Wait};
 use crate::request::context::Context;
 use crate::share::{
-    FINAL, INITIAL, Member, ShareSession, SharedPartition, Taken, Wanted, settings,
+    AcquireRequest, AcquiredBatches, FINAL_EPOCH, INITIAL_EPOCH, Member, ShareSession,
+    SharedPartition, settings,
 };
 
 /// The ShareFetch API.
@@ -81,15 +82,15 @@ fn begin(ctx: &Context<'_>, request: ShareFetchRequest) -> Result<Fetching, Erro
     };
     let acknowledges = request.topics.iter().flat_map(|topic| &topic.partitions).any(says);
     let wants = [request.max_bytes, request.min_bytes, request.max_records, request.max_wait_ms];
-    if (epoch == INITIAL && acknowledges) || (request.is_renew_ack && wants != [0; 4]) {
+    if (epoch == INITIAL_EPOCH && acknowledges) || (request.is_renew_ack && wants != [0; 4]) {
         return Err(ErrorCode::InvalidRequest);
     }
     let sessions = ctx.shares.sessions();
     let sessions_max = ctx.cache.config().get(keys::GROUP_SHARE_MAX_SHARE_SESSIONS);
     let sessions_max = usize::try_from(sessions_max).unwrap_or(0);
     let session = match epoch {
-        INITIAL => sessions.begin(member.clone(), ctx.connection.peer, sessions_max)?,
-        FINAL => sessions.end(&member)?,
+        INITIAL_EPOCH => sessions.begin(member.clone(), ctx.connection.peer, sessions_max)?,
+        FINAL_EPOCH => sessions.end(&member)?,
         epoch => sessions.resume(&member, epoch)?,
     };
     let mut acknowledged = Acknowledged::default();
@@ -119,8 +120,8 @@ fn begin(ctx: &Context<'_>, request: ShareFetchRequest) -> Result<Fetching, Erro
     let forgotten: std::collections::BTreeSet<_> = forgotten.collect();
     session.partitions.retain(|place| !forgotten.contains(place));
     let settings = settings(ctx.cache, &member.group);
-    let takes = epoch != FINAL && !request.is_renew_ack && request.max_records > 0;
-    if epoch == FINAL {
+    let takes = epoch != FINAL_EPOCH && !request.is_renew_ack && request.max_records > 0;
+    if epoch == FINAL_EPOCH {
         ctx.shares.release_session(&member, &session, ctx.now);
     }
     let targets = if takes { targets(ctx, &member, &session, epoch) } else { Vec::new() };
@@ -137,7 +138,7 @@ fn begin(ctx: &Context<'_>, request: ShareFetchRequest) -> Result<Fetching, Erro
             batch_size: i64::from(request.batch_size.max(1)),
         },
         bytes_max: u32::try_from(bytes_max).unwrap_or(0).min(ctx.fetch_bytes_max()),
-        names_all: epoch == INITIAL,
+        names_all: epoch == INITIAL_EPOCH,
         settings,
         deadline: ctx.deadline(if takes { request.max_wait_ms } else { 0 }),
     })
@@ -170,7 +171,7 @@ fn find(
     ctx.check(Operation::Read, Resource::Topic(&topic.name))?;
     let found = ctx.partitions.find(topic, partition)?;
     let key = ShareKey { group: member.group.clone(), topic_id, partition };
-    Ok(ctx.shares.shared(&key, &found))
+    Ok(ctx.shares.get_or_load(&key, &found))
 }
 
 impl Wait<ShareFetchResponse> for Fetching {
@@ -180,7 +181,7 @@ impl Wait<ShareFetchResponse> for Fetching {
         }
         let mut left = self.acquire;
         let mut bytes_left = self.bytes_max;
-        let mut taken: Vec<(Place, Taken)> = Vec::new();
+        let mut taken: Vec<(Place, AcquiredBatches)> = Vec::new();
         let mut is_urgent = self.targets.is_empty() || self.acknowledged.places().next().is_some();
         for target in &mut self.targets {
             let shared = match &target.found {
@@ -193,13 +194,13 @@ impl Wait<ShareFetchResponse> for Fetching {
                     continue;
                 }
             };
-            let wanted = Wanted {
+            let wanted = AcquireRequest {
                 member: &self.member.id,
                 acquire: left,
                 bytes_max: bytes_left,
                 settings: &self.settings,
             };
-            match shared.take(ctx.shares, &wanted, ctx.now, ctx.waiter) {
+            match shared.acquire(ctx.shares, &wanted, ctx.now, ctx.waiter) {
                 Ok(None) => {}
                 Ok(Some(found)) => {
                     let records: i64 = found.acquired.iter().map(|a| a.last - a.first + 1).sum();
@@ -223,11 +224,15 @@ impl Wait<ShareFetchResponse> for Fetching {
 }
 
 impl Fetching {
-    fn answer(&self, ctx: &Context<'_>, taken: Vec<(Place, Taken)>) -> ShareFetchResponse {
+    fn answer(
+        &self,
+        ctx: &Context<'_>,
+        taken: Vec<(Place, AcquiredBatches)>,
+    ) -> ShareFetchResponse {
         let lock_ms = self.settings.share_record_lock_duration_ms;
         let mut response =
             ShareFetchResponse { acquisition_lock_timeout_ms: lock_ms, ..Default::default() };
-        let mut taken: BTreeMap<Place, Taken> = taken.into_iter().collect();
+        let mut taken: BTreeMap<Place, AcquiredBatches> = taken.into_iter().collect();
         let mut places: BTreeMap<Place, Option<ErrorCode>> =
             self.acknowledged.places().map(|place| (place, None)).collect();
         let targets = self.targets.iter();

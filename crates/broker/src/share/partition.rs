@@ -1,0 +1,363 @@
+//! One share partition on its leader: loading its state, and acquiring and acknowledging its records.
+
+use std::sync::Arc;
+
+use bytestring::ByteString;
+use ottla_config::{GroupConfig, OffsetReset};
+use ottla_coordinator::{
+    Acknowledge, Acquire, Acquired, DeadLetters, ShareChange, ShareKey, ShareLimits,
+    SharePartition, ShareState,
+};
+use ottla_protocol::ErrorCode;
+use ottla_protocol::ids::{LeaderEpoch, Monotonic, Now, Offset, Timestamp};
+use ottla_protocol::records::{BATCH_HEADER_LEN, BatchHeader};
+use ottla_replication::partition::{Isolation, Partition, Read, ReadOutcome};
+use ottla_runtime::wait::{WaitList, Waiter, Wakes};
+use ottla_storage::{AbortedTxn, LogSlice, StorageError};
+use parking_lot::Mutex;
+
+use super::{SharePartitionManager, limits, to_client_error};
+
+/// The idle time after which a share partition is evicted; the share coordinator still has its state.
+const IDLE_MS: i64 = 600_000;
+
+/// The maximum batches that one fetch reads from a partition.
+const BATCHES_MAX: usize = 1_000;
+
+/// The delivery state of one partition for one share group, valid for one leader epoch.
+pub(crate) struct SharedPartition {
+    pub(super) key: ShareKey,
+    pub(super) partition: Arc<Partition>,
+    pub(super) epoch: LeaderEpoch,
+    state: Mutex<State>,
+}
+
+struct State {
+    load_state: LoadState,
+    state_epoch: i32,
+    waiting: WaitList,
+    /// When a member last fetched.
+    last_fetch: Monotonic,
+}
+
+enum LoadState {
+    /// The state is being read from the share coordinator.
+    Loading,
+    /// No start offset is stored; the group's `share.auto.offset.reset` chooses one.
+    New,
+    Ready(SharePartition),
+    /// The state is invalid and must be read again.
+    Failed(ErrorCode),
+}
+
+/// The records that a member acquired from one partition.
+pub(crate) struct AcquiredBatches {
+    /// The whole batches that contain the acquired records.
+    pub(crate) slice: LogSlice,
+    pub(crate) acquired: Vec<Acquired>,
+}
+
+/// A member's request to acquire records from one partition.
+pub(crate) struct AcquireRequest<'a> {
+    pub(crate) member: &'a ByteString,
+    pub(crate) acquire: Acquire,
+    pub(crate) bytes_max: u32,
+    /// The configuration of the member's group.
+    pub(crate) settings: &'a GroupConfig,
+}
+
+impl SharedPartition {
+    /// Creates a share partition in the loading state.
+    pub(super) fn new(
+        key: &ShareKey,
+        partition: &Arc<Partition>,
+        epoch: LeaderEpoch,
+        now: Monotonic,
+    ) -> Self {
+        let state = State {
+            load_state: LoadState::Loading,
+            state_epoch: 0,
+            waiting: WaitList::default(),
+            last_fetch: now,
+        };
+        Self { key: key.clone(), partition: Arc::clone(partition), epoch, state: Mutex::new(state) }
+    }
+
+    pub(super) fn state_epoch(&self) -> i32 {
+        self.state.lock().state_epoch
+    }
+
+    pub(super) fn has_failed(&self) -> bool {
+        matches!(self.state.lock().load_state, LoadState::Failed(_))
+    }
+
+    /// Whether this broker lost the leadership, or the leader epoch changed.
+    pub(super) fn is_stale(&self) -> bool {
+        !self.partition.is_leader() || self.partition.leader_epoch() != self.epoch
+    }
+
+    /// Whether no records are acquired and no member has fetched for [`IDLE_MS`].
+    pub(super) fn is_idle(&self, now: Monotonic) -> bool {
+        let state = self.state.lock();
+        let is_in_use = match &state.load_state {
+            LoadState::Ready(records) => records.next_deadline().is_some(),
+            LoadState::Loading => true,
+            LoadState::New | LoadState::Failed(_) => false,
+        };
+        !is_in_use && state.last_fetch.plus_millis(IDLE_MS) <= now
+    }
+
+    pub(super) fn on_loaded(&self, response: &ShareState, limits: ShareLimits) {
+        self.update(|state| {
+            state.state_epoch = response.state_epoch;
+            state.load_state = match response.error {
+                ErrorCode::None if response.start_offset < 0 => LoadState::New,
+                ErrorCode::None => {
+                    let start = response.start_offset;
+                    LoadState::Ready(SharePartition::new(limits, start, &response.batches))
+                }
+                // The group has not initialized this partition.
+                ErrorCode::InvalidRequest => LoadState::Failed(ErrorCode::UnknownServerError),
+                error => LoadState::Failed(to_client_error(error)),
+            };
+        });
+    }
+
+    pub(super) fn fail(&self, error: ErrorCode) {
+        self.update(|state| state.load_state = LoadState::Failed(error));
+    }
+
+    /// Changes the state under its lock, then wakes the waiting fetches.
+    fn update<R>(&self, change: impl FnOnce(&mut State) -> R) -> R {
+        let mut wakes = Wakes::default();
+        let result = {
+            let mut state = self.state.lock();
+            let result = change(&mut state);
+            state.waiting.take_into(&mut wakes);
+            result
+        };
+        wakes.deliver();
+        result
+    }
+
+    /// Changes the delivery state if it is loaded, then wakes the waiting fetches.
+    pub(super) fn update_records(
+        &self,
+        change: impl FnOnce(&mut SharePartition) -> Option<ShareChange>,
+    ) -> Option<ShareChange> {
+        self.update(|state| match &mut state.load_state {
+            LoadState::Ready(records) => change(records),
+            _ => None,
+        })
+    }
+
+    /// Returns the offset ranges that have yet to be written to the dead-letter topic.
+    pub(super) fn dead_letters(&self) -> Vec<DeadLetters> {
+        match &self.state.lock().load_state {
+            LoadState::Ready(records) => records.dead_letters(),
+            _ => Vec::new(),
+        }
+    }
+
+    pub(super) fn expire(&self, now: Now) -> (Option<ShareChange>, Monotonic) {
+        let deadline = match &self.state.lock().load_state {
+            LoadState::Ready(records) => records.next_deadline().unwrap_or(Monotonic::NEVER),
+            _ => Monotonic::NEVER,
+        };
+        if deadline > now.monotonic {
+            return (None, deadline);
+        }
+        let change = self.update_records(|records| records.expire(now.monotonic));
+        (change, now.monotonic)
+    }
+
+    /// Applies a member's acknowledgements.
+    ///
+    /// # Errors
+    /// As [`SharePartition::acknowledge`]; NOT_LEADER_OR_FOLLOWER or INVALID_RECORD_STATE if no state is
+    /// loaded.
+    pub(crate) fn acknowledge(
+        &self,
+        member: &ByteString,
+        acknowledgements: &[Acknowledge],
+        now: Now,
+    ) -> Result<Option<ShareChange>, ErrorCode> {
+        self.update(|state| match &mut state.load_state {
+            LoadState::Ready(records) => {
+                records.acknowledge(member, acknowledgements, now.monotonic)
+            }
+            LoadState::Failed(_) if self.is_stale() => Err(ErrorCode::NotLeaderOrFollower),
+            // The acquisition locks are lost. The error must not be retriable: only a fetch reloads the state.
+            LoadState::Failed(_) | LoadState::Loading | LoadState::New => {
+                Err(ErrorCode::InvalidRecordState)
+            }
+        })
+    }
+
+    /// Acquires records for a member. If there are none, `waiter` is woken when there may be some.
+    ///
+    /// # Errors
+    /// The error from reading the partition or loading the share state.
+    pub(crate) fn acquire(
+        self: &Arc<Self>,
+        shares: &SharePartitionManager,
+        request: &AcquireRequest<'_>,
+        now: Now,
+        waiter: &Arc<Waiter>,
+    ) -> Result<Option<AcquiredBatches>, ErrorCode> {
+        let config = request.settings;
+        let (acquired, change) = {
+            let mut state = self.state.lock();
+            let state = &mut *state;
+            state.last_fetch = now.monotonic;
+            if matches!(state.load_state, LoadState::New) {
+                let start = self.first_offset(shares, config.share_offset_reset, now)?;
+                if let Some(start) = start {
+                    let records = SharePartition::new(limits(config), start.0, &[]);
+                    state.load_state = LoadState::Ready(records);
+                }
+            }
+            state.waiting.register(waiter);
+            self.partition.on_commit(waiter);
+            let records = match &mut state.load_state {
+                LoadState::Failed(error) => return Err(*error),
+                LoadState::Loading | LoadState::New => return Ok(None),
+                LoadState::Ready(records) => records,
+            };
+            records.set_limits(limits(config));
+            let isolation = match config.share_read_committed {
+                true => Isolation::Committed,
+                false => Isolation::Uncommitted,
+            };
+            self.acquire_from(shares, records, request, isolation, now)?
+        };
+        if let Some(change) = change {
+            drop(shares.persist(self, change));
+        }
+        if acquired.is_some() {
+            shares.deps.runtime.schedule(now.monotonic.plus_millis(limits(config).lock_ms));
+        }
+        Ok(acquired)
+    }
+
+    fn acquire_from(
+        &self,
+        shares: &SharePartitionManager,
+        records: &mut SharePartition,
+        request: &AcquireRequest<'_>,
+        isolation: Isolation,
+        now: Now,
+    ) -> Result<(Option<AcquiredBatches>, Option<ShareChange>), ErrorCode> {
+        let offsets = self.partition.offsets(None).map_err(|error| ErrorCode::from(&error))?;
+        records.log_starts_at(offsets.log_start.0);
+        let Some(from) = records.next_offset() else { return Ok((None, None)) };
+        let outcome = match self.read(shares, Offset(from), request.bytes_max, isolation) {
+            // The group's start offset was set beyond the log end offset.
+            Err(ErrorCode::OffsetOutOfRange) => return Ok((None, None)),
+            outcome => outcome?,
+        };
+        let Some(mut slice) = outcome.slice else { return Ok((None, None)) };
+        let batches = headers(&slice).map_err(|error| {
+            tracing::warn!("failed to read {} for share groups: {error}", self.partition.name);
+            ErrorCode::KafkaStorageError
+        })?;
+        let (aborted, deliverable): (Vec<_>, Vec<_>) =
+            batches.iter().partition(|(header, _)| is_aborted(header, &outcome.aborted));
+        let range = |header: &BatchHeader| (header.base_offset.0, header.last_offset().0);
+        let aborted: Vec<_> = aborted.iter().map(|(header, _)| range(header)).collect();
+        let change = records.give_up(&aborted);
+        let deliverable: Vec<_> = deliverable.iter().map(|(header, _)| range(header)).collect();
+        let acquired =
+            records.acquire(request.member, &request.acquire, &deliverable, now.monotonic);
+        let Some(last) = acquired.last().map(|acquired| acquired.last) else {
+            return Ok((None, change));
+        };
+        // Send nothing after the last batch that has acquired records.
+        let end = batches.iter().find(|(header, _)| header.last_offset().0 >= last);
+        slice.len = end.map_or(slice.len, |(_, end)| *end);
+        Ok((Some(AcquiredBatches { slice, acquired }), change))
+    }
+
+    fn read(
+        &self,
+        shares: &SharePartitionManager,
+        offset: Offset,
+        bytes_max: u32,
+        isolation: Isolation,
+    ) -> Result<ReadOutcome, ErrorCode> {
+        let read = Read {
+            offset,
+            leader_epoch: None,
+            isolation,
+            bytes_max,
+            at_least_one_batch: true,
+            waits: false,
+            leader_only: true,
+        };
+        let outcome = self.partition.read(&read).map_err(|error| ErrorCode::from(&error))?;
+        if let Some(cold) = outcome.cold.clone() {
+            shares.deps.logs.load_cold(&self.partition, cold);
+        }
+        Ok(outcome)
+    }
+
+    /// Returns the start offset for a group without stored state; `None` until a disk read completes.
+    fn first_offset(
+        &self,
+        shares: &SharePartitionManager,
+        reset: OffsetReset,
+        now: Now,
+    ) -> Result<Option<Offset>, ErrorCode> {
+        let since = match reset {
+            OffsetReset::ByDuration(millis) => Some(Timestamp(now.wall.0.saturating_sub(millis))),
+            OffsetReset::Latest | OffsetReset::Earliest => None,
+        };
+        let found = self.partition.with_log_of((None, true), |log, offsets| match since {
+            Some(since) => {
+                let found = log.cached_reader().offset_for_timestamp(since)?;
+                Ok(found.map_or(offsets.high_watermark, |found| found.offset))
+            }
+            None if reset == OffsetReset::Earliest => Ok(offsets.log_start),
+            None => Ok(offsets.high_watermark),
+        });
+        match found {
+            Ok(Ok(offset)) => Ok(Some(offset)),
+            Ok(Err(StorageError::Cold(cold))) => {
+                shares.deps.logs.load_cold(&self.partition, cold);
+                Ok(None)
+            }
+            Ok(Err(error)) => Err(ErrorCode::from(&self.partition.storage_failed(&error))),
+            Err(error) => Err(ErrorCode::from(&error)),
+        }
+    }
+}
+
+fn is_aborted(header: &BatchHeader, aborted: &[AbortedTxn]) -> bool {
+    header.is_transactional()
+        && !header.is_control()
+        && aborted.iter().any(|txn| {
+            txn.producer_id == header.producer_id
+                && (txn.first_offset..=txn.last_offset).contains(&header.base_offset)
+        })
+}
+
+/// Returns the header and end position of each whole batch in `slice`.
+fn headers(slice: &LogSlice) -> std::io::Result<Vec<(BatchHeader, u32)>> {
+    let mut found = Vec::new();
+    let mut at = 0;
+    let mut bytes = [0; BATCH_HEADER_LEN];
+    while found.len() < BATCHES_MAX
+        && at + u32::try_from(bytes.len()).unwrap_or(u32::MAX) <= slice.len
+    {
+        let read = slice.file.read_at(&mut bytes, slice.position + u64::from(at))?;
+        let header = BatchHeader::parse(bytes.get(..read).unwrap_or_default())
+            .map_err(|error| std::io::Error::other(error.to_string()))?;
+        let size = u32::try_from(header.size_in_bytes()).unwrap_or(u32::MAX);
+        at = at.saturating_add(size);
+        if at > slice.len {
+            break;
+        }
+        found.push((header, at));
+    }
+    Ok(found)
+}
