@@ -1,7 +1,7 @@
 //! Admission control for expensive requests.
 //!
-//! They run a few at a time, in the order of their arrival, and off the network threads. None starts while large
-//! responses that clients have not read fill their memory budget. Cheap requests never come here.
+//! They run a few at a time, in arrival order, and off the network threads. None starts while large unsent
+//! responses fill the response memory budget. Cheap requests bypass admission.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -81,7 +81,7 @@ impl Admission {
     }
 }
 
-/// An admitted request, while its handler runs.
+/// Counts an admitted request as running until it is dropped.
 pub(crate) struct Running<'a>(&'a Admission);
 
 impl Drop for Running<'_> {
@@ -90,7 +90,7 @@ impl Drop for Running<'_> {
     }
 }
 
-/// The last part of a response of `len` bytes.
+/// The last part of a response; dropping it returns the response's `len` bytes to the budget.
 struct Charged {
     bytes: Bytes,
     len: usize,

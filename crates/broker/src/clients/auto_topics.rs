@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use ottla_metadata::names::is_internal_topic;
 use parking_lot::Mutex;
 
-/// The most creations in flight. Clients repeat the request for a topic that was left out.
+/// The maximum creations in flight. A further topic is skipped, and the client's retry creates it.
 const IN_FLIGHT_MAX: usize = 1000;
 
-/// The names in CreateTopics requests that the controller has not responded to.
+/// The names of the topics whose automatic CreateTopics request is in flight.
 #[derive(Default)]
 pub(crate) struct AutoTopics {
     in_flight: Mutex<BTreeSet<String>>,

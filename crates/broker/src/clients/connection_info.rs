@@ -9,59 +9,59 @@ use ottla_protocol::ids::BrokerId;
 use crate::clients::ConnectionStats;
 use crate::clients::listener::{Endpoint, Listener};
 
-/// Where a connection comes from and where it arrived.
+/// The addresses, listener and identity of a connection.
 #[derive(Debug, Clone)]
 pub struct ConnectionInfo {
-    /// Unique within this process.
+    /// The connection id, unique within this process.
     pub id: u64,
     /// The client's address.
     pub peer: SocketAddr,
-    /// The address the client reached us at.
+    /// The local address that the client connected to.
     pub local: SocketAddr,
-    /// The listener it came in through.
+    /// The listener that accepted the connection.
     pub listener: Arc<Listener>,
-    /// Who sends the requests, such as `User:ANONYMOUS`.
+    /// The authenticated principal, such as `User:ANONYMOUS`.
     pub principal: ByteString,
-    /// It was a delegation token that proved who that is.
+    /// Whether the principal authenticated with a delegation token.
     pub is_by_token: bool,
-    /// What the client calls itself, once it said so.
+    /// The client software name and version from ApiVersions.
     pub software: Software,
-    /// The broker whose heartbeats come through it.
+    /// The broker that sends its heartbeats on this connection, if any.
     pub broker: HeartbeatSource,
-    /// What it does, for [`super::Clients`].
+    /// The connection's statistics, which [`super::Clients`] reports.
     pub trail: Arc<ConnectionStats>,
 }
 
 impl ConnectionInfo {
-    /// The address of this node that the client is told.
+    /// Returns the address of this node to advertise to the client.
     pub(crate) fn endpoint(&self) -> Endpoint {
         self.listener.endpoint_for(self.peer.ip(), self.local.ip())
     }
 }
 
-/// The name and version of a client's software (KIP-511): those it gave first.
+/// The client software name and version from a connection's first ApiVersions request with them (KIP-511).
 #[derive(Debug, Clone, Default)]
 pub struct Software(Arc<OnceLock<(String, String)>>);
 
 impl Software {
-    /// Remembers what ApiVersions says.
+    /// Stores the name and version, unless they are already set.
     pub(crate) fn set(&self, name: &str, version: &str) {
         self.0.get_or_init(|| (name.to_owned(), version.to_owned()));
     }
 
-    /// Name and version, empty if they were not given.
+    /// Returns the name and version; both are empty if the client sent none.
     #[must_use]
     pub fn get(&self) -> (&str, &str) {
         self.0.get().map_or(("", ""), |(name, version)| (name, version))
     }
 }
 
-/// The broker whose heartbeats come through a connection to a controller, once there was one.
+/// The broker that sends its heartbeats on a controller connection; unset until the first heartbeat.
 #[derive(Debug, Clone, Default)]
 pub struct HeartbeatSource(Arc<OnceLock<BrokerId>>);
 
 impl HeartbeatSource {
-    /// Remembers whose heartbeats come. Returns whether that is news.
+    /// Stores the broker id. Returns whether this is the connection's first heartbeat.
     pub(crate) fn set(&self, id: BrokerId) -> bool {
         self.0.set(id).is_ok()
     }

@@ -1,4 +1,4 @@
-//! The connections that are open, for people who want to know who their clients are.
+//! The registry of open connections and their statistics, for operators.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -12,13 +12,13 @@ use parking_lot::Mutex;
 use crate::clients::{ConnectionInfo, Software};
 use crate::observability::health::printable;
 
-/// Parts of the register, so that connections that come and go seldom wait for each other.
-const PARTS: usize = 16;
+/// The number of lock stripes, so that connections rarely contend when they open and close.
+const STRIPES: usize = 16;
 
-/// What a connection's task writes down of itself, and others read.
+/// The statistics of one connection. Its task writes them, and [`Clients`] reads them.
 #[derive(Debug, Default)]
 pub struct ConnectionStats {
-    names: Mutex<Names>,
+    identity: Mutex<ClientIdentity>,
     received: AtomicU64,
     sent: AtomicU64,
     requests: AtomicU64,
@@ -28,141 +28,136 @@ pub struct ConnectionStats {
 }
 
 #[derive(Debug, Clone, Default)]
-struct Names {
+struct ClientIdentity {
     user: ByteString,
     client_id: ByteString,
 }
 
-/// A connection as it is now.
+/// A snapshot of one open connection.
 #[derive(Debug, Clone)]
 pub struct Client {
-    /// Its number.
+    /// The connection id.
     pub id: u64,
-    /// Where it comes from.
+    /// The client's address.
     pub address: SocketAddr,
     /// The listener's name.
     pub listener: Arc<str>,
-    /// Who sends the requests, such as `User:ANONYMOUS`.
+    /// The authenticated principal, such as `User:ANONYMOUS`.
     pub user: ByteString,
-    /// `client.id` of its last request.
+    /// The `client.id` of the last request.
     pub client_id: ByteString,
-    /// What it calls itself: a library and its version.
+    /// The client software name and version.
     pub software: Software,
-    /// When it was accepted.
+    /// When the connection was accepted.
     pub since: Timestamp,
-    /// When its last request came; zero if none has.
+    /// When the last request arrived; zero if none has.
     pub last: Timestamp,
-    /// Bytes of its requests.
+    /// The total bytes of requests.
     pub received: u64,
-    /// Bytes of their answers.
+    /// The total bytes of responses.
     pub sent: u64,
-    /// How many requests came.
+    /// The number of requests received.
     pub requests: u64,
-    /// Until when a quota keeps it waiting; it is in the past if none does.
+    /// When quota throttling ends; in the past if the connection is not throttled.
     pub paused_until: Timestamp,
-    /// What it was refused last, and when.
+    /// The time and reason of the last rejected request.
     pub error: Option<(Timestamp, String)>,
 }
 
 impl ConnectionStats {
-    /// How many requests came so far.
+    /// Returns the number of requests received.
     pub(crate) fn requests(&self) -> u64 {
         self.requests.load(Ordering::Relaxed)
     }
 
-    /// A request of so many bytes came.
-    pub(crate) fn request(&self, bytes: usize, now: Now) {
+    pub(crate) fn record_request(&self, bytes: usize, now: Now) {
         self.received.fetch_add(bytes as u64, Ordering::Relaxed);
         self.requests.fetch_add(1, Ordering::Relaxed);
         self.last.store(now.wall.0, Ordering::Relaxed);
     }
 
-    /// So many bytes are answered.
-    pub(crate) fn answer(&self, bytes: u64) {
+    pub(crate) fn record_response(&self, bytes: u64) {
         self.sent.fetch_add(bytes, Ordering::Relaxed);
     }
 
-    /// A quota keeps it waiting.
-    pub(crate) fn pause(&self, until: Timestamp) {
+    pub(crate) fn record_throttle(&self, until: Timestamp) {
         self.paused_until.store(until.0, Ordering::Relaxed);
     }
 
-    /// Who it is now.
-    pub(crate) fn name(&self, user: &ByteString, client_id: &ByteString) {
-        *self.names.lock() = Names { user: user.clone(), client_id: client_id.clone() };
+    pub(crate) fn set_identity(&self, user: &ByteString, client_id: &ByteString) {
+        *self.identity.lock() = ClientIdentity { user: user.clone(), client_id: client_id.clone() };
     }
 
-    /// It was refused something.
-    pub(crate) fn refused(&self, why: &str, now: Now) {
-        *self.error.lock() = Some((now.wall, printable(why)));
+    pub(crate) fn record_rejection(&self, reason: &str, now: Now) {
+        *self.error.lock() = Some((now.wall, printable(reason)));
     }
 }
 
-/// The register.
+/// The registry of open connections.
 #[derive(Debug, Default)]
-pub struct Clients([Mutex<BTreeMap<u64, Open>>; PARTS]);
+pub struct Clients([Mutex<BTreeMap<u64, OpenConnection>>; STRIPES]);
 
 #[derive(Debug)]
-struct Open {
+struct OpenConnection {
     address: SocketAddr,
     listener: Arc<str>,
     software: Software,
     since: Timestamp,
-    trail: Arc<ConnectionStats>,
+    stats: Arc<ConnectionStats>,
 }
 
 impl Clients {
-    /// A connection came.
+    /// Registers a new connection.
     pub(crate) fn opened(&self, info: &ConnectionInfo, since: Timestamp) {
-        info.trail.name(&info.principal, &ByteString::new());
-        let open = Open {
+        info.trail.set_identity(&info.principal, &ByteString::new());
+        let open = OpenConnection {
             address: SocketAddr::new(info.peer.ip().to_canonical(), info.peer.port()),
             listener: info.listener.name.as_str().into(),
             software: info.software.clone(),
             since,
-            trail: Arc::clone(&info.trail),
+            stats: Arc::clone(&info.trail),
         };
-        self.part(info.id).lock().insert(info.id, open);
+        self.stripe(info.id).lock().insert(info.id, open);
     }
 
-    /// It is gone.
+    /// Removes a closed connection.
     pub(crate) fn closed(&self, id: u64) {
-        self.part(id).lock().remove(&id);
+        self.stripe(id).lock().remove(&id);
     }
 
-    /// All of them, in the order in which they came.
+    /// Returns a snapshot of every open connection, oldest first.
     #[must_use]
     pub fn all(&self) -> Vec<Client> {
         let mut all = Vec::new();
-        for part in &self.0 {
-            all.extend(part.lock().iter().map(|(id, open)| open.client(*id)));
+        for stripe in &self.0 {
+            all.extend(stripe.lock().iter().map(|(id, open)| open.client(*id)));
         }
         all.sort_unstable_by_key(|client| client.id);
         all
     }
 
-    /// How many there are.
+    /// Returns the number of open connections.
     #[must_use]
     pub fn len(&self) -> usize {
-        self.0.iter().map(|part| part.lock().len()).sum()
+        self.0.iter().map(|stripe| stripe.lock().len()).sum()
     }
 
-    /// Whether nobody is connected.
+    /// Whether no connection is open.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
     #[allow(clippy::indexing_slicing, reason = "the remainder is below the number of parts")]
-    fn part(&self, id: u64) -> &Mutex<BTreeMap<u64, Open>> {
-        &self.0[id as usize % PARTS]
+    fn stripe(&self, id: u64) -> &Mutex<BTreeMap<u64, OpenConnection>> {
+        &self.0[id as usize % STRIPES]
     }
 }
 
-impl Open {
+impl OpenConnection {
     fn client(&self, id: u64) -> Client {
-        let trail = &self.trail;
-        let Names { user, client_id } = trail.names.lock().clone();
+        let stats = &self.stats;
+        let ClientIdentity { user, client_id } = stats.identity.lock().clone();
         let count = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         Client {
             id,
@@ -172,12 +167,12 @@ impl Open {
             client_id,
             software: self.software.clone(),
             since: self.since,
-            last: Timestamp(trail.last.load(Ordering::Relaxed)),
-            received: count(&trail.received),
-            sent: count(&trail.sent),
-            requests: count(&trail.requests),
-            paused_until: Timestamp(trail.paused_until.load(Ordering::Relaxed)),
-            error: trail.error.lock().clone(),
+            last: Timestamp(stats.last.load(Ordering::Relaxed)),
+            received: count(&stats.received),
+            sent: count(&stats.sent),
+            requests: count(&stats.requests),
+            paused_until: Timestamp(stats.paused_until.load(Ordering::Relaxed)),
+            error: stats.error.lock().clone(),
         }
     }
 }

@@ -1,9 +1,9 @@
-//! Incremental fetch sessions (KIP-227): the partitions a client fetches are remembered, so that
-//! later requests name only what changed, and answers only what is new.
+//! Incremental fetch sessions (KIP-227): the broker caches a client's partitions, so that later requests and
+//! responses contain only changes.
 //!
-//! Bounded by `max.incremental.fetch.session.cache.slots` and by a memory budget. At the bound, a session that was idle for
-//! two minutes (`min.incremental.fetch.session.eviction.ms`) makes room; without one the client is
-//! told session id 0 and goes on with full requests.
+//! The cache is bounded by `max.incremental.fetch.session.cache.slots` and by a memory budget. When it is
+//! full, a session idle for two minutes (`min.incremental.fetch.session.eviction.ms`) is evicted; if there is
+//! none, the client gets session id 0 and keeps sending full requests.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,87 +15,88 @@ use ottla_protocol::ids::Monotonic;
 use ottla_protocol::{ErrorCode, Uuid};
 use parking_lot::Mutex;
 
-/// Epoch of a request without a session.
+/// The session epoch of a request that uses no session, or closes one.
 pub const FINAL_EPOCH: i32 = -1;
-/// Epoch of a request that asks for a new session.
+/// The session epoch of a request that creates a session.
 pub const INITIAL_EPOCH: i32 = 0;
 
 const IDLE_EVICTION: Duration = Duration::from_secs(120);
 
-/// Names a partition in fetch requests: by topic id from version 13 on, by name before.
+/// Identifies a partition in Fetch: by topic id from version 13, by topic name before.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct FetchKey {
-    /// Zero in requests by name.
+    /// The topic id; zero if the request uses names.
     pub topic_id: Uuid,
-    /// Empty in requests by id.
+    /// The topic name; empty if the request uses ids.
     pub topic: ByteString,
-    /// Partition index.
+    /// The partition index.
     pub partition: i32,
 }
 
-/// What a client wants of one partition.
+/// The fetch parameters of one partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FetchWant {
-    /// First offset.
+    /// The fetch offset.
     pub offset: i64,
-    /// Where the log of a follower begins; -1 from consumers.
+    /// The follower's log start offset; -1 for consumers.
     pub log_start: i64,
-    /// Most bytes.
+    /// The maximum bytes to return for the partition.
     pub bytes_max: i32,
-    /// The leader epoch the client believes in; -1 if it says none.
+    /// The client's current leader epoch; -1 if it sent none.
     pub leader_epoch: i32,
-    /// The epoch of the last record the client has; -1 if it says none (KIP-320).
+    /// The epoch of the client's last fetched record; -1 if it sent none (KIP-320).
     pub last_fetched_epoch: i32,
 }
 
-/// What the client was last told of a partition.
+/// A partition's offsets in the last response that included it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Told {
-    /// High watermark.
+    /// The high watermark.
     pub high_watermark: i64,
-    /// Log start offset.
+    /// The log start offset.
     pub log_start: i64,
 }
 
 impl Told {
-    /// Nothing yet, or an error, which is repeated in every answer.
+    /// The value before the first response and after an error, so that the next response includes the
+    /// partition.
     pub const NOTHING: Self = Self { high_watermark: -1, log_start: -1 };
 }
 
-/// One partition of a session.
+/// The cached state of one partition in a fetch session.
 #[derive(Debug, Clone)]
 pub struct SessionPartition {
-    /// The name of the topic, if the partition is named by a topic id that was known.
+    /// The topic name, if the request used a topic id that was resolved.
     pub topic: Option<Arc<str>>,
-    /// What is wanted.
+    /// The client's latest fetch parameters.
     pub want: FetchWant,
-    /// What was answered last.
+    /// The offsets last sent to the client.
     pub told: Told,
 }
 
-/// A session.
+/// One incremental fetch session.
 #[derive(Debug)]
 pub struct Session {
     /// The epoch that the next request must carry.
     pub next_epoch: i32,
-    /// Whether its requests are by topic id.
+    /// Whether the session's requests identify topics by id.
     pub by_id: bool,
-    /// Its partitions, in the order of the client.
+    /// The cached partitions, in the order that the client added them.
     pub partitions: IndexMap<FetchKey, SessionPartition, crate::Hasher>,
-    /// Where the next answer starts: behind the last partition that filled an answer, so that each
-    /// gets its turn.
+    /// The index at which the next response starts: after the partition that filled the last one, so that no
+    /// partition starves.
     pub start: usize,
     last_used: Monotonic,
 }
 
 impl Session {
-    /// Advances the epoch, skipping what has a meaning of its own.
+    /// Advances the epoch, wrapping to 1 because 0 and -1 are reserved.
     fn advance(&mut self) {
         self.next_epoch = if self.next_epoch == i32::MAX { 1 } else { self.next_epoch + 1 };
     }
 }
 
-/// All sessions of a broker.
+/// The broker's fetch session cache.
 pub struct FetchSessions {
     slots: usize,
     partitions_max: usize,
@@ -103,18 +104,18 @@ pub struct FetchSessions {
 }
 
 impl FetchSessions {
-    /// At most `slots` sessions; 0 turns sessions off.
+    /// Creates a cache for at most `slots` sessions; 0 disables sessions.
     #[must_use]
     pub fn new(slots: usize) -> Self {
         Self { slots, partitions_max: usize::MAX, sessions: Mutex::new(BTreeMap::new()) }
     }
 
-    /// Limits the partitions of all sessions together.
+    /// Limits the total number of partitions in all sessions.
     pub(crate) fn with_partitions_max(self, partitions_max: usize) -> Self {
         Self { partitions_max, ..self }
     }
 
-    /// Whether a session that has grown may stay. Call it without holding a session's lock.
+    /// Whether the cache is within its partition limit, after evicting idle sessions. Hold no session's lock.
     pub(crate) fn is_within_limit(&self, now: Monotonic) -> bool {
         self.make_room(&mut self.sessions.lock(), 0, now)
     }
@@ -127,9 +128,9 @@ impl FetchSessions {
         now: Monotonic,
     ) -> bool {
         loop {
-            let held: usize =
+            let cached: usize =
                 sessions.values().map(|session| session.lock().partitions.len()).sum();
-            if held.saturating_add(more) <= self.partitions_max {
+            if cached.saturating_add(more) <= self.partitions_max {
                 return true;
             }
             if !evict_idle(sessions, now) {
@@ -138,7 +139,7 @@ impl FetchSessions {
         }
     }
 
-    /// Number of sessions.
+    /// Returns the number of sessions.
     #[must_use]
     pub fn len(&self) -> usize {
         self.sessions.lock().len()
@@ -150,7 +151,8 @@ impl FetchSessions {
         self.len() == 0
     }
 
-    /// Starts a session over these partitions. `random` supplies ids. `None` when there is no room.
+    /// Creates a session for `partitions`, with an id drawn from `random`. Returns `None` if the cache is
+    /// full.
     pub fn create(
         &self,
         partitions: IndexMap<FetchKey, SessionPartition, crate::Hasher>,
@@ -176,12 +178,12 @@ impl FetchSessions {
         Some((id, session))
     }
 
-    /// Ends a session; unknown ids are fine.
+    /// Removes a session; an unknown id is ignored.
     pub fn remove(&self, id: i32) {
         self.sessions.lock().remove(&id);
     }
 
-    /// The session of an incremental request, its epoch advanced.
+    /// Returns the session of an incremental request and advances its epoch.
     ///
     /// # Errors
     /// FETCH_SESSION_ID_NOT_FOUND, INVALID_FETCH_SESSION_EPOCH, FETCH_SESSION_TOPIC_ID_ERROR.
@@ -228,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn a_session_follows_its_epochs_and_refuses_others() {
+    fn a_session_rejects_unexpected_epochs() {
         let sessions = FetchSessions::new(2);
         let id = create(&sessions, 0, 7).unwrap();
         assert_eq!(id, 7);
@@ -265,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_cache_gives_up_only_idle_sessions() {
+    fn a_full_cache_evicts_only_idle_sessions() {
         let sessions = FetchSessions::new(1);
         assert_eq!(create(&sessions, 0, 1), Some(1));
         assert_eq!(create(&sessions, 119_000_000, 2), None);

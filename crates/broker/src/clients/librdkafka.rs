@@ -1,12 +1,12 @@
 //! Workarounds for a hang of librdkafka 2.10 and later. Other clients are not affected by them.
 //!
-//! librdkafka decommissions a broker that Metadata omits, but keeps it cached as a transactional producer's group
-//! coordinator. `send_offsets_to_transaction` then waits, ignoring its timeout, until some connection changes state.
-//! Fencing within milliseconds makes that nearly certain, so:
+//! librdkafka decommissions a broker that Metadata omits, but keeps it cached as a transactional producer's
+//! group coordinator. `send_offsets_to_transaction` then waits, ignoring its timeout, until some connection
+//! changes state. Fencing within milliseconds makes that nearly certain, so:
 //!
-//! - Metadata lists a fenced broker for about as long as Kafka's session would last ([`FencedBrokers`]). A busy
-//!   producer finds the new coordinator in that time.
-//! - An idle producer is woken by closing its connection to the transaction coordinator (`TransactionWatch`).
+//! - Metadata lists a fenced broker for about as long as Kafka's session would last ([`FencedBrokers`]). A
+//!   busy producer finds the new coordinator in that time.
+//! - Closing an idle producer's connection to the transaction coordinator wakes it (`TransactionWatch`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -26,7 +26,7 @@ pub(crate) fn is_librdkafka(software: &Software) -> bool {
     name.starts_with("confluent-kafka") || name.contains("rdkafka") || version.contains("rdkafka")
 }
 
-/// Until when Metadata lists each broker that was fenced. Bounded by the brokers that ever registered.
+/// The time until which Metadata still lists each fenced broker. Bounded by the brokers that ever registered.
 #[derive(Default)]
 pub(crate) struct FencedBrokers(Mutex<BTreeMap<BrokerId, Monotonic>>);
 
@@ -42,7 +42,7 @@ impl FencedBrokers {
         self.0.lock().get(&id).is_some_and(|until| now < *until)
     }
 
-    /// Whether Metadata may have begun to omit a broker after `since`.
+    /// Whether Metadata may have stopped listing a fenced broker after `since`.
     pub(crate) fn may_be_omitted(&self, since: Monotonic) -> bool {
         self.0.lock().values().any(|until| *until > since)
     }
@@ -52,7 +52,7 @@ impl FencedBrokers {
 #[derive(Default)]
 pub(crate) struct DisconnectedProducers(Mutex<BTreeSet<String>>);
 
-/// Most ids in [`DisconnectedProducers`]. A producer that is evicted may be disconnected once more.
+/// The maximum ids in [`DisconnectedProducers`]. An evicted producer may be disconnected once more.
 const DISCONNECTED_MAX: usize = 10_000;
 
 impl DisconnectedProducers {

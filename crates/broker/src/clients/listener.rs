@@ -1,56 +1,55 @@
-//! The listeners a broker is reached at, and the address it tells clients.
+//! The broker's listeners, and the addresses that it advertises to clients.
 
 use std::net::IpAddr;
 use std::sync::Arc;
 
 use crate::security::Sasl;
 
-/// Whom a listener is for.
+/// The role of a listener, which determines the APIs that it serves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ListenerKind {
-    /// Clients and other brokers.
+    /// Serves clients and other brokers.
     Broker,
-    /// Brokers and other controllers, and tools that are given `--bootstrap-controller`.
+    /// Serves brokers, other controllers, and tools run with `--bootstrap-controller`.
     Controller,
 }
 
-/// A listener as the broker sees it.
+/// The configuration of a bound listener.
 #[derive(Debug, Clone)]
 pub struct Listener {
-    /// Its name in `listeners`.
+    /// The listener's name in `listeners`.
     pub name: String,
-    /// Decides which APIs are served.
+    /// Whether this is a broker or a controller listener.
     pub kind: ListenerKind,
     /// The explicit `advertised.listeners` address.
     pub advertised: Option<Endpoint>,
-    /// The port it is bound to.
+    /// The bound port.
     pub port: u16,
-    /// In a container, the address from which clients come that connected to a port of the host.
+    /// In a container, the source address of clients that connect through a published port of the host.
     pub gateway: Option<IpAddr>,
-    /// How clients log in; `None` where they need not.
+    /// The SASL configuration; `None` if the listener does not use SASL.
     pub sasl: Option<Arc<Sasl>>,
 }
 
-/// A host and port that clients are told.
+/// A host and port that is advertised to clients.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Endpoint {
-    /// Host name or address.
+    /// The host name or IP address.
     pub host: String,
-    /// Port.
+    /// The TCP port.
     pub port: u16,
 }
 
 impl Listener {
-    /// The address that the client of a connection from `peer` to `local` is told: the advertised one,
-    /// or the address it reached us at (so that a node without configuration works from other hosts and
-    /// containers). A client on the container's host reached a port of the host, which is no address
-    /// of ours.
+    /// Returns the address to advertise on a connection from `peer` to `local`: the configured one, or else
+    /// `local`, so that an unconfigured node works from other hosts and containers. A client on the
+    /// container's host gets `localhost`, because it connected to a port of the host and not to `local`.
     pub(crate) fn endpoint_for(&self, peer: IpAddr, local: IpAddr) -> Endpoint {
-        let here = |host: String| Endpoint { host, port: self.port };
+        let with_port = |host: String| Endpoint { host, port: self.port };
         match &self.advertised {
             Some(endpoint) => endpoint.clone(),
-            None if self.gateway == Some(peer.to_canonical()) => here("localhost".to_owned()),
-            None => here(local.to_canonical().to_string()),
+            None if self.gateway == Some(peer.to_canonical()) => with_port("localhost".to_owned()),
+            None => with_port(local.to_canonical().to_string()),
         }
     }
 }
@@ -60,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_client_is_told_an_address_that_it_can_reach() {
+    fn the_advertised_address_is_reachable_by_the_client() {
         let at = |host: &str, port| Endpoint { host: host.to_owned(), port };
         let unset = Listener {
             name: "PLAINTEXT".to_owned(),
@@ -80,8 +79,8 @@ mod tests {
             (&set, "172.17.0.3", at("kafka", 1)),
         ] {
             let local = IpAddr::from([172, 17, 0, 2]);
-            let told = listener.endpoint_for(peer.parse().unwrap(), local);
-            assert_eq!(told, want, "{peer} of {listener:?}");
+            let advertised = listener.endpoint_for(peer.parse().unwrap(), local);
+            assert_eq!(advertised, want, "{peer} of {listener:?}");
         }
     }
 }

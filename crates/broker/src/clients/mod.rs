@@ -1,4 +1,8 @@
 //! Per-client state that outlives a request: connections, quotas, fetch sessions and telemetry.
+//!
+//! Lock order: the fetch session map, then one session; a stripe of [`Clients`], then a lock of one
+//! [`ConnectionStats`]. All other locks are leaves. Admission wakes a request after it releases its lock;
+//! [`telemetry::Telemetry::samples`] calls its callback under the telemetry lock.
 
 pub(crate) mod admission;
 pub(crate) mod auto_topics;
@@ -10,10 +14,14 @@ pub(crate) mod listener;
 pub mod quotas;
 pub mod telemetry;
 
-use std::sync::Arc;
-
 pub use connection_info::{ConnectionInfo, HeartbeatSource, Software};
 pub use connections::{Client, Clients, ConnectionStats};
+
+#[doc(hidden)]
+#[allow(deprecated, reason = "a released name")]
+pub use crate::compat::renamed::Trail;
+
+use std::sync::Arc;
 
 use self::admission::Admission;
 use self::auto_topics::AutoTopics;
@@ -28,7 +36,3 @@ pub(crate) struct ClientState {
     pub(crate) fenced: FencedBrokers,
     pub(crate) disconnected: DisconnectedProducers,
 }
-
-#[doc(hidden)]
-#[allow(deprecated, reason = "a released name")]
-pub use crate::compat::renamed::Trail;

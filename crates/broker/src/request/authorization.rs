@@ -106,9 +106,10 @@ impl Context<'_> {
         let Ask { principal, host, operation, resource } = ask;
         let (kind, name) = (resource.kind(), quoted(resource.name()));
         let subject = format!("{principal} {operation} {kind} {name}");
-        self.connection
-            .trail
-            .refused(&format!("not authorized to {operation} the {kind} {name}"), self.now);
+        self.connection.trail.record_rejection(
+            &format!("not authorized to {operation} the {kind} {name}"),
+            self.now,
+        );
         self.health.record(Cause::Denied, &subject, self.now, || {
             let why = match reason {
                 Reason::Rule(acl) => format!("the ACL {} denies it", quoted(&acl.to_string())),

@@ -255,7 +255,7 @@ impl Connection {
         if let Some(login) = login {
             self.info.principal = login.principal.into();
             self.info.is_by_token = login.by_token;
-            self.info.trail.name(&self.info.principal, &self.client_id);
+            self.info.trail.set_identity(&self.info.principal, &self.client_id);
         }
         let answered = |response| InFlight {
             request,
@@ -376,7 +376,7 @@ impl Connection {
                 && !response.parts.is_empty()
             {
                 self.transaction.on_response(first.request.row.key, first.usage.ended);
-                self.info.trail.answer(response.len());
+                self.info.trail.record_response(response.len());
                 let may_rest = first.usage.rest_until > Monotonic(0)
                     && self.fetches >= FETCHES_MIN
                     && self.in_flight.is_empty();
@@ -450,11 +450,11 @@ impl Connection {
         self.fetches = if is_fetch { self.fetches.saturating_add(1) } else { 0 };
         self.has_asked |= request.row.key != ApiKey::ApiVersions;
         self.broker.metrics.count_request(request.row.key);
-        self.info.trail.request(request.size, now);
+        self.info.trail.record_request(request.size, now);
         if request.client_id != self.client_id {
             // The request's own text holds on to its frame.
             self.client_id = ByteString::from(&*request.client_id);
-            self.info.trail.name(&self.info.principal, &self.client_id);
+            self.info.trail.set_identity(&self.info.principal, &self.client_id);
         }
         self.only_versions = (!self.has_asked).then(|| self.client_id.clone());
     }
@@ -535,7 +535,7 @@ impl Connection {
         if until > now.monotonic {
             let pause_ms = until.since(now.monotonic).as_millis();
             let until_wall = now.wall.0.saturating_add(i64::try_from(pause_ms).unwrap_or(i64::MAX));
-            self.info.trail.pause(Timestamp(until_wall));
+            self.info.trail.record_throttle(Timestamp(until_wall));
             self.paused_until = Some(self.paused_until.map_or(until, |old| old.max(until)));
         }
     }

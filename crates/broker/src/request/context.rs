@@ -198,7 +198,9 @@ impl<'a> Context<'a> {
         let found = self.image.topic_by_id(id).map(|topic| &*topic.name);
         let (topic, api) = (found.unwrap_or(name), self.request.row.name());
         let error = ErrorCode::from_code(code).unwrap_or(ErrorCode::UnknownServerError);
-        self.connection.trail.refused(&format!("{api} {topic}-{index}: {error}"), self.now);
+        self.connection
+            .trail
+            .record_rejection(&format!("{api} {topic}-{index}: {error}"), self.now);
     }
 
     /// What is known of the client.

@@ -20,7 +20,7 @@ impl HealthIssues {
     ) {
         let (name, ip) = (row.name(), ip(info.peer));
         let (least, most) = (row.versions.start(), row.versions.end());
-        info.trail.refused(&format!("{name} v{version} is not supported"), now);
+        info.trail.record_rejection(&format!("{name} v{version} is not supported"), now);
         self.record(Cause::Version, &format!("{name} v{version} from {ip}"), now, || {
             format!(
                 "disconnected {} at {ip}: it sent {name} v{version}, but the supported versions \
@@ -49,7 +49,7 @@ impl HealthIssues {
             return;
         }
         let subject = format!("API {key} from {ip}");
-        info.trail.refused(&format!("API {key} is not supported"), now);
+        info.trail.record_rejection(&format!("API {key} is not supported"), now);
         self.record(Cause::Version, &subject, now, || {
             let name = row.map_or_else(|| format!("API {key}"), |row| row.name().to_owned());
             format!(
@@ -104,7 +104,7 @@ impl HealthIssues {
     /// A client that did not prove who it is.
     pub(crate) fn on_authentication_failure(&self, ctx: &Context<'_>, reason: &str) {
         let (ip, listener) = (ip(ctx.connection.peer), &ctx.connection.listener.name);
-        ctx.connection.trail.refused(reason, ctx.now);
+        ctx.connection.trail.record_rejection(reason, ctx.now);
         self.record(Cause::LogIn, &ip.to_string(), ctx.now, || {
             format!("authentication failed for {ip} on listener {listener}: {}", printable(reason))
         });
@@ -112,7 +112,7 @@ impl HealthIssues {
 
     /// A consumer wants a group protocol that is switched off.
     pub(crate) fn on_disabled_group_protocol(&self, ctx: &Context<'_>, group: &str, reason: &str) {
-        ctx.connection.trail.refused(reason, ctx.now);
+        ctx.connection.trail.record_rejection(reason, ctx.now);
         self.record(Cause::GroupProtocol, group, ctx.now, || {
             format!(
                 "{} at {} requested the consumer group protocol (KIP-848) for group {}, but it is \
@@ -129,7 +129,7 @@ impl HealthIssues {
     /// A request exceeds a limit of its API; its connection is closed.
     pub(crate) fn request_too_large(&self, ctx: &Context<'_>, reason: &str) {
         let (ip, api) = (ip(ctx.connection.peer), ctx.request.row.name());
-        ctx.connection.trail.refused(&format!("the {api} request is too large"), ctx.now);
+        ctx.connection.trail.record_rejection(&format!("the {api} request is too large"), ctx.now);
         self.record(Cause::FrameSize, &format!("{api} from {ip}"), ctx.now, || {
             let client = client(&ctx.request.client_id);
             format!(

@@ -4,7 +4,7 @@ use ottla_metadata::MutationQuota;
 use ottla_protocol::codec::Message;
 use ottla_protocol::ids::Monotonic;
 
-use crate::clients::quotas::{Quota, Who};
+use crate::clients::quotas::{Quota, Requester};
 use crate::request::api::Throttle;
 use crate::request::context::Context;
 
@@ -27,10 +27,10 @@ pub(crate) struct Usage {
 
 impl Context<'_> {
     /// Who sends the request, for quotas.
-    fn who(&self) -> Who<'_> {
+    fn who(&self) -> Requester<'_> {
         let principal = &self.connection.principal;
         let user = principal.split_once(':').map_or(&**principal, |(_, name)| name);
-        Who { user, client: &self.request.client_id }
+        Requester { user, client: &self.request.client_id }
     }
 
     /// Counts what is known of a request before it is handled: the bytes of a Produce.
@@ -38,7 +38,7 @@ impl Context<'_> {
         let quotas = self.quotas;
         if self.request.row.throttle == Throttle::Produce && quotas.is_set(Quota::Produce) {
             let bytes = self.request.size as u64;
-            self.pause(quotas.use_bytes(self.who(), bytes, self.now.monotonic));
+            self.pause(quotas.record_produce(self.who(), bytes, self.now.monotonic));
         }
     }
 
@@ -63,7 +63,7 @@ impl Context<'_> {
             let micros = usage.handler_us.saturating_add(self.elapsed_us());
             usage.is_counted = true;
             self.usage.set(usage);
-            self.pause(quotas.use_time(self.who(), micros, self.now.monotonic));
+            self.pause(quotas.record_request_time(self.who(), micros, self.now.monotonic));
         }
     }
 
@@ -86,7 +86,7 @@ impl Context<'_> {
         }
         self.count_time();
         if self.pause_ms() == 0 && quotas.is_set(Quota::Fetch) {
-            self.pause(quotas.use_fetch(self.who(), bytes, now));
+            self.pause(quotas.record_fetch(self.who(), bytes, now));
         }
         self.pause_ms() > 0
     }

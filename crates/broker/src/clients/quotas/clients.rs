@@ -1,4 +1,4 @@
-//! What every client has used lately, for the quotas it is under.
+//! The recent usage of each quota entity.
 
 use std::time::Duration;
 
@@ -6,55 +6,54 @@ use hashbrown::{Equivalent, HashMap};
 use ottla_protocol::ids::Monotonic;
 use ottla_runtime::Bucket;
 
-use super::limits::{Sharing, Who};
+use super::limits::{Requester, Scope};
 use super::windows::{Span, Windows};
 
-/// Most entities of one quota that are remembered. Beyond it those that used nothing lately are
-/// forgotten, then the quarter that was idle for longest.
-pub(crate) const CLIENTS_MAX: usize = 10_000;
+/// The maximum entities tracked per quota. At the limit, idle entities are evicted, and then if necessary the
+/// least recently used quarter.
+pub(super) const ENTITIES_MAX: usize = 10_000;
 
-/// What one entity has used.
+/// One entity's usage of one quota.
 #[derive(Debug, Default)]
-pub(crate) struct Meter {
-    pub(crate) rate: Windows,
-    pub(crate) bucket: Bucket,
-    /// Milliseconds of throttling, and how often.
+pub(super) struct Meter {
+    pub(super) rate: Windows,
+    pub(super) bucket: Bucket,
+    /// The total throttle time in milliseconds, and the number of throttled requests.
     throttled: (Windows, Windows),
-    used: Monotonic,
+    last_used: Monotonic,
 }
 
-/// The entities of one quota.
+/// The meters of one quota, by entity.
 #[derive(Debug, Default)]
-pub(crate) struct Clients {
+pub(super) struct Meters {
     meters: HashMap<Entity, Meter, crate::Hasher>,
 }
 
-/// Who shares a quota: the parts that it is not about are absent.
+/// The user and client id that share a quota; a part that the quota does not depend on is `None`.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub(crate) struct Entity {
-    pub(crate) user: Option<Box<str>>,
-    pub(crate) client: Option<Box<str>>,
+pub(super) struct Entity {
+    pub(super) user: Option<Box<str>>,
+    pub(super) client: Option<Box<str>>,
 }
 
-/// An entity to look up, without allocating. Hashes as [`Entity`] does.
+/// A borrowed [`Entity`], for lookups without allocation. It must hash the same.
 #[derive(Hash)]
-struct Sought<'a> {
+struct EntityRef<'a> {
     user: Option<&'a str>,
     client: Option<&'a str>,
 }
 
-impl Equivalent<Entity> for Sought<'_> {
+impl Equivalent<Entity> for EntityRef<'_> {
     fn equivalent(&self, entity: &Entity) -> bool {
         self.user == entity.user.as_deref() && self.client == entity.client.as_deref()
     }
 }
 
 impl Meter {
-    /// A pause as the wire has it, in whole milliseconds; what is too long to say is a month. It is
-    /// remembered if there is one.
-    pub(crate) fn pause(&mut self, millis: f64, now: Monotonic, span: Span) -> u32 {
-        const PAUSE_MAX_MS: f64 = 30.0 * 24.0 * 3.6e6;
-        let millis = millis.clamp(0.0, PAUSE_MAX_MS).ceil();
+    /// Rounds a throttle time up to whole milliseconds, caps it at 30 days, and records it if it is not zero.
+    pub(super) fn throttle(&mut self, millis: f64, now: Monotonic, span: Span) -> u32 {
+        const THROTTLE_MAX_MS: f64 = 30.0 * 24.0 * 3.6e6;
+        let millis = millis.clamp(0.0, THROTTLE_MAX_MS).ceil();
         if millis > 0.0 {
             self.throttled.0.record(millis, now, span);
             self.throttled.1.record(1.0, now, span);
@@ -62,59 +61,59 @@ impl Meter {
         millis as u32
     }
 
-    /// The average throttle time of late in milliseconds; 0 if there was none.
-    pub(crate) fn throttle_ms(&mut self, now: Monotonic, span: Span) -> f64 {
+    /// Returns the average throttle time of the throttled requests within `span`; 0 if there were none.
+    pub(super) fn throttle_ms(&mut self, now: Monotonic, span: Span) -> f64 {
         let times = self.throttled.1.total(now, span);
         if times > 0.0 { self.throttled.0.total(now, span) / times } else { 0.0 }
     }
 }
 
-impl Clients {
-    /// The meter of an entity, a new one if there is none.
-    pub(crate) fn meter(
+impl Meters {
+    /// Returns the meter of the client's entity, creating it if necessary.
+    pub(super) fn meter(
         &mut self,
-        (who, sharing): (Who<'_>, Sharing),
+        requester: Requester<'_>,
+        scope: Scope,
         now: Monotonic,
         span: Span,
     ) -> &mut Meter {
-        let sought = Sought {
-            user: sharing.user.then_some(who.user),
-            client: sharing.client.then_some(who.client),
+        let key = EntityRef {
+            user: scope.user.then_some(requester.user),
+            client: scope.client.then_some(requester.client),
         };
-        if self.meters.len() >= CLIENTS_MAX && !self.meters.contains_key(&sought) {
-            self.make_room(now, span);
+        if self.meters.len() >= ENTITIES_MAX && !self.meters.contains_key(&key) {
+            self.evict(now, span);
         }
-        let meter = self.meters.entry_ref(&sought).or_default();
-        meter.used = now;
+        let meter = self.meters.entry_ref(&key).or_default();
+        meter.last_used = now;
         meter
     }
 
-    /// Forgets who used nothing within the span and owes nothing.
-    pub(crate) fn expire(&mut self, now: Monotonic, span: Span) {
+    /// Evicts the entities that were idle for all of `span` and whose token bucket is full.
+    pub(super) fn expire(&mut self, now: Monotonic, span: Span) {
         let since = Duration::from_secs_f64(span.seconds());
-        self.meters.retain(|_, m| now.since(m.used) < since || !m.bucket.is_full(now));
+        self.meters.retain(|_, m| now.since(m.last_used) < since || !m.bucket.is_full(now));
     }
 
-    /// Every entity with its meter.
-    pub(crate) fn iter(&mut self) -> impl Iterator<Item = (&Entity, &mut Meter)> {
+    pub(super) fn iter(&mut self) -> impl Iterator<Item = (&Entity, &mut Meter)> {
         self.meters.iter_mut()
     }
 
-    fn make_room(&mut self, now: Monotonic, span: Span) {
+    fn evict(&mut self, now: Monotonic, span: Span) {
         self.expire(now, span);
-        if self.meters.len() <= CLIENTS_MAX / 4 * 3 {
+        if self.meters.len() <= ENTITIES_MAX / 4 * 3 {
             return;
         }
-        let mut used: Vec<Monotonic> = self.meters.values().map(|meter| meter.used).collect();
-        let (_, oldest, _) = used.select_nth_unstable(CLIENTS_MAX / 4);
+        let mut used: Vec<Monotonic> = self.meters.values().map(|meter| meter.last_used).collect();
+        let (_, oldest, _) = used.select_nth_unstable(ENTITIES_MAX / 4);
         let oldest = *oldest;
-        self.meters.retain(|_, meter| meter.used > oldest);
+        self.meters.retain(|_, meter| meter.last_used > oldest);
     }
 }
 
-impl From<&Sought<'_>> for Entity {
-    fn from(sought: &Sought<'_>) -> Self {
-        Self { user: sought.user.map(Into::into), client: sought.client.map(Into::into) }
+impl From<&EntityRef<'_>> for Entity {
+    fn from(key: &EntityRef<'_>) -> Self {
+        Self { user: key.user.map(Into::into), client: key.client.map(Into::into) }
     }
 }
 
@@ -123,20 +122,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_clients_are_bounded_and_the_longest_idle_go_first() {
-        let (mut clients, span) = (Clients::default(), Span::new(11, 1));
-        let sharing = Sharing { user: false, client: true };
-        let used = |clients: &mut Clients, name: &str, micros| {
-            let (who, now) = (Who { user: "u", client: name }, Monotonic(micros));
-            let meter = clients.meter((who, sharing), now, span);
+    fn the_least_recently_used_entities_are_evicted_at_the_limit() {
+        let (mut clients, span) = (Meters::default(), Span::new(11, 1));
+        let scope = Scope { user: false, client: true };
+        let used = |clients: &mut Meters, name: &str, micros| {
+            let (requester, now) = (Requester { user: "u", client: name }, Monotonic(micros));
+            let meter = clients.meter(requester, scope, now, span);
             meter.rate.record(1.0, now, span);
             meter.rate.total(now, span)
         };
-        for number in 0..CLIENTS_MAX as u64 * 2 {
+        for number in 0..ENTITIES_MAX as u64 * 2 {
             used(&mut clients, &format!("c{number}"), number);
-            assert!(clients.meters.len() <= CLIENTS_MAX);
+            assert!(clients.meters.len() <= ENTITIES_MAX);
         }
-        let last = CLIENTS_MAX as u64 * 2;
+        let last = ENTITIES_MAX as u64 * 2;
         assert_eq!(used(&mut clients, &format!("c{}", last - 1), last), 2.0, "remembered");
         assert_eq!(used(&mut clients, "c0", last), 1.0, "forgotten");
         clients.expire(Monotonic(last + 11_000_000), span);
@@ -145,11 +144,15 @@ mod tests {
 
     #[test]
     fn a_quota_of_a_user_is_shared_by_its_client_ids() {
-        let (mut clients, span) = (Clients::default(), Span::new(11, 1));
-        let sharing = Sharing { user: true, client: false };
+        let (mut clients, span) = (Meters::default(), Span::new(11, 1));
+        let scope = Scope { user: true, client: false };
         for client in ["a", "b"] {
-            let who = Who { user: "u", client };
-            clients.meter((who, sharing), Monotonic(0), span).rate.record(1.0, Monotonic(0), span);
+            let requester = Requester { user: "u", client };
+            clients.meter(requester, scope, Monotonic(0), span).rate.record(
+                1.0,
+                Monotonic(0),
+                span,
+            );
         }
         assert_eq!(clients.meters.len(), 1);
     }

@@ -5,25 +5,25 @@ use ottla_protocol::ids::Now;
 use super::Quotas;
 use crate::observability::health::{Cause, HealthIssues, quoted};
 
-/// A client whose requests pause for longer than this on average is slowed down hard.
-const PAUSE_MS: f64 = 1000.0;
+/// The average throttle time from which a client is reported.
+const THROTTLE_THRESHOLD_MS: f64 = 1000.0;
 
 impl Quotas {
-    /// Raises a health issue for each such client.
+    /// Raises a health issue for each heavily throttled quota entity.
     pub(crate) fn report_throttled(&self, health: &HealthIssues, now: Now) {
         for usage in self.usage(now.monotonic) {
-            if usage.throttle_ms < PAUSE_MS {
+            if usage.throttle_ms < THROTTLE_THRESHOLD_MS {
                 continue;
             }
             let part = |name: &str, text: &Option<String>| {
                 text.as_deref().map(|text| format!("{name} {}", quoted(text)))
             };
-            let who = [part("user", &usage.user), part("client", &usage.client)];
-            let who = who.into_iter().flatten().collect::<Vec<_>>().join(", ");
+            let entity = [part("user", &usage.user), part("client", &usage.client)];
+            let entity = entity.into_iter().flatten().collect::<Vec<_>>().join(", ");
             let quota = usage.quota.name();
-            health.raise(Cause::Quota, &format!("{quota} {who}"), now, || {
+            health.raise(Cause::Quota, &format!("{quota} {entity}"), now, || {
                 format!(
-                    "{who} is throttled by its {quota} quota, {:.0} ms per request; if this is not \
+                    "{entity} is throttled by its {quota} quota, {:.0} ms per request; if this is not \
                      intended, raise the quota with `ottla quota`",
                     usage.throttle_ms
                 )

@@ -1,28 +1,28 @@
-//! Which quota a client is under: the quotas of the metadata image, looked up in Kafka's order.
+//! Resolves the quota that applies to a client, in Kafka's order of precedence.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use ottla_metadata::{Image, QuotaEntity};
 
-/// What a client quota limits.
+/// The type of a client quota.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Quota {
     /// Bytes of Produce requests per second.
     Produce,
     /// Bytes of Fetch responses per second.
     Fetch,
-    /// Time in handlers, in percent of one thread.
+    /// Request handler time, in percent of one thread.
     Request,
     /// Partitions created and deleted per second.
     Mutation,
 }
 
 impl Quota {
-    /// All of them, in the order of their numbers.
+    /// All quota types, in discriminant order.
     pub const ALL: [Self; 4] = [Self::Produce, Self::Fetch, Self::Request, Self::Mutation];
 
-    /// The quota's key.
+    /// Returns the quota's config key.
     pub(crate) const fn key(self) -> &'static str {
         match self {
             Self::Produce => "producer_byte_rate",
@@ -32,7 +32,7 @@ impl Quota {
         }
     }
 
-    /// The name that Kafka's metrics have for it.
+    /// Returns the quota's name in Kafka's metrics.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -44,27 +44,27 @@ impl Quota {
     }
 }
 
-/// Who sends a request.
+/// The user and client id of a request, which select its quota.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Who<'a> {
+pub(crate) struct Requester<'a> {
     /// The principal's name.
     pub user: &'a str,
-    /// `client.id`; empty for none, to which no quota of clients applies.
+    /// The `client.id`; if it is empty, no client-id quota applies.
     pub client: &'a str,
 }
 
-/// What shares one quota: a user, a client id, or a client id of a user.
+/// The scope of a quota: per user, per client id, or per pair of both.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(crate) struct Sharing {
-    /// Requests of one user.
+pub(super) struct Scope {
+    /// Whether each user has its own meter.
     pub user: bool,
-    /// Requests with one client id.
+    /// Whether each client id has its own meter.
     pub client: bool,
 }
 
 type Values = [Option<f64>; Quota::ALL.len()];
 
-/// The quotas of one user, of other users, or of anybody.
+/// The quotas of one user entity (named, default or none): its own, and those per client id.
 #[derive(Debug, Default, PartialEq)]
 struct Level {
     own: Values,
@@ -72,21 +72,20 @@ struct Level {
     default_client: Values,
 }
 
-/// All quotas of an image.
+/// All client quotas of a metadata image.
 #[derive(Debug, Default, PartialEq)]
-pub(crate) struct Limits {
+pub(super) struct Limits {
     users: BTreeMap<String, Level>,
     default_user: Level,
-    anybody: Level,
-    /// Connections per second by address.
-    pub(crate) ips: BTreeMap<IpAddr, f64>,
-    /// Of addresses without a quota of their own.
-    pub(crate) default_ip: Option<f64>,
+    no_user: Level,
+    /// The connection creation rate per second, by IP address.
+    pub(super) ips: BTreeMap<IpAddr, f64>,
+    /// The connection creation rate for addresses not in `ips`.
+    pub(super) default_ip: Option<f64>,
 }
 
 impl Limits {
-    /// The quotas of an image.
-    pub(crate) fn of(image: &Image) -> Self {
+    pub(super) fn from_image(image: &Image) -> Self {
         let mut limits = Self::default();
         for (entity, values) in image.quotas() {
             limits.add(entity, values);
@@ -94,9 +93,9 @@ impl Limits {
         limits
     }
 
-    /// The quotas that are set for anybody, as bits by number.
-    pub(crate) fn set(&self) -> u8 {
-        let levels = self.users.values().chain([&self.default_user, &self.anybody]);
+    /// Returns a bit mask of the quota types that are set for at least one entity.
+    pub(super) fn mask(&self) -> u8 {
+        let levels = self.users.values().chain([&self.default_user, &self.no_user]);
         let values = levels
             .flat_map(|level| level.clients.values().chain([&level.own, &level.default_client]));
         let bits = values.flat_map(|values| {
@@ -105,14 +104,15 @@ impl Limits {
         bits.fold(0, |all, bit: u8| all | bit)
     }
 
-    /// The quota that applies, and who shares it: the closest one, as Kafka looks them up.
-    pub(crate) fn find(&self, quota: Quota, who: Who<'_>) -> Option<(Sharing, f64)> {
-        let user = self.users.get(who.user).and_then(|level| level.find(quota, who.client));
-        let user = user.or_else(|| self.default_user.find(quota, who.client));
-        let found = user.map(|(client, bound)| (Sharing { user: true, client }, bound));
+    /// Returns the scope and value of the most specific quota that applies to the client.
+    pub(super) fn find(&self, quota: Quota, requester: Requester<'_>) -> Option<(Scope, f64)> {
+        let user =
+            self.users.get(requester.user).and_then(|level| level.find(quota, requester.client));
+        let user = user.or_else(|| self.default_user.find(quota, requester.client));
+        let found = user.map(|(client, bound)| (Scope { user: true, client }, bound));
         found.or_else(|| {
-            let (client, bound) = self.anybody.find(quota, who.client)?;
-            Some((Sharing { user: false, client }, bound))
+            let (client, bound) = self.no_user.find(quota, requester.client)?;
+            Some((Scope { user: false, client }, bound))
         })
     }
 
@@ -129,7 +129,7 @@ impl Limits {
         let level = match parts.get("user") {
             Some(Some(user)) => self.users.entry(user.clone()).or_default(),
             Some(None) => &mut self.default_user,
-            None => &mut self.anybody,
+            None => &mut self.no_user,
         };
         let slot = match parts.get("client-id") {
             Some(Some(client)) => level.clients.entry(client.clone()).or_default(),
@@ -141,7 +141,7 @@ impl Limits {
 }
 
 impl Level {
-    /// Whether the quota found is of one client id, and its value.
+    /// Returns whether the matching quota is per client id, and its value.
     fn find(&self, quota: Quota, client: &str) -> Option<(bool, f64)> {
         let of_client = match client {
             "" => None,
@@ -162,7 +162,7 @@ fn value(values: &Values, quota: Quota) -> Option<f64> {
 mod tests {
     use super::*;
 
-    /// Type and name; no name for the default.
+    /// An entity type and name; `None` is the default entity.
     type Part = (&'static str, Option<&'static str>);
 
     fn limits(entities: &[(&[Part], f64)]) -> Limits {
@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn the_closest_quota_applies_in_kafkas_order() {
+    fn the_most_specific_quota_applies() {
         const USER: (&str, Option<&str>) = ("user", Some("u"));
         const ANY_USER: (&str, Option<&str>) = ("user", None);
         const CLIENT: (&str, Option<&str>) = ("client-id", Some("c"));
@@ -192,10 +192,10 @@ mod tests {
             (&[ANY_CLIENT], 8.0),
         ];
         let find = |limits: &Limits, user, client| {
-            let found = limits.find(Quota::Produce, Who { user, client });
-            found.map(|(sharing, bound)| (sharing.user, sharing.client, bound))
+            let found = limits.find(Quota::Produce, Requester { user, client });
+            found.map(|(scope, bound)| (scope.user, scope.client, bound))
         };
-        // Without the first n, the next one applies.
+        // Entry n is the expected match when the first n quotas are removed.
         let want = [
             (true, true, 1.0),
             (true, true, 2.0),
@@ -215,7 +215,7 @@ mod tests {
             ("u", "x", Some((true, true, 2.0))),
             ("x", "c", Some((true, true, 4.0))),
             ("x", "x", Some((true, true, 5.0))),
-            // Who gives no client id is under the quotas of users alone.
+            // Without a client id, only user quotas apply.
             ("u", "", Some((true, false, 3.0))),
             ("x", "", Some((true, false, 6.0))),
         ] {
@@ -225,19 +225,19 @@ mod tests {
     }
 
     #[test]
-    fn a_quota_of_another_kind_does_not_hide_one_further_off() {
+    fn a_quota_of_another_type_does_not_hide_a_less_specific_one() {
         let mut limits = limits(&[(&[("user", None)], 6.0)]);
         let user = QuotaEntity([("user".to_owned(), Some("u".to_owned()))].into());
         limits.add(&user, &BTreeMap::from([("request_percentage".to_owned(), 1.0)]));
-        let who = Who { user: "u", client: "c" };
-        assert_eq!(limits.find(Quota::Produce, who).map(|(_, bound)| bound), Some(6.0));
-        assert_eq!(limits.find(Quota::Request, who).map(|(_, bound)| bound), Some(1.0));
-        assert_eq!(limits.find(Quota::Fetch, who), None);
-        assert_eq!(limits.set(), 1 << Quota::Produce as u8 | 1 << Quota::Request as u8);
+        let requester = Requester { user: "u", client: "c" };
+        assert_eq!(limits.find(Quota::Produce, requester).map(|(_, bound)| bound), Some(6.0));
+        assert_eq!(limits.find(Quota::Request, requester).map(|(_, bound)| bound), Some(1.0));
+        assert_eq!(limits.find(Quota::Fetch, requester), None);
+        assert_eq!(limits.mask(), 1 << Quota::Produce as u8 | 1 << Quota::Request as u8);
     }
 
     #[test]
-    fn quotas_of_addresses_are_kept_apart() {
+    fn ip_quotas_are_separate_from_client_quotas() {
         let mut limits = Limits::default();
         let rate = |rate| BTreeMap::from([("connection_creation_rate".to_owned(), rate)]);
         for (name, value) in [(Some("::ffff:10.0.0.1"), 3.0), (None, 7.0)] {
@@ -245,6 +245,6 @@ mod tests {
             limits.add(&entity, &rate(value));
         }
         assert_eq!(limits.ips, BTreeMap::from([(IpAddr::from([10, 0, 0, 1]), 3.0)]));
-        assert_eq!((limits.default_ip, limits.set()), (Some(7.0), 0));
+        assert_eq!((limits.default_ip, limits.mask()), (Some(7.0), 0));
     }
 }

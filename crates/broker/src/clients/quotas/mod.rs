@@ -1,15 +1,17 @@
-//! Client quotas (KIP-13, 124, 219, 546, 599): who uses how much, and how long a connection pauses
-//! that uses more.
+//! Client quotas (KIP-13, 124, 219, 546, 599): measures usage and computes throttle times.
 //!
-//! A quota is kept to by a bucket of tokens ([`windows`]) per entity, which is what the closest quota
-//! in Kafka's order says ([`limits`]): a user, a client id, or a client id of a user. Who
-//! exceeds it is told in the answer, and the connection starts nothing until that time is over.
-//! While no quota is set, a request costs one load of a flag.
+//! Each entity has a token bucket (`windows`). The most specific quota (`limits`) decides whether the entity
+//! is a user, a client id or a pair of both. A client over its quota gets a throttle time in the response,
+//! and its connection starts no request until that has passed. With no quota set, a request costs one atomic
+//! load.
 
 mod clients;
 mod health;
 mod limits;
 mod windows;
+
+pub use limits::Quota;
+pub(crate) use limits::Requester;
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -17,58 +19,57 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 
 use arc_swap::ArcSwap;
-use clients::Clients;
-use limits::Limits;
-pub use limits::Quota;
-pub(crate) use limits::Who;
 use ottla_config::{BrokerConfig, keys};
 use ottla_metadata::{Image, MutationQuota, QuotaExceeded};
 use ottla_protocol::ids::Monotonic;
 use ottla_runtime::Supply;
 use parking_lot::Mutex;
-use windows::Span;
 
-/// The quotas in force and what clients have used of them.
+use self::clients::Meters;
+use self::limits::{Limits, Scope};
+use self::windows::Span;
+
+/// The configured client quotas and their usage.
 pub struct Quotas {
-    /// A bit for each quota that is set for anybody.
-    set: AtomicU8,
+    /// A bit mask of the quota types that are set for at least one entity.
+    mask: AtomicU8,
     limits: ArcSwap<Limits>,
-    used: [Mutex<Clients>; Quota::ALL.len()],
+    meters: [Mutex<Meters>; Quota::ALL.len()],
     span: Span,
     mutation_span: Span,
 }
 
-/// New connections per second by address (KIP-612).
+/// The limits on new connections per second, by IP address (KIP-612).
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct IpRates {
-    /// Of addresses without a rate of their own.
+    /// The limit for addresses not in `by_ip`.
     pub default: Option<f64>,
-    /// By address.
+    /// The limits for specific addresses.
     pub by_ip: BTreeMap<IpAddr, f64>,
 }
 
-/// What one entity uses of a quota.
+/// One entity's recent usage of one quota.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Usage {
-    /// Which quota.
+    /// The quota type.
     pub quota: Quota,
-    /// The user; `None` if the quota is of a client id alone.
+    /// The user; `None` if the quota is per client id only.
     pub user: Option<String>,
-    /// The client id; `None` if the quota is of a user alone.
+    /// The client id; `None` if the quota is per user only.
     pub client: Option<String>,
-    /// Per second, over the windows.
+    /// The usage per second over the quota windows.
     pub rate: f64,
-    /// Average pause of the throttled requests within the windows, in milliseconds.
+    /// The average throttle time of the throttled requests within the quota windows.
     pub throttle_ms: f64,
 }
 
 impl Quotas {
-    /// No quotas, with the windows of a configuration.
+    /// Creates an empty set of quotas with the configured windows.
     pub(crate) fn new(config: &BrokerConfig) -> Self {
         Self {
-            set: AtomicU8::new(0),
+            mask: AtomicU8::new(0),
             limits: ArcSwap::default(),
-            used: Default::default(),
+            meters: Default::default(),
             span: Span::new(
                 config.get(keys::QUOTA_WINDOW_NUM),
                 config.get(keys::QUOTA_WINDOW_SIZE_SECONDS),
@@ -80,82 +81,94 @@ impl Quotas {
         }
     }
 
-    /// Puts the quotas of an image in force. What was used stays.
+    /// Applies the quotas of a metadata image. Recorded usage is retained.
     pub(crate) fn replace(&self, image: &Image) {
-        let limits = Limits::of(image);
-        let set = limits.set();
+        let limits = Limits::from_image(image);
+        let mask = limits.mask();
         self.limits.store(Arc::new(limits));
-        self.set.store(set, Ordering::Release);
+        self.mask.store(mask, Ordering::Release);
     }
 
-    /// Whether the quota is set for anybody.
+    /// Whether this quota type is set for at least one entity.
     pub(crate) fn is_set(&self, quota: Quota) -> bool {
-        self.set.load(Ordering::Relaxed) & (1 << quota as u8) != 0
+        self.mask.load(Ordering::Relaxed) & (1 << quota as u8) != 0
     }
 
-    /// Counts the bytes of a Produce request. Returns the pause in milliseconds, 0 for none.
-    pub(crate) fn use_bytes(&self, who: Who<'_>, bytes: u64, now: Monotonic) -> u32 {
-        self.count((Quota::Produce, bytes as f64), who, now, f64::MAX)
+    /// Records the bytes of a Produce request. Returns the throttle time in milliseconds.
+    pub(crate) fn record_produce(
+        &self,
+        requester: Requester<'_>,
+        bytes: u64,
+        now: Monotonic,
+    ) -> u32 {
+        self.record(Quota::Produce, bytes as f64, requester, now, f64::MAX)
     }
 
-    /// Counts the bytes of a Fetch response, unless the client has to pause before it gets them: for
-    /// so many milliseconds, and nothing is counted.
-    pub(crate) fn use_fetch(&self, who: Who<'_>, bytes: u64, now: Monotonic) -> u32 {
-        let Some((sharing, bound)) = self.limits.load().find(Quota::Fetch, who) else { return 0 };
-        let mut used = self.used_of(Quota::Fetch).lock();
-        let meter = used.meter((who, sharing), now, self.span);
+    /// Records the bytes of a Fetch response and returns 0 if the quota allows them. Otherwise records no
+    /// bytes and returns the throttle time in milliseconds.
+    pub(crate) fn record_fetch(&self, requester: Requester<'_>, bytes: u64, now: Monotonic) -> u32 {
+        let Some((scope, bound)) = self.limits.load().find(Quota::Fetch, requester) else {
+            return 0;
+        };
+        let mut meters = self.meters_of(Quota::Fetch).lock();
+        let meter = meters.meter(requester, scope, now, self.span);
         match meter.bucket.try_take(bytes as f64, self.supply(bound), now) {
             Ok(()) => {
                 meter.rate.record(bytes as f64, now, self.span);
                 0
             }
-            Err(seconds) => meter.pause(seconds * 1e3, now, self.span),
+            Err(seconds) => meter.throttle(seconds * 1e3, now, self.span),
         }
     }
 
-    /// Counts time in a handler. Returns the pause in milliseconds: no more than one window.
-    pub(crate) fn use_time(&self, who: Who<'_>, micros: u64, now: Monotonic) -> u32 {
+    /// Records request handler time. Returns the throttle time in milliseconds, at most one quota window.
+    pub(crate) fn record_request_time(
+        &self,
+        requester: Requester<'_>,
+        micros: u64,
+        now: Monotonic,
+    ) -> u32 {
         let percent = micros as f64 / 1e6 * 100.0;
-        self.count((Quota::Request, percent), who, now, self.span.window_seconds() * 1e3)
+        self.record(Quota::Request, percent, requester, now, self.span.window_seconds() * 1e3)
     }
 
-    /// Most bytes that a Fetch may answer with, so that the client does not pause for long afterwards:
-    /// what it has, and no less than comes in one window.
-    pub(crate) fn fetch_bytes_max(&self, who: Who<'_>, now: Monotonic) -> Option<u64> {
-        let (sharing, bound) = self.limits.load().find(Quota::Fetch, who)?;
-        let mut used = self.used_of(Quota::Fetch).lock();
-        let meter = used.meter((who, sharing), now, self.span);
+    /// Returns a size limit for a Fetch response that avoids a long throttle: the client's available tokens,
+    /// but at least one window's quota. `None` if no quota applies.
+    pub(crate) fn fetch_bytes_max(&self, requester: Requester<'_>, now: Monotonic) -> Option<u64> {
+        let (scope, bound) = self.limits.load().find(Quota::Fetch, requester)?;
+        let mut meters = self.meters_of(Quota::Fetch).lock();
+        let meter = meters.meter(requester, scope, now, self.span);
         let tokens = meter.bucket.tokens(self.supply(bound), now);
         Some(tokens.max(bound * self.span.window_seconds()) as u64)
     }
 
-    /// The quota of a client on partitions created and deleted, if it is under one. `strict`: what
-    /// exceeds it is refused rather than let pass with a pause (KIP-599).
+    /// Returns the client's controller mutation quota, if one applies. If `strict`, mutations over the quota
+    /// are rejected; otherwise they are accepted and throttled (KIP-599).
     pub(crate) fn mutations<'a>(
         &'a self,
-        who: Who<'a>,
+        requester: Requester<'a>,
         strict: bool,
         now: Monotonic,
     ) -> Option<impl MutationQuota + use<'a>> {
-        let (sharing, bound) = self.limits.load().find(Quota::Mutation, who)?;
-        Some(Mutations { quotas: self, who, sharing, bound, strict, now, pause_ms: 0 })
+        let (scope, bound) = self.limits.load().find(Quota::Mutation, requester)?;
+        Some(Mutations { quotas: self, requester, scope, bound, strict, now, throttle_ms: 0 })
     }
 
-    /// The rates at which addresses may connect.
+    /// Returns the connection creation rate limits.
     pub(crate) fn ip_rates(&self) -> IpRates {
         let limits = self.limits.load();
         IpRates { default: limits.default_ip, by_ip: limits.ips.clone() }
     }
 
-    /// What was used lately, of all quotas.
+    /// Returns the recent usage of every entity, for all quota types.
     #[must_use]
     pub fn usage(&self, now: Monotonic) -> Vec<Usage> {
         let mut usage = Vec::new();
-        for (quota, used) in Quota::ALL.into_iter().zip(&self.used) {
+        for (quota, meters) in Quota::ALL.into_iter().zip(&self.meters) {
             let span = self.span_of(quota);
-            let mut used = used.lock();
-            used.expire(now, span);
-            usage.extend(used.iter().map(|(entity, meter)| Usage {
+            let mut meters = meters.lock();
+            meters.expire(now, span);
+            usage.extend(meters.iter().map(|(entity, meter)| Usage {
                 quota,
                 user: entity.user.as_deref().map(str::to_owned),
                 client: entity.client.as_deref().map(str::to_owned),
@@ -166,23 +179,24 @@ impl Quotas {
         usage
     }
 
-    fn count(
+    fn record(
         &self,
-        (quota, amount): (Quota, f64),
-        who: Who<'_>,
+        quota: Quota,
+        amount: f64,
+        requester: Requester<'_>,
         now: Monotonic,
-        pause_max_ms: f64,
+        throttle_max_ms: f64,
     ) -> u32 {
-        let Some((sharing, bound)) = self.limits.load().find(quota, who) else { return 0 };
-        let mut used = self.used_of(quota).lock();
-        let meter = used.meter((who, sharing), now, self.span);
+        let Some((scope, bound)) = self.limits.load().find(quota, requester) else { return 0 };
+        let mut meters = self.meters_of(quota).lock();
+        let meter = meters.meter(requester, scope, now, self.span);
         meter.rate.record(amount, now, self.span);
-        let pause = meter.bucket.take(amount, self.supply(bound), now) * 1e3;
-        meter.pause(pause.min(pause_max_ms), now, self.span)
+        let throttle = meter.bucket.take(amount, self.supply(bound), now) * 1e3;
+        meter.throttle(throttle.min(throttle_max_ms), now, self.span)
     }
 
-    /// Of a quota on bytes or time. A client that was idle may burst as long as Kafka lets it: for
-    /// all windows but one.
+    /// Returns the token supply for a byte or time quota. As in Kafka, an idle client may burst for all
+    /// windows but one.
     fn supply(&self, per_second: f64) -> Supply {
         Supply { per_second, burst: per_second * self.span.seconds_min() }
     }
@@ -192,45 +206,45 @@ impl Quotas {
     }
 
     #[allow(clippy::indexing_slicing, reason = "there is one for every quota")]
-    fn used_of(&self, quota: Quota) -> &Mutex<Clients> {
-        &self.used[quota as usize]
+    fn meters_of(&self, quota: Quota) -> &Mutex<Meters> {
+        &self.meters[quota as usize]
     }
 }
 
-/// One request's use of the quota on partitions.
+/// The controller mutation quota as applied to one request.
 struct Mutations<'a> {
     quotas: &'a Quotas,
-    who: Who<'a>,
-    sharing: limits::Sharing,
+    requester: Requester<'a>,
+    scope: Scope,
     bound: f64,
     strict: bool,
     now: Monotonic,
-    pause_ms: u32,
+    throttle_ms: u32,
 }
 
 impl MutationQuota for Mutations<'_> {
     fn record(&mut self, partitions: usize) -> Result<(), QuotaExceeded> {
         let (now, span) = (self.now, self.quotas.mutation_span);
         let supply = Supply { per_second: self.bound, burst: self.bound * span.seconds() };
-        let mut used = self.quotas.used_of(Quota::Mutation).lock();
-        let meter = used.meter((self.who, self.sharing), now, span);
+        let mut meters = self.quotas.meters_of(Quota::Mutation).lock();
+        let meter = meters.meter(self.requester, self.scope, now, span);
         if self.strict {
             let seconds = meter.bucket.overdrawn(supply, now);
             if seconds > 0.0 {
-                self.pause_ms = meter.pause(seconds * 1e3, now, span);
+                self.throttle_ms = meter.throttle(seconds * 1e3, now, span);
                 return Err(QuotaExceeded);
             }
         }
         let seconds = meter.bucket.take(partitions as f64, supply, now);
         meter.rate.record(partitions as f64, now, span);
         if !self.strict {
-            self.pause_ms = meter.pause(seconds * 1e3, now, span);
+            self.throttle_ms = meter.throttle(seconds * 1e3, now, span);
         }
         Ok(())
     }
 
     fn pause_ms(&self) -> i32 {
-        i32::try_from(self.pause_ms).unwrap_or(i32::MAX)
+        i32::try_from(self.throttle_ms).unwrap_or(i32::MAX)
     }
 }
 
@@ -263,22 +277,22 @@ mod tests {
         quotas
     }
 
-    const WHO: Who<'_> = Who { user: "ANONYMOUS", client: "c" };
+    const REQUESTER: Requester<'_> = Requester { user: "ANONYMOUS", client: "c" };
 
     fn at(millis: u64) -> Monotonic {
         Monotonic(millis * 1000)
     }
 
     #[test]
-    fn a_pause_for_bytes_is_as_long_as_it_takes_and_one_for_time_at_most_a_window() {
+    fn only_the_request_time_throttle_is_capped_at_one_window() {
         let quotas =
             quotas(&[("c", "producer_byte_rate", 1000.0), ("c", "request_percentage", 1.0)]);
-        assert_eq!(quotas.use_bytes(WHO, 10_000, at(0)), 0);
-        assert_eq!(quotas.use_bytes(WHO, 20_000, at(0)), 20_000);
-        assert_eq!(quotas.use_time(WHO, 100_000, at(0)), 0);
-        assert_eq!(quotas.use_time(WHO, 50_000, at(0)), 1000);
-        let other = Who { client: "other", ..WHO };
-        assert_eq!(quotas.use_bytes(other, u64::MAX, at(0)), 0);
+        assert_eq!(quotas.record_produce(REQUESTER, 10_000, at(0)), 0);
+        assert_eq!(quotas.record_produce(REQUESTER, 20_000, at(0)), 20_000);
+        assert_eq!(quotas.record_request_time(REQUESTER, 100_000, at(0)), 0);
+        assert_eq!(quotas.record_request_time(REQUESTER, 50_000, at(0)), 1000);
+        let other = Requester { client: "other", ..REQUESTER };
+        assert_eq!(quotas.record_produce(other, u64::MAX, at(0)), 0);
         let usage = quotas.usage(at(0));
         assert_eq!((usage[0].rate, usage[0].throttle_ms), (3000.0, 20_000.0));
         assert_eq!((usage[0].user.as_deref(), usage[0].client.as_deref()), (None, Some("c")));
@@ -286,39 +300,41 @@ mod tests {
     }
 
     #[test]
-    fn bytes_of_a_fetch_that_has_to_wait_do_not_count() {
+    fn a_throttled_fetch_records_no_bytes() {
         let quotas = quotas(&[("c", "consumer_byte_rate", 1000.0)]);
-        assert_eq!(quotas.fetch_bytes_max(WHO, at(0)), Some(10_000));
-        assert_eq!(quotas.use_fetch(WHO, 9000, at(0)), 0);
-        assert_eq!(quotas.fetch_bytes_max(WHO, at(0)), Some(1000));
+        assert_eq!(quotas.fetch_bytes_max(REQUESTER, at(0)), Some(10_000));
+        assert_eq!(quotas.record_fetch(REQUESTER, 9000, at(0)), 0);
+        assert_eq!(quotas.fetch_bytes_max(REQUESTER, at(0)), Some(1000));
         for _ in 0..3 {
-            assert_eq!(quotas.use_fetch(WHO, 2000, at(0)), 1000);
+            assert_eq!(quotas.record_fetch(REQUESTER, 2000, at(0)), 1000);
         }
-        assert_eq!(quotas.use_fetch(WHO, 1000, at(0)), 0);
+        assert_eq!(quotas.record_fetch(REQUESTER, 1000, at(0)), 0);
     }
 
     #[test]
-    fn a_new_quota_applies_to_what_was_used_before() {
+    fn a_new_quota_applies_to_earlier_usage() {
         let before = quotas(&[("c", "producer_byte_rate", 1e9)]);
-        assert_eq!(before.use_bytes(WHO, 20_000, at(0)), 0);
+        assert_eq!(before.record_produce(REQUESTER, 20_000, at(0)), 0);
         let after = quotas(&[("c", "producer_byte_rate", 1000.0)]);
         before.limits.store(after.limits.load_full());
-        assert_eq!(before.use_bytes(WHO, 0, at(0)), 10_000);
+        assert_eq!(before.record_produce(REQUESTER, 0, at(0)), 10_000);
     }
 
     #[test]
-    fn partitions_beyond_the_bucket_are_refused_or_let_pass_with_a_pause() {
+    fn mutations_over_the_quota_are_rejected_or_throttled() {
         let quotas = quotas(&[("c", "controller_mutation_rate", 1.0)]);
-        assert!(quotas.mutations(Who { client: "other", ..WHO }, true, at(0)).is_none());
-        let mut strict = quotas.mutations(WHO, true, at(0)).unwrap();
-        // The last one that finds a token may overdraw.
+        assert!(
+            quotas.mutations(Requester { client: "other", ..REQUESTER }, true, at(0)).is_none()
+        );
+        let mut strict = quotas.mutations(REQUESTER, true, at(0)).unwrap();
+        // A mutation is accepted while any token is left, even if it overdraws the bucket.
         for (partitions, want) in [(10, Ok(())), (5, Ok(())), (1, Err(QuotaExceeded))] {
             assert_eq!(strict.record(partitions), want, "{partitions} more");
         }
         assert_eq!(strict.pause_ms(), 4000);
-        let mut permissive = quotas.mutations(WHO, false, at(1000)).unwrap();
+        let mut permissive = quotas.mutations(REQUESTER, false, at(1000)).unwrap();
         assert_eq!((permissive.record(1), permissive.pause_ms()), (Ok(()), 4000));
-        let mut strict = quotas.mutations(WHO, true, at(6000)).unwrap();
+        let mut strict = quotas.mutations(REQUESTER, true, at(6000)).unwrap();
         assert_eq!((strict.record(1), strict.pause_ms()), (Ok(()), 0));
     }
 }

@@ -1,4 +1,4 @@
-//! The clients that ask or push, and the numbers they pushed last.
+//! The state of each telemetry client instance, and the latest values that it pushed.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,56 +11,56 @@ use super::Push;
 use super::otlp::{self, Kind, OtlpError, Point};
 use super::subscriptions::{ClientFacts, Subscription, Subscriptions};
 
-/// Most clients that are known. Beyond it those out of date are forgotten, then the quarter that was
-/// not heard of for longest.
+/// The maximum client instances. At the limit, expired ones are evicted, and then if necessary the least
+/// recently seen quarter.
 const CLIENTS_MAX: usize = 10_000;
-/// Most numbers kept of one client; further ones are dropped.
+/// The maximum series stored per client; further ones are dropped.
 const SERIES_PER_CLIENT_MAX: usize = 500;
-/// Most numbers kept of all clients; further ones are dropped.
+/// The maximum series stored for all clients; further ones are dropped.
 const SERIES_MAX: usize = 20_000;
-/// A number with a longer name, attribute or value is dropped.
+/// The maximum length of a metric name, attribute key or attribute value; a longer one drops the point.
 const TEXT_BYTES_MAX: usize = 256;
-/// A client that was not heard of for so many push intervals is forgotten, with its numbers.
-const INTERVALS_KEPT: i64 = 3;
+/// The number of push intervals without a request after which a client and its series expire.
+const EXPIRY_INTERVALS: i64 = 3;
 
-/// A number as it is shown.
+/// The latest value of one series that a client pushed.
 #[derive(Debug)]
 pub struct Sample<'a> {
-    /// Which client pushed it.
+    /// The client instance id.
     pub client: Uuid,
-    /// What is known of that client.
+    /// The client's id, software and address.
     pub facts: &'a ClientFacts,
-    /// The metric's name as the client has it.
+    /// The metric name as the client sent it.
     pub name: &'a str,
-    /// The client's own labels.
+    /// The attributes that the client sent, sorted by key.
     pub attributes: &'a [(String, String)],
-    /// Whether it only grows.
+    /// Whether the value is a gauge or a counter.
     pub kind: SampleKind,
-    /// The number.
+    /// The latest value, or the sum of all deltas.
     pub value: f64,
 }
 
-/// What a number means.
+/// The metric type of a [`Sample`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SampleKind {
-    /// A value now.
+    /// An instantaneous value.
     Gauge,
-    /// A sum since the client started, or since it was first heard of.
+    /// A sum since the client started or, for deltas, since this broker first saw it.
     Counter,
 }
 
-/// One client.
+/// The state of one client instance.
 #[derive(Debug)]
-pub(crate) struct Client {
-    pub(crate) subscription: Subscription,
-    /// Of the subscriptions that it was made of.
+pub(super) struct Client {
+    pub(super) subscription: Subscription,
+    /// The [`Subscriptions::version`] that `subscription` was computed from.
     version: u64,
     facts: ClientFacts,
-    asked: Option<Monotonic>,
-    pushed: Option<Monotonic>,
+    last_subscribe: Option<Monotonic>,
+    last_push: Option<Monotonic>,
     last_error: ErrorCode,
     terminating: bool,
-    heard: Monotonic,
+    last_seen: Monotonic,
     series: BTreeMap<SeriesKey, (SampleKind, f64)>,
 }
 
@@ -70,74 +70,75 @@ struct SeriesKey {
     attributes: Vec<(String, String)>,
 }
 
-/// All clients.
+/// The client instances by id, with the numbers of stored series and dropped points.
 #[derive(Debug, Default)]
-pub(crate) struct Clients {
+pub(super) struct Clients {
     clients: BTreeMap<Uuid, Client>,
     series: usize,
     dropped: u64,
 }
 
 impl Clients {
-    /// A client, with the subscription it has now.
-    pub(crate) fn client(
+    /// Returns a client instance, creating it or updating its subscription if necessary.
+    pub(super) fn client(
         &mut self,
         id: Uuid,
         subscriptions: &Subscriptions,
-        (facts, now): (&ClientFacts, Monotonic),
+        facts: &ClientFacts,
+        now: Monotonic,
     ) -> &mut Client {
         if self.clients.len() >= CLIENTS_MAX && !self.clients.contains_key(&id) {
-            self.make_room(now);
+            self.evict(now);
         }
         let version = subscriptions.version;
         let client = self.clients.entry(id).or_insert_with(|| Client {
             subscription: subscriptions.for_client(id, facts),
             version,
             facts: facts.clone(),
-            asked: None,
-            pushed: None,
+            last_subscribe: None,
+            last_push: None,
             last_error: ErrorCode::None,
             terminating: false,
-            heard: now,
+            last_seen: now,
             series: BTreeMap::new(),
         });
-        client.heard = now;
+        client.last_seen = now;
         if client.version != version {
             client.version = version;
             client.subscription = subscriptions.for_client(id, facts);
-            (client.asked, client.pushed) = (None, None);
+            (client.last_subscribe, client.last_push) = (None, None);
         }
         client
     }
 
-    /// Keeps the numbers of a message.
-    pub(crate) fn take(&mut self, id: Uuid, metrics: &[u8]) -> Result<(), OtlpError> {
+    /// Stores the data points of an OTLP message.
+    pub(super) fn store(&mut self, id: Uuid, metrics: &[u8]) -> Result<(), OtlpError> {
         let Self { clients, series, dropped } = self;
         let Some(client) = clients.get_mut(&id) else { return Ok(()) };
         otlp::read(metrics, &mut |point| {
-            let has = client.series.len();
-            let room = has < SERIES_PER_CLIENT_MAX && *series < SERIES_MAX;
-            if !client.keep(point, room) {
+            let before = client.series.len();
+            let has_room = before < SERIES_PER_CLIENT_MAX && *series < SERIES_MAX;
+            if !client.store_point(point, has_room) {
                 *dropped += 1;
             }
-            *series += client.series.len() - has;
+            *series += client.series.len() - before;
         })
     }
 
-    /// Remembers what a client was told.
-    pub(crate) fn failed(&mut self, id: Uuid, error: ErrorCode) {
+    /// Records the error returned for a client's push.
+    pub(super) fn record_error(&mut self, id: Uuid, error: ErrorCode) {
         if let Some(client) = self.clients.get_mut(&id) {
             client.last_error = error;
         }
     }
 
-    /// Forgets who was not heard of for long.
-    pub(crate) fn expire(&mut self, now: Monotonic) {
-        self.clients.retain(|_, client| !client.is_out_of_date(now));
+    /// Evicts the expired clients.
+    pub(super) fn expire(&mut self, now: Monotonic) {
+        self.clients.retain(|_, client| !client.is_expired(now));
         self.count();
     }
 
-    pub(crate) fn samples(&self, each: &mut dyn FnMut(Sample<'_>)) {
+    pub(super) fn samples(&self, each: &mut dyn FnMut(Sample<'_>)) {
         for (id, client) in &self.clients {
             for (key, (kind, value)) in &client.series {
                 each(Sample {
@@ -152,7 +153,7 @@ impl Clients {
         }
     }
 
-    pub(crate) fn counts(&self) -> (usize, usize, u64) {
+    pub(super) fn counts(&self) -> (usize, usize, u64) {
         (self.clients.len(), self.series, self.dropped)
     }
 
@@ -160,67 +161,68 @@ impl Clients {
         self.series = self.clients.values().map(|client| client.series.len()).sum();
     }
 
-    fn make_room(&mut self, now: Monotonic) {
+    fn evict(&mut self, now: Monotonic) {
         self.expire(now);
         if self.clients.len() <= CLIENTS_MAX / 4 * 3 {
             return;
         }
-        let mut heard: Vec<Monotonic> = self.clients.values().map(|client| client.heard).collect();
-        let (_, oldest, _) = heard.select_nth_unstable(CLIENTS_MAX / 4);
+        let mut last_seen: Vec<Monotonic> =
+            self.clients.values().map(|client| client.last_seen).collect();
+        let (_, oldest, _) = last_seen.select_nth_unstable(CLIENTS_MAX / 4);
         let oldest = *oldest;
-        self.clients.retain(|_, client| client.heard > oldest);
+        self.clients.retain(|_, client| client.last_seen > oldest);
         self.count();
     }
 }
 
 impl Client {
-    /// Whether it may ask for its subscription.
-    pub(crate) fn may_ask(&mut self, now: Monotonic) -> Result<(), ErrorCode> {
-        // Told that its subscription is another or its codec unknown, it has to ask at once.
-        let told_to = matches!(
+    /// Validates and records a GetTelemetrySubscriptions request.
+    pub(super) fn validate_subscribe(&mut self, now: Monotonic) -> Result<(), ErrorCode> {
+        // After these errors the client must fetch its subscription again at once.
+        let must_resubscribe = matches!(
             self.last_error,
             ErrorCode::UnknownSubscriptionId | ErrorCode::UnsupportedCompressionType
         );
-        if !told_to && !self.is_due(now) {
-            return Err(self.refuse(ErrorCode::ThrottlingQuotaExceeded));
+        if !must_resubscribe && !self.is_due(now) {
+            return Err(self.reject(ErrorCode::ThrottlingQuotaExceeded));
         }
-        self.asked = Some(now);
+        self.last_subscribe = Some(now);
         self.last_error = ErrorCode::None;
         Ok(())
     }
 
-    /// Whether it may push, and how what it pushes is compressed.
-    pub(crate) fn may_push(
+    /// Validates and records a PushTelemetry request. Returns the compression of its payload.
+    pub(super) fn validate_push(
         &mut self,
         push: &Push,
         bytes_max: usize,
         now: Monotonic,
     ) -> Result<Compression, ErrorCode> {
         if self.terminating {
-            return Err(self.refuse(ErrorCode::InvalidRequest));
+            return Err(self.reject(ErrorCode::InvalidRequest));
         }
-        // The first push after it asked comes when the client likes: it spreads its pushes.
-        let is_first = self.asked > self.pushed;
+        // The first push after a subscription may come at any time, because clients add jitter.
+        let is_first = self.last_subscribe > self.last_push;
         if is_first || self.is_due(now) {
-            self.pushed = Some(now);
+            self.last_push = Some(now);
         } else if !push.terminating {
-            return Err(self.refuse(ErrorCode::ThrottlingQuotaExceeded));
+            return Err(self.reject(ErrorCode::ThrottlingQuotaExceeded));
         }
         if push.subscription_id != self.subscription.id {
-            return Err(self.refuse(ErrorCode::UnknownSubscriptionId));
+            return Err(self.reject(ErrorCode::UnknownSubscriptionId));
         }
         let Some(compression) = Compression::from_id(i16::from(push.compression)) else {
-            return Err(self.refuse(ErrorCode::UnsupportedCompressionType));
+            return Err(self.reject(ErrorCode::UnsupportedCompressionType));
         };
         if push.metrics.len() > bytes_max {
-            return Err(self.refuse(ErrorCode::TelemetryTooLarge));
+            return Err(self.reject(ErrorCode::TelemetryTooLarge));
         }
         self.terminating = push.terminating;
         self.last_error = ErrorCode::None;
         Ok(compression)
     }
 
-    fn refuse(&mut self, error: ErrorCode) -> ErrorCode {
+    fn reject(&mut self, error: ErrorCode) -> ErrorCode {
         self.last_error = error;
         error
     }
@@ -230,17 +232,17 @@ impl Client {
     }
 
     fn is_due(&self, now: Monotonic) -> bool {
-        let last = self.asked.max(self.pushed);
+        let last = self.last_subscribe.max(self.last_push);
         last.is_none_or(|last| now.since(last) >= self.interval())
     }
 
-    fn is_out_of_date(&self, now: Monotonic) -> bool {
-        let kept = i64::from(self.subscription.interval_ms) * INTERVALS_KEPT;
-        now >= self.heard.plus_millis(kept.max(60_000))
+    fn is_expired(&self, now: Monotonic) -> bool {
+        let expiry_ms = i64::from(self.subscription.interval_ms) * EXPIRY_INTERVALS;
+        now >= self.last_seen.plus_millis(expiry_ms.max(60_000))
     }
 
-    /// Keeps a number, if it is known already or there is room for a new one.
-    fn keep(&mut self, point: Point<'_>, room: bool) -> bool {
+    /// Stores a point if its series exists or there is room for a new one. Returns whether it was stored.
+    fn store_point(&mut self, point: Point<'_>, has_room: bool) -> bool {
         let texts = point.attributes.iter().flat_map(|(key, value)| [*key, value.as_str()]);
         if texts.chain([point.name]).any(|text| text.len() > TEXT_BYTES_MAX) {
             return false;
@@ -250,7 +252,7 @@ impl Client {
         attributes.sort_unstable();
         let key = SeriesKey { name: point.name.to_owned(), attributes };
         let known = self.series.get(&key).map(|(_, value)| *value);
-        if known.is_none() && !room {
+        if known.is_none() && !has_room {
             return false;
         }
         let number = match point.kind {

@@ -1,60 +1,62 @@
-//! Client telemetry (KIP-714): which clients push which of their metrics, and what they pushed last.
+//! Client telemetry (KIP-714): metrics subscriptions, and the latest values that clients pushed.
 //!
-//! Subscriptions are the client metrics resources of the metadata image. What clients push is kept
-//! per client, bounded and for a few push intervals, and shown on the admin listener's `/metrics`.
+//! Subscriptions are the client metrics resources of the metadata image. A bounded number of series is stored
+//! per client for a few push intervals, and exposed on the admin listener's `/metrics`.
 
 mod clients;
 mod otlp;
 mod subscriptions;
 
+pub use clients::{Sample, SampleKind};
+pub use subscriptions::ClientFacts;
+pub(crate) use subscriptions::Subscription;
+
 use arc_swap::ArcSwap;
 use bytes::Bytes;
-use clients::Clients;
-pub use clients::{Sample, SampleKind};
 use ottla_metadata::Image;
 use ottla_protocol::ids::Monotonic;
 use ottla_protocol::records::{Compression, inflate};
 use ottla_protocol::{ErrorCode, Uuid};
 use parking_lot::Mutex;
-pub use subscriptions::ClientFacts;
-pub(crate) use subscriptions::Subscription;
-use subscriptions::Subscriptions;
 
-/// Subscriptions and pushed metrics.
+use self::clients::Clients;
+use self::subscriptions::Subscriptions;
+
+/// The client metrics subscriptions and the pushed metrics.
 #[derive(Default)]
 pub struct Telemetry {
     subscriptions: ArcSwap<Subscriptions>,
     clients: Mutex<Clients>,
 }
 
-/// A push as it came.
+/// The fields of a PushTelemetry request.
 #[derive(Debug)]
 pub(crate) struct Push {
     pub(crate) client: Uuid,
     pub(crate) subscription_id: i32,
-    /// The client goes away: its last push comes early.
+    /// Whether the client is shutting down, in which case its last push may come early.
     pub(crate) terminating: bool,
     pub(crate) compression: i8,
     pub(crate) metrics: Bytes,
 }
 
 impl Telemetry {
-    /// Takes over the subscriptions of an image.
+    /// Applies the subscriptions of a metadata image.
     pub(crate) fn replace(&self, image: &Image) {
         let version = self.subscriptions.load().version + 1;
-        self.subscriptions.store(Subscriptions::of(image, version).into());
+        self.subscriptions.store(Subscriptions::from_image(image, version).into());
     }
 
-    /// Whether anything is subscribed to. While nothing is, the APIs are not advertised, as by a Kafka
-    /// without a receiver: clients do not ask then.
-    pub(crate) fn is_wanted(&self) -> bool {
+    /// Whether any subscription exists. Without one the telemetry APIs are not advertised, as in a Kafka
+    /// broker without a receiver plugin, so clients do not call them.
+    pub(crate) fn has_subscriptions(&self) -> bool {
         !self.subscriptions.load().is_empty()
     }
 
-    /// What a client is to push.
+    /// Handles GetTelemetrySubscriptions: returns the metrics that the client must push.
     ///
     /// # Errors
-    /// THROTTLING_QUOTA_EXCEEDED if it asks more often than it is to push.
+    /// THROTTLING_QUOTA_EXCEEDED if the client calls more often than its push interval.
     pub(crate) fn subscribe(
         &self,
         id: Uuid,
@@ -63,22 +65,23 @@ impl Telemetry {
     ) -> Result<Subscription, ErrorCode> {
         let subscriptions = self.subscriptions.load();
         let mut clients = self.clients.lock();
-        let client = clients.client(id, &subscriptions, (facts, now));
-        client.may_ask(now)?;
+        let client = clients.client(id, &subscriptions, facts, now);
+        client.validate_subscribe(now)?;
         Ok(client.subscription.clone())
     }
 
-    /// Takes what a client pushes, at most `bytes_max` before and after decompression.
+    /// Handles PushTelemetry. The payload may be at most `bytes_max`, before and after decompression.
     ///
     /// # Errors
-    /// INVALID_REQUEST for no id or after the last push, THROTTLING_QUOTA_EXCEEDED if it comes too
-    /// early, UNKNOWN_SUBSCRIPTION_ID, UNSUPPORTED_COMPRESSION_TYPE, TELEMETRY_TOO_LARGE, and
-    /// INVALID_RECORD if the metrics cannot be read.
+    /// INVALID_REQUEST for a reserved client id or after a terminating push, THROTTLING_QUOTA_EXCEEDED for an
+    /// early push, UNKNOWN_SUBSCRIPTION_ID, UNSUPPORTED_COMPRESSION_TYPE, TELEMETRY_TOO_LARGE, and
+    /// INVALID_RECORD if the payload cannot be decoded.
     pub(crate) fn push(
         &self,
         push: &Push,
         facts: &ClientFacts,
-        (bytes_max, now): (usize, Monotonic),
+        bytes_max: usize,
+        now: Monotonic,
     ) -> Result<(), ErrorCode> {
         if push.client.is_zero() || push.client == Uuid::ONE {
             return Err(ErrorCode::InvalidRequest);
@@ -86,43 +89,43 @@ impl Telemetry {
         let subscriptions = self.subscriptions.load();
         let compression = {
             let mut clients = self.clients.lock();
-            let client = clients.client(push.client, &subscriptions, (facts, now));
-            client.may_push(push, bytes_max, now)?
+            let client = clients.client(push.client, &subscriptions, facts, now);
+            client.validate_push(push, bytes_max, now)?
         };
-        // Without the lock: it may take a while.
-        let metrics = inflated(compression, &push.metrics, bytes_max);
+        // Decompression may be slow, so it runs without the lock.
+        let metrics = decompress(compression, &push.metrics, bytes_max);
         let mut clients = self.clients.lock();
-        let taken = metrics.and_then(|metrics| {
-            let taken = clients.take(push.client, &metrics);
-            taken.map_err(|error| {
+        let stored = metrics.and_then(|metrics| {
+            let stored = clients.store(push.client, &metrics);
+            stored.map_err(|error| {
                 tracing::debug!(client = %push.client, "{error}");
                 ErrorCode::InvalidRecord
             })
         });
-        if let Err(error) = taken {
-            clients.failed(push.client, error);
+        if let Err(error) = stored {
+            clients.record_error(push.client, error);
         }
-        taken
+        stored
     }
 
-    /// Calls `each` for every number that clients pushed and that is not out of date.
+    /// Calls `each` for every series of the clients that have not expired.
     pub fn samples(&self, now: Monotonic, each: &mut dyn FnMut(Sample<'_>)) {
         let mut clients = self.clients.lock();
         clients.expire(now);
         clients.samples(each);
     }
 
-    /// Clients known, numbers kept of them, and numbers dropped since the start because a client or
-    /// all of them had too many.
+    /// Returns the numbers of client instances, of stored series, and of points dropped by a limit since
+    /// startup.
     #[must_use]
     pub fn counts(&self) -> (usize, usize, u64) {
         self.clients.lock().counts()
     }
 }
 
-fn inflated(compression: Compression, bytes: &[u8], max: usize) -> Result<Bytes, ErrorCode> {
+fn decompress(compression: Compression, bytes: &[u8], max: usize) -> Result<Bytes, ErrorCode> {
     match inflate(compression, bytes, max) {
-        Ok(Some(inflated)) => Ok(inflated.into()),
+        Ok(Some(bytes)) => Ok(bytes.into()),
         Ok(None) => Err(ErrorCode::TelemetryTooLarge),
         Err(error) => {
             tracing::debug!("failed to decompress client metrics: {error}");
@@ -154,7 +157,7 @@ mod tests {
         Monotonic(millis * 1000)
     }
 
-    /// Subscriptions by name: interval, metrics, match.
+    /// Creates telemetry with subscriptions given as (name, `interval.ms`, `metrics`, `match`).
     fn subscribed(all: &[(&str, &str, &str, &str)]) -> Telemetry {
         let telemetry = Telemetry::default();
         let mut image = Image::default();
@@ -183,7 +186,7 @@ mod tests {
 
     impl Telemetry {
         fn pushed(&self, push: &Push, millis: u64) -> Result<(), ErrorCode> {
-            self.push(push, &facts(), (BYTES_MAX, at(millis)))
+            self.push(push, &facts(), BYTES_MAX, at(millis))
         }
 
         fn all(&self, millis: u64) -> Vec<(String, f64)> {
@@ -196,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_is_asked_for_the_metrics_of_every_subscription_that_is_for_it() {
+    fn matching_subscriptions_are_merged() {
         let wide = ("a", "60000", "org.apache.kafka.producer.", "client_id=app-.*");
         let by_all = "client_software_name=apache-kafka-.*,client_software_version=4[.].*,\
                       client_source_address=10[.]0[.]0[.]9,client_source_port=40000";
@@ -216,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn pushes_that_come_too_early_are_refused_and_the_last_one_is_not() {
+    fn early_pushes_are_rejected_unless_terminating() {
         let telemetry = subscribed(&[("a", "1000", "*", "")]);
         let id = telemetry.subscribe(ID, &facts(), at(0)).unwrap().id;
         let early = Err(ErrorCode::ThrottlingQuotaExceeded);
@@ -236,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_that_pushes_by_an_old_subscription_asks_again_at_once() {
+    fn a_client_with_a_stale_subscription_may_resubscribe_at_once() {
         let telemetry = subscribed(&[("a", "1000", "*", "")]);
         let id = telemetry.subscribe(ID, &facts(), at(0)).unwrap().id;
         telemetry
@@ -249,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_taken_is_refused_by_its_own_error() {
+    fn each_invalid_push_gets_its_own_error() {
         let metrics = sum("a", 1.0, false);
         let with = |compression, metrics| Push { compression, ..push(0, metrics) };
         for (push, want) in [
@@ -268,14 +271,14 @@ mod tests {
     }
 
     #[test]
-    fn clients_and_numbers_are_bounded() {
+    fn clients_and_series_are_bounded() {
         let telemetry = subscribed(&[("a", "1000", "*", "")]);
         let many: Vec<u8> = (0..600).flat_map(|n| sum(&format!("m{n}"), 1.0, false)).collect();
         for number in 0..50u128 {
             let client = Uuid::from_u128(1000 + number);
             let id = telemetry.subscribe(client, &facts(), at(0)).unwrap().id;
             let push = Push { client, ..push(id, many.clone()) };
-            telemetry.push(&push, &facts(), (1 << 20, at(1))).unwrap();
+            telemetry.push(&push, &facts(), 1 << 20, at(1)).unwrap();
         }
         assert_eq!(telemetry.counts(), (50, 20_000, 50 * 600 - 20_000));
         for number in 0..20_000u128 {

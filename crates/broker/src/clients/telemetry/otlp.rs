@@ -1,45 +1,44 @@
-//! What clients push (KIP-714): metrics of the OpenTelemetry protocol, `MetricsData` of
-//! `opentelemetry/proto/metrics/v1/metrics.proto`, read from protobuf without building it.
+//! A streaming decoder for the payload of PushTelemetry (KIP-714): the protobuf message `MetricsData` of
+//! `opentelemetry/proto/metrics/v1/metrics.proto`.
 //!
-//! Only what Kafka's clients send is read: gauges and sums of numbers, with attributes. A reader of
-//! its own rather than `prost`: a message is a few nested fields, and a tree of it would take a
-//! hundred times the bytes of a hostile push, of which a bounded number of points is kept.
+//! It reads only what Kafka clients send: numeric gauges and sums, with attributes. It does not use `prost`,
+//! because a decoded tree of a hostile push could take a hundred times its size, and few points are stored.
 
-/// A number measured by a client.
+/// One data point of a client metric.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Point<'a> {
+pub(super) struct Point<'a> {
     /// The metric's name, such as `org.apache.kafka.producer.record.send.total`.
-    pub(crate) name: &'a str,
-    pub(crate) kind: Kind,
-    pub(crate) value: f64,
-    /// Attributes of the point, in the order sent.
-    pub(crate) attributes: Vec<(&'a str, String)>,
+    pub(super) name: &'a str,
+    pub(super) kind: Kind,
+    pub(super) value: f64,
+    /// The point's attributes, in the order sent.
+    pub(super) attributes: Vec<(&'a str, String)>,
 }
 
-/// What a number means.
+/// The metric type and temporality of a data point.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Kind {
-    /// A value now.
+pub(super) enum Kind {
+    /// An instantaneous value.
     Gauge,
-    /// A sum since the client started.
+    /// A cumulative sum since the client started.
     Total,
-    /// What came to a sum since the last push.
+    /// The change of a sum since the last push.
     Delta,
 }
 
-/// The bytes are no such message.
+/// The payload is not a valid `MetricsData` message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the metrics are not an OpenTelemetry MetricsData message: {0}")]
-pub(crate) struct OtlpError(&'static str);
+pub(super) struct OtlpError(&'static str);
 
-/// Most attributes of a point that are kept.
+/// The maximum attributes read per point; further ones are ignored.
 const ATTRIBUTES_MAX: usize = 16;
 
-/// Calls `each` for every number of a message.
+/// Calls `each` for every data point of a `MetricsData` message.
 ///
 /// # Errors
-/// The bytes are not such a message. `each` was called for what came before.
-pub(crate) fn read(bytes: &[u8], each: &mut dyn FnMut(Point<'_>)) -> Result<(), OtlpError> {
+/// The message is malformed. `each` has been called for the points before the error.
+pub(super) fn read(bytes: &[u8], each: &mut dyn FnMut(Point<'_>)) -> Result<(), OtlpError> {
     for resource in nested(bytes, 1) {
         for scope in nested(resource?, 2) {
             for metric in nested(scope?, 2) {
@@ -59,7 +58,7 @@ fn read_metric(bytes: &[u8], each: &mut dyn FnMut(Point<'_>)) -> Result<(), Otlp
     }
     for field in Fields(bytes) {
         match field? {
-            (5, Value::Bytes(gauge)) => read_points(gauge, (name, Kind::Gauge), each)?,
+            (5, Value::Bytes(gauge)) => read_points(gauge, name, Kind::Gauge, each)?,
             (7, Value::Bytes(sum)) => {
                 let (mut is_delta, mut is_monotonic) = (false, false);
                 for field in Fields(sum) {
@@ -74,7 +73,7 @@ fn read_metric(bytes: &[u8], each: &mut dyn FnMut(Point<'_>)) -> Result<(), Otlp
                     (true, false) => Kind::Total,
                     (false, false) => Kind::Gauge,
                 };
-                read_points(sum, (name, kind), each)?;
+                read_points(sum, name, kind, each)?;
             }
             _ => {}
         }
@@ -84,7 +83,8 @@ fn read_metric(bytes: &[u8], each: &mut dyn FnMut(Point<'_>)) -> Result<(), Otlp
 
 fn read_points(
     bytes: &[u8],
-    (name, kind): (&str, Kind),
+    name: &str,
+    kind: Kind,
     each: &mut dyn FnMut(Point<'_>),
 ) -> Result<(), OtlpError> {
     for point in nested(bytes, 1) {
@@ -106,7 +106,7 @@ fn read_points(
     Ok(())
 }
 
-/// A key with a plain value; `None` for lists and the like.
+/// Decodes an attribute's key and scalar value; `None` for other values, such as arrays.
 fn read_attribute(bytes: &[u8]) -> Result<Option<(&str, String)>, OtlpError> {
     let (mut key, mut value) = ("", None);
     for field in Fields(bytes) {
@@ -137,7 +137,7 @@ fn text(bytes: &[u8]) -> Result<&str, OtlpError> {
     std::str::from_utf8(bytes).map_err(|_| OtlpError("a string is not valid UTF-8"))
 }
 
-/// The messages in one field, in order.
+/// Iterates over the embedded messages with this field number.
 fn nested(bytes: &[u8], number: u64) -> impl Iterator<Item = Result<&[u8], OtlpError>> {
     Fields(bytes).filter_map(move |field| match field {
         Ok((found, Value::Bytes(bytes))) if found == number => Some(Ok(bytes)),
@@ -154,7 +154,7 @@ enum Value<'a> {
     Fixed32,
 }
 
-/// The fields of a message with their numbers. Ends after an error.
+/// Iterates over a message's field numbers and values. It ends after an error.
 struct Fields<'a>(&'a [u8]);
 
 impl<'a> Fields<'a> {
@@ -216,7 +216,7 @@ impl<'a> Iterator for Fields<'a> {
 }
 
 #[cfg(test)]
-pub(crate) mod tests {
+pub(super) mod tests {
     use super::*;
 
     fn varint(mut value: u64) -> Vec<u8> {
@@ -251,7 +251,7 @@ pub(crate) mod tests {
         field(1, &[&body])
     }
 
-    /// A message with one sum of one point.
+    /// Encodes a message with one sum that has one point.
     pub(crate) fn sum(name: &str, value: f64, is_delta: bool) -> Vec<u8> {
         let temporality = number(2, if is_delta { 1 } else { 2 });
         let sum = field(7, &[&point(value, &[("node", "1")]), &temporality, &number(3, 1)]);
@@ -294,7 +294,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn what_is_cut_short_is_refused_at_every_byte_and_garbage_does_not_panic() {
+    fn truncated_input_is_rejected_and_garbage_does_not_panic() {
         let bytes = sum("name", 3.0, true);
         for end in 1..bytes.len() {
             assert!(all(&bytes[..end]).is_err(), "cut at {end}");

@@ -1,4 +1,4 @@
-//! Which client is to push what.
+//! Matches client metrics subscriptions to clients.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -8,39 +8,39 @@ use ottla_metadata::{ConfigResource, Image};
 use ottla_protocol::Uuid;
 use ottla_protocol::records::crc32c;
 
-/// Kafka's name for all metrics.
+/// The `metrics` value that subscribes to all metrics.
 const ALL: &str = "*";
 
-/// The longest pause between two pushes, and what a client that pushes nothing waits.
+/// The maximum push interval, which is also that of a client without a matching subscription.
 const INTERVAL_MS_DEFAULT: i32 = 300_000;
 
-/// What is known of a client, to choose subscriptions and to label its metrics.
+/// The attributes of a client that select its subscriptions and label its metrics.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClientFacts {
-    /// `client.id`.
+    /// The `client.id`.
     pub client_id: String,
-    /// What it calls itself in ApiVersions; empty if it did not.
+    /// The client software name from ApiVersions; empty if none was sent.
     pub software_name: String,
-    /// Its version.
+    /// The client software version from ApiVersions.
     pub software_version: String,
-    /// Where it connects from.
+    /// The client's source address.
     pub address: SocketAddr,
 }
 
-/// What one client is to push, and how often.
+/// The metrics that one client must push, and its push interval.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Subscription {
-    /// Differs when the rest does.
+    /// A checksum of the client instance id and the other fields, so it changes when they do.
     pub(crate) id: i32,
     pub(crate) interval_ms: i32,
-    /// Prefixes of names; `*` alone for all.
+    /// The metric name prefixes, or only `*` for all metrics.
     pub(crate) metrics: Vec<String>,
 }
 
-/// The subscriptions of an image.
+/// The client metrics subscriptions of a metadata image.
 #[derive(Debug, Default)]
-pub(crate) struct Subscriptions {
-    /// Grows with every change.
+pub(super) struct Subscriptions {
+    /// Incremented on every change.
     pub(crate) version: u64,
     all: Vec<Rule>,
 }
@@ -53,7 +53,7 @@ struct Rule {
 }
 
 impl Subscriptions {
-    pub(crate) fn of(image: &Image, version: u64) -> Self {
+    pub(crate) fn from_image(image: &Image, version: u64) -> Self {
         let resources =
             image.configs().filter(|(resource, _)| resource.kind == ConfigResource::CLIENT_METRICS);
         let rule = |(resource, settings): (&ConfigResource, _)| {
@@ -77,10 +77,10 @@ impl Subscriptions {
         self.all.is_empty()
     }
 
-    /// All that a client is to push, of every subscription that is for it.
+    /// Merges all subscriptions that match the client: the union of their metrics and the shortest interval.
     pub(crate) fn for_client(&self, id: Uuid, facts: &ClientFacts) -> Subscription {
         let (mut metrics, mut interval_ms) = (BTreeSet::new(), INTERVAL_MS_DEFAULT);
-        for rule in self.all.iter().filter(|rule| rule.is_for(id, facts)) {
+        for rule in self.all.iter().filter(|rule| rule.applies_to(id, facts)) {
             metrics.extend(rule.metrics.iter().cloned());
             interval_ms = interval_ms.min(rule.interval_ms);
         }
@@ -94,7 +94,7 @@ impl Subscriptions {
 }
 
 impl Rule {
-    fn is_for(&self, id: Uuid, facts: &ClientFacts) -> bool {
+    fn applies_to(&self, id: Uuid, facts: &ClientFacts) -> bool {
         self.matches.iter().all(|(selector, pattern)| match selector.as_str() {
             "client_id" => pattern.is_match(&facts.client_id),
             "client_instance_id" => pattern.is_match(&id.to_string()),

@@ -97,7 +97,7 @@ fn answer(ctx: &Context<'_>) -> ApiVersionsResponse {
         ..FinalizedFeatureKey::default()
     });
     let kind = ctx.connection.listener.kind;
-    let telemetry = ctx.telemetry.is_wanted();
+    let telemetry = ctx.telemetry.has_subscriptions();
     let here =
         TABLE.iter().filter(|row| row.is_told_on(kind) && (telemetry || !is_telemetry(row.key)));
     // What goes to the controllers is told in versions that all of them know.

@@ -24,8 +24,8 @@ impl Handler for PushTelemetry {
             metrics: request.metrics,
         };
         let bytes_max = ctx.cache.config().get(keys::TELEMETRY_MAX_BYTES);
-        let bounds = (usize::try_from(bytes_max).unwrap_or(0), ctx.now.monotonic);
-        let pushed = ctx.telemetry.push(&push, &ctx.client_facts(), bounds);
+        let bytes_max = usize::try_from(bytes_max).unwrap_or(0);
+        let pushed = ctx.telemetry.push(&push, &ctx.client_facts(), bytes_max, ctx.now.monotonic);
         let error_code = pushed.err().map_or(0, |error| error.code());
         Reply::Now(PushTelemetryResponse { error_code, ..PushTelemetryResponse::default() })
     }
