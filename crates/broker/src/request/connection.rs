@@ -258,7 +258,7 @@ impl Connection {
         if let Some(login) = login {
             self.info.principal = login.principal.into();
             self.info.is_by_token = login.by_token;
-            self.info.trail.name(&self.info.principal, &self.client_id);
+            self.info.trail.set_identity(&self.info.principal, &self.client_id);
         }
         let ready = |response| InFlight {
             request,
@@ -375,7 +375,7 @@ impl Connection {
                 && !response.parts.is_empty()
             {
                 self.transaction.on_response(first.request.row.key, first.usage.ended);
-                self.info.trail.answer(response.len());
+                self.info.trail.record_response(response.len());
                 let may_defer = first.usage.defer_read_until > Monotonic(0)
                     && self.consecutive_fetches >= DEFER_AFTER_FETCHES
                     && self.in_flight.is_empty();
@@ -456,11 +456,11 @@ impl Connection {
             if is_fetch { self.consecutive_fetches.saturating_add(1) } else { 0 };
         self.has_other_requests |= request.row.key != ApiKey::ApiVersions;
         self.broker.components().metrics.count_request(request.row.key);
-        self.info.trail.request(request.size, now);
+        self.info.trail.record_request(request.size, now);
         if request.client_id != self.client_id {
             // Copy the id: the request's string keeps its whole frame alive.
             self.client_id = ByteString::from(&*request.client_id);
-            self.info.trail.name(&self.info.principal, &self.client_id);
+            self.info.trail.set_identity(&self.info.principal, &self.client_id);
         }
         self.api_versions_client = (!self.has_other_requests).then(|| self.client_id.clone());
     }
@@ -537,7 +537,7 @@ impl Connection {
         if until > now.monotonic {
             let pause_ms = until.since(now.monotonic).as_millis();
             let until_wall = now.wall.0.saturating_add(i64::try_from(pause_ms).unwrap_or(i64::MAX));
-            self.info.trail.pause(Timestamp(until_wall));
+            self.info.trail.record_throttle(Timestamp(until_wall));
             self.paused_until = Some(self.paused_until.map_or(until, |old| old.max(until)));
         }
     }

@@ -4,7 +4,7 @@ use ottla_metadata::MutationQuota;
 use ottla_protocol::codec::Message;
 use ottla_protocol::ids::Monotonic;
 
-use crate::clients::quotas::{Quota, Who};
+use crate::clients::quotas::{Quota, Requester};
 use crate::request::api::Throttle;
 use crate::request::context::Context;
 
@@ -27,10 +27,10 @@ pub(super) struct Usage {
 
 impl Context<'_> {
     /// Returns the user and client id that select the quotas.
-    fn quota_entity(&self) -> Who<'_> {
+    fn quota_entity(&self) -> Requester<'_> {
         let principal = &self.connection.principal;
         let user = principal.split_once(':').map_or(&**principal, |(_, name)| name);
-        Who { user, client: &self.request.client_id }
+        Requester { user, client: &self.request.client_id }
     }
 
     /// Charges a Produce request's size to the produce quota, before the request is handled.
@@ -38,7 +38,7 @@ impl Context<'_> {
         let quotas = self.quotas;
         if self.request.row.throttle == Throttle::Produce && quotas.is_set(Quota::Produce) {
             let bytes = self.request.size as u64;
-            self.pause(quotas.use_bytes(self.quota_entity(), bytes, self.now.monotonic));
+            self.pause(quotas.record_produce(self.quota_entity(), bytes, self.now.monotonic));
         }
     }
 
@@ -63,7 +63,7 @@ impl Context<'_> {
             let micros = usage.handler_us.saturating_add(self.elapsed_us());
             usage.is_counted = true;
             self.usage.set(usage);
-            self.pause(quotas.use_time(self.quota_entity(), micros, self.now.monotonic));
+            self.pause(quotas.record_request_time(self.quota_entity(), micros, self.now.monotonic));
         }
     }
 
@@ -85,7 +85,7 @@ impl Context<'_> {
         }
         self.count_time();
         if self.pause_ms() == 0 && quotas.is_set(Quota::Fetch) {
-            self.pause(quotas.use_fetch(self.quota_entity(), bytes, now));
+            self.pause(quotas.record_fetch(self.quota_entity(), bytes, now));
         }
         self.pause_ms() > 0
     }

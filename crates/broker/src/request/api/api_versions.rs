@@ -97,7 +97,7 @@ fn response(ctx: &Context<'_>) -> ApiVersionsResponse {
         ..FinalizedFeatureKey::default()
     });
     let kind = ctx.connection.listener.kind;
-    let telemetry = ctx.telemetry.is_wanted();
+    let telemetry = ctx.telemetry.has_subscriptions();
     let rows = TABLE
         .iter()
         .filter(|row| row.is_advertised_on(kind) && (telemetry || !is_telemetry(row.key)));
