@@ -12,12 +12,12 @@ use ureq::{Agent, Body};
 use crate::failure::{Failure, Outcome};
 use crate::properties::Properties;
 
-/// The token of the link in a node's log, for a node without a password login.
+/// Holds the console token that a node without password login prints in its log.
 const TOKEN_VARIABLE: &str = "OTTLA_CONSOLE_TOKEN";
-/// Nobody waits longer for one page.
+/// The timeout of one HTTP request.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The admin listener of a node. Dropping it ends its session.
+/// A client of a node's admin listener. Dropping it logs out.
 pub(super) struct Admin {
     agent: Agent,
     address: String,
@@ -27,7 +27,7 @@ pub(super) struct Admin {
 }
 
 impl Admin {
-    /// `settings` is the file of `--client-config`.
+    /// `settings` is the path given by `--client-config`.
     pub(super) fn new(address: &str, settings: Option<&Path>) -> Outcome<Self> {
         let settings = settings.map(|path| Properties::read(path)?.resolved()).transpose()?;
         let token = std::env::var(TOKEN_VARIABLE).ok().filter(|token| !token.is_empty());
@@ -41,8 +41,8 @@ impl Admin {
         Ok(Self { agent: config.into(), address: address.to_owned(), credentials, cookie: None })
     }
 
-    /// Logs in if `troubles`, the page of that name, lacks its details. The listener has no TLS and the user did
-    /// not ask for a login, so the credentials go only to this machine. Returns whether it has logged in.
+    /// Logs in if the `/troubles` response omits its details, and returns whether it did. Sends credentials
+    /// only to loopback addresses, because the listener has no TLS and the user did not request a login.
     pub(super) fn log_in_for_details(&mut self, troubles: &Value) -> bool {
         let is_local = |address: &str| {
             address.to_socket_addrs().is_ok_and(|mut all| all.all(|one| one.ip().is_loopback()))
@@ -52,12 +52,12 @@ impl Admin {
             && self.log_in().is_ok_and(|has_session| has_session)
     }
 
-    /// A page as it is, whatever its status.
+    /// Fetches a response body, whatever the HTTP status.
     pub(super) fn page(&self, path: &str) -> Outcome<String> {
         text(self.get(path)?)
     }
 
-    /// A view of the console. Logs in if the node requires it, and again when the session has ended.
+    /// Fetches a console API view. Logs in if the node requires it or the session has expired.
     pub(super) fn view(&mut self, view: &str) -> Outcome<Value> {
         let path = format!("api/v1/{view}");
         let response = self.get(&path)?;
@@ -107,14 +107,14 @@ impl Admin {
 impl Drop for Admin {
     fn drop(&mut self) {
         if let Some(cookie) = &self.cookie {
-            // If this fails, the session expires.
+            // If the logout fails, the session expires on its own.
             let _ =
                 self.agent.delete(self.url("api/v1/session")).header(header::COOKIE, cookie).call();
         }
     }
 }
 
-/// The user and password in librdkafka's settings, or in Java's login module.
+/// Reads the user and password from librdkafka settings or from `sasl.jaas.config`.
 fn password(settings: &Properties) -> Option<Value> {
     let module = settings.first(&["sasl.jaas.config"]).and_then(|text| Module::parse(text).ok());
     let (user, password) = match &module {

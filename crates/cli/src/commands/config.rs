@@ -171,7 +171,7 @@ async fn change(
 ) -> Outcome {
     let resource = kind.resource(name);
     if kind == TypeArg::Topic {
-        // The error of this says what there is; a broker's does not.
+        // Look up the topic first: this gives a more helpful error than the broker's.
         cluster.topic(name).await?;
     }
     cluster.incremental_alter_configs(&resource, changes).await?;

@@ -24,10 +24,10 @@ Examples:
   ottla debug bundle
   journalctl -u ottla --since today > ottla.log; ottla debug bundle --log ottla.log fault.tar.gz";
 
-/// The most that is taken of a log, from its end.
+/// The maximum number of bytes included from the end of a log file.
 const LOG_BYTES: u64 = 50 << 20;
 
-/// Commands whose output is kept, by the name of the file.
+/// The bundle's file names, and the commands whose output they hold.
 const PARTS: [(&str, &str); 7] = [
     ("version.txt", "--version"),
     ("doctor.json", "doctor -o json"),
@@ -38,7 +38,7 @@ const PARTS: [(&str, &str); 7] = [
     ("transactions.json", "txn list -o json"),
 ];
 
-/// Pages of the node, by the name of the file.
+/// The bundle's file names, and the admin listener paths whose responses they hold.
 const PAGES: [(&str, &str); 3] =
     [("metrics.txt", "metrics"), ("troubles.json", "troubles"), ("ready.txt", "readyz")];
 
@@ -72,14 +72,14 @@ struct Bundle {
 
 pub(crate) fn run(args: &DebugArgs) -> Outcome {
     let Command::Bundle(bundle) = &args.command;
-    // A log that is not there leaves no file behind.
+    // Read the logs first, so that a missing log leaves no partial archive.
     let logs: Vec<Vec<u8>> =
         bundle.logs.iter().map(|log| read_tail(log)).collect::<Outcome<_>>()?;
     let path = &bundle.file;
     let cannot = |error: std::io::Error| {
         Failure::Failed(format!("failed to write {}: {error}", path.display()))
     };
-    // Only for its owner: it names users and hosts.
+    // Owner-only permissions: the bundle contains user and host names.
     let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path);
     let mut archive =
         tar::Builder::new(GzEncoder::new(file.map_err(cannot)?, Compression::default()));
@@ -119,7 +119,7 @@ pub(crate) fn run(args: &DebugArgs) -> Outcome {
     out.flush()
 }
 
-/// What a command of this program prints, or why it prints nothing.
+/// Runs an `ottla` subcommand, and returns its output or error message.
 fn run_self(servers: &Servers, admin: &str, words: &str) -> Vec<u8> {
     let failed = |error: std::io::Error| format!("{words}: {error}\n").into_bytes();
     let program = match std::env::current_exe() {
@@ -144,16 +144,15 @@ fn run_self(servers: &Servers, admin: &str, words: &str) -> Vec<u8> {
     }
 }
 
-/// The brokers that `cluster info` names.
 fn ids(output: &[u8]) -> Vec<i64> {
     let info: Value = serde_json::from_slice(output).unwrap_or_default();
     let brokers = info.get("brokers").and_then(Value::as_array).cloned().unwrap_or_default();
     brokers.iter().filter_map(|broker| broker.get("broker")?.as_i64()).collect()
 }
 
-/// The node's pages by the name of their file, with the details that a login adds.
+/// Fetches [`PAGES`] by file name, logging in if that adds details.
 fn pages(address: &str, servers: &Servers) -> Vec<(&'static str, Outcome<String>)> {
-    // Settings that cannot be read are reported in the other files.
+    // An unreadable client configuration is reported in the bundle's other files.
     let admin = Admin::new(address, servers.settings_path()).or_else(|_| Admin::new(address, None));
     let Ok(mut admin) = admin else { return Vec::new() };
     let troubles = admin.page("troubles").unwrap_or_default();
@@ -173,7 +172,7 @@ fn read_tail(path: &Path) -> Outcome<Vec<u8>> {
     Ok(bytes)
 }
 
-/// A node without users writes into its log what lets people change things on its page.
+/// Redacts console tokens. A node without users logs a token that grants write access to its console.
 fn without_tokens(log: &[u8]) -> Vec<u8> {
     const MARK: &[u8] = b"#token=";
     let mut clean = Vec::with_capacity(log.len());

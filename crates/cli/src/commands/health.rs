@@ -19,13 +19,13 @@ pub(crate) fn run(args: &HealthArgs) -> Outcome {
     };
     let mut out = Out::new(args.output);
     let cluster = match block_on(connect)? {
-        // It serves those who get in, and a health check need not be one of them.
+        // A broker that rejects unauthenticated clients is serving; a health check needs no credentials.
         Err(Failure::Access(why)) if args.servers.settings_path().is_none() => {
             let value = json!({"serving": true, "brokers": null, "controller": null});
             out.report(&value, || format!("serving authenticated clients: {why}"))?;
             return out.flush();
         }
-        // The exit code says no more than that it does not serve.
+        // Every connection failure gets the same exit code, which means "not serving".
         cluster => cluster.map_err(|failure| Failure::Failed(failure.to_string()))?,
     };
     match cluster.nodes.len() {

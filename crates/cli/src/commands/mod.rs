@@ -87,19 +87,16 @@ pub(crate) struct Servers {
 }
 
 impl Common {
-    /// Where to connect.
     pub(crate) fn target(&self) -> Outcome<Target> {
         self.servers.target(Duration::from_millis(self.timeout_ms))
     }
 }
 
 impl Servers {
-    /// The file of `--client-config`.
     fn settings_path(&self) -> Option<&std::path::Path> {
         self.client_config.as_deref().filter(|path| !path.as_os_str().is_empty())
     }
 
-    /// Where to connect, and how.
     pub(crate) fn target(&self, timeout: Duration) -> Outcome<Target> {
         let path = self.settings_path();
         let settings = path.map(Properties::read).transpose()?.unwrap_or_default().resolved()?;
@@ -114,7 +111,7 @@ impl Servers {
     }
 }
 
-/// Connects, works, and hands out what was printed, also after a failure.
+/// Connects, runs `work`, and flushes its output, even after a failure.
 fn with_cluster(
     common: &Common,
     work: impl AsyncFnOnce(&mut Cluster, &mut Out) -> Outcome,
@@ -122,7 +119,7 @@ fn with_cluster(
     with_connection(common.target()?, Out::new(common.output), work)
 }
 
-/// The first failure, after all were told on standard error where there are several.
+/// Returns the first failure, and prints the others to standard error.
 pub(crate) fn first_failure(failures: Vec<Failure>) -> Outcome {
     let mut failures = failures.into_iter();
     let Some(first) = failures.next() else { return Ok(()) };

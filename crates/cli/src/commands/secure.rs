@@ -17,7 +17,7 @@ use crate::secrets::{self, USER, line, write};
 const SETTINGS: &str = "server.properties";
 const DEFAULT_PORT: u16 = 9092;
 
-/// Makes the directory at the first start. Returns what starts the node.
+/// Initializes the directory on the first start, and returns the node's start options.
 pub(crate) fn prepare(dir: &Path, port: Option<u16>) -> Outcome<Options> {
     fs::create_dir_all(dir).map_err(|error| file_error(dir, &error))?;
     let dir = fs::canonicalize(dir).map_err(|error| file_error(dir, &error))?;
@@ -36,7 +36,7 @@ pub(crate) fn prepare(dir: &Path, port: Option<u16>) -> Outcome<Options> {
     Ok(Options { config: Some(settings), ..Options::default() })
 }
 
-/// Says where the settings for clients are.
+/// Prints the paths of the client configuration files.
 fn print_client_settings(dir: &Path) -> Outcome {
     let at = |name: &str| dir.join(name).display().to_string();
     let word = |name: &str| crate::client::text::shell_word(&at(name)).into_owned();
@@ -55,11 +55,11 @@ fn print_client_settings(dir: &Path) -> Outcome {
     io::stdout().write_all(text.as_bytes()).map_err(|error| Failure::Failed(error.to_string()))
 }
 
-/// Makes the secrets and the settings of the node, and formats its data directory.
+/// Generates the node's secrets and configuration, and formats its data directory.
 fn make(dir: &Path, port: u16) -> Outcome {
     let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
     let password = secrets::make(dir, &[host], &format!("localhost:{port}"))?;
-    // The node's settings come last: with them the directory is complete.
+    // `server.properties` is put in place last: its presence marks the directory as complete.
     let unfinished = dir.join("server.properties.new");
     write(&unfinished, &node(dir, port, &password), 0o600)?;
     let options = Options { config: Some(unfinished.clone()), ..Options::default() };
@@ -77,7 +77,6 @@ fn make(dir: &Path, port: u16) -> Outcome {
     fs::rename(&unfinished, &settings).map_err(|error| file_error(&settings, &error))
 }
 
-/// The node's settings.
 fn node(dir: &Path, port: u16, password: &str) -> String {
     let module = "org.apache.kafka.common.security.scram.ScramLoginModule required";
     let own = format!("{module} username=\"{USER}\" password=\"{password}\";");

@@ -136,7 +136,7 @@ fn since(found: &TransactionState) -> Option<String> {
     (start >= 0).then(|| show_millis(start))
 }
 
-/// When the coordinator will abort the transaction by itself.
+/// The time at which the coordinator will abort the transaction on timeout.
 fn until(found: &TransactionState) -> Option<String> {
     let start = found.transaction_start_time_ms;
     (start >= 0).then(|| show_millis(start + i64::from(found.transaction_timeout_ms)))

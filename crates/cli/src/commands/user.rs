@@ -77,7 +77,7 @@ struct AddArgs {
 }
 
 pub(crate) fn run(args: &UserArgs) -> Outcome {
-    // Before a connection is made: nobody knows how long the typing takes.
+    // Read the password before connecting, because the user may take any time to type it.
     let password = match &args.command {
         Command::Add(add) => Some(password(add)?),
         _ => None,
@@ -111,7 +111,7 @@ async fn set(add: &AddArgs, password: &Secret, cluster: &mut Cluster, out: &mut 
         [] => &[Hash::Sha256, Hash::Sha512],
         some => some,
     };
-    // One after the other: a request must not name a user twice.
+    // Send one request per mechanism: a request must not name a user twice.
     for hash in hashes {
         let made = credential(&add.user, *hash, password, add.iterations);
         cluster.alter_user_scram_credentials(&add.user, vec![made], Vec::new()).await?;
@@ -143,7 +143,7 @@ async fn remove(user: &str, cluster: &mut Cluster, out: &mut Out) -> Outcome {
     })
 }
 
-/// The password: from a file, a terminal or standard input.
+/// Reads the password from a file, the terminal or standard input.
 fn password(add: &AddArgs) -> Outcome<Secret> {
     let stdin = io::stdin();
     let password = match &add.password_file {
@@ -172,7 +172,7 @@ fn first_line(input: impl Read, name: &Path) -> Outcome<Secret> {
     line.ok_or_else(|| Failure::Failed(format!("{}: no password found", name.display())))
 }
 
-/// Asks on the terminal, which does not show what is typed: not even by somebody who is faster than this.
+/// Prompts for a password. Echo is disabled before the prompt appears, so fast typing stays hidden.
 fn prompt(label: &str) -> Outcome<Secret> {
     let failed =
         |error: io::Error| Failure::Failed(format!("failed to read from the terminal: {error}"));

@@ -41,7 +41,7 @@ pub(super) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
     let found = cluster.describe_acls(&filter).await?;
     let mut rules = Rules::default();
     found.iter().for_each(|acl| rules.insert(acl.clone()));
-    // An address that no connection has.
+    // Without `--host`, use an address that no real client has.
     let host = args.host.unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED)).to_canonical();
     let resource = Resource::new(args.subject.kind, name);
     let authorizer = Authorizer::default();
@@ -69,7 +69,7 @@ pub(super) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
     })
 }
 
-/// A rule of the user for certain addresses, which may decide otherwise for them.
+/// Finds a host-specific ACL of the principal, which could change the decision for that host.
 fn other_hosts<'a>(found: &'a [Acl], ask: &Ask<'_>) -> Option<&'a Acl> {
     found.iter().find(|acl| {
         acl.host != "*"
@@ -141,7 +141,7 @@ mod tests {
 
     use super::*;
 
-    /// Asks with rules such as `alice read topic orders`; those that begin with `!` deny.
+    /// Explains a decision under ACLs such as `alice read topic orders`. A leading `!` denies.
     fn why(lines: &[&str], operation: Operation, topic: &str) -> String {
         let (mut rules, mut all) = (Rules::default(), Vec::new());
         for (number, line) in lines.iter().enumerate() {

@@ -149,7 +149,7 @@ async fn list(
     show(&cluster.describe_acls(&filter).await?, out)
 }
 
-/// A row for each rule; those that differ only in what may be done are one.
+/// Prints ACLs, merging those that differ only in their operation into one row.
 fn show(acls: &[Acl], out: &mut Out) -> Outcome {
     let mut rules: Vec<AclRow> = Vec::new();
     for acl in acls {

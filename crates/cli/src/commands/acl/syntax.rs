@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use crate::client::admin::acls::supported_operations;
 use crate::failure::{Failure, Outcome};
 
-/// Kinds of resources by the words of this command.
+/// The command-line names of resource types.
 const KINDS: [(&str, ResourceType); 6] = [
     ("topic", ResourceType::Topic),
     ("group", ResourceType::Group),
@@ -74,7 +74,7 @@ impl ResourceArgs {
         }
     }
 
-    /// Type of the pattern, and its text.
+    /// The pattern type, and the resource name without a prefix's trailing `*`.
     fn pattern(&self) -> Outcome<(PatternType, &str)> {
         let name = self.name()?;
         Ok(match name.strip_suffix('*').filter(|_| !self.literal && name != EVERY_NAME) {
@@ -90,12 +90,11 @@ fn kind(word: &str) -> Result<ResourceType, String> {
     found.ok_or_else(|| "expected topic, group, txn, cluster, token or user".to_owned())
 }
 
-/// The word for a kind.
 pub(super) fn word(kind: ResourceType) -> &'static str {
     KINDS.iter().find(|(_, known)| *known == kind).map_or("resource", |(word, _)| word)
 }
 
-/// `alice` as `User:alice`; another type may stand before the name.
+/// Expands `alice` to `User:alice`, unless the text already has a principal type.
 pub(super) fn principal(text: &str) -> Result<String, String> {
     let is_type = |kind: &str| {
         kind.starts_with(|first: char| first.is_ascii_uppercase())
@@ -108,12 +107,12 @@ pub(super) fn principal(text: &str) -> Result<String, String> {
     }
 }
 
-/// A user as this command takes it.
+/// Strips the `User:` prefix from a principal.
 pub(super) fn user(principal: &str) -> &str {
     principal.strip_prefix("User:").unwrap_or(principal)
 }
 
-/// Operations between commas, which have to be some of the kind's.
+/// Parses comma-separated operations, which must be valid for the resource type.
 pub(super) fn parse_operations(text: &str, kind: ResourceType) -> Outcome<Vec<Operation>> {
     let known = |word: &str| {
         let found = Operation::from_name(word.trim());
@@ -132,7 +131,7 @@ pub(super) fn parse_operations(text: &str, kind: ResourceType) -> Outcome<Vec<Op
     text.split(',').map(known).collect()
 }
 
-/// The rules that a line means.
+/// Builds one ACL per operation from the command-line arguments.
 pub(super) fn acls(
     user: &str,
     operations: &str,
@@ -161,7 +160,7 @@ pub(super) fn acls(
     Ok(parse_operations(operations, subject.kind)?.into_iter().map(acl).collect())
 }
 
-/// An operation in the letters of this command.
+/// The command-line name of an operation code, such as `describe-configs`.
 pub(super) fn operation(code: i8) -> String {
     match Operation::from_code(code) {
         Some(operation) => operation.name().to_ascii_lowercase().replace('_', "-"),
@@ -169,7 +168,7 @@ pub(super) fn operation(code: i8) -> String {
     }
 }
 
-/// The name of a rule's pattern as this command takes it; `None` for the cluster.
+/// The ACL's resource name, with a trailing `*` for a prefix; `None` for the cluster.
 pub(super) fn name(acl: &Acl) -> Option<String> {
     let is_prefix = acl.pattern_type == PatternType::Prefixed.code();
     let star = if is_prefix { "*" } else { "" };
@@ -177,7 +176,7 @@ pub(super) fn name(acl: &Acl) -> Option<String> {
     (!is_cluster).then(|| format!("{}{star}", acl.resource_name))
 }
 
-/// A rule as a sentence: `alice may read topic orders`.
+/// Formats an ACL as a sentence: `alice may read topic orders`.
 pub(super) fn describe_acl(acl: &Acl) -> String {
     let who = if user(&acl.principal) == "*" { "everybody" } else { user(&acl.principal) };
     let may = if acl.permission == Permission::Deny.code() { "may not" } else { "may" };
@@ -196,7 +195,7 @@ pub(super) fn describe_acl(acl: &Acl) -> String {
     crate::client::text::escape(&format!("{who} {may} {what} {kind}{name}{from}")).into_owned()
 }
 
-/// Rules that differ only in their operations.
+/// A table row of ACLs that differ only in their operation.
 #[derive(Debug)]
 pub(super) struct AclRow<'a> {
     acl: &'a Acl,

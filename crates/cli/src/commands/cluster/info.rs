@@ -91,7 +91,7 @@ async fn quorum(cluster: &mut Cluster) -> Outcome<Option<Value>> {
     })))
 }
 
-/// How many log directories a broker has, and what is in them.
+/// Returns the number of a broker's log directories and their total size in bytes.
 async fn stored(cluster: &mut Cluster, broker: i32) -> Outcome<(usize, i64)> {
     let response = cluster.describe_log_dirs(broker, None).await?;
     check("DescribeLogDirs", response.error_code, None)?;

@@ -19,10 +19,10 @@ const RENEW: &str = "renew the certificate before it expires and clients reject 
 const RENEWED: &str = "clients reject an expired certificate; renew it, or correct this machine's clock if it is \
      wrong";
 const DAY_MS: i64 = 86_400_000;
-/// Most authorities have renewed a certificate by then.
+/// Most certificate authorities renew a certificate at least this long before it expires.
 const SOON_MS: i64 = 14 * DAY_MS;
 
-/// What the server at `address` shows. Whether it is trusted is told by the connection that is made next.
+/// Checks the expiry of the server's certificate. The connection check that follows verifies trust.
 pub(super) fn check(address: &Address, timeout: Duration) -> Option<Finding> {
     let certificate = fetch_certificate(address, timeout).ok().flatten()?;
     let now = now_millis();
@@ -48,7 +48,7 @@ fn assess(address: &Address, names: &Names, now: i64, is_overdue: bool) -> Findi
     }
 }
 
-/// The server's certificate, whatever it is: nothing is sent on this connection.
+/// Fetches the server's certificate without verifying it. No application data is sent.
 #[allow(deprecated, reason = "the providers with post-quantum algorithms need a C library")]
 fn fetch_certificate(
     address: &Address,
@@ -72,7 +72,7 @@ fn fetch_certificate(
         .with_no_client_auth();
     let name = ServerName::try_from(address.host.clone()).map_err(io::Error::other)?;
     let mut connection = ClientConnection::new(Arc::new(config), name).map_err(io::Error::other)?;
-    // A server that wants a certificate of the client ends the handshake after it has shown its own.
+    // A server that requires a client certificate fails the handshake, but only after sending its own.
     let ended = connection.complete_io(&mut stream);
     while connection.wants_write() && connection.write_tls(&mut stream).is_ok_and(|sent| sent > 0) {
     }
@@ -83,7 +83,7 @@ fn fetch_certificate(
     }
 }
 
-/// Takes every certificate, to look at it: a handshake that is broken off would be a warning in the server's log.
+/// Accepts and records any certificate. Aborting the handshake would log a warning on the server.
 #[derive(Debug)]
 struct CapturingVerifier {
     schemes: Vec<SignatureScheme>,

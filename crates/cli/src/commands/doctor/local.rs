@@ -12,20 +12,20 @@ use super::Finding;
 use crate::io::output::show_bytes;
 use crate::time::{now_millis, show_duration, show_millis};
 
-/// fsyncs measured in each directory.
+/// The number of fsyncs timed in each directory.
 const SYNCS: usize = 20;
-/// A median above this limits producers that wait for the disk; metadata always does.
+/// A higher median fsync time slows metadata writes, and producers that wait for the disk.
 const SYNC_SLOW: Duration = Duration::from_millis(30);
-/// Free space below these parts of a hundred.
+/// Thresholds for free disk space, in percent.
 const SPACE_LOW: u64 = 10;
 const SPACE_OUT: u64 = 1;
-/// Memory below this is short even for an idle node under its first load.
+/// Less memory than this is too little even for a lightly loaded node.
 const MEMORY_LOW: u64 = 256 << 20;
-/// A partition takes a few descriptors, a connection one.
+/// The warning threshold for the open file limit. A partition needs a few descriptors, a connection one.
 const FILES_LOW: u64 = 4096;
-/// 2025-01-01: this program is younger.
+/// 2025-01-01, which predates this program: an earlier system time must be wrong.
 const CLOCK_LEAST: i64 = 1_735_689_600_000;
-/// How far a file's time may lie ahead.
+/// How far in the future a file's modification time may be.
 const CLOCK_AHEAD: Duration = Duration::from_secs(60);
 const TMPFS: i64 = 0x0102_1994;
 
@@ -33,7 +33,6 @@ const NO_DIR: &str =
     "create the directory or specify the correct one; the user that runs the node must own it";
 const CLOCK: &str = "record timestamps and retention depend on the clock; synchronize it with NTP";
 
-/// Looks at the machine and at data directories.
 pub(super) fn check(dirs: &[impl AsRef<Path>]) -> Vec<Finding> {
     let mut findings = Vec::new();
     for dir in dirs {
@@ -97,7 +96,7 @@ fn directory(dir: &Path, findings: &mut Vec<Finding>) {
     }
 }
 
-/// Writes and syncs a small file again and again.
+/// Times repeated writes and fsyncs of a small file.
 fn sync_times(dir: &Path) -> io::Result<Vec<Duration>> {
     let path = dir.join(format!(".ottla-doctor-{}", std::process::id()));
     let file = OpenOptions::new().write(true).create_new(true).open(&path);
@@ -140,7 +139,7 @@ fn memory() -> Finding {
     }
 }
 
-/// A value of /proc/meminfo, in bytes; 0 if it is not there.
+/// A value from `/proc/meminfo` in bytes, or 0 if it is absent.
 fn meminfo(text: &str, name: &str) -> u64 {
     let line = text.lines().find_map(|line| line.strip_prefix(name));
     let kib = line.and_then(|line| line.split_whitespace().next()?.parse::<u64>().ok());
@@ -162,7 +161,7 @@ fn open_files() -> Finding {
     }
 }
 
-/// The clock against this program's age and the newest file of the data directories.
+/// Checks the system time against [`CLOCK_LEAST`] and the newest file in the data directories.
 fn clock(dirs: &[impl AsRef<Path>]) -> Finding {
     let now = now_millis();
     if now < CLOCK_LEAST {
@@ -183,7 +182,7 @@ fn clock(dirs: &[impl AsRef<Path>]) -> Finding {
     }
 }
 
-/// The latest time of a file in the directory itself.
+/// The latest modification time in a directory, without recursing.
 fn newest_file(dir: &Path) -> Option<SystemTime> {
     let entries = fs::read_dir(dir).ok()?.filter_map(Result::ok);
     entries.filter_map(|entry| entry.metadata().ok()?.modified().ok()).max()

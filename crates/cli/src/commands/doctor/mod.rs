@@ -45,7 +45,6 @@ pub(crate) struct DoctorArgs {
     admin: Option<String>,
 }
 
-/// How a check went.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Verdict {
     Ok,
@@ -63,14 +62,11 @@ impl Verdict {
     }
 }
 
-/// One check.
 #[derive(Debug)]
 pub(super) struct Finding {
     pub(super) verdict: Verdict,
     check: &'static str,
-    /// What was found.
     found: String,
-    /// What to do about it.
     advice: Option<&'static str>,
 }
 
@@ -95,7 +91,7 @@ impl Finding {
         Self { verdict: Verdict::Failed, check, found: found.into(), advice: Some(advice) }
     }
 
-    /// What the node says, with its own advice.
+    /// A problem that the node reported; `found` includes the node's own advice.
     pub(super) fn reported(check: &'static str, found: String, is_critical: bool) -> Self {
         let verdict = if is_critical { Verdict::Failed } else { Verdict::Warning };
         Self { verdict, check, found, advice: None }
@@ -123,7 +119,7 @@ pub(crate) fn run(args: &DoctorArgs) -> Outcome {
         let configured = config.get(keys::OTTLA_ADMIN_LISTENER).trim();
         let is_named = args.admin.is_some() || config.is_set("ottla.admin.listener");
         let admin = args.admin.as_deref().unwrap_or(configured);
-        // The default is an address of this machine: it knows nothing of a broker elsewhere.
+        // The default admin address is local, so it says nothing about a remote broker.
         if !admin.is_empty() && (is_named || is_local) {
             findings.extend(node::check(admin, is_named, args.common.servers.settings_path()));
         }
@@ -137,7 +133,7 @@ pub(crate) fn run(args: &DoctorArgs) -> Outcome {
     }
 }
 
-/// The data directories of the node that the configuration describes. A machine without one has none.
+/// The configured data directories. Default ones are included only if they exist.
 fn directories(args: &ConfigArgs, config: &BrokerConfig) -> Vec<PathBuf> {
     let dirs = config.log_dirs().iter().map(PathBuf::from);
     let named = args.names_directory();

@@ -6,7 +6,7 @@ use super::{Finding, certificate};
 use crate::client::{Address, Cluster, Connection, Target};
 use crate::failure::{Failure, Outcome};
 
-/// More than this between two machines of one site is odd.
+/// A connection within one site should take less time than this.
 const SLOW: Duration = Duration::from_millis(200);
 
 const NOT_RUNNING: &str = "start the broker, or specify its address with -b HOST:PORT; also check the firewall and the \
@@ -21,12 +21,12 @@ const OTHER_CLUSTER: &str =
 const ACCESS_DENIED: &str =
     "the client configuration (-C FILE) must match the listener's security settings";
 
-/// What to do when a broker cannot be used.
+/// The advice for a failed connection: `usual`, unless access was denied.
 fn advice(failure: &Failure, usual: &'static str) -> &'static str {
     if matches!(failure, Failure::Access(_)) { ACCESS_DENIED } else { usual }
 }
 
-/// Dials everything. Never fails itself: what fails is a finding.
+/// Connects to every bootstrap and advertised address. Failures are returned as findings.
 pub(super) async fn check(target: Target) -> Vec<Finding> {
     let mut findings = Vec::new();
     let mut reached = Vec::new();
@@ -59,7 +59,7 @@ pub(super) async fn check(target: Target) -> Vec<Finding> {
     findings
 }
 
-/// Connects and asks for versions.
+/// Times a connection, including its ApiVersions request.
 async fn dial(address: &Address, target: &Target) -> Outcome<Duration> {
     let started = Instant::now();
     Connection::open(address, target.timeout, &target.access).await?;
@@ -79,7 +79,7 @@ fn latency_finding(check: &'static str, address: &Address, took: Duration) -> Fi
     }
 }
 
-/// Dials what the broker at `home` advertises of the cluster.
+/// Connects to each broker address that the broker at `home` advertises.
 async fn advertised(target: &Target, home: &Address) -> Outcome<Vec<Finding>> {
     let one = |address: &Address| Target { brokers: vec![address.clone()], ..target.clone() };
     let mut cluster = Cluster::connect(one(home)).await?;

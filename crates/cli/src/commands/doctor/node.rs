@@ -14,20 +14,20 @@ use super::Finding;
 use crate::commands::admin_listener::Admin;
 use crate::time::{now_millis, show_duration};
 
-/// Longest answer that is read; a node's list is bounded.
+/// The response size limit. A node's list of problems is bounded.
 const RESPONSE_BYTES_MAX: u64 = 1 << 20;
-/// Nobody waits longer for a page that is made from memory.
+/// A short timeout suffices, because the node serves the response from memory.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 const UNREACHABLE: &str = "specify the node's ottla.admin.listener with --admin HOST:PORT, or skip this check with \
      --admin ''";
 const CLOCKS: &str = "certificate and token validity and record timestamps depend on the clock; synchronize both \
      machines with NTP";
-/// Answers and seconds that are cut off account for less.
+/// The tolerated clock difference, which covers response latency and the `Date` header's whole seconds.
 const CLOCKS_APART_MS: i64 = 10_000;
 const STARTING: &str = "wait until the node logs that it is ready";
 
-/// Asks the admin listener at `address`. `is_named`: somebody said that there is one.
+/// Checks the admin listener at `address`. `is_named` means that the user specified the address.
 pub(super) fn check(address: &str, is_named: bool, settings: Option<&Path>) -> Vec<Finding> {
     match fetch_health(address) {
         Ok((response, date)) => {
@@ -48,7 +48,7 @@ pub(super) fn check(address: &str, is_named: bool, settings: Option<&Path>) -> V
     }
 }
 
-/// The troubles as a login shows them, if the node left out their details and a login works.
+/// Fetches `/troubles` again after logging in, if the first response omitted details.
 fn with_details(address: &str, settings: Option<&Path>, health: &Value) -> Option<Value> {
     let mut admin = Admin::new(address, settings).ok()?;
     let page = admin.log_in_for_details(health).then(|| admin.page("troubles"))?;
@@ -73,13 +73,13 @@ fn findings(address: &str, response: &Value) -> Vec<Finding> {
     findings
 }
 
-/// A text of the answer, as it may be shown in a terminal.
+/// A JSON string with control characters replaced, so that it is safe to print to a terminal.
 fn text(value: &Value) -> String {
     let visible = |letter: char| if letter.is_control() { ' ' } else { letter };
     value.as_str().unwrap_or("?").chars().map(visible).collect()
 }
 
-/// A clock that is not that of this machine: one of both is wrong.
+/// Reports a difference between the node's clock and the local one.
 fn clock(there: i64, here: i64) -> Option<Finding> {
     let (ahead, word) =
         if there > here { (there - here, "ahead") } else { (here - there, "behind") };

@@ -61,7 +61,6 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
     .await
 }
 
-/// A value of every group.
 async fn fetch_lag(args: &Args, cluster: &mut Cluster) -> Outcome<Vec<Value>> {
     let named = !args.groups.is_empty();
     let groups = if named {

@@ -45,7 +45,6 @@ pub(crate) fn run(args: GroupArgs) -> Outcome {
     })
 }
 
-/// The failure for a group that is not there.
 pub(crate) fn group_not_found(name: &str) -> crate::failure::Failure {
     crate::failure::Failure::NotFound(format!(
         "group {name} does not exist; run `ottla group list` to list groups"

@@ -10,7 +10,7 @@ use crate::failure::Outcome;
 use crate::io::output::{Format, Out};
 use crate::time::show_millis;
 
-/// The part of a name that says what the file is, without what marks it as deleted or unfinished.
+/// The file extension, ignoring `.deleted`, `.cleaned` and `.swap`.
 pub(super) fn suffix(name: &str) -> &str {
     let name = [".deleted", ".cleaned", ".swap"]
         .iter()
@@ -18,13 +18,13 @@ pub(super) fn suffix(name: &str) -> &str {
     name.rsplit_once('.').map_or("", |(_, suffix)| suffix)
 }
 
-/// Whether the file can be shown.
+/// Whether `log dump` supports this file type.
 pub(super) fn is_known(name: &str) -> bool {
     let known = ["log", "index", "timeindex", "txnindex", "snapshot", "checkpoint", "metadata"];
     known.contains(&suffix(name)) || name.ends_with("-checkpoint") || name == "quorum-state"
 }
 
-/// Prints a file. Returns whether it is sound.
+/// Prints a file. Returns false if it is corrupt.
 pub(super) fn dump(path: &Path, name: &str, bytes: Vec<u8>, out: &mut Out) -> Outcome<bool> {
     let base = name.split('.').next().and_then(|base| base.parse().ok()).map(Offset);
     let rows = match (suffix(name), base) {
@@ -107,7 +107,7 @@ fn print(path: &Path, columns: &[&str], rows: Vec<Value>, out: &mut Out) -> Outc
     Ok(())
 }
 
-/// Checkpoints and their kin are text as it is.
+/// Prints a plain-text file, such as a checkpoint.
 fn text(path: &Path, bytes: &[u8], out: &mut Out) -> Outcome<bool> {
     let Ok(text) = std::str::from_utf8(bytes) else {
         eprintln!("ottla: {} is not a recognized log file type", path.display());

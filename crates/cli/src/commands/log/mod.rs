@@ -59,7 +59,6 @@ struct DumpArgs {
     count: Option<u64>,
 }
 
-/// What to print of segments.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct DumpOptions {
     records: bool,
@@ -110,7 +109,7 @@ fn dump(args: &DumpArgs, out: &mut Out) -> Outcome {
     }
 }
 
-/// Prints one file. Returns whether it is sound.
+/// Prints one file. Returns false if it is corrupt.
 fn dump_file(
     path: &Path,
     decode: Decode,
@@ -134,7 +133,7 @@ fn dump_file(
     }
 }
 
-/// The files of a partition's directory that can be shown, in the order of their names.
+/// The supported files in a partition directory with their sizes, sorted by name.
 fn list(dir: &Path) -> Outcome<Vec<(PathBuf, u64)>> {
     let failed = |error: std::io::Error| file_error(dir, &error);
     let mut found = Vec::new();
@@ -158,7 +157,7 @@ fn list(dir: &Path) -> Outcome<Vec<(PathBuf, u64)>> {
     Ok(found)
 }
 
-/// What the log is, by the name of its directory.
+/// Infers the decoder from the name of the partition directory.
 fn decode_of(path: &Path) -> Decode {
     let absolute = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
     let parent = absolute.parent().and_then(Path::file_name).and_then(|name| name.to_str());

@@ -16,13 +16,12 @@ use crate::logdump::segment::Entries;
 use crate::logdump::{Decode, decode};
 use crate::time::show_millis;
 
-/// Where an entry lies in its file.
 struct Location<'a> {
     path: &'a Path,
     position: u64,
 }
 
-/// Prints a segment. Returns whether it is sound up to its end.
+/// Prints a segment. Returns false if any part is corrupt.
 pub(super) fn dump(
     path: &Path,
     decode: Decode,
@@ -56,7 +55,7 @@ fn report_corrupt(location: &Location<'_>, why: &str, out: &mut Out) -> Outcome<
     Ok(false)
 }
 
-/// Prints an entry, unless it lies before what is wanted. The inner error is damage.
+/// Prints an entry, unless it precedes the start offset. The inner error reports corruption.
 fn show(
     location: &Location<'_>,
     entry: Bytes,

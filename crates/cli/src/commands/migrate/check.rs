@@ -53,7 +53,7 @@ pub(super) fn run(common: &Common) -> Outcome {
     })
 }
 
-/// The levels that are in force must be among those that this program has.
+/// Checks that Ottla supports the cluster's finalized feature levels.
 async fn versions(cluster: &mut Cluster, quorum: Option<&PartitionData>) -> Outcome<Finding> {
     if quorum.is_none() {
         let found = "the cluster keeps its metadata in ZooKeeper, or is older than Kafka 3.3";
@@ -76,7 +76,7 @@ async fn versions(cluster: &mut Cluster, quorum: Option<&PartitionData>) -> Outc
     Ok(Finding::ok("version", levels.collect::<Vec<_>>().join(", ")))
 }
 
-/// What a node would say to the settings that this one has, if it were started with them.
+/// Checks whether Ottla would accept this broker's settings.
 async fn settings(cluster: &mut Cluster, id: i32) -> Outcome<Vec<Finding>> {
     let entries = cluster.describe_config(&ConfigResource::broker(id), false).await?;
     let given = entries.iter().filter(|entry| !entry.is_default() && !entry.sensitive);
@@ -117,7 +117,7 @@ async fn topics(cluster: &mut Cluster) -> Outcome<Finding> {
     })
 }
 
-/// What to run, for people: the leader of the quorum comes last, so that it moves once.
+/// Prints the migration commands. The quorum leader is last, so that leadership changes only once.
 fn plan(ids: &[i32], quorum: Option<&PartitionData>, out: &mut Out) -> Outcome {
     if out.format != Format::Table {
         return Ok(());

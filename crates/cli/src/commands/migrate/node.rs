@@ -52,7 +52,7 @@ pub(super) fn run(args: &Args, common: &Common) -> Outcome {
     })?
 }
 
-/// Runs a command of the user's as the user's shell does.
+/// Runs a user-supplied command with `/bin/sh`.
 fn command(text: &str) -> Outcome {
     let status = Command::new("/bin/sh").args(["-c", text]).stdin(Stdio::null()).status();
     let status = status.map_err(|error| Failure::Failed(format!("failed to run sh: {error}")))?;

@@ -37,9 +37,9 @@ Examples:
   ottla storage restore --from /backup/monday
   ottla storage restore --from /backup/monday --config /etc/kafka/server.properties";
 
-/// Written last: a copy without it is not whole.
+/// The manifest is written last, so a backup without it is incomplete.
 const MANIFEST: &str = "backup.json";
-/// Files of a data directory, besides its logs, that are not built anew.
+/// Files in a data directory, apart from its logs, that a node cannot rebuild.
 const OF_DIRECTORY: [&str; 2] = [META_PROPERTIES, "log-start-offset-checkpoint"];
 
 #[derive(Debug, clap::Args)]
@@ -60,7 +60,6 @@ pub(crate) struct RestoreArgs {
     config: ConfigArgs,
 }
 
-/// Copies the files of a node.
 pub(super) fn backup(args: &BackupArgs, out: &mut Out) -> Outcome {
     let dirs = directories(&args.config)?;
     let identity = MetaProperties::read(&RealDisk::default(), first(&dirs)).map_err(failed)?;
@@ -69,9 +68,9 @@ pub(super) fn backup(args: &BackupArgs, out: &mut Out) -> Outcome {
         Failure::NotFound(format!("{dir} is not a log directory: {META_PROPERTIES} is missing"))
     })?;
     make_empty(&args.to)?;
-    // Each segment is held open until it is copied.
+    // Every segment stays open until it is copied.
     ottla_server::raise_open_files();
-    // It holds what everybody wrote, and credentials.
+    // Owner-only permissions: the backup contains all records and credentials.
     let only_owner = Permissions::from_mode(0o700);
     fs::set_permissions(&args.to, only_owner).map_err(|error| file_error(&args.to, &error))?;
     let disk = RealDisk::new(std::slice::from_ref(&args.to));
@@ -135,7 +134,6 @@ pub(super) fn backup(args: &BackupArgs, out: &mut Out) -> Outcome {
     })
 }
 
-/// Puts the files of a node back.
 pub(super) fn restore(args: &RestoreArgs, out: &mut Out) -> Outcome {
     let manifest = read_manifest(&args.from, MANIFEST)?;
     let count = manifest.get("directories").and_then(Value::as_array).map_or(0, Vec::len);
@@ -163,7 +161,7 @@ pub(super) fn restore(args: &RestoreArgs, out: &mut Out) -> Outcome {
     needed.values().try_for_each(|(dir, bytes)| check_space(dir, *bytes))?;
     let disk = RealDisk::new(&dirs);
     for (backup_dir, dir) in sources.iter().zip(&dirs) {
-        // The identity last: without it no node starts on half of the files.
+        // Restore `meta.properties` last, so that no node can start from a partial restore.
         copy_tree(backup_dir, dir, &mut progress)?;
         sync(&disk, dir)?;
         let identity = fs::read(backup_dir.join(META_PROPERTIES));
@@ -181,7 +179,6 @@ pub(super) fn restore(args: &RestoreArgs, out: &mut Out) -> Outcome {
     })
 }
 
-/// The directories of the node that the options mean.
 fn directories(config: &ConfigArgs) -> Outcome<Vec<PathBuf>> {
     let loaded = config.options().load().map_err(failed)?;
     Ok(all_dirs(&loaded.config))
@@ -191,12 +188,12 @@ fn first(dirs: &[PathBuf]) -> &Path {
     dirs.first().map_or(Path::new(""), PathBuf::as_path)
 }
 
-/// Where the copy of a data directory is, by its place in the configuration.
+/// The backup's subdirectory for the data directory at `index` in the configuration.
 fn backup_dir(backup: &Path, index: usize) -> PathBuf {
     backup.join((index + 1).to_string())
 }
 
-/// Copies what a log held at its moment.
+/// Copies a log up to its captured length.
 fn copy(log: &Log, to: &Path, progress: &mut Progress) -> Outcome {
     let dir = to.join(&log.name);
     make(&dir)?;
@@ -220,7 +217,7 @@ fn copy(log: &Log, to: &Path, progress: &mut Progress) -> Outcome {
     Ok(())
 }
 
-/// Copies a directory with all it holds, but for the identity of a data directory.
+/// Copies a directory recursively, except for `meta.properties`.
 fn copy_tree(from: &Path, to: &Path, progress: &mut Progress) -> Outcome {
     for entry in fs::read_dir(from).map_err(|error| file_error(from, &error))? {
         let entry = entry.map_err(|error| file_error(from, &error))?;
@@ -236,7 +233,7 @@ fn copy_tree(from: &Path, to: &Path, progress: &mut Progress) -> Outcome {
     Ok(())
 }
 
-/// The bytes of all files below a directory.
+/// The total size of the files under a directory, in bytes.
 fn size(path: &Path) -> Outcome<u64> {
     let failed = |error: io::Error| file_error(path, &error);
     let mut bytes = 0;
@@ -252,7 +249,7 @@ fn make(dir: &Path) -> Outcome {
     fs::create_dir_all(dir).map_err(|error| file_error(dir, &error))
 }
 
-/// Makes a directory; one that is there must hold nothing but what a fresh file system has.
+/// Creates a directory. An existing one must be empty, apart from `lost+found`.
 fn make_empty(dir: &Path) -> Outcome {
     make(dir)?;
     let mut entries = fs::read_dir(dir).map_err(|error| file_error(dir, &error))?;
@@ -282,7 +279,7 @@ fn check_space(dir: &Path, bytes: u64) -> Outcome {
     Ok(())
 }
 
-/// Makes everything below a directory durable.
+/// Flushes everything under a directory to disk.
 pub(crate) fn sync(disk: &RealDisk, dir: &Path) -> Outcome {
     match disk.sync_tree(dir, usize::MAX) {
         Ok(true) => Ok(()),

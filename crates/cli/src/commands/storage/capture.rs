@@ -19,30 +19,30 @@ use ottla_storage::dirs::{LogKind, METADATA_LOG, QUORUM_STATE, parse_dir_name};
 
 use crate::failure::{Failure, Outcome, file_error};
 
-/// How long transactions may keep the logs from holding still, and a directory from being listed.
+/// How long to retry while transactions or changing files prevent a consistent capture.
 const TIMEOUT: Duration = Duration::from_secs(30);
-/// How often the lengths are taken before the names are looked at again.
+/// The number of attempts to measure the logs before their files are listed again.
 const TRIES: u32 = 200;
-/// Small files of a log that belong to the copy, besides the indexes of aborted transactions. Other indexes and
-/// producer snapshots are built anew from the records.
+/// Small files that are copied along with the transaction indexes. The broker rebuilds the other indexes and
+/// the producer snapshots from the records.
 const SMALL: [&str; 3] = ["partition.metadata", "leader-epoch-checkpoint", "quorum-state"];
 
-/// A log, and what it held.
+/// A log's files at the time of the capture.
 #[derive(Debug)]
 pub(super) struct Log {
-    /// The data directory, by its place in the configuration.
+    /// The index of the data directory in the configuration.
     pub(super) dir: usize,
-    /// The name of its own directory.
+    /// The name of the log's directory.
     pub(super) name: String,
-    /// Segments and metadata snapshots, in the order of their names.
+    /// Segments and metadata snapshots, sorted by name.
     pub(super) files: Vec<FilePrefix>,
-    /// Name and content.
+    /// The name and content of each small file.
     pub(super) small: Vec<(String, Vec<u8>)>,
-    /// What the files are, to see that they are others now.
+    /// Used to detect files that were added, removed or replaced.
     names: Inodes,
 }
 
-/// A file up to a length.
+/// An open file and its captured length.
 #[derive(Debug)]
 pub(super) struct FilePrefix {
     pub(super) name: String,
@@ -50,13 +50,13 @@ pub(super) struct FilePrefix {
     pub(super) len: u64,
 }
 
-/// Names of segments and snapshots, and their inodes.
+/// The inodes of segments and snapshots, by file name.
 type Inodes = BTreeMap<String, u64>;
 
-/// What [`Log`] has in `files` and `small`.
+/// The `files` and `small` fields of a [`Log`].
 type Contents = (Vec<FilePrefix>, Vec<(String, Vec<u8>)>);
 
-/// Opens all logs of these data directories, and measures them at one moment.
+/// Opens all logs in the data directories, and records a consistent set of their lengths.
 pub(super) fn capture(dirs: &[PathBuf]) -> Outcome<Vec<Log>> {
     let deadline = Instant::now() + TIMEOUT;
     let mut logs = Vec::new();
@@ -83,7 +83,8 @@ pub(super) fn capture(dirs: &[PathBuf]) -> Outcome<Vec<Log>> {
     }
 }
 
-/// A controller does not start with a log that is ahead of its votes: an election may have come in between.
+/// Rereads `quorum-state`, because an election may have happened during the capture. A controller does not
+/// start if its log has a later epoch than that file.
 fn renew_quorum_state(dirs: &[PathBuf], logs: &mut [Log]) -> Outcome {
     for log in logs.iter_mut().filter(|log| log.name == METADATA_LOG) {
         let state = log.small.iter_mut().find(|(name, _)| name == QUORUM_STATE);
@@ -95,7 +96,7 @@ fn renew_quorum_state(dirs: &[PathBuf], logs: &mut [Log]) -> Outcome {
     Ok(())
 }
 
-/// Opens logs that are new or have other files, and drops those that are gone. Whether there were any.
+/// Opens new and changed logs, and drops deleted ones. Returns whether anything changed.
 fn refresh(dirs: &[PathBuf], logs: &mut Vec<Log>) -> Outcome<bool> {
     let mut before: BTreeMap<(usize, String), Log> =
         logs.drain(..).map(|log| ((log.dir, log.name.clone()), log)).collect();
@@ -119,7 +120,7 @@ fn refresh(dirs: &[PathBuf], logs: &mut Vec<Log>) -> Outcome<bool> {
             }
         }
     }
-    // Offsets first: what a group has read must be there. The metadata last: it names every topic.
+    // Offsets first, so that the backup has every consumed record. Metadata last, so that it has every topic.
     logs.sort_by_cached_key(|log| {
         let rank = match log.name.as_str() {
             METADATA_LOG => 2,
@@ -132,7 +133,7 @@ fn refresh(dirs: &[PathBuf], logs: &mut Vec<Log>) -> Outcome<bool> {
     Ok(has_changed || !before.is_empty())
 }
 
-/// The segments and snapshots of a log; `None` if it is gone, or its files are being replaced.
+/// Lists a log's segments and snapshots; `None` if it was deleted or its files are being replaced.
 fn names(path: &Path) -> Outcome<Option<Inodes>> {
     let mut names = Inodes::new();
     let entries = match fs::read_dir(path) {
@@ -152,7 +153,7 @@ fn names(path: &Path) -> Outcome<Option<Inodes>> {
     Ok(Some(names))
 }
 
-/// Opens a log's files, which must be the same before and after; `None` if the log is gone.
+/// Opens a log's files, retrying if they change meanwhile; `None` if the log was deleted.
 fn open(path: &Path, dir: usize, name: String) -> Outcome<Option<Log>> {
     let deadline = Instant::now() + TIMEOUT;
     while path.exists() {
@@ -173,7 +174,7 @@ fn open(path: &Path, dir: usize, name: String) -> Outcome<Option<Log>> {
     Ok(None)
 }
 
-/// The files of a log; `None` if one is gone.
+/// Opens the listed files of a log; `None` if one was deleted.
 fn open_all(path: &Path, names: &Inodes) -> Outcome<Option<Contents>> {
     let mut files = Vec::new();
     for name in names.keys() {
@@ -200,7 +201,7 @@ fn open_all(path: &Path, names: &Inodes) -> Outcome<Option<Contents>> {
     Ok(Some((files, small)))
 }
 
-/// Takes the lengths of all logs. Whether no transaction changed meanwhile.
+/// Records the lengths of all logs. Returns false if the transaction state changed meanwhile.
 fn measure(logs: &mut [Log]) -> Outcome<bool> {
     let is_state = |log: &Log| log.name.starts_with("__transaction_state-");
     let mut is_same = true;
@@ -217,15 +218,15 @@ fn measure(logs: &mut [Log]) -> Outcome<bool> {
 }
 
 impl Log {
-    /// Up to where the restored node need not look for what a crash left: the newest segment is checked, and what
-    /// lies before it is whole, also where compaction left gaps. `None` for a log without records there.
+    /// The recovery point after a restore: just past the newest segment's base offset, so only that segment
+    /// is checked. Older ones are complete, even with compaction gaps. `None` if the newest segment is empty.
     pub(super) fn recovery_point(&self) -> Option<Offset> {
         let newest = self.files.iter().rfind(|piece| piece.name.ends_with(".log"))?;
         let base = newest.name.strip_suffix(".log")?.parse().ok()?;
         (newest.len > 0).then_some(Offset(base).plus(1))
     }
 
-    /// Takes the length of the newest segment: no other grows. Whether it has another one than before.
+    /// Records the length of the active segment, the only one that grows. Returns whether it changed.
     fn measure(&mut self) -> Outcome<bool> {
         let newest = self.files.iter_mut().rfind(|piece| piece.name.ends_with(".log"));
         let Some(newest) = newest else { return Ok(false) };
@@ -294,7 +295,7 @@ mod tests {
         let mut logs = Vec::new();
         refresh(std::slice::from_ref(&dir), &mut logs).unwrap();
         assert!(measure(&mut logs).unwrap());
-        // Another log that grows is no change of a transaction; the state that grows while others are looked at is.
+        // Only growth of the transaction state log during the measurement counts as a transaction change.
         append(&state, b"prepared");
         let stop = std::sync::atomic::AtomicBool::new(false);
         std::thread::scope(|scope| {

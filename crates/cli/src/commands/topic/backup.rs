@@ -35,13 +35,13 @@ Examples:
   ottla topic backup orders payments --to /backup/monday
   ottla topic backup --all --to /backup/monday";
 
-/// Written last: a copy without it is not whole.
+/// The manifest is written last, so a backup without it is incomplete.
 pub(super) const MANIFEST: &str = "topics.json";
-/// A batch is written at this size before compression; restored, it is below any broker's default limit.
+/// The uncompressed size at which a batch is written. It is below brokers' default message size limit.
 const BATCH_BYTES: usize = 512 << 10;
-/// Offsets in a batch are 32 bits wide; compaction may leave larger gaps.
+/// The largest offset delta in a batch. Deltas have 32 bits, and compaction can leave larger gaps.
 const GAP_MAX: i64 = 1 << 30;
-/// What waits to be written in all.
+/// The limit on buffered bytes across all partitions.
 const OPEN_BYTES: usize = 64 << 20;
 
 #[derive(Debug, clap::Args)]
@@ -72,11 +72,11 @@ pub(super) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
     for name in &topics {
         described.push(describe_topic(cluster, name).await?);
     }
-    // Only for its owner: it holds what everybody wrote.
+    // Owner-only permissions: the backup contains the topics' records.
     let made = fs::DirBuilder::new().mode(0o700).create(&args.to);
     made.map_err(|error| file_error(&args.to, &error))?;
     let time = now_millis();
-    // Before the records, which then reach at least as far.
+    // Fetch committed offsets first, so that the backup's records reach at least that far.
     let groups = committed(cluster, &topics).await?;
     let ends =
         cluster.partitions_of(&topics).await?.into_iter().map(|part| (part, OffsetSpec::Latest));
@@ -101,7 +101,7 @@ pub(super) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
         let counts = counts.iter().filter(|(partition, _)| partition.topic == *name);
         let counts =
             counts.map(|(partition, count)| (partition.partition.to_string(), json!(count)));
-        // By partition; those without records are left out.
+        // Record counts by partition, omitting empty partitions.
         topic["records"] = Value::Object(counts.collect());
     }
     let manifest = json!({
@@ -128,7 +128,7 @@ pub(super) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
     })
 }
 
-/// What a topic is besides its records.
+/// Describes a topic's partitions, replication factor and settings for the manifest.
 async fn describe_topic(cluster: &mut Cluster, name: &str) -> Outcome<Value> {
     let topic = cluster.topic(name).await?;
     let replicas = topic.partitions.iter().map(|part| part.replica_nodes.len()).max();
@@ -143,7 +143,7 @@ async fn describe_topic(cluster: &mut Cluster, name: &str) -> Outcome<Value> {
     }))
 }
 
-/// What each group has committed in these topics.
+/// Fetches every group's committed offsets for these topics.
 async fn committed(cluster: &mut Cluster, topics: &[String]) -> Outcome<Vec<Value>> {
     let mut groups = Vec::new();
     for group in cluster.list_groups().await? {
@@ -168,20 +168,19 @@ async fn committed(cluster: &mut Cluster, topics: &[String]) -> Outcome<Vec<Valu
     Ok(groups)
 }
 
-/// The file of a partition.
 pub(super) fn segment(dir: &Path, partition: &TopicPartition) -> PathBuf {
     dir.join(partition.to_string()).join("00000000000000000000.log")
 }
 
-/// Writes records as they come, each partition into its segment.
+/// Writes consumed records to one segment file per partition.
 struct Writer<'a> {
     to: &'a Path,
-    /// Where each partition ended at the start: what came later is left out.
+    /// The end offsets at the start of the backup. Later records are skipped.
     ends: BTreeMap<TopicPartition, i64>,
-    /// Batches with the offsets that they begin at.
+    /// Each partition's unwritten batch and its base offset.
     open: BTreeMap<TopicPartition, (i64, BatchBuilder)>,
     open_bytes: usize,
-    /// Records of each partition.
+    /// The number of records per partition.
     counts: BTreeMap<TopicPartition, u64>,
     bytes: u64,
     progress: Progress,
@@ -210,7 +209,7 @@ impl<'a> Writer<'a> {
         partitions.iter().try_for_each(|partition| self.write(partition))
     }
 
-    /// Writes the rest. Returns the records of each partition, and the bytes.
+    /// Writes the remaining batches. Returns the record count per partition and the total bytes.
     fn finish(mut self) -> Outcome<(BTreeMap<TopicPartition, u64>, u64)> {
         self.write_all()?;
         self.progress.finish();
@@ -262,12 +261,12 @@ impl Sink for Writer<'_> {
     }
 }
 
-/// Reads the manifest of a copy.
+/// Reads and validates a backup's manifest.
 pub(super) fn manifest(from: &Path) -> Outcome<Value> {
     let manifest = read_manifest(from, MANIFEST)?;
     let topics = manifest.get("topics").and_then(Value::as_array).into_iter().flatten();
     for topic in topics {
-        // Names become paths.
+        // Topic names become paths, so they must be validated.
         let name = topic.get("topic").and_then(Value::as_str).unwrap_or_default();
         validate_topic_name(name).map_err(crate::failed)?;
     }

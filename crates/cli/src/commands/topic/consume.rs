@@ -112,7 +112,6 @@ fn start(text: &str) -> Result<Start, String> {
     })
 }
 
-/// Prints records in the form that was asked for.
 struct Printer<'a> {
     out: &'a mut Out,
     left: Option<u64>,

@@ -65,7 +65,7 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
     first_failure(failures)
 }
 
-/// Shows the topics with how much they hold.
+/// Lists the topics that would be deleted, and how much data they hold.
 async fn preview(args: &Args, topics: &[String], cluster: &mut Cluster, out: &mut Out) -> Outcome {
     let mut rows = Vec::new();
     for topic in topics {

@@ -118,14 +118,13 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
     let config = ProducerConfig { compression: args.compression.into(), acks };
     let mut producer = Producer::new(cluster, config).await?;
     let added = read(args, cluster, &mut producer).await;
-    // What stands before a wrong line is written all the same.
+    // Records before an invalid line are still sent.
     producer.flush(cluster).await.and(added)?;
     let sent = producer.sent;
     let value = json!({"topic": args.topic, "records": sent});
     out.report(&value, || format!("{sent} record(s) written to {}.", args.topic))
 }
 
-/// Adds what the command line or standard input holds.
 async fn read(args: &Args, cluster: &mut Cluster, producer: &mut Producer) -> Outcome {
     if args.values.is_empty() {
         return lines(args, cluster, producer).await;
@@ -137,7 +136,7 @@ async fn read(args: &Args, cluster: &mut Cluster, producer: &mut Producer) -> Ou
     Ok(())
 }
 
-/// Reads standard input. What is there is sent before more is waited for.
+/// Produces the lines of standard input, flushing before it waits for more.
 async fn lines(args: &Args, cluster: &mut Cluster, producer: &mut Producer) -> Outcome {
     let stdin = std::io::stdin();
     if stdin.is_terminal() {
@@ -167,7 +166,6 @@ async fn lines(args: &Args, cluster: &mut Cluster, producer: &mut Producer) -> O
 }
 
 impl Args {
-    /// A record from a line of text.
     fn text(&self, line: &[u8]) -> Outcome<Line> {
         let (key, value) = match &self.key_separator {
             None => (self.key.as_ref().map(|key| key.as_bytes()), line),
@@ -193,7 +191,7 @@ impl Args {
         Ok(Line { partition: self.partition, record, timed: true })
     }
 
-    /// A record from a line of JSON, with what the command line adds.
+    /// Applies the command-line options to a record that was parsed from JSON.
     fn json(&self, mut line: Line) -> Line {
         if !line.timed {
             line.record.timestamp = Timestamp(now_millis());

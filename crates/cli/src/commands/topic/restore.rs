@@ -47,8 +47,8 @@ pub(crate) struct Args {
     configs: Vec<(String, String)>,
 }
 
-/// Settings that are in force only once the records are there: they would refuse some, change their times, or delete
-/// them on the way. Until then these values hold.
+/// Temporary settings for the restore. A topic's own values could reject records, change their timestamps or
+/// delete them, so they are applied afterwards.
 const DEFERRED_CONFIGS: [(&str, &str); 7] = [
     ("max.message.bytes", "2147483647"),
     ("message.timestamp.type", "CreateTime"),
@@ -59,7 +59,7 @@ const DEFERRED_CONFIGS: [(&str, &str); 7] = [
     ("retention.bytes", "-1"),
 ];
 
-/// Offsets that groups had committed, by partition and old offset; the new ones are filled in.
+/// By partition, maps committed offsets in the backup to offsets in the restored topic.
 type OffsetMap = BTreeMap<TopicPartition, BTreeMap<i64, i64>>;
 
 pub(super) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Outcome {
@@ -155,7 +155,7 @@ fn offset_map(groups: &[Value]) -> OffsetMap {
     offset_map
 }
 
-/// Makes a topic. Returns the changes of its settings that are to be made when its records are there.
+/// Creates a topic. Returns the configuration changes to apply after its records are restored.
 async fn create(cluster: &mut Cluster, topic: &Value, args: &Args) -> Outcome<Vec<AlterConfigOp>> {
     let name = args.name.as_deref().unwrap_or(text(topic, "topic"));
     let settings = topic.get("settings").and_then(Value::as_object);
@@ -182,7 +182,7 @@ async fn create(cluster: &mut Cluster, topic: &Value, args: &Args) -> Outcome<Ve
     Ok(DEFERRED_CONFIGS.map(change).to_vec())
 }
 
-/// Writes a partition's records, and finds the new offsets of the marks.
+/// Produces a partition's records, and fills in the new offsets in `offset_map`.
 async fn write(
     cluster: &mut Cluster,
     args: &Args,
@@ -196,12 +196,12 @@ async fn write(
     if expected == 0 {
         return Ok(0);
     }
-    // A producer for each partition: its memory of sequence numbers ends with it.
+    // Use one producer per partition, so that its sequence number state is freed afterwards.
     let config = ProducerConfig { compression: Compression::Lz4, acks: -1 };
     let mut producer = Producer::new(cluster, config).await?;
     let broken = |why: String| Failure::Failed(format!("{}: {why}", path.display()));
     let mut count = 0;
-    // Committed is the next offset to read: the first record that is not before it, or the end.
+    // A committed offset maps to the first record at or after it, or to the end of the log.
     let mut ahead = offset_map.iter_mut().peekable();
     for entry in Entries::open(&path)? {
         let (_, entry) = entry.map_err(broken)?;
@@ -225,7 +225,7 @@ async fn write(
     Ok(producer.sent)
 }
 
-/// Has groups go on where they were. Returns how many.
+/// Commits the groups' translated offsets. Returns the number of groups.
 async fn commit(
     cluster: &mut Cluster,
     groups: &[Value],

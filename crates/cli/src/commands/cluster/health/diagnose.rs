@@ -10,21 +10,21 @@ use crate::client::admin::throttles::{RATE_KEYS, REPLICA_KEYS};
 use crate::client::{Cluster, TopicPartition};
 use crate::failure::{Outcome, check};
 
-/// What is asked for once replicas are missing.
+/// Extra cluster state, fetched only when replicas are missing.
 #[derive(Debug, Default)]
 struct Details {
-    /// What each broker that answers has of the replicas that are missing on it.
+    /// By responding broker, the out-of-sync replicas that exist in its log directories.
     present: BTreeMap<i32, BTreeSet<TopicPartition>>,
-    /// Where the logs of missing replicas end, and those of their leaders.
+    /// By broker, the log end offsets of missing replicas and their leaders.
     ends: BTreeMap<i32, BTreeMap<TopicPartition, i64>>,
     moving: BTreeMap<TopicPartition, PartitionReassignment>,
-    /// The lists of [`REPLICA_KEYS`] of topics that have any.
+    /// By topic, the throttled replica lists ([`REPLICA_KEYS`]) that are set.
     throttled: BTreeMap<String, BTreeMap<String, String>>,
-    /// The rates of brokers that have any, by key.
+    /// Throttle rates by broker and setting name.
     rates: BTreeMap<(i32, &'static str), i64>,
 }
 
-/// Finds the missing replicas of every partition, and asks their nodes and leaders why.
+/// Finds each partition's missing replicas, and queries their brokers and leaders for the cause.
 pub(super) async fn explain(cluster: &mut Cluster, snapshot: &mut Snapshot) -> Outcome {
     let mut by_broker: BTreeMap<i32, Vec<TopicPartition>> = BTreeMap::new();
     for part in &snapshot.partitions {
@@ -45,7 +45,7 @@ pub(super) async fn explain(cluster: &mut Cluster, snapshot: &mut Snapshot) -> O
         let topics: Vec<_> = topics.into_iter().cloned().collect();
         details.throttled = cluster.topic_config_values(&topics, &REPLICA_KEYS).await?;
         details.throttled.retain(|_, lists| lists.values().any(|list| !list.is_empty()));
-        // Controllers without a leader do not tell, and that is told already.
+        // This fails if the quorum has no leader, which is reported separately.
         details.moving = cluster.list_partition_reassignments().await.unwrap_or_default();
         log_ends(cluster, snapshot, &mut details).await;
         rates(cluster, snapshot, &mut details).await?;
@@ -60,13 +60,13 @@ pub(super) async fn explain(cluster: &mut Cluster, snapshot: &mut Snapshot) -> O
     Ok(())
 }
 
-/// The nodes whose replica is not in sync, or that are down.
+/// The brokers whose replica is out of sync, or that are down.
 fn missing<'a>(part: &'a Partition, snapshot: &'a Snapshot) -> impl Iterator<Item = i32> + 'a {
     let is_missing = |node: &i32| !part.isr.contains(node) || snapshot.is_down(*node);
     part.replicas.iter().copied().filter(is_missing)
 }
 
-/// Asks a broker for its directories, and which of `wanted` are in them.
+/// Describes a broker's log directories, and records which of `wanted` they contain.
 async fn directories(
     cluster: &mut Cluster,
     broker: i32,
@@ -94,7 +94,7 @@ async fn directories(
     Ok(Broker::Up(failed))
 }
 
-/// How far the missing replicas and their leaders are. Who does not answer leaves that open.
+/// Fetches the log end offsets of missing replicas and their leaders. Skips unresponsive brokers.
 async fn log_ends(cluster: &mut Cluster, snapshot: &Snapshot, details: &mut Details) {
     let mut wanted: BTreeMap<i32, Vec<TopicPartition>> = BTreeMap::new();
     for part in snapshot.partitions.iter().filter(|part| part.leader >= 0) {
@@ -114,7 +114,7 @@ async fn log_ends(cluster: &mut Cluster, snapshot: &Snapshot, details: &mut Deta
     }
 }
 
-/// The rates of brokers, once there are replicas that they are for.
+/// Fetches the brokers' throttle rates, if any replica is throttled.
 async fn rates(cluster: &mut Cluster, snapshot: &Snapshot, details: &mut Details) -> Outcome {
     if details.throttled.is_empty() {
         return Ok(());
@@ -158,7 +158,7 @@ fn missing_replica(
     MissingReplica { node, why, is_moving, behind }
 }
 
-/// The lowest rate that applies to what a node gets of the partition's leader.
+/// The lowest throttle rate that applies to replication from the leader to `follower`.
 fn throttle(part: &Partition, follower: i32, details: &Details) -> Option<i64> {
     let lists = details.throttled.get(&part.name.topic)?;
     let rate = |((list, rate), node): ((&str, &'static str), i32)| {

@@ -26,7 +26,7 @@ Examples:
 Exit codes: 0 healthy (with --node: safe to stop), 1 unhealthy (with --node: not safe to stop),
 3 no broker reachable, 4 node not found.";
 
-/// The pause between two looks.
+/// The polling interval.
 const PAUSE: Duration = Duration::from_secs(1);
 
 #[derive(Debug, clap::Args)]
@@ -72,7 +72,7 @@ pub(super) fn run(args: &Args, common: &Common) -> Outcome {
     })?
 }
 
-/// A finding with how long it was waited for something better.
+/// Adds the time spent waiting to a failure's message.
 fn add_wait_time(started: Instant, failure: Failure) -> Failure {
     match failure {
         Failure::Failed(why) => {
@@ -83,7 +83,7 @@ fn add_wait_time(started: Instant, failure: Failure) -> Failure {
     }
 }
 
-/// Looks once, through any broker that answers; `target` learns the others.
+/// Takes a snapshot through any responding broker, and updates `target` with the cluster's brokers.
 async fn take_snapshot(target: &mut Target) -> Outcome<Snapshot> {
     let mut cluster = Cluster::connect(target.clone()).await?;
     let found = snapshot::take(&mut cluster).await;
@@ -91,9 +91,8 @@ async fn take_snapshot(target: &mut Target) -> Outcome<Snapshot> {
     found
 }
 
-/// Looks until all is as it should be, or `patience` is at its end. Returns the last look.
-///
-/// Each look begins anew: the broker that answered before may be the one that restarts.
+/// Polls until the condition holds or `timeout` expires, and returns the last snapshot. Each poll reconnects,
+/// because the previous broker may be the one that is restarting.
 async fn wait(until: Until, mut target: Target, timeout: Duration) -> Outcome<Snapshot> {
     let (started, one) = (Instant::now(), target.timeout);
     loop {
@@ -108,14 +107,12 @@ async fn wait(until: Until, mut target: Target, timeout: Duration) -> Outcome<Sn
     }
 }
 
-/// What is waited for.
 #[derive(Debug, Clone, Copy)]
 pub(in crate::commands) enum Until {
-    /// All is as it should be.
     Healthy,
-    /// The others can do without this node.
+    /// This node can stop without harming availability.
     SafeToStop(i32),
-    /// This node runs and has everything.
+    /// This node is running and all its replicas are in sync.
     CaughtUp(i32),
 }
 
@@ -128,7 +125,7 @@ impl Until {
         }
     }
 
-    /// Why nothing more is done once the patience is at its end.
+    /// The error message for a wait that timed out.
     fn timeout_message(self) -> String {
         match self {
             Self::Healthy => {
@@ -145,10 +142,7 @@ impl Until {
     }
 }
 
-/// Waits for something before the next step is taken.
-///
-/// # Errors
-/// [`Failure::Failed`] if it does not come within `patience`: the next step must not be taken.
+/// Waits for a condition. Returns [`Failure::Failed`] on timeout, and the caller must not proceed.
 pub(in crate::commands) async fn wait_for(
     until: Until,
     target: Target,
@@ -158,7 +152,7 @@ pub(in crate::commands) async fn wait_for(
     if until.is_met(&found) { Ok(()) } else { Err(Failure::Failed(until.timeout_message())) }
 }
 
-/// How many partitions lack a leader or replicas.
+/// Counts the partitions that lack a leader or replicas.
 pub(in crate::commands) async fn problems(cluster: &mut Cluster) -> Outcome<usize> {
     let snapshot = snapshot::take(cluster).await?;
     Ok(snapshot
@@ -168,7 +162,7 @@ pub(in crate::commands) async fn problems(cluster: &mut Cluster) -> Outcome<usiz
         .count())
 }
 
-/// Whether a cluster whose nodes restart may answer so.
+/// Whether the failure is expected while nodes restart.
 fn is_transient(failure: &Failure) -> bool {
     is_retriable(failure) || failure.code() == Some(ErrorCode::RequestTimedOut)
 }

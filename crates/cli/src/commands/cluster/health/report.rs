@@ -10,12 +10,12 @@ use crate::client::TopicPartition;
 use crate::failure::{Failure, Outcome};
 use crate::io::output::{Out, show_bytes, table};
 
-/// How many lines about partitions people are shown.
+/// The maximum number of partition rows in the table.
 const LINES_MAX: usize = 20;
-/// How many topics, or ranges of partitions, are named in a line.
+/// The maximum number of topics or partition ranges listed in one line.
 const NAMED_MAX: usize = 3;
 
-/// What is wrong with a partition; the worst first.
+/// A partition's fault, most severe first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum State {
     Offline,
@@ -43,19 +43,16 @@ impl State {
     }
 }
 
-/// Whether all is as it should be: of a node that it is safe to stop, else everywhere.
+/// Whether `node` is safe to stop or, without a node, whether the whole cluster is healthy.
 pub(super) fn is_healthy(node: Option<i32>, snapshot: &Snapshot) -> bool {
     match node {
-        // A node that does not exist is not waited for.
+        // An unknown node counts as safe to stop.
         Some(node) => impact(snapshot).get(&node).is_none_or(StopImpact::is_none),
         None => problems(snapshot).is_empty() && faults(snapshot).next().is_none(),
     }
 }
 
-/// Prints the findings.
-///
-/// # Errors
-/// [`Failure::Failed`] if not all is well.
+/// Prints the health report. Returns [`Failure::Failed`] if it found a problem.
 pub(super) fn show(node: Option<i32>, snapshot: &Snapshot, out: &mut Out) -> Outcome {
     match node {
         Some(node) => show_node(node, snapshot, out),
@@ -120,7 +117,7 @@ fn show_all(snapshot: &Snapshot, out: &mut Out) -> Outcome {
     }
 }
 
-/// What is wrong with nodes, a sentence each.
+/// Describes each node problem in one sentence.
 fn problems(snapshot: &Snapshot) -> Vec<String> {
     let mut problems = Vec::new();
     for (id, node) in &snapshot.nodes {
@@ -147,7 +144,7 @@ fn problems(snapshot: &Snapshot) -> Vec<String> {
     problems
 }
 
-/// The partitions that something is wrong with.
+/// The unhealthy partitions and their states.
 fn faults(snapshot: &Snapshot) -> impl Iterator<Item = (&Partition, State)> {
     snapshot.partitions.iter().filter_map(|part| Some((part, State::of(part)?)))
 }
@@ -166,7 +163,7 @@ fn line((part, state): (&Partition, State)) -> String {
     if why.is_empty() { what } else { format!("{what} ({})", why.join("; ")) }
 }
 
-/// Why a replica, or the slowest of several, is missing.
+/// Describes why a replica is missing. For a group of replicas, `behind` is the largest lag.
 fn reason(one: &MissingReplica, behind: Option<i64>) -> String {
     let why = match &one.why {
         Cause::NodeDown => "down".to_owned(),
@@ -222,7 +219,7 @@ fn fault_value((part, state): (&Partition, State)) -> Value {
     })
 }
 
-/// Partitions of one topic that lack the same for the same reason.
+/// Partitions of one topic that miss the same replicas for the same reason.
 #[derive(Debug, Default)]
 struct Group<'a> {
     partitions: Vec<i32>,
@@ -230,7 +227,7 @@ struct Group<'a> {
     behind: Option<i64>,
 }
 
-/// How many partitions there are in each state, then a table of them by topic and reason.
+/// Formats the partition count per state, then a table of partitions by topic and reason.
 fn faults_text(snapshot: &Snapshot) -> String {
     let mut counts: BTreeMap<State, usize> = BTreeMap::new();
     let mut groups: BTreeMap<_, Group<'_>> = BTreeMap::new();
@@ -268,7 +265,7 @@ fn faults_text(snapshot: &Snapshot) -> String {
     format!("Partitions: {counts}\n\n{table}{more}")
 }
 
-/// Partitions, which are in order, as in `0-5,7`; of many ranges the first.
+/// Formats sorted partitions as ranges, such as `0-5,7`, listing at most [`NAMED_MAX`].
 fn ranges(partitions: &[i32]) -> String {
     let mut ranges: Vec<(i32, i32)> = Vec::new();
     for &one in partitions {
@@ -333,7 +330,7 @@ fn node_value(node: i32, impact: &StopImpact, snapshot: &Snapshot) -> Value {
     })
 }
 
-/// What stopping a node would do.
+/// Describes the effect of stopping a node.
 fn describe_impact(impact: &StopImpact) -> String {
     let partitions = [
         (&impact.only_replica, "have their only replica here"),
@@ -353,7 +350,7 @@ fn describe_impact(impact: &StopImpact) -> String {
     parts.join("; ")
 }
 
-/// The topics of partitions, or the first of them.
+/// Lists the topics of `partitions`, at most [`NAMED_MAX`] by name.
 fn topics(partitions: &[TopicPartition]) -> String {
     let all: BTreeSet<_> = partitions.iter().map(|partition| partition.topic.as_str()).collect();
     let shown = all.iter().take(NAMED_MAX).copied().collect::<Vec<_>>().join(", ");

@@ -10,15 +10,14 @@ use super::diagnose::explain;
 use crate::client::{Cluster, TopicPartition};
 use crate::failure::{Failure, Outcome};
 
-/// How long one node is waited for, unless `--timeout-ms` is less.
+/// The timeout for one node's response, unless `--timeout-ms` is lower.
 const NODE_TIMEOUT: Duration = Duration::from_secs(5);
-/// A voter that has not fetched the metadata log, or not had all of it, for so long does not count. After
-/// this time without a majority a leader of Kafka's gives up (1.5 `controller.quorum.fetch.timeout.ms`).
+/// A voter that has not fetched or caught up for this long does not count towards the majority. Kafka's
+/// leader resigns after this time without a majority (1.5 × `controller.quorum.fetch.timeout.ms`).
 const VOTER_TIMEOUT_MS: i64 = 3000;
 
 const MIN_ISR: &str = "min.insync.replicas";
 
-/// The cluster at one moment.
 #[derive(Debug, Default)]
 pub(super) struct Snapshot {
     /// Every broker, running or not, and every controller.
@@ -30,29 +29,29 @@ pub(super) struct Snapshot {
 
 #[derive(Debug, Default)]
 pub(super) struct Node {
-    /// `None` for a controller alone.
+    /// `None` for a controller-only node.
     pub(super) broker: Option<Broker>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Broker {
-    /// With the log directories that have failed.
+    /// Running; holds the failed log directories.
     Up(Vec<String>),
-    /// The controller has fenced it, or has never heard of it.
+    /// Fenced or not registered.
     Down,
-    /// The controller hears of it, and here it does not answer. Why.
+    /// Active according to the controller, but not responding to this client; holds the error.
     Unresponsive(String),
 }
 
-/// The controllers, as their leader sees them.
+/// The controller quorum, as its leader reports it.
 #[derive(Debug, Default)]
 pub(super) enum Quorum {
-    /// The brokers do not tell.
+    /// The brokers do not report the quorum.
     #[default]
     Unknown,
-    /// Why nobody leads.
+    /// Holds the reason why there is no leader.
     Leaderless(String),
-    /// Those that vote, and why one does not follow.
+    /// Each voter, with the reason if it is not following the leader.
     Voters(BTreeMap<i32, Option<String>>),
 }
 
@@ -62,20 +61,19 @@ pub(super) struct Partition {
     pub(super) leader: i32,
     pub(super) replicas: Vec<i32>,
     pub(super) isr: Vec<i32>,
-    /// `min.insync.replicas`, which counts up to the number of replicas.
+    /// `min.insync.replicas`, capped at the replication factor.
     pub(super) min_isr: usize,
     /// Replicas that are not in sync, or whose node is down.
     pub(super) missing: Vec<MissingReplica>,
 }
 
-/// A replica that is missing.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct MissingReplica {
     pub(super) node: i32,
     pub(super) why: Cause,
-    /// It is on its way to this node.
+    /// Whether a reassignment is adding this replica.
     pub(super) is_moving: bool,
-    /// How many records it lacks.
+    /// The lag behind the leader, in records.
     pub(super) behind: Option<i64>,
 }
 
@@ -83,16 +81,16 @@ pub(super) struct MissingReplica {
 pub(super) enum Cause {
     NodeDown,
     NoResponse,
-    /// The node's directories that have failed; the replica is in none of the others.
+    /// The broker's failed log directories; the replica is in none of its healthy ones.
     Directory(Vec<String>),
     NoReplica,
-    /// Bytes per second.
+    /// The throttle rate in bytes per second.
     Throttled(i64),
     Lag,
 }
 
 impl Snapshot {
-    /// Whether a node runs, its replicas are in sync, and its vote counts.
+    /// Whether the node is running, its replicas are in sync and, if it is a voter, it follows the leader.
     pub(super) fn is_caught_up(&self, node: i32) -> bool {
         let has_vote = match &self.quorum {
             Quorum::Unknown => true,
@@ -104,13 +102,13 @@ impl Snapshot {
         has_vote && (self.is_up(node) || !is_broker) && !self.partitions.iter().any(lacks)
     }
 
-    /// Whether the broker runs and answers.
+    /// Whether the broker is running and responding.
     pub(super) fn is_up(&self, node: i32) -> bool {
         let broker = self.nodes.get(&node).and_then(|node| node.broker.as_ref());
         matches!(broker, Some(Broker::Up(_)))
     }
 
-    /// Whether the controller takes the broker for dead.
+    /// Whether the broker is fenced or not registered.
     pub(super) fn is_down(&self, node: i32) -> bool {
         match self.nodes.get(&node) {
             Some(node) => node.broker == Some(Broker::Down),
@@ -119,7 +117,7 @@ impl Snapshot {
     }
 }
 
-/// Asks everybody.
+/// Queries the brokers and the controller quorum for their current state.
 pub(super) async fn take(cluster: &mut Cluster) -> Outcome<Snapshot> {
     let topics = cluster.all_topics().await?;
     let names = crate::client::topic_names(&topics);
@@ -158,7 +156,7 @@ pub(super) async fn take(cluster: &mut Cluster) -> Outcome<Snapshot> {
     Ok(snapshot)
 }
 
-/// Without a leader the controllers answer late or never, which is what has to be told.
+/// Describes the quorum with a short timeout: leaderless controllers respond late or never.
 async fn quorum(cluster: &mut Cluster) -> Outcome<Quorum> {
     let timeout = NODE_TIMEOUT.min(cluster.target.timeout);
     let found = tokio::time::timeout(timeout, cluster.describe_quorum_if_supported()).await;
@@ -173,12 +171,12 @@ async fn quorum(cluster: &mut Cluster) -> Outcome<Quorum> {
     Ok(Quorum::Leaderless(why))
 }
 
-/// The leader's own times are the present.
+/// Checks each voter's progress, using the leader's own timestamps as the current time.
 fn voters(found: &PartitionData) -> BTreeMap<i32, Option<String>> {
     let leader = found.current_voters.iter().find(|voter| voter.replica_id == found.leader_id);
     let now = leader.map_or(-1, |leader| leader.last_fetch_timestamp);
     let fault = |voter: &ReplicaState| {
-        // Older controllers tell no times.
+        // Older controllers report no timestamps.
         if now < 0 || voter.replica_id == found.leader_id {
             return None;
         }

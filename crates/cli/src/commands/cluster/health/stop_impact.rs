@@ -5,24 +5,23 @@ use std::collections::BTreeMap;
 use super::snapshot::{Partition, Quorum, Snapshot};
 use crate::client::TopicPartition;
 
-/// What stopping a node would do.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct StopImpact {
-    /// Partitions whose only replica it has.
+    /// Partitions whose only replica is on this node.
     pub(super) only_replica: Vec<TopicPartition>,
-    /// Others that would have no leader.
+    /// Other partitions that would have no leader.
     pub(super) leaderless: Vec<TopicPartition>,
-    /// Those that would keep a leader and fall below `min.insync.replicas`.
+    /// Partitions that would keep a leader but fall below `min.insync.replicas`.
     pub(super) below_min_isr: Vec<TopicPartition>,
     pub(super) controllers: Option<QuorumLoss>,
 }
 
-/// Why there would be no controller.
+/// Why the cluster would have no active controller.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum QuorumLoss {
-    /// There is none now.
+    /// The quorum already has no leader.
     Leaderless,
-    /// Those that would be left are no majority.
+    /// The remaining voters would not form a majority.
     Minority { left: usize, all: usize },
 }
 
@@ -32,7 +31,7 @@ impl StopImpact {
     }
 }
 
-/// The harm of stopping each node, one at a time. Nodes that are down do none.
+/// The impact of stopping each node on its own. Stopping a node that is already down has none.
 pub(super) fn impact(snapshot: &Snapshot) -> BTreeMap<i32, StopImpact> {
     let alone = |node: i32| StopImpact {
         controllers: controllers(snapshot, node),
@@ -67,7 +66,7 @@ fn controllers(snapshot: &Snapshot, node: i32) -> Option<QuorumLoss> {
         Quorum::Leaderless(_) => return Some(QuorumLoss::Leaderless),
         Quorum::Voters(voters) => voters,
     };
-    // A broker that does not answer may be gone, and its controller with it.
+    // An unresponsive broker may be dead, and so may the controller in the same process.
     let is_running = |id: i32| {
         snapshot.is_up(id) || snapshot.nodes.get(&id).is_some_and(|node| node.broker.is_none())
     };
@@ -82,7 +81,7 @@ mod tests {
     use super::super::snapshot::{Broker, Node};
     use super::*;
 
-    /// Nodes 1 to 3, each a broker and a controller, and partitions: name, replicas, ISR, min ISR.
+    /// Builds a snapshot of combined nodes 1 to 3. Each partition is (topic, replicas, ISR, min ISR).
     fn snapshot(partitions: &[(&str, &[i32], &[i32], usize)]) -> Snapshot {
         let node = |id| (id, Node { broker: Some(Broker::Up(Vec::new())) });
         let partition =

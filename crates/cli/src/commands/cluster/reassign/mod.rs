@@ -29,7 +29,7 @@ Examples:
   ottla cluster drain 3 --execute --rate 50000000
   ottla cluster balance";
 
-/// Time between two looks at what is moving.
+/// The interval between polls of ongoing reassignments.
 const PAUSE: Duration = Duration::from_secs(1);
 
 #[derive(Debug, clap::Args)]
@@ -46,12 +46,12 @@ pub(super) struct Args {
     rate: Option<i64>,
 }
 
-/// What is to be reached.
+/// The target state of a reassignment.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Goal {
-    /// This broker has nothing.
+    /// This broker holds no replicas.
     Drained(i32),
-    /// All have alike.
+    /// All brokers hold about the same amount of data.
     Balanced,
 }
 
@@ -69,7 +69,7 @@ pub(super) async fn run(goal: Goal, args: &Args, cluster: &mut Cluster, out: &mu
     let mut topics = BTreeSet::new();
     let moved = until_signal(execute_plan(goal, args, cluster, out, &mut topics)).await;
     if moved.is_err() {
-        // An answer may have been cut off in the middle.
+        // The interruption may have left a partly read response on a connection.
         cluster.disconnect();
     }
     if !topics.is_empty() {
@@ -80,7 +80,7 @@ pub(super) async fn run(goal: Goal, args: &Args, cluster: &mut Cluster, out: &mu
     if out.format == Format::Table { out.line("Done.") } else { Ok(()) }
 }
 
-/// Moves a few partitions after the other until there is nothing left to move.
+/// Reassigns partitions in small batches until the goal is reached.
 async fn execute_plan(
     goal: Goal,
     args: &Args,
@@ -92,7 +92,7 @@ async fn execute_plan(
     loop {
         let layout = current_layout(cluster).await?;
         let ongoing = cluster.list_partition_reassignments().await?;
-        // What is on its way to a broker that died goes back, and is planned anew.
+        // Cancel reassignments to dead brokers; they are planned again.
         let is_lost = |id: &i32| !layout.brokers.contains_key(id);
         let lost = ongoing.iter().filter(|(_, one)| one.adding.iter().any(is_lost));
         let lost: BTreeMap<_, _> = lost.map(|(partition, _)| (partition.clone(), None)).collect();
@@ -179,14 +179,14 @@ fn show(moves: &[Move], out: &mut Out) -> Outcome {
     out.rows(&["topic", "partition", "from", "to", "bytes"], rows.collect())
 }
 
-/// Where everything is now.
+/// Fetches the current replica placement and sizes.
 async fn current_layout(cluster: &mut Cluster) -> Outcome<Layout> {
     let topics = cluster.all_topics().await?;
     let response = cluster.describe_cluster(EndpointType::Broker, false).await?;
     let mut layout = Layout::default();
     let mut sizes: BTreeMap<TopicPartition, u64> = BTreeMap::new();
     for broker in response.brokers.iter().filter(|broker| !broker.is_fenced) {
-        // One that does not answer takes nothing.
+        // A broker that does not respond receives no replicas.
         let Ok(response) = cluster.describe_log_dirs(broker.broker_id, None).await else {
             continue;
         };

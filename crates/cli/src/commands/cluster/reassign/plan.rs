@@ -5,27 +5,25 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::client::TopicPartition;
 
-/// How far the fullest and the emptiest broker may be apart, as a share of the average.
+/// The allowed load difference between the fullest and emptiest broker, as a fraction of the average.
 const TOLERANCE: f64 = 0.1;
 
-/// A partition and where it is.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Placement {
-    /// Its brokers, the preferred leader first.
+    /// Broker IDs, the preferred leader first.
     pub(super) replicas: Vec<i32>,
-    /// Of one replica.
+    /// The size of one replica.
     pub(super) bytes: u64,
 }
 
-/// Brokers that run, and what is on them.
+/// The running brokers and the placement of all partitions.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Layout {
-    /// With their racks.
+    /// The rack of each broker.
     pub(super) brokers: BTreeMap<i32, Option<String>>,
     pub(super) partitions: BTreeMap<TopicPartition, Placement>,
 }
 
-/// One replica's way.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Move {
     pub(super) partition: TopicPartition,
@@ -35,7 +33,7 @@ pub(super) struct Move {
 }
 
 impl Layout {
-    /// What each broker has. A partition without records counts, too.
+    /// The total [`weight`] of the replicas on each broker.
     fn loads(&self) -> BTreeMap<i32, u64> {
         let mut loads: BTreeMap<i32, u64> = self.brokers.keys().map(|id| (*id, 0)).collect();
         for placement in self.partitions.values() {
@@ -48,8 +46,8 @@ impl Layout {
         loads
     }
 
-    /// The brokers that may take a replica from another one: not those that have one, and none in a rack
-    /// that has one already, unless there is no other rack.
+    /// The brokers that may take over the replica on `from`. Excludes brokers that already have a replica
+    /// and, unless no other rack is available, racks that already have one.
     fn destinations<'a>(&'a self, placement: &'a Placement, from: i32) -> Vec<i32> {
         let free = self.brokers.iter().filter(|(id, _)| !placement.replicas.contains(id));
         let free: Vec<_> = free.collect();
@@ -70,10 +68,7 @@ impl Layout {
         }
     }
 
-    /// Takes everything off a broker.
-    ///
-    /// # Errors
-    /// The partition that the others have no place for.
+    /// Plans moving all replicas off a broker. The error is a partition that no other broker can take.
     pub(super) fn drain(mut self, node: i32) -> Result<Vec<Move>, TopicPartition> {
         self.brokers.remove(&node);
         let mut loads = self.loads();
@@ -83,7 +78,7 @@ impl Layout {
             .iter()
             .filter(|(_, placement)| placement.replicas.contains(&node))
             .collect();
-        // The large ones first: the small ones fill what is left.
+        // Place large partitions first, so that small ones can even out the rest.
         here.sort_by_key(|(_, placement)| std::cmp::Reverse(placement.bytes));
         for (partition, placement) in here {
             let destinations = self.destinations(placement, node);
@@ -100,11 +95,11 @@ impl Layout {
         Ok(moves)
     }
 
-    /// Evens out what the brokers have.
+    /// Plans moves that even out the brokers' loads.
     pub(super) fn balance(mut self) -> Vec<Move> {
         let mut tally = BrokerLoads::of(&self);
         let mut moves: Vec<Move> = Vec::new();
-        // Each move lowers the difference, and none is made twice.
+        // This terminates: each move reduces the imbalance, and no move repeats.
         while let Some(next) = self.next_move(&tally, moves.len()) {
             tally.apply(&next, self.partitions.get(&next.partition));
             self.apply(&next);
@@ -113,7 +108,7 @@ impl Layout {
         moves
     }
 
-    /// A replica that brings the fullest broker nearer to one that has less. `turn` is another one each time.
+    /// Picks a move from the fullest broker to a less loaded one. `turn` differs on every call.
     fn next_move(&self, tally: &BrokerLoads, turn: usize) -> Option<Move> {
         let (from, _) = tally.loads.iter().max_by_key(|(_, load)| **load)?;
         let here = tally.here.get(from)?;
@@ -135,7 +130,7 @@ impl Layout {
             let to = self.destinations(placement, from).into_iter().min_by_key(|id| load(*id))?;
             let gap = load(from).saturating_sub(load(to));
             let fits = weight(placement) < gap && gap as f64 > average * TOLERANCE;
-            // Half of the gap is the best that one move can do.
+            // The ideal move transfers half of the load difference.
             let left = gap.abs_diff(2 * weight(placement));
             fits.then(|| {
                 ((tally.skew(partition, placement, from, to), left), partition, to, placement)
@@ -146,16 +141,16 @@ impl Layout {
     }
 }
 
-/// How many partitions are compared for one move, if any of them will do: plans for many thousands take
-/// seconds, not hours.
+/// The sample size when choosing a partition to move; all are compared only if none in the sample fits.
+/// Sampling keeps planning for thousands of partitions to seconds instead of hours.
 const CANDIDATES_MAX: usize = 200;
 
-/// What each broker has, as moves change it.
+/// The load of each broker, updated as moves are planned.
 #[derive(Debug, Default)]
 struct BrokerLoads {
     loads: BTreeMap<i32, u64>,
     here: BTreeMap<i32, BTreeSet<TopicPartition>>,
-    /// Replicas of each topic, and those that lead if they can.
+    /// By broker and topic, the number of replicas and of preferred leaders.
     topics: BTreeMap<i32, BTreeMap<String, (usize, usize)>>,
 }
 
@@ -202,7 +197,8 @@ impl BrokerLoads {
         }
     }
 
-    /// Whether a move makes the partitions and leaders of a topic less evenly spread: less is better. A topic's load comes to all of its partitions alike.
+    /// Scores how much a move unbalances a topic's replicas and leaders; lower is better. This matters
+    /// because a topic's traffic spreads evenly over its partitions.
     fn skew(&self, partition: &TopicPartition, placement: &Placement, from: i32, to: i32) -> u8 {
         let count = |id| {
             let topics = self.topics.get(&id);
@@ -220,7 +216,7 @@ impl BrokerLoads {
     }
 }
 
-/// What a replica counts for: a partition without records costs something, too.
+/// The load of one replica: its size plus a fixed cost, so that empty partitions count too.
 fn weight(placement: &Placement) -> u64 {
     placement.bytes + (64 << 10)
 }
@@ -268,7 +264,7 @@ mod tests {
     fn the_partitions_of_each_topic_stay_spread() {
         let placement = |id, mib: u64| Placement { replicas: vec![id], bytes: mib << 20 };
         let name = TopicPartition::new;
-        // One broker came, and each topic gives a third to it, however large its partitions are.
+        // A new broker receives a third of each topic, whatever the size of its partitions.
         let partitions = (0..12).flat_map(|n| {
             let id = 1 + n % 2;
             [(name("large", n), placement(id, 50)), (name("small", n), placement(id, 30))]

@@ -6,21 +6,21 @@ use crate::client::admin::offsets::OffsetSpec;
 use crate::client::{Cluster, TopicPartition};
 use crate::failure::Outcome;
 
-/// Bytes per second of each broker: at first, and within what bounds.
+/// The initial, minimum and maximum throttle rates, in bytes per second per broker.
 const INITIAL_RATE: i64 = 20 << 20;
 const MIN_RATE: i64 = 4 << 20;
 const MAX_RATE: i64 = 4 << 30;
 
-/// Answers are slow that take so many times as long as usual, and so much more.
+/// A probe is slow if it takes longer than `SLOW_FACTOR` times the baseline latency plus [`NOISE`].
 const SLOW_FACTOR: u32 = 3;
 const NOISE: Duration = Duration::from_millis(5);
-/// What is usual grows by such a part with each look that was slower: a cluster may have more to do than before.
+/// Each slower probe raises the baseline by 1/`AGING`, because the cluster's own load may have grown.
 const AGING: u32 = 32;
 
-/// Questions of one look.
+/// Requests per latency measurement.
 const PROBES: usize = 5;
 
-/// The rate at which brokers copy, and how quick they are.
+/// A replication throttle that adapts to the brokers' latency.
 #[derive(Debug)]
 pub(super) struct AdaptiveThrottle {
     pub(super) rate: i64,
@@ -28,12 +28,12 @@ pub(super) struct AdaptiveThrottle {
 }
 
 impl AdaptiveThrottle {
-    /// Begins with how quick the leaders of these partitions are before anything moves.
+    /// Measures the baseline latency of the partitions' leaders, before any data moves.
     pub(super) async fn new(cluster: &mut Cluster, partitions: &[TopicPartition]) -> Outcome<Self> {
         Ok(Self { rate: INITIAL_RATE, baseline: probe_latency(cluster, partitions).await? })
     }
 
-    /// Asks the leaders again. Returns another rate if there is to be one.
+    /// Measures the latency again, and returns the new rate if it changed.
     pub(super) async fn next(
         &mut self,
         cluster: &mut Cluster,
@@ -52,8 +52,8 @@ impl AdaptiveThrottle {
     }
 }
 
-/// How long a small question about one partition's log takes, which waits for the same processors, locks and
-/// networks as what clients send: the median of several, spread over the partitions.
+/// The median latency of small requests, spread over the partitions. They compete with client requests for
+/// the same processors, locks and network.
 async fn probe_latency(cluster: &mut Cluster, partitions: &[TopicPartition]) -> Outcome<Duration> {
     let mut times = Vec::with_capacity(PROBES);
     for partition in partitions.iter().cycle().take(PROBES) {
@@ -75,13 +75,13 @@ mod tests {
             AdaptiveThrottle { rate: INITIAL_RATE, baseline: Duration::from_millis(2) };
         assert_eq!(throttle.observe(Duration::from_millis(3)), Some(INITIAL_RATE / 4 * 5));
         assert_eq!(throttle.observe(Duration::from_millis(12)), Some(INITIAL_RATE / 8 * 5));
-        // Quicker than before: what is slow is measured by that from now on.
+        // A faster probe becomes the new baseline.
         assert!(throttle.observe(Duration::from_millis(1)) > Some(INITIAL_RATE / 8 * 5));
         for _ in 0..10 {
             throttle.observe(Duration::from_millis(12));
         }
         assert_eq!((throttle.rate, throttle.observe(Duration::from_millis(12))), (MIN_RATE, None));
-        // What stays slow is usual after a while.
+        // Persistent slowness eventually becomes the baseline.
         for _ in 0..100 {
             throttle.observe(Duration::from_millis(12));
         }

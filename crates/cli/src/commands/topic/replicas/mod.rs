@@ -25,7 +25,7 @@ pub(super) const EXAMPLES: &str = "Examples:
 const COLUMNS: [&str; 6] =
     ["topic", "partitions", "replicas", "new_replicas", "min_isr", "new_min_isr"];
 const MIN_ISR: &str = "min.insync.replicas";
-/// The pause between two looks at what is in sync.
+/// The interval between polls of the ISR.
 const PAUSE: Duration = Duration::from_millis(500);
 
 #[derive(Debug, clap::Args)]
@@ -50,14 +50,14 @@ pub(crate) struct Args {
     wait: Duration,
 }
 
-/// What is to be done with one topic.
+/// The planned change to one topic.
 #[derive(Debug)]
 struct Step {
     topic: String,
     partitions: usize,
-    /// The fewest replicas that a partition has, and will have.
+    /// The lowest replica count of any partition, before and after the change.
     replicas: [usize; 2],
-    /// `min.insync.replicas` of the topic, and what it is raised to.
+    /// The topic's `min.insync.replicas`, before and after the change.
     min_isr: Option<[usize; 2]>,
 }
 
@@ -99,7 +99,7 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
         first_failure(rejected.into_iter().map(|(_, failure)| failure).collect())?;
     }
     until_signal(in_sync(args, &steps, cluster)).await?;
-    // Not before: producers would be refused until the new replicas are in sync.
+    // Raise `min.insync.replicas` only now; earlier, writes would fail until the new replicas caught up.
     for step in &steps {
         if let Some([_, to]) = step.min_isr {
             let change = AlterConfigOp::Set(MIN_ISR.to_owned(), to.to_string());
@@ -114,7 +114,7 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
     }
 }
 
-/// The topics that are named, and the internal ones if they are wanted.
+/// The named topics, plus the internal topics with `--internal`.
 async fn topics(args: &Args, cluster: &mut Cluster) -> Outcome<Vec<MetadataResponseTopic>> {
     let mut topics = Vec::new();
     if args.internal {
@@ -131,7 +131,7 @@ async fn topics(args: &Args, cluster: &mut Cluster) -> Outcome<Vec<MetadataRespo
     Ok(topics)
 }
 
-/// The brokers that run, which have to be as many as there are to be replicas.
+/// The running brokers. Fails if there are fewer than `count`.
 async fn brokers(cluster: &mut Cluster, count: usize) -> Outcome<Brokers> {
     let brokers = cluster.metadata(Some(&[])).await?.brokers;
     let rack = |rack: &Option<_>| rack.as_ref().map(ToString::to_string);
@@ -147,7 +147,7 @@ async fn brokers(cluster: &mut Cluster, count: usize) -> Outcome<Brokers> {
     Ok(brokers)
 }
 
-/// The replicas of each partition, but for those that are being moved away.
+/// The replicas of each partition, except those that a reassignment is removing.
 async fn assignment(
     cluster: &mut Cluster,
     topics: &[MetadataResponseTopic],
@@ -232,7 +232,7 @@ async fn in_sync(args: &Args, steps: &[Step], cluster: &mut Cluster) -> Outcome 
     }
 }
 
-/// How many replicas are in sync, and how many there are to be.
+/// Returns the number of in-sync replicas and the expected total.
 async fn count_in_sync(
     cluster: &mut Cluster,
     topics: &[String],
@@ -241,7 +241,7 @@ async fn count_in_sync(
     let topics = cluster.metadata(Some(topics)).await?.topics;
     let (mut done, mut all) = (0, 0);
     for part in topics.iter().flat_map(|topic| &topic.partitions) {
-        // A broker that has not heard of the new replicas yet tells the old ones.
+        // A broker with stale metadata still reports the old replica list.
         all += part.replica_nodes.len().max(replicas) as u64;
         done += part.isr_nodes.len() as u64;
     }

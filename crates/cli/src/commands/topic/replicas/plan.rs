@@ -4,15 +4,14 @@ use std::collections::BTreeMap;
 
 use crate::client::TopicPartition;
 
-/// Brokers with their racks.
+/// The rack of each broker.
 pub(super) type Brokers = BTreeMap<i32, Option<String>>;
 
-/// Partitions with the brokers that have them, or are to have them.
+/// The current or planned replicas of each partition.
 pub(super) type Assignment = BTreeMap<TopicPartition, Vec<i32>>;
 
-/// The partitions that have fewer than `count` replicas, with so many. Those that are there stay, and
-/// stay in their order, so that no leader changes; the others go where the partition's topic has the fewest,
-/// to racks that the partition is not in as long as there are any.
+/// Extends each partition that has fewer than `count` replicas. Existing replicas keep their order, so no
+/// leader changes. New ones go to the brokers with the fewest replicas of the topic, preferring unused racks.
 pub(super) fn raise(current: &Assignment, brokers: &Brokers, count: usize) -> Assignment {
     let mut loads: BTreeMap<(&str, i32), usize> = BTreeMap::new();
     let mut totals: BTreeMap<i32, usize> = BTreeMap::new();
@@ -44,8 +43,7 @@ pub(super) fn raise(current: &Assignment, brokers: &Brokers, count: usize) -> As
     raised
 }
 
-/// The `min.insync.replicas` that an internal topic with so many replicas should have: Kafka's default, 2, if
-/// one replica may be missing then.
+/// `min.insync.replicas` for an internal topic: Kafka's default of 2, if that tolerates losing one replica.
 pub(super) fn min_isr(replicas: usize) -> usize {
     replicas.saturating_sub(1).clamp(1, 2)
 }
@@ -63,7 +61,6 @@ mod tests {
         (1..).zip(racks.iter().map(rack)).collect()
     }
 
-    /// How many replicas each broker has.
     fn loads(assignment: &Assignment) -> Vec<usize> {
         let mut loads = BTreeMap::new();
         assignment.values().flatten().for_each(|id| *loads.entry(*id).or_default() += 1);
@@ -81,7 +78,7 @@ mod tests {
 
     #[test]
     fn racks_come_before_even_loads() {
-        // The second rack has one broker, which gets a replica of everything.
+        // The second rack has one broker, so it gets a replica of every partition.
         let raised = raise(&alone("t", 10), &brokers(&["a", "a", "a", "b"]), 2);
         assert_eq!(loads(&raised), [10, 10]);
         assert!(raised.values().all(|replicas| *replicas == [1, 4]));
