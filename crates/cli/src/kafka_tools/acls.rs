@@ -55,7 +55,7 @@ pub(super) const SPEC: Spec = Spec {
     optional: &[("principal", "With --list: only the rules of this principal")],
 };
 
-/// Options that exclude each other, in the order in which Kafka's tool looks at them.
+/// Mutually exclusive options, in the order that Kafka's tool checks them.
 const CONFLICTS: &[(&str, &[&str])] = &[
     (
         "list",
@@ -65,9 +65,9 @@ const CONFLICTS: &[(&str, &[&str])] = &[
     ("consumer", &["operation", "deny-principal", "deny-host"]),
 ];
 
-/// What a rule is about: the number of the type, the name, the number of the pattern.
+/// An ACL's resource type code, resource name and pattern type code.
 type Resource = (i8, String, i8);
-/// What a rule says: principal, host, operation, permission.
+/// An ACL's principal, host, operation and permission.
 type Entry = (String, String, Operation, Permission);
 type Acls = BTreeMap<Resource, BTreeSet<Entry>>;
 
@@ -152,7 +152,7 @@ fn run(options: &Options) -> Outcome {
     with_cluster(options, async |cluster, out| add(cluster, rules, out).await)
 }
 
-/// Adds what is not there, a request for each resource.
+/// Creates the ACLs that do not exist yet, with one request per resource.
 async fn add(cluster: &mut Cluster, rules: Acls, out: &mut Out) -> Outcome {
     for (resource, entries) in rules {
         let known: BTreeSet<_> = cluster
@@ -232,7 +232,7 @@ fn question(resource: &Resource, entries: &BTreeSet<Entry>) -> String {
     )
 }
 
-/// Asks whoever typed the command.
+/// Prompts the user for confirmation.
 fn confirm(question: &str) -> Outcome<bool> {
     println!("{question}");
     let _ = std::io::stdout().flush();
@@ -247,7 +247,7 @@ fn confirm(question: &str) -> Outcome<bool> {
     }
 }
 
-/// The rules that the options describe. Without a principal a resource has none.
+/// The ACLs that the options describe. Without a principal, each resource has no entries.
 fn rules(options: &Options, pattern: i8) -> Outcome<Acls> {
     use Operation::{Create, Describe, IdempotentWrite, Read, Write};
     let resources = resources(options, pattern);
@@ -286,7 +286,7 @@ fn rules(options: &Options, pattern: i8) -> Outcome<Acls> {
     Ok(rules)
 }
 
-/// The operations of these names, which have to be some of the resource's.
+/// Parses operation names, which must be valid for the resource type. No names means `All`.
 fn checked(kind: ResourceType, names: &[&str]) -> Outcome<Vec<Operation>> {
     if names.is_empty() {
         return Ok(vec![Operation::All]);
@@ -302,7 +302,7 @@ fn checked(kind: ResourceType, names: &[&str]) -> Outcome<Vec<Operation>> {
     })
 }
 
-/// What the options say about each resource, with these operations.
+/// Builds the ACL entries for the options' principals and hosts, with these operations.
 fn entries(options: &Options, operations: &[Operation]) -> Outcome<BTreeSet<Entry>> {
     let mut entries = BTreeSet::new();
     for (permission, principal, host) in [
@@ -330,7 +330,6 @@ fn principals(options: &Options, name: &str) -> Outcome<Vec<String>> {
     Ok(found.into_iter().map(|(kind, name)| format!("{kind}:{name}")).collect())
 }
 
-/// The resources that the options name.
 fn resources(options: &Options, pattern: i8) -> Vec<Resource> {
     let mut found = Vec::new();
     for (name, kind) in [
@@ -350,12 +349,12 @@ fn resources(options: &Options, pattern: i8) -> Vec<Resource> {
     found
 }
 
-/// Everything about a resource.
+/// A filter that matches all ACLs of a resource.
 fn resource_filter((kind, name, pattern): &Resource) -> Filter<'_> {
     Filter { resource_type: *kind, resource_name: Some(name), pattern_type: *pattern, ..ANY_FILTER }
 }
 
-/// Entries of a resource, or everything about it.
+/// A filter per entry, or one for the whole resource if there are no entries.
 fn filters<'a>(resource: &'a Resource, entries: &'a BTreeSet<Entry>) -> Vec<Filter<'a>> {
     if entries.is_empty() {
         return vec![resource_filter(resource)];
@@ -433,7 +432,7 @@ mod tests {
         Options::parse(&SPEC, &words).unwrap()
     }
 
-    /// `TYPE NAME: OPERATION PRINCIPAL@HOST ...` of each resource.
+    /// Formats each resource as `TYPE NAME: OPERATION PRINCIPAL@HOST ...`.
     fn show(line: &str) -> Result<Vec<String>, String> {
         let options = options(line);
         let found = pattern_type(&options).and_then(|pattern| rules(&options, pattern));

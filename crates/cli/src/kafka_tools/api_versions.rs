@@ -36,7 +36,7 @@ pub(super) fn main(arguments: &[String]) -> Exit {
     }))
 }
 
-/// A line for every API of this client, and for those of the broker that it does not know.
+/// One line per API that this client knows, plus the broker's APIs that it does not know.
 fn lines(connection: &Connection) -> Vec<String> {
     let known = ApiKey::all().filter(|key| key.on_broker() && !key.versions().is_empty());
     let known = known.map(|key| {

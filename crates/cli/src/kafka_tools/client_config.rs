@@ -7,14 +7,14 @@ use crate::client::admin::offsets::IsolationLevel;
 use crate::failure::{Failure, Outcome};
 use crate::properties::Properties;
 
-/// Options that name a file of properties, older names first.
+/// Options that name a properties file, older names first.
 const FILES: [&str; 4] = ["admin.config", "consumer.config", "producer.config", "command-config"];
-/// Options that hold single properties, `name=value`.
+/// Options that set one `name=value` property.
 const PAIRS: [&str; 4] =
     ["producer-props", "consumer-property", "producer-property", "command-property"];
 
 impl Options {
-    /// The properties of the tool's client. Files are read once: they may be pipes.
+    /// The client properties. They are cached, because a file may be a pipe that can be read only once.
     pub(super) fn client(&self) -> Outcome<&Properties> {
         if let Some(known) = self.client.get() {
             return Ok(known);

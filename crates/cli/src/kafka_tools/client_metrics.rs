@@ -27,7 +27,7 @@ pub(super) const SPEC: Spec = Spec {
     optional: &[],
 };
 
-/// Options and the settings that they change.
+/// Option names and the settings that they change.
 const SETTINGS: [(&str, &str); 3] =
     [("interval", "interval.ms"), ("match", "match"), ("metrics", "metrics")];
 
@@ -90,7 +90,7 @@ async fn delete(name: String, cluster: &mut Cluster, out: &mut Out) -> Outcome {
     out.line(&format!("Deleted client metrics config for {}.", resource.name))
 }
 
-/// What is set; a subscription is there as long as something is.
+/// The subscription's explicit settings. A subscription exists as long as it has any.
 async fn set(cluster: &mut Cluster, resource: &ConfigResource) -> Outcome<Vec<ConfigEntry>> {
     let described = cluster.describe_config(resource, false).await?;
     let set = described.into_iter().filter(|entry| entry.is_set(ConfigType::ClientMetrics));

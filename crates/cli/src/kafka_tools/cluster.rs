@@ -39,7 +39,7 @@ pub(super) fn main(arguments: &[String]) -> Exit {
     }
 }
 
-/// The short and the older names of options.
+/// Short and legacy option names, with their current names.
 const ALIASES: [(&str, &str); 6] = [
     ("-b", "--bootstrap-server"),
     ("-C", "--bootstrap-controller"),

@@ -55,7 +55,7 @@ pub(super) const SPEC: Spec = Spec {
     optional: &[],
 };
 
-/// Options that may be given again.
+/// Options that may be repeated.
 const LISTS: &[&str] = &["delete-config", "entity-name", "entity-type"];
 
 const EXPECTED: &str = "Invalid entity config: all configs to be added must be in the format \
@@ -100,7 +100,7 @@ fn none() -> Failure {
     Failure::Usage("At least one entity type must be specified".to_owned())
 }
 
-/// As Java's futures wrap what a broker refused.
+/// Wraps a broker error in `ExecutionException`, as Java's futures do.
 fn wrapped(failure: Failure) -> Failure {
     match failure {
         Failure::Refused(_) => Failure::Failed(format!(
@@ -143,7 +143,7 @@ fn checked(options: &Options, action: &str) -> Result<Vec<Entity>, String> {
     Ok(entities)
 }
 
-/// What `--add-config` or `--add-config-file` sets; of a key that is there twice, the last counts.
+/// The settings of `--add-config` or `--add-config-file`. The last value of a repeated key wins.
 fn added(options: &Options) -> Outcome<Vec<(String, String)>> {
     let pairs = match (options.value("add-config-file"), options.value("add-config")) {
         (Some(path), _) => Properties::read(Path::new(path))?.into_iter().collect(),
@@ -162,7 +162,7 @@ fn added(options: &Options) -> Outcome<Vec<(String, String)>> {
     Ok(last)
 }
 
-/// `a=1,b=[x,y]`: brackets keep commas and equals signs in a value. None if that is not its form.
+/// Parses `a=1,b=[x,y]`, where brackets protect commas and equals signs; `None` if it is malformed.
 fn pairs(list: &str) -> Option<Vec<(String, String)>> {
     let mut parts = outside_brackets(list, ',');
     while parts.last().is_some_and(|part| part.is_empty()) {
@@ -180,7 +180,7 @@ fn pairs(list: &str) -> Option<Vec<(String, String)>> {
     pairs.filter(|pairs| !pairs.is_empty())
 }
 
-/// The parts between separators that are not within brackets.
+/// Splits at separators outside square brackets.
 fn outside_brackets(text: &str, separator: char) -> Vec<&str> {
     let mut within = false;
     text.split(|letter| {
@@ -206,7 +206,7 @@ fn kind_of(entity: &Entity) -> ConfigType {
     }
 }
 
-/// `topics` as in "config for topic t".
+/// The singular entity type, such as `topic` for `topics`.
 fn singular(entity: &Entity) -> &str {
     entity.kind.strip_suffix('s').unwrap_or(entity.kind)
 }
@@ -260,7 +260,7 @@ async fn show(entity: &Entity, all: bool, cluster: &mut Cluster, out: &mut Out) 
     Ok(())
 }
 
-/// The names there are; of brokers also the default, which is empty.
+/// The existing entity names. For brokers, includes the empty name of the cluster default.
 async fn known(cluster: &mut Cluster, kind: ConfigType) -> Outcome<Vec<String>> {
     let mut found = cluster.list_config_resources(kind).await?;
     match kind {
@@ -276,7 +276,7 @@ async fn known(cluster: &mut Cluster, kind: ConfigType) -> Outcome<Vec<String>> 
     Ok(found)
 }
 
-/// Whether a setting was made by this tool.
+/// Whether the entry is a dynamic setting of this entity, rather than an inherited one.
 fn dynamic(kind: ConfigType, name: &str, entry: &ConfigEntry) -> bool {
     match kind {
         ConfigType::Topic => entry.source == 1,

@@ -16,7 +16,7 @@ use crate::pattern::Pattern;
 use crate::properties::Properties;
 use crate::time::{now_millis, parse_iso_duration};
 
-/// Options that may be given again.
+/// Options that may be repeated.
 const PROPERTIES: [&str; 4] =
     ["command-property", "consumer-property", "formatter-property", "property"];
 
@@ -73,7 +73,7 @@ pub(super) fn main(arguments: &[String]) -> Exit {
 fn run(options: &Options) -> Outcome {
     let reading = reading(options, options.client()?).map_err(Failure::Usage)?;
     let formatter = Formatter::new(options)?;
-    // -1 is no end; other numbers below zero are as good as zero.
+    // -1 means no limit; other negative numbers mean zero.
     let left = options.number::<i32>("max-messages").map_err(Failure::Usage)?;
     let left = left.filter(|left| *left != -1).map(|left| u64::try_from(left).unwrap_or(0));
     with_cluster(options, async |cluster, out| {
@@ -128,7 +128,7 @@ async fn topics(options: &Options, cluster: &mut Cluster) -> Outcome<Vec<String>
     cluster.matching_topics(&Pattern::topics(pattern)?).await
 }
 
-/// What to read; the topics come later.
+/// Builds the read options. The caller fills in the topics.
 fn reading(options: &Options, client: &Properties) -> Result<ReadOptions, String> {
     let isolation = options.value("isolation-level").or_else(|| client.get("isolation.level"));
     let isolation = client_config::isolation_level(isolation)?;
@@ -137,7 +137,7 @@ fn reading(options: &Options, client: &Properties) -> Result<ReadOptions, String
     if group.is_some() && partition.is_some() {
         return Err("Options group and partition cannot be specified together.".to_owned());
     }
-    // Below zero: as long as it takes.
+    // A negative timeout means no timeout.
     let idle = options.number::<i64>("timeout-ms")?.and_then(|millis| u64::try_from(millis).ok());
     Ok(ReadOptions {
         topics: Vec::new(),
@@ -149,7 +149,7 @@ fn reading(options: &Options, client: &Properties) -> Result<ReadOptions, String
     })
 }
 
-/// The group, which may be named in several places if it is the same.
+/// The group ID from `--group` or `group.id`, which must agree if both are set.
 fn group(options: &Options, client: &Properties) -> Result<Option<String>, String> {
     match (options.value("group"), client.get("group.id")) {
         (Some(one), Some(other)) if one != other => Err(format!(
@@ -160,7 +160,7 @@ fn group(options: &Options, client: &Properties) -> Result<Option<String>, Strin
     }
 }
 
-/// Where to begin: `--offset`, else what `auto.offset.reset` says.
+/// The start position from `--offset`, `--from-beginning` or `auto.offset.reset`.
 fn start(options: &Options, client: &Properties) -> Result<Start, String> {
     if let Some(text) = options.value("offset") {
         return match text.to_ascii_lowercase().as_str() {

@@ -65,7 +65,7 @@ pub(super) fn main(arguments: &[String]) -> Exit {
     exit(run(&options))
 }
 
-/// Numbers only tune Java's client, but have to be numbers.
+/// Validates option values. Numeric options only tune Java's client, but must still parse.
 fn wrong_value(options: &Options) -> Option<String> {
     let properties = ["command-property", "producer-property", "property", "reader-property"];
     let numbers = [
@@ -87,13 +87,13 @@ fn wrong_value(options: &Options) -> Option<String> {
 fn run(options: &Options) -> Outcome {
     let producer_config = producer_config(options)?;
     let reader = Reader::new(options)?;
-    // `--timeout` is how long a batch waits for more.
+    // In this tool, `--timeout` is the batch linger time, not a request timeout.
     with_cluster_timeout(options, TIMEOUT, async |cluster, _| {
         let topic = options.value("topic").unwrap_or_default();
         cluster.topic_or_create(topic).await?;
         let mut producer = Producer::new(cluster, producer_config).await?;
         let done = lines(&reader, topic, cluster, &mut producer).await;
-        // What was read before a wrong line is sent.
+        // Records before an invalid line are still sent.
         producer.flush(cluster).await.and(done)
     })
 }
@@ -114,7 +114,7 @@ fn producer_config(options: &Options) -> Outcome<ProducerConfig> {
     Ok(ProducerConfig { compression, acks: client_config::acks(acks)? })
 }
 
-/// Makes records of lines, as Kafka's `LineMessageReader`.
+/// Parses lines into records, like Kafka's `LineMessageReader`.
 struct Reader {
     parse_key: bool,
     parse_headers: bool,
@@ -184,7 +184,7 @@ impl Reader {
         })
     }
 
-    /// What stands before a separator; `None` if there is none and that is no error.
+    /// Takes the bytes before the next separator; `None` if it is missing and errors are ignored.
     fn part<'a>(
         &self,
         rest: &mut &'a [u8],
@@ -192,7 +192,7 @@ impl Reader {
         separator: &str,
         number: u64,
     ) -> Outcome<Option<&'a [u8]>> {
-        // Before an empty separator stands nothing.
+        // An empty separator matches at the start.
         let at =
             if separator.is_empty() { Some(0) } else { find_bytes(rest, separator.as_bytes()) };
         match at {
@@ -240,12 +240,12 @@ impl Reader {
     }
 }
 
-/// What the reader of Kafka's tool refuses.
+/// A parse error in the format of Kafka's tool.
 fn parse_error(text: &str) -> Failure {
     Failure::Failed(format!("org.apache.kafka.common.KafkaException: {text}"))
 }
 
-/// Two names with the same text, where that would be ambiguous: key and headers may be parted alike.
+/// Finds two settings whose equal values would be ambiguous. The key and headers may share a separator.
 fn equal<'a>(
     separators: &'a [(&'a str, String); 4],
     null_marker: Option<&'a String>,
@@ -262,7 +262,7 @@ fn equal<'a>(
     same.next().map(|((one, _), (other, _))| (one, other))
 }
 
-/// A shell does not make a tab of `\t`; neither do Kafka's tools, but people write it.
+/// Converts a literal `\t` to a tab. Neither the shell nor Kafka's tool does, but users expect it.
 fn unescape(text: String) -> String {
     if text == "\\t" { "\t".to_owned() } else { text }
 }
@@ -280,11 +280,11 @@ async fn lines(
     loop {
         if prompt {
             print!(">");
-            // A prompt that cannot be shown is no reason to stop.
+            // Failing to show the prompt is not fatal.
             let _ = std::io::stdout().flush();
         }
         let Some(line) = input.next()? else { return Ok(()) };
-        // To Java a CR alone ends a line, too.
+        // Java also treats a lone CR as a line ending.
         for text in line.text.split(|byte| *byte == b'\r') {
             number += 1;
             producer.append(cluster, topic, None, reader.record(number, text)?).await?;

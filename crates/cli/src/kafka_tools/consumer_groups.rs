@@ -74,7 +74,7 @@ pub(super) fn main(arguments: &[String]) -> Exit {
         None => run(&options, action),
     };
     match done {
-        // As Kafka's tool: what a broker refuses is printed, and the exit code is 0.
+        // Like Kafka's tool, print broker errors and exit with 0.
         Err(failure @ (Failure::Refused(_) | Failure::Failed(_) | Failure::NotFound(_))) => {
             let (mut out, why) = (Out::for_kafka_tool(), error::with_class(&failure));
             let line = format!("\nError: Executing consumer group command failed due to {why}");
@@ -84,7 +84,7 @@ pub(super) fn main(arguments: &[String]) -> Exit {
     }
 }
 
-/// Values that Kafka's tool finds wrong when it looks at them.
+/// Validates option values as Kafka's tool does.
 fn wrong_value(options: &Options) -> Option<String> {
     let numbers = ["timeout", "to-offset", "shift-by"];
     let number = numbers.iter().find_map(|name| options.number::<i64>(name).err());
@@ -139,7 +139,7 @@ fn missing(options: &Options, action: &str) -> Option<String> {
     missing.or_else(|| options.conflict(&conflicts))
 }
 
-/// Options that belong to other actions.
+/// Rejects options that do not apply to the action.
 fn unavailable(options: &Options, action: &str) -> Option<String> {
     let only: [(&str, &[&str]); 5] = [
         ("members", &["describe"]),
@@ -154,7 +154,7 @@ fn unavailable(options: &Options, action: &str) -> Option<String> {
     Some(format!("Option(s) [{name}] are unavailable given other options on the command line"))
 }
 
-/// Where `--reset-offsets` moves to.
+/// The options that choose the target of `--reset-offsets`.
 const RESET_OPTIONS: [&str; 8] = [
     "to-offset",
     "to-datetime",
@@ -166,7 +166,7 @@ const RESET_OPTIONS: [&str; 8] = [
     "from-file",
 ];
 
-/// One place and one scope have to be there.
+/// Checks that a reset has one target and one scope.
 fn reset_conflict(options: &Options) -> Option<String> {
     if !RESET_OPTIONS.iter().any(|name| options.has(name)) {
         let all = RESET_OPTIONS.map(|name| format!("[{name}]")).join(", ");
@@ -179,7 +179,6 @@ fn reset_conflict(options: &Options) -> Option<String> {
     options.exclusive(&RESET_OPTIONS).or_else(|| (!scope).then(|| text.to_owned()))
 }
 
-/// The groups that the options name.
 async fn groups(options: &Options, cluster: &mut Cluster) -> Outcome<Vec<String>> {
     if options.has("all-groups") {
         let all = cluster.list_groups().await?;
@@ -206,7 +205,7 @@ async fn list(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Outcom
         list.iter().all(String::is_empty) || list.contains(&word.to_ascii_lowercase())
     };
     let all = cluster.list_groups().await?;
-    // Share and streams groups have tools of their own.
+    // Share groups and streams groups have their own tools.
     let found: Vec<_> = all
         .iter()
         .filter(|group| matches!(&*group.protocol_type, "consumer" | ""))
@@ -247,7 +246,7 @@ const STATES: [&str; 7] = [
 ];
 const TYPES: [&str; 2] = ["Consumer", "Classic"];
 
-/// Refuses words that no group has, so that nobody takes an empty list for an answer.
+/// Rejects unknown states or types, so that a typo does not look like an empty result.
 fn check_known(words: &[String], all: &[&str], what: &str, given: Option<&str>) -> Outcome {
     let fits = |word: &String| all.iter().any(|one| one.eq_ignore_ascii_case(word));
     if words.iter().all(String::is_empty) || words.iter().all(fits) {
@@ -258,7 +257,7 @@ fn check_known(words: &[String], all: &[&str], what: &str, given: Option<&str>) 
     Err(Failure::Usage(format!("Invalid {what} list '{given}'. Valid {plural}s are: {valid}")))
 }
 
-/// With a capital: types come in lower case.
+/// Capitalizes a group type, which brokers report in lower case.
 fn capitalize(word: &str) -> String {
     let mut letters = word.chars();
     letters.next().map_or_else(String::new, |first| first.to_uppercase().chain(letters).collect())
@@ -348,7 +347,7 @@ async fn delete_offsets(options: &Options, cluster: &mut Cluster, out: &mut Out)
 
 async fn reset(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Outcome {
     let to = reset_target(options)?;
-    // All topics are more than some.
+    // `--all-topics` overrides `--topic`.
     let scopes = if options.has("all-topics") { Vec::new() } else { scopes(options)? };
     if !options.has("execute") && !options.has("dry-run") {
         eprintln!("{NO_EXECUTE}");
@@ -378,7 +377,7 @@ async fn reset(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Outco
         let offsets = offsets_of(file.as_ref(), name)?;
         let moves = cluster.plan_offset_reset(name, &scopes, &to, offsets).await;
         let moves = moves.map_err(|failure| match (&to, failure) {
-            // No offset to shift from is a wrong use to Kafka's tool.
+            // Kafka's tool treats a shift without a committed offset as a usage error.
             (ResetTarget::Shift(_), Failure::Failed(text)) => Failure::Usage(text),
             (_, failure) => failure,
         })?;
@@ -399,7 +398,7 @@ async fn reset(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Outco
     table(&all, &names, out)
 }
 
-/// A text as the library of Kafka's tool writes it: in quotes if it is long or may need them.
+/// Quotes a CSV field as Kafka's tool does: if it is long or may contain special characters.
 fn csv(text: &str) -> String {
     const LONG: usize = 24;
     if text.len() > LONG || text.contains(|c: char| c <= ',') {
@@ -408,7 +407,7 @@ fn csv(text: &str) -> String {
     text.to_owned()
 }
 
-/// What Kafka's tool says of offsets that are not there.
+/// Prints Kafka's warning for each requested offset that is out of range.
 fn warn_about_adjustments(moves: &[OffsetReset], out: &mut Out) -> Outcome {
     for one in moves {
         if let Some(requested) = one.outside {
@@ -446,7 +445,6 @@ fn table(all: &[(String, OffsetReset)], names: &[String], out: &mut Out) -> Outc
     Ok(())
 }
 
-/// The place that the options name.
 fn reset_target(options: &Options) -> Outcome<ResetTarget> {
     let number = |name| {
         let number = options.number::<i64>(name).map_err(Failure::Failed)?;

@@ -101,7 +101,7 @@ async fn topics(options: &Options, cluster: &mut Cluster) -> Outcome<Vec<String>
     cluster.matching_topics(&Pattern::topics(pattern)?).await
 }
 
-/// What was read since some moment.
+/// The records and bytes consumed since a point in time.
 #[derive(Debug, Clone, Copy)]
 struct Count {
     since: Instant,
@@ -109,17 +109,17 @@ struct Count {
     bytes: u64,
 }
 
-/// Counts records, and says how fast they came.
+/// Counts consumed records and reports the throughput.
 struct Meter<'a> {
-    /// `None` until there is a cluster.
+    /// `None` until the client is connected.
     out: Option<&'a mut Out>,
     wanted: u64,
-    /// How often to print a line; else there is one at the end.
+    /// The reporting interval. If `None`, one line is printed at the end.
     detailed: Option<Duration>,
     started_ms: i64,
     all: Count,
     window: Count,
-    /// When the first record came: what was before is finding partitions and joining a group.
+    /// When the first record arrived. The time before that counts as partition lookup and group join.
     first: Option<Instant>,
 }
 
@@ -144,7 +144,7 @@ impl Meter<'_> {
         }
     }
 
-    /// The columns after the times; `joining` is no time of reading.
+    /// Formats the throughput columns. `joining` is excluded from the fetch time.
     fn rates(&self, window: Count, joining: Duration) -> String {
         let mebibytes = |bytes: u64| bytes as f64 / f64::from(1 << 20);
         let elapsed = window.since.elapsed();
@@ -208,7 +208,7 @@ impl Sink for Meter<'_> {
     }
 }
 
-/// `yyyy-MM-dd HH:mm:ss:SSS`.
+/// Formats a time as `yyyy-MM-dd HH:mm:ss:SSS`.
 fn date(millis: i64) -> String {
     show_millis(millis).trim_end_matches('Z').replace('T', " ").replace('.', ":")
 }

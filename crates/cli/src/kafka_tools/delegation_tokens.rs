@@ -41,13 +41,13 @@ pub(super) const SPEC: Spec = Spec {
 };
 
 const ACTIONS: [&str; 4] = ["create", "renew", "expire", "describe"];
-/// What each action needs.
+/// The options that each action requires.
 const NEEDED: &[(&str, &[&str])] = &[
     ("create", &["max-life-time-period"]),
     ("renew", &["hmac", "renew-time-period"]),
     ("expire", &["hmac", "expiry-time-period"]),
 ];
-/// What each action cannot be used with.
+/// The options that each action rejects.
 const CONFLICTS: &[(&str, &[&str])] = &[
     ("create", &["hmac", "renew-time-period", "expiry-time-period"]),
     (
@@ -102,7 +102,7 @@ fn hmac(options: &Options) -> Outcome<Bytes> {
     Ok(STANDARD.decode(text).map_err(wrong)?.into())
 }
 
-/// A time as the tool prints it, to the minute.
+/// Formats a time to the minute, as Kafka's tool does.
 fn minute(millis: i64) -> String {
     show_millis(millis).chars().take("2026-01-31T12:00".len()).collect()
 }
@@ -157,7 +157,7 @@ async fn describe(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Ou
         owners => format!("Calling describe token operation for owners: {}", show(owners)),
     })?;
     let tokens = cluster.describe_delegation_tokens(&owners).await?;
-    // The header begins with the end of this line.
+    // No newline here: the header starts with one.
     out.raw(format!("Total number of tokens : {}", tokens.len()).as_bytes())?;
     header(out)?;
     tokens.iter().try_for_each(|token| described(token, out))

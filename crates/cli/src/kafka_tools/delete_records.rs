@@ -50,7 +50,7 @@ pub(super) fn main(arguments: &[String]) -> Exit {
     }))
 }
 
-/// The partitions and offsets of the file.
+/// Parses the partitions and offsets in the JSON file.
 fn wanted(bytes: &[u8]) -> Outcome<BTreeMap<TopicPartition, i64>> {
     let wrong = |text: &str| Failure::Failed(text.to_owned());
     let value: Value = serde_json::from_slice(bytes).map_err(|error| {

@@ -45,14 +45,14 @@ pub(super) const SPEC: Spec = Spec {
     ],
 };
 
-/// What to print of a segment.
+/// Selects which parts of a segment are printed.
 struct DumpConfig {
     decoder: Decoder,
-    /// Records, not only their batches.
+    /// Print records as well as batches.
     records: bool,
-    /// Keys and values.
+    /// Print keys and values.
     contents: bool,
-    /// Offsets and sizes of records.
+    /// Print the offsets and sizes of records.
     metadata: bool,
     max_bytes: u64,
 }
@@ -164,7 +164,7 @@ fn segment(path: &Path, config: &DumpConfig, out: &mut Out) -> Outcome {
             print_record(header, &record, config, out)?;
         }
     }
-    // Where a preallocated file or a torn write ends, Kafka's tool goes no further, and fails not.
+    // Like Kafka's tool, stop without failing at preallocated space or a torn write.
     if entries.position < entries.len.min(config.max_bytes) {
         let left = entries.len - entries.position;
         let name = path.file_name().unwrap_or_default().to_string_lossy();
@@ -173,7 +173,7 @@ fn segment(path: &Path, config: &DumpConfig, out: &mut Out) -> Outcome {
     print_gaps(path, &gaps, out)
 }
 
-/// Offsets that compaction has left out, as Kafka's tool tells of them.
+/// Reports offset gaps, such as those left by compaction, in the format of Kafka's tool.
 fn print_gaps(path: &Path, gaps: &[(i64, i64)], out: &mut Out) -> Outcome {
     if gaps.is_empty() {
         return Ok(());
@@ -249,7 +249,7 @@ fn print_record(
             keys.collect::<Vec<_>>().join(",")
         ));
     }
-    // Without metadata a record that has nothing else is an empty line.
+    // Without metadata, a record with no contents prints as an empty line.
     if header.is_control() && config.metadata {
         line.push_str(&decode::control(record));
     } else if !header.is_control() && config.contents {

@@ -4,17 +4,17 @@ use ottla_protocol::ErrorCode;
 
 use crate::failure::{ApiError, Failure};
 
-/// A failure as `package.Class: message`, as a Java tool prints an exception.
+/// Formats a failure like a Java exception: `package.Class: message`.
 pub(super) fn with_class(failure: &Failure) -> String {
     match failure {
         Failure::Refused(error) => format!("{}: {}", class(error), message(error)),
-        // What scripts look for when a password is wrong.
+        // Scripts match this class name to detect a wrong password.
         Failure::Access(why) => format!("{EXCEPTIONS}.SaslAuthenticationException: {why}"),
         other => other.to_string(),
     }
 }
 
-/// Where Java's exceptions are.
+/// The Java package of Kafka's exceptions.
 const EXCEPTIONS: &str = "org.apache.kafka.common.errors";
 
 /// The failure's message without its class.
@@ -46,7 +46,7 @@ fn class(error: &ApiError) -> String {
     format!("{EXCEPTIONS}.{name}Exception")
 }
 
-/// The broker's message, or what Java's clients say for the code when it sent none.
+/// The broker's error message, or the Java client's default message for the code.
 fn message(error: &ApiError) -> String {
     if let Some(message) = error.message.as_deref().filter(|message| !message.is_empty()) {
         return message.to_owned();

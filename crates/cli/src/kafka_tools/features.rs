@@ -34,7 +34,7 @@ pub(super) const SPEC: Spec = Spec {
     optional: &[],
 };
 
-/// What kind of change a broker is asked for.
+/// The kind of feature update.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Change {
     Upgrade,
@@ -71,7 +71,7 @@ fn describe(options: &Options) -> Outcome {
     })
 }
 
-/// A line for each feature.
+/// Formats one line per feature.
 fn levels(response: &ApiVersionsResponse) -> String {
     let finalized: BTreeMap<&str, i16> =
         response.finalized_features.iter().map(|f| (&*f.name, f.max_version_level)).collect();
@@ -134,7 +134,7 @@ fn wanted(options: &Options, change: Change) -> Outcome<BTreeMap<String, i16>> {
     Ok(levels)
 }
 
-/// Reads `feature=level`.
+/// Parses `feature=level`.
 fn pair(text: &str) -> Outcome<(&str, i16)> {
     let wrong =
         |why: &str| Failure::Usage(format!("Can't parse feature=level string {text}: {why}"));
@@ -181,7 +181,7 @@ fn update(options: &Options, change: Change) -> Outcome {
     })
 }
 
-/// The line about one feature, in Kafka's words.
+/// Formats the result of one feature update in Kafka's wording.
 fn outcome(name: &str, level: i16, change: Change, dry: bool, why: Option<&str>) -> String {
     let (verb, done, to) = match change {
         Change::Upgrade => ("upgrade", "upgraded", format!(" to {level}")),
@@ -196,7 +196,7 @@ fn outcome(name: &str, level: i16, change: Change, dry: bool, why: Option<&str>)
     }
 }
 
-/// What each level needs of other features: as Kafka 4.4 has it, only one of them anything.
+/// Prints the dependencies of feature levels. In Kafka 4.4, only one feature has any.
 fn dependencies(options: &Options) -> Outcome {
     let mut out = Out::for_kafka_tool();
     let features_given = options.values("feature");

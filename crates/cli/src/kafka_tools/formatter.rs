@@ -9,7 +9,7 @@ use crate::client::TopicPartition;
 use crate::failure::{Failure, Outcome};
 use crate::properties::Properties;
 
-/// What of a record is printed, and how.
+/// Formats records for the console consumer, like Kafka's `DefaultMessageFormatter`.
 #[derive(Debug)]
 pub(super) struct Formatter {
     timestamp: bool,
@@ -29,10 +29,10 @@ pub(super) struct Formatter {
     headers_as: Deserializer,
 }
 
-/// What bytes stand for.
+/// How to interpret the bytes of a key, value or header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Deserializer {
-    /// Text, or whatever the bytes are.
+    /// Prints the bytes unchanged.
     Bytes,
     Short,
     Integer,
@@ -40,7 +40,7 @@ enum Deserializer {
 }
 
 impl Deserializer {
-    /// By the name of Java's class.
+    /// Selects a deserializer by its Java class name.
     fn of(class: &str) -> Outcome<Self> {
         let name = class.strip_prefix("org.apache.kafka.common.serialization.").unwrap_or(class);
         Ok(match name {
@@ -104,7 +104,7 @@ impl Formatter {
         })
     }
 
-    /// The record with its separators; nothing at all if nothing of it is printed.
+    /// Formats a record with its separators. The result is empty if no field is selected.
     pub(super) fn line(
         &self,
         partition: &TopicPartition,
@@ -126,7 +126,7 @@ impl Formatter {
         if self.offset {
             parts.push(format!("Offset:{}", record.offset).into_bytes());
         }
-        // The console consumer has neither, whatever the record's batch says.
+        // Kafka's console consumer prints `NOT_PRESENT` for both fields, whatever the batch contains.
         if self.delivery {
             parts.push(b"Delivery:NOT_PRESENT".to_vec());
         }

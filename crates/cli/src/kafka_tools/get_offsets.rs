@@ -34,7 +34,7 @@ pub(super) const SPEC: Spec = Spec {
     optional: &[],
 };
 
-/// Kafka's names of the offsets that are no timestamps, and their numbers.
+/// Kafka's named offsets and their special ListOffsets timestamps.
 const NAMED: [(&str, i64); 6] = [
     ("latest", -1),
     ("earliest", -2),
@@ -72,7 +72,7 @@ fn time(options: &Options) -> Outcome<OffsetSpec> {
     Ok(if number == -1 { OffsetSpec::Latest } else { OffsetSpec::Time(number) })
 }
 
-/// Which partitions are meant: any of these.
+/// Selects the partitions that match any of the rules.
 struct Rules {
     rules: Vec<Rule>,
     internal: bool,
@@ -84,7 +84,7 @@ struct Rule {
 }
 
 enum Partitions {
-    /// From a number up to, but not including, another.
+    /// A half-open range of partitions.
     Range(i32, i32),
     Only(BTreeSet<i32>),
 }
@@ -131,7 +131,7 @@ impl Rules {
 }
 
 impl Rule {
-    /// From `topic`, `topic:1`, `topic:1-3`, `topic:1-` or `topic:-3`.
+    /// Parses `topic`, `topic:1`, `topic:1-3`, `topic:1-` or `topic:-3`.
     fn new(text: &str) -> Outcome<Self> {
         let (topic, part) = text.split_once(':').unwrap_or((text, ""));
         let number = |text: &str, default| match text {
@@ -149,7 +149,7 @@ impl Rule {
     }
 }
 
-/// No pattern means every topic.
+/// An empty pattern matches every topic.
 fn pattern(text: &str) -> Outcome<Pattern> {
     Pattern::topics(if text.is_empty() { ".*" } else { text })
 }

@@ -24,7 +24,7 @@ pub(super) const SPEC: Spec = Spec {
 };
 
 const TYPES: [&str; 4] = ["classic", "consumer", "share", "streams"];
-/// The least width of a column.
+/// The minimum column width.
 const WIDTH: usize = 20;
 
 pub(super) fn main(arguments: &[String]) -> Exit {
@@ -66,7 +66,7 @@ fn list(options: &Options) -> Outcome {
     })
 }
 
-/// The type; older brokers know classic groups only, and do not say so.
+/// The group type. Older brokers report none, because they have only classic groups.
 fn type_of(group: &ListedGroup) -> String {
     match group.group_type.to_lowercase() {
         kind if kind.is_empty() => "classic".to_owned(),

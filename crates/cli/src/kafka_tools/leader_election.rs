@@ -40,7 +40,7 @@ pub(super) fn main(arguments: &[String]) -> Exit {
     exit(elect(&options))
 }
 
-/// The partitions that are meant, `None` for all.
+/// The selected partitions; `None` means all.
 fn partitions(options: &Options) -> Outcome<Option<Vec<TopicPartition>>> {
     let wrong = |text: &str| Failure::Usage(text.to_owned());
     let selectors = ["topic", "all-topic-partitions", "path-to-json-file"];
@@ -61,7 +61,7 @@ fn partitions(options: &Options) -> Outcome<Option<Vec<TopicPartition>>> {
     Ok(Some(vec![TopicPartition::new(topic, partition)]))
 }
 
-/// The partitions of a file.
+/// Parses the partitions in the JSON file.
 fn listed(bytes: &[u8]) -> Outcome<Vec<TopicPartition>> {
     let wrong = |text: String| Failure::Usage(format!("Replica election data is wrong: {text}"));
     let value: Value = serde_json::from_slice(bytes).map_err(|error| wrong(error.to_string()))?;

@@ -48,7 +48,7 @@ fn list<'a>(options: &'a Options, name: &str) -> Vec<&'a str> {
     parts.filter(|part| !part.is_empty()).collect()
 }
 
-/// The brokers that are named, or all.
+/// The brokers in `--broker-list`, or all brokers.
 fn brokers(options: &Options, cluster: &Cluster) -> Outcome<Vec<i32>> {
     let named = list(options, "broker-list").into_iter().map(|text| {
         text.parse::<i32>().map_err(|_| Failure::Usage(format!("For input string: \"{text}\"")))
@@ -79,7 +79,7 @@ fn row(dir: &DescribeLogDirsResult, wanted: &[&str]) -> Value {
         })
     });
     let error = check("", dir.error_code, None).err();
-    // The class alone.
+    // Print only the exception's class name.
     let error = error.map(|failure| with_class(&failure).split(':').next().map(str::to_owned));
     json!({
         "partitions": partitions.collect::<Vec<_>>(),

@@ -47,16 +47,15 @@ use crate::kafka_tools::options::Options;
 use crate::properties::Properties;
 use crate::runtime::with_connection;
 
-/// What a JVM client gives a request before it gives up: `default.api.timeout.ms`.
+/// The Java client's default for `default.api.timeout.ms`.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A tool: its name, its options, and what it does with its arguments.
+/// A tool's name, options and entry point.
 type Tool = (&'static str, &'static options::Spec, fn(&[String]) -> Exit);
 
-/// The result of a tool. `Err` holds the exit code of an early end, whose reason has been printed.
+/// The result of a tool. `Err` holds the exit code of an error that has already been printed.
 type Exit<T = ()> = Result<T, u8>;
 
-/// The tools, by name.
 pub(crate) const TOOLS: &[Tool] = &[
     ("kafka-acls", &acls::SPEC, acls::main),
     ("kafka-broker-api-versions", &api_versions::SPEC, api_versions::main),
@@ -85,10 +84,8 @@ pub(crate) const TOOLS: &[Tool] = &[
     ("kafka-transactions", &transactions::SPEC, transactions::main),
 ];
 
-/// The exit code of the tool that the arguments call, if they do.
-///
-/// A name that begins as Kafka's tools do and is none of them ends here too: as a command of its own it
-/// would be told that some argument is unexpected.
+/// Runs the Kafka tool that the arguments name, if any, and returns its exit code. Also handles unknown
+/// `kafka-*` names, for which clap would give a confusing error.
 pub(crate) fn run(arguments: &[String]) -> Option<u8> {
     let (name, rest) = called(arguments)?;
     match TOOLS.iter().find(|(tool, ..)| *tool == name) {
@@ -100,7 +97,7 @@ pub(crate) fn run(arguments: &[String]) -> Option<u8> {
     }
 }
 
-/// The tool's name that a command line calls, by a link or as the first argument, and its arguments.
+/// The tool's name, from the program name or the first argument, and the tool's arguments.
 fn called(arguments: &[String]) -> Option<(&str, &[String])> {
     let (program, rest) = arguments.split_first()?;
     let program = tool_name(program);
@@ -112,24 +109,22 @@ fn called(arguments: &[String]) -> Option<(&str, &[String])> {
     name.starts_with(PREFIX).then_some((name, rest))
 }
 
-/// What the names of Kafka's tools begin with.
 const PREFIX: &str = "kafka-";
-/// The exit code for a tool that is not there: wrong usage of `ottla`.
+/// The exit code for an unknown tool, the same as for an `ottla` usage error.
 const UNKNOWN_TOOL: u8 = 2;
 
-/// A program's or an argument's name without its directory and `.sh`.
+/// Strips the directory and `.sh` from a program name.
 fn tool_name(name: &str) -> &str {
     let name = name.rsplit('/').next().unwrap_or(name);
     name.strip_suffix(".sh").unwrap_or(name)
 }
 
-/// Says which tools there are.
 fn unknown(name: &str) -> String {
     let tools: Vec<_> = TOOLS.iter().map(|(tool, ..)| format!("  {tool}")).collect();
     format!("ottla: {name} is none of the tools of Kafka that are here:\n{}", tools.join("\n"))
 }
 
-/// Connects and works; `--timeout` bounds each thing that is asked.
+/// Connects and runs `work`. `--timeout` limits each operation.
 fn with_cluster(
     options: &Options,
     work: impl AsyncFnOnce(&mut Cluster, &mut Out) -> Outcome,
@@ -138,8 +133,7 @@ fn with_cluster(
     with_cluster_timeout(options, millis.map_or(TIMEOUT, Duration::from_millis), work)
 }
 
-/// Connects to where `--bootstrap-server` or `--bootstrap-controller` points, with what `--command-config` says, and works; for
-/// tools whose `--timeout` is something else.
+/// Like [`with_cluster`], with an explicit timeout, for tools whose `--timeout` means something else.
 fn with_cluster_timeout(
     options: &Options,
     timeout: Duration,
@@ -152,7 +146,7 @@ fn with_cluster_timeout(
     with_connection(target, Out::for_kafka_tool(), work)
 }
 
-/// Some servers, and how a client with these properties is let in.
+/// Builds a connection target from bootstrap servers and the client's security properties.
 fn target(servers: &str, timeout: Duration, client: &Properties) -> Outcome<Target> {
     let access = Access::new(client).map_err(Failure::Failed)?;
     Ok(Target::parse(servers, timeout).map_err(Failure::Usage)?.with_access(access))
@@ -172,10 +166,10 @@ fn parse(spec: &options::Spec, arguments: &[String]) -> Exit<Options> {
     Ok(options)
 }
 
-/// The Kafka release whose tools these are like.
+/// The Kafka release whose tools are emulated.
 const KAFKA_VERSION: &str = "4.4.0";
 
-/// Prints a usage error and the help. Kafka's tools exit with 1 then.
+/// Prints a usage error and the help, and exits with 1 as Kafka's tools do.
 fn usage<T>(spec: &options::Spec, error: &str) -> Exit<T> {
     print_tool_error(format_args!("{error}\n{}", spec.help()));
     Err(1)
@@ -186,7 +180,7 @@ fn validate(spec: &options::Spec, error: Option<String>) -> Exit {
     error.map_or(Ok(()), |error| usage(spec, &error))
 }
 
-/// The exit code of what was done, after the failure was told on standard error.
+/// Prints any failure to standard error, and converts it to an exit code.
 fn exit(done: Outcome) -> Exit {
     match done {
         Ok(()) | Err(Failure::OutputClosed) => Ok(()),

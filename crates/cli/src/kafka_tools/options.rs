@@ -4,57 +4,54 @@ use std::cell::OnceCell;
 
 use crate::properties::Properties;
 
-/// How an option takes its value.
+/// Whether an option takes a value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Arity {
-    /// None.
+    /// No value.
     Flag,
-    /// One; the option may be repeated.
+    /// One value; the option may be repeated.
     Value,
-    /// One that may be left out.
+    /// An optional value.
     Optional,
 }
 
-/// An option: its name and what it is for.
+/// An option's name and help text.
 pub(super) type OptionHelp = (&'static str, &'static str);
 
-/// Where nearly every tool begins.
+/// The connection option that nearly all tools share.
 pub(super) const BOOTSTRAP_SERVER: OptionHelp =
     ("bootstrap-server", "Brokers to begin with: HOST1:PORT1,HOST2:PORT2");
-/// For tools whose requests controllers answer, too, also when no broker runs (KIP-919).
+/// For tools that can connect to controllers directly, even when no broker is running (KIP-919).
 pub(super) const BOOTSTRAP_CONTROLLER: OptionHelp =
     ("bootstrap-controller", "Controllers to begin with, in place of brokers");
-/// What nearly every tool passes on to its client.
+/// The client configuration option that nearly all tools share.
 pub(super) const COMMAND_CONFIG: OptionHelp =
     ("command-config", "A properties file for the client");
 
-/// The options of a tool.
 #[derive(Debug)]
 pub(crate) struct Spec {
-    /// One line about the tool.
+    /// The tool's one-line description.
     pub(super) about: &'static str,
     pub(super) flags: &'static [OptionHelp],
     pub(super) values: &'static [OptionHelp],
     pub(super) optional: &'static [OptionHelp],
 }
 
-/// The column in which `--help` begins its words.
+/// The column where descriptions start in `--help`.
 const HELP_COLUMN: usize = 34;
-/// The width of `--help`.
 const WIDTH: usize = 100;
 
-/// Options that were given.
 #[derive(Debug, Default)]
 pub(super) struct Options {
     given: Vec<(&'static str, Option<String>)>,
-    /// What is no option.
+    /// The positional arguments.
     pub(super) words: Vec<String>,
-    /// What the tool's client is told, once it was asked for.
+    /// The client properties, loaded on first use.
     pub(super) client: OnceCell<Properties>,
 }
 
 impl Spec {
-    /// The options and how they take a value.
+    /// Every option's name, help text and arity.
     pub(super) fn words(&self) -> impl Iterator<Item = (OptionHelp, Arity)> {
         let with =
             |words: &'static [OptionHelp], arity| words.iter().map(move |word| (*word, arity));
@@ -67,12 +64,11 @@ impl Spec {
             ])
     }
 
-    /// The names and how they take a value.
     fn all(&self) -> impl Iterator<Item = (&'static str, Arity)> {
         self.words().map(|((name, _), arity)| (name, arity))
     }
 
-    /// The option of this name, or the only one that begins so.
+    /// Finds an option by its name or an unambiguous prefix.
     fn find(&self, name: &str) -> Result<(&'static str, Arity), String> {
         if let Some(exact) = self.all().find(|(known, _)| *known == name) {
             return Ok(exact);
@@ -85,7 +81,7 @@ impl Spec {
         }
     }
 
-    /// The tool's options, each with its words.
+    /// Renders the `--help` text.
     pub(super) fn help(&self) -> String {
         let mut options: Vec<_> = self.words().collect();
         options.sort_unstable_by_key(|((name, _), _)| *name);
@@ -102,7 +98,7 @@ impl Spec {
     }
 }
 
-/// `words` in a column of their own beside `option`, or below one that is too long.
+/// Formats an option with its description beside it, or below it if the option is too long.
 fn help_entry(option: String, words: &str) -> String {
     let mut text = option;
     if text.len() + 2 > HELP_COLUMN {
@@ -122,7 +118,7 @@ fn help_entry(option: String, words: &str) -> String {
     text
 }
 
-/// Arguments with long names in place of the short ones that some tools know.
+/// Replaces short option names with their long names.
 pub(super) fn long_names(arguments: &[String], short: &[(&str, &str)]) -> Vec<String> {
     let long = |word: &String| {
         let known = short.iter().find(|(short, _)| word == short);
@@ -140,7 +136,7 @@ impl Options {
                 options.words.extend(rest.cloned());
                 break;
             }
-            // Kafka's parser takes long names after one hyphen, too.
+            // Kafka's parser also accepts long names with a single hyphen.
             let name = argument.strip_prefix("--").or_else(|| argument.strip_prefix('-'));
             let Some(name) = name.filter(|name| !name.is_empty()) else {
                 options.words.push(argument.clone());
@@ -181,18 +177,18 @@ impl Options {
         self.values(name).last().copied()
     }
 
-    /// Every value of an option, in their order.
+    /// All values of an option, in command-line order.
     pub(super) fn values(&self, name: &str) -> Vec<&str> {
         let of_name = self.given.iter().filter(|(given, _)| *given == name);
         of_name.filter_map(|(_, value)| value.as_deref()).collect()
     }
 
-    /// Every option, in their order.
+    /// All options and their values, in command-line order.
     pub(super) fn in_order(&self) -> impl Iterator<Item = (&'static str, Option<&str>)> {
         self.given.iter().map(|(name, value)| (*name, value.as_deref()))
     }
 
-    /// Properties of options given as `name=value`.
+    /// Parses the `name=value` arguments of these options.
     pub(super) fn pairs(&self, names: &[&str]) -> Vec<(String, String)> {
         let values = names.iter().flat_map(|name| self.values(name));
         let pair = |text: &str| match text.split_once('=') {
@@ -202,7 +198,6 @@ impl Options {
         values.map(pair).collect()
     }
 
-    /// A number.
     pub(super) fn number<T: std::str::FromStr>(&self, name: &str) -> Result<Option<T>, String> {
         let parse = |text: &str| {
             text.parse().map_err(|_| format!("Cannot parse argument '{text}' of option {name}"))
@@ -210,7 +205,7 @@ impl Options {
         self.value(name).map(parse).transpose()
     }
 
-    /// Type and name of each principal that an option names, such as `User:alice`.
+    /// Parses an option's principals, such as `User:alice`, into type and name.
     pub(super) fn principals(&self, name: &str) -> Result<Vec<(String, String)>, String> {
         let split = |text: &str| match text.trim().split_once(':') {
             Some((kind, name)) if !kind.is_empty() => Ok((kind.to_owned(), name.to_owned())),
@@ -221,7 +216,7 @@ impl Options {
         self.values(name).into_iter().map(split).collect()
     }
 
-    /// The first two options that cannot be used together; `rules` has those that one excludes.
+    /// The error message for the first conflict. `rules` pairs each option with those that it excludes.
     pub(super) fn conflict(&self, rules: &[(&str, &[&str])]) -> Option<String> {
         let given = rules.iter().filter(|(name, _)| self.has(name));
         let mut pairs =
@@ -236,7 +231,7 @@ impl Options {
         self.conflict(&[(given.next()?, &[given.next()?])])
     }
 
-    /// The first option that was given more than once, but for those that may be.
+    /// The error message for the first repeated option that is not in `lists`.
     pub(super) fn repeated(&self, lists: &[&str]) -> Option<String> {
         let mut once = self.given.iter().filter(|(name, value)| {
             value.is_some() && !lists.contains(name) && self.values(name).len() > 1
@@ -245,7 +240,7 @@ impl Options {
         Some(format!("Found multiple arguments for option {name}, but you asked for only one"))
     }
 
-    /// The only action of several; an error names them.
+    /// The selected action. Fails unless exactly one of `actions` is given.
     pub(super) fn action<'a>(&self, actions: &[&'a str]) -> Result<&'a str, String> {
         let mut given = actions.iter().filter(|action| self.has(action));
         match (given.next(), given.next()) {

@@ -64,7 +64,6 @@ pub(super) fn main(arguments: &[String]) -> Exit {
     exit(crate::runtime::with_connection(plan.target.clone(), Out::for_kafka_tool(), work))
 }
 
-/// What a record holds.
 enum Payload {
     Random(usize),
     OneOf(Vec<Vec<u8>>),
@@ -84,7 +83,7 @@ struct Plan {
     producer_config: ProducerConfig,
     records: u64,
     warmup: u64,
-    /// Records a second.
+    /// The target rate in records per second.
     throughput: Option<f64>,
     interval: Duration,
     payload: Payload,
@@ -142,13 +141,13 @@ impl Plan {
     }
 }
 
-/// Settings of a Java producer that count here, too.
+/// The Java producer settings that this tool honours.
 struct Settings(Properties);
 
 impl Settings {
     fn new(options: &Options) -> Outcome<Self> {
         let mut properties = options.client()?.clone();
-        // Several of them may follow the option.
+        // Several properties may follow one option, so they arrive as positional arguments.
         for word in &options.words {
             let (key, value) = word
                 .split_once('=')
@@ -221,7 +220,7 @@ fn keys(options: &Options) -> Outcome<Keys> {
     }
 }
 
-/// Numbers that are the same in each run with the same seed (SplitMix64).
+/// A deterministic pseudorandom number generator.
 struct SplitMix64(u64);
 
 impl SplitMix64 {
@@ -232,7 +231,7 @@ impl SplitMix64 {
         mixed ^ (mixed >> 31)
     }
 
-    /// Capital letters, as Kafka's tool writes them.
+    /// Fills a buffer with random capital letters, like the payloads of Kafka's tool.
     fn letters(&mut self, into: &mut [u8]) {
         for chunk in into.chunks_mut(8) {
             for (letter, byte) in chunk.iter_mut().zip(self.next().to_le_bytes()) {

@@ -121,7 +121,7 @@ fn print_status(id: &str, part: &PartitionData, nodes: &[Node], out: &mut Out) -
     Ok(())
 }
 
-/// A node as an object of JSON, in Kafka's spacing.
+/// Formats a quorum member as JSON, with the same spacing as Kafka's tool.
 fn member(replica: &ReplicaState, nodes: &[Node]) -> String {
     let mut text = format!("{{\"id\": {}", replica.replica_id);
     if replica.replica_directory_id != Uuid::ZERO {
@@ -177,7 +177,6 @@ fn replicas(part: &PartitionData, ago: bool) -> String {
     tabs(&header, &rows.collect::<Vec<_>>())
 }
 
-/// A controller that is to join the quorum.
 struct Controller {
     id: i32,
     directory: Uuid,
@@ -209,7 +208,7 @@ fn add(options: &Options) -> Outcome {
     })
 }
 
-/// What a controller's configuration and its metadata directory say of it.
+/// Reads a controller's identity and endpoints from its configuration and metadata directory.
 fn controller(path: &Path) -> Outcome<Controller> {
     let failed = |text: String| Failure::Failed(format!("{}: {text}", path.display()));
     let options = Configuration { config: Some(path.to_owned()), ..Default::default() };
@@ -281,7 +280,7 @@ fn remove(options: &Options) -> Outcome {
     })
 }
 
-/// Prints one line, of a command that asks nobody.
+/// Prints one line, for commands that do not connect to the cluster.
 fn print(line: &str) -> Outcome {
     let mut out = Out::for_kafka_tool();
     out.line(line)?;

@@ -7,7 +7,7 @@ use crate::client::admin::quotas::{Component, Quotas};
 use crate::failure::{Failure, Outcome};
 use crate::io::output::Out;
 
-/// The name of an entity's type on the wire.
+/// The entity type's name in the protocol.
 fn entity_type(entity: &Entity) -> &'static str {
     match entity.kind {
         "clients" => "client-id",
@@ -46,7 +46,7 @@ pub(super) async fn describe(entities: &[Entity], cluster: &mut Cluster, out: &m
     }
 }
 
-/// Whose quotas these are.
+/// Formats the entity that the quotas belong to.
 fn describe_entity(quotas: &Quotas) -> String {
     let word = |(kind, name): &(String, Option<String>)| {
         let kind = if kind == "user" { "user-principal" } else { kind };
@@ -55,13 +55,13 @@ fn describe_entity(quotas: &Quotas) -> String {
             None => format!("the default {kind}"),
         }
     };
-    // A user comes before his client.
+    // The user is listed before the client ID.
     let mut parts: Vec<_> = quotas.entity.iter().collect();
     parts.sort_by_key(|(kind, _)| kind != "user");
     parts.into_iter().map(word).collect::<Vec<_>>().join(", ")
 }
 
-/// What has a quota, by the type of the entity.
+/// Whether `key` is a valid quota for these entity types.
 fn has_quota(entities: &[Entity], key: &str) -> bool {
     let of_ips = key == "connection_creation_rate";
     let of_clients = [
@@ -77,7 +77,7 @@ fn has_quota(entities: &[Entity], key: &str) -> bool {
     }
 }
 
-/// Refuses names that the entities do not have, and what cannot be changed at once.
+/// Rejects keys that are invalid for the entities or that cannot be changed together.
 fn check_names(entities: &[Entity], keys: &[&str]) -> Outcome {
     let reject = |text: String| Err(Failure::Usage(text));
     let any = |kind: &str| entities.iter().any(|entity| entity.kind == kind);
@@ -110,7 +110,7 @@ fn check_names(entities: &[Entity], keys: &[&str]) -> Outcome {
     Ok(())
 }
 
-/// Refuses to remove quotas that are not set.
+/// Rejects the removal of quotas that are not set.
 async fn check_set(entities: &[Entity], removed: &[String], cluster: &mut Cluster) -> Outcome {
     if removed.is_empty() {
         return Ok(());

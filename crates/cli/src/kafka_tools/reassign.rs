@@ -75,7 +75,7 @@ pub(super) const SPEC: Spec = Spec {
     optional: &[],
 };
 
-/// The options that each action needs, and those that it also takes.
+/// Each action with its required and optional options.
 const ACTIONS: [(&str, &[&str], &[&str]); 5] = [
     ("generate", &["topics-to-move-json-file", "broker-list"], &["disable-rack-aware"]),
     (
@@ -94,7 +94,7 @@ const ACTIONS: [(&str, &[&str], &[&str]); 5] = [
     ("list", &[], &[]),
 ];
 
-/// How long a replica is waited for that is to be moved to a directory.
+/// The default time to wait for a replica to exist before moving it to a log directory.
 const MOVE_MS: u64 = 10_000;
 
 pub(super) fn main(arguments: &[String]) -> Exit {
@@ -109,7 +109,7 @@ pub(super) fn main(arguments: &[String]) -> Exit {
     }))
 }
 
-/// The action that is asked for, if it has what it needs and nothing else.
+/// The selected action. Fails if a required option is missing or an unrelated one is given.
 fn action(options: &Options) -> Result<&'static str, String> {
     let action = options.action(&ACTIONS.map(|(name, ..)| name))?;
     match (options.has("bootstrap-server"), options.has("bootstrap-controller")) {
@@ -152,7 +152,6 @@ fn plan(options: &Options) -> Outcome<Plan> {
     Plan::parse(&read(options, "reassignment-json-file")?)
 }
 
-/// The names of the topics, each once.
 fn topics_of(assignment: &Assignment) -> Vec<String> {
     let names: BTreeSet<_> = assignment.keys().map(|partition| &partition.topic).collect();
     names.into_iter().cloned().collect()
@@ -164,7 +163,7 @@ fn replicas_of(assignment: &Assignment) -> impl Iterator<Item = Replica> {
     })
 }
 
-/// The directories that an assignment's replicas are in.
+/// The current log directories of an assignment's replicas.
 async fn directories(cluster: &mut Cluster, assignment: &Assignment) -> Outcome<Directories> {
     let found = cluster.describe_replica_log_dirs(replicas_of(assignment)).await?;
     Ok(found.into_iter().filter_map(|(replica, dirs)| Some((replica, dirs.current?))).collect())
@@ -278,7 +277,7 @@ async fn execute(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Out
     move_replicas(cluster, plan.directories, move_timeout(options)?, out).await
 }
 
-/// For how long a replica is waited for.
+/// How long a log directory move waits for the replica to exist.
 fn move_timeout(options: &Options) -> Outcome<Duration> {
     let millis = options.number::<u64>("timeout").map_err(Failure::Usage)?;
     Ok(Duration::from_millis(millis.unwrap_or(MOVE_MS)))
@@ -324,7 +323,7 @@ async fn verify(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Outc
     Ok(())
 }
 
-/// Whether a partition is with the brokers that it is to be with.
+/// Describes whether a partition has reached its target replicas.
 fn state(partition: &TopicPartition, want: &[i32], now: &[i32], moves: bool) -> String {
     if moves {
         format!("Reassignment of partition {partition} is still in progress.")
@@ -339,7 +338,7 @@ fn state(partition: &TopicPartition, want: &[i32], now: &[i32], moves: bool) -> 
     }
 }
 
-/// Whether a replica is in the directory that it is to be in.
+/// Describes whether a replica has reached its target log directory.
 fn log_dir_status(replica: &Replica, want: &str, found: Option<&ReplicaLogDirs>) -> String {
     let Replica { broker, partition } = replica;
     let Some(ReplicaLogDirs { current: Some(current), future }) = found else {
@@ -387,7 +386,7 @@ async fn cancel(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Outc
         let names = join(back.keys());
         out.line(&format!("Successfully cancelled partition reassignment{s} for: {names}"))?;
     }
-    // A replica stays where it is when it is moved there.
+    // Moving a replica to its current directory cancels the pending move.
     let found = cluster.describe_replica_log_dirs(plan.directories.keys().cloned()).await?;
     let moved = found.into_iter().filter(|(_, dirs)| dirs.future.is_some());
     let stay: Directories =

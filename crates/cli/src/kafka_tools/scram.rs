@@ -9,13 +9,13 @@ use crate::client::admin::users::Credential;
 use crate::failure::{Failure, Outcome};
 use crate::scram::{ITERATIONS, ITERATIONS_MAX, credential, parse_mechanism};
 
-/// Whether a setting of a user is a credential.
+/// Whether a user setting names a SCRAM mechanism.
 pub(super) fn is_mechanism(name: &str) -> bool {
-    // Other cases are settings that nobody knows.
+    // Only the upper-case name counts; other spellings are unknown settings.
     parse_mechanism(name).is_ok() && name.starts_with("SCRAM")
 }
 
-/// Users and their credentials in the words of the tool; all users without a name.
+/// Describes the SCRAM credentials of one user, or of all if `name` is `None`, in Kafka's wording.
 pub(super) async fn describe(
     cluster: &mut Cluster,
     name: Option<&str>,
@@ -47,7 +47,7 @@ pub(super) async fn alter(
     cluster.alter_user_scram_credentials(user, set, removed).await
 }
 
-/// A credential from `iterations=4096,password=secret`.
+/// Parses a credential from `iterations=4096,password=secret`.
 fn upsertion(user: &str, mechanism: &str, settings: &str) -> Outcome<ScramCredentialUpsertion> {
     let wrong = |text: &str| Failure::Usage(format!("{mechanism} of {user}: {text}"));
     let expected = || wrong("[iterations=N,password=TEXT] is expected");
@@ -62,7 +62,7 @@ fn upsertion(user: &str, mechanism: &str, settings: &str) -> Outcome<ScramCreden
     if password.is_empty() {
         return Err(wrong("Password must not be empty"));
     }
-    // Kafka's tool makes this a part of the password.
+    // Kafka's tool would silently treat this as part of the password.
     if password.contains(",iterations=") {
         return Err(wrong("iterations come before the password"));
     }
@@ -80,7 +80,7 @@ fn upsertion(user: &str, mechanism: &str, settings: &str) -> Outcome<ScramCreden
     Ok(credential(user, hash, &Secret::from(password), iterations))
 }
 
-/// Arguments as they may be shown.
+/// Redacts the passwords in arguments.
 pub(super) fn without_passwords(arguments: &str) -> String {
     let mut parts = arguments.split("password=");
     let mut text = parts.next().unwrap_or_default().to_owned();

@@ -22,7 +22,7 @@ pub(super) const SPEC: Spec = Spec {
     optional: &[],
 };
 
-/// How long a start in the background is watched: one that cannot work ends at once.
+/// How long to watch a new daemon for an immediate startup failure.
 const WATCHED: Duration = Duration::from_millis(500);
 
 pub(super) fn main(arguments: &[String]) -> Exit {
@@ -42,13 +42,13 @@ pub(super) fn main(arguments: &[String]) -> Exit {
     }
     crate::failure::remove_panic_hook();
     let started = Instant::now();
-    // Scripts wait for the lines that Kafka logs then.
+    // Print Kafka's readiness lines, which scripts wait for.
     let run =
         |loaded| ottla_server::run_loaded(&loaded, started, crate::container::print_ready_lines);
     exit(configuration.load().and_then(run).map_err(crate::failed))
 }
 
-/// Whether the arguments begin with `-daemon`, and the others. Kafka's script knows it nowhere else.
+/// Splits off a leading `-daemon`. Kafka's script accepts it only as the first argument.
 fn background(arguments: &[String]) -> (bool, &[String]) {
     match arguments.split_first() {
         Some((first, rest)) if first == "-daemon" || first == "--daemon" => (true, rest),
@@ -56,7 +56,7 @@ fn background(arguments: &[String]) -> (bool, &[String]) {
     }
 }
 
-/// What a command line starts a broker with in its own process, if it does that.
+/// The broker configuration of a command line, or `None` if it does not run a broker in the foreground.
 pub(super) fn started_with(arguments: &[String]) -> Option<Configuration> {
     let (in_background, arguments) = background(arguments);
     let options = Options::parse(&SPEC, arguments).ok()?;
@@ -83,9 +83,9 @@ fn configuration(file: &str, options: &Options) -> Result<Configuration, String>
     })
 }
 
-/// Starts this program again, in the background.
+/// Starts this program again as a background process.
 fn daemon(configuration: &Configuration, file: &str, options: &Options) -> Outcome {
-    // Said here, not only in a file that nobody reads.
+    // Validate the configuration first, so that errors reach the terminal and not only the log file.
     configuration.load().map_err(crate::failed)?;
     let path = output_file();
     let output = open(&path)?;
@@ -97,7 +97,7 @@ fn daemon(configuration: &Configuration, file: &str, options: &Options) -> Outco
     for value in options.values("override") {
         command.args(["--override", value]);
     }
-    // A group of its own: Ctrl-C and the end of this terminal are not meant for it.
+    // A separate process group shields the daemon from Ctrl-C and terminal hangup.
     command.stdin(Stdio::null()).stdout(output).stderr(errors).process_group(0);
     let mut child = command.spawn().map_err(crate::failed)?;
     if ended(&mut child) {
@@ -111,7 +111,7 @@ fn daemon(configuration: &Configuration, file: &str, options: &Options) -> Outco
     Ok(())
 }
 
-/// Whether the process ends while it is watched.
+/// Whether the process exits within [`WATCHED`].
 fn ended(child: &mut Child) -> bool {
     let started = Instant::now();
     while started.elapsed() < WATCHED {
@@ -123,13 +123,13 @@ fn ended(child: &mut Child) -> bool {
     false
 }
 
-/// Where Kafka's script sends the output of a daemon.
+/// The file to which Kafka's script redirects a daemon's output.
 fn output_file() -> PathBuf {
     let dir = std::env::var_os("LOG_DIR").filter(|dir| !dir.is_empty()).map(PathBuf::from);
     dir.unwrap_or_else(|| program_dir().join("../logs")).join("kafkaServer.out")
 }
 
-/// The directory that this program was called in, not the one that a link to it points to.
+/// The directory of the path that this program was invoked by, without resolving symbolic links.
 fn program_dir() -> PathBuf {
     let called = std::env::args_os().next().map(PathBuf::from).unwrap_or_default();
     let parent = |path: &Path| path.parent().map(Path::to_owned);

@@ -30,12 +30,11 @@ pub(super) const SPEC: Spec = Spec {
     optional: &[],
 };
 
-/// A process that is a broker.
 struct Broker {
     pid: i32,
-    /// Names the process, also when it has ended and its number is given to another.
+    /// A pidfd, which still refers to this process if its PID is reused.
     process: OwnedFd,
-    /// What it was started with.
+    /// The configuration from the broker's command line.
     configuration: Configuration,
 }
 
@@ -49,7 +48,7 @@ pub(super) fn main(arguments: &[String]) -> Exit {
     stop(&options).map_or_else(|failure| exit(Err(failure)), Err)
 }
 
-/// Signals the brokers that are meant. Returns the exit code, as Kafka's script has it.
+/// Signals the selected brokers. Returns the same exit code as Kafka's script.
 fn stop(options: &Options) -> Outcome<u8> {
     let signal = signal()?;
     let brokers = brokers()?;
@@ -63,7 +62,7 @@ fn stop(options: &Options) -> Outcome<u8> {
         match is_selected(&broker, options) {
             Ok(true) => match pidfd_send_signal(&broker.process, signal) {
                 Ok(()) => stopped += 1,
-                // It ended by itself.
+                // The process has already exited.
                 Err(rustix::io::Errno::SRCH) => {}
                 Err(error) => failures.push(format!("process {}: {error}", broker.pid)),
             },
@@ -75,13 +74,13 @@ fn stop(options: &Options) -> Outcome<u8> {
         return Err(Failure::Failed(failures.join("\n")));
     }
     if stopped == 0 {
-        // Kafka's script says nothing, and ends with 0 as well.
+        // Kafka's script also exits with 0 here, but prints nothing.
         eprintln!("None of the brokers that run is the one that is meant");
     }
     Ok(0)
 }
 
-/// The signal that Kafka's script takes from the environment.
+/// The signal in the `SIGNAL` variable, as in Kafka's script.
 fn signal() -> Outcome<Signal> {
     let name = std::env::var("SIGNAL").unwrap_or_default();
     match name.trim_start_matches("SIG") {
@@ -92,7 +91,7 @@ fn signal() -> Outcome<Signal> {
     }
 }
 
-/// Whether the options mean this broker.
+/// Whether the broker matches `--node-id` or `--process-role`.
 fn is_selected(broker: &Broker, options: &Options) -> Result<bool, String> {
     let (node, role) = (options.value("node-id"), options.value("process-role"));
     if node.is_none() && role.is_none() {
@@ -105,14 +104,13 @@ fn is_selected(broker: &Broker, options: &Options) -> Result<bool, String> {
     Ok(roles(role.unwrap_or_default()) == roles(config.text("process.roles").unwrap_or_default()))
 }
 
-/// The roles in a list, in any order.
 fn roles(list: &str) -> Vec<String> {
     let mut roles: Vec<_> = list.split(',').map(|role| role.trim().to_lowercase()).collect();
     roles.sort_unstable();
     roles
 }
 
-/// The brokers that this program runs for this user.
+/// Finds the broker processes of this executable and this user.
 fn brokers() -> Outcome<Vec<Broker>> {
     let entries = std::fs::read_dir("/proc")
         .map_err(|error| Failure::Failed(format!("cannot list processes: /proc: {error}")))?;
@@ -125,7 +123,7 @@ fn brokers() -> Outcome<Vec<Broker>> {
 }
 
 fn broker(pid: i32, this: &Identity) -> Option<Broker> {
-    // First the handle: what is read afterwards is of this process, or it has ended and gets no signal.
+    // Open the pidfd first: if the PID is reused during the checks, the new process gets no signal.
     let process = pidfd_open(Pid::from_raw(pid)?, PidfdFlags::empty()).ok()?;
     if Identity::of(pid).as_ref() != Some(this) {
         return None;
@@ -141,17 +139,17 @@ fn broker(pid: i32, this: &Identity) -> Option<Broker> {
     Some(Broker { pid, process, configuration })
 }
 
-/// What makes two processes the same program of the same user on the same files.
+/// Identifies a process's executable, user and root directory.
 #[derive(Debug, PartialEq, Eq)]
 struct Identity {
     user: u32,
     program: PathBuf,
-    /// Device and number of the directory that the process sees as `/`.
+    /// The device and inode of the process's root directory.
     root: (u64, u64),
 }
 
 impl Identity {
-    /// Of a process, if it can be read.
+    /// Reads a process's identity from `/proc`.
     fn of(pid: impl std::fmt::Display) -> Option<Self> {
         let dir = PathBuf::from(format!("/proc/{pid}"));
         let identity = |meta: &Metadata| (meta.dev(), meta.ino());
@@ -163,14 +161,14 @@ impl Identity {
     }
 }
 
-/// The path of a program, also after an update has put another file in its place.
+/// Strips the ` (deleted)` that `/proc` appends to an executable's path after an upgrade replaces it.
 fn installed(program: &Path) -> PathBuf {
     let bytes = program.as_os_str().as_bytes();
     let bytes = bytes.strip_suffix(b" (deleted)").unwrap_or(bytes);
     PathBuf::from(OsString::from_vec(bytes.to_vec()))
 }
 
-/// What the command line starts a broker with, if it does that.
+/// The broker configuration of a command line, or `None` if it does not start a broker.
 fn started_with(words: &[OsString]) -> Option<Configuration> {
     let texts: Vec<_> = words.iter().map(|word| word.to_string_lossy().into_owned()).collect();
     match super::called(&texts) {

@@ -70,7 +70,7 @@ pub(super) fn main(arguments: &[String]) -> Exit {
     }
 }
 
-/// The long name of a short option, also of one with its value: `-t=ID`.
+/// Expands a short option to its long name, including the form `-t=ID`.
 fn long(word: &str) -> String {
     if let Some((name, value)) = word.split_once('=').filter(|(name, _)| name.len() == 2) {
         return format!("{}={value}", long(name));
@@ -136,7 +136,7 @@ fn info(options: &Options) -> Exit {
     Err(1)
 }
 
-/// What is wrong if more than one option says who votes.
+/// The error message if more than one option chooses the initial voters.
 fn exclusive(options: &Options) -> Option<String> {
     let named = |name: &str| match name {
         "standalone" => Some("--standalone/-s"),
@@ -207,7 +207,7 @@ pub(super) fn version_mapping(options: &Options) -> Outcome {
     };
     let shown = options.value("release-version").unwrap_or_else(|| version.name());
     println!("{METADATA_VERSION}={} ({shown})", version.0);
-    // The order of Kafka's own list.
+    // List the features in the same order as Kafka.
     for name in [
         features::KRAFT_VERSION,
         features::TRANSACTION_VERSION,

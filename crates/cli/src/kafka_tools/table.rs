@@ -1,6 +1,6 @@
 //! The tab-separated tables that Kafka's tools print.
 
-/// Every cell is as wide as its column, and a tab follows it.
+/// Formats a table in which each cell is padded to its column's width and followed by a tab.
 pub(super) fn tabs(header: &[&str], rows: &[Vec<String>]) -> String {
     let widths = header.iter().enumerate().map(|(at, name)| {
         let cells = rows.iter().filter_map(|row| row.get(at)).map(|cell| cell.chars().count());

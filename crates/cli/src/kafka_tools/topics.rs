@@ -71,7 +71,7 @@ pub(super) const SPEC: Spec = Spec {
     optional: &[],
 };
 
-/// Options, each with those that it cannot be used with.
+/// Each option with the options that it excludes.
 const CONFLICTS: &[(&str, &[&str])] = &[
     ("config", &["alter", "list", "describe", "delete"]),
     ("partitions", &["list", "describe", "delete"]),
@@ -86,7 +86,7 @@ const CONFLICTS: &[(&str, &[&str])] = &[
     ("if-not-exists", &["alter", "list", "describe", "delete"]),
     ("exclude-internal", &["alter", "create", "delete"]),
 ];
-/// What a choice of partitions to describe cannot be used with.
+/// The options that the partition filters of `--describe` exclude.
 const REPORT: &[&str] = &["topics-with-overrides", "alter", "create", "list", "delete"];
 
 const COLLISION: &str = "WARNING: Due to limitations in metric names, topics with a period ('.') or \
@@ -177,7 +177,7 @@ async fn matching(options: &Options, cluster: &mut Cluster) -> Outcome<Vec<Metad
 async fn list(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Outcome {
     let found = matching(options, cluster).await?;
     if found.is_empty() {
-        // As Kafka's tool, which prints all names at once.
+        // Kafka's tool prints an empty line if there are no topics.
         return out.line("");
     }
     found.iter().try_for_each(|topic| out.line(topic.name.as_deref().unwrap_or_default()))
@@ -186,7 +186,7 @@ async fn list(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Outcom
 async fn create(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Outcome {
     let name = options.value("topic").unwrap_or_default();
     let configs = configs(options)?;
-    // Kafka's tool looks at names before it asks a broker.
+    // Kafka's tool validates setting names before it contacts a broker.
     if let Some((unknown, _)) = configs.iter().find(|(key, _)| Kind::Topic.find(key).is_none()) {
         return Err(Failure::Failed(format!("Unknown topic config name: {unknown}")));
     }
@@ -220,12 +220,12 @@ async fn create(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Outc
     out.line(&format!("Created topic {name}."))
 }
 
-/// The settings of `--config`: of one that is there twice, the last counts.
+/// The settings of `--config`. The last value of a repeated key wins.
 fn configs(options: &Options) -> Outcome<Vec<(String, String)>> {
     let mut last: Vec<(String, String)> = Vec::new();
     for text in options.values("config") {
         let mut parts: Vec<_> = text.split('=').map(str::trim).collect();
-        // Java's split leaves out what is empty at the end.
+        // Java's `split` drops trailing empty strings.
         while parts.last().is_some_and(|part| part.is_empty()) {
             parts.pop();
         }
@@ -240,7 +240,7 @@ fn configs(options: &Options) -> Outcome<Vec<(String, String)>> {
     Ok(last)
 }
 
-/// `1:2,2:3`: the brokers of each partition.
+/// Parses `--replica-assignment`, such as `1:2,2:3`, into each partition's brokers.
 fn assignment(options: &Options) -> Outcome<Vec<Vec<i32>>> {
     let Some(text) = options.value("replica-assignment").filter(|text| !text.is_empty()) else {
         return Ok(Vec::new());
@@ -276,7 +276,7 @@ async fn alter(options: &Options, cluster: &mut Cluster) -> Outcome {
     let assignment = assignment(options)?;
     for topic in chosen(options, cluster).await? {
         let name = topic.name.as_deref().unwrap_or_default();
-        // The brokers of the partitions that are there come first.
+        // The assignment lists the existing partitions first; skip them.
         let new = assignment.get(topic.partitions.len()..).unwrap_or_default();
         let brokers = (!assignment.is_empty()).then_some(new);
         cluster.create_partitions(name, count, brokers).await?;

@@ -2,7 +2,7 @@
 
 use super::super::options::Options;
 
-/// A type, and a name, `Some("")` for the default, or nothing.
+/// An entity type and an optional name. `Some("")` is the default entity.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(in crate::kafka_tools) struct Entity {
     pub(in crate::kafka_tools) kind: &'static str,
@@ -12,7 +12,7 @@ pub(in crate::kafka_tools) struct Entity {
 const TYPES: [&str; 8] =
     ["topics", "clients", "users", "brokers", "ips", "client-metrics", "groups", "broker-loggers"];
 
-/// The options that name an entity of a type, in the order in which Kafka's tool looks at them.
+/// Options that name an entity, with its type, in the order that Kafka's tool checks them.
 const FLAGS: [(&str, &str); 12] = [
     ("topic", "topics"),
     ("client", "clients"),
@@ -28,7 +28,7 @@ const FLAGS: [(&str, &str); 12] = [
     ("ip-defaults", "ips"),
 ];
 
-/// The entities that the options name, as they may be named together and for the action.
+/// Parses the entities in the options, and checks that the combination is valid for the action.
 pub(super) fn entities(options: &Options, action: &str) -> Result<Vec<Entity>, String> {
     let typed = typed(options)?;
     let flagged = FLAGS.iter().filter(|(option, _)| options.has(option)).map(|(option, kind)| {
@@ -62,7 +62,7 @@ pub(super) fn entities(options: &Options, action: &str) -> Result<Vec<Entity>, S
     Ok(found)
 }
 
-/// `--entity-type T --entity-name N`: names belong to the types in their order.
+/// Pairs each `--entity-type` with the `--entity-name` at the same position.
 fn typed(options: &Options) -> Result<Vec<Entity>, String> {
     let names = options.in_order().filter_map(|(option, value)| match option {
         "entity-name" => Some(value.unwrap_or_default().to_owned()),
@@ -85,7 +85,7 @@ fn typed(options: &Options) -> Result<Vec<Entity>, String> {
         .collect()
 }
 
-/// Whether names and defaults are there, and are what their types and the action need.
+/// Checks that the entities have the names or defaults that their types and the action require.
 fn check_names(entities: &[Entity], action: &str) -> Result<(), String> {
     for Entity { kind, name } in entities {
         let with_default = ["users", "clients", "brokers", "ips"].contains(kind);

@@ -8,18 +8,18 @@ use crate::failure::{Outcome, print_tool_error};
 use crate::io::output::{Out, partition_lists};
 use crate::kafka_tools::options::Options;
 
-/// What a cell says when there is nothing to say.
+/// The placeholder for an empty cell.
 const MISSING: &str = "-";
-/// The least width of a column.
+/// The minimum column width.
 const WIDTH: usize = 15;
-/// The least width of a column of partitions.
+/// The minimum width of an assignment column.
 const ASSIGNMENT_WIDTH: usize = 20;
 
 pub(super) async fn run(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Outcome {
     for name in groups(options, cluster).await? {
         let group = cluster.describe_group(&name).await?;
         if group.state == "Dead" {
-            // Brokers before 4.0 describe a group that is not there as dead.
+            // Brokers before 4.0 report an unknown group as dead.
             print_tool_error(format_args!("\nConsumer group '{name}' does not exist."));
             continue;
         }
@@ -43,7 +43,6 @@ pub(super) async fn run(options: &Options, cluster: &mut Cluster, out: &mut Out)
     Ok(())
 }
 
-/// The width of a column with these texts.
 fn width<'a>(texts: impl Iterator<Item = &'a str>) -> usize {
     texts.map(str::len).max().unwrap_or(0).max(WIDTH)
 }
@@ -110,7 +109,7 @@ fn offsets(group: &Group, rows: &[PartitionLag], verbose: bool, out: &mut Out) -
 fn members(group: &Group, verbose: bool, out: &mut Out) -> Outcome {
     let with_instance = group.members.iter().any(|member| member.instance.is_some());
     let column = |text: fn(&GroupMember) -> &str| width(group.members.iter().map(text));
-    // The group's name counts once a member shows it.
+    // The group name affects the column width only if there is a member row.
     let names = group.members.iter().map(|_| group.id.as_str());
     let (g, c) = (width(names), column(|m| &m.id));
     let (h, l) = (column(|m| &m.host), column(|m| &m.client_id));
@@ -165,7 +164,7 @@ fn members(group: &Group, verbose: bool, out: &mut Out) -> Outcome {
     Ok(())
 }
 
-/// Partitions as `topic:0,1;other:2`.
+/// Formats partitions as `topic:0,1;other:2`.
 fn assignment(partitions: &[crate::client::TopicPartition]) -> String {
     if partitions.is_empty() {
         MISSING.to_owned()

@@ -11,18 +11,16 @@ use crate::failure::{Failure, Outcome};
 use crate::logdump::Decode;
 use crate::logdump::decode;
 
-/// How keys and values are read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Decoder {
-    /// As text.
     Text,
-    /// As records of a coordinator.
+    /// Decodes the records of a coordinator's internal topic.
     Coordinator(Decode),
-    /// As records of `__cluster_metadata`.
+    /// Decodes the records of `__cluster_metadata`.
     Metadata,
 }
 
-/// The states of a transaction by their numbers in `__transaction_state`.
+/// Transaction state names, indexed by their code in `__transaction_state`.
 const STATES: [&str; 8] = [
     "Empty",
     "Ongoing",
@@ -35,7 +33,7 @@ const STATES: [&str; 8] = [
 ];
 
 impl Decoder {
-    /// The only one that is asked for.
+    /// The decoder that the options select. At most one may be given.
     pub(super) fn of(options: &Options) -> Result<Self, String> {
         let known = [
             ("offsets-decoder", Self::Coordinator(Decode::Offsets)),
@@ -48,7 +46,7 @@ impl Decoder {
         options.exclusive(&known.map(|(name, _)| name)).map_or(Ok(decoder), Err)
     }
 
-    /// ` key: K payload: V`, of what there is.
+    /// Formats ` key: K payload: V`, omitting absent parts.
     pub(super) fn contents(self, record: &Record<'_>) -> Outcome<String> {
         match self {
             Self::Text => {
@@ -68,7 +66,7 @@ fn own(bytes: &Option<Cow<'_, [u8]>>) -> Option<Bytes> {
     bytes.as_ref().map(|bytes| Bytes::copy_from_slice(bytes))
 }
 
-/// The number in the first two bytes: the type of a key, the version of a value.
+/// Reads the leading `i16`, which is a key's type or a value's version.
 fn number(bytes: &Bytes) -> i16 {
     bytes.first_chunk().map_or(-1, |bytes| i16::from_be_bytes(*bytes))
 }
@@ -109,7 +107,7 @@ fn metadata(value: Option<Bytes>) -> Value {
     shown
 }
 
-/// `RegisterBrokerRecord` as `REGISTER_BROKER_RECORD`.
+/// Converts `RegisterBrokerRecord` to `REGISTER_BROKER_RECORD`.
 fn constant(name: &str) -> String {
     let mut text = String::new();
     for letter in name.chars() {
@@ -121,7 +119,7 @@ fn constant(name: &str) -> String {
     text
 }
 
-/// What a control record says.
+/// Formats a control record.
 pub(super) fn control(record: &Record<'_>) -> String {
     let (name, value) = decode::control(own(&record.key), own(&record.value));
     let epoch = value.get("coordinatorEpoch").cloned().unwrap_or_default();
@@ -135,7 +133,7 @@ pub(super) fn control(record: &Record<'_>) -> String {
     }
 }
 
-/// Version 0 has no directory ids.
+/// Removes the voters' directory IDs from a version 0 message, which has none.
 fn leader_change(mut value: Value) -> Value {
     if value.get("version") == Some(&json!(0)) {
         for name in ["voters", "grantingVoters"] {

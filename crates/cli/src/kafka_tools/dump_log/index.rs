@@ -20,8 +20,7 @@ fn broken(path: &Path, why: impl std::fmt::Display) -> Failure {
     Failure::Failed(format!("{}: {why}", path.display()))
 }
 
-/// The last offset of the batch at each position of the segment beside an index, and the batch's
-/// latest timestamp.
+/// By position in the index's segment, each batch's last offset and maximum timestamp.
 fn batches(index: &Path) -> Outcome<BTreeMap<u64, (i64, i64)>> {
     let entries = Entries::open(&index.with_extension("log"))?;
     let found = entries.map_while(Result::ok).filter_map(|(position, entry)| {
@@ -32,7 +31,7 @@ fn batches(index: &Path) -> Outcome<BTreeMap<u64, (i64, i64)>> {
     Ok(found.collect())
 }
 
-/// Kafka's tool tells of differences after all files, on standard error, and does not fail.
+/// Reports index mismatches on standard error without failing, as Kafka's tool does.
 fn differences(head: &str, path: &Path, lines: &[String], out: &mut Out) -> Outcome {
     if lines.is_empty() {
         return Ok(());
@@ -73,7 +72,7 @@ pub(super) fn times(path: &Path, base: i64, options: &Options, out: &mut Out) ->
     let times: BTreeMap<i64, i64> = batches.into_values().collect();
     let mut wrong = Vec::new();
     for (time, offset) in entries {
-        // An entry stands for the largest timestamp up to its offset.
+        // An index entry holds the largest timestamp up to its offset.
         match times.range(..=offset.0).map(|(_, time)| *time).max() {
             Some(latest) if latest == time.0 => {}
             latest => wrong
@@ -120,7 +119,7 @@ pub(super) fn producers(path: &Path, out: &mut Out) -> Outcome {
         if let Some(batch) = state.last_batch() {
             line.push_str(&format!(
                 "firstSequence: {} lastSequence: {} lastOffset: {} offsetDelta: {} timestamp: {}",
-                // Without the sign bit: sequence numbers begin again at 0.
+                // Mask the sign bit, because sequence numbers wrap around to 0.
                 batch.last_sequence.wrapping_sub(batch.offset_delta) & i32::MAX,
                 batch.last_sequence,
                 batch.last_offset,

@@ -7,17 +7,17 @@ use super::Plan;
 use crate::failure::Outcome;
 use crate::io::output::Out;
 
-/// Latencies are kept of so many records at most.
+/// The maximum number of latency samples.
 const SAMPLES: u64 = 500_000;
 
-/// Counts and times of some records.
+/// Throughput and latency statistics for a series of records.
 struct Count {
     since: Instant,
     records: u64,
     bytes: u64,
     latency: Duration,
     longest: Duration,
-    /// Latencies in milliseconds, of one of so many records.
+    /// Latencies in milliseconds, sampled at a fixed interval of records.
     samples: Vec<u32>,
     each: u64,
 }
@@ -45,7 +45,7 @@ impl Count {
         self.longest = self.longest.max(latency);
     }
 
-    /// Records a second, MiB a second, average and longest latency in milliseconds.
+    /// Returns records per second, MiB per second, and the average and maximum latency in milliseconds.
     fn rates(&self) -> (f64, f64, f64, f64) {
         let seconds = self.since.elapsed().as_secs_f64().max(0.001);
         let millis = |time: Duration| time.as_secs_f64() * 1000.0;
@@ -76,18 +76,18 @@ impl Count {
     }
 }
 
-/// Measures from the moment a record is added until it is acknowledged.
+/// Measures each record's latency from append to acknowledgement.
 pub(super) struct Meter {
     started: Instant,
     all: Count,
     window: Count,
     steady: Option<Count>,
-    /// Whether a line has said that the warm-up is over.
+    /// Whether the end of the warm-up has been reported.
     told: bool,
     warmup: u64,
     records: u64,
     interval: Duration,
-    /// Records without an acknowledgement: when they were added, and their sizes.
+    /// The append time and size of each unacknowledged record.
     open: VecDeque<(Instant, usize)>,
 }
 
@@ -110,7 +110,7 @@ impl Meter {
         self.open.push_back((Instant::now(), bytes));
     }
 
-    /// So many records have an acknowledgement by now.
+    /// Updates the statistics, given that `sent` records have been acknowledged in total.
     pub(super) fn acknowledged(&mut self, sent: u64, out: &mut Out) -> Outcome {
         while self.all.records < sent {
             let Some((added, bytes)) = self.open.pop_front() else { break };
@@ -140,7 +140,7 @@ impl Meter {
         Ok(())
     }
 
-    /// How long to wait before the next record, to be no faster than told.
+    /// How long to wait before the next record to stay within the target throughput.
     pub(super) fn ahead(&self, added: u64, throughput: Option<f64>) -> Option<Duration> {
         let due = Duration::try_from_secs_f64(added as f64 / throughput?).unwrap_or(Duration::MAX);
         due.checked_sub(self.started.elapsed()).filter(|pause| *pause >= Duration::from_millis(1))

@@ -14,10 +14,10 @@ use crate::failure::{Failure, Outcome, check};
 use crate::io::output::Out;
 use crate::kafka_tools::error::message_of;
 
-/// The pause before a broker is asked again for a replica that it does not have yet.
+/// The delay before retrying a move of a replica that the broker does not have yet.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Moves partitions to other brokers, or, without any, back. Returns what was refused, and why.
+/// Starts reassignments, or cancels those whose target is `None`. Returns the error messages.
 pub(super) async fn assign(
     cluster: &mut Cluster,
     wanted: &BTreeMap<TopicPartition, Option<Vec<i32>>>,
@@ -28,7 +28,7 @@ pub(super) async fn assign(
     Ok(rejected.iter().map(line).collect())
 }
 
-/// The brokers that have the partitions of topics. Absent topics are left out.
+/// The current replicas of the topics' partitions. Unknown topics are omitted.
 pub(super) async fn assigned(cluster: &mut Cluster, topics: &[String]) -> Outcome<Assignment> {
     let response = cluster.metadata(Some(topics)).await?;
     let mut found = Assignment::new();
@@ -45,8 +45,7 @@ pub(super) async fn assigned(cluster: &mut Cluster, topics: &[String]) -> Outcom
     Ok(found)
 }
 
-/// Starts to move replicas to other directories. A broker that has just been given a replica may not have
-/// it yet, and is asked again.
+/// Starts log directory moves, retrying while a broker has not yet created a newly assigned replica.
 pub(super) async fn move_replicas(
     cluster: &mut Cluster,
     mut wanted: Directories,
@@ -67,7 +66,7 @@ pub(super) async fn move_replicas(
                 Failure::Failed(format!("Failed to alter dir for {replica} to {directory}: {why}"))
             })?;
             let Replica { broker, partition } = replica;
-            // Kafka's line ends in a blank, too.
+            // Kafka's message also ends with a space.
             out.line(&format!(
                 "Successfully started moving log directory to {directory} for replica {partition} with \
                  broker {broker} "

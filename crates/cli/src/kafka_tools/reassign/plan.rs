@@ -9,16 +9,15 @@ use crate::client::admin::log_dirs::Replica;
 use crate::client::admin::reassignments::Assignment;
 use crate::failure::{Failure, Outcome};
 
-/// The directory of a replica that may be in any.
+/// The `log_dirs` value that lets the broker choose the directory.
 const ANY: &str = "any";
 
-/// Log directories of replicas.
 pub(super) type Directories = BTreeMap<Replica, String>;
 
-/// What `--reassignment-json-file` holds.
+/// The content of `--reassignment-json-file`.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Plan {
-    /// As they are written, repetitions included.
+    /// The partitions and replicas in file order, including duplicates.
     listed: Vec<(TopicPartition, Vec<i32>)>,
     pub(super) directories: Directories,
 }
@@ -50,12 +49,12 @@ impl Plan {
         Ok(plan)
     }
 
-    /// The partitions, the last line of each.
+    /// The assignment, in which the last entry for a partition wins.
     pub(super) fn assignment(&self) -> Assignment {
         self.listed.iter().cloned().collect()
     }
 
-    /// The partitions, if that can be carried out.
+    /// The assignment. Fails on empty lists and on duplicate partitions or replicas.
     pub(super) fn checked(&self) -> Outcome<Assignment> {
         let fail = |text: String| Err(Failure::Failed(text));
         if self.listed.is_empty() {
@@ -102,7 +101,7 @@ pub(super) fn topics(bytes: &[u8]) -> Outcome<Vec<String>> {
     }
 }
 
-/// The list `name` of a file of version 1.
+/// Parses a version 1 JSON file, and returns its array `name`.
 fn items(bytes: &[u8], name: &str) -> Outcome<Vec<Value>> {
     let file: Value = serde_json::from_slice(bytes)
         .map_err(|error| Failure::Failed(format!("no JSON: {error}")))?;
@@ -141,7 +140,7 @@ fn id(value: &Value) -> Option<i32> {
     i32::try_from(value.as_i64()?).ok()
 }
 
-/// What is there more than once.
+/// The items that occur more than once.
 pub(super) fn repeated<T: Ord>(all: impl IntoIterator<Item = T>) -> BTreeSet<T> {
     let mut seen = BTreeSet::new();
     let mut twice = BTreeSet::new();
@@ -155,12 +154,11 @@ pub(super) fn repeated<T: Ord>(all: impl IntoIterator<Item = T>) -> BTreeSet<T> 
     twice
 }
 
-/// With commas.
 pub(super) fn join<T: ToString>(all: impl IntoIterator<Item = T>) -> String {
     all.into_iter().map(|one| one.to_string()).collect::<Vec<_>>().join(",")
 }
 
-/// An assignment as a file that this tool reads.
+/// Renders an assignment in the format of `--reassignment-json-file`.
 pub(super) fn render(assignment: &Assignment, directories: &Directories) -> String {
     let rows = assignment.iter().map(|(partition, replicas)| {
         let directory = |&broker: &i32| {
@@ -177,8 +175,7 @@ pub(super) fn render(assignment: &Assignment, directories: &Directories) -> Stri
     json!({"version": 1, "partitions": rows.collect::<Vec<_>>()}).to_string()
 }
 
-/// Spreads the partitions of each topic over brokers, which are given with their racks: the first replicas
-/// go round the brokers, the others to the brokers behind, of which neighbours are in different racks.
+/// Assigns replicas round-robin. Each partition takes consecutive brokers from a ring that alternates racks.
 pub(super) fn spread(
     current: &Assignment,
     brokers: &[(i32, Option<String>)],
@@ -200,7 +197,7 @@ pub(super) fn spread(
     current.iter().map(replicas_of).collect()
 }
 
-/// One broker of each rack in turn.
+/// Orders brokers by taking one from each rack in turn.
 fn ring(brokers: &[(i32, Option<String>)]) -> Vec<i32> {
     let mut racks: BTreeMap<&Option<String>, Vec<i32>> = BTreeMap::new();
     for (id, rack) in brokers {
