@@ -4,27 +4,26 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_config::{Kind, SecurityProtocol};
 
-/// Settings by key.
 pub(super) type Settings = BTreeMap<String, String>;
 
-/// What is known of the container.
+/// Facts about the container that defaults depend on.
 pub(super) struct HostInfo<'a> {
-    /// Where data goes if no setting says it.
+    /// The default data directory.
     pub(super) data_dir: &'a str,
-    /// The id of the node whose data is there.
+    /// The node ID stored in the data directory, if it is formatted.
     pub(super) node_id: Option<i32>,
-    /// Whether a host name or address is this container's.
+    /// Whether a host name or address belongs to this container.
     pub(super) is_local: &'a dyn Fn(&str) -> bool,
 }
 
 const CLIENT_PORT: u16 = 9092;
 const CONTROLLER_PORT: u16 = 9093;
 
-/// Names that listeners have without being mapped; the last one is that of Confluent's local image.
+/// The default `listener.security.protocol.map`. Confluent's local image uses `PLAINTEXT_HOST`.
 const PROTOCOLS: &str = "PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT,SASL_SSL:SASL_SSL,\
     PLAINTEXT_HOST:PLAINTEXT";
 
-/// Settings without which a node has no address or place; an empty value is none.
+/// Address and directory settings, for which an empty value means unset.
 pub(super) const NEVER_EMPTY: [&str; 10] = [
     "advertised.listeners",
     "controller.listener.names",
@@ -38,7 +37,7 @@ pub(super) const NEVER_EMPTY: [&str; 10] = [
     "process.roles",
 ];
 
-/// Replicas of Kafka's own topics.
+/// The replication settings of Kafka's internal topics.
 const INTERNAL_REPLICAS: [&str; 5] = [
     "offsets.topic.replication.factor",
     "share.coordinator.state.topic.min.isr",
@@ -47,7 +46,7 @@ const INTERNAL_REPLICAS: [&str; 5] = [
     "transaction.state.log.replication.factor",
 ];
 
-/// Completes settings. Returns them with a sentence for each value that is not used as it was set.
+/// Fills in defaults. Returns the settings, and a note for each value that was changed or ignored.
 pub(super) fn complete(settings: Settings, host_info: &HostInfo<'_>) -> (Settings, Vec<String>) {
     let mut draft = Draft { settings, notes: Vec::new() };
     draft.drop_empty();
@@ -68,13 +67,13 @@ pub(super) fn complete(settings: Settings, host_info: &HostInfo<'_>) -> (Setting
     (draft.settings, draft.notes)
 }
 
-/// The parts of a list, without the empty one that a comma at the end leaves.
+/// Splits a comma-separated setting, ignoring a trailing comma.
 pub(super) fn list(settings: &Settings, key: &str) -> Vec<String> {
     let parts = settings.get(key).map_or("", String::as_str).split(',').map(str::trim);
     parts.filter(|part| !part.is_empty()).map(str::to_owned).collect()
 }
 
-/// The listeners of completed settings with their protocols, and those by which controllers elsewhere are reached.
+/// The names and protocols of the node's listeners, including those used to reach remote controllers.
 pub(super) fn protocols(settings: &Settings) -> Vec<(String, SecurityProtocol)> {
     let map = list(settings, "listener.security.protocol.map");
     let listeners = list(settings, "listeners");
@@ -99,7 +98,7 @@ struct Draft {
     notes: Vec<String>,
 }
 
-/// Where a broker listened and was reached before there were `listeners`.
+/// The legacy host and port settings that preceded `listeners`.
 #[derive(Default)]
 struct OldAddress {
     host: String,
@@ -107,7 +106,7 @@ struct OldAddress {
     advertised: Option<(String, Option<String>)>,
 }
 
-/// `NAME://host:port`.
+/// A listener in the form `NAME://host:port`.
 struct Endpoint<'a> {
     name: &'a str,
     host: &'a str,
@@ -125,7 +124,7 @@ impl<'a> Endpoint<'a> {
         self.name.eq_ignore_ascii_case(name)
     }
 
-    /// Bound to all interfaces, which is no address to tell anybody.
+    /// Whether the host is a wildcard address, which cannot be advertised.
     fn is_everywhere(&self) -> bool {
         ["", "0.0.0.0", "[::]", "::"].contains(&self.host)
     }
@@ -140,7 +139,7 @@ impl Draft {
         self.settings.insert(key.to_owned(), value.into());
     }
 
-    /// Sets a key that nobody set.
+    /// Sets a key unless it is already set.
     fn or(&mut self, key: &str, value: &str) {
         self.settings.entry(key.to_owned()).or_insert_with(|| value.to_owned());
     }
@@ -149,7 +148,7 @@ impl Draft {
         list(&self.settings, key)
     }
 
-    /// Compose files hand on variables that nobody set as empty ones.
+    /// Drops empty values, because Compose passes unset variables as empty strings.
     fn drop_empty(&mut self) {
         let takes_empty = |key: &str| {
             !NEVER_EMPTY.contains(&key)
@@ -158,7 +157,7 @@ impl Draft {
         self.settings.retain(|key, value| !value.trim().is_empty() || takes_empty(key));
     }
 
-    /// One id under both its names: the one set, that of the data, that of the only voter, or 1.
+    /// Sets `node.id` and `broker.id` to the configured ID, else the stored ID, the only voter's ID, or 1.
     fn identity(&mut self, host_info: &HostInfo<'_>) {
         for key in ["node.id", "broker.id"] {
             if let Some(id) = self.settings.get_mut(key)
@@ -197,8 +196,8 @@ impl Draft {
         OldAddress { host: host.unwrap_or_default(), port, advertised }
     }
 
-    /// The listeners that are set, else one for each advertised address, else one for clients; and one
-    /// for the controller, which only this container reaches: who reaches it decides about the cluster.
+    /// Defaults `listeners` to one per advertised listener, or else one for clients. Adds a controller
+    /// listener that is local to the container, because anyone who can reach it controls the cluster.
     fn listeners(&mut self, old: &OldAddress) {
         let mut listeners = self.list("listeners");
         if listeners.is_empty() {
@@ -223,7 +222,7 @@ impl Draft {
         self.set("listeners", listeners.join(","));
     }
 
-    /// The port that the only voter names, if no listener has it, else the next free one.
+    /// The only voter's port if no listener uses it, otherwise the next free port.
     fn controller_port(&self, listeners: &[String]) -> u16 {
         let is_free = |port: &u16| {
             let port = port.to_string();
@@ -235,12 +234,12 @@ impl Draft {
         voter.filter(is_free).or(free).unwrap_or(CONTROLLER_PORT)
     }
 
-    /// What clients are told. A listener on all interfaces that nobody advertises tells each client the
-    /// address that the client reached: an empty host stands for this.
+    /// Completes `advertised.listeners`. A wildcard listener gets an empty host by default, which advertises
+    /// to each client the address that it connected to.
     fn advertised(&mut self, old: &OldAddress) {
         let told = self.list("advertised.listeners");
         if !told.is_empty() {
-            // `hostname -i` prints all addresses of a container in several networks.
+            // Keep the first host: `hostname -i` prints one address per network of the container.
             let one = |told: &String| {
                 let Endpoint { name, host, port } = Endpoint::parse(told);
                 let host = host.split_whitespace().next().unwrap_or_default();
@@ -255,7 +254,7 @@ impl Draft {
         for text in self.list("listeners").iter().filter(|text| !is_of(&controllers, text)) {
             let Endpoint { name, host, port } = Endpoint::parse(text);
             let host = if Endpoint::parse(text).is_everywhere() { "" } else { host };
-            // The old settings are of a broker with one listener.
+            // The legacy settings describe only one listener.
             let (host, port) = match old.take() {
                 Some((old_host, old_port)) => {
                     (old_host.as_str(), old_port.as_deref().unwrap_or(port))
@@ -267,8 +266,8 @@ impl Draft {
         self.set("advertised.listeners", told.join(","));
     }
 
-    /// Maps the controller's listener to PLAINTEXT where the map lacks it. Beside a listener with TLS or
-    /// SASL only if nobody else reaches it: otherwise somebody has to decide.
+    /// Maps an unmapped controller listener to PLAINTEXT. If another listener uses TLS or SASL, this happens
+    /// only when the controller listener is local; otherwise the user must choose.
     fn protocols(&mut self) {
         self.or("listener.security.protocol.map", PROTOCOLS);
         let mut map = self.list("listener.security.protocol.map");
@@ -289,7 +288,7 @@ impl Draft {
         self.set("listener.security.protocol.map", map.join(","));
     }
 
-    /// Brokers reach each other by `PLAINTEXT`, as Kafka has it; without such a listener by the first.
+    /// Defaults the inter-broker listener to `PLAINTEXT`, as Kafka does, or else to the first listener.
     fn inter_broker(&mut self) {
         if ["inter.broker.listener.name", "security.inter.broker.protocol"]
             .iter()
@@ -311,8 +310,8 @@ impl Draft {
         }
     }
 
-    /// Returns whether the configuration names no other node. Without a quorum this node is the only
-    /// voter of a fixed one, which is how Kafka's images begin.
+    /// Defaults to a static quorum with this node as the only voter, as Kafka's images do. Returns whether
+    /// the configuration names no other node.
     fn quorum(&mut self, host_info: &HostInfo<'_>) -> bool {
         let id = self.get("node.id").to_owned();
         let voters = self.list("controller.quorum.voters");
@@ -326,7 +325,7 @@ impl Draft {
             return matches!(&voters[..], [voter] if voter.split_once('@').is_some_and(|(it, _)| it == id));
         }
         if !servers.is_empty() {
-            // Several ports on this host are several nodes.
+            // Different ports on this host mean different nodes.
             let ports: BTreeSet<_> =
                 servers.iter().map(|server| server.rsplit(':').next()).collect();
             return ports.len() == 1 && servers.iter().all(is_local);
@@ -341,8 +340,7 @@ impl Draft {
         own.is_some()
     }
 
-    /// One node holds one replica of each of Kafka's own topics, or clients could neither commit offsets
-    /// nor begin transactions.
+    /// Limits internal topics to one replica; otherwise offset commits and transactions fail on one node.
     fn replicas(&mut self) {
         for key in INTERNAL_REPLICAS {
             let set = self.get(key).to_owned();
@@ -355,7 +353,7 @@ impl Draft {
         }
     }
 
-    /// Variables cannot say whether a name has a dot, a hyphen or an underscore: the listeners do.
+    /// Restores listener names in `listener.name.*` keys, since variables blur dots, hyphens and underscores.
     fn names_of_listeners(&mut self) {
         const PREFIX: &str = "listener.name.";
         let listeners = self.list("listeners");
@@ -374,8 +372,8 @@ impl Draft {
     }
 }
 
-/// The number at the end of a name such as `ottla-2`, which a pod of a StatefulSet has. A hyphen has to be
-/// before it: other pods' names end at random, some in a digit.
+/// The ordinal of a StatefulSet pod name such as `ottla-2`. The hyphen is required, because other pods have
+/// random suffixes that may end in a digit.
 fn ordinal(name: &str) -> Option<&str> {
     let (name, number) = name.trim().rsplit_once('-')?;
     let is_number = !number.is_empty() && number.bytes().all(|byte| byte.is_ascii_digit());
@@ -398,7 +396,7 @@ mod tests {
         complete(settings.collect(), &host_info)
     }
 
-    /// What the modules of Testcontainers set, in all of them.
+    /// The settings that all Testcontainers modules share.
     const STD: [(&str, &str); 3] = [
         (
             "listener.security.protocol.map",
@@ -459,7 +457,7 @@ mod tests {
         for (set, want) in [
             ("ottla-0", "0"),
             ("3-kafka-12", "12"),
-            // Not those of a StatefulSet, and numbers.
+            // Numbers, and names that are not StatefulSet pod names, stay unchanged.
             ("ottla", "ottla"),
             ("ottla-", "ottla-"),
             ("ottla-5c9f-x7k22", "ottla-5c9f-x7k22"),
@@ -492,7 +490,7 @@ mod tests {
     #[test]
     fn what_the_modules_of_testcontainers_set_starts() {
         let with = |pairs: &[(&'static str, &'static str)]| [&STD[..], pairs].concat();
-        // Java, deprecated class, ZooKeeper: the controller's usual port is taken.
+        // Java's deprecated ZooKeeper-based class, which occupies the controller's usual port.
         starts(
             &with(&[
                 ("broker.id", "1"),
@@ -504,7 +502,7 @@ mod tests {
                 "BROKER://0.0.0.0:9092,PLAINTEXT://0.0.0.0:9093,CONTROLLER://localhost:9094",
             )],
         );
-        // .NET with Confluent's image: voters and the controller's listener, but no roles.
+        // .NET with Confluent's image: sets voters and a controller listener, but no roles.
         starts(
             &with(&[
                 ("broker.id", "1"),
@@ -515,7 +513,7 @@ mod tests {
             ]),
             &[("advertised.listeners", "PLAINTEXT://localhost:32801,BROKER://172.17.0.2:9093")],
         );
-        // Python in two networks; the map without the controller.
+        // Python in two networks, with a protocol map that omits the controller listener.
         starts(
             &[
                 ("listener.security.protocol.map", "BROKER:PLAINTEXT,PLAINTEXT:PLAINTEXT"),

@@ -7,24 +7,23 @@ use ottla_config::Kind;
 
 use super::security::{Variables, is_any, is_variable};
 
-/// What the environment says.
+/// The configuration read from environment variables.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Environment {
-    /// Settings by key: the value, and the variable that has it.
+    /// By setting name, the value and the variable that set it.
     pub(super) settings: BTreeMap<String, (String, String)>,
-    /// The id of a new cluster.
     pub(super) cluster_id: Option<String>,
-    /// Topics to create, as `KAFKA_CREATE_TOPICS` writes them, one each.
+    /// The entries of `KAFKA_CREATE_TOPICS`.
     pub(super) topics: Vec<String>,
-    /// What images are told of TLS and users.
+    /// The TLS and SASL variables.
     pub(super) security: Variables,
     /// The variables that choose the initial voters.
     pub(super) quorum: Variables,
-    /// What has no effect, a sentence each.
+    /// Messages about variables that have no effect.
     pub(super) notes: Vec<String>,
 }
 
-/// Variables without effect, by the reason. A star stands for any end of a name.
+/// Ignored variables, grouped by reason. A trailing `*` matches any suffix.
 const WITHOUT_EFFECT: [(&str, &[&str]); 3] = [
     (
         "only tune a JVM, which Ottla does not use; metrics are at /metrics on \
@@ -45,7 +44,7 @@ const WITHOUT_EFFECT: [(&str, &[&str]); 3] = [
     ("configure ZooKeeper, which Ottla does not use", &["KAFKA_ZOOKEEPER_*"]),
 ];
 
-/// Variables that describe an image or steer its scripts. Nothing is lost with them.
+/// Variables that only describe an image or control its scripts, and are safe to ignore silently.
 const OF_IMAGES: [&str; 13] = [
     "KAFKA_BASE_DIR",
     "KAFKA_CONF_DIR",
@@ -62,16 +61,15 @@ const OF_IMAGES: [&str; 13] = [
     "KAFKA_VOLUME_DIR",
 ];
 
-/// The starts of the system properties that the server reads from `KAFKA_OPTS`.
+/// Prefixes of the Java system properties that the server reads from `KAFKA_OPTS`.
 const PROPERTIES: [&str; 3] =
     ["java.security.auth.login.config=", "java.security.krb5.", "javax.net.ssl.trustStore"];
 
-/// Variables with the id of a new cluster. The image itself sets the last one.
+/// Variables that set a new cluster's ID. The image itself sets the last one.
 const CLUSTER_IDS: [&str; 3] = ["KAFKA_KRAFT_CLUSTER_ID", "KAFKA_CLUSTER_ID", "CLUSTER_ID"];
 
 impl Environment {
-    /// Sorts variables. Where both have a key, `KAFKA_CFG_` wins over `KAFKA_`, and a later variable
-    /// over an earlier one.
+    /// Classifies the variables. `KAFKA_CFG_` overrides `KAFKA_`, and later variables override earlier ones.
     pub(super) fn read(variables: &[(String, String)]) -> Self {
         let mut read = Self::default();
         let mut idle: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
@@ -86,7 +84,7 @@ impl Environment {
                 "KAFKA_LOG4J_ROOT_LOGLEVEL" => {
                     read.set("ottla.log.level", &level(value), name);
                 }
-                // The server reads it itself.
+                // The server reads these properties from the environment itself.
                 "KAFKA_OPTS" if PROPERTIES.iter().any(|name| value.contains(name)) => {}
                 _ if is_any(&super::quorum::VARIABLES, name) => {
                     read.quorum.0.insert(name.clone(), value.clone());
@@ -148,8 +146,7 @@ impl Environment {
     }
 }
 
-/// Keys that Kafka had before `listeners` and `advertised.listeners`, and those of access rules, which
-/// are no declared keys either.
+/// Accepted keys that are not declared settings: the predecessors of `listeners`, and authorizer settings.
 const OLD: [&str; 8] = [
     "advertised.host",
     "advertised.host.name",
@@ -167,15 +164,14 @@ fn is_key(key: &str) -> bool {
     Kind::Broker.find(key).is_some() || OLD.contains(&key) || has_prefix
 }
 
-/// The key that a variable stands for, by the rule of Kafka's images: `_` is a dot, `__` an
-/// underscore, `___` a hyphen.
+/// Converts a variable name to a setting name as Kafka's images do: `_` is `.`, `__` is `_`, `___` is `-`.
 fn key_of(name: &str) -> String {
     let name = name.strip_prefix("KAFKA_CFG_").or_else(|| name.strip_prefix("KAFKA_"));
     let key = name.unwrap_or_default().to_lowercase().replace('_', ".");
     key.replace("...", "-").replace("..", "_")
 }
 
-/// The log level that one of log4j stands for.
+/// Converts a log4j level to an Ottla log level.
 fn level(text: &str) -> String {
     match text.trim().to_lowercase().as_str() {
         "fatal" => "error".to_owned(),
@@ -184,8 +180,8 @@ fn level(text: &str) -> String {
     }
 }
 
-/// Whether Kubernetes set the variable, because a Service is called `kafka` or `kafka-...`:
-/// `KAFKA_PORT=tcp://10.0.0.1:9092`, `KAFKA_SERVICE_HOST`, `KAFKA_PORT_9092_TCP_ADDR`.
+/// Whether Kubernetes injected the variable for a Service named `kafka` or `kafka-...`, such as
+/// `KAFKA_PORT=tcp://10.0.0.1:9092`, `KAFKA_SERVICE_HOST` or `KAFKA_PORT_9092_TCP_ADDR`.
 fn is_injected(name: &str, value: &str) -> bool {
     let of_service = name.ends_with("_SERVICE_HOST")
         || name.ends_with("_SERVICE_PORT")

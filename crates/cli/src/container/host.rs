@@ -7,11 +7,11 @@ use std::path::Path;
 use ottla_server::RealDisk;
 use ottla_storage::dirs::MetaProperties;
 
-/// Where Kafka's images keep data, the first one by default.
+/// The data directories of Kafka's images. The first is the default.
 const DATA_DIRS: [&str; 4] =
     ["/var/lib/kafka/data", "/bitnami/kafka/data", "/tmp/kraft-combined-logs", "/tmp/kafka-logs"];
 
-/// Where Kafka's images look for a configuration of the user.
+/// The paths where Kafka's images look for a mounted configuration file.
 const MOUNTED: [&str; 4] = [
     "/mnt/shared/config/server.properties",
     "/bitnami/kafka/config/server.properties",
@@ -19,13 +19,12 @@ const MOUNTED: [&str; 4] = [
     "/opt/kafka/config/server.properties",
 ];
 
-/// The configuration that a user mounted.
+/// The path and content of the mounted configuration file, if any.
 pub(super) fn mounted_properties() -> Option<(&'static str, Vec<u8>)> {
     MOUNTED.into_iter().find_map(|path| Some((path, std::fs::read(path).ok()?)))
 }
 
-/// The data directory of a node that names none: the one that has data, else the one that a volume is
-/// mounted at or above, else the first.
+/// The default data directory: the one with data, else the one on a mounted volume, else the first.
 pub(super) fn data_dir() -> &'static str {
     choose(|dir| Path::new(dir).join("meta.properties").exists(), is_mounted)
 }
@@ -36,25 +35,25 @@ fn choose(has_data: impl Fn(&str) -> bool, is_mounted: impl Fn(&str) -> bool) ->
     find(&has_data).or_else(|| find(&is_mounted)).unwrap_or(first)
 }
 
-/// Whether the directory is, or would be made, on another file system than the container's own.
+/// Whether the directory, or its nearest existing ancestor, is outside the container's root file system.
 fn is_mounted(dir: &str) -> bool {
     let device = |path: &Path| path.metadata().ok().map(|found| found.dev());
     Path::new(dir).ancestors().find_map(device) != device(Path::new("/"))
 }
 
-/// The node whose data a directory holds.
+/// Reads the node ID from a data directory's `meta.properties`.
 pub(super) fn node_id(dir: &str) -> Option<i32> {
     let meta = MetaProperties::read(&RealDisk::default(), Path::new(dir)).ok()??;
     Some(meta.node_id.0)
 }
 
-/// Whether a name or an address is this container's: a socket can be bound to it.
+/// Whether a host name or address belongs to this container, tested by binding a socket to it.
 pub(super) fn is_local(host: &str) -> bool {
     UdpSocket::bind((host, 0)).is_ok()
 }
 
-/// The address from which clients come that connected to a published port of the host. Absent in
-/// Kubernetes, where a Service gives its clients an address that lasts.
+/// The source address of clients that connect through a published port. `None` in Kubernetes, where a Service
+/// gives clients a stable address.
 pub(super) fn gateway() -> Option<IpAddr> {
     if std::env::var_os("KUBERNETES_SERVICE_HOST").is_some() {
         return None;
@@ -62,8 +61,7 @@ pub(super) fn gateway() -> Option<IpAddr> {
     gateway_of(&std::fs::read_to_string("/proc/net/route").ok()?)
 }
 
-/// The gateway of the default route in `/proc/net/route`, which has addresses as the kernel holds them:
-/// hexadecimal, the first byte last on a little-endian machine.
+/// Parses the default gateway from `/proc/net/route`, whose addresses are hexadecimal in host byte order.
 fn gateway_of(routes: &str) -> Option<IpAddr> {
     routes.lines().skip(1).find_map(|line| {
         let mut fields = line.split_whitespace().skip(1);

@@ -29,7 +29,7 @@ use crate::secrets;
 
 pub(crate) use self::ready::print_ready_lines;
 
-/// Where Confluent's image keeps the configuration, and other people's scripts look for it.
+/// The configuration path in Confluent's image, which third-party scripts rely on.
 const PROPERTIES: &str = "/etc/kafka/kafka.properties";
 
 pub(crate) const EXAMPLES: &str = "Examples:
@@ -43,7 +43,7 @@ const SECRETS: &str = "Example:
 
 Existing files are not overwritten. See docker/compose.secure.yaml for an example of their use.";
 
-/// What is written last into a directory of secrets: with it the others are there, too.
+/// The file written last to a secrets directory; its presence marks the directory as complete.
 const PASSWORD: &str = "password";
 
 #[derive(Debug, Subcommand)]
@@ -108,7 +108,8 @@ fn make_secrets(dir: &Path, hosts: &[String], servers: &str) -> Outcome {
         return Ok(());
     }
     std::fs::create_dir_all(dir).map_err(|error| file_error(dir, &error))?;
-    // There from the beginning on: what a run left that was broken off is made anew, anything else is somebody's own.
+    // This marker is created first. Files next to it are from an interrupted run and may be replaced; without
+    // it, they belong to the user.
     let unfinished = dir.join("password.new");
     let known = ["ca.pem", "server.pem"].map(|name| dir.join(name));
     let known = known.into_iter().find(|path| path.exists() && !unfinished.exists());
@@ -127,8 +128,8 @@ fn make_secrets(dir: &Path, hosts: &[String], servers: &str) -> Outcome {
     Ok(())
 }
 
-/// The configuration as a file's text: what a mounted file says, the variables over it, and defaults
-/// under both. Prints what is not used as it was set.
+/// Renders the properties file. Variables override the mounted file, which overrides the defaults. Prints a
+/// note for each value that was changed or ignored.
 fn configuration(environment: &Environment) -> Outcome<String> {
     let mut settings = Settings::new();
     if let Some((path, bytes)) = host::mounted_properties() {
@@ -164,8 +165,8 @@ fn configuration(environment: &Environment) -> Outcome<String> {
     Ok(properties::render(settings.iter().map(|(key, value)| (key.as_str(), value.as_str()))))
 }
 
-/// Resolves the placeholders in the settings from which defaults are derived. All others stay placeholders until
-/// the node starts, so that no secret is written to the properties file.
+/// Resolves placeholders only in the settings that defaults depend on. The others are resolved when the node
+/// starts, so that no secret is written to the properties file.
 fn resolve_addresses(settings: &mut Settings) -> Outcome {
     for key in NEVER_EMPTY.into_iter().chain(["node.id", "broker.id"]) {
         let expanded = providers::expand(settings, key, &LocalHost)
@@ -177,7 +178,7 @@ fn resolve_addresses(settings: &mut Settings) -> Outcome {
     Ok(())
 }
 
-/// Reads a configuration; what cannot be used, or would be less safe here, names its variables.
+/// Loads the configuration. Errors about invalid or unsafe settings name the variables that set them.
 fn load(text: &str, environment: &Environment) -> Outcome<(BrokerConfig, Vec<Warning>)> {
     let (config, warnings) = BrokerConfig::load_with_providers(Some(text), &[], &LocalHost)
         .and_then(|(config, warnings)| refuse_unsafe(&config).map(|()| (config, warnings)))
@@ -185,7 +186,7 @@ fn load(text: &str, environment: &Environment) -> Outcome<(BrokerConfig, Vec<War
     Ok((config, warnings))
 }
 
-/// The id is in other settings, too: what is said of those would not help.
+/// Validates the node ID first, because errors about the settings derived from it would be confusing.
 fn check_id(settings: &Settings) -> Result<(), String> {
     let set = ["broker.id", "node.id"].map(|key| settings.get(key).map(|id| (key, id)));
     match set.into_iter().flatten().find(|(_, id)| id.trim().parse::<i32>().is_err()) {
@@ -234,11 +235,11 @@ fn launch(text: &str, environment: &Environment, started: Instant) -> Outcome {
     result.map_err(|error| Failure::Failed(with_variables(&error.to_string(), environment)))
 }
 
-/// A sentence about settings, with the variables that have them.
+/// Adds to a message the variables that set the settings it mentions.
 fn with_variables(message: &str, environment: &Environment) -> String {
     let is_part = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
     let words: Vec<_> = message.split(|c| !is_part(c)).map(|word| word.trim_matches('.')).collect();
-    // What is said of one listener is said of those that are set.
+    // A message that mentions a "listener" refers to the `listeners` setting.
     let is_named =
         |key: &str| words.contains(&key) || (key == "listeners" && words.contains(&"listener"));
     let named = environment.settings.iter().filter(|(key, _)| is_named(key));

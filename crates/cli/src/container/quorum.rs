@@ -35,7 +35,7 @@ pub(super) fn first_voters(variables: &Variables) -> Outcome<FirstVoters> {
     }
 }
 
-/// Adds the initial controllers to the bootstrap servers. Without any, the node would get a quorum of its own.
+/// Adds the initial controllers to the bootstrap servers; otherwise the node would form its own quorum.
 pub(super) fn complete(settings: &mut Settings, voters: &FirstVoters) -> Outcome {
     if !list(settings, "controller.quorum.voters").is_empty() {
         return Ok(());

@@ -6,19 +6,19 @@ use ottla_server::Node;
 
 use crate::time::{now_millis, show_millis};
 
-/// Prints them, as Kafka writes its log: time, level, message, class.
+/// Prints Kafka's readiness lines in its log format: time, level, message, class.
 pub(crate) fn print_ready_lines(node: &Node) {
     let with_zookeeper = std::env::vars_os().any(|(name, _)| {
         name == "KAFKA_ZOOKEEPER_CONNECT" || name == "KAFKA_CFG_ZOOKEEPER_CONNECT"
     });
     let time = show_millis(now_millis()).replace('T', " ").replace('.', ",").replace('Z', "");
     for (message, class) in lines(node.broker().node_id().0, with_zookeeper) {
-        // Each in a write of its own: some look at one message at a time.
+        // Write each line separately, because some log watchers match one message at a time.
         println!("[{time}] INFO {message} ({class})");
     }
 }
 
-/// Message and class. The last one is of brokers with ZooKeeper, for those who configure one.
+/// The readiness messages and their classes. The last is added only if ZooKeeper is configured.
 fn lines(id: i32, with_zookeeper: bool) -> Vec<(String, &'static str)> {
     let unfenced = "The broker has been unfenced. Transitioning from RECOVERY to RUNNING.";
     let mut lines = vec![

@@ -12,7 +12,7 @@ use super::defaults::{Settings, list, protocols};
 use crate::failure::{Failure, Outcome};
 use crate::scram::{ITERATIONS, credential};
 
-/// Variables for listeners with TLS. A star stands for any end of a name.
+/// The TLS variables. A trailing `*` matches any suffix.
 const TLS: [&str; 7] = [
     "KAFKA_CERTIFICATE_PASSWORD*",
     "KAFKA_SSL_KEYSTORE_CREDENTIALS",
@@ -23,7 +23,7 @@ const TLS: [&str; 7] = [
     "KAFKA_TLS_*",
 ];
 
-/// Variables for listeners where clients log in.
+/// The SASL variables.
 const SASL: [&str; 7] = [
     "KAFKA_CLIENT_PASSWORDS*",
     "KAFKA_CLIENT_USERS*",
@@ -34,7 +34,7 @@ const SASL: [&str; 7] = [
     "KAFKA_KRAFT_BOOTSTRAP_SCRAM_USERS",
 ];
 
-/// Variables with the name of a key store, and of a file that holds a password; the settings of both.
+/// Variables that name a key store file, and their settings. [`CREDENTIALS`] is the same for password files.
 const NAMES: [(&str, &str); 2] = [
     ("KAFKA_SSL_KEYSTORE_FILENAME", "ssl.keystore.location"),
     ("KAFKA_SSL_TRUSTSTORE_FILENAME", "ssl.truststore.location"),
@@ -45,14 +45,14 @@ const CREDENTIALS: [(&str, &str); 3] = [
     ("KAFKA_SSL_TRUSTSTORE_CREDENTIALS", "ssl.truststore.password"),
 ];
 
-/// What Bitnami's image has clients log in with, if nobody says it.
+/// The default SASL mechanisms of Bitnami's image.
 const MECHANISMS: &str = "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512";
 
-/// Where the images have keys.
+/// The directories where Kafka's images look for keys.
 pub(super) struct Folders {
-    /// Those of Apache and Confluent.
+    /// The directory of Apache's and Confluent's images.
     pub(super) secrets: PathBuf,
-    /// That of Bitnami, one of which is mounted.
+    /// The directories of Bitnami's image; the user mounts one of them.
     pub(super) certificates: [PathBuf; 2],
 }
 
@@ -72,21 +72,21 @@ impl Default for Folders {
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Variables(pub(super) BTreeMap<String, String>);
 
-/// Who logs in. Those of one name have one password.
+/// The SASL users. Entries with the same name share one password.
 struct Users {
     clients: Vec<(String, String)>,
-    /// As whom brokers log in at each other.
+    /// The user and password for inter-broker connections.
     broker: Option<(String, String)>,
-    /// As whom nodes log in at controllers.
+    /// The user and password for connections to controllers.
     controller: Option<(String, String)>,
 }
 
-/// Whether a variable is for this file.
+/// Whether `name` is a TLS or SASL variable.
 pub(super) fn is_variable(name: &str) -> bool {
     is_any(&TLS, name) || is_any(&SASL, name)
 }
 
-/// Whether a name is in a list, in which a star stands for any end.
+/// Whether `name` matches any of `names`, where a trailing `*` matches any suffix.
 pub(super) fn is_any(names: &[&str], name: &str) -> bool {
     names.iter().any(|one| match one.strip_suffix('*') {
         Some(begin) => name.starts_with(begin),
@@ -94,8 +94,7 @@ pub(super) fn is_any(names: &[&str], name: &str) -> bool {
     })
 }
 
-/// Completes the settings of listeners with TLS, and of those where clients log in. Returns a sentence about the
-/// variables for which there is no such listener.
+/// Completes the settings of TLS and SASL listeners. Returns a note about variables that no listener uses.
 pub(super) fn complete(
     settings: &mut Settings,
     variables: &Variables,
@@ -130,7 +129,7 @@ pub(super) fn complete(
     Ok((!idle.is_empty()).then(|| format!("{}: {why}", idle.join(", "))))
 }
 
-/// The users that a new cluster begins with, so that they can log in with SCRAM.
+/// The initial SCRAM credentials of a new cluster.
 pub(super) fn first_users(
     config: &BrokerConfig,
     variables: &Variables,
@@ -158,7 +157,7 @@ pub(super) fn first_users(
     Ok(made)
 }
 
-/// The keys that Apache's and Confluent's images find by the names of files.
+/// Sets key stores and passwords from file name variables, as Apache's and Confluent's images do.
 fn named_keys(settings: &mut Settings, variables: &Variables, folders: &Folders) -> Outcome {
     for (variable, key) in NAMES {
         if let Some(name) = variables.get(variable)? {
@@ -174,8 +173,8 @@ fn named_keys(settings: &mut Settings, variables: &Variables, folders: &Folders)
     Ok(())
 }
 
-/// The keys that Bitnami's image finds in a folder, unless settings name others. There clients need a certificate,
-/// if nobody says that they do not.
+/// Uses keys from Bitnami's certificate directory unless the settings name others. As in that image, client
+/// certificates are then required by default.
 fn mounted_keys(settings: &mut Settings, variables: &Variables, folders: &Folders) -> Outcome {
     let own = ["ssl.keystore.location", "ssl.keystore.key"];
     let is_pem = variables.get("KAFKA_TLS_TYPE")?.is_some_and(|kind| kind == "PEM");
@@ -211,7 +210,7 @@ fn mounted_keys(settings: &mut Settings, variables: &Variables, folders: &Folder
     Ok(())
 }
 
-/// A login module for each mechanism of each listener where clients log in.
+/// Sets a JAAS login module for each mechanism of each SASL listener.
 fn modules<'a>(settings: &mut Settings, users: &Users, listeners: impl Iterator<Item = &'a str>) {
     settings.entry("sasl.enabled.mechanisms".to_owned()).or_insert_with(|| MECHANISMS.to_owned());
     let enabled = list(settings, "sasl.enabled.mechanisms");
@@ -242,13 +241,13 @@ fn modules<'a>(settings: &mut Settings, users: &Users, listeners: impl Iterator<
     }
 }
 
-/// How nodes log in at each other: as it is set, else by the first mechanism that there is.
+/// The SASL mechanism between nodes: the configured one, else the first enabled one.
 fn mechanism(settings: &mut Settings, between: &str, enabled: &[String]) -> String {
     let key = format!("sasl.mechanism.{between}.protocol");
     settings.entry(key).or_insert_with(|| enabled.first().cloned().unwrap_or_default()).clone()
 }
 
-/// The text of a login module. `own`: as whom this node logs in elsewhere.
+/// Renders a JAAS login module. `own` holds the credentials for this node's outgoing connections.
 fn module(mechanism: &str, own: Option<&(String, String)>, users: &Users) -> Option<String> {
     let package = "org.apache.kafka.common.security";
     let option = |name: &str, value: &str| {
@@ -320,7 +319,7 @@ impl Users {
 }
 
 impl Variables {
-    /// A variable, or what is in the file that the variable with `_FILE` at its end names.
+    /// The value of a variable, or the content of the file that its `_FILE` variant names.
     pub(super) fn get(&self, name: &str) -> Outcome<Option<String>> {
         let set = |name: &str| self.0.get(name).filter(|value| !value.trim().is_empty());
         if let Some(value) = set(name) {
@@ -331,7 +330,7 @@ impl Variables {
     }
 }
 
-/// What is in a file that a variable names, without the ends of lines after it.
+/// Reads the file that a variable names, without trailing newlines.
 fn read(variable: &str, path: &Path) -> Outcome<String> {
     let text = std::fs::read_to_string(path).map_err(|error| {
         Failure::Failed(format!("failed to read {} (set by {variable}): {error}", path.display()))
@@ -349,7 +348,6 @@ mod tests {
 
     use super::*;
 
-    /// Folders with these files.
     fn folders(name: &str, files: &[(&str, &str)]) -> (PathBuf, Folders) {
         let dir = ottla_testkit::scratch(name);
         for (path, content) in files {
@@ -396,7 +394,7 @@ mod tests {
         assert_eq!(settings["ssl.keystore.location"], path("secrets/kafka.jks"));
         assert_eq!(settings["ssl.keystore.password"], "geheim");
         assert_eq!((settings.get("ssl.client.auth"), note), (None, None));
-        // Bitnami's image finds a mounted one, and asks clients for theirs.
+        // Bitnami's image uses a mounted key store, and requires client certificates by default.
         for (auth, want) in [("", "required"), ("none", "none")] {
             let mounted = [
                 ("KAFKA_CERTIFICATE_PASSWORD_FILE", path("secrets/creds")),

@@ -14,11 +14,11 @@ use crate::failure::{Failure, Outcome, check};
 use crate::runtime::block_on;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
-/// Pause before a topic is asked for again that lacks brokers.
+/// The delay before retrying a topic creation that failed for lack of brokers.
 const PAUSE: Duration = Duration::from_millis(200);
 const EXPECTED: &str = "expected NAME[:PARTITIONS[:REPLICAS[:POLICY]]]";
 
-/// A topic as the variable writes it.
+/// One entry of `KAFKA_CREATE_TOPICS`.
 #[derive(Debug, PartialEq, Eq)]
 struct Wanted<'a> {
     name: &'a str,
@@ -27,7 +27,7 @@ struct Wanted<'a> {
     policy: Option<&'a str>,
 }
 
-/// Creates the topics that are not there. What cannot be created is told and keeps no node from serving.
+/// Creates the missing topics. Failures are reported and do not stop the node.
 pub(super) fn create(topics: &[String], node: &Node) {
     for text in topics {
         let created = parse(text).and_then(|wanted| {
@@ -53,7 +53,7 @@ fn number<T: FromStr>(part: Option<&str>) -> Result<Option<T>, String> {
     part.map(str::parse).transpose().map_err(|_| EXPECTED.to_owned())
 }
 
-/// Asks the node at its own address: the advertised one may be of the container's host.
+/// Connects to the node's local address, because the advertised one may belong to the container's host.
 async fn create_one(wanted: &Wanted<'_>, node: &Node) -> Outcome {
     let config = node.broker().config();
     let is_open = |name: &str| {
@@ -79,7 +79,7 @@ async fn create_one(wanted: &Wanted<'_>, node: &Node) -> Outcome {
     let new = NewTopic {
         name: wanted.name,
         partitions: wanted.partitions,
-        // A node by itself has room for one, whatever the variable was written for.
+        // A single node can hold only one replica, whatever the variable requests.
         replicas: if node.broker().quorum.is_alone() { Some(1) } else { wanted.replicas },
         configs: &configs,
         ..NewTopic::default()
@@ -91,7 +91,7 @@ async fn create_one(wanted: &Wanted<'_>, node: &Node) -> Outcome {
         let Some(made) = response.topics.first() else { return Ok(()) };
         match ErrorCode::from_code(made.error_code) {
             Some(ErrorCode::TopicAlreadyExists) => return Ok(()),
-            // The other nodes start at the same time as this one.
+            // The other brokers may still be starting.
             Some(ErrorCode::InvalidReplicationFactor) if Instant::now() < deadline => {
                 tokio::time::sleep(PAUSE).await;
             }
