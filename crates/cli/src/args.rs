@@ -32,7 +32,7 @@ use crate::io::output::Format;
 
 pub(crate) use parse::{parse, started_with};
 
-/// The help of the whole command, by what people come for. A test compares it with the commands.
+/// The top-level help, with commands grouped by task. A test checks that it matches the commands.
 const HELP: &str = "\
 A Kafka-compatible broker and its command-line tools in one binary.
 
@@ -325,11 +325,11 @@ pub(crate) struct HealthArgs {
 }
 
 impl StartArgs {
-    /// What to start with, after the directory of `--secure` is made.
+    /// Returns the start options, creating the `--secure` directory first if needed.
     pub(crate) fn prepare(self) -> Outcome<Options> {
         let Some(dir) = self.secure.clone() else { return Ok(self.options()) };
         let made = secure::prepare(&dir, self.port)?;
-        // What else is asked for wins over the directory's settings.
+        // Command-line overrides take precedence over the directory's settings.
         let asked = Self { port: None, ..self }.options();
         Ok(Options { overrides: asked.overrides, ..made })
     }
@@ -349,7 +349,7 @@ impl StartArgs {
 }
 
 impl ConfigArgs {
-    /// Whether the command line says which directories there are.
+    /// Whether the command line specifies log directories, directly or through a configuration file.
     pub(crate) fn names_directory(&self) -> bool {
         let keys = ["log.dirs", "log.dir"];
         self.config.is_some()

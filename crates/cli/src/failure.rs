@@ -7,12 +7,12 @@ pub(crate) use ottla_client::failure::{ApiError, Failure, Outcome, check, file_e
 
 use crate::client::text::{escape, escape_lines};
 
-/// Says in one line on standard error why something failed; the exit code counts, also when nobody reads this.
+/// Prints an error on one line of standard error. Ignores write errors, to preserve the exit code.
 pub(crate) fn print_error(why: impl fmt::Display) {
     let _ = writeln!(io::stderr(), "{}", escape(&why.to_string()));
 }
 
-/// The same for Kafka's tools: byte for byte, unless it goes to a terminal.
+/// Prints a Kafka tool's error to standard error, escaping it only for a terminal.
 pub(crate) fn print_tool_error(why: impl fmt::Display) {
     let (mut stderr, why) = (io::stderr(), why.to_string());
     let why = if stderr.is_terminal() { escape_lines(&why) } else { why.as_str().into() };
@@ -31,16 +31,15 @@ pub(crate) fn exit_code(failure: &Failure) -> u8 {
     }
 }
 
-/// The exit code for a defect of the program.
+/// The exit code for a panic.
 const INTERNAL_ERROR: u8 = 70;
 
-/// From now on a command whose reader has closed the output ends quietly with 0, wherever it prints, and
-/// one that fails by a defect ends with 70.
+/// Makes a print to a closed pipe exit silently with 0, and any other panic exit with 70.
 pub(crate) fn install_panic_hook() {
     let usual = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
         let text = panic.payload().downcast_ref::<String>().map(String::as_str).unwrap_or_default();
-        // What `println!` and its kin say before they panic.
+        // This is the panic message of `println!` and `eprintln!` on a closed pipe.
         if text.starts_with("failed printing to") && text.contains("Broken pipe") {
             std::process::exit(0);
         }
@@ -49,12 +48,12 @@ pub(crate) fn install_panic_hook() {
     }));
 }
 
-/// A broker goes on when nobody reads its output, and outlives what panics in one connection.
+/// Restores the default hook: a broker must survive a closed output and a panic in one connection.
 pub(crate) fn remove_panic_hook() {
     drop(std::panic::take_hook());
 }
 
-/// An error while writing to standard output.
+/// Converts an error from writing to standard output.
 pub(crate) fn output_error(error: &io::Error) -> Failure {
     match error.kind() {
         io::ErrorKind::BrokenPipe => Failure::OutputClosed,

@@ -11,8 +11,7 @@ use crate::io::output::Out;
 const SIGINT: u8 = 2;
 const SIGTERM: u8 = 15;
 
-/// Does `work` until it ends or a signal comes. What `work` borrowed is usable afterwards, so that
-/// what it began can be ended in order.
+/// Runs `work` until it finishes or a signal arrives. Its borrows end then, so the caller can clean up.
 pub(crate) async fn until_signal<T>(work: impl Future<Output = Outcome<T>>) -> Outcome<T> {
     let take = |kind| {
         signal(kind)
@@ -27,8 +26,7 @@ pub(crate) async fn until_signal<T>(work: impl Future<Output = Outcome<T>>) -> O
     }
 }
 
-/// Works to the end, on a runtime of one thread. The work is boxed: each kind would bring its own copy
-/// of the runtime's loop with it.
+/// Runs `work` on a single-threaded runtime. Boxing avoids a copy of the runtime's loop per future type.
 pub(crate) fn block_on<T>(work: impl Future<Output = T>) -> Outcome<T> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()

@@ -9,11 +9,11 @@ use ottla_protocol::messages::alter_user_scram_credentials_request::ScramCredent
 use ottla_security::Secret;
 use ottla_security::sasl::{Hash, Mechanism};
 
-/// What Kafka takes: fewer are too easy to guess, more keep its brokers busy.
+/// Kafka's range of SCRAM iterations: fewer are too easy to brute-force, and more overload brokers.
 pub(crate) const ITERATIONS: i32 = 4096;
 pub(crate) const ITERATIONS_MAX: i32 = 16_384;
 
-/// The hash of a mechanism's name.
+/// Parses a SCRAM mechanism name into its hash function.
 pub(crate) fn parse_mechanism(name: &str) -> Result<Hash, String> {
     match Mechanism::from_name(&name.to_ascii_uppercase()) {
         Some(Mechanism::Scram(hash)) => Ok(hash),
@@ -21,7 +21,7 @@ pub(crate) fn parse_mechanism(name: &str) -> Result<Hash, String> {
     }
 }
 
-/// The credential for a password, with a new salt.
+/// Derives a SCRAM credential from a password and a random salt.
 pub(crate) fn credential(
     user: &str,
     hash: Hash,
@@ -41,13 +41,13 @@ pub(crate) fn credential(
     }
 }
 
-/// Reads `SCRAM-SHA-256=[name=alice,password=secret]`, with `iterations=` and `salt=` if they matter, or
-/// with `salt=` and `saltedpassword=` in base64 in place of the password.
+/// Parses `SCRAM-SHA-256=[name=alice,password=secret]`, with optional `iterations=` and `salt=`. A base64
+/// `salt=` and `saltedpassword=` may replace the password.
 pub(crate) fn parse_add_scram(text: &str) -> Result<ScramCredentialUpsertion, String> {
     let (mechanism, settings) = text
         .split_once('=')
         .ok_or("--add-scram: SCRAM-SHA-256=[name=USER,password=TEXT] is expected")?;
-    // What was given holds a password: no message repeats it.
+    // The argument contains a password, so errors must not quote it.
     let wrong = |what: &str| format!("--add-scram {mechanism}: {what}");
     let hash = parse_mechanism(mechanism).map_err(|_| {
         wrong("the mechanism is not supported; SCRAM-SHA-256 and SCRAM-SHA-512 are")
@@ -95,7 +95,7 @@ pub(crate) fn parse_add_scram(text: &str) -> Result<ScramCredentialUpsertion, St
     })
 }
 
-/// `name=value` pairs between commas; a value in quotation marks may hold commas.
+/// Parses comma-separated `name=value` pairs. A quoted value may contain commas.
 fn settings_of(list: &str) -> Result<BTreeMap<String, String>, String> {
     let mut found = BTreeMap::new();
     let mut rest = list;

@@ -18,14 +18,14 @@ use crate::failed;
 use crate::failure::{Outcome, file_error};
 use crate::time::now_millis;
 
-/// Whom the password is for.
+/// The user that the generated password belongs to.
 pub(crate) const USER: &str = "admin";
-/// As long as anybody will keep nodes that were made in this way.
+/// The certificate lifetime, chosen to outlast the nodes that use it.
 const VALID_YEARS: i32 = 10;
 /// The mean length of a year.
 const YEAR_MS: i64 = 31_556_952_000;
 
-/// Makes the files, for nodes on `hosts` that clients find at `servers`. Returns the password.
+/// Writes the secrets for nodes on `hosts`, which clients reach at `servers`. Returns the password.
 pub(crate) fn make(dir: &Path, hosts: &[String], servers: &str) -> Outcome<String> {
     let password = format!("{}{}", ottla_server::random_uuid(), ottla_server::random_uuid());
     let (authority, server) = certificates(hosts).map_err(failed)?;
@@ -37,13 +37,13 @@ pub(crate) fn make(dir: &Path, hosts: &[String], servers: &str) -> Outcome<Strin
     Ok(password)
 }
 
-/// A new authority, and a certificate of it with its key, for nodes on these hosts and on this machine, as PEM.
+/// Generates a CA certificate, and a server key and certificate for `hosts` and localhost, as PEM.
 fn certificates(hosts: &[String]) -> Result<(String, String), rcgen::Error> {
     let this_year = 1970 + i32::try_from(now_millis() / YEAR_MS).unwrap_or_default();
     let params = |names: Vec<String>, name: &str| {
         let mut params = CertificateParams::new(names)?;
         params.distinguished_name.push(DnType::CommonName, name);
-        // From last year on: clocks of other machines may be behind.
+        // Backdate the certificate, because other machines' clocks may be behind.
         params.not_before = date_time_ymd(this_year - 1, 1, 1);
         params.not_after = date_time_ymd(this_year + VALID_YEARS, 1, 1);
         Ok::<_, rcgen::Error>(params)
@@ -58,13 +58,13 @@ fn certificates(hosts: &[String]) -> Result<(String, String), rcgen::Error> {
     names.extend(hosts.iter().filter(|host| *host != "localhost" && !host.is_empty()).cloned());
     let server = params(names, hosts.first().map_or("localhost", String::as_str))?;
     let key = KeyPair::generate()?;
-    // Nobody needs the authority's key again: it is not kept.
+    // The CA's key is not needed again, so it is discarded.
     let server = server.signed_by(&key, &Issuer::new(authority, authority_key))?;
     Ok((authority_pem, format!("{}{}", key.serialize_pem(), server.pem())))
 }
 
-/// The settings of clients: file names and texts. Those that can hold the authority's certificate may be copied to
-/// other machines as they are.
+/// The names and contents of the client configuration files. Files that embed the CA certificate can be
+/// copied to other machines unchanged.
 fn clients(
     dir: &Path,
     servers: &str,
@@ -82,7 +82,7 @@ fn clients(
         ("ssl.truststore.type", "PEM"),
         ("ssl.truststore.certificates", authority.trim_end()),
     ];
-    // Debian's librdkafka, 2.0.2, repeats its nonce wrongly in SCRAM, which Kafka refuses, too.
+    // Use PLAIN: Debian's librdkafka 2.0.2 sends a wrong SCRAM nonce, which Kafka also rejects.
     let librdkafka = [
         ("bootstrap.servers", servers),
         ("security.protocol", "SASL_SSL"),
@@ -111,13 +111,13 @@ fn clients(
     ]
 }
 
-/// A line of properties, without the escapes that Java writes and does not need.
+/// Formats a properties line, escaping the value only if necessary.
 pub(crate) fn line(key: &str, value: &str) -> String {
     let is_plain = value.bytes().all(|byte| matches!(byte, b' '..=b'~') && byte != b'\\');
     if is_plain { format!("{key}={value}\n") } else { properties::render([(key, value)]) }
 }
 
-/// Writes a file anew, with who may read it.
+/// Creates or overwrites a file. `mode` applies if the file is new.
 pub(crate) fn write(path: &Path, text: &str, mode: u32) -> Outcome {
     let file = OpenOptions::new().write(true).create(true).truncate(true).mode(mode).open(path);
     let written = file.and_then(|mut file| file.write_all(text.as_bytes()));

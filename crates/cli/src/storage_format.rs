@@ -3,8 +3,7 @@
 use ottla_metadata::features::{self, KRAFT_VERSION, METADATA_VERSION, MetadataVersion};
 use ottla_server::FirstVoters;
 
-/// What `--standalone`, `--no-initial-controllers` and `--initial-controllers` say, of which at most one
-/// is given.
+/// The initial voters from one of `--standalone`, `--no-initial-controllers` and `--initial-controllers`.
 pub(crate) fn first_voters(
     is_standalone: bool,
     joins_others: bool,
@@ -18,7 +17,7 @@ pub(crate) fn first_voters(
     }
 }
 
-/// Feature levels asked for: `--release-version` and `--feature`.
+/// The feature levels requested by `--release-version` and `--feature`.
 pub(crate) fn levels(
     release: Option<&str>,
     requested: &[(String, String)],
@@ -34,7 +33,7 @@ pub(crate) fn levels(
         })?;
         levels.push((METADATA_VERSION.to_owned(), version.0));
         if version != MetadataVersion::LATEST {
-            // What later releases switched on by default is newer than the version asked for.
+            // Use the requested release's defaults for the other features, not the latest defaults.
             let others = features::FEATURES.iter().map(|feature| feature.name);
             let others = others.filter(|name| ![METADATA_VERSION, KRAFT_VERSION].contains(name));
             levels.extend(others.map(|name| (name.to_owned(), default_level(name, version))));
@@ -61,7 +60,7 @@ pub(crate) fn levels(
     Ok(levels)
 }
 
-/// The level of a feature in a new cluster of a metadata version, that of the voters among them.
+/// A feature's level in a new cluster with this metadata version, including `kraft.version`.
 pub(crate) fn level_of(name: &str, version: MetadataVersion) -> i16 {
     if name == KRAFT_VERSION {
         i16::from(MetadataVersion::from_name("3.9").is_some_and(|since| version >= since))
@@ -89,7 +88,7 @@ mod tests {
 
     #[test]
     fn a_release_begins_with_the_feature_levels_that_kafka_gives_it() {
-        // As `kafka-storage format --release-version` of 4.4.0 writes them:
+        // The levels that Kafka 4.4.0's `kafka-storage format --release-version` writes, in this order:
         // eligible leader replicas, group, share, streams, transaction.
         for (release, want) in [
             ("3.9", [0, 0, 0, 0, 0]),

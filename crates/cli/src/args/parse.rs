@@ -9,10 +9,9 @@ use strsim::levenshtein;
 
 use super::{Args, Command};
 
-/// The exit code for wrong usage.
 const USAGE: i32 = 2;
 
-/// Options that may stand before the command, too: all take a value.
+/// Options that may also precede the subcommand. Each takes a value.
 const GLOBAL_OPTIONS: [&str; 9] = [
     "-b",
     "--brokers",
@@ -25,13 +24,13 @@ const GLOBAL_OPTIONS: [&str; 9] = [
     "--timeout-ms",
 ];
 
-/// Reads the command line of this process; words that are not understood end it here.
+/// Parses the command line, and exits the process on a usage error.
 pub(crate) fn parse(words: Vec<OsString>) -> Args {
     let words = command_first(words);
     Args::try_parse_from(&words).unwrap_or_else(|error| exit_with_usage(error, &words))
 }
 
-/// What a command line starts a broker with, if it does that.
+/// The broker configuration of a command line, or `None` if it does not start a broker.
 pub(crate) fn started_with(words: &[OsString]) -> Option<Configuration> {
     match Args::try_parse_from(words).ok()?.command {
         Command::Start(start) => Some(start.options()),
@@ -39,7 +38,7 @@ pub(crate) fn started_with(words: &[OsString]) -> Option<Configuration> {
     }
 }
 
-/// `ottla -b HOST topic list` as `ottla topic -b HOST list`: the command knows whether it takes them.
+/// Rewrites `ottla -b HOST topic list` as `ottla topic -b HOST list`, so the subcommand parses the options.
 fn command_first(mut words: Vec<OsString>) -> Vec<OsString> {
     let mut end = 1;
     while let Some(word) = words.get(end).and_then(|word| word.to_str()) {
@@ -53,17 +52,17 @@ fn command_first(mut words: Vec<OsString>) -> Vec<OsString> {
             false => break,
         }
     }
-    // Without a command after them they stay, and are an error.
+    // If no subcommand follows, leave the options in place for clap to reject.
     if words.get(end).is_some_and(|word| !word.as_encoded_bytes().starts_with(b"-")) {
         words.get_mut(1..=end).unwrap_or_default().rotate_right(1);
     }
     words
 }
 
-/// Says what is wrong and what to do, and ends the process.
+/// Prints a usage error with advice, and exits.
 fn exit_with_usage(mut error: clap::Error, words: &[OsString]) -> ! {
     match error.kind() {
-        // With a broker in the environment there is an argument, and clap would not show the help.
+        // A broker set in the environment counts as an argument, so clap would not show the help.
         ErrorKind::MissingSubcommand => {
             let help = words.iter().map(OsString::as_os_str).chain([OsStr::new("-h")]);
             if let Err(help) = Args::try_parse_from(help) {
@@ -92,8 +91,7 @@ fn text(error: &clap::Error, kind: ContextKind) -> Option<String> {
     }
 }
 
-/// Takes a suggestion away that is another word, not the same with a slip: after `--port` it would be
-/// `--format`, which formats disks.
+/// Drops clap's suggestion unless it fixes a typo: `--port` would get `--format`, which formats disks.
 fn drop_distant_suggestion(error: &mut clap::Error) {
     let (given, near) =
         (text(error, ContextKind::InvalidArg), text(error, ContextKind::SuggestedArg));
@@ -104,13 +102,13 @@ fn drop_distant_suggestion(error: &mut clap::Error) {
     }
 }
 
-/// Whether a third of the letters or fewer are wrong, missing or too many.
+/// Whether the edit distance is at most a third of the length of `meant`.
 fn is_typo(given: &str, meant: &str) -> bool {
     let (given, meant) = (given.trim_start_matches('-'), meant.trim_start_matches('-'));
     levenshtein(given, meant) <= (meant.chars().count() / 3).max(1)
 }
 
-/// `ottla start --num.partitions 3` means a setting.
+/// Explains how to pass a broker setting that was given as an option: `ottla start --num.partitions 3`.
 fn advise_settings(error: &mut clap::Error) {
     let given = text(error, ContextKind::InvalidArg).unwrap_or_default();
     let key = given.trim_start_matches('-').split('=').next().unwrap_or_default();

@@ -13,38 +13,37 @@ use crate::runtime::until_signal;
 /// How long one fetch waits for records.
 const WAIT: Duration = Duration::from_millis(500);
 
-/// How often a member commits: Kafka's `auto.commit.interval.ms`.
+/// The commit interval, which matches Kafka's default `auto.commit.interval.ms`.
 const COMMIT_EVERY: Duration = Duration::from_secs(5);
 
-/// Where to begin in a partition.
+/// The start position in each partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Start {
     Earliest,
     Latest,
-    /// At an offset, or the nearest there is.
+    /// This offset, or the nearest existing one.
     Offset(i64),
-    /// So many before the end.
+    /// This many records before the end.
     Last(i64),
-    /// At the first record that is not older.
+    /// The first record at or after this timestamp.
     Time(i64),
 }
 
-/// When to stop.
+/// When to stop consuming.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Stop {
-    /// At the ends found at the start.
+    /// At the end offsets fetched at startup.
     AtEnds,
-    /// Never by itself.
+    /// Only on a signal or when the sink has enough records.
     Never,
-    /// When nothing came for so long.
+    /// When no record has arrived for this long.
     Idle(Duration),
 }
 
-/// What to read.
 #[derive(Debug, Clone)]
 pub(crate) struct ReadOptions {
     pub(crate) topics: Vec<String>,
-    /// All of them if empty.
+    /// Empty means all partitions.
     pub(crate) partitions: Vec<i32>,
     pub(crate) start: Start,
     pub(crate) stop: Stop,
@@ -52,7 +51,7 @@ pub(crate) struct ReadOptions {
     pub(crate) group: Option<String>,
 }
 
-/// Reads topics until the stop, or a signal. A group's member commits and leaves in any case.
+/// Consumes until the stop condition or a signal. A group member always commits and leaves afterwards.
 pub(crate) async fn read_topics(
     cluster: &mut Cluster,
     reading: &ReadOptions,
@@ -89,7 +88,7 @@ pub(crate) async fn read_topics(
                 GroupReader { group, reading, member: None, fetcher: None, ends: None };
             let done = until_signal(reader.read(cluster, sink)).await;
             if matches!(done, Err(Failure::Signal(_))) {
-                // An answer may have been cut off in the middle.
+                // The interruption may have left a partly read response on a connection.
                 cluster.disconnect();
             }
             let ended = reader.end(cluster).await;
@@ -98,7 +97,6 @@ pub(crate) async fn read_topics(
     }
 }
 
-/// The partitions to read without a group.
 async fn selected_partitions(
     cluster: &mut Cluster,
     reading: &ReadOptions,
@@ -110,13 +108,13 @@ async fn selected_partitions(
     let pairs = reading.topics.iter().flat_map(|topic| {
         reading.partitions.iter().map(move |index| TopicPartition::new(topic, *index))
     });
-    // Asks for them, so that one that is not there is an error.
+    // Look up the leaders, so that an unknown partition is an error.
     let wanted: Vec<_> = pairs.collect();
     cluster.leaders(&wanted).await?;
     Ok(wanted)
 }
 
-/// Where to begin in each partition.
+/// Resolves the start position to an offset in each partition.
 async fn starts(
     cluster: &mut Cluster,
     partitions: &[TopicPartition],
@@ -148,7 +146,7 @@ async fn starts(
     Ok(partitions.iter().map(position).collect())
 }
 
-/// Where to stop in each partition, if that is how to stop.
+/// The end offset of each partition for [`Stop::AtEnds`], otherwise `None`.
 async fn ends(
     cluster: &mut Cluster,
     reading: &ReadOptions,
@@ -181,7 +179,6 @@ fn expect(sink: &mut impl Sink, fetcher: &Fetcher, ends: Option<&BTreeMap<TopicP
     }
 }
 
-/// Watches for silence.
 struct IdleTimer {
     limit: Option<Duration>,
     since: Instant,
@@ -210,7 +207,7 @@ impl IdleTimer {
     }
 }
 
-/// A group member's part of the topics.
+/// Consumes the partitions assigned to a group member.
 struct GroupReader<'a> {
     group: &'a str,
     reading: &'a ReadOptions,
@@ -254,10 +251,10 @@ impl GroupReader<'_> {
         }
     }
 
-    /// Gives back, joins again, goes on with what is assigned then.
+    /// Commits, rejoins the group, and continues with the new assignment.
     async fn rejoin(&mut self, cluster: &mut Cluster, sink: &mut impl Sink) -> Outcome {
-        // In vain if the group went on without this member; others then read again what was not
-        // committed, as with any consumer.
+        // The commit fails if the group has evicted this member. Other members then reread the uncommitted
+        // records, as with any consumer.
         if let Err(failure) = self.commit(cluster).await {
             crate::failure::print_error(format_args!("ottla: {failure}"));
         }
@@ -267,7 +264,7 @@ impl GroupReader<'_> {
         self.start_assignment(cluster, sink).await
     }
 
-    /// Begins with the assignment: at what is committed, else where the command line says.
+    /// Starts consuming the assignment at the committed offsets, or else at the requested start position.
     async fn start_assignment(&mut self, cluster: &mut Cluster, sink: &mut impl Sink) -> Outcome {
         let Some(member) = &self.member else { return Ok(()) };
         let assigned = member.assignment.clone();
@@ -294,7 +291,6 @@ impl GroupReader<'_> {
         }
     }
 
-    /// Commits and leaves.
     async fn end(mut self, cluster: &mut Cluster) -> Outcome {
         let committed = self.commit(cluster).await;
         match self.member.take() {

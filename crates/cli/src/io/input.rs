@@ -8,9 +8,9 @@ use serde_json::Value;
 
 use crate::failure::{Failure, Outcome, file_error};
 
-/// A larger file is no list that somebody wrote.
+/// The size limit of a text input file.
 const FILE_BYTES_MAX: u64 = 256 << 20;
-/// A longer line is split: no broker takes it.
+/// Longer lines are split. No broker accepts a record of this size.
 const LINE_BYTES_MAX: u64 = 1 << 30;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -21,7 +21,7 @@ enum Encoding {
 }
 
 impl Encoding {
-    /// The encoding that a byte order mark tells, and the mark's length.
+    /// Detects the encoding from a byte order mark, and returns it with the mark's length.
     fn of(start: &[u8]) -> (Self, usize) {
         match start {
             [0xef, 0xbb, 0xbf, ..] => (Self::Utf8, 3),
@@ -54,7 +54,7 @@ impl Encoding {
     }
 }
 
-/// What a copy holds, by the file that was written last of it.
+/// Reads a backup's manifest, which is the last file that a backup writes.
 pub(crate) fn read_manifest(dir: &Path, name: &str) -> Outcome<Value> {
     let path = dir.join(name);
     let text = read_text(&path).map_err(|failure| match failure {
@@ -69,7 +69,6 @@ pub(crate) fn read_manifest(dir: &Path, name: &str) -> Outcome<Value> {
         .map_err(|error| Failure::Failed(format!("{}: {error}", path.display())))
 }
 
-/// The text of a file.
 pub(crate) fn read_text(path: &Path) -> Outcome<String> {
     let mut bytes = Vec::new();
     std::fs::File::open(path)
@@ -87,7 +86,6 @@ pub(crate) fn read_text(path: &Path) -> Outcome<String> {
     Ok(text)
 }
 
-/// The lines of an input.
 #[derive(Debug)]
 pub(crate) struct Lines<R> {
     input: BufReader<R>,
@@ -96,14 +94,13 @@ pub(crate) struct Lines<R> {
     number: u64,
 }
 
-/// A line of an input.
 #[derive(Debug)]
 pub(crate) struct Line<'a> {
-    /// From 1.
+    /// The line number, starting at 1.
     pub(crate) number: u64,
-    /// Without its end.
+    /// The line without its terminator.
     pub(crate) text: &'a [u8],
-    /// How many bytes of the input it was.
+    /// The number of input bytes consumed.
     pub(crate) taken: u64,
 }
 
@@ -113,7 +110,6 @@ impl<R: Read> Lines<R> {
         Self { input, encoding: None, line: Vec::new(), number: 0 }
     }
 
-    /// The next line.
     pub(crate) fn next(&mut self) -> Outcome<Option<Line<'_>>> {
         let failed = |error: std::io::Error| Failure::Failed(format!("standard input: {error}"));
         let encoding = match self.encoding {
@@ -147,7 +143,7 @@ impl<R: Read> Lines<R> {
             let read = input.read_until(b'\n', &mut self.line)?;
             let ended = match (encoding, self.line.as_slice()) {
                 (Encoding::Utf8, _) => true,
-                // The byte of a line's end is also half of other letters.
+                // In UTF-16, the newline byte can also be half of another character.
                 (Encoding::Utf16Big, line) => line.len() % 2 == 0 && line.ends_with(&[0, b'\n']),
                 (Encoding::Utf16Little, line) if line.len() % 2 == 1 => {
                     self.input.by_ref().take(1).read_to_end(&mut self.line)?;
@@ -161,13 +157,13 @@ impl<R: Read> Lines<R> {
         }
     }
 
-    /// Whether the next line has still to come.
+    /// Whether reading the next line may block.
     pub(crate) fn has_to_wait(&self) -> bool {
         !self.input.buffer().contains(&b'\n')
     }
 }
 
-/// Reads `KEY=VALUE`.
+/// Parses `KEY=VALUE`.
 pub(crate) fn key_value(text: &str) -> Result<(String, String), String> {
     let (key, value) = text.split_once('=').ok_or("expected KEY=VALUE")?;
     if key.trim().is_empty() {
@@ -176,7 +172,7 @@ pub(crate) fn key_value(text: &str) -> Result<(String, String), String> {
     Ok((key.trim().to_owned(), value.to_owned()))
 }
 
-/// Where `part` begins in `whole`.
+/// The position of the first `part` in `whole`; `None` if `part` is empty.
 pub(crate) fn find_bytes(whole: &[u8], part: &[u8]) -> Option<usize> {
     if part.is_empty() {
         return None;
@@ -195,7 +191,7 @@ mod tests {
 
     #[test]
     fn lines_are_the_same_in_every_encoding() {
-        // U+0A0A, U+0A00 and U+010A hold the byte of a line's end.
+        // In UTF-16, U+0A0A, U+0A00 and U+010A contain the newline byte.
         let text = "a\r\n\nü\u{a0a}\u{a00}\u{10a}😀\nlast";
         let marked = [b"\xef\xbb\xbf", text.as_bytes()].concat();
         for input in [

@@ -12,34 +12,31 @@ use crate::client::admin::reset::ResetTarget;
 use crate::failure::{Failure, Outcome};
 use crate::io::input::read_text;
 
-/// What parts the fields of a line.
+/// The supported field separators.
 const SEPARATORS: [u8; 3] = [b',', b';', b'\t'];
 const EXPECTED: &str = "expected topic,partition,offset or group,topic,partition,offset";
 
-/// Offsets of partitions.
 pub(crate) type Offsets = BTreeMap<TopicPartition, i64>;
 
-/// The offsets of a file.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct OffsetsFile {
-    /// By group; without a name where the file has none.
+    /// Offsets by group; the key is `None` if the file names no groups.
     groups: BTreeMap<Option<String>, Offsets>,
 }
 
-/// Where the fields of a line are.
+/// The column index of each field.
 #[derive(Debug, Clone, Copy)]
 struct Columns {
     group: Option<usize>,
     topic: usize,
     partition: usize,
     offset: usize,
-    /// How many there are at most; a header may name others.
+    /// The maximum number of columns, including unused ones in the header.
     width: usize,
 }
 
 impl OffsetsFile {
-    /// # Errors
-    /// Names the file and the line that is not understood.
+    /// Reads a JSON or CSV file. Errors name the file and the invalid line.
     pub(crate) fn read(path: &Path) -> Outcome<Self> {
         let text = read_text(path)?;
         let parsed =
@@ -47,17 +44,17 @@ impl OffsetsFile {
         parsed.map_err(|why| Failure::Failed(format!("{}: {why}", path.display())))
     }
 
-    /// The offsets of a group; those of a file without groups are anybody's.
+    /// The offsets of a group. A file that names no groups applies to every group.
     pub(crate) fn of(&self, group: &str) -> Option<&Offsets> {
         self.groups.get(&Some(group.to_owned())).or_else(|| self.groups.get(&None))
     }
 
-    /// Whether the file says whose offsets these are.
+    /// Whether the file has a group column.
     pub(crate) fn names_groups(&self) -> bool {
         !self.groups.contains_key(&None)
     }
 
-    /// The last line about a partition counts: exports are appended to each other.
+    /// The last entry for a partition wins, because exports may be concatenated.
     fn add(&mut self, group: Option<&str>, partition: TopicPartition, offset: i64) {
         let group = group.map(str::to_owned);
         self.groups.entry(group).or_default().insert(partition, offset);
@@ -66,10 +63,10 @@ impl OffsetsFile {
 
 fn from_csv(text: &str) -> Result<OffsetsFile, String> {
     let (first, rest) = text.split_once('\n').unwrap_or((text, ""));
-    // What Excel writes to tell itself the separator.
+    // Excel declares the separator in a leading `sep=` line.
     let told = first.trim().trim_matches('"').strip_prefix("sep=").map(str::as_bytes);
     if let Some(told) = told {
-        // Of `sep=<tab>` the blanks around were cut off.
+        // Trimming removed the tab from `sep=<tab>`.
         return separated(rest, told.first().copied().unwrap_or(b'\t'), 1);
     }
     let mut nearest = None;
@@ -87,7 +84,7 @@ fn from_csv(text: &str) -> Result<OffsetsFile, String> {
     Err(nearest.map_or_else(|| EXPECTED.to_owned(), |(_, why)| why))
 }
 
-/// Reads fields between separators, after `skipped` lines.
+/// Parses delimited text. `skipped` is the number of lines that preceded it in the file.
 fn separated(text: &str, separator: u8, skipped: u64) -> Result<OffsetsFile, String> {
     let mut reader = ReaderBuilder::new()
         .delimiter(separator)
@@ -126,7 +123,7 @@ fn separated(text: &str, separator: u8, skipped: u64) -> Result<OffsetsFile, Str
     if file.groups.is_empty() { Err(format!("no offsets: {EXPECTED}")) } else { Ok(file) }
 }
 
-/// The line of a row: its position is before the empty lines that stand before it.
+/// The line number of a row. The CSV reader's position points before any preceding blank lines.
 fn line_of(text: &str, position: &csv::Position) -> u64 {
     let rest = usize::try_from(position.byte()).ok().and_then(|from| text.get(from..));
     let ends = rest.unwrap_or_default().bytes().take_while(|byte| b"\r\n".contains(byte));
@@ -134,7 +131,7 @@ fn line_of(text: &str, position: &csv::Position) -> u64 {
 }
 
 impl Columns {
-    /// The columns that a header names, in any order and among others.
+    /// Finds the columns by their header names, in any order, ignoring unknown ones.
     fn named(row: &StringRecord) -> Option<Self> {
         let place = |names: &[&str]| {
             row.iter().position(|field| {
@@ -152,7 +149,7 @@ impl Columns {
         })
     }
 
-    /// Those of a file without a header, by its first line.
+    /// Infers the columns of a file without a header from its first row.
     fn of(row: &StringRecord) -> Option<Self> {
         let used =
             (0..row.len()).rfind(|at| row.get(*at).is_some_and(|field| !field.is_empty()))? + 1;
@@ -168,7 +165,7 @@ impl Columns {
         row: &'a StringRecord,
     ) -> Result<(Option<&'a str>, TopicPartition, i64), String> {
         let field = |name: &str, at: usize| match row.get(at) {
-            // After a blank, quotes are not the reader's.
+            // The CSV reader keeps quotes that follow a space, so strip them here.
             Some(field) if !field.is_empty() => Ok(field
                 .strip_prefix('"')
                 .and_then(|inner| inner.strip_suffix('"'))
@@ -186,7 +183,7 @@ impl Columns {
     }
 }
 
-/// A number without a sign, a point or an exponent: spreadsheets make `1,2E+15` of long ones.
+/// Parses digits only, to reject long numbers that a spreadsheet has rounded to `1,2E+15`.
 fn number<T: std::str::FromStr>(name: &str, field: &str) -> Result<T, String> {
     let digits = field.bytes().all(|byte| byte.is_ascii_digit());
     let number = if digits { field.parse().ok() } else { None };
@@ -208,7 +205,7 @@ fn from_json(text: &str) -> Result<OffsetsFile, String> {
     if file.groups.is_empty() { Err("no offsets found".to_owned()) } else { Ok(file) }
 }
 
-/// What the file holds, if a file says where to move to.
+/// Reads the offsets file if the reset target is a file.
 pub(crate) fn file_of(to: &ResetTarget) -> Outcome<Option<OffsetsFile>> {
     match to {
         ResetTarget::File(path) => OffsetsFile::read(path).map(Some),
@@ -216,10 +213,7 @@ pub(crate) fn file_of(to: &ResetTarget) -> Outcome<Option<OffsetsFile>> {
     }
 }
 
-/// The offsets of a group in that file.
-///
-/// # Errors
-/// [`Failure::NotFound`] if there are none.
+/// The group's offsets in `file`. Returns [`Failure::NotFound`] if the file has none for the group.
 pub(crate) fn offsets_of<'f>(
     file: Option<&'f OffsetsFile>,
     group: &str,
@@ -232,7 +226,7 @@ pub(crate) fn offsets_of<'f>(
 mod tests {
     use super::*;
 
-    /// Offsets as `group topic-partition offset`.
+    /// Formats each offset as `group topic-partition offset`.
     fn rows(file: &OffsetsFile) -> Vec<String> {
         let groups = file.groups.iter();
         let row = |group: &Option<String>, (partition, offset): (&TopicPartition, &i64)| {

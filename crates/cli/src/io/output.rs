@@ -25,14 +25,14 @@ pub(crate) enum Format {
     Yaml,
 }
 
-/// Standard output.
+/// Buffered standard output in the selected format.
 #[derive(Debug)]
 pub(crate) struct Out {
     pub(crate) format: Format,
     to: BufWriter<Stdout>,
-    /// Somebody watches: every line goes out at once.
+    /// Whether the output is a terminal, so that every line is flushed.
     live: bool,
-    /// Text goes out byte for byte.
+    /// Whether text is written without escaping.
     is_verbatim: bool,
 }
 
@@ -43,13 +43,13 @@ impl Out {
         Self { format, to: BufWriter::with_capacity(64 << 10, stdout), live, is_verbatim: false }
     }
 
-    /// For Kafka's tools: scripts get Kafka's output byte for byte, a terminal gets it escaped.
+    /// Output for Kafka's tools: byte-identical to Kafka's for scripts, but escaped on a terminal.
     pub(crate) fn for_kafka_tool() -> Self {
         let out = Self::new(Format::Table);
         Self { is_verbatim: !out.live, ..out }
     }
 
-    /// Prints a list: a table of the named members of each row, or the rows as they are.
+    /// Prints rows as a table of `columns`, or in full as JSON or YAML.
     pub(crate) fn rows(&mut self, columns: &[&str], rows: Vec<Value>) -> Outcome {
         match self.format {
             Format::Table => self.text(&table(columns, &rows)),
@@ -57,7 +57,7 @@ impl Out {
         }
     }
 
-    /// Prints `text` for people, `value` for programs.
+    /// Prints `text` in the table format, and `value` in JSON or YAML.
     pub(crate) fn report(&mut self, value: &Value, text: impl FnOnce() -> String) -> Outcome {
         match self.format {
             Format::Table => self.text(&text()),
@@ -65,7 +65,7 @@ impl Out {
         }
     }
 
-    /// Prints text that ends with a newline, or gets one.
+    /// Prints text, adding a final newline if it has none.
     pub(crate) fn text(&mut self, text: &str) -> Outcome {
         if text.is_empty() {
             return Ok(());
@@ -74,7 +74,6 @@ impl Out {
         if text.ends_with('\n') { self.end_line() } else { self.line("") }
     }
 
-    /// Prints a line.
     pub(crate) fn line(&mut self, text: &str) -> Outcome {
         self.escaped(text)?;
         self.raw(b"\n")?;
@@ -86,12 +85,12 @@ impl Out {
         self.raw(text.as_bytes())
     }
 
-    /// Prints bytes as they are.
+    /// Prints bytes without escaping.
     pub(crate) fn raw(&mut self, bytes: &[u8]) -> Outcome {
         self.to.write_all(bytes).map_err(|error| output_error(&error))
     }
 
-    /// After a line: shows it if somebody watches.
+    /// Flushes a finished line if the output is a terminal.
     pub(crate) fn end_line(&mut self) -> Outcome {
         if self.live { self.flush() } else { Ok(()) }
     }
@@ -101,11 +100,11 @@ impl Out {
         self.to.flush().map_err(|error| output_error(&error))
     }
 
-    /// Prints one of many items: an object a line, or an item of a YAML list.
+    /// Prints one item of a stream, as a JSON line or a YAML list item.
     pub(crate) fn item(&mut self, value: &Value) -> Outcome {
         if self.format != Format::Yaml {
             let line = value.to_string();
-            // Piped records stay the lines that were produced.
+            // Escape only on a terminal, so that piped records stay unchanged.
             let line = if self.live { escape_json(&line) } else { line.as_str().into() };
             self.raw(line.as_bytes())?;
             return self.line("");
@@ -145,7 +144,7 @@ fn heading(field: &str) -> String {
     term.to_uppercase().replace('_', "-")
 }
 
-/// Columns of equal width; numbers to the right.
+/// Formats a table with aligned columns. Numbers are right-aligned.
 pub(crate) fn table(columns: &[&str], rows: &[Value]) -> String {
     let header: Vec<String> = columns.iter().map(|name| heading(name)).collect();
     let cells: Vec<Vec<String>> =
@@ -184,7 +183,7 @@ pub(crate) fn table(columns: &[&str], rows: &[Value]) -> String {
     text
 }
 
-/// A value in a cell, on one line.
+/// Formats a value as a single-line table cell.
 pub(crate) fn cell(value: Option<&Value>) -> String {
     match value {
         None | Some(Value::Null) => "-".to_owned(),
@@ -206,7 +205,7 @@ pub(crate) fn cell(value: Option<&Value>) -> String {
     }
 }
 
-/// A value in block style, beginning in a column of its own.
+/// Appends a value as block-style YAML, indented by `indent` spaces.
 fn yaml(value: &Value, indent: usize, out: &mut String) {
     let pad = " ".repeat(indent);
     match value {
@@ -244,7 +243,7 @@ fn yaml(value: &Value, indent: usize, out: &mut String) {
     }
 }
 
-/// A string, in quotes unless it can only be read as this string.
+/// Formats a YAML string, quoting it unless the plain form is unambiguous.
 fn scalar(text: &str) -> String {
     let plain = text.starts_with(|c: char| c.is_ascii_alphabetic())
         && text.bytes().all(|b| b.is_ascii_alphanumeric() || b"_-./".contains(&b))
@@ -255,7 +254,7 @@ fn scalar(text: &str) -> String {
     if plain { text.to_owned() } else { Value::from(text).to_string() }
 }
 
-/// Bytes as people count them.
+/// Formats a byte count with a binary unit, such as MiB.
 pub(crate) fn show_bytes(bytes: u64) -> String {
     let units = ["B", "KiB", "MiB", "GiB", "TiB"];
     let mut value = bytes as f64;

@@ -4,22 +4,21 @@ use std::io::IsTerminal;
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
-/// A bar on standard error; nothing at all where that is no terminal.
+/// A progress bar on standard error, hidden unless that is a terminal.
 #[derive(Debug)]
 pub(crate) struct Progress(ProgressBar);
 
 impl Progress {
-    /// No bar.
     pub(crate) fn none() -> Self {
         Self(ProgressBar::hidden())
     }
 
-    /// For `total` bytes.
+    /// A bar that counts bytes.
     pub(crate) fn of_bytes(total: u64) -> Self {
         Self::new(total, "{wide_bar} {bytes}/{total_bytes} {bytes_per_sec} {eta}")
     }
 
-    /// For `total` steps of some kind; a bar only if the output itself goes elsewhere.
+    /// A bar that counts items, hidden if standard output is also a terminal.
     pub(crate) fn of_count(total: u64) -> Self {
         match std::io::stdout().is_terminal() {
             true => Self::none(),
@@ -27,7 +26,7 @@ impl Progress {
         }
     }
 
-    /// For `total` replicas that are to be in sync; nothing is printed meanwhile.
+    /// A bar that counts in-sync replicas, for commands that print nothing while they wait.
     pub(crate) fn of_replicas(total: u64) -> Self {
         Self::new(total, "{wide_bar} {human_pos}/{human_len} replicas in sync")
     }
@@ -44,7 +43,7 @@ impl Progress {
         Self(bar)
     }
 
-    /// For a file on standard input; what comes through a pipe has no known end.
+    /// A bar for standard input, hidden unless that is a regular file with a known size.
     pub(crate) fn of_input() -> Self {
         let file = rustix::fs::fstat(std::io::stdin()).ok();
         let regular = file.filter(|stat| {
@@ -56,17 +55,16 @@ impl Progress {
         }
     }
 
-    /// So much is done in all.
+    /// Sets the total progress.
     pub(crate) fn set(&mut self, done: u64) {
         self.0.set_position(done);
     }
 
-    /// So much more is done.
+    /// Advances the progress by `done`.
     pub(crate) fn add(&mut self, done: u64) {
         self.0.inc(done);
     }
 
-    /// Takes the bar away.
     pub(crate) fn finish(&mut self) {
         self.0.finish_and_clear();
     }

@@ -11,20 +11,20 @@ use crate::time::show_millis;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
-/// The member of an object that stands for bytes which are not UTF-8.
+/// The JSON key that marks bytes which are not valid UTF-8.
 const BASE64: &str = "base64";
 
 /// A record read from a line of JSON.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Line {
     pub(crate) partition: Option<i32>,
-    /// Its offset is not used.
+    /// The record's offset is ignored.
     pub(crate) record: Record<'static>,
     /// Whether the line has a timestamp.
     pub(crate) timed: bool,
 }
 
-/// A record as one JSON object. What is read from it is the same record.
+/// Converts a record to JSON that [`from_json`] reads back without loss.
 pub(crate) fn to_json(partition: &TopicPartition, record: &Record<'_>) -> Value {
     let mut line = json!({
         "partition": partition.partition,
@@ -39,12 +39,11 @@ pub(crate) fn to_json(partition: &TopicPartition, record: &Record<'_>) -> Value 
     line
 }
 
-/// A record header as a JSON object.
 pub(crate) fn header_value(header: &RecordHeader<'_>) -> Value {
     json!({"key": bytes_value(Some(&header.key)), "value": bytes_value(header.value.as_deref())})
 }
 
-/// Text as a string, other bytes as `{"base64": "..."}`, none as null.
+/// Converts UTF-8 to a JSON string, other bytes to `{"base64": "..."}`, and `None` to null.
 pub(crate) fn bytes_value(bytes: Option<&[u8]>) -> Value {
     let Some(bytes) = bytes else { return Value::Null };
     match std::str::from_utf8(bytes) {
@@ -53,10 +52,7 @@ pub(crate) fn bytes_value(bytes: Option<&[u8]>) -> Value {
     }
 }
 
-/// Reads what [`to_json`] wrote. Members may be missing; `offset` and `topic` are ignored.
-///
-/// # Errors
-/// Says which member is not what it should be.
+/// Parses the output of [`to_json`]. Fields are optional; `offset` and `topic` are ignored.
 pub(crate) fn from_json(line: &str) -> Result<Line, String> {
     let value: Value = serde_json::from_str(line).map_err(|error| match error.is_eof() {
         true => "incomplete JSON object: each record must be on one line".to_owned(),
@@ -127,7 +123,7 @@ fn not_bytes(name: &str, value: &Value) -> String {
     format!("{name}: expected a string, null or {{\"{BASE64}\": \"...\"}}, got {value}")
 }
 
-/// `[{"key": ..., "value": ...}, ...]`, or an object for names that occur once.
+/// Parses headers from `[{"key": ..., "value": ...}, ...]`, or from an object if the keys are unique.
 fn read_headers(value: &Value) -> Result<Vec<RecordHeader<'static>>, String> {
     let header = |key: Option<Vec<u8>>, value: Option<Vec<u8>>| {
         let key = key.ok_or("headers: a key is null or missing")?;
@@ -153,7 +149,7 @@ fn read_headers(value: &Value) -> Result<Vec<RecordHeader<'static>>, String> {
     }
 }
 
-/// A record as a line for people: place, time, key, value, headers.
+/// Formats a record as a readable line: partition, offset, timestamp, key, value and headers.
 pub(crate) fn to_text(
     partition: &TopicPartition,
     record: &Record<'_>,
@@ -177,7 +173,7 @@ pub(crate) fn to_text(
     line
 }
 
-/// Text with control characters escaped, `-` for null.
+/// Formats bytes as text with control characters escaped, or `-` for null.
 fn show(bytes: Option<&[u8]>) -> String {
     let Some(bytes) = bytes else { return "-".to_owned() };
     crate::client::text::escape(&String::from_utf8_lossy(bytes)).into_owned()

@@ -19,7 +19,7 @@ use serde_json::{Map, Value, json};
 use super::Decode;
 use crate::io::record::bytes_value;
 
-/// Key and value of a record; what cannot be decoded says why.
+/// Decodes a record's key and value. An undecodable part is replaced by the error.
 pub(crate) fn record(decode: Decode, key: Option<Bytes>, value: Option<Bytes>) -> (Value, Value) {
     macro_rules! coordinator {
         ($key_type:ident, $value_type:ident) => {{
@@ -54,7 +54,7 @@ pub(crate) fn record(decode: Decode, key: Option<Bytes>, value: Option<Bytes>) -
     }
 }
 
-/// Key and value of a control record.
+/// Decodes a control record's key and value.
 pub(crate) fn control(key: Option<Bytes>, value: Option<Bytes>) -> (Value, Value) {
     let Some(kind) = key.as_deref().and_then(ControlType::from_key) else {
         return (bytes_value(key.as_deref()), bytes_value(value.as_deref()));
@@ -63,7 +63,7 @@ pub(crate) fn control(key: Option<Bytes>, value: Option<Bytes>) -> (Value, Value
     let Some(value) = value else { return (name.into(), Value::Null) };
     let shown = match kind {
         ControlType::Abort | ControlType::Commit => {
-            // Version, then the body in that version.
+            // Skip the two-byte version that precedes the body.
             body::<EndTxnMarker>(value.get(2..).map(|_| value.slice(2..)).unwrap_or_default(), 0)
         }
         ControlType::LeaderChange => versioned_body::<LeaderChangeMessage>(value),
@@ -75,7 +75,7 @@ pub(crate) fn control(key: Option<Bytes>, value: Option<Bytes>) -> (Value, Value
     (name.into(), shown)
 }
 
-/// A body whose first field is its version.
+/// Decodes a message whose first field is its version.
 fn versioned_body<M: Message + Inspect>(value: Bytes) -> Value {
     let version = value.first_chunk().map_or(0, |bytes| i16::from_be_bytes(*bytes));
     body::<M>(value, version)
@@ -101,14 +101,14 @@ fn unreadable(error: &RecordError, bytes: &Bytes) -> Value {
     json!({"unreadable": error.to_string(), "base64": STANDARD.encode(bytes)})
 }
 
-/// A record as JSON, with Kafka's names.
+/// Converts a record to JSON with Kafka's field names.
 fn show(record: &dyn Inspect) -> Value {
     let mut builder = Builder { open: Vec::new(), names: Vec::new(), done: Value::Null };
     record.show(&mut builder);
     builder.done
 }
 
-/// Builds a JSON value from what a record shows.
+/// Builds a JSON value from the fields that [`Inspect`] visits.
 struct Builder {
     open: Vec<Value>,
     /// The name of the field that comes next in each open struct.

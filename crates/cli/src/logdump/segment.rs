@@ -9,10 +9,10 @@ use ottla_protocol::records::{MAGIC_END, entry_bounds};
 
 use crate::failure::{Outcome, file_error};
 
-/// The entries of a segment from its beginning: batches, or messages of an old format.
+/// Iterates over a segment's entries: record batches or legacy messages.
 pub(crate) struct Entries {
     input: BufReader<File>,
-    /// Where the next entry begins.
+    /// The file position of the next entry.
     pub(crate) position: u64,
     /// The size of the file when it was opened.
     pub(crate) len: u64,
@@ -27,7 +27,7 @@ impl Entries {
 }
 
 impl Iterator for Entries {
-    /// Where the entry begins, and its bytes. An error is damage: there is nothing after it.
+    /// An entry's position and bytes. An error means corruption and ends the iteration.
     type Item = Result<(u64, Bytes), String>;
 
     fn next(&mut self) -> Option<Self::Item> {
@@ -42,7 +42,7 @@ impl Iterator for Entries {
     }
 }
 
-/// The bytes of the next batch, or message of an old format.
+/// Reads the next record batch or legacy message.
 fn read_entry(input: &mut impl Read, left: u64) -> Result<Bytes, String> {
     let mut bytes = Vec::new();
     let mut take = |bytes: &mut Vec<u8>, count: u64| {
