@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::error::with_class;
 use super::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec};
-use super::{Exit, exit, parse, validate, with_cluster};
+use super::{Exit, exit, join, parse, validate, with_cluster};
 use crate::client::Cluster;
 use crate::client::admin::log_dirs::logs_in;
 use crate::failure::{Failure, Outcome, check};
@@ -54,15 +54,12 @@ fn brokers(options: &Options, cluster: &Cluster) -> Outcome<Vec<i32>> {
         text.parse::<i32>().map_err(|_| Failure::Usage(format!("For input string: \"{text}\"")))
     });
     let named = named.collect::<Outcome<Vec<_>>>()?;
-    let text = |ids: &mut dyn Iterator<Item = &i32>| {
-        ids.map(ToString::to_string).collect::<Vec<_>>().join(",")
-    };
     let mut missing = named.iter().filter(|id| !cluster.nodes.contains_key(id)).peekable();
     if missing.peek().is_some() {
         return Err(Failure::NotFound(format!(
             "ERROR: The given brokers do not exist from --broker-list: {}. Current existent brokers: {}",
-            text(&mut missing),
-            text(&mut cluster.nodes.keys())
+            join(missing),
+            join(cluster.nodes.keys())
         )));
     }
     Ok(if named.is_empty() { cluster.nodes.keys().copied().collect() } else { named })

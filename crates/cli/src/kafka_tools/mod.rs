@@ -169,6 +169,11 @@ fn parse(spec: &options::Spec, arguments: &[String]) -> Exit<Options> {
 /// The Kafka release whose tools are emulated.
 const KAFKA_VERSION: &str = "4.4.0";
 
+/// Formats items as a comma-separated list without spaces, as Kafka's tools do.
+fn join<T: ToString>(all: impl IntoIterator<Item = T>) -> String {
+    all.into_iter().map(|one| one.to_string()).collect::<Vec<_>>().join(",")
+}
+
 /// Prints a usage error and the help, and exits with 1 as Kafka's tools do.
 fn usage<T>(spec: &options::Spec, error: &str) -> Exit<T> {
     print_tool_error(format_args!("{error}\n{}", spec.help()));

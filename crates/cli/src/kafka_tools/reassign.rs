@@ -7,9 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use self::cluster::{assign, assigned, move_replicas};
-use self::plan::{Directories, Plan, join, render, repeated};
+use self::plan::{Directories, Plan, render, repeated};
 use super::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec};
-use super::{Exit, TIMEOUT, exit, parse, usage, with_cluster_timeout};
+use super::{Exit, TIMEOUT, exit, join, parse, usage, with_cluster_timeout};
 use crate::client::admin::configs::{AlterConfigOp, ConfigResource};
 use crate::client::admin::log_dirs::{Replica, ReplicaLogDirs};
 use crate::client::admin::reassignments::{Assignment, PartitionReassignment};

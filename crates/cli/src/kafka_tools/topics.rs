@@ -9,7 +9,7 @@ use ottla_protocol::messages::metadata_response::{
 use ottla_protocol::{ErrorCode, Uuid};
 
 use super::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec};
-use super::{Exit, error, parse, usage, validate, with_cluster};
+use super::{Exit, error, join, parse, usage, validate, with_cluster};
 use crate::client::admin::configs::ConfigResource;
 use crate::client::admin::partitions::Elr;
 use crate::client::admin::topics::NewTopic;
@@ -358,18 +358,17 @@ async fn describe_topics(options: &Options, cluster: &mut Cluster, out: &mut Out
 }
 
 fn partition_line(name: &str, part: &MetadataResponsePartition, elr: Option<&Elr>) -> String {
-    let list = |ids: &[i32]| ids.iter().map(i32::to_string).collect::<Vec<_>>().join(",");
     let leader = if part.leader_id < 0 { "none".to_owned() } else { part.leader_id.to_string() };
     let found = elr.and_then(|elr| elr.get(&TopicPartition::new(name, part.partition_index)));
     let (eligible, last) = match found {
-        Some((eligible, last)) => (list(eligible), list(last)),
+        Some((eligible, last)) => (join(eligible), join(last)),
         None => ("N/A".to_owned(), "N/A".to_owned()),
     };
     format!(
         "\tTopic: {name}\tPartition: {}\tLeader: {leader}\tReplicas: {}\tIsr: {}\tElr: {eligible}\t\
          LastKnownElr: {last}",
         part.partition_index,
-        list(&part.replica_nodes),
-        list(&part.isr_nodes),
+        join(&part.replica_nodes),
+        join(&part.isr_nodes),
     )
 }

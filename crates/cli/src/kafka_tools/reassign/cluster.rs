@@ -6,13 +6,14 @@ use std::time::Duration;
 use ottla_protocol::ErrorCode;
 use tokio::time::Instant;
 
-use super::plan::{Directories, join};
+use super::plan::Directories;
 use crate::client::admin::log_dirs::Replica;
 use crate::client::admin::reassignments::Assignment;
 use crate::client::{Cluster, TopicPartition};
 use crate::failure::{Failure, Outcome, check};
 use crate::io::output::Out;
 use crate::kafka_tools::error::message_of;
+use crate::kafka_tools::join;
 
 /// The delay before retrying a move of a replica that the broker does not have yet.
 const PAUSE: Duration = Duration::from_millis(100);

@@ -8,6 +8,7 @@ use crate::client::TopicPartition;
 use crate::client::admin::log_dirs::Replica;
 use crate::client::admin::reassignments::Assignment;
 use crate::failure::{Failure, Outcome};
+use crate::kafka_tools::join;
 
 /// The `log_dirs` value that lets the broker choose the directory.
 const ANY: &str = "any";
@@ -152,10 +153,6 @@ pub(super) fn repeated<T: Ord>(all: impl IntoIterator<Item = T>) -> BTreeSet<T> 
         }
     }
     twice
-}
-
-pub(super) fn join<T: ToString>(all: impl IntoIterator<Item = T>) -> String {
-    all.into_iter().map(|one| one.to_string()).collect::<Vec<_>>().join(",")
 }
 
 /// Renders an assignment in the format of `--reassignment-json-file`.
