@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::error::with_class;
 use super::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec};
-use super::{Exit, exit, parse, validate, with_cluster};
+use super::{Exit, exit, join, parse, validate, with_cluster};
 use crate::client::Cluster;
 use crate::client::admin::log_dirs::logs_in;
 use crate::failure::{Failure, Outcome, check};
@@ -48,21 +48,18 @@ fn list<'a>(options: &'a Options, name: &str) -> Vec<&'a str> {
     parts.filter(|part| !part.is_empty()).collect()
 }
 
-/// The brokers that are named, or all.
+/// The brokers in `--broker-list`, or all brokers.
 fn brokers(options: &Options, cluster: &Cluster) -> Outcome<Vec<i32>> {
     let named = list(options, "broker-list").into_iter().map(|text| {
         text.parse::<i32>().map_err(|_| Failure::Usage(format!("For input string: \"{text}\"")))
     });
     let named = named.collect::<Outcome<Vec<_>>>()?;
-    let text = |ids: &mut dyn Iterator<Item = &i32>| {
-        ids.map(ToString::to_string).collect::<Vec<_>>().join(",")
-    };
     let mut missing = named.iter().filter(|id| !cluster.nodes.contains_key(id)).peekable();
     if missing.peek().is_some() {
         return Err(Failure::NotFound(format!(
             "ERROR: The given brokers do not exist from --broker-list: {}. Current existent brokers: {}",
-            text(&mut missing),
-            text(&mut cluster.nodes.keys())
+            join(missing),
+            join(cluster.nodes.keys())
         )));
     }
     Ok(if named.is_empty() { cluster.nodes.keys().copied().collect() } else { named })
@@ -79,7 +76,7 @@ fn row(dir: &DescribeLogDirsResult, wanted: &[&str]) -> Value {
         })
     });
     let error = check("", dir.error_code, None).err();
-    // The class alone.
+    // Print only the exception's class name.
     let error = error.map(|failure| with_class(&failure).split(':').next().map(str::to_owned));
     json!({
         "partitions": partitions.collect::<Vec<_>>(),
