@@ -260,7 +260,9 @@ impl Broker {
     /// The controller rejects this broker, a log directory holds a tiered topic, or no file descriptor was
     /// left to prepare the log directories.
     pub fn serve(self: &Arc<Self>) -> Result<(), StartError> {
-        self.logs.finish_opening(&self.publisher.applied.lock())?;
+        // A clone: the publisher must not wait for the fsyncs.
+        let applied = Arc::clone(&self.publisher.applied.lock());
+        self.logs.finish_opening(&applied)?;
         self.publisher.activate();
         // Unfencing gives this broker its leaderships, which the coordinators need.
         self.lifecycle
