@@ -7,7 +7,7 @@ use crate::clients::listener::ListenerKind;
 
 const HEAD: &str = "# APIs
 
-Generated from `crates/broker/src/api/mod.rs` by `make docs`; do not edit.
+Generated from `crates/broker/src/request/api/mod.rs` by `make docs`; do not edit.
 
 - *Listeners*: whether broker listeners, controller listeners or both serve the API.
 - *ACL*: the permission that the request requires when an authorizer is configured.
