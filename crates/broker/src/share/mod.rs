@@ -55,7 +55,7 @@ pub(crate) struct ShareDeps {
 /// Tracks the partitions that share groups consume on this broker, and their members' share sessions.
 ///
 /// Lock order: one session, then `shared`, then the session map or one share partition's state, then its
-/// partition. The exception is `ShareSessions::remove_by_connection`, which locks sessions under the map.
+/// partition.
 pub(crate) struct SharePartitionManager {
     deps: ShareDeps,
     shared: Mutex<BTreeMap<ShareKey, Arc<SharedPartition>>>,

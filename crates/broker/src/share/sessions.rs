@@ -28,12 +28,17 @@ pub(crate) struct ShareSession {
     /// The topic ids and partition indexes, in the order that the member added them.
     pub(crate) partitions: IndexSet<(Uuid, i32), crate::Hasher>,
     next_epoch: i32,
+}
+
+struct Entry {
+    /// Outside the session's lock: a fetch holds that lock while it takes others, which precede the map's.
     connection: SocketAddr,
+    session: Arc<Mutex<ShareSession>>,
 }
 
 /// The share sessions of this broker, by member.
 #[derive(Default)]
-pub(crate) struct ShareSessions(Mutex<BTreeMap<Member, Arc<Mutex<ShareSession>>>>);
+pub(crate) struct ShareSessions(Mutex<BTreeMap<Member, Entry>>);
 
 impl ShareSessions {
     /// Opens a session, replacing the member's existing one.
@@ -50,9 +55,9 @@ impl ShareSessions {
         if sessions.len() >= sessions_max && !sessions.contains_key(&member) {
             return Err(ErrorCode::ShareSessionLimitReached);
         }
-        let session = ShareSession { partitions: IndexSet::default(), next_epoch: 1, connection };
+        let session = ShareSession { partitions: IndexSet::default(), next_epoch: 1 };
         let session = Arc::new(Mutex::new(session));
-        sessions.insert(member, Arc::clone(&session));
+        sessions.insert(member, Entry { connection, session: Arc::clone(&session) });
         Ok(session)
     }
 
@@ -65,7 +70,7 @@ impl ShareSessions {
         member: &Member,
         epoch: i32,
     ) -> Result<Arc<Mutex<ShareSession>>, ErrorCode> {
-        let session = self.0.lock().get(member).cloned();
+        let session = self.0.lock().get(member).map(|entry| Arc::clone(&entry.session));
         let session = session.ok_or(ErrorCode::ShareSessionNotFound)?;
         {
             let mut session = session.lock();
@@ -82,7 +87,11 @@ impl ShareSessions {
     /// # Errors
     /// SHARE_SESSION_NOT_FOUND.
     pub(crate) fn end(&self, member: &Member) -> Result<Arc<Mutex<ShareSession>>, ErrorCode> {
-        self.0.lock().remove(member).ok_or(ErrorCode::ShareSessionNotFound)
+        self.0
+            .lock()
+            .remove(member)
+            .map(|entry| entry.session)
+            .ok_or(ErrorCode::ShareSessionNotFound)
     }
 
     /// Whether a member of the group has a session.
@@ -96,14 +105,32 @@ impl ShareSessions {
         &self,
         connection: SocketAddr,
     ) -> Vec<(Member, Arc<Mutex<ShareSession>>)> {
-        let mut ended = Vec::new();
-        self.0.lock().retain(|member, session| {
-            let ends = session.lock().connection == connection;
-            if ends {
-                ended.push((member.clone(), Arc::clone(session)));
-            }
-            !ends
+        let mut sessions = self.0.lock();
+        let ended = sessions.extract_if(.., |_, entry| entry.connection == connection);
+        ended.map(|(member, entry)| (member, entry.session)).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn closing_a_connection_does_not_wait_for_the_session_of_another() {
+        let sessions = ShareSessions::default();
+        let address = |port| SocketAddr::from(([127, 0, 0, 1], port));
+        let member = |id: &str| Member { group: "g".into(), id: id.into() };
+        let busy = sessions.begin(member("busy"), address(1), 10).unwrap();
+        sessions.begin(member("closed"), address(2), 10).unwrap();
+        let (sender, receiver) = std::sync::mpsc::channel();
+        let ended = std::thread::scope(|scope| {
+            let _fetching = busy.lock();
+            scope.spawn(|| sender.send(sessions.remove_by_connection(address(2))));
+            receiver.recv_timeout(Duration::from_secs(10))
         });
-        ended
+        let ended: Vec<_> = ended.unwrap().into_iter().map(|(member, _)| member).collect();
+        assert_eq!(ended, [member("closed")]);
     }
 }
