@@ -8,9 +8,13 @@ use ottla_protocol::ids::BrokerId;
 use ottla_raft::{Endpoint, ReplicaKey, Voter, VoterSet};
 use ottla_testkit::Rng;
 
-use super::network::Place;
-use super::{NodeId, SECOND};
-use crate::node;
+use crate::driver::network::Place;
+use crate::driver::startup;
+use crate::profile::Profile;
+use crate::time::SECOND;
+
+/// The id of a node and of its machine, starting at 1.
+pub(crate) type NodeId = usize;
 
 const LOG_DIRS: [&str; 3] = ["/data0", "/data1", "/data2"];
 const METADATA_DIR: &str = "/metadata";
@@ -55,36 +59,83 @@ group.share.min.record.lock.duration.ms=1000
 group.share.record.lock.duration.ms=3000
 transaction.abort.timed.out.transaction.cleanup.interval.ms=900";
 
+/// Overrides of the packaged configuration, with intervals so short that every periodic job runs many times.
+const SINGLE_NODE_SETTINGS: &str = "\
+log.initial.task.delay.ms=700
+log.retention.check.interval.ms=1500
+replica.high.watermark.checkpoint.interval.ms=1100
+log.flush.offset.checkpoint.interval.ms=1300
+log.segment.delete.delay.ms=900
+offsets.topic.num.partitions=2";
+
+const SINGLE_NODE_TXN_SETTINGS: &str = "\
+transaction.state.log.num.partitions=2
+transaction.state.log.replication.factor=1
+transaction.state.log.min.isr=1
+transaction.abort.timed.out.transaction.cleanup.interval.ms=400
+log.cleaner.min.cleanable.ratio=0.2
+log.cleaner.backoff.ms=700";
+
 /// The nodes of a run. Brokers are numbered from 1, and dedicated controllers follow them.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Shape {
-    pub(super) brokers: usize,
+pub(crate) struct Shape {
+    pub(crate) brokers: usize,
     controllers: usize,
     initial_voters: usize,
     has_dedicated_controllers: bool,
     /// `controller.quorum.voters` names the voters; otherwise the metadata log does.
-    pub(super) is_static: bool,
+    pub(crate) is_static: bool,
     /// Controllers join and leave the quorum.
-    pub(super) is_changing: bool,
+    pub(crate) is_changing: bool,
     /// Zero if brokers have no rack.
     racks: usize,
     log_dirs: usize,
     has_metadata_dir: bool,
-    pub(super) has_default_timeouts: bool,
-    pub(super) is_3_9: bool,
+    pub(crate) has_default_timeouts: bool,
+    pub(crate) is_3_9: bool,
     /// The partition count of the non-transactional topic.
-    pub(super) partitions: i32,
-    pub(super) replicas: usize,
-    pub(super) min_isr: usize,
+    pub(crate) partitions: i32,
+    pub(crate) replicas: usize,
+    pub(crate) min_isr: usize,
     /// Replicas fsync before they acknowledge.
-    pub(super) is_synced: bool,
+    pub(crate) is_synced: bool,
     /// The non-transactional topic allows unclean elections.
-    pub(super) allows_unclean: bool,
-    pub(super) has_small_segments: bool,
+    pub(crate) allows_unclean: bool,
+    pub(crate) has_small_segments: bool,
 }
 
 impl Shape {
-    pub(super) fn new(is_3_9: bool, rng: &mut Rng) -> Self {
+    pub(crate) fn new(profile: Profile, rng: &mut Rng) -> Self {
+        match profile {
+            Profile::SingleNode { is_transactional } => Self::single_node(is_transactional, rng),
+            Profile::Cluster { is_3_9 } => Self::cluster(is_3_9, rng),
+        }
+    }
+
+    fn single_node(is_transactional: bool, rng: &mut Rng) -> Self {
+        Self {
+            brokers: 1,
+            controllers: 1,
+            initial_voters: 1,
+            has_dedicated_controllers: false,
+            is_static: false,
+            is_changing: false,
+            racks: 0,
+            log_dirs: rng.between(1, 3) as usize,
+            has_metadata_dir: false,
+            has_default_timeouts: true,
+            is_3_9: false,
+            partitions: 0,
+            replicas: 1,
+            min_isr: 1,
+            // Without replicas, exactly-once semantics depend on fsync.
+            is_synced: is_transactional || rng.chance(1, 2),
+            allows_unclean: false,
+            has_small_segments: false,
+        }
+    }
+
+    fn cluster(is_3_9: bool, rng: &mut Rng) -> Self {
         let brokers = *rng.pick(&[1, 2, 2, 3, 3, 3, 3, 3, 3, 4, 4, 5, 6, 7]);
         let controllers = *rng.pick(&[1, 1, 1, 1, 2, 3, 3, 3, 3, 3, 4, 5]);
         let is_static = rng.chance(1, 3);
@@ -115,44 +166,44 @@ impl Shape {
         }
     }
 
-    pub(super) const fn nodes(self) -> usize {
+    pub(crate) const fn nodes(self) -> usize {
         if self.has_dedicated_controllers { self.brokers + self.controllers } else { self.brokers }
     }
 
-    pub(super) fn controllers(self) -> RangeInclusive<NodeId> {
+    pub(crate) fn controllers(self) -> RangeInclusive<NodeId> {
         let before = if self.has_dedicated_controllers { self.brokers } else { 0 };
         before + 1..=before + self.controllers
     }
 
-    pub(super) fn is_controller(self, id: NodeId) -> bool {
+    pub(crate) fn is_controller(self, id: NodeId) -> bool {
         self.controllers().contains(&id)
     }
 
-    pub(super) fn rack(self, id: NodeId) -> Option<usize> {
+    pub(crate) fn rack(self, id: NodeId) -> Option<usize> {
         id.checked_rem(self.racks)
     }
 
-    pub(super) fn log_dirs(self) -> &'static [&'static str] {
+    pub(crate) fn log_dirs(self) -> &'static [&'static str] {
         &LOG_DIRS[..self.log_dirs]
     }
 
-    pub(super) const fn metadata_dir(self) -> &'static str {
+    pub(crate) const fn metadata_dir(self) -> &'static str {
         if self.has_metadata_dir { METADATA_DIR } else { LOG_DIRS[0] }
     }
 
     /// The log directories and the metadata directory.
-    pub(super) fn dirs(self) -> Vec<&'static str> {
+    pub(crate) fn dirs(self) -> Vec<&'static str> {
         let metadata = self.has_metadata_dir.then_some(METADATA_DIR);
         self.log_dirs().iter().copied().chain(metadata).collect()
     }
 
     /// The time in which the cluster must work around a fault: a 30 s request timeout, 1.5 times
     /// `replica.lag.time.max.ms`, a broker session and client retries.
-    pub(super) const fn failover_time(self) -> u64 {
+    pub(crate) const fn failover_time(self) -> u64 {
         if self.has_default_timeouts { 90 * SECOND } else { 45 * SECOND }
     }
 
-    pub(super) fn config(self, id: NodeId) -> BrokerConfig {
+    pub(crate) fn config(self, profile: Profile, id: NodeId) -> BrokerConfig {
         let mut lines = self.roles(id);
         lines.push(SETTINGS.to_owned());
         lines.push(format!("node.id={id}"));
@@ -168,7 +219,18 @@ impl Shape {
                 }
             }
         }
-        BrokerConfig::load(Some(&lines.join("\n")), &[]).expect("a valid configuration").0
+        let loaded = if let Profile::SingleNode { is_transactional } = profile {
+            lines.push(SINGLE_NODE_SETTINGS.to_owned());
+            lines.push(format!("metadata.log.dir={}", self.metadata_dir()));
+            lines.extend(is_transactional.then(|| SINGLE_NODE_TXN_SETTINGS.to_owned()));
+            lines.extend(self.is_synced.then(|| "log.flush.interval.messages=1".to_owned()));
+            let text = lines.join("\n");
+            let overrides: Vec<_> = text.lines().filter_map(|line| line.split_once('=')).collect();
+            BrokerConfig::load(None, &overrides)
+        } else {
+            BrokerConfig::load(Some(&lines.join("\n")), &[])
+        };
+        loaded.expect("a valid configuration").0
     }
 
     /// The lines of `server.properties` that say what a node is.
@@ -200,7 +262,7 @@ impl Shape {
     }
 
     /// The initial voters, given the id of each node's metadata directory.
-    pub(super) fn voters(self, directory: impl Fn(NodeId) -> Uuid) -> VoterSet {
+    pub(crate) fn voters(self, directory: impl Fn(NodeId) -> Uuid) -> VoterSet {
         let voter = |id: NodeId| Voter {
             key: ReplicaKey { id: BrokerId(id as i32), directory_id: directory(id) },
             endpoints: vec![Endpoint {
@@ -214,9 +276,9 @@ impl Shape {
     }
 
     /// The bootstrap snapshot. That of a controller which joins later has no voters.
-    pub(super) fn bootstrap(self, voters: &VoterSet, transaction_version: i16) -> Vec<u8> {
+    pub(crate) fn bootstrap(self, voters: &VoterSet, transaction_version: i16) -> Vec<u8> {
         let mut levels = if self.is_3_9 { LEVELS_3_9.to_vec() } else { Vec::new() };
         levels.push(("transaction.version", transaction_version));
-        node::bootstrap((!self.is_static).then_some(voters), &levels)
+        startup::bootstrap((!self.is_static).then_some(voters), &levels)
     }
 }

@@ -6,6 +6,26 @@ use std::fmt::{self, Write};
 /// Most lines kept for a report.
 const LINES_MAX: usize = 200;
 
+/// How traces spell the `Debug` output of some types. The text of a trace determines its hash, which must be
+/// comparable across refactorings.
+const STABLE_NAMES: [(&str, &str); 8] = [
+    ("Topology {", "Shape {"),
+    ("TxnWorkload {", "Transactions {"),
+    ("TxnConfig {", "TxnClient {"),
+    ("NetworkPartition {", "Cut {"),
+    ("producers:", "scribes:"),
+    ("bank_clients:", "tellers:"),
+    ("processors:", "workers:"),
+    (", end: None", ""),
+];
+
+/// The `Debug` output of a value with [`STABLE_NAMES`] applied.
+pub(crate) fn stable_debug(value: &impl fmt::Debug) -> String {
+    STABLE_NAMES
+        .iter()
+        .fold(format!("{value:?}"), |text, (name, stable)| text.replace(name, stable))
+}
+
 /// A run's events in order.
 pub(crate) struct Trace {
     hash: Fnv,

@@ -3,8 +3,6 @@
 use std::any::Any;
 use std::fmt;
 
-use crate::Failure;
-
 /// The guarantee that a run violated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
@@ -73,6 +71,28 @@ pub enum ViolationKind {
     Leak,
     /// A node or the simulation panicked.
     Panic,
+}
+
+/// Something that must hold did not.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Failure {
+    /// Replays it.
+    pub seed: u64,
+    /// Virtual microseconds from the start.
+    pub at: u64,
+    /// What is wrong.
+    pub what: String,
+    /// The last events, if they were kept.
+    pub events: Vec<String>,
+}
+
+impl fmt::Display for Failure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for event in &self.events {
+            writeln!(f, "{event}")?;
+        }
+        write!(f, "seed {}, at {} ms: {}", self.seed, self.at / 1000, self.what)
+    }
 }
 
 /// A failed run and the guarantee that it violated.

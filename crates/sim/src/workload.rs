@@ -1,44 +1,36 @@
-//! The workload of a cluster: each seed draws its own subset of clients.
-
-mod group_member;
-mod mover;
-mod operator;
-mod producer;
-mod reader;
-mod route;
-mod scout;
-mod share_consumer;
-mod steward;
-mod topic_admin;
+//! The clients that a seed draws.
 
 use ottla_testkit::Rng;
 
-use self::group_member::{GroupMember, Protocol};
-use self::mover::Mover;
-use self::operator::Operator;
-use self::producer::Producer;
-use self::reader::Reader;
-use self::route::Route;
-pub(super) use self::scout::Scout;
-use self::share_consumer::ShareConsumer;
-pub(super) use self::steward::Steward;
-use self::topic_admin::{RecordDeleter, TopicRecreator};
-use super::Mutation;
-use super::shape::Shape;
-use crate::clients::{self, Client, Committer, Member, STABLE, Style, TxnProducer};
-use crate::model::{GROUPS, SHARE_STATES, TRANSACTIONAL, TRANSACTIONS};
-use crate::plan::Transactions;
+use crate::clients::Client;
+use crate::clients::admin::deletion::{RecordDeleter, TopicRecreator};
+use crate::clients::admin::operations::Operator;
+use crate::clients::admin::reassignments::Mover;
+use crate::clients::admin::topics::Admin;
+use crate::clients::consumer::Consumer;
+use crate::clients::groups::classic_member::Member;
+use crate::clients::groups::member::{GroupMember, Protocol};
+use crate::clients::groups::offset_committer::Committer;
+use crate::clients::groups::share_consumer::ShareConsumer;
+use crate::clients::partition_consumer::Reader;
+use crate::clients::partition_producer::PartitionProducer;
+use crate::clients::producer::Producer;
+use crate::clients::route::Route;
+use crate::clients::transactions::Transactions;
+use crate::clients::transactions::sole_producer::TxnProducer;
+use crate::clients::transactions::verifier::Examiner;
+use crate::model::{GROUPS, RECREATED, SHARE_STATES, STABLE, TOPIC, TRANSACTIONAL, TRANSACTIONS};
+use crate::mutation::ClusterMutation;
+use crate::profile::Profile;
+use crate::time::SECOND;
+use crate::topology::Shape;
 
-/// The topic that is written without transactions.
-pub(super) const TOPIC: &str = "t";
-/// The topic that is deleted and created again.
-pub(super) const RECREATED: &str = "recreated";
 /// Transaction timeouts are this much longer than with one broker, so that some outlast a failover.
 const TIMEOUT_FACTOR: i32 = 5;
 
 /// An optional part of a workload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Activity {
+pub(crate) enum Activity {
     Administration,
     Reassignments,
     TopicRecreation,
@@ -52,13 +44,24 @@ pub(super) enum Activity {
 }
 
 #[derive(Debug)]
-pub(super) struct Workload {
+pub(crate) struct Workload {
     activities: Vec<Activity>,
-    pub(super) transactions: Option<Transactions>,
+    pub(crate) transactions: Option<Transactions>,
+    /// When the clients stop; `None` if they run until the last fault is over.
+    pub(crate) end: Option<u64>,
 }
 
 impl Workload {
-    pub(super) fn new(shape: Shape, rng: &mut Rng) -> Self {
+    pub(crate) fn new(profile: Profile, shape: Shape, rng: &mut Rng) -> Self {
+        let Profile::SingleNode { is_transactional } = profile else {
+            return Self::for_cluster(shape, rng);
+        };
+        let seconds = if is_transactional { rng.between(4, 12) } else { rng.between(5, 25) };
+        let transactions = is_transactional.then(|| Transactions::new(rng));
+        Self { activities: Vec::new(), transactions, end: Some(seconds * SECOND) }
+    }
+
+    fn for_cluster(shape: Shape, rng: &mut Rng) -> Self {
         use Activity as A;
         let mut activities = vec![
             A::Administration,
@@ -77,23 +80,42 @@ impl Workload {
         if let Some(transactions) = &mut transactions {
             transactions.prolong(TIMEOUT_FACTOR);
         }
-        Self { activities, transactions }
+        Self { activities, transactions, end: None }
     }
 
-    pub(super) fn has(&self, activity: Activity) -> bool {
+    pub(crate) fn has(&self, activity: Activity) -> bool {
         self.activities.contains(&activity)
     }
 
     /// Whether a producer keeps its epoch across transactions (before KIP-890).
-    pub(super) fn has_v1_transactions(&self) -> bool {
-        let plans = self.transactions.iter();
-        let mut all =
-            plans.flat_map(|plan| [&plan.scribes, &plan.tellers, &plan.workers]).flatten();
-        all.any(|client| client.style == Style::Explicit)
+    pub(crate) fn has_v1_transactions(&self) -> bool {
+        self.transactions.as_ref().is_some_and(Transactions::has_v1_client)
+    }
+
+    /// The clients of a single node. They start at once, because the admin client creates their topics.
+    pub(crate) fn single_node_clients(&self, shape: Shape, rng: &mut Rng) -> Vec<Box<dyn Client>> {
+        let admin = Admin::new(shape.is_synced, self.transactions.is_some());
+        let mut all: Vec<Box<dyn Client>> = vec![Box::new(admin)];
+        all.extend(
+            (0..rng.between(1, 2) as usize).map(|index| Box::new(Consumer::new(index)) as _),
+        );
+        if let Some(transactions) = &self.transactions {
+            all.extend(transactions.clients());
+            all.push(Box::new(Examiner::new()));
+            return all;
+        }
+        all.extend(
+            (0..rng.between(1, 3) as usize).map(|index| Box::new(Producer::new(index, rng)) as _),
+        );
+        all.extend(
+            (0..rng.between(0, 2) as usize).map(|index| Box::new(Committer::new(index)) as _),
+        );
+        all.extend((0..rng.between(0, 3) as usize).map(|index| Box::new(Member::new(index)) as _));
+        all
     }
 
     /// The topics that must exist before the clients start.
-    pub(super) fn topics(&self) -> Vec<&'static str> {
+    pub(crate) fn topics(&self) -> Vec<&'static str> {
         let mut topics = vec![GROUPS, TOPIC];
         topics.extend(self.has(Activity::ClassicGroup).then_some(STABLE));
         topics.extend(self.has(Activity::ShareGroup).then_some(SHARE_STATES));
@@ -105,13 +127,20 @@ impl Workload {
     }
 
     /// The clients that need no coordinator.
-    pub(super) fn plain_clients(&self, shape: Shape, mutation: Mutation) -> Vec<Box<dyn Client>> {
+    pub(crate) fn plain_clients(
+        &self,
+        shape: Shape,
+        mutation: ClusterMutation,
+    ) -> Vec<Box<dyn Client>> {
         let mut all: Vec<Box<dyn Client>> = Vec::new();
         for index in 0..shape.partitions {
-            all.push(Box::new(Producer::new(Route::new(TOPIC, index), mutation)));
+            all.push(Box::new(PartitionProducer::new(Route::new(TOPIC, index), mutation)));
             all.push(Box::new(Reader::new(Route::new(TOPIC, index), mutation)));
             if self.has(Activity::StickyProducers) {
-                all.push(Box::new(Producer::new(Route::new(TOPIC, index).sticky(), mutation)));
+                all.push(Box::new(PartitionProducer::new(
+                    Route::new(TOPIC, index).sticky(),
+                    mutation,
+                )));
             }
         }
         if self.has(Activity::Administration) {
@@ -125,16 +154,16 @@ impl Workload {
         }
         if self.has(Activity::TopicRecreation) {
             all.push(Box::new(TopicRecreator::new(shape)));
-            all.push(Box::new(Producer::new(Route::new(RECREATED, 0), mutation)));
+            all.push(Box::new(PartitionProducer::new(Route::new(RECREATED, 0), mutation)));
         }
         all
     }
 
     /// The clients of groups and transactions.
-    pub(super) fn coordinated_clients(&self, shape: Shape) -> Vec<Box<dyn Client>> {
+    pub(crate) fn coordinated_clients(&self, shape: Shape) -> Vec<Box<dyn Client>> {
         let mut all: Vec<Box<dyn Client>> = Vec::new();
         if let Some(transactions) = &self.transactions {
-            all.extend(clients::transactional(transactions));
+            all.extend(transactions.clients());
             if transactions.level >= 2 {
                 all.push(Box::new(TxnProducer::default()));
             }

@@ -5,13 +5,14 @@ use std::collections::BTreeMap;
 use ottla_metadata::{Image, PartitionImage};
 use ottla_protocol::ids::{BrokerId, PartitionIndex};
 
-use super::checks::describe;
-use super::clients::{Activity, TOPIC};
-use super::machine::Machine;
-use super::shape::Shape;
-use super::{Cluster, NodeId, SECOND};
-use crate::model::{GROUPS, Place};
+use super::invariants::describe;
+use crate::driver::Cluster;
+use crate::driver::machine::Machine;
+use crate::model::{GROUPS, Place, TOPIC};
+use crate::time::SECOND;
+use crate::topology::{NodeId, Shape};
 use crate::violation::{Violation, ViolationKind};
+use crate::workload::Activity;
 
 /// How long after a fault a broker's session may still expire because of it.
 const FENCING_GRACE: u64 = 15 * SECOND;
@@ -27,7 +28,7 @@ enum Condition {
     Degraded,
 }
 
-pub(super) struct Health {
+pub(crate) struct Health {
     /// By node, starting with node 1.
     conditions: Vec<Condition>,
     /// By node: until when a fault may explain its fencing.
@@ -44,7 +45,7 @@ struct Progress {
 }
 
 impl Health {
-    pub(super) fn new(shape: Shape) -> Self {
+    pub(crate) fn new(shape: Shape) -> Self {
         Self {
             conditions: vec![Condition::Stopped; shape.nodes()],
             may_be_fenced_until: vec![0; shape.nodes()],
@@ -54,7 +55,7 @@ impl Health {
         }
     }
 
-    pub(super) const fn has_seen_fault(&self) -> bool {
+    pub(crate) const fn has_seen_fault(&self) -> bool {
         self.has_seen_fault
     }
 
@@ -72,7 +73,7 @@ impl Health {
     }
 }
 
-impl Cluster<'_> {
+impl Cluster {
     fn condition(&self, machine: &Machine) -> Condition {
         let cuts = self.network.cuts.iter();
         let mut cuts = cuts.filter(|cut| self.now < cut.until && cut.victims.contains(&machine.id));
@@ -111,7 +112,7 @@ impl Cluster<'_> {
             })
     }
 
-    pub(super) fn update_health(&mut self) {
+    pub(crate) fn update_health(&mut self) {
         let conditions: Vec<_> =
             self.machines.all().iter().map(|machine| self.condition(machine)).collect();
         let has_controller =
@@ -142,7 +143,7 @@ impl Cluster<'_> {
         }
     }
 
-    pub(super) fn check_fencing(&mut self, before: &Image, image: &Image) -> Result<(), Violation> {
+    pub(crate) fn check_fencing(&mut self, before: &Image, image: &Image) -> Result<(), Violation> {
         for broker in image.brokers() {
             let (id, fenced) = (broker.id, broker.fenced);
             if before.broker(id).is_none_or(|old| old.fenced == fenced) {
@@ -159,7 +160,7 @@ impl Cluster<'_> {
     }
 
     /// Checks that available partitions acknowledge records, and the group coordinator offset commits.
-    pub(super) fn check_progress(&mut self) -> Result<(), Violation> {
+    pub(crate) fn check_progress(&mut self) -> Result<(), Violation> {
         let mut counts = Vec::new();
         for place in self.model.places_of(TOPIC) {
             counts.push((place, self.model.ledger.of(place).acknowledged.len() as u64));

@@ -7,29 +7,30 @@ use ottla_broker::partition::Partition;
 use ottla_metadata::{Image, LeaderRecovery, PartitionImage};
 use ottla_protocol::ids::{BrokerId, PartitionIndex};
 
-use super::clients::TOPIC;
-use super::storage::{BatchKey, DiskFault};
-use super::{Cluster, Mutation, NodeId};
-use crate::model::{Place, TRANSACTIONS};
+use crate::driver::Cluster;
+use crate::driver::storage::{BatchKey, DiskFault};
+use crate::model::{Place, TOPIC, TRANSACTIONS};
+use crate::mutation::ClusterMutation;
+use crate::topology::NodeId;
 use crate::violation::{Violation, ViolationKind};
 
 #[derive(Default)]
-pub(super) struct Checks {
-    mutation: Mutation,
+pub(crate) struct Checks {
+    mutation: ClusterMutation,
     /// The newest metadata that any node has published.
-    pub(super) image: Arc<Image>,
+    pub(crate) image: Arc<Image>,
     /// Elections outside the ISR and ELR while both were empty.
-    pub(super) recoveries: usize,
-    pub(super) unclean_elections: usize,
+    pub(crate) recoveries: usize,
+    pub(crate) unclean_elections: usize,
     /// The leader of each partition and leader epoch.
     leaders: BTreeMap<(Place, i32), usize>,
     high_watermarks: BTreeMap<(Place, usize), Seen>,
     /// The highest high watermark of each partition so far.
-    pub(super) committed: BTreeMap<Place, i64>,
+    pub(crate) committed: BTreeMap<Place, i64>,
     /// The partitions with an excused loss, whose followers may truncate committed records.
-    pub(super) lossy: BTreeSet<Place>,
+    pub(crate) lossy: BTreeSet<Place>,
     /// The batches that a fault has removed from some disk.
-    pub(super) damaged: BTreeSet<BatchKey>,
+    pub(crate) damaged: BTreeSet<BatchKey>,
 }
 
 /// The high watermark of a replica when it was last looked at.
@@ -41,12 +42,12 @@ struct Seen {
 }
 
 impl Checks {
-    pub(super) fn new(mutation: Mutation) -> Self {
+    pub(crate) fn new(mutation: ClusterMutation) -> Self {
         Self { mutation, ..Self::default() }
     }
 
     /// How often another leader, or the same again, took over.
-    pub(super) fn elections(&self) -> usize {
+    pub(crate) fn elections(&self) -> usize {
         let partitions: BTreeSet<_> = self.leaders.keys().map(|(place, _)| place).collect();
         self.leaders.len() - partitions.len()
     }
@@ -64,7 +65,8 @@ impl Checks {
         let place = (name.topic_id, name.index.0);
         let epoch = partition.leader_epoch().0;
         if partition.is_led() {
-            let seen = if self.mutation == Mutation::ConfusedEpochs { epoch / 2 } else { epoch };
+            let seen =
+                if self.mutation == ClusterMutation::ConfusedEpochs { epoch / 2 } else { epoch };
             let leader = *self.leaders.entry((place, seen)).or_insert(machine);
             if leader != machine {
                 return Err(ViolationKind::TwoLeaders
@@ -74,7 +76,7 @@ impl Checks {
         let mut high_watermark = partition.high_watermark().0;
         let committed = self.committed.entry(place).or_default();
         *committed = high_watermark.max(*committed);
-        if self.mutation == Mutation::HighWatermarkGoesBack && high_watermark % 10 == 9 {
+        if self.mutation == ClusterMutation::HighWatermarkGoesBack && high_watermark % 10 == 9 {
             high_watermark -= 5;
         }
         let seen = self.high_watermarks.entry((place, machine)).or_insert_with(|| Seen {
@@ -108,8 +110,8 @@ impl Checks {
     }
 }
 
-impl Cluster<'_> {
-    pub(super) fn check_node(&mut self, id: NodeId) -> Result<(), Violation> {
+impl Cluster {
+    pub(crate) fn check_node(&mut self, id: NodeId) -> Result<(), Violation> {
         let machine = &self.machines[id];
         let Some(broker) = machine.broker() else { return Ok(()) };
         for partition in broker.partitions.all() {
@@ -118,7 +120,8 @@ impl Cluster<'_> {
                 self.model.transactions.deposed_coordinator = Some(self.now);
             }
         }
-        if !matches!(machine.storage.fault(), Some(DiskFault::Failed(_)))
+        if !machine.storage.has_sync_error
+            && !matches!(machine.storage.fault(), Some(DiskFault::Failed(_)))
             && let Some(reason) = broker.directories().iter().find_map(|dir| dir.offline())
         {
             let message = format!("node {id} took a working directory offline: {reason}");
@@ -181,7 +184,7 @@ impl Cluster<'_> {
     }
 
     /// A DeleteRecords response means that all live replicas have advanced their log start offset.
-    pub(super) fn check_deletions(&mut self) {
+    pub(crate) fn check_deletions(&mut self) {
         for ((topic, index), offset) in std::mem::take(&mut self.model.ledger.deletions) {
             if self.health.has_seen_fault() || self.network.flakiness.is_some() {
                 continue;
@@ -202,7 +205,7 @@ impl Cluster<'_> {
     }
 }
 
-pub(super) fn describe(partition: &PartitionImage) -> String {
+pub(crate) fn describe(partition: &PartitionImage) -> String {
     let PartitionImage { leader, leader_epoch, isr, elr, last_known_elr, replicas, .. } = partition;
     let [isr, elr, last_known, replicas] = [isr, elr, last_known_elr, replicas]
         .map(|ids| ids.iter().map(|id| id.0).collect::<Vec<_>>());

@@ -11,9 +11,9 @@ use ottla_protocol::messages::VoteRequest;
 use ottla_protocol::records::batches;
 use ottla_storage::{Disk, OpenMode};
 
-use super::machine::Machine;
-use super::shape::Shape;
-use super::{Mutation, NodeId};
+use crate::driver::machine::Machine;
+use crate::mutation::ClusterMutation;
+use crate::topology::{NodeId, Shape};
 use crate::violation::{Violation, ViolationKind};
 
 /// The API key of a vote.
@@ -28,9 +28,9 @@ struct Batch {
 }
 
 /// What the nodes told so far.
-pub(super) struct Quorum {
+pub(crate) struct Quorum {
     shape: Shape,
-    mutation: Mutation,
+    mutation: ClusterMutation,
     /// By the offset of the first record.
     committed: BTreeMap<i64, Batch>,
     /// Who leads an epoch, as the first node said that knew.
@@ -54,18 +54,18 @@ struct Seen {
 }
 
 impl Quorum {
-    pub(super) fn new(shape: Shape, mutation: Mutation) -> Self {
+    pub(crate) fn new(shape: Shape, mutation: ClusterMutation) -> Self {
         let (committed, leaders, votes, nodes) = Default::default();
         Self { shape, mutation, committed, leaders, votes, nodes }
     }
 
     /// A controller with a new disk is a new voter.
-    pub(super) fn forget_votes(&mut self, id: NodeId) {
+    pub(crate) fn forget_votes(&mut self, id: NodeId) {
         self.votes.retain(|(voter, _), _| *voter != id);
     }
 
     /// How often a controller was elected.
-    pub(super) fn elections(&self) -> usize {
+    pub(crate) fn elections(&self) -> usize {
         self.leaders.len()
     }
 
@@ -73,11 +73,11 @@ impl Quorum {
     ///
     /// # Errors
     /// What does not hold.
-    pub(super) fn look(&mut self, machine: &Machine, now: Now) -> Result<(), Violation> {
+    pub(crate) fn look(&mut self, machine: &Machine, now: Now) -> Result<(), Violation> {
         let Some(broker) = machine.broker() else { return Ok(()) };
         let leader = broker.quorum.leader("");
         let epoch = match self.mutation {
-            Mutation::ConfusedTerms => leader.epoch.0 / 2,
+            ClusterMutation::ConfusedTerms => leader.epoch.0 / 2,
             _ => leader.epoch.0,
         };
         if leader.id.0 >= 0 {
@@ -90,7 +90,7 @@ impl Quorum {
             }
         }
         let mut committed = broker.quorum.describe(now).high_watermark.0.max(0);
-        if self.mutation == Mutation::ForgottenCommit && committed % 10 == 9 {
+        if self.mutation == ClusterMutation::ForgottenCommit && committed % 10 == 9 {
             committed -= 5;
         }
         let seen = self.nodes.entry(machine.id).or_default();
@@ -114,7 +114,7 @@ impl Quorum {
     ///
     /// # Errors
     /// It gave its vote to somebody else before.
-    pub(super) fn hear(
+    pub(crate) fn hear(
         &mut self,
         voter: NodeId,
         request: &Bytes,
@@ -138,7 +138,7 @@ impl Quorum {
             return Ok(());
         }
         let (mut epoch, candidate) = (asked.replica_epoch, asked.replica_id);
-        if self.mutation == Mutation::ConfusedVotes {
+        if self.mutation == ClusterMutation::ConfusedVotes {
             epoch /= 2;
         }
         let before = *self.votes.entry((voter, epoch)).or_insert(candidate);
@@ -151,7 +151,7 @@ impl Quorum {
     }
 
     /// Whether one controller leads, and all nodes follow it and have everything.
-    pub(super) fn is_settled(&self, machines: &[Machine], now: Now) -> bool {
+    pub(crate) fn is_settled(&self, machines: &[Machine], now: Now) -> bool {
         let known = machines.iter().map(|machine| {
             let broker = machine.broker()?;
             let (leader, known) = (broker.quorum.leader(""), broker.image().provenance().offset);
@@ -180,7 +180,7 @@ impl Quorum {
 }
 
 /// At the end: the same metadata everywhere.
-pub(super) fn compare(machines: &[Machine]) -> Result<(), Violation> {
+pub(crate) fn compare(machines: &[Machine]) -> Result<(), Violation> {
     let images = machines.iter().map(|machine| Some((machine.id, machine.broker()?.image())));
     let images: Vec<_> = images.flatten().collect();
     for pair in images.windows(2) {

@@ -10,25 +10,33 @@ use ottla_protocol::ids::{BrokerId, Offset, PartitionIndex};
 use ottla_protocol::records::{BatchView, batches};
 use ottla_testkit::Rng;
 
-use super::checks::describe;
-use super::clients::{Activity, RECREATED, TOPIC};
-use super::machine::Machine;
-use super::storage::{BatchKey, Storage};
-use super::{Cluster, Mutation, NodeId, SECOND, quorum};
-use crate::model::{Audit, Place, SHARE_STATES, Survival};
+use super::invariants::describe;
+use super::quorum;
+use crate::driver::Cluster;
+use crate::driver::machine::Machine;
+use crate::driver::storage::{BatchKey, Storage};
+use crate::model::{Audit, Place, RECREATED, SHARE_STATES, Survival, TOPIC};
+use crate::mutation::ClusterMutation;
 use crate::records::{self, Entry};
+use crate::time::SECOND;
+use crate::topology::NodeId;
 use crate::violation::{Violation, ViolationKind};
+use crate::workload::Activity;
 
 /// The time that the cluster and its clients get to recover after the last fault.
 const RECOVERY_TIME: u64 = 150 * SECOND;
 /// More than any log of a run has.
 const ALL_BYTES: u32 = 1 << 28;
 
-impl Cluster<'_> {
+impl Cluster {
     /// Changes the disks of a stopped machine, and excuses the loss of the batches that no replica's disk
     /// holds afterwards.
-    pub(super) fn damage_disk(&mut self, id: NodeId, damage: impl FnOnce(&mut Storage, &mut Rng)) {
+    pub(crate) fn damage_disk(&mut self, id: NodeId, damage: impl FnOnce(&mut Storage, &mut Rng)) {
         let storage = &mut self.machines[id].storage;
+        if self.restarts.is_some() {
+            // The restart checker excuses nothing that was synced.
+            return damage(storage, &mut self.rng);
+        }
         let mut lost = storage.batches();
         damage(storage, &mut self.rng);
         let kept = storage.batches();
@@ -43,7 +51,7 @@ impl Cluster<'_> {
         lost.retain(|key, _| !kept.contains_key(key) && partition(key).is_some());
         // A disk that lies about fsync is a planted defect, not an excuse.
         if lost.is_empty()
-            || matches!(self.options.mutation, Mutation::IgnoreSyncs(_)) && self.shape.is_synced
+            || matches!(self.mutation, ClusterMutation::IgnoreSyncs(_)) && self.shape.is_synced
         {
             return;
         }
@@ -52,7 +60,7 @@ impl Cluster<'_> {
     }
 
     /// Excuses the batches of which disk damage had left one copy, on a replica that a reassignment removed.
-    pub(super) fn excuse_removed_replicas(&mut self, before: &Image, image: &Image) {
+    pub(crate) fn excuse_removed_replicas(&mut self, before: &Image, image: &Image) {
         let is_replica = |image: &Image, key: &BatchKey, id: NodeId| {
             let partition = image.topic(&key.topic)?.partition(PartitionIndex(key.index))?;
             Some(partition.replicas.contains(&BrokerId(id as i32)))
@@ -102,7 +110,7 @@ impl Cluster<'_> {
     }
 
     /// Returns whether the cluster has recovered and passed the final checks.
-    pub(super) fn check_recovery(&mut self) -> Result<bool, Violation> {
+    pub(crate) fn check_recovery(&mut self) -> Result<bool, Violation> {
         match self.cluster_pending().or_else(|| self.guests.pending(&self.model)) {
             Some(_) if self.now < self.faults.until + RECOVERY_TIME => Ok(false),
             Some(pending) => {
@@ -185,7 +193,7 @@ impl Cluster<'_> {
         let is_level = self.partition_pending(place, partition).is_none();
         for &id in partition.replicas.iter().filter(|id| is_level && **id != partition.leader) {
             let mut copy = read_log(&self.replica(id, place).expect("an open replica"))?;
-            if self.options.mutation == Mutation::ShortReplica {
+            if self.mutation == ClusterMutation::ShortReplica {
                 copy.pop();
             }
             // After DeleteRecords or the pruning of share state, replicas may start at different offsets.

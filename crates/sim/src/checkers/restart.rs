@@ -1,27 +1,163 @@
-//! Reads everything a node holds, right after it started and before any client does.
+//! Durability of a single node: after every start, and before any client connects, its topics and logs are read
+//! in full and compared with the model.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use bytestring::ByteString;
 use ottla_broker::{Broker, Connection};
+use ottla_protocol::Records;
 use ottla_protocol::codec::Request;
 use ottla_protocol::frame::{decode_response, encode_request};
 use ottla_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use ottla_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use ottla_protocol::messages::{FetchRequest, ListOffsetsRequest, MetadataRequest};
 use ottla_protocol::records::batches;
-use ottla_protocol::{Records, Uuid};
 
-use crate::env::SimEnv;
+use crate::driver::Cluster;
+use crate::driver::env::SimEnv;
+use crate::driver::machine::Way;
+use crate::driver::network::Place as Address;
+use crate::driver::wire;
+use crate::model::Place;
 use crate::model::{Audit, Model, Survival};
-use crate::{records, wire};
+use crate::records;
+use crate::time::SECOND;
+use crate::topology::NodeId;
+use crate::violation::{Violation, ViolationKind};
 
 const METADATA: i16 = 12;
 const FETCH: i16 = 17;
 const LIST: i16 = 7;
 const EARLIEST: i64 = -2;
 const LATEST: i64 = -1;
+
+const NODE: NodeId = 1;
+/// How long a run continues after its clients stop. Stalls are shorter.
+const SETTLE_TIME: u64 = 8 * SECOND;
+/// The same for a run with transactions, which may have to time out after a full disk.
+const TXN_SETTLE_TIME: u64 = 16 * SECOND;
+/// The longest response time. Stalls, full disks, rebalances and the waits that clients request are shorter.
+const RESPONSE_TIME_MAX: u64 = 15 * SECOND;
+/// The longest time that a request may have been outstanding at the end of the run.
+const FINAL_RESPONSE_TIME_MAX: u64 = 6 * SECOND;
+/// The broker must stop returning storage errors this long after a full disk has space again. Stalls are
+/// shorter.
+const RESUME_TIME: u64 = 5 * SECOND;
+/// More trace events than this in one run are a livelock.
+const EVENTS_MAX: u64 = 2_000_000;
+
+pub(crate) struct RestartChecker {
+    /// What must have survived all exits since the last audit.
+    survival: Survival,
+}
+
+impl RestartChecker {
+    pub(crate) const fn new() -> Self {
+        Self { survival: Survival::Clean }
+    }
+}
+
+impl Cluster {
+    /// The periodic checks of a single node. Returns whether the run is over.
+    pub(crate) fn check_single_node(&mut self) -> Result<bool, Violation> {
+        if self.trace.events() > EVENTS_MAX {
+            return Err(ViolationKind::Livelock.with(format!("more than {EVENTS_MAX} events")));
+        }
+        if !self.machines[NODE].storage.has_sync_error
+            && self.now >= self.faults.full_until + RESUME_TIME
+        {
+            self.model.disk_fault = false;
+        }
+        let settle_time =
+            if self.workload.transactions.is_some() { TXN_SETTLE_TIME } else { SETTLE_TIME };
+        if self.workload.end.is_none_or(|end| self.now < end + settle_time) {
+            return self.check_response_times(RESPONSE_TIME_MAX).map(|()| false);
+        }
+        self.check_response_times(FINAL_RESPONSE_TIME_MAX)?;
+        if let Some(awaited) = self.model.awaited.take() {
+            return Err(
+                ViolationKind::NoRecovery.with(format!("still waiting at the end: {awaited}"))
+            );
+        }
+        self.run_final_restarts();
+        Ok(true)
+    }
+
+    /// Everything that was acknowledged must survive a graceful shutdown and then a power loss while idle.
+    fn run_final_restarts(&mut self) {
+        self.machines[NODE].storage.set_fault(None);
+        self.machines[NODE].fails = None;
+        for crash in [None, Some(Way::PowerLoss), Some(Way::Kill)] {
+            self.machines[NODE].down_until = 0;
+            self.start(NODE);
+            if self.model.violation().is_some() {
+                return;
+            }
+            self.set_clock(NODE);
+            match crash {
+                Some(way) => self.crash(NODE, way, 0),
+                None => self.shut_down(NODE),
+            }
+        }
+    }
+
+    /// Lowers the expectations to what an exit preserves, and checks that nothing retains the broker, if one
+    /// was running. `crash` is `None` after a graceful shutdown.
+    pub(crate) fn record_exit(&mut self, crash: Option<Way>, broker: Option<Weak<Broker>>) {
+        let Some(checker) = &mut self.restarts else { return };
+        let survival = match crash {
+            Some(Way::PowerLoss) => Survival::Synced,
+            None if !self.model.disk_fault => Survival::Clean,
+            Some(Way::Kill) | None => Survival::All,
+        };
+        checker.survival = checker.survival.min(survival);
+        if survival == Survival::Synced && !self.shape.is_synced {
+            self.model.commits.forget();
+        }
+        let Some(broker) = broker else { return };
+        self.model.incarnation += 1;
+        // A generation is stored at SyncGroup, so one that only completed JoinGroup may recur.
+        self.model.generations.forget();
+        if broker.strong_count() > 0 {
+            self.model.violate(
+                ViolationKind::Leak.with("the broker is still referenced after its process ended"),
+            );
+        }
+    }
+
+    /// Audits a node that has just started.
+    pub(crate) fn audit_restart(&mut self, id: NodeId) {
+        if self.restarts.is_none() || self.machines[id].failed().is_some() {
+            return;
+        }
+        if let Err(violation) = self.check_node(id) {
+            return self.model.violate(violation);
+        }
+        let machine = &self.machines[id];
+        let (Some(checker), Some(process)) = (&mut self.restarts, &machine.process) else { return };
+        let is_full = self.now < self.faults.full_until;
+        if is_full && !has_all_partitions(&process.broker) {
+            // The audit, and therefore the clients, must wait for a start that opens every log.
+            return self.crash(id, Way::Kill, self.faults.full_until - self.now);
+        }
+        self.model.disk_fault = is_full;
+        let survival = std::mem::replace(&mut checker.survival, Survival::Clean);
+        let result = audit(&process.broker, &process.env, &mut self.model, survival);
+        if let Err(message) = result
+            && machine.failed().is_none()
+        {
+            self.model.violate(ViolationKind::RecordLost.with(message));
+        }
+    }
+}
+
+/// Whether every partition in the metadata has an open log.
+fn has_all_partitions(broker: &Broker) -> bool {
+    broker.image().topics().all(|topic| {
+        topic.partitions().all(|(index, _)| broker.partitions.get(topic.id, index.0).is_some())
+    })
+}
 
 /// A client that asks one thing after the other and needs no time.
 struct Auditor {
@@ -33,13 +169,13 @@ struct Auditor {
 ///
 /// # Errors
 /// Something cannot be read at all.
-pub(crate) fn audit(
+fn audit(
     broker: &Arc<Broker>,
     env: &Arc<SimEnv>,
     model: &mut Model,
     survival: Survival,
 ) -> Result<(), String> {
-    let connection = wire::accept((broker, env), u64::MAX, wire::CLIENTS);
+    let connection = wire::accept(broker, env, u64::MAX, Address::broker(NODE));
     let mut auditor = Auditor { env: Arc::clone(env), connection };
     let metadata = MetadataRequest { topics: None, ..MetadataRequest::default() };
     let metadata = auditor.ask(METADATA, &metadata)?;
@@ -52,7 +188,7 @@ pub(crate) fn audit(
     for (name, id, count) in &found {
         for index in 0..*count {
             let retention = model.topics.get(id).is_some_and(|topic| topic.retention);
-            let audit = auditor.partition(name, (*id, index), (survival, retention))?;
+            let audit = auditor.partition(name, (*id, index), survival, retention)?;
             model.counts.audited += audit.records.len() as u64;
             model.check((*id, index), |partition, sent| partition.audited(&audit, sent));
         }
@@ -98,8 +234,9 @@ impl Auditor {
     fn partition(
         &mut self,
         name: &str,
-        place: (Uuid, i32),
-        (survival, retention): (Survival, bool),
+        place: Place,
+        survival: Survival,
+        retention: bool,
     ) -> Result<Audit, String> {
         let log_start = self.list(name, place.1, EARLIEST)?;
         let high_watermark = self.list(name, place.1, LATEST)?;
@@ -124,7 +261,7 @@ impl Auditor {
         Ok(Audit { log_start, high_watermark, records: found, survival, place, retention })
     }
 
-    fn fetch(&mut self, (topic_id, partition): (Uuid, i32), at: i64) -> Result<Bytes, String> {
+    fn fetch(&mut self, (topic_id, partition): Place, at: i64) -> Result<Bytes, String> {
         let partition = FetchPartition {
             partition,
             fetch_offset: at,

@@ -9,10 +9,10 @@ use ottla_protocol::messages::fetch_response::PartitionData;
 use ottla_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use ottla_protocol::messages::{FetchRequest, ListOffsetsRequest};
 
-use super::reading::{READ_COMMITTED, READ_UNCOMMITTED, take};
+use super::fetch::{READ_COMMITTED, READ_UNCOMMITTED, take};
 use super::{Client, Cx, Late, Link};
-use crate::Mutation;
 use crate::model::Place;
+use crate::mutation::Mutation;
 use crate::violation::ViolationKind;
 
 const FETCH: i16 = 17;
@@ -175,7 +175,7 @@ impl Consumer {
         position.log_start = log_start;
         if isolation == READ_COMMITTED {
             let mut last_stable = data.last_stable_offset;
-            if *cx.mutation == Mutation::LastStableGoesBack && position.last_stable > 10 {
+            if cx.mutation == Mutation::LastStableGoesBack && position.last_stable > 10 {
                 last_stable -= 5;
             }
             if last_stable < position.last_stable {

@@ -9,27 +9,27 @@ use ottla_protocol::messages::fetch_response::PartitionData;
 use ottla_protocol::records::{BatchView, batches};
 
 use super::Cx;
-use crate::Mutation;
 use crate::model::Place;
+use crate::mutation::Mutation;
 use crate::records::{self, Entry, RecordId};
 use crate::violation::ViolationKind;
 
 /// Isolation levels of Fetch and ListOffsets.
-pub(super) const READ_UNCOMMITTED: i8 = 0;
-pub(super) const READ_COMMITTED: i8 = 1;
+pub(crate) const READ_UNCOMMITTED: i8 = 0;
+pub(crate) const READ_COMMITTED: i8 = 1;
 
 /// One entry of a partition.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Item {
-    pub(super) offset: i64,
-    pub(super) entry: Entry,
+pub(crate) struct Item {
+    pub(crate) offset: i64,
+    pub(crate) entry: Entry,
     /// The reader gives it to the application, if it is a record.
-    pub(super) visible: bool,
+    pub(crate) visible: bool,
 }
 
 impl Item {
     /// The record, if the application is given it.
-    pub(super) fn record(&self) -> Option<RecordId> {
+    pub(crate) fn record(&self) -> Option<RecordId> {
         self.entry.record().filter(|_| self.visible)
     }
 }
@@ -72,7 +72,7 @@ impl Aborted {
 ///
 /// # Errors
 /// What is wrong with it, as a sentence.
-pub(super) fn read(data: &PartitionData, next: i64, isolation: i8) -> Result<Vec<Item>, String> {
+pub(crate) fn read(data: &PartitionData, next: i64, isolation: i8) -> Result<Vec<Item>, String> {
     let committed = isolation == READ_COMMITTED;
     let end = if committed { data.last_stable_offset } else { data.high_watermark };
     let bytes = match &data.records {
@@ -109,7 +109,7 @@ pub(super) fn read(data: &PartitionData, next: i64, isolation: i8) -> Result<Vec
 }
 
 /// Reads, and tells the model everything that was learnt.
-pub(super) fn take(
+pub(crate) fn take(
     cx: &mut Cx<'_>,
     place: Place,
     data: &PartitionData,
@@ -122,7 +122,7 @@ pub(super) fn take(
         )));
     }
     let mut read = read(data, next, isolation);
-    if *cx.mutation == Mutation::IgnoreAborted
+    if cx.mutation == Mutation::IgnoreAborted
         && let Ok(items) = &mut read
     {
         items.iter_mut().for_each(|item| item.visible = true);

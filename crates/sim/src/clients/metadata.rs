@@ -4,19 +4,18 @@ use bytes::Bytes;
 use ottla_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use ottla_protocol::messages::{CreateTopicsRequest, MetadataRequest};
 
-use super::TOPIC;
-use crate::clients::{Client, Cx, Late, Link};
-use crate::cluster::SECOND;
-use crate::cluster::shape::Shape;
-use crate::model::{ANY, Durability, Model};
+use super::{Client, Cx, Late, Link};
+use crate::model::{ANY, Durability, Model, TOPIC};
 use crate::records::SEGMENT_MIN;
+use crate::time::SECOND;
+use crate::topology::Shape;
 
 const METADATA: i16 = 12;
-pub(super) const CREATE: i16 = 7;
+pub(crate) const CREATE: i16 = 7;
 /// The client tries another broker after this time.
 const TIMEOUT: u64 = 2 * SECOND;
 
-pub(in crate::cluster) struct Scout {
+pub(crate) struct Scout {
     link: Link,
     shape: Shape,
     topics: Vec<&'static str>,
@@ -27,7 +26,7 @@ pub(in crate::cluster) struct Scout {
 }
 
 /// A topic with the replication and durability settings of a run.
-pub(super) fn creatable(name: &str, num_partitions: i32, shape: Shape) -> CreatableTopic {
+pub(crate) fn creatable(name: &str, num_partitions: i32, shape: Shape) -> CreatableTopic {
     let min_isr = shape.min_isr.to_string();
     let mut settings = vec![("min.insync.replicas", min_isr.as_str())];
     settings.extend(shape.is_synced.then_some(("flush.messages", "1")));
@@ -52,7 +51,7 @@ pub(super) fn creatable(name: &str, num_partitions: i32, shape: Shape) -> Creata
 }
 
 impl Scout {
-    pub(in crate::cluster) fn new(topics: Vec<&'static str>, shape: Shape) -> Self {
+    pub(crate) fn new(topics: Vec<&'static str>, shape: Shape) -> Self {
         Self { link: Link::default(), shape, topics, sent_at: None, is_creating: false }
     }
 

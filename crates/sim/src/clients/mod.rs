@@ -1,42 +1,28 @@
 //! Simulated clients. Each is a state machine: timers, answers and closed connections go in,
 //! frames come out; what it learns it tells the [`Model`].
 
-mod admin;
-mod committer;
-mod consumer;
-mod examiner;
-mod member;
-mod producer;
-mod reading;
-mod scan;
-mod scribe;
-mod session;
-mod teller;
-mod txn_producer;
-mod worker;
+pub(crate) mod admin;
+pub(crate) mod consumer;
+mod fetch;
+pub(crate) mod groups;
+pub(crate) mod metadata;
+pub(crate) mod partition_consumer;
+pub(crate) mod partition_producer;
+pub(crate) mod producer;
+pub(crate) mod route;
+pub(crate) mod transactions;
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use bytestring::ByteString;
+use ottla_protocol::ErrorCode;
 use ottla_protocol::codec::Request;
 use ottla_protocol::frame::{decode_response, encode_request};
 use ottla_testkit::Rng;
 
-pub(crate) use self::admin::Admin;
-pub(crate) use self::committer::{Committer, STABLE, refused};
-pub(crate) use self::consumer::Consumer;
-pub(crate) use self::examiner::Examiner;
-pub(crate) use self::member::Member;
-pub(crate) use self::producer::Producer;
-use self::scribe::Scribe;
-pub(crate) use self::session::Style;
-use self::teller::Teller;
-pub(crate) use self::txn_producer::TxnProducer;
-use self::worker::Worker;
-use crate::Mutation;
 use crate::model::{Model, NodeNumber};
-use crate::plan::Transactions;
+use crate::mutation::Mutation;
 use crate::violation::ViolationKind;
 
 /// A client.
@@ -55,21 +41,6 @@ pub(crate) trait Client {
     fn name(&self) -> String;
 }
 
-/// The clients of a plan that use transactions.
-pub(crate) fn transactional(plan: &Transactions) -> Vec<Box<dyn Client>> {
-    let mut clients: Vec<Box<dyn Client>> = Vec::new();
-    for who in &plan.scribes {
-        clients.push(Box::new(Scribe::new(who.clone())));
-    }
-    for (index, who) in plan.tellers.iter().enumerate() {
-        clients.push(Box::new(Teller::new(index, who.clone())));
-    }
-    for (index, who) in plan.workers.iter().enumerate() {
-        clients.push(Box::new(Worker::new(index, who.clone())));
-    }
-    clients
-}
-
 /// What a client may look at and ask for.
 pub(crate) struct Cx<'a> {
     pub(crate) now: u64,
@@ -77,7 +48,7 @@ pub(crate) struct Cx<'a> {
     pub(crate) wall: i64,
     pub(crate) rng: &'a mut Rng,
     pub(crate) model: &'a mut Model,
-    pub(crate) mutation: &'a Mutation,
+    pub(crate) mutation: Mutation,
     pub(crate) next_connection: &'a mut u64,
     /// The connection that an answer or the end of a connection came on.
     pub(crate) connection: u64,
@@ -139,11 +110,26 @@ impl Cx<'_> {
 
     /// An error code that nothing explains.
     pub(crate) fn unexpected(&mut self, what: &str, code: i16) {
-        let name = ottla_protocol::ErrorCode::from_code(code).map(|code| code.to_string());
+        let name = ErrorCode::from_code(code).map(|code| code.to_string());
         self.model.violate(
             ViolationKind::UnexpectedError
                 .with(format!("{what}: unexpected error {code} {}", name.unwrap_or_default())),
         );
+    }
+}
+
+/// Whether a coordinator may say this.
+pub(crate) fn refused(cx: &mut Cx<'_>, what: &str, code: i16) {
+    match ErrorCode::from_code(code) {
+        Some(
+            ErrorCode::CoordinatorLoadInProgress
+            | ErrorCode::CoordinatorNotAvailable
+            | ErrorCode::NotCoordinator,
+        ) => {}
+        Some(ErrorCode::KafkaStorageError | ErrorCode::UnknownServerError)
+            if cx.model.disk_fault => {}
+        Some(code) if cx.model.nodes.explain(code) => {}
+        _ => cx.unexpected(what, code),
     }
 }
 

@@ -7,23 +7,24 @@ use ottla_protocol::records::batches;
 use ottla_protocol::{ErrorCode, Records};
 
 use super::route::Route;
-use crate::clients::{Client, Cx, Link, refused};
-use crate::cluster::{Mutation, SECOND};
+use super::{Client, Cx, Link, refused};
+use crate::mutation::ClusterMutation;
 use crate::records;
+use crate::time::SECOND;
 use crate::violation::{Violation, ViolationKind};
 
 const FETCH: i16 = 12;
 
-pub(super) struct Reader {
+pub(crate) struct Reader {
     link: Link,
     route: Route,
-    mutation: Mutation,
+    mutation: ClusterMutation,
     is_waiting: bool,
     position: i64,
 }
 
 impl Reader {
-    pub(super) fn new(route: Route, mutation: Mutation) -> Self {
+    pub(crate) fn new(route: Route, mutation: ClusterMutation) -> Self {
         Self { link: Link::default(), route, mutation, is_waiting: false, position: 0 }
     }
 
@@ -84,7 +85,7 @@ impl Reader {
             for (offset, entry) in entries {
                 history.consume(offset, entry)?;
                 self.position = offset + 1;
-                if self.mutation == Mutation::RepeatedEntry {
+                if self.mutation == ClusterMutation::RepeatedEntry {
                     history.consume(self.position, entry)?;
                 }
             }

@@ -7,18 +7,19 @@ use ottla_protocol::records::Compression;
 use ottla_protocol::{ErrorCode, Records};
 
 use super::route::Route;
-use crate::clients::{Client, Cx, Link, refused};
-use crate::cluster::{Mutation, SECOND};
+use super::{Client, Cx, Link, refused};
 use crate::model::{Model, Sent};
+use crate::mutation::ClusterMutation;
 use crate::records::{self, Identity, RecordId};
+use crate::time::SECOND;
 
 const INIT: i16 = 4;
 const PRODUCE: i16 = 13;
 
-pub(super) struct Producer {
+pub(crate) struct PartitionProducer {
     link: Link,
     route: Route,
-    mutation: Mutation,
+    mutation: ClusterMutation,
     in_flight: Option<Request>,
     identity: Option<Identity>,
     batch: Vec<RecordId>,
@@ -32,8 +33,8 @@ enum Request {
     Produce,
 }
 
-impl Producer {
-    pub(super) fn new(route: Route, mutation: Mutation) -> Self {
+impl PartitionProducer {
+    pub(crate) fn new(route: Route, mutation: ClusterMutation) -> Self {
         Self {
             link: Link::default(),
             route,
@@ -71,7 +72,7 @@ impl Producer {
         let records = Some(Records::Bytes(batch));
         let partition_data = vec![PartitionProduceData { index, records, ..Default::default() }];
         let request = ProduceRequest {
-            acks: if self.mutation == Mutation::OneIsEnough { 1 } else { -1 },
+            acks: if self.mutation == ClusterMutation::OneIsEnough { 1 } else { -1 },
             timeout_ms: 3000,
             topic_data: vec![TopicProduceData { topic_id, partition_data, ..Default::default() }],
             ..Default::default()
@@ -88,7 +89,7 @@ impl Producer {
             self.batch.push(id);
         }
         self.timestamp = cx.wall;
-        if self.mutation == Mutation::ReverseBatches {
+        if self.mutation == ClusterMutation::ReverseBatches {
             self.batch.reverse();
         }
     }
@@ -133,13 +134,13 @@ impl Producer {
 
     fn retry(&mut self) {
         self.route.leader = None;
-        if self.mutation == Mutation::NewProducerOnRetry {
+        if self.mutation == ClusterMutation::NewProducerOnRetry {
             self.identity = None;
         }
     }
 }
 
-impl Client for Producer {
+impl Client for PartitionProducer {
     fn act(&mut self, cx: &mut Cx<'_>) {
         if cx.model.stopping && self.batch.is_empty() {
             return;

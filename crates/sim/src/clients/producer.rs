@@ -11,8 +11,8 @@ use ottla_protocol::records::Compression;
 use ottla_protocol::{ErrorCode, Records};
 
 use super::{Client, Cx, Late, Link};
-use crate::Mutation;
 use crate::model::{Place, Sent};
+use crate::mutation::Mutation;
 use crate::records::{self, Identity, RecordId};
 use crate::violation::ViolationKind;
 
@@ -159,7 +159,7 @@ impl Producer {
                 let Some(batch) = next.filter(|_| !queue.rewind) else { continue };
                 batch.tries += 1;
                 cx.model.counts.retries += u64::from(batch.tries > 1);
-                if batch.tries > 1 && *cx.mutation == Mutation::NewSequenceOnRetry {
+                if batch.tries > 1 && cx.mutation == Mutation::NewSequenceOnRetry {
                     renumber(batch, (self.identity, &mut queue.next_sequence), cx.wall);
                 }
                 batch.in_flight = Some(0);

@@ -5,23 +5,23 @@ use ottla_protocol::Uuid;
 use ottla_protocol::messages::MetadataRequest;
 use ottla_protocol::messages::metadata_request::MetadataRequestTopic;
 
-use crate::clients::{Cx, Link};
+use super::{Cx, Link};
 use crate::model::{ANY, NodeNumber, Place};
 
 const METADATA: i16 = 12;
 
 #[derive(Debug)]
-pub(super) struct Route {
-    pub(super) topic: &'static str,
-    pub(super) place: Place,
-    pub(super) leader: Option<NodeNumber>,
-    pub(super) leader_epoch: i32,
+pub(crate) struct Route {
+    pub(crate) topic: &'static str,
+    pub(crate) place: Place,
+    pub(crate) leader: Option<NodeNumber>,
+    pub(crate) leader_epoch: i32,
     /// The client takes metadata from any broker and keeps a leader whose requests time out.
-    pub(super) is_sticky: bool,
+    pub(crate) is_sticky: bool,
 }
 
 impl Route {
-    pub(super) fn new(topic: &'static str, index: i32) -> Self {
+    pub(crate) fn new(topic: &'static str, index: i32) -> Self {
         Self {
             topic,
             place: (Uuid::default(), index),
@@ -31,12 +31,12 @@ impl Route {
         }
     }
 
-    pub(super) fn sticky(self) -> Self {
+    pub(crate) fn sticky(self) -> Self {
         Self { is_sticky: true, ..self }
     }
 
     /// Requests metadata. The response goes to [`Route::update`].
-    pub(super) fn refresh(&self, cx: &mut Cx<'_>, link: &mut Link) {
+    pub(crate) fn refresh(&self, cx: &mut Cx<'_>, link: &mut Link) {
         let topic = MetadataRequestTopic { name: Some(self.topic.into()), ..Default::default() };
         let request = MetadataRequest { topics: Some(vec![topic]), ..Default::default() };
         let node = if self.is_sticky { ANY } else { cx.model.nodes.any_healthy(cx.rng) };
@@ -44,7 +44,7 @@ impl Route {
     }
 
     /// Takes the leader from a Metadata response, unless its epoch is stale.
-    pub(super) fn update(&mut self, cx: &mut Cx<'_>, frame: Bytes) {
+    pub(crate) fn update(&mut self, cx: &mut Cx<'_>, frame: Bytes) {
         let Some(response) = cx.decode::<MetadataRequest>(frame, METADATA) else { return };
         let Some(topic) = response.topics.first() else { return };
         let found = topic.partitions.iter().find(|p| p.partition_index == self.place.1);

@@ -1,11 +1,20 @@
 //! Runs the clients of a cluster and their connections.
 
-use super::clients::{Scout, Steward};
-use super::network::{ConnectionId, Direction, Origin, Packet, Place, Socket};
-use super::{Cluster, EPOCH_MS, Event, Mutation, NodeId, SECOND};
-use crate::clients::{Asked, Client, Cx, Examiner, Late};
-use crate::env::now_at;
+use std::fmt;
+
+use ottla_protocol::crc32c;
+
+use super::network::{ConnectionId, Direction, Origin, Packet, Place, Socket, correlation_of};
+use super::{Cluster, Event};
+use crate::clients::admin::voters::Steward;
+use crate::clients::metadata::Scout;
+use crate::clients::transactions::verifier::Examiner;
+use crate::clients::{Asked, Client, Cx, Late};
 use crate::model::{ANY, Model};
+use crate::mutation::ClusterMutation;
+use crate::time::jitter;
+use crate::time::{EPOCH_MS, SECOND, now_at};
+use crate::topology::NodeId;
 
 /// For what comes on no connection.
 const NO_CONNECTION: u64 = u64::MAX;
@@ -17,7 +26,7 @@ const SLOWDOWN: u64 = 20;
 const SLOWDOWN_MAX: u64 = 3 * SECOND / 2;
 
 #[derive(Default)]
-pub(super) struct Guests {
+pub(crate) struct Guests {
     all: Vec<Guest>,
     has_workload: bool,
     has_examiner: bool,
@@ -25,7 +34,9 @@ pub(super) struct Guests {
     busy_until: u64,
     /// A fault destroyed every copy of records that the checks of groups and transactions rely on. Their
     /// clients stop, and all other checks continue.
-    pub(super) has_lost_history: bool,
+    pub(crate) has_lost_history: bool,
+    /// The offset of the clients' wall clock from virtual time.
+    pub(crate) clock_offset_ms: i64,
 }
 
 struct Guest {
@@ -36,12 +47,16 @@ struct Guest {
 
 impl Guests {
     /// Runs the clients at full speed until then.
-    pub(super) fn hurry(&mut self, until: u64) {
+    pub(crate) fn hurry(&mut self, until: u64) {
         self.busy_until = self.busy_until.max(until);
     }
 
+    pub(crate) fn name(&self, index: usize) -> &str {
+        &self.all[index].name
+    }
+
     /// Describes what a client still waits for.
-    pub(super) fn pending(&self, model: &Model) -> Option<String> {
+    pub(crate) fn pending(&self, model: &Model) -> Option<String> {
         let mut active =
             self.all.iter().filter(|guest| !(guest.needs_history && self.has_lost_history));
         let pending = active.find_map(|guest| {
@@ -55,26 +70,35 @@ impl Guests {
     }
 }
 
-impl Cluster<'_> {
-    pub(super) fn add_guest(&mut self, client: Box<dyn Client>, needs_history: bool) {
+impl Cluster {
+    pub(crate) fn add_guest(&mut self, client: Box<dyn Client>, needs_history: bool) {
         self.at(self.now, Event::Guest(self.guests.all.len()));
         self.guests.all.push(Guest { name: client.name(), client, needs_history });
     }
 
-    pub(super) fn create_topics(&mut self) {
+    /// Adds the whole workload of a single node, or the client that creates the topics of a cluster.
+    pub(crate) fn add_first_clients(&mut self) {
+        if self.profile.is_single_node() {
+            self.guests.has_workload = true;
+            self.guests.hurry(u64::MAX);
+            for client in self.workload.single_node_clients(self.shape, &mut self.rng) {
+                self.add_guest(client, false);
+            }
+            return;
+        }
         let mut shape = self.shape;
-        shape.allows_unclean |= self.options.mutation == Mutation::AllowUnclean;
+        shape.allows_unclean |= self.mutation == ClusterMutation::AllowUnclean;
         self.add_guest(Box::new(Scout::new(self.workload.topics(), shape)), false);
     }
 
     /// Starts the other clients once their topics exist.
-    pub(super) fn start_workload(&mut self) {
+    pub(crate) fn start_workload(&mut self) {
         if self.guests.has_workload || self.guests.pending(&self.model).is_some() {
             return;
         }
         self.guests.has_workload = true;
         self.guests.hurry(self.now + 2 * SECOND);
-        for client in self.workload.plain_clients(self.shape, self.options.mutation) {
+        for client in self.workload.plain_clients(self.shape, self.mutation) {
             self.add_guest(client, false);
         }
         for client in self.workload.coordinated_clients(self.shape) {
@@ -88,7 +112,7 @@ impl Cluster<'_> {
     }
 
     /// Starts the final check of all transactions, once. Returns whether it did.
-    pub(super) fn start_examiner(&mut self) -> bool {
+    pub(crate) fn start_examiner(&mut self) -> bool {
         if self.workload.transactions.is_none()
             || std::mem::replace(&mut self.guests.has_examiner, true)
         {
@@ -100,7 +124,7 @@ impl Cluster<'_> {
     }
 
     /// A guest's timer fired.
-    pub(super) fn guest_acts(&mut self, index: usize) {
+    pub(crate) fn guest_acts(&mut self, index: usize) {
         self.with_guest(index, NO_CONNECTION, |client, cx| client.act(cx));
     }
 
@@ -116,17 +140,14 @@ impl Cluster<'_> {
         }
         let mut cx = Cx {
             now: self.now,
-            wall: now_at(self.now, EPOCH_MS).wall.0,
+            wall: now_at(self.now, EPOCH_MS + self.guests.clock_offset_ms).wall.0,
             rng: &mut self.rng,
             model: &mut self.model,
-            mutation: match &self.options.mutation {
-                Mutation::Clients(defect) => defect,
-                _ => &crate::Mutation::None,
-            },
+            mutation: self.mutation.common(),
+            round_trip_max: self.network.round_trip_max(),
             next_connection: &mut self.network.next_connection,
             connection,
             asked: Vec::new(),
-            round_trip_max: 4 * self.network.latency_max + 1000,
         };
         call(&mut *guest.client, &mut cx);
         for asked in cx.asked {
@@ -144,17 +165,28 @@ impl Cluster<'_> {
                 };
                 let socket = Socket::new(Origin::Guest(guest), Place::broker(node));
                 self.network.sockets.insert(connection, socket);
+                if self.network.resets_on_exit && self.machines[node].process.is_none() {
+                    self.reset(connection);
+                }
             }
-            Asked::Send { connection, correlation, frame, what, .. } => {
+            Asked::Send { connection, correlation, frame, answered, what } => {
+                let checksum = self.checksum(&frame);
                 let Some(socket) = self.network.sockets.get_mut(&connection) else { return };
                 let (name, node) = (&self.guests.all[guest].name, socket.to.node);
                 self.trace.note(
                     self.now,
-                    format_args!("{name} sends {what} {correlation} on {connection} to {node}"),
+                    format_args!(
+                        "{name} sends {what} {correlation} on {connection} to {node}{checksum}"
+                    ),
                 );
-                socket.requests += 1;
-                let timeout = Event::GuestTimeout { connection, responses: socket.requests };
-                self.at(self.now + REQUEST_TIMEOUT, timeout);
+                socket.outstanding.extend(answered.then_some((correlation, self.now)));
+                // A single node must respond to every request, which `check_response_times` verifies.
+                if !self.profile.is_single_node() {
+                    self.at(
+                        self.now + REQUEST_TIMEOUT,
+                        Event::GuestTimeout { connection, correlation },
+                    );
+                }
                 self.send_request(connection, frame);
             }
             Asked::Cut { connection, late } => self.cut_guest(connection, late),
@@ -169,38 +201,51 @@ impl Cluster<'_> {
         }
     }
 
+    /// The trace suffix that makes a single node's hash depend on every byte of every frame.
+    fn checksum(&self, frame: &[u8]) -> impl fmt::Display + use<> {
+        let crc = self.profile.is_single_node().then(|| crc32c(frame));
+        fmt::from_fn(move |f| crc.map_or(Ok(()), |crc| write!(f, ": {crc:08x}")))
+    }
+
     /// Closes a connection. The client decides how late its requests may arrive, because not every protocol
     /// tolerates a late one.
     fn cut_guest(&mut self, id: ConnectionId, late: Late) {
         self.trace.note(self.now, format_args!("connection {id} is cut, {late:?}"));
         self.abandon(id);
+        let linger = jitter(&mut self.rng, self.network.linger_max);
         let (Late::By(late), Some(socket)) = (late, self.network.sockets.get_mut(&id)) else {
             return self.discard(id);
         };
-        socket.pipe(Direction::ToServer).iter_mut().for_each(|(at, _)| *at += late);
-        self.at(self.now + late + self.network.latency_max + 1000, Event::Discard(id));
+        for (at, packet) in socket.pipe(Direction::ToServer) {
+            *at += late + if matches!(packet, Packet::Close) { linger } else { 0 };
+        }
+        self.at(self.now + late + linger + self.network.latency_max + 1000, Event::Discard(id));
     }
 
-    pub(super) fn time_out_guest(&mut self, id: ConnectionId, responses: u64) {
+    pub(crate) fn time_out_guest(&mut self, id: ConnectionId, correlation: i32) {
         if let Some(socket) = self.network.sockets.get(&id)
             && let Origin::Guest(guest) = socket.origin
             && !socket.is_abandoned
-            && socket.responses < responses
+            && socket.outstanding.contains_key(&correlation)
         {
             self.guest_receives(guest, id, Packet::Close);
         }
     }
 
-    pub(super) fn guest_receives(&mut self, guest: usize, id: ConnectionId, packet: Packet) {
+    pub(crate) fn guest_receives(&mut self, guest: usize, id: ConnectionId, packet: Packet) {
         let name = &self.guests.all[guest].name;
         let Packet::Frame(frame) = packet else {
             self.trace.note(self.now, format_args!("{name} loses {id}"));
             self.cut_guest(id, Late::Lost);
             return self.with_guest(guest, id, |client, cx| client.closed(cx));
         };
-        self.network.sockets.get_mut(&id).expect("it exists").responses += 1;
-        let correlation = i32::from_be_bytes(*frame.first_chunk().expect("a response header"));
-        self.trace.note(self.now, format_args!("{name} gets {correlation} on {id}"));
-        self.with_guest(guest, id, |client, cx| client.answer(cx, correlation, frame));
+        let (correlation, checksum) = (correlation_of(&frame), self.checksum(&frame));
+        self.trace.note(self.now, format_args!("{name} gets {correlation} on {id}{checksum}"));
+        match self.check_response_order(id, correlation) {
+            Ok(()) => {
+                self.with_guest(guest, id, |client, cx| client.answer(cx, correlation, frame))
+            }
+            Err(violation) => self.model.violate(violation),
+        }
     }
 }

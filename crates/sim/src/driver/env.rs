@@ -5,7 +5,7 @@ use ottla_broker::Env;
 use ottla_broker::jobs::Job;
 use ottla_broker::peers::Call;
 use ottla_broker::wait::Wake;
-use ottla_protocol::ids::{Monotonic, Now, Timestamp};
+use ottla_protocol::ids::{Monotonic, Now};
 use ottla_testkit::Rng;
 use parking_lot::Mutex;
 use std::path::Path;
@@ -121,11 +121,4 @@ impl Wake for ConnectionWake {
     fn wake(&self) {
         self.env.inbox.lock().asked.woken.push(self.connection);
     }
-}
-
-/// Both clocks at a point of virtual time.
-#[must_use]
-pub(crate) fn now_at(micros: u64, wall_offset_ms: i64) -> Now {
-    let millis = i64::try_from(micros / 1000).unwrap_or(i64::MAX);
-    Now { monotonic: Monotonic(micros), wall: Timestamp(wall_offset_ms.saturating_add(millis)) }
 }

@@ -1,16 +1,20 @@
 //! Runs the processes as the server does: startup, timers, jobs, shutdown and crashes.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_broker::{Env, Stage};
 use ottla_protocol::ErrorCode;
 
+use super::machine::LaneKey;
 use super::machine::{Phase, Way};
 use super::network::ConnectionId;
 use super::peers::Link;
 use super::storage::DiskFault;
-use super::{Cluster, Event, NodeId, RETRY, SECOND};
-use crate::node::LaneKey;
+use super::{Cluster, Event, RETRY};
+use crate::time::SECOND;
+use crate::time::jitter;
+use crate::topology::NodeId;
 use crate::violation::ViolationKind;
 
 /// How long a controlled shutdown waits for other brokers to take over.
@@ -28,14 +32,14 @@ const RETRIED: [ErrorCode; 4] = [
 
 /// The server runs each timer on its own thread.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Timer {
+pub(crate) enum Timer {
     Control,
     Data,
 }
 
 /// Work of a process. It waits while the process is paused and ends with the process.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Task {
+pub(crate) enum Task {
     Tick(Timer),
     Job(LaneKey),
     Poll(ConnectionId),
@@ -46,17 +50,17 @@ pub(super) enum Task {
     ShutDown,
 }
 
-impl Cluster<'_> {
-    pub(super) fn schedule(&mut self, at: u64, id: NodeId, task: Task) {
+impl Cluster {
+    pub(crate) fn schedule(&mut self, at: u64, id: NodeId, task: Task) {
         self.at(at, Event::Task { id, life: self.machines[id].life, task });
     }
 
-    pub(super) fn set_clock(&mut self, id: NodeId) {
+    pub(crate) fn set_clock(&mut self, id: NodeId) {
         let now = self.machines[id].clock(self.now);
         self.machines[id].running().env.set_now(now);
     }
 
-    pub(super) fn run_task(&mut self, id: NodeId, task: Task) {
+    pub(crate) fn run_task(&mut self, id: NodeId, task: Task) {
         let machine = &self.machines[id];
         if self.now < machine.paused_until {
             // Threads resume in any order.
@@ -66,7 +70,7 @@ impl Cluster<'_> {
         self.set_clock(id);
         let machine = &self.machines[id];
         let is_blocked = match task {
-            Task::Job(key) => self.now < machine.stalled_until || machine.job_hangs(key),
+            Task::Job(key) => machine.is_stalled(key, self.now) || machine.job_hangs(key),
             Task::OpenLog | Task::ShutDown => machine.hangs(|_| true),
             Task::Tick(Timer::Data) => {
                 machine.hang_holds_locks && machine.hangs(|dir| machine.has_replica_in(dir))
@@ -83,10 +87,7 @@ impl Cluster<'_> {
             {
                 return;
             }
-            Task::Tick(Timer::Control) => {
-                process.env.schedule_control(process.broker.tick_control())
-            }
-            Task::Tick(Timer::Data) => process.env.schedule(process.broker.tick_data()),
+            Task::Tick(timer) => self.tick(id, timer),
             Task::Job(key) => self.run_job(id, key),
             Task::Poll(connection) if !self.serve(id, connection) => return,
             Task::Timeout(link, number) if !self.time_out_call(id, link, number) => return,
@@ -101,6 +102,26 @@ impl Cluster<'_> {
             && let Err(violation) = self.check_node(id)
         {
             self.model.violate(violation);
+        }
+    }
+
+    fn tick(&mut self, id: NodeId, timer: Timer) {
+        let process = self.machines[id].running();
+        let next = match timer {
+            Timer::Control => process.broker.tick_control(),
+            Timer::Data => process.broker.tick_data(),
+        };
+        match timer {
+            Timer::Control => process.env.schedule_control(next),
+            Timer::Data => process.env.schedule(next),
+        }
+        if self.profile.is_single_node() {
+            self.trace.note(self.now, format_args!("{timer:?} tick, next at {}", next.0));
+            if next.0 <= self.now {
+                let message =
+                    format!("the tick at {} scheduled the next one at {}", self.now, next.0);
+                self.model.violate(ViolationKind::Livelock.with(message));
+            }
         }
     }
 
@@ -122,7 +143,7 @@ impl Cluster<'_> {
     }
 
     /// Carries out what a process has requested.
-    pub(super) fn settle(&mut self, id: NodeId) {
+    pub(crate) fn settle(&mut self, id: NodeId) {
         self.advance_phase(id);
         if let Some(way) = self.machines[id].failed() {
             return self.crash(id, way, 0);
@@ -151,7 +172,8 @@ impl Cluster<'_> {
         }
         asked.woken.sort_unstable();
         for connection in asked.woken {
-            self.poll_at(self.now, id, connection);
+            let at = self.now + jitter(&mut self.rng, self.wake_delay_max);
+            self.poll_at(at, id, connection);
         }
         for call in asked.calls {
             self.queue_call(id, call);
@@ -198,7 +220,7 @@ impl Cluster<'_> {
         self.trace.note(self.now, format_args!("node {id} has opened its logs: {logs}"));
     }
 
-    pub(super) fn start(&mut self, id: NodeId) {
+    pub(crate) fn start(&mut self, id: NodeId) {
         let machine = &mut self.machines[id];
         if machine.process.is_some() {
             return;
@@ -209,10 +231,13 @@ impl Cluster<'_> {
         }
         self.trace.note(self.now, format_args!("node {id} starts"));
         machine.has_power = true;
-        match machine.start(self.now, &mut self.rng) {
-            Ok(()) => self.settle(id),
-            Err(reason) => self.exit(id, &reason),
+        let is_single_node = self.profile.is_single_node();
+        self.model.counts.starts += u64::from(is_single_node);
+        if let Err(reason) = machine.start(self.now, is_single_node, &mut self.rng) {
+            return self.exit(id, &reason);
         }
+        self.audit_restart(id);
+        self.settle(id);
     }
 
     /// Handles SIGTERM, which ends a starting node at once.
@@ -228,12 +253,12 @@ impl Cluster<'_> {
         self.update_health();
     }
 
-    fn shut_down(&mut self, id: NodeId) {
+    pub(crate) fn shut_down(&mut self, id: NodeId) {
         self.machines[id].running().shut_down();
         if self.machines[id].failed().is_none() {
             let logs = self.machines[id].logs();
             self.trace.note(self.now, format_args!("node {id} has stopped: {logs}"));
-            self.end_process(id, Way::Kill);
+            self.end_process(id, None);
         }
     }
 
@@ -252,36 +277,55 @@ impl Cluster<'_> {
                 ViolationKind::HealthyNodeFailed.with(format!("node {id} exits: {reason}")),
             );
         }
-        self.crash(id, way.unwrap_or(Way::Kill), 3 * SECOND);
+        // A single node has a short run, so it restarts as soon as its disk has space.
+        let backoff = match self.profile.is_single_node() {
+            true => self.faults.full_until.saturating_sub(self.now),
+            false => 3 * SECOND,
+        };
+        self.crash(id, way.unwrap_or(Way::Kill), backoff);
     }
 
     /// Ends a process abruptly. The node stays down for at least `downtime`.
-    pub(super) fn crash(&mut self, id: NodeId, way: Way, downtime: u64) {
+    pub(crate) fn crash(&mut self, id: NodeId, way: Way, downtime: u64) {
         self.trace.note(self.now, format_args!("node {id} crashes: {way:?}"));
         let machine = &mut self.machines[id];
         self.crashes += u32::from(machine.process.is_some());
         machine.down_until = machine.down_until.max(self.now + downtime);
-        self.end_process(id, way);
+        self.end_process(id, Some(way));
     }
 
-    fn end_process(&mut self, id: NodeId, way: Way) {
+    /// Ends a process and schedules its next start. `crash` is `None` after a graceful shutdown.
+    fn end_process(&mut self, id: NodeId, crash: Option<Way>) {
         let machine = &mut self.machines[id];
-        machine.storage.disk.kill();
-        machine.life += 1;
-        machine.fails = None;
-        machine.paused_until = 0;
-        machine.has_power &= way == Way::Kill;
-        if let Some(process) = machine.process.take() {
-            // Its pending requests hold references to the broker.
-            drop(process.env.take());
-            self.close_sockets(&process, way);
+        let crash = if machine.storage.has_sync_error { Some(Way::PowerLoss) } else { crash };
+        // Unsynced writes stay unsynced, so that a later power loss exposes a sync that the shutdown omitted.
+        let keeps_disk = crash.is_none() && self.profile.is_single_node();
+        let way = crash.unwrap_or(Way::Kill);
+        if !keeps_disk {
+            machine.storage.disk.kill();
+            machine.fails = None;
         }
-        self.damage_disk(id, |storage, rng| {
-            storage.replace(match way {
-                Way::PowerLoss => storage.disk.crash(rng.next_u64()),
-                Way::Kill => storage.disk.crash_keep_all(),
-            });
+        machine.life += 1;
+        machine.paused_until = 0;
+        machine.stalled_queues.clear();
+        machine.has_power &= way == Way::Kill;
+        let broker = machine.process.take().map(|process| {
+            self.close_sockets(&process, way);
+            let (env, broker) = (Arc::clone(&process.env), Arc::downgrade(&process.broker));
+            drop(process);
+            // Its pending requests hold references to the broker.
+            drop(env.take());
+            broker
         });
+        self.record_exit(crash, broker);
+        if !keeps_disk {
+            self.damage_disk(id, |storage, rng| {
+                storage.replace(match way {
+                    Way::PowerLoss => storage.disk.crash(rng.next_u64()),
+                    Way::Kill => storage.disk.crash_keep_all(),
+                });
+            });
+        }
         self.update_health();
         self.at(self.machines[id].down_until.max(self.now + SECOND / 100), Event::Start(id));
     }

@@ -7,19 +7,19 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ottla_broker::jobs::{Job, Lane};
-use ottla_broker::{Broker, Connection, ListenerKind, OpenTask, Stage};
+use ottla_broker::{Broker, Connection, ListenerKind, OpenTask, Response, Stage};
 use ottla_config::BrokerConfig;
 use ottla_protocol::ApiKey;
 use ottla_protocol::ids::Now;
 use ottla_testkit::Rng;
 
+use super::env::SimEnv;
 use super::network::{ConnectionId, api_of};
 use super::peers::{Link, PeerQueue};
-use super::shape::Shape;
+use super::startup;
 use super::storage::{DiskFault, Storage};
-use super::{EPOCH_MS, NodeId};
-use crate::env::{SimEnv, now_at};
-use crate::node::{self, LaneKey};
+use crate::time::{EPOCH_MS, now_at};
+use crate::topology::{NodeId, Shape};
 
 /// The requests to a broker that touch no partition.
 const DISKLESS: [ApiKey; 9] = [
@@ -34,52 +34,79 @@ const DISKLESS: [ApiKey; 9] = [
     ApiKey::RemoveRaftVoter,
 ];
 
+/// Threads for partitions, as the server has several.
+const DATA_LANES: u64 = 3;
+
+/// Which queue a job waits in.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct LaneKey(pub(crate) Lane, pub(crate) u64);
+
+impl LaneKey {
+    pub(crate) fn of(job: &Job) -> Self {
+        let number = match job {
+            Job::Flush(partition)
+            | Job::LoadShard(partition)
+            | Job::Committed(partition)
+            | Job::Fetch(partition, _) => {
+                let name = &partition.name;
+                let bytes = name.topic.bytes();
+                let sum = bytes.fold(0_u64, |sum, byte| sum * 31 % 65_521 + u64::from(byte));
+                sum + name.index.0 as u64
+            }
+            _ => 0,
+        };
+        Self(job.lane(), number % DATA_LANES)
+    }
+}
+
 /// How a process ends abruptly.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Way {
+pub(crate) enum Way {
     PowerLoss,
     Kill,
 }
 
 /// All machines, by node id.
-pub(super) struct Machines(Vec<Machine>);
+pub(crate) struct Machines(Vec<Machine>);
 
-pub(super) struct Machine {
-    pub(super) id: NodeId,
-    pub(super) shape: Shape,
-    pub(super) storage: Storage,
-    pub(super) process: Option<Process>,
+pub(crate) struct Machine {
+    pub(crate) id: NodeId,
+    pub(crate) shape: Shape,
+    pub(crate) storage: Storage,
+    pub(crate) process: Option<Process>,
     /// Increases whenever the process ends.
-    pub(super) life: u64,
+    pub(crate) life: u64,
     /// A machine without power is silent; one with power refuses connections if no process runs.
-    pub(super) has_power: bool,
-    pub(super) down_until: u64,
-    pub(super) paused_until: u64,
+    pub(crate) has_power: bool,
+    pub(crate) down_until: u64,
+    pub(crate) paused_until: u64,
     /// Jobs take longer until then.
-    pub(super) slow_until: u64,
+    pub(crate) slow_until: u64,
     /// No job runs until then.
-    pub(super) stalled_until: u64,
+    pub(crate) stalled_until: u64,
+    /// The same for individual job queues.
+    pub(crate) stalled_queues: BTreeMap<LaneKey, u64>,
     /// A hung operation holds a partition lock, which blocks the data timer and metadata publishing.
-    pub(super) hang_holds_locks: bool,
-    pub(super) clock_offset_ms: i64,
+    pub(crate) hang_holds_locks: bool,
+    pub(crate) clock_offset_ms: i64,
     /// How the process ends when its disk reaches the operation that it is to crash in.
-    pub(super) fails: Option<Way>,
+    pub(crate) fails: Option<Way>,
     config: Arc<BrokerConfig>,
 }
 
-pub(super) struct Process {
-    pub(super) env: Arc<SimEnv>,
-    pub(super) broker: Arc<Broker>,
-    pub(super) phase: Phase,
-    pub(super) lanes: BTreeMap<LaneKey, VecDeque<Job>>,
+pub(crate) struct Process {
+    pub(crate) env: Arc<SimEnv>,
+    pub(crate) broker: Arc<Broker>,
+    pub(crate) phase: Phase,
+    pub(crate) lanes: BTreeMap<LaneKey, VecDeque<Job>>,
     /// When each timer fires next.
-    pub(super) tick_at: [Option<u64>; 2],
-    pub(super) connections: BTreeMap<ConnectionId, Accepted>,
-    pub(super) peers: BTreeMap<Link, PeerQueue>,
+    pub(crate) tick_at: [Option<u64>; 2],
+    pub(crate) connections: BTreeMap<ConnectionId, Accepted>,
+    pub(crate) peers: BTreeMap<Link, PeerQueue>,
 }
 
 /// The progress of the main thread.
-pub(super) enum Phase {
+pub(crate) enum Phase {
     Registering,
     Opening(Vec<OpenTask>),
     Running,
@@ -90,22 +117,24 @@ pub(super) enum Phase {
 }
 
 /// The server's end of a connection.
-pub(super) struct Accepted {
-    pub(super) connection: Connection,
-    pub(super) kind: ListenerKind,
+pub(crate) struct Accepted {
+    pub(crate) connection: Connection,
+    pub(crate) kind: ListenerKind,
     /// Requests in the socket buffer.
-    pub(super) unread: VecDeque<Bytes>,
-    pub(super) in_progress: VecDeque<Bytes>,
-    pub(super) is_closed: bool,
-    pub(super) poll_at: u64,
+    pub(crate) unread: VecDeque<Bytes>,
+    pub(crate) in_progress: VecDeque<Bytes>,
+    /// Responses with the earliest time at which each is written. Their records are read from the log then.
+    pub(crate) unwritten: VecDeque<(u64, Response)>,
+    pub(crate) is_closed: bool,
+    pub(crate) poll_at: u64,
 }
 
 impl Machines {
-    pub(super) const fn new(machines: Vec<Machine>) -> Self {
+    pub(crate) const fn new(machines: Vec<Machine>) -> Self {
         Self(machines)
     }
 
-    pub(super) fn all(&self) -> &[Machine] {
+    pub(crate) fn all(&self) -> &[Machine] {
         &self.0
     }
 }
@@ -125,7 +154,7 @@ impl IndexMut<NodeId> for Machines {
 }
 
 impl Machine {
-    pub(super) fn new(id: NodeId, storage: Storage, shape: Shape) -> Self {
+    pub(crate) fn new(id: NodeId, storage: Storage, shape: Shape, config: BrokerConfig) -> Self {
         Self {
             id,
             shape,
@@ -137,37 +166,45 @@ impl Machine {
             paused_until: 0,
             slow_until: 0,
             stalled_until: 0,
+            stalled_queues: BTreeMap::new(),
             hang_holds_locks: false,
             clock_offset_ms: 0,
             fails: None,
-            config: Arc::new(shape.config(id)),
+            config: Arc::new(config),
         }
     }
 
     /// The broker, if it runs.
-    pub(super) fn broker(&self) -> Option<&Arc<Broker>> {
+    pub(crate) fn broker(&self) -> Option<&Arc<Broker>> {
         self.process.as_ref().map(|process| &process.broker)
     }
 
     /// The process, which must be running.
-    pub(super) fn running(&mut self) -> &mut Process {
+    pub(crate) fn running(&mut self) -> &mut Process {
         self.process.as_mut().expect("a running process")
     }
 
     /// This machine's clocks at a virtual time.
-    pub(super) fn clock(&self, now: u64) -> Now {
+    pub(crate) fn clock(&self, now: u64) -> Now {
         now_at(now, EPOCH_MS + self.clock_offset_ms)
     }
 
     /// How the machine crashed in the middle of a disk operation, if it did.
-    pub(super) fn failed(&self) -> Option<Way> {
+    pub(crate) fn failed(&self) -> Option<Way> {
         self.fails.filter(|_| self.storage.disk.is_dead())
     }
 
-    pub(super) fn start(&mut self, now: u64, rng: &mut Rng) -> Result<(), String> {
+    /// Starts the process. A node that needs no registration opens its logs at once, with `shuffles_logs` in a
+    /// random order.
+    pub(crate) fn start(
+        &mut self,
+        now: u64,
+        shuffles_logs: bool,
+        rng: &mut Rng,
+    ) -> Result<(), String> {
         let now = self.clock(now);
         let env = SimEnv::new(now, rng.fork());
-        let (broker, tasks) = node::open(&self.storage.disk, &self.config, &env)?;
+        let (broker, mut tasks) = startup::open(&self.storage.disk, &self.config, &env)?;
         let is_alone = broker.quorum.is_alone();
         if !is_alone {
             ottla_broker::Env::schedule_control(&*env, now.monotonic);
@@ -177,21 +214,24 @@ impl Machine {
         let process = Process { env, broker, phase, lanes, tick_at: [None; 2], connections, peers };
         let process = self.process.insert(process);
         if is_alone || !self.config.is_broker() {
-            tasks.iter().for_each(|task| process.broker.open_log(task));
+            while !tasks.is_empty() {
+                let next = if shuffles_logs { rng.below(tasks.len() as u64) as usize } else { 0 };
+                process.broker.open_log(&tasks.remove(next));
+            }
             process.serve()?;
         }
         Ok(())
     }
 
     /// Whether the node has started and is not shutting down.
-    pub(super) fn serves(&self) -> bool {
+    pub(crate) fn serves(&self) -> bool {
         self.process.as_ref().is_some_and(|process| {
             matches!(process.phase, Phase::Running) && process.broker.stage() == Stage::Serving
         })
     }
 
     /// Whether a listener reads its requests. Controllers respond from the start, to form a quorum.
-    pub(super) fn reads(&self, kind: ListenerKind) -> bool {
+    pub(crate) fn reads(&self, kind: ListenerKind) -> bool {
         let is_leaving = |process: &Process| matches!(process.phase, Phase::Leaving);
         kind == ListenerKind::Controller
             || self.serves()
@@ -200,7 +240,7 @@ impl Machine {
 
     /// Whether work blocks on a hung directory, which `touches` decides. The stall starts with the first
     /// such work.
-    pub(super) fn hangs(&self, touches: impl FnOnce(&Path) -> bool) -> bool {
+    pub(crate) fn hangs(&self, touches: impl FnOnce(&Path) -> bool) -> bool {
         let Some(DiskFault::Hung(dir)) = self.storage.fault() else { return false };
         let hangs = touches(Path::new(dir));
         if hangs && let Some(process) = &self.process {
@@ -209,13 +249,17 @@ impl Machine {
         hangs
     }
 
-    pub(super) fn has_replica_in(&self, dir: &Path) -> bool {
+    pub(crate) fn has_replica_in(&self, dir: &Path) -> bool {
         let mut all = self.broker().into_iter().flat_map(|broker| broker.partitions.all());
         all.any(|partition| partition.directory().path == dir)
     }
 
+    pub(crate) fn is_stalled(&self, key: LaneKey, now: u64) -> bool {
+        now < self.stalled_until || self.stalled_queues.get(&key).is_some_and(|until| now < *until)
+    }
+
     /// Whether the next job of a lane hangs. A job that names no partition may touch any of them.
-    pub(super) fn job_hangs(&self, key: LaneKey) -> bool {
+    pub(crate) fn job_hangs(&self, key: LaneKey) -> bool {
         let next = self.process.as_ref().and_then(|process| process.lanes.get(&key)?.front());
         let metadata_dir = Path::new(self.shape.metadata_dir());
         self.hangs(|dir| match next {
@@ -233,7 +277,7 @@ impl Machine {
         })
     }
 
-    pub(super) fn request_hangs(&self, kind: ListenerKind, frame: &[u8]) -> bool {
+    pub(crate) fn request_hangs(&self, kind: ListenerKind, frame: &[u8]) -> bool {
         self.hangs(|dir| {
             kind == ListenerKind::Broker
                 && !DISKLESS.contains(&api_of(frame))
@@ -242,7 +286,7 @@ impl Machine {
     }
 
     /// What it knows of the metadata quorum, for a report.
-    pub(super) fn quorum(&self) -> String {
+    pub(crate) fn quorum(&self) -> String {
         let Some(broker) = self.broker() else { return format!("node {} is down", self.id) };
         let leader = broker.quorum.leader("");
         let committed = broker.quorum.describe(broker.env().now()).high_watermark;
@@ -253,7 +297,7 @@ impl Machine {
     }
 
     /// High watermark and log end of each replica here.
-    pub(super) fn logs(&self) -> String {
+    pub(crate) fn logs(&self) -> String {
         let all = self.broker().into_iter().flat_map(|broker| broker.partitions.all());
         let known = all.map(|partition| {
             let (committed, end) = (partition.high_watermark(), partition.log_end_offset());
@@ -265,13 +309,14 @@ impl Machine {
 }
 
 impl Process {
-    pub(super) fn serve(&mut self) -> Result<(), String> {
+    pub(crate) fn serve(&mut self) -> Result<(), String> {
+        self.broker.serve().map_err(|error| error.to_string())?;
         self.phase = Phase::Running;
-        self.broker.serve().map_err(|error| error.to_string())
+        Ok(())
     }
 
     /// Runs the queued jobs and closes the logs.
-    pub(super) fn shut_down(&mut self) {
+    pub(crate) fn shut_down(&mut self) {
         for job in std::mem::take(&mut self.lanes).into_values().flatten() {
             self.broker.run(job);
         }

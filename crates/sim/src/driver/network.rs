@@ -10,7 +10,11 @@ use ottla_protocol::messages::VoteRequest;
 use ottla_testkit::Rng;
 
 use super::peers::Link;
-use super::{NodeId, SECOND};
+use crate::profile::Profile;
+use crate::time::SECOND;
+use crate::time::jitter;
+use crate::topology::NodeId;
+use crate::topology::Shape;
 
 /// The ports of clients' listeners are these and the node's number; the host is not looked at.
 const BROKER_PORTS: u16 = 9000;
@@ -19,28 +23,28 @@ const CONTROLLER_PORTS: u16 = 9100;
 
 /// A listener.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Place {
-    pub(super) node: NodeId,
-    pub(super) kind: ListenerKind,
+pub(crate) struct Place {
+    pub(crate) node: NodeId,
+    pub(crate) kind: ListenerKind,
 }
 
 impl Place {
-    pub(super) const fn broker(node: NodeId) -> Self {
+    pub(crate) const fn broker(node: NodeId) -> Self {
         Self { node, kind: ListenerKind::Broker }
     }
 
-    pub(super) const fn controller(node: NodeId) -> Self {
+    pub(crate) const fn controller(node: NodeId) -> Self {
         Self { node, kind: ListenerKind::Controller }
     }
 
-    pub(super) const fn of_port(port: u16) -> Self {
+    pub(crate) const fn of_port(port: u16) -> Self {
         match port.checked_sub(CONTROLLER_PORTS) {
             Some(node) => Self::controller(node as NodeId),
             None => Self::broker((port - BROKER_PORTS) as NodeId),
         }
     }
 
-    pub(super) const fn port(self) -> u16 {
+    pub(crate) const fn port(self) -> u16 {
         let ports = match self.kind {
             ListenerKind::Broker => BROKER_PORTS,
             ListenerKind::Controller => CONTROLLER_PORTS,
@@ -49,23 +53,23 @@ impl Place {
     }
 }
 
-pub(super) type ConnectionId = u64;
+pub(crate) type ConnectionId = u64;
 
 /// The side that opened a connection.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Origin {
+pub(crate) enum Origin {
     /// A client. Partitions do not affect clients, so they also reach stale leaders.
     Guest(usize),
     Node(NodeId, Link),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Direction {
+pub(crate) enum Direction {
     ToServer,
     ToClient,
 }
 
-pub(super) enum Packet {
+pub(crate) enum Packet {
     Frame(Bytes),
     Close,
     /// No process listens on the port.
@@ -73,68 +77,90 @@ pub(super) enum Packet {
 }
 
 /// A connection. Each direction delivers its packets in order and at most once.
-pub(super) struct Socket {
-    pub(super) origin: Origin,
-    pub(super) to: Place,
-    pub(super) is_established: bool,
+pub(crate) struct Socket {
+    pub(crate) origin: Origin,
+    pub(crate) to: Place,
+    pub(crate) is_established: bool,
     /// The client has closed its end. Requests that it sent earlier may still arrive.
-    pub(super) is_abandoned: bool,
-    pub(super) requests: u64,
-    pub(super) responses: u64,
+    pub(crate) is_abandoned: bool,
+    /// When each of a client's requests that await a response was sent, by correlation id.
+    pub(crate) outstanding: BTreeMap<i32, u64>,
     /// The packets of each direction, with their earliest arrival times.
     pipes: [VecDeque<(u64, Packet)>; 2],
 }
 
 /// A network partition.
 #[derive(Debug)]
-pub(super) struct Cut {
+pub(crate) struct Cut {
     /// The nodes that are cut off from the others.
-    pub(super) victims: Vec<NodeId>,
+    pub(crate) victims: Vec<NodeId>,
     /// The blocked directions, as sender and receiver.
-    pub(super) blocked: Vec<(NodeId, NodeId)>,
+    pub(crate) blocked: Vec<(NodeId, NodeId)>,
     /// No packet passes between a victim and another node.
-    pub(super) is_complete: bool,
-    pub(super) until: u64,
+    pub(crate) is_complete: bool,
+    pub(crate) until: u64,
 }
 
-pub(super) struct Network {
-    pub(super) sockets: BTreeMap<ConnectionId, Socket>,
-    pub(super) next_connection: ConnectionId,
-    pub(super) cuts: Vec<Cut>,
+#[derive(Default)]
+pub(crate) struct Network {
+    pub(crate) sockets: BTreeMap<ConnectionId, Socket>,
+    pub(crate) next_connection: ConnectionId,
+    pub(crate) cuts: Vec<Cut>,
+    latency_min: u64,
     /// The longest usual one-way latency.
-    pub(super) latency_max: u64,
+    pub(crate) latency_max: u64,
     /// One frame in this many is delayed by seconds, and as many reset their connection.
-    pub(super) flakiness: Option<u64>,
+    pub(crate) flakiness: Option<u64>,
     /// Controllers that close the connection on a pre-vote, as Kafka 3.9 does.
-    pub(super) old_voters: Vec<NodeId>,
+    old_voters: Vec<NodeId>,
+    /// The longest extra delay of one packet in 200. Unlike flakiness, it resets no connection.
+    spike_max: u64,
+    /// The longest time that the server holds one response in 20 before it writes it.
+    write_delay_max: u64,
+    /// The longest time that the server keeps reading from a connection that its client has closed.
+    pub(crate) linger_max: u64,
+    /// The server reads requests that arrive together as one burst.
+    pub(crate) reads_in_bursts: bool,
+    /// The end of a process resets all client connections and drops their packets, so that no request or
+    /// response crosses a restart. The restart checker relies on that.
+    pub(crate) resets_on_exit: bool,
 }
 
 /// The API of a request frame without its size.
-pub(super) fn api_of(frame: &[u8]) -> ApiKey {
+pub(crate) fn api_of(frame: &[u8]) -> ApiKey {
     ApiKey::from_key(i16::from_be_bytes([frame[0], frame[1]])).expect("a known API")
 }
 
+/// The correlation id of a response frame without its size.
+pub(crate) fn correlation_of(response: &[u8]) -> i32 {
+    i32::from_be_bytes(*response.first_chunk().expect("a response header"))
+}
+
+/// A delay below `max` in one of `period` cases, and otherwise zero.
+fn rare_delay(rng: &mut Rng, period: u64, max: u64) -> u64 {
+    if max > 0 && rng.chance(1, period) { jitter(rng, max) } else { 0 }
+}
+
 impl Socket {
-    pub(super) fn new(origin: Origin, to: Place) -> Self {
+    pub(crate) fn new(origin: Origin, to: Place) -> Self {
         Self {
             origin,
             to,
             is_established: false,
             is_abandoned: false,
-            requests: 0,
-            responses: 0,
+            outstanding: BTreeMap::new(),
             pipes: Default::default(),
         }
     }
 
-    pub(super) const fn pipe(&mut self, direction: Direction) -> &mut VecDeque<(u64, Packet)> {
+    pub(crate) const fn pipe(&mut self, direction: Direction) -> &mut VecDeque<(u64, Packet)> {
         &mut self.pipes[direction as usize]
     }
 }
 
 impl Cut {
     /// Blocks both directions between the victims and the rest of the `nodes` nodes.
-    pub(super) fn complete(victims: Vec<NodeId>, nodes: usize, until: u64) -> Self {
+    pub(crate) fn complete(victims: Vec<NodeId>, nodes: usize, until: u64) -> Self {
         let others = (1..=nodes).filter(|id| !victims.contains(id));
         let pairs = others.flat_map(|other| victims.iter().map(move |&victim| (victim, other)));
         let blocked = pairs.flat_map(|(a, b)| [(a, b), (b, a)]).collect();
@@ -143,39 +169,64 @@ impl Cut {
 }
 
 impl Network {
-    pub(super) fn new(rng: &mut Rng) -> Self {
+    pub(crate) fn new(profile: Profile, shape: Shape, rng: &mut Rng) -> Self {
+        if let Profile::SingleNode { is_transactional } = profile {
+            let latency_max = *rng.pick(&[50, 1_000, 20_000]);
+            return Self {
+                latency_max,
+                spike_max: if is_transactional {
+                    *rng.pick(&[0, 0, 100_000, 1_500_000])
+                } else {
+                    0
+                },
+                write_delay_max: latency_max,
+                linger_max: SECOND / 5,
+                reads_in_bursts: true,
+                resets_on_exit: true,
+                ..Self::default()
+            };
+        }
+        let latency_max = *rng.pick(&[0, 100, 2_000, 2_000, 20_000, 20_000, 100_000]);
         Self {
-            sockets: BTreeMap::new(),
-            next_connection: 0,
-            cuts: Vec::new(),
-            latency_max: *rng.pick(&[0, 100, 2_000, 2_000, 20_000, 20_000, 100_000]),
+            latency_min: latency_max / 4,
+            latency_max,
             flakiness: *rng.pick(&[None, None, None, None, Some(1000), Some(150)]),
-            old_voters: Vec::new(),
+            old_voters: shape.controllers().filter(|_| shape.is_3_9 && rng.chance(1, 2)).collect(),
+            ..Self::default()
         }
     }
 
+    /// An upper bound on the time that a request and its response spend on a network without flakiness.
+    pub(crate) const fn round_trip_max(&self) -> u64 {
+        4 * self.latency_max + 2 * self.spike_max + 1000
+    }
+
     /// Whether a node closes the connection when this request arrives.
-    pub(super) fn is_unknown_to(&self, node: NodeId, frame: &[u8]) -> bool {
+    pub(crate) fn is_unknown_to(&self, node: NodeId, frame: &[u8]) -> bool {
         let newest = VoteRequest::VERSIONS.end().to_be_bytes();
         self.old_voters.contains(&node) && api_of(frame) == ApiKey::Vote && frame[2..4] == newest
     }
 
     /// The travel time of a packet. It is never zero, so that time passes in every exchange.
-    pub(super) fn latency(&self, rng: &mut Rng) -> u64 {
-        50 + rng.between(self.latency_max / 4, self.latency_max)
+    pub(crate) fn latency(&self, rng: &mut Rng) -> u64 {
+        50 + rng.between(self.latency_min, self.latency_max) + rare_delay(rng, 200, self.spike_max)
     }
 
-    pub(super) fn glitches(&self, rng: &mut Rng) -> bool {
+    pub(crate) fn write_delay(&self, rng: &mut Rng) -> u64 {
+        rare_delay(rng, 20, self.write_delay_max)
+    }
+
+    pub(crate) fn glitches(&self, rng: &mut Rng) -> bool {
         self.flakiness.is_some_and(|frames| rng.chance(1, frames))
     }
 
     /// The extra travel time of a packet that needs retransmissions.
-    pub(super) fn delay(&self, rng: &mut Rng) -> u64 {
+    pub(crate) fn delay(&self, rng: &mut Rng) -> u64 {
         if self.glitches(rng) { rng.below(5 * SECOND) } else { 0 }
     }
 
     /// Whether a partition blocks one direction of a connection. A handshake needs both directions.
-    pub(super) fn is_blocked(&self, socket: &Socket, direction: Direction, now: u64) -> bool {
+    pub(crate) fn is_blocked(&self, socket: &Socket, direction: Direction, now: u64) -> bool {
         let Origin::Node(client, _) = socket.origin else { return false };
         let is_cut =
             |pair| self.cuts.iter().any(|cut| now < cut.until && cut.blocked.contains(&pair));

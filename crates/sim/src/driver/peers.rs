@@ -7,22 +7,24 @@ use bytes::Bytes;
 use ottla_broker::peers::{Call, CallError, Channel, Line};
 use ottla_protocol::ApiKey;
 
+use super::Cluster;
 use super::lifecycle::Task;
 use super::network::{ConnectionId, Origin, Packet, Place, Socket, api_of};
-use super::{Cluster, NodeId, SECOND};
+use crate::time::SECOND;
+use crate::topology::NodeId;
 
 /// A connection that was idle for this long is not used again.
 const IDLE: u64 = 60 * SECOND;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Link {
+pub(crate) struct Link {
     line: Line,
     channel: Channel,
     port: u16,
 }
 
 #[derive(Default)]
-pub(super) struct PeerQueue {
+pub(crate) struct PeerQueue {
     /// The first call is in flight. Its deadline counts from the time when it was queued.
     calls: VecDeque<(Call, u64)>,
     completed: u64,
@@ -32,31 +34,31 @@ pub(super) struct PeerQueue {
 }
 
 #[derive(Clone, Copy)]
-pub(super) struct PeerConnection {
-    pub(super) id: ConnectionId,
+pub(crate) struct PeerConnection {
+    pub(crate) id: ConnectionId,
     last_api: ApiKey,
     last_used: u64,
 }
 
 impl Link {
     /// A probe only opens a connection.
-    pub(super) fn is_probe(self) -> bool {
+    pub(crate) fn is_probe(self) -> bool {
         self.line == Line::Probe
     }
 }
 
 impl PeerQueue {
-    pub(super) const fn in_use(&self) -> Option<PeerConnection> {
+    pub(crate) const fn in_use(&self) -> Option<PeerConnection> {
         self.connection
     }
 }
 
-impl Cluster<'_> {
+impl Cluster {
     fn peer_queue(&mut self, id: NodeId, link: Link) -> &mut PeerQueue {
         self.machines[id].running().peers.entry(link).or_default()
     }
 
-    pub(super) fn queue_call(&mut self, id: NodeId, call: Call) {
+    pub(crate) fn queue_call(&mut self, id: NodeId, call: Call) {
         let link = Link { line: call.line, channel: call.channel, port: call.to.port };
         let deadline = self.now + call.timeout.as_micros() as u64;
         let queue = self.peer_queue(id, link);
@@ -101,7 +103,7 @@ impl Cluster<'_> {
 
     /// Closes a connection. Its request may still arrive, except for a marker before KIP-890: that does not
     /// identify its transaction, so a late one ends the next transaction in Kafka too.
-    pub(super) fn abandon_peer(&mut self, connection: Option<PeerConnection>) {
+    pub(crate) fn abandon_peer(&mut self, connection: Option<PeerConnection>) {
         let Some(connection) = connection else { return };
         self.abandon(connection.id);
         if connection.last_api == ApiKey::WriteTxnMarkers && self.workload.has_v1_transactions() {
@@ -109,7 +111,7 @@ impl Cluster<'_> {
         }
     }
 
-    pub(super) fn peer_receives(&mut self, id: NodeId, link: Link, packet: Packet) {
+    pub(crate) fn peer_receives(&mut self, id: NodeId, link: Link, packet: Packet) {
         let queue = self.peer_queue(id, link);
         let result = match packet {
             // An idle connection is not read: the next request finds it closed.
@@ -129,7 +131,7 @@ impl Cluster<'_> {
     }
 
     /// Returns whether the call was still in flight.
-    pub(super) fn time_out_call(&mut self, id: NodeId, link: Link, number: u64) -> bool {
+    pub(crate) fn time_out_call(&mut self, id: NodeId, link: Link, number: u64) -> bool {
         let is_in_flight = self.peer_queue(id, link).completed == number;
         if is_in_flight {
             self.complete_call(id, link, Err(CallError::NoAnswer("timed out".to_owned())));

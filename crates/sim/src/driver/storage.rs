@@ -10,9 +10,9 @@ use ottla_storage::Disk;
 use ottla_storage::dirs::{FormatParams, MetadataDir, format_dirs};
 use ottla_testkit::{Fault, MemDisk, OpKind, Rng};
 
-use super::shape::Shape;
-use super::{Mutation, NodeId};
-use crate::node::CLUSTER;
+use super::startup::CLUSTER;
+use crate::mutation::Mutation;
+use crate::topology::{NodeId, Shape};
 
 /// The operations that fail in a failed directory. Cached data stays readable.
 const FAILING: [OpKind; 11] = [
@@ -29,8 +29,10 @@ const FAILING: [OpKind; 11] = [
     OpKind::Sync,
 ];
 
-pub(super) struct Storage {
-    pub(super) disk: MemDisk,
+pub(crate) struct Storage {
+    pub(crate) disk: MemDisk,
+    /// An fsync has failed or will fail. Its pages never reach the disk, however the process ends.
+    pub(crate) has_sync_error: bool,
     node: NodeId,
     shape: Shape,
     mutation: Mutation,
@@ -40,7 +42,7 @@ pub(super) struct Storage {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum DiskFault {
+pub(crate) enum DiskFault {
     /// All directories share a volume of this size.
     Capacity(u64),
     Full(&'static str),
@@ -50,10 +52,10 @@ pub(super) enum DiskFault {
 
 /// Identifies a batch on all replicas.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct BatchKey {
-    pub(super) topic: String,
-    pub(super) index: i32,
-    pub(super) offset: i64,
+pub(crate) struct BatchKey {
+    pub(crate) topic: String,
+    pub(crate) index: i32,
+    pub(crate) offset: i64,
     leader_epoch: i32,
     crc: u32,
 }
@@ -63,7 +65,7 @@ fn random_id(rng: &mut Rng) -> Uuid {
 }
 
 impl Storage {
-    pub(super) fn new(node: NodeId, shape: Shape, mutation: Mutation, rng: &mut Rng) -> Self {
+    pub(crate) fn new(node: NodeId, shape: Shape, mutation: Mutation, rng: &mut Rng) -> Self {
         let ids = shape.dirs().into_iter().map(|dir| (dir, random_id(rng))).collect();
         Self {
             disk: MemDisk::with_dirs(&shape.dirs()),
@@ -71,17 +73,18 @@ impl Storage {
             shape,
             mutation,
             ids,
+            has_sync_error: false,
             fault: None,
             backup: None,
         }
     }
 
-    pub(super) fn metadata_directory_id(&self) -> Uuid {
+    pub(crate) fn metadata_directory_id(&self) -> Uuid {
         self.ids[self.shape.metadata_dir()]
     }
 
     /// Formats the empty directories, as `kafka-storage format --ignore-formatted` does.
-    pub(super) fn format(&mut self, snapshot: &[u8]) {
+    pub(crate) fn format(&mut self, snapshot: &[u8]) {
         let dirs: Vec<_> = self.ids.iter().map(|(dir, id)| (PathBuf::from(dir), *id)).collect();
         let metadata = MetadataDir { path: Path::new(self.shape.metadata_dir()), snapshot };
         let params = FormatParams {
@@ -92,20 +95,27 @@ impl Storage {
             ignore_formatted: true,
         };
         format_dirs(&self.disk, &params).expect("a working disk");
+        self.set_fault(self.fault);
+    }
+
+    /// Makes all unsynced writes durable.
+    pub(crate) fn write_back(&mut self) {
         self.replace(self.disk.crash_keep_all());
     }
 
-    pub(super) const fn fault(&self) -> Option<DiskFault> {
+    pub(crate) const fn fault(&self) -> Option<DiskFault> {
         self.fault
     }
 
-    pub(super) fn set_fault(&mut self, fault: Option<DiskFault>) {
+    pub(crate) fn set_fault(&mut self, fault: Option<DiskFault>) {
         self.fault = fault;
         self.disk.clear_faults();
         self.disk.set_capacity(None);
         self.disk.set_full_dir(None);
-        if let Mutation::IgnoreSyncs(files) = self.mutation {
-            self.disk.ignore_file_syncs(files);
+        match self.mutation {
+            Mutation::IgnoreSyncs(glob) => self.disk.ignore_file_syncs(glob),
+            Mutation::IgnoreDirSyncs(glob) => self.disk.ignore_dir_syncs(glob),
+            _ => {}
         }
         match fault {
             Some(DiskFault::Capacity(bytes)) => self.disk.set_capacity(Some(bytes)),
@@ -120,18 +130,32 @@ impl Storage {
         }
     }
 
-    pub(super) fn used(&self) -> u64 {
+    /// Sets or lifts a [`DiskFault::Capacity`]. Unlike [`Storage::set_fault`], it leaves a pending sync error or
+    /// power loss in place.
+    pub(crate) fn set_capacity(&mut self, bytes: Option<u64>) {
+        self.fault = bytes.map(DiskFault::Capacity);
+        self.disk.set_capacity(bytes);
+    }
+
+    /// Makes the next fsync of a file in `dir` fail.
+    pub(crate) fn fail_next_sync(&mut self, dir: &str) {
+        self.disk.fail(Fault::on(OpKind::Sync).path(&format!("{dir}/*")).times(1));
+        self.has_sync_error = true;
+    }
+
+    pub(crate) fn used(&self) -> u64 {
         self.disk.space(Path::new("/")).map_or(0, |space| space.total - space.available)
     }
 
     /// Continues with the contents that the end of a process left. Faults stay.
-    pub(super) fn replace(&mut self, disk: MemDisk) {
+    pub(crate) fn replace(&mut self, disk: MemDisk) {
         self.disk = disk;
+        self.has_sync_error = false;
         self.set_fault(self.fault);
     }
 
     /// Replaces directories with empty ones, which must be formatted next.
-    pub(super) fn wipe(&mut self, dirs: &[&'static str], rng: &mut Rng) {
+    pub(crate) fn wipe(&mut self, dirs: &[&'static str], rng: &mut Rng) {
         self.backup = None;
         for dir in dirs {
             self.disk.remove_dir_all(Path::new(dir)).expect("a working disk");
@@ -140,13 +164,13 @@ impl Storage {
     }
 
     /// Takes a crash-consistent snapshot of all volumes.
-    pub(super) fn back_up(&mut self) {
+    pub(crate) fn back_up(&mut self) {
         self.backup = Some(self.disk.crash_keep_all());
     }
 
     /// Returns to the snapshot. A controller keeps its metadata log, because Raft does not tolerate a voter
     /// that forgets.
-    pub(super) fn restore(&mut self) {
+    pub(crate) fn restore(&mut self) {
         let Some(backup) = self.backup.take() else { return };
         if self.shape.is_controller(self.node) {
             let log = format!("{}/__cluster_metadata-0", self.shape.metadata_dir());
@@ -161,12 +185,12 @@ impl Storage {
     }
 
     /// The batches of all partitions, each up to its first gap or corruption.
-    pub(super) fn batches(&self) -> BTreeMap<BatchKey, Vec<u8>> {
+    pub(crate) fn batches(&self) -> BTreeMap<BatchKey, Vec<u8>> {
         self.scan(|name| name)
     }
 
     /// The same, with the logs that are renamed for deletion or set aside as strays.
-    pub(super) fn batches_with_removed(&self) -> BTreeMap<BatchKey, Vec<u8>> {
+    pub(crate) fn batches_with_removed(&self) -> BTreeMap<BatchKey, Vec<u8>> {
         self.scan(|name| name.split_once('.').map_or(name, |(partition, _)| partition))
     }
 

@@ -3,19 +3,23 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use ottla_broker::Response;
 
 use super::lifecycle::Task;
 use super::machine::{Accepted, Process, Way};
-use super::network::{ConnectionId, Direction, Origin, Packet, api_of};
-use super::schedule::Trigger;
-use super::{Cluster, Event, NodeId, RETRY, SECOND};
-use crate::wire;
+use super::network::{ConnectionId, Direction, Origin, Packet, api_of, correlation_of};
+use super::{Cluster, Event, RETRY, wire};
+use crate::faults::schedule::Trigger;
+use crate::mutation::Mutation;
+use crate::time::SECOND;
+use crate::topology::NodeId;
+use crate::violation::ViolationKind;
 
 /// The longest interval between retransmissions.
 const RETRANSMIT_MAX: u64 = 2 * SECOND;
 
-impl Cluster<'_> {
-    pub(super) fn transmit(&mut self, id: ConnectionId, direction: Direction, packet: Packet) {
+impl Cluster {
+    pub(crate) fn transmit(&mut self, id: ConnectionId, direction: Direction, packet: Packet) {
         let at = self.now + self.network.latency(&mut self.rng) + self.network.delay(&mut self.rng);
         let Some(socket) = self.network.sockets.get_mut(&id) else { return };
         let pipe = socket.pipe(direction);
@@ -26,7 +30,7 @@ impl Cluster<'_> {
     }
 
     /// Sends a request. A flaky network may reset the connection and still deliver the request.
-    pub(super) fn send_request(&mut self, id: ConnectionId, frame: Bytes) {
+    pub(crate) fn send_request(&mut self, id: ConnectionId, frame: Bytes) {
         self.transmit(id, Direction::ToServer, Packet::Frame(frame));
         if self.network.glitches(&mut self.rng) {
             self.transmit(id, Direction::ToClient, Packet::Close);
@@ -34,14 +38,14 @@ impl Cluster<'_> {
     }
 
     /// Closes the client's end of a connection.
-    pub(super) fn abandon(&mut self, id: ConnectionId) {
+    pub(crate) fn abandon(&mut self, id: ConnectionId) {
         let Some(socket) = self.network.sockets.get_mut(&id) else { return };
         socket.is_abandoned = true;
         self.transmit(id, Direction::ToServer, Packet::Close);
     }
 
     /// Drops the requests of a connection that the server has not read.
-    pub(super) fn discard(&mut self, id: ConnectionId) {
+    pub(crate) fn discard(&mut self, id: ConnectionId) {
         let Some(socket) = self.network.sockets.get_mut(&id) else { return };
         socket.pipe(Direction::ToServer).retain(|(_, packet)| matches!(packet, Packet::Close));
         let node = socket.to.node;
@@ -50,13 +54,28 @@ impl Cluster<'_> {
         }
     }
 
+    /// Resets a client's connection. Packets in flight are lost, and no process accepts the connection later.
+    pub(crate) fn reset(&mut self, id: ConnectionId) {
+        let socket = self.network.sockets.get_mut(&id).expect("it exists");
+        socket.is_established = true;
+        socket.pipe(Direction::ToServer).clear();
+        socket.pipe(Direction::ToClient).clear();
+        self.transmit(id, Direction::ToClient, Packet::Close);
+    }
+
     /// The kernel closes the sockets of a process that ended. After a power loss, peers notice nothing.
-    pub(super) fn close_sockets(&mut self, process: &Process, way: Way) {
+    pub(crate) fn close_sockets(&mut self, process: &Process, way: Way) {
         for &id in process.connections.keys() {
             if way == Way::Kill {
                 self.transmit(id, Direction::ToClient, Packet::Close);
             } else if let Some(socket) = self.network.sockets.get_mut(&id) {
                 socket.pipe(Direction::ToClient).clear();
+            }
+        }
+        if self.network.resets_on_exit {
+            self.network.sockets.retain(|_, socket| !socket.is_abandoned);
+            for id in self.network.sockets.keys().copied().collect::<Vec<_>>() {
+                self.reset(id);
             }
         }
         for queue in process.peers.values() {
@@ -69,7 +88,7 @@ impl Cluster<'_> {
         }
     }
 
-    pub(super) fn deliver(&mut self, id: ConnectionId, direction: Direction) {
+    pub(crate) fn deliver(&mut self, id: ConnectionId, direction: Direction) {
         let Some(socket) = self.network.sockets.get(&id) else { return };
         let (origin, server) = (socket.origin, socket.to.node);
         let is_blocked = self.network.is_blocked(socket, direction, self.now)
@@ -94,6 +113,11 @@ impl Cluster<'_> {
         }
         let (_, packet) = pipe.pop_front().expect("a packet");
         if let Some(&(next, _)) = pipe.front() {
+            if self.network.reads_in_bursts && direction == Direction::ToServer && next <= self.now
+            {
+                self.server_receives(id, packet);
+                return self.deliver(id, direction);
+            }
             self.at(next, Event::Deliver(id, direction));
         }
         match (direction, origin) {
@@ -128,10 +152,11 @@ impl Cluster<'_> {
                 return self.transmit(id, Direction::ToClient, Packet::Frame(Bytes::new()));
             }
             let accepted = Accepted {
-                connection: wire::accept((&process.broker, &process.env), id, (to.kind, to.port())),
+                connection: wire::accept(&process.broker, &process.env, id, to),
                 kind: to.kind,
                 unread: VecDeque::new(),
                 in_progress: VecDeque::new(),
+                unwritten: VecDeque::new(),
                 is_closed: false,
                 poll_at: u64::MAX,
             };
@@ -147,7 +172,7 @@ impl Cluster<'_> {
         self.trigger(id, Trigger { api, direction: Direction::ToServer });
     }
 
-    pub(super) fn poll_at(&mut self, at: u64, node: NodeId, id: ConnectionId) {
+    pub(crate) fn poll_at(&mut self, at: u64, node: NodeId, id: ConnectionId) {
         if let Some(accepted) = self.accepted(node, id).filter(|accepted| at < accepted.poll_at) {
             accepted.poll_at = at;
             self.schedule(at, node, Task::Poll(id));
@@ -155,7 +180,7 @@ impl Cluster<'_> {
     }
 
     /// Runs the task of a connection. Returns whether the broker ran.
-    pub(super) fn serve(&mut self, node: NodeId, id: ConnectionId) -> bool {
+    pub(crate) fn serve(&mut self, node: NodeId, id: ConnectionId) -> bool {
         let now = self.machines[node].clock(self.now);
         if self.accepted(node, id).is_none_or(|accepted| accepted.poll_at > now.monotonic.0) {
             return false;
@@ -163,48 +188,106 @@ impl Cluster<'_> {
         let mut accepted =
             self.machines[node].running().connections.remove(&id).expect("it exists");
         let has_work = accepted.is_closed || !accepted.in_progress.is_empty();
-        let (mut has_read, mut next) = (false, u64::MAX);
+        let (mut has_read, mut is_in_burst, mut next) = (false, false, u64::MAX);
         accepted.connection.poll(now);
-        while self.respond(node, id, &mut accepted)
-            && accepted.connection.ready_for_frame()
-            && let Some(frame) = accepted.unread.front().cloned()
-        {
+        while self.write_responses(node, id, &mut accepted) {
+            let Some(frame) =
+                accepted.unread.front().filter(|_| accepted.connection.ready_for_frame()).cloned()
+            else {
+                if !std::mem::take(&mut is_in_burst) {
+                    break;
+                }
+                accepted.connection.poll(now);
+                continue;
+            };
             let machine = &self.machines[node];
             if !machine.reads(accepted.kind) || machine.request_hangs(accepted.kind, &frame) {
                 next = self.now + RETRY;
                 break;
             }
             accepted.in_progress.extend(accepted.unread.pop_front());
+            if self.network.reads_in_bursts && !accepted.unread.is_empty() {
+                is_in_burst = true;
+                accepted.connection.begin_burst();
+            }
             accepted.connection.frame(frame, now);
             has_read = true;
         }
-        if (accepted.is_closed && next == u64::MAX) || accepted.connection.should_close().is_some()
+        let write_at = accepted.unwritten.front().map(|(at, _)| *at);
+        let close_reason = accepted.connection.should_close();
+        if let Some(reason) = close_reason {
+            self.check_close(id, reason);
+        }
+        // The broker writes its remaining responses before it closes a connection.
+        if (accepted.is_closed && next == u64::MAX)
+            || (close_reason.is_some() && write_at.is_none())
         {
             accepted.connection.closed(now);
             self.transmit(id, Direction::ToClient, Packet::Close);
         } else {
-            next = next.min(accepted.connection.deadline().0);
+            if close_reason.is_none() {
+                next = next.min(accepted.connection.deadline().0);
+            }
             accepted.poll_at = u64::MAX;
             self.machines[node].running().connections.insert(id, accepted);
-            self.poll_at(next, node, id);
+            self.poll_at(next.min(write_at.unwrap_or(u64::MAX)), node, id);
         }
         has_work || has_read
     }
 
-    /// Sends the responses that are ready. Returns whether the connection is still usable.
-    fn respond(&mut self, node: NodeId, id: ConnectionId, accepted: &mut Accepted) -> bool {
-        while let Some(response) = accepted.connection.take_response() {
-            let request = accepted.in_progress.pop_front().expect("a request for each response");
-            let frame = wire::flatten(response, false).ok();
-            let Some(frame) = frame.filter(|_| self.machines[node].failed().is_none()) else {
-                accepted.is_closed = true;
+    /// Sends the responses that are due. Returns whether the connection is still usable.
+    fn write_responses(&mut self, node: NodeId, id: ConnectionId, accepted: &mut Accepted) -> bool {
+        loop {
+            let response = accepted.connection.take_response();
+            let is_drained = response.is_none();
+            let delayed = |response| (self.now + self.network.write_delay(&mut self.rng), response);
+            accepted.unwritten.extend(response.map(delayed));
+            match accepted.unwritten.pop_front_if(|(at, _)| *at <= self.now) {
+                Some((_, response)) => {
+                    if !self.write(node, id, accepted, response) {
+                        accepted.is_closed = true;
+                        return false;
+                    }
+                }
+                None if is_drained => return true,
+                None => {}
+            }
+        }
+    }
+
+    /// Sends one response. Returns false if its records are unreadable or the machine has crashed.
+    fn write(
+        &mut self,
+        node: NodeId,
+        id: ConnectionId,
+        accepted: &mut Accepted,
+        response: Response,
+    ) -> bool {
+        let is_armed = self.model.counts.fetched > 20 && !self.has_mutated_response;
+        let mutation = if is_armed { self.mutation.common() } else { Mutation::None };
+        let corrupts = mutation == Mutation::ChangeServedRecord && response.parts.len() > 1;
+        self.has_mutated_response |= corrupts || mutation == Mutation::LoseAnswer;
+        let frame = match wire::flatten(response, corrupts) {
+            _ if self.machines[node].failed().is_some() => return false,
+            _ if mutation == Mutation::LoseAnswer => return true,
+            Ok(frame) => frame,
+            Err(error) => {
+                self.check_write_error(&error);
                 return false;
-            };
+            }
+        };
+        // Skips Produce requests with `acks=0`, which have no response. Clients check the order of responses.
+        let mut requests = std::iter::from_fn(|| accepted.in_progress.pop_front());
+        if let Some(request) = requests.find(|request| request[4..8] == frame[..4]) {
             if let Err(violation) = self.quorum.hear(node, &request, &frame) {
                 self.model.violate(violation);
             }
             self.transmit(id, Direction::ToClient, Packet::Frame(frame));
             self.trigger(id, Trigger { api: api_of(&request), direction: Direction::ToClient });
+        } else {
+            let message =
+                format!("response {} matches no request in progress", correlation_of(&frame));
+            self.model.violate(ViolationKind::InvalidResponse.with(message));
         }
         true
     }

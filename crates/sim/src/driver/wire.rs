@@ -1,6 +1,5 @@
 //! One connection between a client and the broker: two directions, each in order, each slow.
 
-use std::collections::{BTreeMap, VecDeque};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
@@ -8,30 +7,12 @@ use bytes::Bytes;
 use ottla_broker::{Broker, Connection, ConnectionInfo, Listener, ListenerKind, Part, Response};
 use ottla_protocol::records::{BatchView, crc32c};
 
-use crate::env::{ConnectionWake, SimEnv};
+use super::env::{ConnectionWake, SimEnv};
+use super::network::Place;
 
 /// Where a batch's CRC is, and where what it covers begins.
 const CRC_AT: usize = 17;
 const CRC_FROM: usize = 21;
-
-/// A connection.
-pub(crate) struct Wire {
-    pub(crate) client: usize,
-    /// The broker's side, until it is closed.
-    pub(crate) server: Option<Connection>,
-    /// Frames that arrived and that the broker does not read yet.
-    pub(crate) inbox: VecDeque<Bytes>,
-    /// Answers that are not written yet.
-    pub(crate) outbox: VecDeque<Response>,
-    /// The client still listens.
-    pub(crate) heard: bool,
-    /// Requests that must be answered: correlation id and when they were sent.
-    pub(crate) outstanding: BTreeMap<i32, u64>,
-    /// The last frame of each direction is on the way until then.
-    pub(crate) to_server_at: u64,
-    pub(crate) write_at: u64,
-    pub(crate) to_client_at: u64,
-}
 
 /// What was written cannot be read.
 pub(crate) enum WriteError {
@@ -41,31 +22,9 @@ pub(crate) enum WriteError {
     Io(std::io::Error),
 }
 
-impl Wire {
-    pub(crate) fn new(client: usize, server: Option<Connection>, now: u64) -> Self {
-        Self {
-            client,
-            server,
-            inbox: VecDeque::new(),
-            outbox: VecDeque::new(),
-            heard: true,
-            outstanding: BTreeMap::new(),
-            to_server_at: now,
-            write_at: now,
-            to_client_at: now,
-        }
-    }
-}
-
-/// Where clients connect to a broker.
-pub(crate) const CLIENTS: (ListenerKind, u16) = (ListenerKind::Broker, 9092);
-
 /// The broker's side of a new connection to a listener of this kind.
-pub(crate) fn accept(
-    (broker, env): (&Arc<Broker>, &Arc<SimEnv>),
-    id: u64,
-    (kind, port): (ListenerKind, u16),
-) -> Connection {
+pub(crate) fn accept(broker: &Arc<Broker>, env: &Arc<SimEnv>, id: u64, to: Place) -> Connection {
+    let (kind, port) = (to.kind, to.port());
     let name = match kind {
         ListenerKind::Broker => "PLAINTEXT",
         ListenerKind::Controller => "CONTROLLER",

@@ -1,25 +1,33 @@
 //! Injects faults and ends them.
 
+pub(crate) mod schedule;
+
 use std::collections::BTreeMap;
 
-use super::clients::{Steward, TOPIC};
-use super::lifecycle::Task;
-use super::machine::Way;
-use super::network::{ConnectionId, Cut, Origin};
-use super::schedule::{self, Fault, FaultKind, Trigger};
-use super::storage::DiskFault;
-use super::{Cluster, Event, NodeId, SECOND};
+use self::schedule::{Fault, FaultKind, Trigger, Variant};
+use crate::clients::admin::voters::Steward;
+use crate::driver::lifecycle::Task;
+use crate::driver::machine::Way;
+use crate::driver::network::{ConnectionId, Cut, Origin};
+use crate::driver::storage::DiskFault;
+use crate::driver::{Cluster, Event};
+use crate::model::TOPIC;
+use crate::time::SECOND;
+use crate::topology::NodeId;
+use crate::trace::stable_debug;
 
 /// Clients keep working for this long after a fault, and triggers stay armed.
 const AFTERMATH: u64 = 2 * SECOND;
 
 #[derive(Default)]
-pub(super) struct Faults {
+pub(crate) struct Faults {
     /// All faults are over by then.
-    pub(super) until: u64,
-    pub(super) injected: BTreeMap<FaultKind, u64>,
-    pub(super) triggered: u64,
-    pub(super) has_destroyed_records: bool,
+    pub(crate) until: u64,
+    /// When the last [`Variant::FreeBytes`] ends.
+    pub(crate) full_until: u64,
+    pub(crate) injected: BTreeMap<FaultKind, u64>,
+    pub(crate) triggered: u64,
+    pub(crate) has_destroyed_records: bool,
     /// The faults that wait for a message.
     armed: Vec<Fault>,
     has_wiped_voter: bool,
@@ -27,7 +35,7 @@ pub(super) struct Faults {
 
 /// The second step of a fault.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum FollowUp {
+pub(crate) enum FollowUp {
     /// The fault ends by itself.
     Expire,
     /// The process crashes now if it has not reached the fatal disk operation.
@@ -35,19 +43,22 @@ pub(super) enum FollowUp {
     Repair,
     Restore,
     ResetClock,
+    FreeSpace,
+    /// The node is restarted in a random way.
+    Restart,
 }
 
-impl Cluster<'_> {
-    pub(super) fn schedule_faults(&mut self) {
+impl Cluster {
+    pub(crate) fn schedule_faults(&mut self) {
         self.guests.hurry(4 * SECOND);
-        for (at, fault) in schedule::draw(self.shape, &mut self.rng) {
+        for (at, fault) in schedule::draw(self.shape, &self.workload, &mut self.rng) {
             self.faults.until = self.faults.until.max(at + AFTERMATH);
             self.at(at, Event::Fault(fault));
         }
     }
 
     /// Starts a fault that waits for this message.
-    pub(super) fn trigger(&mut self, connection: ConnectionId, trigger: Trigger) {
+    pub(crate) fn trigger(&mut self, connection: ConnectionId, trigger: Trigger) {
         if !self.model.stopping
             && let Some(index) =
                 self.faults.armed.iter().position(|f| f.triggers.contains(&trigger))
@@ -68,7 +79,7 @@ impl Cluster<'_> {
         }
     }
 
-    pub(super) fn begin_fault(&mut self, mut fault: Fault) {
+    pub(crate) fn begin_fault(&mut self, mut fault: Fault) {
         use FaultKind as K;
         // A disk that stops accepting writes matters most under a busy leader.
         if matches!(fault.kind, K::FullDisk | K::HungDisk) && self.rng.chance(2, 3) {
@@ -82,7 +93,7 @@ impl Cluster<'_> {
             return self.faults.armed.push(fault);
         }
         let needs_disk = matches!(kind, K::FullDisk | K::HungDisk | K::FailedDisk | K::WipedDisk);
-        if needs_disk && self.machines[id].storage.fault().is_some() {
+        if needs_disk && fault.variant.is_none() && self.machines[id].storage.fault().is_some() {
             return;
         }
         self.trace
@@ -90,7 +101,10 @@ impl Cluster<'_> {
         *self.faults.injected.entry(kind).or_default() += 1;
         self.faults.until = self.faults.until.max(self.now + duration + AFTERMATH);
         self.guests.hurry(self.now + AFTERMATH);
-        let follow_up = self.inject(&fault);
+        let follow_up = match fault.variant {
+            Some(variant) => self.inject_variant(id, variant, self.now + duration),
+            None => self.inject(&fault),
+        };
         self.at(self.now + duration, Event::FollowUp(id, follow_up));
         self.update_health();
     }
@@ -153,7 +167,43 @@ impl Cluster<'_> {
         FollowUp::Expire
     }
 
-    pub(super) fn follow_up(&mut self, id: NodeId, follow_up: FollowUp) {
+    fn inject_variant(&mut self, id: NodeId, variant: Variant, end: u64) -> FollowUp {
+        self.trace.note(self.now, format_args!("fault variant {variant:?}"));
+        let machine = &mut self.machines[id];
+        match variant {
+            Variant::PowerLossAfter(mutations) => {
+                machine.storage.disk.crash_after_ops(mutations);
+                machine.fails = Some(Way::PowerLoss);
+            }
+            Variant::FreeBytes(bytes) => {
+                machine.storage.set_capacity(Some(machine.storage.used() + bytes));
+                self.model.disk_fault = true;
+                self.faults.full_until = self.faults.full_until.max(end);
+                return FollowUp::FreeSpace;
+            }
+            Variant::SyncError if machine.process.is_none() => {}
+            Variant::SyncError => {
+                machine.storage.fail_next_sync(self.rng.pick(self.shape.log_dirs()));
+                self.model.disk_fault = true;
+                return FollowUp::Restart;
+            }
+            Variant::ClockStep(millis) => {
+                machine.clock_offset_ms += millis;
+                self.guests.clock_offset_ms += millis;
+                self.model.transactions.clock_jumped = Some(self.now);
+            }
+            Variant::BusyQueues => {
+                let queues = machine.process.iter().flat_map(|process| &process.lanes);
+                for (key, _) in queues.filter(|(_, jobs)| !jobs.is_empty()) {
+                    let until = machine.stalled_queues.entry(*key).or_default();
+                    *until = end.max(*until);
+                }
+            }
+        }
+        FollowUp::Expire
+    }
+
+    pub(crate) fn follow_up(&mut self, id: NodeId, follow_up: FollowUp) {
         self.trace.note(self.now, format_args!("fault on {id} ends: {follow_up:?}"));
         self.guests.hurry(self.now + AFTERMATH / 2);
         let machine = &mut self.machines[id];
@@ -178,6 +228,13 @@ impl Cluster<'_> {
                 self.damage_disk(id, |storage, _| storage.restore());
             }
             FollowUp::ResetClock => machine.clock_offset_ms = 0,
+            FollowUp::FreeSpace => machine.storage.set_capacity(None),
+            FollowUp::Restart if machine.process.is_none() => {}
+            FollowUp::Restart => match self.rng.below(3) {
+                0 => self.crash(id, Way::PowerLoss, 0),
+                1 => self.crash(id, Way::Kill, 0),
+                _ => self.schedule(self.now, id, Task::Leave),
+            },
         }
     }
 
@@ -219,7 +276,7 @@ impl Cluster<'_> {
             FaultKind::PartialPartition => rng.chance(1, 3),
             _ => true,
         });
-        self.trace.note(self.now, format_args!("network fault {cut:?}"));
+        self.trace.note(self.now, format_args!("network fault {}", stable_debug(&cut)));
         self.network.cuts.push(cut);
     }
 
@@ -240,6 +297,7 @@ impl Cluster<'_> {
         let old = self.machines[id].storage.metadata_directory_id();
         self.damage_disk(id, |storage, rng| storage.wipe(&dirs, rng));
         self.machines[id].storage.format(&self.joining_snapshot);
+        self.machines[id].storage.write_back();
         let new = self.machines[id].storage.metadata_directory_id();
         if shape.is_controller(id) && new != old {
             self.faults.has_wiped_voter = true;

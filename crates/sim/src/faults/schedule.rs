@@ -3,9 +3,10 @@
 use ottla_protocol::ApiKey;
 use ottla_testkit::Rng;
 
-use super::network::Direction;
-use super::shape::Shape;
-use super::{NodeId, SECOND};
+use crate::driver::network::Direction;
+use crate::time::SECOND;
+use crate::topology::{NodeId, Shape};
+use crate::workload::Workload;
 
 /// A kind of fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -88,24 +89,77 @@ const TRIGGERS: [ApiKey; 12] = [
 
 /// The arrival of a request from another node, or the departure of its response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Trigger {
-    pub(super) api: ApiKey,
-    pub(super) direction: Direction,
+pub(crate) struct Trigger {
+    pub(crate) api: ApiKey,
+    pub(crate) direction: Direction,
 }
 
 #[derive(Debug, Clone)]
-pub(super) struct Fault {
-    pub(super) kind: FaultKind,
-    pub(super) node: NodeId,
+pub(crate) struct Fault {
+    pub(crate) kind: FaultKind,
+    pub(crate) node: NodeId,
     /// A node that a partition leaves on the other side.
-    pub(super) peer: Option<NodeId>,
-    pub(super) duration: u64,
+    pub(crate) peer: Option<NodeId>,
+    pub(crate) duration: u64,
     /// If there are any, the fault waits for one of these messages and hits its sender or receiver.
-    pub(super) triggers: Vec<Trigger>,
+    pub(crate) triggers: Vec<Trigger>,
+    /// Replaces the default effect of `kind`.
+    pub(crate) variant: Option<Variant>,
+}
+
+/// A narrower form of a kind of fault. These can overlap, which the default disk faults cannot.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Variant {
+    /// The power fails after this many more disk mutations, even if they belong to a shutdown or a startup.
+    PowerLossAfter(u64),
+    /// The disk has this many free bytes.
+    FreeBytes(u64),
+    /// One fsync fails, and the node is restarted afterwards.
+    SyncError,
+    /// The wall clocks of the node and the clients jump by this many milliseconds, and stay there.
+    ClockStep(i64),
+    /// Only the job queues that are not empty stall.
+    BusyQueues,
 }
 
 /// The faults of a run with their start times.
-pub(super) fn draw(shape: Shape, rng: &mut Rng) -> Vec<(u64, Fault)> {
+pub(crate) fn draw(shape: Shape, workload: &Workload, rng: &mut Rng) -> Vec<(u64, Fault)> {
+    let Some(end) = workload.end else { return cluster_faults(shape, rng) };
+    let is_transactional = workload.transactions.is_some();
+    let count = rng.between(1, 6);
+    (0..count)
+        .map(|_| (rng.between(SECOND / 2, end), single_node_fault(is_transactional, rng)))
+        .collect()
+}
+
+/// A fault of at most four seconds. The time limits of the single-node checkers depend on that bound.
+fn single_node_fault(is_transactional: bool, rng: &mut Rng) -> Fault {
+    use FaultKind as K;
+    // Transactions time out by the wall clock, so it must jump by less than the run waits for them.
+    let step_max_ms = if is_transactional { 2_000 } else { 2_000_000 };
+    let (kind, variant) = match rng.below(12) {
+        0 | 1 => (K::PowerLoss, None),
+        2 | 3 => (K::CrashDuringWrite, Some(Variant::PowerLossAfter(rng.below(40)))),
+        4 => (K::Kill, None),
+        5 | 6 => (K::Restart, None),
+        7 => (K::FullDisk, Some(Variant::FreeBytes(rng.below(60_000)))),
+        8 => (K::FailedDisk, Some(Variant::SyncError)),
+        9 => (
+            K::ClockJump,
+            Some(Variant::ClockStep(rng.below(2 * step_max_ms) as i64 - step_max_ms as i64)),
+        ),
+        _ => (K::StalledJobs, Some(Variant::BusyQueues)),
+    };
+    let duration = match kind {
+        K::FullDisk => rng.between(SECOND / 5, 4 * SECOND),
+        K::FailedDisk => rng.between(SECOND / 10, 2 * SECOND),
+        K::StalledJobs => rng.between(SECOND / 10, 4 * SECOND),
+        _ => rng.below(SECOND / 2),
+    };
+    Fault { kind, node: 1, peer: None, duration, triggers: Vec::new(), variant }
+}
+
+fn cluster_faults(shape: Shape, rng: &mut Rng) -> Vec<(u64, Fault)> {
     let kinds: Vec<_> = (0..rng.between(2, 6)).map(|_| *rng.pick(FaultKind::ALL)).collect();
     let (has_long_faults, has_triggers) = (rng.chance(1, 3), rng.chance(1, 2));
     let earliest = if rng.chance(1, 10) { 0 } else { 3 * SECOND };
@@ -130,7 +184,8 @@ pub(super) fn draw(shape: Shape, rng: &mut Rng) -> Vec<(u64, Fault)> {
             4 => rng.between(SECOND, 12 * SECOND),
             _ => rng.between(SECOND / 2, 5 * SECOND),
         };
-        let mut fault = Fault { kind, node, peer: None, duration, triggers: Vec::new() };
+        let mut fault =
+            Fault { kind, node, peer: None, duration, triggers: Vec::new(), variant: None };
         if has_triggers && rng.chance(1, 2) {
             add_triggers(&mut fault, shape, rng);
         }

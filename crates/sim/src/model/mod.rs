@@ -1,8 +1,8 @@
 //! What must hold: the checkers' memory of everything that was sent, acknowledged and seen.
 
 mod groups;
+mod leaders;
 mod ledger;
-mod nodes;
 mod partition;
 mod transactions;
 
@@ -11,8 +11,8 @@ use std::collections::BTreeMap;
 use ottla_protocol::Uuid;
 
 pub(crate) use self::groups::{Assignments, Commits, Generations};
+pub(crate) use self::leaders::{ANY, GROUPS, NodeNumber, Nodes, SHARE_STATES, TRANSACTIONS};
 pub(crate) use self::ledger::Ledger;
-pub(crate) use self::nodes::{ANY, GROUPS, NodeNumber, Nodes, SHARE_STATES, TRANSACTIONS};
 pub(crate) use self::partition::{Audit, Durability, Partition, Survival};
 pub(crate) use self::transactions::{
     ACCOUNTS, Content, Instance, OPENING_BALANCE, Transactions, TxnNumber, Verdict, check_total,
@@ -20,6 +20,13 @@ pub(crate) use self::transactions::{
 };
 use crate::records::{Entry, RecordId};
 use crate::violation::{Violation, ViolationKind};
+
+/// The topic that is written without transactions.
+pub(crate) const TOPIC: &str = "t";
+/// The topic that is deleted and created again.
+pub(crate) const RECREATED: &str = "recreated";
+/// The topic that positions are committed for; it is never deleted.
+pub(crate) const STABLE: &str = "stable";
 
 /// Topics that only transactional clients write to: of nothing in particular, of the bank, and what
 /// workers read and write.
@@ -98,8 +105,6 @@ pub(crate) struct Model {
     pub(crate) incarnation: u64,
     /// A disk fault happened since the last start: storage errors are expected.
     pub(crate) disk_fault: bool,
-    /// A sync failed since the last start.
-    pub(crate) sync_failed: bool,
     /// Clients are to start nothing new.
     pub(crate) stopping: bool,
     pub(crate) counts: Counts,

@@ -7,18 +7,17 @@ use ottla_protocol::messages::delete_records_request::{
 };
 use ottla_protocol::messages::{CreateTopicsRequest, DeleteRecordsRequest, DeleteTopicsRequest};
 
-use super::scout::{CREATE, creatable};
-use super::{RECREATED, TOPIC};
+use crate::clients::metadata::{CREATE, creatable};
 use crate::clients::{Client, Cx, Link, refused};
-use crate::cluster::SECOND;
-use crate::cluster::shape::Shape;
-use crate::model::Place;
+use crate::model::{Place, RECREATED, TOPIC};
+use crate::time::SECOND;
+use crate::topology::Shape;
 
 const DELETE_TOPICS: i16 = 5;
 const DELETE_RECORDS: i16 = 2;
 
 /// Deletes a topic and creates it again at once.
-pub(super) struct TopicRecreator {
+pub(crate) struct TopicRecreator {
     link: Link,
     shape: Shape,
     in_flight: usize,
@@ -26,13 +25,13 @@ pub(super) struct TopicRecreator {
 
 /// Deletes records up to an acknowledged offset, which is often inside a batch.
 #[derive(Default)]
-pub(super) struct RecordDeleter {
+pub(crate) struct RecordDeleter {
     link: Link,
     in_flight: Option<(Place, i64)>,
 }
 
 impl TopicRecreator {
-    pub(super) fn new(shape: Shape) -> Self {
+    pub(crate) fn new(shape: Shape) -> Self {
         Self { link: Link::default(), shape, in_flight: 0 }
     }
 }

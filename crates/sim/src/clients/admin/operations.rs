@@ -11,17 +11,16 @@ use ottla_protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig,
 };
 
-use super::group_member::Protocol;
-use super::{RECREATED, TOPIC};
+use crate::clients::groups::member::Protocol;
 use crate::clients::{Client, Cx, Link};
-use crate::cluster::SECOND;
-use crate::model::{ANY, GROUPS, TRANSACTIONS};
+use crate::model::{ANY, GROUPS, RECREATED, TOPIC, TRANSACTIONS};
+use crate::time::SECOND;
 
 const TOPIC_RESOURCE: i8 = 2;
 const BROKER_RESOURCE: i8 = 4;
 
 #[derive(Default)]
-pub(super) struct Operator {
+pub(crate) struct Operator {
     link: Link,
     is_waiting: bool,
 }

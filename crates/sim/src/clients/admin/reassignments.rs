@@ -13,9 +13,9 @@ use ottla_protocol::messages::{
 };
 
 use crate::clients::{Client, Cx, Link};
-use crate::cluster::SECOND;
-use crate::cluster::shape::Shape;
 use crate::model::ANY;
+use crate::time::SECOND;
+use crate::topology::Shape;
 
 const ELECT: i16 = 2;
 const REASSIGN: i16 = 0;
@@ -23,7 +23,7 @@ const MOVE: i16 = 2;
 
 type Partition = (String, i32);
 
-pub(super) struct Mover {
+pub(crate) struct Mover {
     shape: Shape,
     link: Link,
     /// A request waits for its answer.
@@ -31,7 +31,7 @@ pub(super) struct Mover {
 }
 
 impl Mover {
-    pub(super) fn new(shape: Shape) -> Self {
+    pub(crate) fn new(shape: Shape) -> Self {
         Self { shape, link: Link::default(), has_asked: false }
     }
 

@@ -18,9 +18,8 @@ use ottla_protocol::messages::{
 use ottla_protocol::{ErrorCode, Uuid};
 use ottla_testkit::Rng;
 
-use super::committer::STABLE;
-use super::{Client, Cx, Late, Link};
-use crate::model::{Durability, Existence, Place, TRANSACTIONAL};
+use crate::clients::{Client, Cx, Late, Link};
+use crate::model::{Durability, Existence, Place, STABLE, TRANSACTIONAL};
 use crate::records::SEGMENT_MIN;
 use crate::violation::ViolationKind;
 

@@ -7,15 +7,16 @@ use ottla_protocol::messages::{AddRaftVoterRequest, RemoveRaftVoterRequest};
 use ottla_protocol::{ErrorCode, Uuid};
 
 use crate::clients::{Client, Cx, Link};
-use crate::cluster::network::Place;
-use crate::cluster::{NodeId, SECOND};
+use crate::driver::network::Place;
+use crate::driver::startup::CLUSTER;
 use crate::model::ANY;
-use crate::node::CLUSTER;
+use crate::time::SECOND;
+use crate::topology::NodeId;
 
 const ADD: i16 = 1;
 const REMOVE: i16 = 0;
 
-pub(in crate::cluster) struct Steward {
+pub(crate) struct Steward {
     link: Link,
     /// The controllers, with their directories.
     controllers: Vec<(NodeId, Uuid)>,
@@ -31,12 +32,12 @@ enum Asked {
 }
 
 impl Steward {
-    pub(in crate::cluster) fn new(controllers: Vec<(NodeId, Uuid)>) -> Self {
+    pub(crate) fn new(controllers: Vec<(NodeId, Uuid)>) -> Self {
         Self { link: Link::default(), controllers, lost: None, asked: None }
     }
 
     /// Also removes the voter that had a directory which no longer exists.
-    pub(in crate::cluster) fn replacing(self, id: NodeId, directory: Uuid) -> Self {
+    pub(crate) fn replacing(self, id: NodeId, directory: Uuid) -> Self {
         Self { lost: Some((id, directory)), ..self }
     }
 

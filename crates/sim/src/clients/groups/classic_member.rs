@@ -13,9 +13,8 @@ use ottla_protocol::messages::{
     OffsetCommitRequest, SyncGroupRequest,
 };
 
-use super::committer::{STABLE, refused};
-use super::{Client, Cx, Late, Link};
-use crate::model::GROUPS;
+use crate::clients::{Client, Cx, Late, Link, refused};
+use crate::model::{GROUPS, STABLE};
 use crate::violation::ViolationKind;
 
 const FIND: i16 = 4;

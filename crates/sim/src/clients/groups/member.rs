@@ -10,10 +10,9 @@ use ottla_protocol::messages::{
     ConsumerGroupHeartbeatRequest, ShareGroupHeartbeatRequest, StreamsGroupHeartbeatRequest,
 };
 
-use super::TOPIC;
 use crate::clients::{Client, Cx, Link, refused};
-use crate::cluster::SECOND;
-use crate::model::{GROUPS, Model};
+use crate::model::{GROUPS, Model, TOPIC};
+use crate::time::SECOND;
 
 const CONSUMER: i16 = 1;
 const SHARE: i16 = 1;
@@ -24,13 +23,13 @@ const REBALANCE_TIMEOUT_MS: i32 = 4000;
 const SUBTOPOLOGY: &str = "0";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Protocol {
+pub(crate) enum Protocol {
     Consumer,
     Share,
     Streams,
 }
 
-pub(super) struct GroupMember {
+pub(crate) struct GroupMember {
     link: Link,
     protocol: Protocol,
     index: usize,
@@ -49,7 +48,7 @@ struct Heartbeat {
 }
 
 impl Protocol {
-    pub(super) const fn group(self) -> &'static str {
+    pub(crate) const fn group(self) -> &'static str {
         match self {
             Self::Consumer => "consumer-group",
             Self::Share => "share-group",
@@ -83,7 +82,7 @@ impl Protocol {
 }
 
 impl GroupMember {
-    pub(super) fn new(protocol: Protocol, index: usize) -> Self {
+    pub(crate) fn new(protocol: Protocol, index: usize) -> Self {
         Self {
             link: Link::default(),
             protocol,

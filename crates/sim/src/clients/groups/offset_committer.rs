@@ -2,7 +2,7 @@
 //! back. Its numbers ascend, so that one that goes back is seen.
 
 use bytes::Bytes;
-use ottla_protocol::ErrorCode;
+
 use ottla_protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
@@ -11,16 +11,15 @@ use ottla_protocol::messages::offset_fetch_request::{
 };
 use ottla_protocol::messages::{FindCoordinatorRequest, OffsetCommitRequest, OffsetFetchRequest};
 
-use super::{Client, Cx, Late, Link};
+use crate::clients::refused;
+use crate::clients::{Client, Cx, Late, Link};
 use crate::model::GROUPS;
+use crate::model::STABLE;
 use crate::violation::ViolationKind;
 
 const FIND: i16 = 4;
 const COMMIT: i16 = 9;
 const FETCH: i16 = 9;
-
-/// The topic that positions are committed for; it is never deleted.
-pub(crate) const STABLE: &str = "stable";
 
 /// A committer.
 pub(crate) struct Committer {
@@ -122,21 +121,6 @@ impl Committer {
         if let Err(what) = cx.model.commits.found(&self.key(), floor, value) {
             cx.model.violate(what);
         }
-    }
-}
-
-/// Whether a coordinator may say this.
-pub(crate) fn refused(cx: &mut Cx<'_>, what: &str, code: i16) {
-    match ErrorCode::from_code(code) {
-        Some(
-            ErrorCode::CoordinatorLoadInProgress
-            | ErrorCode::CoordinatorNotAvailable
-            | ErrorCode::NotCoordinator,
-        ) => {}
-        Some(ErrorCode::KafkaStorageError | ErrorCode::UnknownServerError)
-            if cx.model.disk_fault => {}
-        Some(code) if cx.model.nodes.explain(code) => {}
-        _ => cx.unexpected(what, code),
     }
 }
 

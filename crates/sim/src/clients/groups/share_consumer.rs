@@ -12,11 +12,10 @@ use ottla_protocol::messages::share_fetch_request::{FetchPartition, FetchTopic};
 use ottla_protocol::messages::share_fetch_response::AcquiredRecords;
 use ottla_protocol::messages::{ShareAcknowledgeRequest, ShareFetchRequest};
 
-use super::TOPIC;
-use super::group_member::Protocol;
+use super::member::Protocol;
 use crate::clients::{Client, Cx, Link, refused};
-use crate::cluster::SECOND;
-use crate::model::{ANY, Model, NodeNumber, Place};
+use crate::model::{ANY, Model, NodeNumber, Place, TOPIC};
+use crate::time::SECOND;
 use crate::violation::ViolationKind;
 
 const VERSION: i16 = 1;
@@ -24,7 +23,7 @@ const GROUP: &str = Protocol::Share.group();
 const ACCEPT: i8 = 1;
 const RELEASE: i8 = 2;
 
-pub(super) struct ShareConsumer {
+pub(crate) struct ShareConsumer {
     link: Link,
     index: i32,
     leader: NodeNumber,
@@ -44,7 +43,7 @@ enum Request {
 }
 
 impl ShareConsumer {
-    pub(super) fn new(index: i32) -> Self {
+    pub(crate) fn new(index: i32) -> Self {
         Self {
             link: Link::default(),
             index,

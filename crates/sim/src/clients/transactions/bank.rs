@@ -6,13 +6,13 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use super::reading::READ_UNCOMMITTED;
-use super::scan::{Found, Scan};
+use super::TxnClient;
+use super::committed_reader::{Found, Scan};
 use super::session::{Session, Status};
-use super::{Client, Cx};
-use crate::Mutation;
+use crate::clients::fetch::READ_UNCOMMITTED;
+use crate::clients::{Client, Cx};
 use crate::model::{ACCOUNTS, BANK, Content, OPENING_BALANCE, Place, check_total, content};
-use crate::plan::TxnClient;
+use crate::mutation::Mutation;
 
 /// A teller.
 pub(crate) struct Teller {
@@ -124,7 +124,7 @@ impl Teller {
             let place = places[account as usize % places.len()];
             let amount = self.balance(account) + change;
             self.transfers.insert(account, amount);
-            let half = *cx.mutation == Mutation::HalfTransfer && change > 0;
+            let half = cx.mutation == Mutation::HalfTransfer && change > 0;
             if let Some(session) = self.session.as_mut().filter(|_| !half) {
                 session.write(cx, place, &[Content::Balance { account, amount }]);
             }

@@ -6,8 +6,8 @@ use ottla_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use ottla_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use ottla_protocol::messages::{FetchRequest, ListOffsetsRequest};
 
-use super::reading::{Item, READ_COMMITTED, take};
-use super::{Cx, Late, Link};
+use crate::clients::fetch::{Item, READ_COMMITTED, take};
+use crate::clients::{Cx, Late, Link};
 use crate::model::Place;
 use crate::violation::ViolationKind;
 

@@ -20,13 +20,12 @@ use ottla_protocol::messages::{
     OffsetFetchRequest, SyncGroupRequest,
 };
 
-use super::committer::refused;
-use super::scan::{Found, Scan};
+use super::TxnClient;
+use super::committed_reader::{Found, Scan};
 use super::session::{GroupOffsets, Session, Status};
-use super::{Client, Cx, Late, Link};
-use crate::Mutation;
+use crate::clients::{Client, Cx, Late, Link, refused};
 use crate::model::{Content, GROUPS, Place, SINK, SOURCE};
-use crate::plan::TxnClient;
+use crate::mutation::Mutation;
 
 pub(super) const FIND: i16 = 4;
 const JOIN: i16 = 9;
@@ -353,7 +352,7 @@ impl Worker {
     }
 
     fn next(&mut self, cx: &mut Cx<'_>) {
-        let outside = *cx.mutation == Mutation::OffsetsOutside && self.asked.is_none();
+        let outside = cx.mutation == Mutation::OffsetsOutside && self.asked.is_none();
         let Some(session) = &mut self.session else { return };
         if session.take_outcome() == Some(false) {
             self.start_over();

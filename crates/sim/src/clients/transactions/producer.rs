@@ -3,10 +3,10 @@
 
 use bytes::Bytes;
 
+use super::TxnClient;
 use super::session::{Session, Status};
-use super::{Client, Cx};
+use crate::clients::{Client, Cx};
 use crate::model::{Content, JOURNAL, Place, SOURCE};
-use crate::plan::TxnClient;
 
 /// A transactional producer.
 pub(crate) struct Scribe {

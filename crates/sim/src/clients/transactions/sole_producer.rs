@@ -3,10 +3,10 @@
 
 use bytes::Bytes;
 
+use super::TxnClient;
 use super::session::{Session, Status, Style};
-use super::{Client, Cx};
+use crate::clients::{Client, Cx};
 use crate::model::{Content, JOURNAL};
-use crate::plan::TxnClient;
 
 const TIMEOUT_MS: i32 = 30_000;
 

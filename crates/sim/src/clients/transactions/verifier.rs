@@ -7,14 +7,13 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use ottla_protocol::messages::FindCoordinatorRequest;
 
-use super::committer::refused;
-use super::reading::{READ_COMMITTED, READ_UNCOMMITTED};
-use super::scan::{Found, Scan};
+use super::TxnClient;
+use super::committed_reader::{Found, Scan};
+use super::processor::{FIND, GROUP, OFFSETS, positions_in, positions_of};
 use super::session::{Session, Status, Style};
-use super::worker::{FIND, GROUP, OFFSETS, positions_in, positions_of};
-use super::{Client, Cx, Link};
+use crate::clients::fetch::{READ_COMMITTED, READ_UNCOMMITTED};
+use crate::clients::{Client, Cx, Link, refused};
 use crate::model::{GROUPS, Place, SOURCE, TRANSACTIONAL, Verdict};
-use crate::plan::TxnClient;
 use crate::records::RecordId;
 
 /// Who looks last.

@@ -1,8 +1,8 @@
 //! A transactional producer, as Kafka's own is: finds its coordinator, is given an id and an epoch,
 //! writes in transactions, ends them, and does each step again until it is answered.
 
-mod answers;
 mod requests;
+mod responses;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -10,9 +10,9 @@ use bytes::Bytes;
 use bytestring::ByteString;
 use ottla_protocol::records::Compression;
 
-use super::{Cx, Late, Link};
+use super::TxnClient;
+use crate::clients::{Cx, Late, Link};
 use crate::model::{Content, Instance, Place, Sent, TxnNumber};
-use crate::plan::TxnClient;
 use crate::records::{self, Identity, RecordId};
 
 /// Most batches of one partition from the oldest that is not acknowledged on: the broker knows as

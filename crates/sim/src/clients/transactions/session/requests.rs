@@ -15,9 +15,9 @@ use ottla_protocol::messages::{
 use ottla_protocol::records::Compression;
 
 use super::{Asked, Batch, Control, FENCE_LATE_MAX, IN_FLIGHT_MAX, Phase, Session, Style};
-use crate::Mutation;
 use crate::clients::Cx;
 use crate::model::{GROUPS, Place, TRANSACTIONS};
+use crate::mutation::Mutation;
 use crate::records;
 
 pub(super) const FIND: i16 = 4;
@@ -76,7 +76,7 @@ impl Session {
     /// The defect: what was written so far is committed by itself.
     fn splits(&self, cx: &Cx<'_>) -> bool {
         let written = self.open.since.is_some() && self.batches.is_empty();
-        *cx.mutation == Mutation::CommitInPart && written && !self.split
+        cx.mutation == Mutation::CommitInPart && written && !self.split
     }
 
     fn find(&mut self, cx: &mut Cx<'_>) -> Control {
@@ -92,7 +92,7 @@ impl Session {
 
     fn initialise(&mut self, cx: &mut Cx<'_>) -> Control {
         let (producer_id, producer_epoch) = self.producer;
-        let endless = *cx.mutation == Mutation::NoTimeout;
+        let endless = cx.mutation == Mutation::NoTimeout;
         let request = InitProducerIdRequest {
             transactional_id: Some(self.id.clone()),
             transaction_timeout_ms: if endless { TIMEOUT_MAX_MS } else { self.timeout_ms },
@@ -269,7 +269,7 @@ impl Session {
         let batch = &mut self.batches[at];
         batch.tries += 1;
         cx.model.counts.retries += u64::from(batch.tries > 1);
-        if batch.tries > 1 && *cx.mutation == Mutation::NewSequenceOnRetry {
+        if batch.tries > 1 && cx.mutation == Mutation::NewSequenceOnRetry {
             let next = self.sequences.entry(batch.place).or_default();
             let (sequence, ids) = (*next, batch.ids.clone());
             *next += ids.len() as i32;

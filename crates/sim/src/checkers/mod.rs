@@ -1,0 +1,8 @@
+//! Checkers that inspect the nodes. What clients observe is checked in [`crate::model`].
+
+pub(crate) mod availability;
+pub(crate) mod invariants;
+pub(crate) mod quorum;
+mod recovery;
+mod responses;
+pub(crate) mod restart;

@@ -1,0 +1,62 @@
+//! Checks of the connections between clients and brokers.
+
+use crate::driver::Cluster;
+use crate::driver::network::{ConnectionId, Origin};
+use crate::driver::wire::WriteError;
+use crate::violation::{Violation, ViolationKind};
+
+impl Cluster {
+    /// Checks that a response belongs to the oldest outstanding request of its connection.
+    pub(crate) fn check_response_order(
+        &mut self,
+        id: ConnectionId,
+        correlation: i32,
+    ) -> Result<(), Violation> {
+        let socket = self.network.sockets.get_mut(&id).expect("it exists");
+        let expected = socket.outstanding.pop_first().map(|(correlation, _)| correlation);
+        if expected == Some(correlation) {
+            return Ok(());
+        }
+        let message =
+            format!("received response {correlation} on connection {id}, expected {expected:?}");
+        Err(ViolationKind::InvalidResponse.with(message))
+    }
+
+    /// Checks that no request has waited longer than `limit` for its response.
+    pub(super) fn check_response_times(&self, limit: u64) -> Result<(), Violation> {
+        for (id, socket) in self.network.sockets.iter().filter(|(_, socket)| !socket.is_abandoned) {
+            if let Origin::Guest(client) = socket.origin
+                && let Some((correlation, sent_at)) = socket.outstanding.first_key_value()
+                && self.now - sent_at > limit
+            {
+                let name = self.guests.name(client);
+                let message =
+                    format!("request {correlation} of {name} on connection {id} has no response");
+                return Err(ViolationKind::InvalidResponse.with(message));
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks that a single node closes a connection only during a disk fault or to fail an `acks=0` request.
+    pub(crate) fn check_close(&mut self, id: ConnectionId, reason: &str) {
+        if !self.profile.is_single_node() {
+            return;
+        }
+        let message = format!("the broker closed connection {id}: {reason}");
+        self.trace.note(self.now, format_args!("{message}"));
+        if !self.model.disk_fault && !reason.contains("acks=0") {
+            self.model.violate(ViolationKind::UnexpectedError.with(message));
+        }
+    }
+
+    /// Checks that the records of a single node's response stay readable unless their log was truncated.
+    pub(crate) fn check_write_error(&mut self, error: &WriteError) {
+        if self.profile.is_single_node()
+            && let WriteError::Io(error) = error
+        {
+            let message = format!("failed to read the records of a response: {error}");
+            self.model.violate(ViolationKind::RecordLost.with(message));
+        }
+    }
+}

@@ -1,0 +1,7 @@
+//! Admin clients.
+
+pub(crate) mod deletion;
+pub(crate) mod operations;
+pub(crate) mod reassignments;
+pub(crate) mod topics;
+pub(crate) mod voters;
