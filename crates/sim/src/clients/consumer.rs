@@ -146,12 +146,7 @@ impl Consumer {
         self.asked = Some(Pending::List(place));
     }
 
-    fn partition(
-        &mut self,
-        cx: &mut Cx<'_>,
-        (place, isolation): (Place, i8),
-        data: &PartitionData,
-    ) {
+    fn partition(&mut self, cx: &mut Cx<'_>, place: Place, isolation: i8, data: &PartitionData) {
         let Some(position) = self.positions.get_mut(&place) else { return };
         if data.error_code != 0 {
             // The session tells an error again only if the partition is named again.
@@ -186,7 +181,7 @@ impl Consumer {
             }
             position.last_stable = last_stable;
         }
-        if let Some(items) = take(cx, place, data, (position.next, isolation))
+        if let Some(items) = take(cx, place, data, position.next, isolation)
             && let Some(last) = items.last()
         {
             position.next = last.offset + 1;
@@ -224,7 +219,7 @@ impl Consumer {
         for topic in &response.responses {
             for data in &topic.partitions {
                 let place = (topic.topic_id, data.partition_index);
-                self.partition(cx, (place, asked.isolation), data);
+                self.partition(cx, place, asked.isolation, data);
             }
         }
     }

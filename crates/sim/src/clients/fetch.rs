@@ -113,7 +113,8 @@ pub(crate) fn take(
     cx: &mut Cx<'_>,
     place: Place,
     data: &PartitionData,
-    (next, isolation): (i64, i8),
+    next: i64,
+    isolation: i8,
 ) -> Option<Vec<Item>> {
     let (high_watermark, last_stable) = (data.high_watermark, data.last_stable_offset);
     if isolation == READ_COMMITTED && last_stable > high_watermark {

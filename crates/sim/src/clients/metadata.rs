@@ -5,7 +5,7 @@ use ottla_protocol::messages::create_topics_request::{CreatableTopic, CreatableT
 use ottla_protocol::messages::{CreateTopicsRequest, MetadataRequest};
 
 use super::{Client, Cx, Late, Link};
-use crate::model::{ANY, Durability, Model, TOPIC};
+use crate::model::{ANY, Durability, Model, PendingTopic, TOPIC};
 use crate::records::SEGMENT_MIN;
 use crate::time::SECOND;
 use crate::topology::Shape;
@@ -68,7 +68,8 @@ impl Scout {
             };
             // An earlier request may have succeeded without a response.
             let requested = cx.model.creating.entry(name.to_owned());
-            let (count, ..) = *requested.or_insert((count, durability, false));
+            let count =
+                requested.or_insert(PendingTopic { count, durability, retention: false }).count;
             topics.push(creatable(name, count, self.shape));
         }
         let request = CreateTopicsRequest { topics, timeout_ms: 2000, ..Default::default() };
@@ -82,8 +83,8 @@ impl Scout {
             let name = topic.name.as_deref().unwrap_or_default();
             cx.model.created(name, topic.topic_id);
             for partition in &topic.partitions {
-                let leader = (partition.leader_epoch, partition.leader_id);
-                cx.model.nodes.learn(name, partition.partition_index, leader);
+                let (epoch, leader) = (partition.leader_epoch, partition.leader_id);
+                cx.model.nodes.learn(name, partition.partition_index, epoch, leader);
             }
         }
     }

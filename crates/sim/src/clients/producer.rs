@@ -29,11 +29,25 @@ pub(crate) struct Producer {
     acks: i16,
     idempotent: bool,
     /// Id and epoch, and the session number that records are noted under.
-    identity: Option<(i64, i16, u64)>,
+    identity: Option<ProducerSession>,
     initialising: bool,
     queues: BTreeMap<Place, Queue>,
     /// What was asked, by correlation id.
     asked: BTreeMap<i32, Request>,
+}
+
+#[derive(Clone, Copy)]
+struct ProducerSession {
+    id: i64,
+    epoch: i16,
+    /// The value of [`Sent::session`] for its records.
+    number: u64,
+}
+
+impl ProducerSession {
+    const fn at(self, sequence: i32) -> Identity {
+        Identity { id: self.id, epoch: self.epoch, sequence, transactional: false }
+    }
 }
 
 /// The batches of one partition that are not acknowledged, oldest first.
@@ -113,7 +127,7 @@ impl Producer {
         if queue.rewind || queue.batches.iter().any(|batch| batch.newer + 1 >= IN_FLIGHT_MAX) {
             return;
         }
-        let session = self.identity.map(|(_, _, session)| session);
+        let session = self.identity.map(|session| session.number);
         let count = if cx.rng.chance(1, 5) { cx.rng.between(2, 30) as usize } else { 1 };
         let mut ids = Vec::new();
         while ids.len() < count && records::has_room(&ids) {
@@ -121,12 +135,7 @@ impl Producer {
         }
         let sequence = queue.next_sequence;
         queue.next_sequence += ids.len() as i32;
-        let identity = self.identity.map(|(id, epoch, _)| Identity {
-            id,
-            epoch,
-            sequence,
-            transactional: false,
-        });
+        let identity = self.identity.map(|session| session.at(sequence));
         let compression = match cx.rng.below(6) {
             0 => *cx.rng.pick(&Compression::ALL),
             _ => Compression::None,
@@ -160,7 +169,7 @@ impl Producer {
                 batch.tries += 1;
                 cx.model.counts.retries += u64::from(batch.tries > 1);
                 if batch.tries > 1 && cx.mutation == Mutation::NewSequenceOnRetry {
-                    renumber(batch, (self.identity, &mut queue.next_sequence), cx.wall);
+                    renumber(batch, self.identity, &mut queue.next_sequence, cx.wall);
                 }
                 batch.in_flight = Some(0);
                 let data = PartitionProduceData {
@@ -206,8 +215,10 @@ impl Producer {
     fn answered(
         &mut self,
         cx: &mut Cx<'_>,
-        (correlation, request): (i32, &Request),
-        (place, answer): (Place, &PartitionProduceResponse),
+        correlation: i32,
+        request: &Request,
+        place: Place,
+        answer: &PartitionProduceResponse,
     ) {
         let Some(queue) = self.queues.get_mut(&place) else { return };
         let found = queue.batches.iter().position(|b| b.in_flight == Some(correlation));
@@ -223,9 +234,7 @@ impl Producer {
         }
         queue.batches[position].in_flight = None;
         queue.rewind = true;
-        let oldest = position == 0;
-        let old = queue.batches[position].incarnation != cx.model.incarnation;
-        match self.verdict(cx, request, (place, oldest, old), answer.error_code) {
+        match self.verdict(cx, request, place, position, answer.error_code) {
             Verdict::Retry if self.idempotent => {}
             Verdict::Retry => drop(self.queues.remove(&place)),
             Verdict::Drop if !self.idempotent => drop(self.queues.remove(&place)),
@@ -241,9 +250,13 @@ impl Producer {
         &self,
         cx: &mut Cx<'_>,
         request: &Request,
-        (place, oldest, old): (Place, bool, bool),
+        place: Place,
+        position: usize,
         code: i16,
     ) -> Verdict {
+        let is_oldest = position == 0;
+        let predates_restart =
+            self.queues[&place].batches[position].incarnation != cx.model.incarnation;
         let gone = !cx.model.is_usable(place);
         match ErrorCode::from_code(code) {
             Some(
@@ -264,7 +277,7 @@ impl Producer {
                 Verdict::Retry
             }
             // A batch before it failed or was timed out.
-            Some(ErrorCode::OutOfOrderSequenceNumber) if self.idempotent && !oldest => {
+            Some(ErrorCode::OutOfOrderSequenceNumber) if self.idempotent && !is_oldest => {
                 Verdict::Retry
             }
             Some(ErrorCode::OutOfOrderSequenceNumber) if self.idempotent => {
@@ -272,7 +285,7 @@ impl Producer {
                 // unknown producer's first batch, refused by a full disk while the second was not.
                 let survives = cx.model.survives(place);
                 // After a start only the last batch of each producer may be known, as in Kafka.
-                if survives && !old && !cx.model.disk_fault {
+                if survives && !predates_restart && !cx.model.disk_fault {
                     cx.unexpected("Produce of the next sequence", code);
                 }
                 Verdict::Renew
@@ -286,11 +299,11 @@ impl Producer {
 }
 
 /// The defect: a batch gets another sequence when it is sent again.
-fn renumber(batch: &mut Batch, (identity, next): (Option<(i64, i16, u64)>, &mut i32), wall: i64) {
-    let Some((id, epoch, _)) = identity else { return };
+fn renumber(batch: &mut Batch, session: Option<ProducerSession>, next: &mut i32, wall: i64) {
+    let Some(session) = session else { return };
     batch.sequence = *next;
     *next += batch.ids.len() as i32;
-    let identity = Identity { id, epoch, sequence: batch.sequence, transactional: false };
+    let identity = session.at(batch.sequence);
     batch.bytes = records::batch(&batch.ids, wall, Some(identity), Compression::None);
 }
 
@@ -326,7 +339,7 @@ impl Client for Producer {
         let mut places = Vec::new();
         for (place, answer) in answers {
             places.push(place);
-            self.answered(cx, (correlation, &request), (place, answer));
+            self.answered(cx, correlation, &request, place, answer);
         }
         if places != request.places {
             cx.model.violate(
@@ -361,8 +374,8 @@ impl Producer {
         let Some(response) = cx.decode::<InitProducerIdRequest>(frame, INIT) else { return };
         match ErrorCode::from_code(response.error_code) {
             Some(ErrorCode::None) => {
-                let session = cx.model.new_session();
-                self.identity = Some((response.producer_id, response.producer_epoch, session));
+                let (id, epoch) = (response.producer_id, response.producer_epoch);
+                self.identity = Some(ProducerSession { id, epoch, number: cx.model.new_session() });
                 cx.model.producer_id(response.producer_id);
             }
             Some(ErrorCode::CoordinatorLoadInProgress | ErrorCode::CoordinatorNotAvailable) => {}

@@ -1,7 +1,8 @@
 //! Group commits and generations.
 
+use std::collections::BTreeMap;
+
 use crate::violation::{Violation, ViolationKind};
-use std::collections::{BTreeMap, BTreeSet};
 
 /// A committed position: group and partition index.
 pub(crate) type CommitKey = (String, i32);
@@ -75,14 +76,14 @@ impl Commits {
 #[derive(Default)]
 pub(crate) struct Generations {
     seen: BTreeMap<(String, i32), Generation>,
-    last: BTreeMap<String, i32>,
+
     /// One that was not stored yet may come again with other members, under another coordinator.
     pub(crate) come_again: bool,
 }
 
 struct Generation {
     leader: String,
-    members: BTreeSet<String>,
+
     assigned: BTreeMap<String, Vec<u8>>,
 }
 
@@ -95,18 +96,15 @@ impl Generations {
         &mut self,
         group: &str,
         generation: i32,
-        (leader, member): (&str, &str),
+        leader: &str,
     ) -> Result<(), Violation> {
-        let last = self.last.entry(group.to_owned()).or_insert(generation);
-        *last = (*last).max(generation);
         let seen = self.seen.entry((group.to_owned(), generation)).or_insert_with(|| Generation {
             leader: leader.to_owned(),
-            members: BTreeSet::new(),
+
             assigned: BTreeMap::new(),
         });
         if seen.leader != leader && self.come_again {
-            let members = BTreeSet::new();
-            *seen = Generation { leader: leader.to_owned(), members, assigned: BTreeMap::new() };
+            *seen = Generation { leader: leader.to_owned(), assigned: BTreeMap::new() };
         }
         if seen.leader != leader {
             let first = &seen.leader;
@@ -114,7 +112,7 @@ impl Generations {
                 "generation {generation} of {group} is led by {leader} and {first}"
             )));
         }
-        seen.members.insert(member.to_owned());
+
         Ok(())
     }
 
@@ -126,7 +124,8 @@ impl Generations {
         &mut self,
         group: &str,
         generation: i32,
-        (member, assignment): (&str, &[u8]),
+        member: &str,
+        assignment: &[u8],
     ) -> Result<(), Violation> {
         let Some(seen) = self.seen.get_mut(&(group.to_owned(), generation)) else { return Ok(()) };
         let twice =
@@ -146,7 +145,6 @@ impl Generations {
     /// The broker ended.
     pub(crate) fn forget(&mut self) {
         self.seen.clear();
-        self.last.clear();
     }
 }
 

@@ -31,7 +31,7 @@ pub(crate) struct Nodes {
 
 impl Nodes {
     /// Somebody told who leads a partition.
-    pub(crate) fn learn(&mut self, topic: &str, index: i32, (epoch, leader): (i32, NodeNumber)) {
+    pub(crate) fn learn(&mut self, topic: &str, index: i32, epoch: i32, leader: NodeNumber) {
         let known = self.leaders.entry(topic.to_owned()).or_default().entry(index).or_default();
         if epoch >= known.0 && leader > 0 {
             *known = (epoch, leader);

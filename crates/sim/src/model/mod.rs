@@ -68,6 +68,14 @@ pub(crate) struct Topic {
     pub(crate) partitions: BTreeMap<i32, Partition>,
 }
 
+/// The settings of a topic in a CreateTopics request.
+#[derive(Clone, Copy)]
+pub(crate) struct PendingTopic {
+    pub(crate) count: i32,
+    pub(crate) durability: Durability,
+    pub(crate) retention: bool,
+}
+
 /// Who sent a record, and where to.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Sent {
@@ -91,7 +99,7 @@ impl Sent {
 pub(crate) struct Model {
     pub(crate) topics: BTreeMap<Uuid, Topic>,
     /// Creations that were asked for and not answered: name, partitions, durability, retention.
-    pub(crate) creating: BTreeMap<String, (i32, Durability, bool)>,
+    pub(crate) creating: BTreeMap<String, PendingTopic>,
     pub(crate) sent: Vec<Sent>,
     pub(crate) commits: Commits,
     pub(crate) generations: Generations,
@@ -265,7 +273,9 @@ impl Model {
 
     /// A topic whose creation was acknowledged.
     pub(crate) fn created(&mut self, name: &str, id: Uuid) {
-        let Some((count, durability, retention)) = self.creating.remove(name) else { return };
+        let Some(PendingTopic { count, durability, retention }) = self.creating.remove(name) else {
+            return;
+        };
         let partitions = (0..count).map(|index| (index, Partition::new(durability))).collect();
         let topic = Topic {
             name: name.to_owned(),

@@ -158,7 +158,7 @@ impl Partition {
         sent: &[Sent],
     ) -> Result<(), Violation> {
         for &(offset, entry) in entries {
-            check_sent(place, (offset, entry), sent)?;
+            check_sent(place, offset, entry, sent)?;
             self.put(offset, entry).map_err(|what| what.context("fetched"))?;
         }
         Ok(())
@@ -217,7 +217,7 @@ impl Partition {
     }
 }
 
-fn check_sent(place: Place, (offset, entry): (i64, Entry), sent: &[Sent]) -> Result<(), Violation> {
+fn check_sent(place: Place, offset: i64, entry: Entry, sent: &[Sent]) -> Result<(), Violation> {
     let Some(id) = entry.record() else { return Ok(()) };
     match usize::try_from(id).ok().and_then(|id| sent.get(id)) {
         Some(sent) if sent.place == place => Ok(()),
@@ -239,7 +239,7 @@ fn check_order(audit: &Audit, sent: &[Sent]) -> Result<(), Violation> {
             );
         }
         want += 1;
-        check_sent(audit.place, (offset, entry), sent)?;
+        check_sent(audit.place, offset, entry, sent)?;
         let Some(id) = entry.record() else { continue };
         let Some(session) = sent[id as usize].session else { continue };
         if let Some(before) = last.insert(session, id)

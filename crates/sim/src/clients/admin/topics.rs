@@ -19,7 +19,7 @@ use ottla_protocol::{ErrorCode, Uuid};
 use ottla_testkit::Rng;
 
 use crate::clients::{Client, Cx, Late, Link};
-use crate::model::{Durability, Existence, Place, STABLE, TRANSACTIONAL};
+use crate::model::{Durability, Existence, PendingTopic, Place, STABLE, TRANSACTIONAL};
 use crate::records::SEGMENT_MIN;
 use crate::violation::ViolationKind;
 
@@ -89,7 +89,7 @@ impl Admin {
         }
         let count = cx.rng.between(1, 3) as i32;
         let durability = if synced { Durability::Synced } else { Durability::Unsynced };
-        cx.model.creating.insert(name.clone(), (count, durability, retention));
+        cx.model.creating.insert(name.clone(), PendingTopic { count, durability, retention });
         let topic = CreatableTopic {
             name: name.as_str().into(),
             num_partitions: count,
@@ -166,18 +166,18 @@ impl Admin {
         };
         topic.retention |= retention;
         let name_of_topic = topic.name.clone();
-        self.set(cx, &name_of_topic, (name, value));
+        self.set(cx, &name_of_topic, name, value);
         self.asked = Some(Pending::Alter(id, durability));
     }
 
     /// Lets a coordinator's log have many segments, so that it is compacted.
     fn shrink(&mut self, cx: &mut Cx<'_>, topic: &str) {
         let bytes = one_of(cx.rng, &["20000", "60000"]);
-        self.set(cx, topic, ("internal.segment.bytes", bytes));
+        self.set(cx, topic, "internal.segment.bytes", bytes);
         self.asked = Some(Pending::Alter(Uuid::ZERO, None));
     }
 
-    fn set(&mut self, cx: &mut Cx<'_>, topic: &str, (name, value): (&str, &str)) {
+    fn set(&mut self, cx: &mut Cx<'_>, topic: &str, name: &str, value: &str) {
         let config = AlterableConfig {
             name: name.into(),
             config_operation: SET,

@@ -178,8 +178,8 @@ impl Member {
         let members = response.members.iter();
         self.others = members.map(|m| ByteString::from(m.member_id.to_string())).collect();
         self.state = State::Joined;
-        let who = (&*response.leader, &*response.member_id);
-        if let Err(what) = cx.model.generations.joined(GROUP, self.generation, who) {
+
+        if let Err(what) = cx.model.generations.joined(GROUP, self.generation, &response.leader) {
             cx.model.violate(what);
         }
     }
@@ -190,8 +190,10 @@ impl Member {
             return self.failed(cx, "SyncGroup", response.error_code);
         }
         self.state = State::Stable;
-        let who = (&*self.id, &*response.assignment);
-        if let Err(what) = cx.model.generations.assigned(GROUP, self.generation, who) {
+
+        if let Err(what) =
+            cx.model.generations.assigned(GROUP, self.generation, &self.id, &response.assignment)
+        {
             cx.model.violate(what);
         }
     }

@@ -95,8 +95,8 @@ impl Scan {
     /// An answer arrived.
     pub(super) fn answer(&mut self, cx: &mut Cx<'_>, frame: Bytes) -> Found {
         match self.asked.take() {
-            Some(Asked::List(place, isolation)) => listed(cx, frame, (place, isolation)),
-            Some(Asked::Fetch(place, next)) => fetched(cx, frame, (place, next)),
+            Some(Asked::List(place, isolation)) => listed(cx, frame, place, isolation),
+            Some(Asked::Fetch(place, next)) => fetched(cx, frame, place, next),
             None => {
                 cx.model.violate(
                     ViolationKind::InvalidResponse.with("an answer that nobody asked for"),
@@ -120,7 +120,7 @@ impl Scan {
     }
 }
 
-fn listed(cx: &mut Cx<'_>, frame: Bytes, (place, isolation): (Place, i8)) -> Found {
+fn listed(cx: &mut Cx<'_>, frame: Bytes, place: Place, isolation: i8) -> Found {
     let Some(answer) = cx.decode::<ListOffsetsRequest>(frame, LIST) else { return Found::Nothing };
     match answer.topics.first().and_then(|topic| topic.partitions.first()) {
         Some(found) if found.error_code == 0 => Found::End(place, isolation, found.offset),
@@ -128,12 +128,12 @@ fn listed(cx: &mut Cx<'_>, frame: Bytes, (place, isolation): (Place, i8)) -> Fou
     }
 }
 
-fn fetched(cx: &mut Cx<'_>, frame: Bytes, (place, next): (Place, i64)) -> Found {
+fn fetched(cx: &mut Cx<'_>, frame: Bytes, place: Place, next: i64) -> Found {
     let Some(answer) = cx.decode::<FetchRequest>(frame, FETCH) else { return Found::Nothing };
     let data = answer.responses.first().and_then(|topic| topic.partitions.first());
     let code = data.map_or(answer.error_code, |data| data.error_code);
     let Some(data) = data.filter(|_| code == 0) else { return refused(cx, "Fetch", code) };
-    let Some(items) = take(cx, place, data, (next, READ_COMMITTED)) else { return Found::Nothing };
+    let Some(items) = take(cx, place, data, next, READ_COMMITTED) else { return Found::Nothing };
     let next = items.last().map_or(next, |last| last.offset + 1);
     Found::Items(place, items, next)
 }

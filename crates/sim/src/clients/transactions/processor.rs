@@ -213,8 +213,8 @@ impl Worker {
         let members = answer.members.iter();
         self.others = members.map(|m| ByteString::from(m.member_id.to_string())).collect();
         self.state = State::Joined;
-        let who = (&*answer.leader, &*answer.member_id);
-        if let Err(what) = cx.model.generations.joined(GROUP, self.generation, who) {
+
+        if let Err(what) = cx.model.generations.joined(GROUP, self.generation, &answer.leader) {
             cx.model.violate(what);
         }
     }
@@ -224,8 +224,10 @@ impl Worker {
         if answer.error_code != 0 {
             return self.failed(cx, "SyncGroup", answer.error_code);
         }
-        let who = (&*self.member, &*answer.assignment);
-        if let Err(what) = cx.model.generations.assigned(GROUP, self.generation, who) {
+
+        if let Err(what) =
+            cx.model.generations.assigned(GROUP, self.generation, &self.member, &answer.assignment)
+        {
             cx.model.violate(what);
         }
         let (part, of) = match *answer.assignment {

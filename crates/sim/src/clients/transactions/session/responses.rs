@@ -33,7 +33,7 @@ impl Session {
     /// An answer arrived on this producer's connection.
     pub(crate) fn answer(&mut self, cx: &mut Cx<'_>, correlation: i32, frame: Bytes) {
         if let Some(asked) = self.asked.remove(&correlation) {
-            return self.produced(cx, (correlation, &asked), frame);
+            return self.produced(cx, correlation, &asked, frame);
         }
         match self.control.take() {
             Some(Control::Find) => self.found(cx, frame),
@@ -266,7 +266,7 @@ impl Session {
         self.given(cx, (id, epoch));
     }
 
-    fn produced(&mut self, cx: &mut Cx<'_>, (correlation, asked): (i32, &Asked), frame: Bytes) {
+    fn produced(&mut self, cx: &mut Cx<'_>, correlation: i32, asked: &Asked, frame: Bytes) {
         let version = self.produce_version;
         let Some(answer) = cx.decode::<ProduceRequest>(frame, version) else { return };
         let answers: Vec<_> = answer
@@ -288,14 +288,16 @@ impl Session {
             );
         }
         for ((_, data), (place, _)) in answers.iter().zip(&asked.places) {
-            self.batch_answered(cx, (correlation, asked, *place), data);
+            self.batch_answered(cx, correlation, asked, *place, data);
         }
     }
 
     fn batch_answered(
         &mut self,
         cx: &mut Cx<'_>,
-        (correlation, asked, place): (i32, &Asked, Place),
+        correlation: i32,
+        asked: &Asked,
+        place: Place,
         answer: &PartitionProduceResponse,
     ) {
         let this = |batch: &Batch| batch.place == place && batch.in_flight == Some(correlation);
