@@ -15,12 +15,14 @@ usage: ottla-sim [--cluster | --cluster-3.9] --seed N [--trace]
        ottla-sim [--cluster | --cluster-3.9] (--seeds A..B | --random --minutes N)
                  [--threads N] [--fail-fast]
 
-  --cluster      simulate a cluster instead of one broker
+  --cluster      simulate a cluster instead of a single node
   --cluster-3.9  simulate a cluster at the feature levels of Kafka 3.9
+  --seed N       run one seed and print its outcome
+  --seeds A..B   run the seeds from A up to, but not including, B
   --trace        print every event and the brokers' logs
-  --random       draw the seeds at random
-  --minutes N    start no seed after N minutes (may be fractional)
-  --threads N    run N seeds at a time (default: one per core)
+  --random       choose random seeds
+  --minutes N    stop starting new seeds after N minutes (may be fractional)
+  --threads N    run N seeds in parallel (default: one per core)
   --fail-fast    stop at the first violation";
 
 #[derive(Default)]

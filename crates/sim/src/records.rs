@@ -127,11 +127,11 @@ pub(crate) fn open(batch: &BatchView<'_>) -> Result<Vec<(i64, Entry)>, String> {
         };
         let (id, timestamp) = (u64::from_le_bytes(*id), i64::from_le_bytes(*timestamp));
         if value(id, timestamp) != got {
-            return Err(format!("the record at offset {offset} has other bytes than record {id}"));
+            return Err(format!("the record at offset {offset} differs from record {id}"));
         }
         if record.timestamp.0 != timestamp {
             let got = record.timestamp;
-            return Err(format!("record {id} has timestamp {got}, sent was {timestamp}"));
+            return Err(format!("record {id} has timestamp {got} instead of {timestamp}"));
         }
         found.push((offset, Entry::Record(id)));
     }
@@ -141,7 +141,8 @@ pub(crate) fn open(batch: &BatchView<'_>) -> Result<Vec<(i64, Entry)>, String> {
 fn marker(batch: &BatchView<'_>, key: &[u8], value: &[u8]) -> Result<Entry, String> {
     let header = batch.header();
     let marker = EndTxnMarker::from_record(key, value);
-    let marker = marker.ok_or_else(|| format!("a control record at {}", header.base_offset))?;
+    let marker =
+        marker.ok_or_else(|| format!("invalid control record at {}", header.base_offset))?;
     let (producer_id, epoch) = (header.producer_id.0, header.producer_epoch.0);
     Ok(Entry::Marker { producer_id, epoch, committed: marker.committed })
 }

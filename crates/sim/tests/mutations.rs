@@ -3,7 +3,7 @@
 use ottla_sim::{Mutation, Options, ViolationKind as Kind, simulate};
 
 /// Seeds that are tried with each defect.
-const SEEDS: u64 = 120;
+const SEEDS: u64 = 400;
 
 /// Some run without transactions reports the defect as this kind of violation.
 #[track_caller]

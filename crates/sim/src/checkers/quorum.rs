@@ -85,7 +85,7 @@ impl Quorum {
             if known != leader.id.0 {
                 let (id, other) = (machine.id, leader.id);
                 return Err(ViolationKind::TwoQuorumLeaders.with(format!(
-                    "{known} leads the metadata quorum in epoch {epoch}, and {other}, says node {id}"
+                    "node {id} reports quorum leader {other} in epoch {epoch}, which {known} leads"
                 )));
             }
         }
@@ -100,7 +100,7 @@ impl Quorum {
         if committed < seen.committed {
             let (id, before) = (machine.id, seen.committed);
             return Err(ViolationKind::MetadataRegressed.with(format!(
-                "node {id} called the metadata committed up to {before}, and now up to {committed}"
+                "the metadata high watermark of node {id} went from {before} to {committed}"
             )));
         }
         if committed > seen.committed {
@@ -144,7 +144,7 @@ impl Quorum {
         let before = *self.votes.entry((voter, epoch)).or_insert(candidate);
         if before != candidate {
             return Err(ViolationKind::DoubleVote.with(format!(
-                "node {voter} gave its vote in epoch {epoch} to {before} and to {candidate}"
+                "node {voter} voted for both {before} and {candidate} in epoch {epoch}"
             )));
         }
         Ok(())
@@ -187,8 +187,9 @@ pub(crate) fn compare(machines: &[Machine]) -> Result<(), Violation> {
         let [(one, image), (other, there)] = pair else { continue };
         if **image != **there {
             let (a, b) = (image.provenance(), there.provenance());
-            return Err(ViolationKind::MetadataDiverged
-                .with(format!("nodes {one} and {other} know other metadata, of {a:?} and {b:?}")));
+            return Err(ViolationKind::MetadataDiverged.with(format!(
+                "nodes {one} and {other} have different metadata, at {a:?} and {b:?}"
+            )));
         }
     }
     Ok(())
@@ -219,7 +220,7 @@ impl Seen {
                 let there = *known.entry(base).or_insert(found);
                 if there != found {
                     return Err(ViolationKind::MetadataDiverged.with(format!(
-                        "the metadata at offset {base} was committed as {there:?}, and node {} has \
+                        "the metadata at offset {base} was committed as {there:?}, but node {} has \
                          {found:?}",
                         machine.id
                     )));

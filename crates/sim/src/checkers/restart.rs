@@ -204,7 +204,8 @@ impl Auditor {
         let frame = encode_request(version, 1, Some(&id), request).map_err(|e| e.to_string())?;
         self.connection.frame(frame.bytes.slice(4..), self.env.now());
         let response = self.connection.take_response();
-        let response = response.ok_or_else(|| format!("{name} is not answered after the start"))?;
+        let response =
+            response.ok_or_else(|| format!("no response to {name} after the restart"))?;
         let frame: Bytes = match wire::flatten(response, false) {
             Ok(frame) => frame,
             Err(wire::WriteError::Truncated) => return Err(format!("{name}: truncated")),
@@ -227,7 +228,9 @@ impl Auditor {
         let found = response.topics.first().and_then(|topic| topic.partitions.first());
         match found {
             Some(found) if found.error_code == 0 => Ok(found.offset),
-            found => Err(format!("{name}-{index} cannot be listed after the start: {found:?}")),
+            found => {
+                Err(format!("ListOffsets of {name}-{index} failed after the restart: {found:?}"))
+            }
         }
     }
 
@@ -255,7 +258,7 @@ impl Auditor {
                 }
             }
             if next == before {
-                return Err(format!("{name}-{} has nothing at offset {next}", place.1));
+                return Err(format!("{name}-{} has no record at offset {next}", place.1));
             }
         }
         Ok(Audit { log_start, high_watermark, records: found, survival, place, retention })
@@ -283,7 +286,7 @@ impl Auditor {
                 Some(Records::Bytes(bytes)) => Ok(bytes.clone()),
                 _ => Ok(Bytes::new()),
             },
-            data => Err(format!("offset {at} cannot be fetched after the start: {data:?}")),
+            data => Err(format!("failed to fetch offset {at} after the restart: {data:?}")),
         }
     }
 }

@@ -157,13 +157,13 @@ impl Consumer {
         if high_watermark < position.high_watermark {
             let before = position.high_watermark;
             cx.model.violate(ViolationKind::OffsetRegressed.with(format!(
-                "{place:?}: high watermark {high_watermark} after {before} for one consumer"
+                "{place:?}: a consumer saw the high watermark go from {before} to {high_watermark}"
             )));
         }
         if log_start < position.log_start || log_start > high_watermark {
             let before = position.log_start;
             cx.model.violate(ViolationKind::OffsetRegressed.with(format!(
-                "{place:?}: log start {log_start} after {before}, high watermark {high_watermark}"
+                "{place:?}: the log start offset went from {before} to {log_start}, with high watermark {high_watermark}"
             )));
         }
         position.high_watermark = high_watermark;
@@ -176,7 +176,7 @@ impl Consumer {
             if last_stable < position.last_stable {
                 let before = position.last_stable;
                 cx.model.violate(ViolationKind::OffsetRegressed.with(format!(
-                    "{place:?}: last stable offset {last_stable} after {before} for one consumer"
+                    "{place:?}: a consumer saw the last stable offset go from {before} to {last_stable}"
                 )));
             }
             position.last_stable = last_stable;
@@ -194,7 +194,7 @@ impl Consumer {
         if waited > most {
             cx.model.violate(
                 ViolationKind::InvalidResponse
-                    .with(format!("Fetch with {wait} ms was answered after {waited} us")),
+                    .with(format!("a Fetch with max_wait_ms={wait} took {waited} us")),
             );
         }
         let Some(response) = cx.decode::<FetchRequest>(frame, FETCH) else { return };
@@ -294,9 +294,9 @@ impl Client for Consumer {
         match self.asked.take() {
             Some(Pending::Fetch(asked)) => self.fetched(cx, frame, asked),
             Some(Pending::List(place)) => self.listed(cx, frame, place),
-            None => cx
-                .model
-                .violate(ViolationKind::InvalidResponse.with("an answer that nobody asked for")),
+            None => cx.model.violate(
+                ViolationKind::InvalidResponse.with("received a response without a request"),
+            ),
         }
     }
 

@@ -83,11 +83,15 @@ pub(crate) fn read(data: &PartitionData, next: i64, isolation: i8) -> Result<Vec
     let mut found = Vec::new();
     let mut want = None;
     for batch in batches(&bytes) {
-        let batch = batch.map_err(|error| format!("a served batch is invalid: {error}"))?;
+        let batch = batch.map_err(|error| format!("a fetched batch is invalid: {error}"))?;
         let base = batch.header().base_offset.0;
         match want {
-            None if base > next => return Err(format!("asked for {next}, served was {base}")),
-            Some(want) if base != want => return Err(format!("{base} is served, not {want}")),
+            None if base > next => {
+                return Err(format!("a fetch from offset {next} started at {base}"));
+            }
+            Some(want) if base != want => {
+                return Err(format!("a fetched batch starts at {base} instead of {want}"));
+            }
             _ => {}
         }
         let entries = records::open(&batch)?;
@@ -95,11 +99,11 @@ pub(crate) fn read(data: &PartitionData, next: i64, isolation: i8) -> Result<Vec
         want = Some(last + 1);
         if last >= end {
             return Err(format!(
-                "offset {last} is served, and isolation {isolation} ends at {end}"
+                "fetched offset {last}, but isolation level {isolation} ends at {end}"
             ));
         }
         if found.is_empty() && last < next {
-            return Err(format!("asked for {next}, served was a batch that ends at {last}"));
+            return Err(format!("a fetch from offset {next} returned a batch ending at {last}"));
         }
         let visible = !(committed && aborted.hides(&batch, &entries));
         let from_next = entries.into_iter().filter(|(offset, _)| *offset >= next);
@@ -119,7 +123,7 @@ pub(crate) fn take(
     let (high_watermark, last_stable) = (data.high_watermark, data.last_stable_offset);
     if isolation == READ_COMMITTED && last_stable > high_watermark {
         cx.model.violate(ViolationKind::InvalidResponse.with(format!(
-            "{place:?}: last stable offset {last_stable}, high watermark {high_watermark}"
+            "{place:?}: last stable offset {last_stable} exceeds high watermark {high_watermark}"
         )));
     }
     let mut read = read(data, next, isolation);

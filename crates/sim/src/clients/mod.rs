@@ -101,7 +101,7 @@ impl Cx<'_> {
             Err(error) => {
                 self.model.violate(
                     ViolationKind::InvalidResponse
-                        .with(format!("an answer cannot be read: {error}")),
+                        .with(format!("failed to decode a response: {error}")),
                 );
                 None
             }
@@ -173,7 +173,7 @@ impl Link {
         let correlation = self.next;
         let id = ByteString::from_static("sim");
         let encoded =
-            encode_request(version, correlation, Some(&id), body).expect("a message we made");
+            encode_request(version, correlation, Some(&id), body).expect("a valid request");
         let frame = encoded.bytes.slice(4..);
         let what = R::KEY.name();
         cx.asked.push(Asked::Send { connection, correlation, frame, answered, what });

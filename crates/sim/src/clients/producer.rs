@@ -271,7 +271,7 @@ impl Producer {
                 if waited < request.timeout_ms as u64 * 1000 {
                     cx.model.violate(
                         ViolationKind::InvalidResponse
-                            .with(format!("Produce timed out after {waited} us")),
+                            .with(format!("Produce timed out early, after {waited} us")),
                     );
                 }
                 Verdict::Retry
@@ -286,7 +286,7 @@ impl Producer {
                 let survives = cx.model.survives(place);
                 // After a start only the last batch of each producer may be known, as in Kafka.
                 if survives && !predates_restart && !cx.model.disk_fault {
-                    cx.unexpected("Produce of the next sequence", code);
+                    cx.unexpected("Produce with the next sequence number", code);
                 }
                 Verdict::Renew
             }
@@ -342,10 +342,10 @@ impl Client for Producer {
             self.answered(cx, correlation, &request, place, answer);
         }
         if places != request.places {
-            cx.model.violate(
-                ViolationKind::InvalidResponse
-                    .with(format!("Produce of {:?} was answered for {places:?}", request.places)),
-            );
+            cx.model.violate(ViolationKind::InvalidResponse.with(format!(
+                "a Produce to {:?} returned results for {places:?}",
+                request.places
+            )));
         }
     }
 

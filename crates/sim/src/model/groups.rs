@@ -46,12 +46,13 @@ impl Commits {
         let value = value.max(0);
         let (group, index) = key;
         if value > commit.asked {
-            return Err(ViolationKind::CommittedOffsetWrong
-                .with(format!("group {group} partition {index}: {value} was never committed")));
+            return Err(ViolationKind::CommittedOffsetWrong.with(format!(
+                "group {group} partition {index}: offset {value} was never committed"
+            )));
         }
         if value < floor.min(commit.acknowledged) {
             return Err(ViolationKind::CommittedOffsetWrong.with(format!(
-                "group {group} partition {index}: position {value}, but {} was acknowledged",
+                "group {group} partition {index}: the offset is {value}, but {} was acknowledged",
                 commit.acknowledged
             )));
         }
@@ -131,13 +132,15 @@ impl Generations {
         let twice =
             seen.assigned.iter().any(|(other, a)| other != member && a.as_slice() == assignment);
         if twice {
-            return Err(ViolationKind::AssignmentConflict
-                .with(format!("two members of generation {generation} of {group} share a part")));
+            return Err(ViolationKind::AssignmentConflict.with(format!(
+                "two members of generation {generation} of {group} have the same assignment"
+            )));
         }
         let before = seen.assigned.insert(member.to_owned(), assignment.to_vec());
         if before.is_some_and(|before| before != assignment) {
-            return Err(ViolationKind::AssignmentConflict
-                .with(format!("{member} of {group} was assigned twice in {generation}")));
+            return Err(ViolationKind::AssignmentConflict.with(format!(
+                "{member} of {group} received two assignments in generation {generation}"
+            )));
         }
         Ok(())
     }

@@ -197,7 +197,8 @@ impl Model {
     pub(crate) fn producer_id(&mut self, id: i64) {
         if !self.producer_ids.insert(id) {
             self.violate(
-                ViolationKind::ProducerIdReused.with(format!("producer id {id} was given twice")),
+                ViolationKind::ProducerIdReused
+                    .with(format!("producer id {id} was allocated twice")),
             );
         }
     }
@@ -246,7 +247,7 @@ impl Model {
                 Some(number) => self.transactions.seen(number, visible),
                 None if visible || entry.record().is_none() => Ok(()),
                 None => Err(ViolationKind::RecordLost
-                    .with(format!("{entry} is in no transaction, and is said to be aborted"))),
+                    .with(format!("{entry} is not transactional but is reported as aborted"))),
             };
             if let Err(what) = seen {
                 let name = self.topics.get(&place.0).map_or("", |topic| &topic.name);
@@ -352,7 +353,7 @@ impl Model {
             if topic.existence == Existence::Gone {
                 self.violate(
                     ViolationKind::MetadataDiverged
-                        .with(format!("topic {name} came back after its deletion")),
+                        .with(format!("topic {name} reappeared after its deletion")),
                 );
             } else if !(low..=high).contains(count) {
                 self.violate(
@@ -372,7 +373,10 @@ impl Model {
                 continue;
             }
             if topic.existence == Existence::Exists {
-                lost = Some(format!("topic {} was acknowledged and is gone", topic.name));
+                lost = Some(format!(
+                    "topic {} is missing although its creation was acknowledged",
+                    topic.name
+                ));
             }
             topic.existence = Existence::Gone;
         }

@@ -100,7 +100,7 @@ impl Partition {
             && before != entry
         {
             return Err(ViolationKind::RecordChanged
-                .with(format!("offset {offset} holds {entry}, before it was {before}")));
+                .with(format!("offset {offset} changed from {before} to {entry}")));
         }
         self.at.insert(offset, entry);
         let Some(id) = entry.record() else { return Ok(()) };
@@ -186,19 +186,21 @@ impl Partition {
         };
         if high_watermark < must_end {
             return Err(ViolationKind::RecordLost.with(format!(
-                "after the restart the log ends at {high_watermark}: {must_end} was acknowledged \
-                 or shown, and had to survive"
+                "after the restart the log ends at {high_watermark}, but offsets below {must_end} were acknowledged \
+                 or visible and had to survive"
             )));
         }
         if log_start > self.delete_asked && !audit.retention {
             let asked = self.delete_asked;
-            return Err(ViolationKind::RecordLost
-                .with(format!("the log starts at {log_start}; deleted was up to {asked}")));
+            return Err(ViolationKind::RecordLost.with(format!(
+                "the log starts at {log_start}, but deletion was only requested up to {asked}"
+            )));
         }
         if survival == Survival::Clean && log_start < self.deleted {
             let deleted = self.deleted;
-            return Err(ViolationKind::OffsetRegressed
-                .with(format!("the log starts at {log_start}; {deleted} was acknowledged")));
+            return Err(ViolationKind::OffsetRegressed.with(format!(
+                "the log starts at {log_start}, but deletion up to {deleted} was acknowledged"
+            )));
         }
         // What the broker knew of a producer may have gone with records that were deleted: one that
         // was not acknowledged may come again.
@@ -234,9 +236,8 @@ fn check_order(audit: &Audit, sent: &[Sent]) -> Result<(), Violation> {
     let mut last = BTreeMap::new();
     for &(offset, entry) in &audit.records {
         if offset != want {
-            return Err(
-                ViolationKind::RecordLost.with(format!("after offset {} comes {offset}", want - 1))
-            );
+            return Err(ViolationKind::RecordLost
+                .with(format!("offset {} is followed by {offset}", want - 1)));
         }
         want += 1;
         check_sent(audit.place, offset, entry, sent)?;
@@ -253,7 +254,7 @@ fn check_order(audit: &Audit, sent: &[Sent]) -> Result<(), Violation> {
     if want != audit.high_watermark {
         let end = audit.high_watermark;
         return Err(ViolationKind::RecordLost
-            .with(format!("the records end at {want}, the high watermark is {end}")));
+            .with(format!("the records end at {want}, but the high watermark is {end}")));
     }
     Ok(())
 }

@@ -118,7 +118,7 @@ impl Transactions {
         let holder = *self.epochs.entry((id, epoch)).or_insert(instance);
         if holder != instance {
             return Err(ViolationKind::ProducerIdReused
-                .with(format!("producer {id} epoch {epoch} was given to two instances")));
+                .with(format!("producer {id} epoch {epoch} was issued to two instances")));
         }
         Ok(())
     }
@@ -182,7 +182,7 @@ impl Transactions {
         if transaction.seen.is_some_and(|before| before != visible) {
             let owner = &transaction.owner;
             return Err(ViolationKind::TornTransaction
-                .with(format!("transaction {number} of {owner} is torn: in part visible")));
+                .with(format!("transaction {number} of {owner} is only partly visible")));
         }
         transaction.seen = Some(visible);
         self.check(number)
@@ -192,13 +192,13 @@ impl Transactions {
         let Transaction { owner, fate, seen, .. } = &self.all[number];
         match (fate, seen) {
             (Fate::NotAsked, Some(true)) => Err(ViolationKind::AbortedRead.with(format!(
-                "a record of transaction {number} of {owner} is visible: nobody committed it"
+                "a record of transaction {number} of {owner} is visible although no commit was requested"
             ))),
             (Fate::Refused, Some(true)) => Err(ViolationKind::AbortedRead.with(format!(
-                "a record of transaction {number} of {owner} is visible: its commit was refused"
+                "a record of transaction {number} of {owner} is visible although its commit was rejected"
             ))),
             (Fate::Committed, Some(false)) => Err(ViolationKind::CommitLost.with(format!(
-                "transaction {number} of {owner} is aborted: its commit was acknowledged"
+                "transaction {number} of {owner} is aborted although its commit was acknowledged"
             ))),
             _ => Ok(()),
         }
@@ -249,7 +249,7 @@ pub(crate) fn check_total(balances: &BTreeMap<i64, i64>) -> Result<(), Violation
         return Ok(());
     }
     Err(ViolationKind::BalanceMismatch
-        .with(format!("the bank holds {total}, and {opening} was paid in: {balances:?}")))
+        .with(format!("the balances add up to {total} instead of {opening}: {balances:?}")))
 }
 
 fn balance(verdict: &Verdict<'_>) -> Result<(), Violation> {
@@ -276,7 +276,7 @@ fn processed(verdict: &Verdict<'_>) -> Result<(), Violation> {
         let want = u32::from(offset < position);
         if found != want {
             return Err(ViolationKind::NotExactlyOnce.with(format!(
-                "input {offset} of partition {partition} has {found} outputs, and the group is at \
+                "input {offset} of partition {partition} has {found} outputs; the committed offset is \
                  {position}"
             )));
         }
@@ -284,7 +284,7 @@ fn processed(verdict: &Verdict<'_>) -> Result<(), Violation> {
     match outputs.first_key_value() {
         None => Ok(()),
         Some(((partition, offset), _)) => Err(ViolationKind::NotExactlyOnce.with(format!(
-            "an output is of offset {offset} of partition {partition}, which is not visible"
+            "offset {offset} of partition {partition} has an output but is not visible"
         ))),
     }
 }

@@ -319,21 +319,21 @@ impl Client for Admin {
 
     fn answer(&mut self, cx: &mut Cx<'_>, _correlation: i32, frame: Bytes) {
         let Some(pending) = self.asked.take() else {
-            return cx
-                .model
-                .violate(ViolationKind::InvalidResponse.with("an answer that nobody asked for"));
+            return cx.model.violate(
+                ViolationKind::InvalidResponse.with("received a response without a request"),
+            );
         };
         let records = matches!(pending, Pending::DeleteRecords(_));
         match self.done(cx, pending, frame) {
-            None => cx.model.violate(
-                ViolationKind::InvalidResponse.with("an administrative answer is incomplete"),
-            ),
+            None => cx
+                .model
+                .violate(ViolationKind::InvalidResponse.with("an admin response is incomplete")),
             Some(0) => cx.model.counts.changes += 1,
             Some(code) => match ErrorCode::from_code(code) {
                 // An acknowledgement, or the high watermark, was of records that are gone.
                 Some(ErrorCode::OffsetOutOfRange) if records => {}
                 _ if cx.model.disk_fault => {}
-                _ => cx.unexpected("an administrative request", code),
+                _ => cx.unexpected("admin request", code),
             },
         }
     }

@@ -109,12 +109,12 @@ impl Client for Steward {
         match self.asked.take() {
             Some(Asked::Addition) => {
                 if let Some(answer) = cx.decode::<AddRaftVoterRequest>(frame, ADD) {
-                    Self::check(cx, "a voter is added", answer.error_code);
+                    Self::check(cx, "AddRaftVoter", answer.error_code);
                 }
             }
             Some(Asked::Removal) => {
                 if let Some(answer) = cx.decode::<RemoveRaftVoterRequest>(frame, REMOVE) {
-                    Self::check(cx, "a voter is removed", answer.error_code);
+                    Self::check(cx, "RemoveRaftVoter", answer.error_code);
                 }
             }
             None => {}

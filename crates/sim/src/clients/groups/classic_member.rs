@@ -208,8 +208,7 @@ impl Member {
             }
             Some(code) => self.failed(cx, "OffsetCommit", code),
             None => cx.model.violate(
-                ViolationKind::InvalidResponse
-                    .with("OffsetCommit was answered without a partition"),
+                ViolationKind::InvalidResponse.with("the OffsetCommit response has no partition"),
             ),
         }
     }
@@ -276,9 +275,9 @@ impl Client for Member {
                 self.state = State::Outside;
             }
             Some(Pending::Commit(value)) => self.committed(cx, frame, value),
-            None => cx
-                .model
-                .violate(ViolationKind::InvalidResponse.with("an answer that nobody asked for")),
+            None => cx.model.violate(
+                ViolationKind::InvalidResponse.with("received a response without a request"),
+            ),
         }
     }
 

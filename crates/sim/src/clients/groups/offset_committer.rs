@@ -94,8 +94,7 @@ impl Committer {
         let mut codes = response.topics.iter().flat_map(|topic| &topic.partitions);
         let Some(code) = codes.next().map(|partition| partition.error_code) else {
             return cx.model.violate(
-                ViolationKind::InvalidResponse
-                    .with("OffsetCommit was answered without a partition"),
+                ViolationKind::InvalidResponse.with("the OffsetCommit response has no partition"),
             );
         };
         if code == 0 {
@@ -156,9 +155,9 @@ impl Client for Committer {
             }
             Some(Pending::Commit(value)) => self.committed(cx, frame, value),
             Some(Pending::Fetch(floor)) => self.fetched(cx, frame, floor),
-            None => cx
-                .model
-                .violate(ViolationKind::InvalidResponse.with("an answer that nobody asked for")),
+            None => cx.model.violate(
+                ViolationKind::InvalidResponse.with("received a response without a request"),
+            ),
         }
     }
 

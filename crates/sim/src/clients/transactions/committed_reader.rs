@@ -99,7 +99,7 @@ impl Scan {
             Some(Asked::Fetch(place, next)) => fetched(cx, frame, place, next),
             None => {
                 cx.model.violate(
-                    ViolationKind::InvalidResponse.with("an answer that nobody asked for"),
+                    ViolationKind::InvalidResponse.with("received a response without a request"),
                 );
                 Found::Nothing
             }

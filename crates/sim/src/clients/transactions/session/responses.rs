@@ -48,9 +48,9 @@ impl Session {
             }
             Some(Control::CommitOffsets) => self.offsets_committed(cx, frame),
             Some(Control::End { commit }) => self.end_answered(cx, commit, frame),
-            None => cx
-                .model
-                .violate(ViolationKind::InvalidResponse.with("an answer that nobody asked for")),
+            None => cx.model.violate(
+                ViolationKind::InvalidResponse.with("received a response without a request"),
+            ),
         }
     }
 
@@ -164,8 +164,9 @@ impl Session {
         if codes.len() != places.len() {
             let (got, want) = (codes.len(), places.len());
             cx.model.violate(
-                ViolationKind::InvalidResponse
-                    .with(format!("AddPartitionsToTxn of {want} was answered for {got}")),
+                ViolationKind::InvalidResponse.with(format!(
+                    "AddPartitionsToTxn for {want} partitions returned {got} results"
+                )),
             );
         }
         // One that fails has the others not attempted.
@@ -187,7 +188,7 @@ impl Session {
         if codes.count() == 0 {
             cx.model.violate(
                 ViolationKind::InvalidResponse
-                    .with("TxnOffsetCommit was answered without a partition"),
+                    .with("the TxnOffsetCommit response has no partition"),
             );
         }
         let verdict = match ErrorCode::from_code(code) {
@@ -260,7 +261,7 @@ impl Session {
         };
         if !next {
             cx.model.violate(ViolationKind::InvalidResponse.with(format!(
-                "EndTxn of producer {old_id} epoch {old_epoch} gave producer {id} epoch {epoch}"
+                "EndTxn of producer {old_id} epoch {old_epoch} returned producer {id} epoch {epoch}"
             )));
         }
         self.given(cx, (id, epoch));
@@ -282,10 +283,11 @@ impl Session {
             });
         if !same {
             let places = &asked.places;
-            return cx.model.violate(
-                ViolationKind::InvalidResponse
-                    .with(format!("Produce of {places:?} was answered for others")),
-            );
+            return cx
+                .model
+                .violate(ViolationKind::InvalidResponse.with(format!(
+                    "a Produce to {places:?} returned results for other partitions"
+                )));
         }
         for ((_, data), (place, _)) in answers.iter().zip(&asked.places) {
             self.batch_answered(cx, correlation, asked, *place, data);
@@ -316,7 +318,7 @@ impl Session {
                 if waited < asked.timeout_ms as u64 * 1000 {
                     cx.model.violate(
                         ViolationKind::InvalidResponse
-                            .with(format!("Produce timed out after {waited} us")),
+                            .with(format!("Produce timed out early, after {waited} us")),
                     );
                 }
                 Verdict::Retry
