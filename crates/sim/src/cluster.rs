@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::driver::Cluster;
+use crate::driver::Simulation;
 pub use crate::faults::schedule::FaultKind;
 use crate::model::Counts;
 pub use crate::mutation::ClusterMutation as Mutation;
@@ -80,16 +80,16 @@ pub fn run(seed: u64, options: &Options) -> Result<Outcome, Box<Failure>> {
 pub fn simulate(seed: u64, options: &Options) -> Report {
     let profile = Profile::Cluster { is_3_9: options.is_3_9 };
     let trace = Trace::new(options.trace, options.keep);
-    let mut simulation = Cluster::new(seed, profile, options.mutation, trace);
+    let mut simulation = Simulation::new(seed, profile, options.mutation, trace);
     let result = simulation.run().map(|()| Outcome {
         hash: simulation.trace.hash(),
         acknowledged: simulation.model.ledger.acknowledged(),
         crashes: simulation.crashes,
-        elections: simulation.checks.elections(),
+        elections: simulation.invariants.elections(),
         terms: simulation.quorum.elections(),
-        last_known: simulation.checks.recoveries,
+        last_known: simulation.invariants.recoveries,
         is_cut_short: false,
-        unclean: simulation.checks.unclean_elections,
+        unclean: simulation.invariants.unclean_elections,
         counts: simulation.model.counts,
     });
     Report {

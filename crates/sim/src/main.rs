@@ -83,7 +83,7 @@ impl Arguments {
     }
 
     /// Runs a seed, adds its faults to the summary and describes its outcome.
-    fn play(&self, seed: u64, summary: &Mutex<Summary>) -> Result<String, Counterexample> {
+    fn run_seed(&self, seed: u64, summary: &Mutex<Summary>) -> Result<String, Counterexample> {
         let is_single = self.single_seed().is_some();
         let (trace, keep) = (is_single && self.trace, is_single && !self.trace);
         if !self.is_cluster {
@@ -138,7 +138,7 @@ fn one(arguments: &Arguments, seed: u64) -> ExitCode {
         // The broker's own words between the events.
         tracing_subscriber::fmt().without_time().with_ansi(false).init();
     }
-    match arguments.play(seed, &Mutex::default()) {
+    match arguments.run_seed(seed, &Mutex::default()) {
         Ok(outcome) => {
             println!("{outcome}");
             ExitCode::SUCCESS
@@ -168,7 +168,7 @@ fn many(arguments: &Arguments) -> ExitCode {
     };
     let work = || {
         while let Some(seed) = next_seed() {
-            let result = arguments.play(seed, &summary);
+            let result = arguments.run_seed(seed, &summary);
             let mut summary = summary.lock();
             summary.seeds += 1;
             if let Err(found) = result {

@@ -46,11 +46,11 @@ impl std::fmt::Display for Entry {
 const BATCH_BYTES: usize = 3_000;
 
 /// Smallest segments used: any batch fits.
-pub(crate) const SEGMENT_MIN: &str = "8000";
+pub(crate) const SEGMENT_BYTES_MIN: &str = "8000";
 
 /// The producer's part of a batch header.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Identity {
+pub(crate) struct ProducerFields {
     pub(crate) id: i64,
     pub(crate) epoch: i16,
     pub(crate) sequence: i32,
@@ -82,7 +82,7 @@ pub(crate) fn has_room(ids: &[RecordId]) -> bool {
 pub(crate) fn batch(
     ids: &[RecordId],
     timestamp: i64,
-    producer: Option<Identity>,
+    producer: Option<ProducerFields>,
     compression: Compression,
 ) -> Bytes {
     let mut options = BatchOptions { compression, ..BatchOptions::default() };

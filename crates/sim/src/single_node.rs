@@ -1,6 +1,6 @@
 //! The single-node simulation: the smallest topology, with its own workload and fault profile.
 
-use crate::driver::Cluster;
+use crate::driver::Simulation;
 use crate::model::Counts;
 use crate::mutation::{ClusterMutation, Mutation};
 use crate::profile::Profile;
@@ -45,8 +45,8 @@ pub fn simulate(seed: u64, options: &Options) -> Result<Outcome, Counterexample>
     let profile = Profile::SingleNode { is_transactional: !seed.is_multiple_of(2) };
     let mutation = ClusterMutation::Clients(options.mutation);
     let trace = Trace::new(options.trace, options.keep);
-    let mut simulation = Cluster::new(seed, profile, mutation, trace);
+    let mut simulation = Simulation::new(seed, profile, mutation, trace);
     simulation.run()?;
-    let Cluster { trace, model, .. } = simulation;
+    let Simulation { trace, model, .. } = simulation;
     Ok(Outcome { hash: trace.hash(), events: trace.events(), counts: model.counts })
 }

@@ -8,7 +8,7 @@ use ottla_protocol::ids::BrokerId;
 use ottla_raft::{Endpoint, ReplicaKey, Voter, VoterSet};
 use ottla_testkit::Rng;
 
-use crate::driver::network::Place;
+use crate::driver::network::Address;
 use crate::driver::startup;
 use crate::profile::Profile;
 use crate::time::SECOND;
@@ -78,7 +78,7 @@ log.cleaner.backoff.ms=700";
 
 /// The nodes of a run. Brokers are numbered from 1, and dedicated controllers follow them.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Shape {
+pub(crate) struct Topology {
     pub(crate) brokers: usize,
     controllers: usize,
     initial_voters: usize,
@@ -104,7 +104,7 @@ pub(crate) struct Shape {
     pub(crate) has_small_segments: bool,
 }
 
-impl Shape {
+impl Topology {
     pub(crate) fn new(profile: Profile, rng: &mut Rng) -> Self {
         match profile {
             Profile::SingleNode { is_transactional } => Self::single_node(is_transactional, rng),
@@ -238,13 +238,13 @@ impl Shape {
         let (mut roles, mut listeners) = (Vec::new(), Vec::new());
         if self.is_controller(id) {
             roles.push("controller");
-            listeners.push(format!("CONTROLLER://localhost:{}", Place::controller(id).port()));
+            listeners.push(format!("CONTROLLER://localhost:{}", Address::controller(id).port()));
         }
         if id <= self.brokers {
             roles.push("broker");
-            listeners.push(format!("PLAINTEXT://localhost:{}", Place::broker(id).port()));
+            listeners.push(format!("PLAINTEXT://localhost:{}", Address::broker(id).port()));
         }
-        let address = |id| format!("localhost:{}", Place::controller(id).port());
+        let address = |id| format!("localhost:{}", Address::controller(id).port());
         let quorum = if self.is_static {
             let voters = self.controllers().map(|id| format!("{id}@{}", address(id)));
             format!("controller.quorum.voters={}", voters.collect::<Vec<_>>().join(","))
@@ -268,7 +268,7 @@ impl Shape {
             endpoints: vec![Endpoint {
                 listener: "CONTROLLER".to_owned(),
                 host: "localhost".to_owned(),
-                port: Place::controller(id).port(),
+                port: Address::controller(id).port(),
             }],
             kraft_versions: (0, 1),
         };

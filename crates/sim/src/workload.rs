@@ -4,26 +4,26 @@ use ottla_testkit::Rng;
 
 use crate::clients::Client;
 use crate::clients::admin::deletion::{RecordDeleter, TopicRecreator};
-use crate::clients::admin::operations::Operator;
-use crate::clients::admin::reassignments::Mover;
-use crate::clients::admin::topics::Admin;
+use crate::clients::admin::operations::OperationsAdmin;
+use crate::clients::admin::reassignments::ReassignmentAdmin;
+use crate::clients::admin::topics::TopicAdmin;
 use crate::clients::consumer::Consumer;
-use crate::clients::groups::classic_member::Member;
+use crate::clients::groups::classic_member::ClassicMember;
 use crate::clients::groups::member::{GroupMember, Protocol};
-use crate::clients::groups::offset_committer::Committer;
+use crate::clients::groups::offset_committer::OffsetCommitter;
 use crate::clients::groups::share_consumer::ShareConsumer;
-use crate::clients::partition_consumer::Reader;
+use crate::clients::partition_consumer::PartitionConsumer;
 use crate::clients::partition_producer::PartitionProducer;
 use crate::clients::producer::Producer;
 use crate::clients::route::Route;
-use crate::clients::transactions::Transactions;
-use crate::clients::transactions::sole_producer::TxnProducer;
-use crate::clients::transactions::verifier::Examiner;
+use crate::clients::transactions::TxnWorkload;
+use crate::clients::transactions::sole_producer::SoleTxnProducer;
+use crate::clients::transactions::verifier::TxnVerifier;
 use crate::model::{GROUPS, RECREATED, SHARE_STATES, STABLE, TOPIC, TRANSACTIONAL, TRANSACTIONS};
 use crate::mutation::ClusterMutation;
 use crate::profile::Profile;
 use crate::time::SECOND;
-use crate::topology::Shape;
+use crate::topology::Topology;
 
 /// Transaction timeouts are this much longer than with one broker, so that some outlast a failover.
 const TIMEOUT_FACTOR: i32 = 5;
@@ -46,22 +46,22 @@ pub(crate) enum Activity {
 #[derive(Debug)]
 pub(crate) struct Workload {
     activities: Vec<Activity>,
-    pub(crate) transactions: Option<Transactions>,
+    pub(crate) transactions: Option<TxnWorkload>,
     /// When the clients stop; `None` if they run until the last fault is over.
     pub(crate) end: Option<u64>,
 }
 
 impl Workload {
-    pub(crate) fn new(profile: Profile, shape: Shape, rng: &mut Rng) -> Self {
+    pub(crate) fn new(profile: Profile, topology: Topology, rng: &mut Rng) -> Self {
         let Profile::SingleNode { is_transactional } = profile else {
-            return Self::for_cluster(shape, rng);
+            return Self::for_cluster(topology, rng);
         };
         let seconds = if is_transactional { rng.between(4, 12) } else { rng.between(5, 25) };
-        let transactions = is_transactional.then(|| Transactions::new(rng));
+        let transactions = is_transactional.then(|| TxnWorkload::new(rng));
         Self { activities: Vec::new(), transactions, end: Some(seconds * SECOND) }
     }
 
-    fn for_cluster(shape: Shape, rng: &mut Rng) -> Self {
+    fn for_cluster(topology: Topology, rng: &mut Rng) -> Self {
         use Activity as A;
         let mut activities = vec![
             A::Administration,
@@ -70,15 +70,15 @@ impl Workload {
             A::DeleteRecords,
             A::ClassicGroup,
         ];
-        if !shape.is_3_9 {
+        if !topology.is_3_9 {
             activities.extend([A::ConsumerGroup, A::StreamsGroup]);
-            activities.extend((!shape.allows_unclean).then_some(A::ShareGroup));
+            activities.extend((!topology.allows_unclean).then_some(A::ShareGroup));
         }
         activities.retain(|_| rng.chance(1, 3));
         activities.extend(rng.chance(2, 3).then_some(A::StickyProducers));
-        let mut transactions = rng.chance(1, 3).then(|| Transactions::new(rng));
+        let mut transactions = rng.chance(1, 3).then(|| TxnWorkload::new(rng));
         if let Some(transactions) = &mut transactions {
-            transactions.prolong(TIMEOUT_FACTOR);
+            transactions.scale_timeouts(TIMEOUT_FACTOR);
         }
         Self { activities, transactions, end: None }
     }
@@ -89,28 +89,34 @@ impl Workload {
 
     /// Whether a producer keeps its epoch across transactions (before KIP-890).
     pub(crate) fn has_v1_transactions(&self) -> bool {
-        self.transactions.as_ref().is_some_and(Transactions::has_v1_client)
+        self.transactions.as_ref().is_some_and(TxnWorkload::has_v1_client)
     }
 
     /// The clients of a single node. They start at once, because the admin client creates their topics.
-    pub(crate) fn single_node_clients(&self, shape: Shape, rng: &mut Rng) -> Vec<Box<dyn Client>> {
-        let admin = Admin::new(shape.is_synced, self.transactions.is_some());
+    pub(crate) fn single_node_clients(
+        &self,
+        topology: Topology,
+        rng: &mut Rng,
+    ) -> Vec<Box<dyn Client>> {
+        let admin = TopicAdmin::new(topology.is_synced, self.transactions.is_some());
         let mut all: Vec<Box<dyn Client>> = vec![Box::new(admin)];
         all.extend(
             (0..rng.between(1, 2) as usize).map(|index| Box::new(Consumer::new(index)) as _),
         );
         if let Some(transactions) = &self.transactions {
             all.extend(transactions.clients());
-            all.push(Box::new(Examiner::new()));
+            all.push(Box::new(TxnVerifier::new()));
             return all;
         }
         all.extend(
             (0..rng.between(1, 3) as usize).map(|index| Box::new(Producer::new(index, rng)) as _),
         );
         all.extend(
-            (0..rng.between(0, 2) as usize).map(|index| Box::new(Committer::new(index)) as _),
+            (0..rng.between(0, 2) as usize).map(|index| Box::new(OffsetCommitter::new(index)) as _),
         );
-        all.extend((0..rng.between(0, 3) as usize).map(|index| Box::new(Member::new(index)) as _));
+        all.extend(
+            (0..rng.between(0, 3) as usize).map(|index| Box::new(ClassicMember::new(index)) as _),
+        );
         all
     }
 
@@ -129,13 +135,13 @@ impl Workload {
     /// The clients that need no coordinator.
     pub(crate) fn plain_clients(
         &self,
-        shape: Shape,
+        topology: Topology,
         mutation: ClusterMutation,
     ) -> Vec<Box<dyn Client>> {
         let mut all: Vec<Box<dyn Client>> = Vec::new();
-        for index in 0..shape.partitions {
+        for index in 0..topology.partitions {
             all.push(Box::new(PartitionProducer::new(Route::new(TOPIC, index), mutation)));
-            all.push(Box::new(Reader::new(Route::new(TOPIC, index), mutation)));
+            all.push(Box::new(PartitionConsumer::new(Route::new(TOPIC, index), mutation)));
             if self.has(Activity::StickyProducers) {
                 all.push(Box::new(PartitionProducer::new(
                     Route::new(TOPIC, index).sticky(),
@@ -144,33 +150,33 @@ impl Workload {
             }
         }
         if self.has(Activity::Administration) {
-            all.push(Box::new(Operator::default()));
+            all.push(Box::new(OperationsAdmin::default()));
         }
         if self.has(Activity::Reassignments) {
-            all.push(Box::new(Mover::new(shape)));
+            all.push(Box::new(ReassignmentAdmin::new(topology)));
         }
         if self.has(Activity::DeleteRecords) {
             all.push(Box::new(RecordDeleter::default()));
         }
         if self.has(Activity::TopicRecreation) {
-            all.push(Box::new(TopicRecreator::new(shape)));
+            all.push(Box::new(TopicRecreator::new(topology)));
             all.push(Box::new(PartitionProducer::new(Route::new(RECREATED, 0), mutation)));
         }
         all
     }
 
     /// The clients of groups and transactions.
-    pub(crate) fn coordinated_clients(&self, shape: Shape) -> Vec<Box<dyn Client>> {
+    pub(crate) fn coordinated_clients(&self, topology: Topology) -> Vec<Box<dyn Client>> {
         let mut all: Vec<Box<dyn Client>> = Vec::new();
         if let Some(transactions) = &self.transactions {
             all.extend(transactions.clients());
             if transactions.level >= 2 {
-                all.push(Box::new(TxnProducer::default()));
+                all.push(Box::new(SoleTxnProducer::default()));
             }
         }
         if self.has(Activity::ClassicGroup) {
-            all.push(Box::new(Committer::new(0)));
-            all.extend((0..2).map(|index| Box::new(Member::new(index)) as _));
+            all.push(Box::new(OffsetCommitter::new(0)));
+            all.extend((0..2).map(|index| Box::new(ClassicMember::new(index)) as _));
         }
         for (activity, protocol) in [
             (Activity::ConsumerGroup, Protocol::Consumer),
@@ -182,7 +188,9 @@ impl Workload {
             }
         }
         if self.has(Activity::ShareGroup) {
-            all.extend((0..shape.partitions).map(|index| Box::new(ShareConsumer::new(index)) as _));
+            all.extend(
+                (0..topology.partitions).map(|index| Box::new(ShareConsumer::new(index)) as _),
+            );
         }
         all
     }

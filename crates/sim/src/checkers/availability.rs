@@ -6,11 +6,11 @@ use ottla_metadata::{Image, PartitionImage};
 use ottla_protocol::ids::{BrokerId, PartitionIndex};
 
 use super::invariants::describe;
-use crate::driver::Cluster;
+use crate::driver::Simulation;
 use crate::driver::machine::Machine;
-use crate::model::{GROUPS, Place, TOPIC};
+use crate::model::{GROUPS, PartitionId, TOPIC};
 use crate::time::SECOND;
-use crate::topology::{NodeId, Shape};
+use crate::topology::{NodeId, Topology};
 use crate::violation::{Violation, ViolationKind};
 use crate::workload::Activity;
 
@@ -28,7 +28,7 @@ enum Condition {
     Degraded,
 }
 
-pub(crate) struct Health {
+pub(crate) struct AvailabilityChecker {
     /// By node, starting with node 1.
     conditions: Vec<Condition>,
     /// By node: until when a fault may explain its fencing.
@@ -36,7 +36,7 @@ pub(crate) struct Health {
     has_quorum: bool,
     has_seen_fault: bool,
     /// The partitions that must make progress.
-    progress: BTreeMap<Place, Progress>,
+    progress: BTreeMap<PartitionId, Progress>,
 }
 
 struct Progress {
@@ -44,11 +44,11 @@ struct Progress {
     since: u64,
 }
 
-impl Health {
-    pub(crate) fn new(shape: Shape) -> Self {
+impl AvailabilityChecker {
+    pub(crate) fn new(topology: Topology) -> Self {
         Self {
-            conditions: vec![Condition::Stopped; shape.nodes()],
-            may_be_fenced_until: vec![0; shape.nodes()],
+            conditions: vec![Condition::Stopped; topology.nodes()],
+            may_be_fenced_until: vec![0; topology.nodes()],
             has_quorum: false,
             has_seen_fault: false,
             progress: BTreeMap::new(),
@@ -73,16 +73,19 @@ impl Health {
     }
 }
 
-impl Cluster {
+impl Simulation {
     fn condition(&self, machine: &Machine) -> Condition {
-        let cuts = self.network.cuts.iter();
-        let mut cuts = cuts.filter(|cut| self.now < cut.until && cut.victims.contains(&machine.id));
+        let partitions = self.network.partitions.iter();
+        let mut partitions = partitions.filter(|partition| {
+            self.now < partition.until && partition.victims.contains(&machine.id)
+        });
         if !machine.has_power
             || self.now < machine.paused_until
-            || cuts.clone().any(|cut| cut.is_complete)
+            || partitions.clone().any(|partition| partition.is_complete)
         {
             Condition::Failed
-        } else if cuts.next().is_some() || self.now < machine.slow_until.max(machine.stalled_until)
+        } else if partitions.next().is_some()
+            || self.now < machine.slow_until.max(machine.stalled_until)
         {
             Condition::Degraded
         } else if machine.storage.fault().is_some() {
@@ -98,10 +101,10 @@ impl Cluster {
     fn has_healthy_quorum(&self) -> bool {
         let is_healthy = |key: ottla_raft::ReplicaKey| {
             let directory = self.machines[key.id.0 as NodeId].storage.metadata_directory_id();
-            self.health.of(key.id) == Condition::Healthy
-                && (self.shape.is_static || key.directory_id == directory)
+            self.availability.of(key.id) == Condition::Healthy
+                && (self.topology.is_static || key.directory_id == directory)
         };
-        let brokers = self.shape.controllers().filter_map(|id| self.machines[id].broker());
+        let brokers = self.topology.controllers().filter_map(|id| self.machines[id].broker());
         let mut views = brokers
             .map(|broker| broker.quorum.describe(broker.env().now()).voters)
             .filter(|voters| !voters.is_empty())
@@ -116,26 +119,28 @@ impl Cluster {
         let conditions: Vec<_> =
             self.machines.all().iter().map(|machine| self.condition(machine)).collect();
         let has_controller =
-            |wanted| self.shape.controllers().any(|id| conditions[id - 1] == wanted);
+            |wanted| self.topology.controllers().any(|id| conditions[id - 1] == wanted);
         let (is_degraded, has_failed) =
             (has_controller(Condition::Degraded), has_controller(Condition::Failed));
-        if conditions != self.health.conditions {
-            self.health.progress.clear();
+        if conditions != self.availability.conditions {
+            self.availability.progress.clear();
             let healthy =
-                (1..=self.shape.brokers).filter(|id| conditions[id - 1] == Condition::Healthy);
-            self.model.nodes.healthy = healthy.map(|id| id as i32).collect();
-            self.health.conditions = conditions;
+                (1..=self.topology.brokers).filter(|id| conditions[id - 1] == Condition::Healthy);
+            self.model.leaders.healthy = healthy.map(|id| id as i32).collect();
+            self.availability.conditions = conditions;
         }
         let has_quorum = !is_degraded && self.has_healthy_quorum();
         // A shortened session can expire before a broker notices that the active controller is silent.
         let may_miss_heartbeats = is_degraded
             || self.network.flakiness.is_some()
-            || (has_failed && !(has_quorum && self.shape.has_default_timeouts));
-        let health = &mut self.health;
-        health.has_quorum = has_quorum;
-        health.has_seen_fault = !self.faults.injected.is_empty();
-        for (until, condition) in health.may_be_fenced_until.iter_mut().zip(&health.conditions) {
-            let is_affected = health.has_seen_fault && *condition != Condition::Healthy;
+            || (has_failed && !(has_quorum && self.topology.has_default_timeouts));
+        let availability = &mut self.availability;
+        availability.has_quorum = has_quorum;
+        availability.has_seen_fault = !self.faults.injected.is_empty();
+        for (until, condition) in
+            availability.may_be_fenced_until.iter_mut().zip(&availability.conditions)
+        {
+            let is_affected = availability.has_seen_fault && *condition != Condition::Healthy;
             // Without a quorum, a fencing record waits for its commit.
             if is_affected || may_miss_heartbeats || (!has_quorum && self.now < *until) {
                 *until = self.now + FENCING_GRACE;
@@ -150,9 +155,9 @@ impl Cluster {
                 continue;
             }
             self.trace.note(self.now, format_args!("broker {id}: fenced {fenced}"));
-            if fenced && self.now > self.health.may_be_fenced_until[id.0 as usize - 1] {
+            if fenced && self.now > self.availability.may_be_fenced_until[id.0 as usize - 1] {
                 let message =
-                    format!("broker {id} was fenced; nodes: {:?}", self.health.conditions);
+                    format!("broker {id} was fenced; nodes: {:?}", self.availability.conditions);
                 return Err(ViolationKind::HealthyBrokerFenced.with(message));
             }
         }
@@ -162,30 +167,34 @@ impl Cluster {
     /// Checks that available partitions acknowledge records, and the group coordinator offset commits.
     pub(crate) fn check_progress(&mut self) -> Result<(), Violation> {
         let mut counts = Vec::new();
-        for place in self.model.places_of(TOPIC) {
-            counts.push((place, self.model.ledger.of(place).acknowledged.len() as u64));
+        for partition_id in self.model.partitions_of(TOPIC) {
+            counts
+                .push((partition_id, self.model.ledger.of(partition_id).acknowledged.len() as u64));
         }
-        if self.workload.has(Activity::ClassicGroup) && !self.guests.has_lost_history {
-            counts.extend(self.model.places_of(GROUPS).pop().zip(Some(self.model.counts.commits)));
+        if self.workload.has(Activity::ClassicGroup) && !self.clients.has_lost_history {
+            counts.extend(
+                self.model.partitions_of(GROUPS).pop().zip(Some(self.model.counts.commits)),
+            );
         }
-        for (place, acknowledged) in counts {
-            let Some(partition) = self.checks.image.partition(place.0, PartitionIndex(place.1))
+        for (partition_id, acknowledged) in counts {
+            let Some(partition) =
+                self.invariants.image.partition(partition_id.0, PartitionIndex(partition_id.1))
             else {
                 continue;
             };
-            let is_available = self.health.is_available(partition, self.shape.min_isr);
+            let is_available = self.availability.is_available(partition, self.topology.min_isr);
             let fresh = || Progress { acknowledged, since: self.now };
-            let progress = self.health.progress.entry(place).or_insert_with(fresh);
+            let progress = self.availability.progress.entry(partition_id).or_insert_with(fresh);
             if !is_available || progress.acknowledged != acknowledged {
                 *progress = fresh();
-            } else if self.now > progress.since + self.shape.failover_time() {
+            } else if self.now > progress.since + self.topology.failover_time() {
                 return Err(ViolationKind::NoProgress.with(format!(
                     "{}-{} has acknowledged nothing since {} ms: {}; nodes: {:?}",
-                    self.model.topics[&place.0].name,
-                    place.1,
+                    self.model.topics[&partition_id.0].name,
+                    partition_id.1,
                     progress.since / 1000,
                     describe(partition),
-                    self.health.conditions
+                    self.availability.conditions
                 )));
             }
         }

@@ -7,15 +7,15 @@ use ottla_broker::partition::Partition;
 use ottla_metadata::{Image, LeaderRecovery, PartitionImage};
 use ottla_protocol::ids::{BrokerId, PartitionIndex};
 
-use crate::driver::Cluster;
+use crate::driver::Simulation;
 use crate::driver::storage::{BatchKey, DiskFault};
-use crate::model::{Place, TOPIC, TRANSACTIONS};
+use crate::model::{PartitionId, TOPIC, TRANSACTIONS};
 use crate::mutation::ClusterMutation;
 use crate::topology::NodeId;
 use crate::violation::{Violation, ViolationKind};
 
 #[derive(Default)]
-pub(crate) struct Checks {
+pub(crate) struct InvariantChecker {
     mutation: ClusterMutation,
     /// The newest metadata that any node has published.
     pub(crate) image: Arc<Image>,
@@ -23,77 +23,80 @@ pub(crate) struct Checks {
     pub(crate) recoveries: usize,
     pub(crate) unclean_elections: usize,
     /// The leader of each partition and leader epoch.
-    leaders: BTreeMap<(Place, i32), usize>,
-    high_watermarks: BTreeMap<(Place, usize), Seen>,
+    leaders: BTreeMap<(PartitionId, i32), usize>,
+    high_watermarks: BTreeMap<(PartitionId, usize), ReplicaState>,
     /// The highest high watermark of each partition so far.
-    pub(crate) committed: BTreeMap<Place, i64>,
+    pub(crate) committed: BTreeMap<PartitionId, i64>,
     /// The partitions with an excused loss, whose followers may truncate committed records.
-    pub(crate) lossy: BTreeSet<Place>,
+    pub(crate) lossy: BTreeSet<PartitionId>,
     /// The batches that a fault has removed from some disk.
     pub(crate) damaged: BTreeSet<BatchKey>,
 }
 
 /// The high watermark of a replica when it was last looked at.
-struct Seen {
+struct ReplicaState {
     /// In this life of its machine, and since it was last given to it.
     replica: Weak<Partition>,
     leader_epoch: i32,
     high_watermark: i64,
 }
 
-impl Checks {
+impl InvariantChecker {
     pub(crate) fn new(mutation: ClusterMutation) -> Self {
         Self { mutation, ..Self::default() }
     }
 
     /// How often another leader, or the same again, took over.
     pub(crate) fn elections(&self) -> usize {
-        let partitions: BTreeSet<_> = self.leaders.keys().map(|(place, _)| place).collect();
+        let partitions: BTreeSet<_> =
+            self.leaders.keys().map(|(partition_id, _)| partition_id).collect();
         self.leaders.len() - partitions.len()
     }
 
     /// Whether a replica leads although another one has led a later epoch.
     fn is_deposed(&self, replica: &Partition) -> bool {
-        let place = (replica.name.topic_id, replica.name.index.0);
-        let later = (place, replica.leader_epoch().0 + 1)..(place, i32::MAX);
+        let partition_id = (replica.name.topic_id, replica.name.index.0);
+        let later = (partition_id, replica.leader_epoch().0 + 1)..(partition_id, i32::MAX);
         replica.is_led() && self.leaders.range(later).next().is_some()
     }
 
     /// Checks that an epoch has one leader and that high watermarks only grow within it.
-    fn look_at(&mut self, machine: usize, partition: &Arc<Partition>) -> Result<(), Violation> {
+    fn check_replica(
+        &mut self,
+        machine: usize,
+        partition: &Arc<Partition>,
+    ) -> Result<(), Violation> {
         let name = &partition.name;
-        let place = (name.topic_id, name.index.0);
+        let partition_id = (name.topic_id, name.index.0);
         let epoch = partition.leader_epoch().0;
         if partition.is_led() {
             let seen =
                 if self.mutation == ClusterMutation::ConfusedEpochs { epoch / 2 } else { epoch };
-            let leader = *self.leaders.entry((place, seen)).or_insert(machine);
+            let leader = *self.leaders.entry((partition_id, seen)).or_insert(machine);
             if leader != machine {
                 return Err(ViolationKind::TwoLeaders
                     .with(format!("{leader} and {machine} both lead {name} in epoch {seen}")));
             }
         }
         let mut high_watermark = partition.high_watermark().0;
-        let committed = self.committed.entry(place).or_default();
+        let committed = self.committed.entry(partition_id).or_default();
         *committed = high_watermark.max(*committed);
         if self.mutation == ClusterMutation::HighWatermarkGoesBack && high_watermark % 10 == 9 {
             high_watermark -= 5;
         }
-        let seen = self.high_watermarks.entry((place, machine)).or_insert_with(|| Seen {
-            replica: Weak::new(),
-            leader_epoch: epoch,
-            high_watermark,
+        let seen = self.high_watermarks.entry((partition_id, machine)).or_insert_with(|| {
+            ReplicaState { replica: Weak::new(), leader_epoch: epoch, high_watermark }
         });
         let is_same = seen.replica.as_ptr() == Arc::as_ptr(partition);
         let before = seen.high_watermark;
         if !is_same {
             seen.replica = Arc::downgrade(partition);
         }
-        let goes_on = is_same && seen.leader_epoch == epoch;
+        let is_same_epoch = is_same && seen.leader_epoch == epoch;
         (seen.leader_epoch, seen.high_watermark) = (epoch, high_watermark);
-        if goes_on
+        if is_same_epoch
             && high_watermark < before
-            && (partition.is_led() || !self.lossy.contains(&place))
+            && (partition.is_led() || !self.lossy.contains(&partition_id))
         {
             let is_truncated = partition.log_end_offset().0 < before;
             let kind = if is_truncated {
@@ -110,13 +113,13 @@ impl Checks {
     }
 }
 
-impl Cluster {
+impl Simulation {
     pub(crate) fn check_node(&mut self, id: NodeId) -> Result<(), Violation> {
         let machine = &self.machines[id];
         let Some(broker) = machine.broker() else { return Ok(()) };
         for partition in broker.partitions.all() {
-            self.checks.look_at(id, &partition)?;
-            if partition.name.topic == TRANSACTIONS && self.checks.is_deposed(&partition) {
+            self.invariants.check_replica(id, &partition)?;
+            if partition.name.topic == TRANSACTIONS && self.invariants.is_deposed(&partition) {
                 self.model.transactions.deposed_coordinator = Some(self.now);
             }
         }
@@ -127,12 +130,12 @@ impl Cluster {
             let message = format!("node {id} took a working directory offline: {reason}");
             return Err(ViolationKind::HealthyNodeFailed.with(message));
         }
-        self.quorum.look(machine, machine.clock(self.now))?;
+        self.quorum.check(machine, machine.clock(self.now))?;
         let image = broker.image();
-        if image.provenance().offset <= self.checks.image.provenance().offset {
+        if image.provenance().offset <= self.invariants.image.provenance().offset {
             return Ok(());
         }
-        let before = std::mem::replace(&mut self.checks.image, Arc::clone(&image));
+        let before = std::mem::replace(&mut self.invariants.image, Arc::clone(&image));
         self.excuse_removed_replicas(&before, &image);
         self.check_fencing(&before, &image)?;
         self.check_elections(&before, &image)
@@ -153,9 +156,9 @@ impl Cluster {
                 else {
                     continue;
                 };
-                if self.shape.allows_unclean && &**name == TOPIC {
-                    self.checks.unclean_elections += 1;
-                    self.checks.lossy.insert((topic.id, index.0));
+                if self.topology.allows_unclean && &**name == TOPIC {
+                    self.invariants.unclean_elections += 1;
+                    self.invariants.lossy.insert((topic.id, index.0));
                     self.model.ledger.of((topic.id, index.0)).had_unclean_election = true;
                     continue;
                 }
@@ -177,7 +180,7 @@ impl Cluster {
                         format!("{name}-{index} elected {} after {}", new.leader, describe(old));
                     return Err(ViolationKind::UncleanElection.with(message));
                 }
-                self.checks.recoveries += 1;
+                self.invariants.recoveries += 1;
             }
         }
         Ok(())
@@ -186,10 +189,10 @@ impl Cluster {
     /// A DeleteRecords response means that all live replicas have advanced their log start offset.
     pub(crate) fn check_deletions(&mut self) {
         for ((topic, index), offset) in std::mem::take(&mut self.model.ledger.deletions) {
-            if self.health.has_seen_fault() || self.network.flakiness.is_some() {
+            if self.availability.has_seen_fault() || self.network.flakiness.is_some() {
                 continue;
             }
-            let partition = self.checks.image.partition(topic, PartitionIndex(index));
+            let partition = self.invariants.image.partition(topic, PartitionIndex(index));
             for id in partition.iter().flat_map(|partition| &partition.isr) {
                 let broker = self.machines[id.0 as NodeId].broker();
                 let replica = broker.and_then(|broker| broker.partitions.get(topic, index));

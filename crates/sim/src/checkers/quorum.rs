@@ -13,7 +13,7 @@ use ottla_storage::{Disk, OpenMode};
 
 use crate::driver::machine::Machine;
 use crate::mutation::ClusterMutation;
-use crate::topology::{NodeId, Shape};
+use crate::topology::{NodeId, Topology};
 use crate::violation::{Violation, ViolationKind};
 
 /// The API key of a vote.
@@ -28,8 +28,8 @@ struct Batch {
 }
 
 /// What the nodes told so far.
-pub(crate) struct Quorum {
-    shape: Shape,
+pub(crate) struct QuorumChecker {
+    topology: Topology,
     mutation: ClusterMutation,
     /// By the offset of the first record.
     committed: BTreeMap<i64, Batch>,
@@ -37,13 +37,13 @@ pub(crate) struct Quorum {
     leaders: BTreeMap<i32, i32>,
     /// To whom a node gave its vote in an epoch.
     votes: BTreeMap<(NodeId, i32), i32>,
-    nodes: BTreeMap<NodeId, Seen>,
+    nodes: BTreeMap<NodeId, NodeState>,
 }
 
 /// A node when it was last looked at.
 #[derive(Default)]
-struct Seen {
-    life: u64,
+struct NodeState {
+    incarnation: u64,
     /// Everything below is committed, as it says.
     committed: i64,
     /// Everything below was compared.
@@ -53,10 +53,10 @@ struct Seen {
     position: u64,
 }
 
-impl Quorum {
-    pub(crate) fn new(shape: Shape, mutation: ClusterMutation) -> Self {
+impl QuorumChecker {
+    pub(crate) fn new(topology: Topology, mutation: ClusterMutation) -> Self {
         let (committed, leaders, votes, nodes) = Default::default();
-        Self { shape, mutation, committed, leaders, votes, nodes }
+        Self { topology, mutation, committed, leaders, votes, nodes }
     }
 
     /// A controller with a new disk is a new voter.
@@ -73,7 +73,7 @@ impl Quorum {
     ///
     /// # Errors
     /// What does not hold.
-    pub(crate) fn look(&mut self, machine: &Machine, now: Now) -> Result<(), Violation> {
+    pub(crate) fn check(&mut self, machine: &Machine, now: Now) -> Result<(), Violation> {
         let Some(broker) = machine.broker() else { return Ok(()) };
         let leader = broker.quorum.leader("");
         let epoch = match self.mutation {
@@ -94,8 +94,8 @@ impl Quorum {
             committed -= 5;
         }
         let seen = self.nodes.entry(machine.id).or_default();
-        if seen.life != machine.life {
-            *seen = Seen { life: machine.life, ..Seen::default() };
+        if seen.incarnation != machine.incarnation {
+            *seen = NodeState { incarnation: machine.incarnation, ..NodeState::default() };
         }
         if committed < seen.committed {
             let (id, before) = (machine.id, seen.committed);
@@ -114,11 +114,11 @@ impl Quorum {
     ///
     /// # Errors
     /// It gave its vote to somebody else before.
-    pub(crate) fn hear(
+    pub(crate) fn check_vote(
         &mut self,
         voter: NodeId,
         request: &Bytes,
-        answer: &Bytes,
+        response: &Bytes,
     ) -> Result<(), Violation> {
         if !request.starts_with(&VOTE.to_be_bytes()) {
             return Ok(());
@@ -129,15 +129,15 @@ impl Quorum {
         let request = request
             .decode::<VoteRequest>()
             .map_err(|error| ViolationKind::InvalidResponse.with(error.to_string()))?;
-        let answer = decode_response::<VoteRequest>(answer.clone(), version);
-        let (_, answer) =
-            answer.map_err(|error| ViolationKind::InvalidResponse.with(error.to_string()))?;
-        let asked = &request.topics[0].partitions[0];
-        let said = answer.topics.first().and_then(|topic| topic.partitions.first());
-        if asked.pre_vote || !said.is_some_and(|said| said.vote_granted) {
+        let response = decode_response::<VoteRequest>(response.clone(), version);
+        let (_, response) =
+            response.map_err(|error| ViolationKind::InvalidResponse.with(error.to_string()))?;
+        let vote = &request.topics[0].partitions[0];
+        let result = response.topics.first().and_then(|topic| topic.partitions.first());
+        if vote.pre_vote || !result.is_some_and(|result| result.vote_granted) {
             return Ok(());
         }
-        let (mut epoch, candidate) = (asked.replica_epoch, asked.replica_id);
+        let (mut epoch, candidate) = (vote.replica_epoch, vote.replica_id);
         if self.mutation == ClusterMutation::ConfusedVotes {
             epoch /= 2;
         }
@@ -165,14 +165,17 @@ impl Quorum {
         };
         let described = leader.broker().map(|broker| broker.quorum.describe(now));
         let has_all = described.is_some_and(|quorum| {
-            let leads = quorum.leader.is_some_and(|key| key.id.0 == leader.id as i32);
+            let is_leader = quorum.leader.is_some_and(|key| key.id.0 == leader.id as i32);
             let voter = quorum.voters.iter().find(|voter| voter.key.id.0 == leader.id as i32);
-            let all_vote = quorum.voters.len() == self.shape.controllers().count();
+            let all_vote = quorum.voters.len() == self.topology.controllers().count();
             let has_disks = quorum.voters.iter().all(|voter| {
                 let storage = &machines[voter.key.id.0 as usize - 1].storage;
-                self.shape.is_static || storage.metadata_directory_id() == voter.key.directory_id
+                self.topology.is_static || storage.metadata_directory_id() == voter.key.directory_id
             });
-            leads && has_disks && all_vote && voter.is_some_and(|voter| voter.log_end == committed)
+            is_leader
+                && has_disks
+                && all_vote
+                && voter.is_some_and(|voter| voter.log_end == committed)
         });
         let last = self.committed.last_key_value().map_or(-1, |(_, batch)| batch.last);
         has_all && committed.0 > last && known.iter().all(|node| *node == known[0])
@@ -184,9 +187,9 @@ pub(crate) fn compare(machines: &[Machine]) -> Result<(), Violation> {
     let images = machines.iter().map(|machine| Some((machine.id, machine.broker()?.image())));
     let images: Vec<_> = images.flatten().collect();
     for pair in images.windows(2) {
-        let [(one, image), (other, there)] = pair else { continue };
-        if **image != **there {
-            let (a, b) = (image.provenance(), there.provenance());
+        let [(one, image), (other, other_copy)] = pair else { continue };
+        if **image != **other_copy {
+            let (a, b) = (image.provenance(), other_copy.provenance());
             return Err(ViolationKind::MetadataDiverged.with(format!(
                 "nodes {one} and {other} have different metadata, at {a:?} and {b:?}"
             )));
@@ -195,14 +198,14 @@ pub(crate) fn compare(machines: &[Machine]) -> Result<(), Violation> {
     Ok(())
 }
 
-impl Seen {
+impl NodeState {
     /// Compares what is newly committed on a node with what any node had there.
     fn compare(
         &mut self,
         machine: &Machine,
         known: &mut BTreeMap<i64, Batch>,
     ) -> Result<(), Violation> {
-        let dir = Path::new(machine.shape.metadata_dir()).join("__cluster_metadata-0");
+        let dir = Path::new(machine.topology.metadata_dir()).join("__cluster_metadata-0");
         while self.compared < self.committed {
             let before = self.compared;
             let Some(bytes) = self.read(machine, &dir) else { return Ok(()) };
@@ -217,10 +220,10 @@ impl Seen {
                 self.compared = last + 1;
                 let epoch = header.partition_leader_epoch.0;
                 let found = Batch { last, epoch, crc: header.crc };
-                let there = *known.entry(base).or_insert(found);
-                if there != found {
+                let other_copy = *known.entry(base).or_insert(found);
+                if other_copy != found {
                     return Err(ViolationKind::MetadataDiverged.with(format!(
-                        "the metadata at offset {base} was committed as {there:?}, but node {} has \
+                        "the metadata at offset {base} was committed as {other_copy:?}, but node {} has \
                          {found:?}",
                         machine.id
                     )));

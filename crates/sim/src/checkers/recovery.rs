@@ -12,10 +12,10 @@ use ottla_testkit::Rng;
 
 use super::invariants::describe;
 use super::quorum;
-use crate::driver::Cluster;
+use crate::driver::Simulation;
 use crate::driver::machine::Machine;
 use crate::driver::storage::{BatchKey, Storage};
-use crate::model::{Audit, Place, RECREATED, SHARE_STATES, Survival, TOPIC};
+use crate::model::{Audit, PartitionId, RECREATED, SHARE_STATES, Survival, TOPIC};
 use crate::mutation::ClusterMutation;
 use crate::records::{self, Entry};
 use crate::time::SECOND;
@@ -28,7 +28,7 @@ const RECOVERY_TIME: u64 = 150 * SECOND;
 /// More than any log of a run has.
 const ALL_BYTES: u32 = 1 << 28;
 
-impl Cluster {
+impl Simulation {
     /// Changes the disks of a stopped machine, and excuses the loss of the batches that no replica's disk
     /// holds afterwards.
     pub(crate) fn damage_disk(&mut self, id: NodeId, damage: impl FnOnce(&mut Storage, &mut Rng)) {
@@ -40,7 +40,7 @@ impl Cluster {
         let mut lost = storage.batches();
         damage(storage, &mut self.rng);
         let kept = storage.batches();
-        let image = Arc::clone(&self.checks.image);
+        let image = Arc::clone(&self.invariants.image);
         for ((topic, index), history) in &mut self.model.ledger.partitions {
             let partition = image.partition(*topic, PartitionIndex(*index));
             history.has_damaged_replica |=
@@ -51,11 +51,11 @@ impl Cluster {
         lost.retain(|key, _| !kept.contains_key(key) && partition(key).is_some());
         // A disk that lies about fsync is a planted defect, not an excuse.
         if lost.is_empty()
-            || matches!(self.mutation, ClusterMutation::IgnoreSyncs(_)) && self.shape.is_synced
+            || matches!(self.mutation, ClusterMutation::IgnoreSyncs(_)) && self.topology.is_synced
         {
             return;
         }
-        self.checks.damaged.extend(lost.keys().cloned());
+        self.invariants.damaged.extend(lost.keys().cloned());
         self.excuse_without_copy(lost);
     }
 
@@ -65,14 +65,14 @@ impl Cluster {
             let partition = image.topic(&key.topic)?.partition(PartitionIndex(key.index))?;
             Some(partition.replicas.contains(&BrokerId(id as i32)))
         };
-        for id in 1..=self.shape.brokers {
+        for id in 1..=self.topology.brokers {
             let was_removed = |key: &BatchKey| {
                 (is_replica(before, key, id), is_replica(image, key, id))
                     == (Some(true), Some(false))
             };
-            if self.checks.damaged.iter().any(was_removed) {
+            if self.invariants.damaged.iter().any(was_removed) {
                 let mut lost = self.machines[id].storage.batches_with_removed();
-                lost.retain(|key, _| self.checks.damaged.contains(key) && was_removed(key));
+                lost.retain(|key, _| self.invariants.damaged.contains(key) && was_removed(key));
                 self.excuse_without_copy(lost);
             }
         }
@@ -80,10 +80,10 @@ impl Cluster {
 
     /// Excuses those of the lost batches that no replica's disk holds.
     fn excuse_without_copy(&mut self, mut lost: BTreeMap<BatchKey, Vec<u8>>) {
-        let image = Arc::clone(&self.checks.image);
+        let image = Arc::clone(&self.invariants.image);
         let partition =
             |key: &BatchKey| image.topic(&key.topic)?.partition(PartitionIndex(key.index));
-        for other in 1..=self.shape.brokers {
+        for other in 1..=self.topology.brokers {
             let copies = self.machines[other].storage.batches();
             let is_replica =
                 |partition: &PartitionImage| partition.replicas.contains(&BrokerId(other as i32));
@@ -92,18 +92,18 @@ impl Cluster {
             });
         }
         for (key, bytes) in lost {
-            let place = (image.topic(&key.topic).expect("it exists").id, key.index);
+            let partition_id = (image.topic(&key.topic).expect("it exists").id, key.index);
             let is_plain = [TOPIC, RECREATED].contains(&key.topic.as_str());
             if is_plain {
                 let entries = entries(&[bytes]).unwrap_or_default().into_iter();
                 let records = entries.filter_map(|(offset, entry)| Some((offset, entry.record()?)));
-                self.model.ledger.of(place).destroyed.extend(records);
+                self.model.ledger.of(partition_id).destroyed.extend(records);
             }
-            if self.checks.committed.get(&place).is_some_and(|end| key.offset < *end) {
+            if self.invariants.committed.get(&partition_id).is_some_and(|end| key.offset < *end) {
                 self.trace.note(self.now, format_args!("the last copy of {key:?} is destroyed"));
                 self.faults.has_destroyed_records = true;
-                self.checks.lossy.insert(place);
-                self.guests.has_lost_history |=
+                self.invariants.lossy.insert(partition_id);
+                self.clients.has_lost_history |=
                     !is_plain || (key.topic == TOPIC && self.workload.has(Activity::ShareGroup));
             }
         }
@@ -111,7 +111,7 @@ impl Cluster {
 
     /// Returns whether the cluster has recovered and passed the final checks.
     pub(crate) fn check_recovery(&mut self) -> Result<bool, Violation> {
-        match self.cluster_pending().or_else(|| self.guests.pending(&self.model)) {
+        match self.cluster_pending().or_else(|| self.clients.pending(&self.model)) {
             Some(_) if self.now < self.faults.until + RECOVERY_TIME => Ok(false),
             Some(pending) => {
                 // Lost records are the more serious finding, and often the cause.
@@ -120,7 +120,7 @@ impl Cluster {
                     format!("{} s after the last fault, {pending}", RECOVERY_TIME / SECOND);
                 Err(ViolationKind::NoRecovery.with(message))
             }
-            None if self.start_examiner() => Ok(false),
+            None if self.start_verifier() => Ok(false),
             None => {
                 quorum::compare(self.machines.all())?;
                 self.audit_logs().map(|()| true)
@@ -128,13 +128,13 @@ impl Cluster {
         }
     }
 
-    fn replica(&self, id: BrokerId, (topic, index): Place) -> Option<Arc<Partition>> {
+    fn replica(&self, id: BrokerId, (topic, index): PartitionId) -> Option<Arc<Partition>> {
         self.machines[id.0 as NodeId].broker()?.partitions.get(topic, index)
     }
 
     /// Describes a part of the cluster that has not recovered.
     fn cluster_pending(&self) -> Option<String> {
-        let (machines, image) = (self.machines.all(), &self.checks.image);
+        let (machines, image) = (self.machines.all(), &self.invariants.image);
         if !self.quorum.is_settled(machines, machines[0].clock(self.now)) {
             let known: Vec<_> = machines.iter().map(Machine::quorum).collect();
             return Some(format!("the quorum has not converged: {}", known.join("; ")));
@@ -154,9 +154,13 @@ impl Cluster {
         })
     }
 
-    fn partition_pending(&self, place: Place, partition: &PartitionImage) -> Option<String> {
+    fn partition_pending(
+        &self,
+        partition_id: PartitionId,
+        partition: &PartitionImage,
+    ) -> Option<String> {
         let ends = partition.replicas.iter().map(|id| {
-            self.replica(*id, place)
+            self.replica(*id, partition_id)
                 .map(|replica| (replica.high_watermark().0, replica.log_end_offset().0))
         });
         let ends: Vec<_> = ends.collect();
@@ -169,7 +173,7 @@ impl Cluster {
     }
 
     fn audit_logs(&mut self) -> Result<(), Violation> {
-        let image = Arc::clone(&self.checks.image);
+        let image = Arc::clone(&self.invariants.image);
         for topic in image.topics() {
             for (index, partition) in topic.partitions() {
                 let audited = self.audit_partition((topic.id, index.0), partition);
@@ -183,28 +187,31 @@ impl Cluster {
 
     fn audit_partition(
         &mut self,
-        place: Place,
+        partition_id: PartitionId,
         partition: &PartitionImage,
     ) -> Result<(), Violation> {
-        let Some(leader) = partition.leader().and_then(|id| self.replica(id, place)) else {
+        let Some(leader) = partition.leader().and_then(|id| self.replica(id, partition_id)) else {
             return Ok(());
         };
         let log = read_log(&leader)?;
-        let is_level = self.partition_pending(place, partition).is_none();
+        let is_level = self.partition_pending(partition_id, partition).is_none();
         for &id in partition.replicas.iter().filter(|id| is_level && **id != partition.leader) {
-            let mut copy = read_log(&self.replica(id, place).expect("an open replica"))?;
+            let mut copy = read_log(&self.replica(id, partition_id).expect("an open replica"))?;
             if self.mutation == ClusterMutation::ShortReplica {
                 copy.pop();
             }
             // After DeleteRecords or the pruning of share state, replicas may start at different offsets.
-            let is_pruned =
-                self.checks.image.topic(SHARE_STATES).is_some_and(|topic| topic.id == place.0);
+            let is_pruned = self
+                .invariants
+                .image
+                .topic(SHARE_STATES)
+                .is_some_and(|topic| topic.id == partition_id.0);
             let may_start_later = is_pruned
                 || self
                     .model
                     .ledger
                     .partitions
-                    .get(&place)
+                    .get(&partition_id)
                     .is_some_and(|history| history.delete_requested > 0);
             if log != copy && !(may_start_later && (log.ends_with(&copy) || copy.ends_with(&log))) {
                 let common = log.iter().zip(&copy).take_while(|(a, b)| a == b).count();
@@ -219,21 +226,21 @@ impl Cluster {
                 return Err(ViolationKind::ReplicasDiverged.with(message));
             }
         }
-        if let Some(history) = self.model.ledger.partitions.get(&place) {
+        if let Some(history) = self.model.ledger.partitions.get(&partition_id) {
             return history.check(&entries(&log)?);
         }
-        if !self.guests.has_lost_history
-            && self.model.topics.get(&place.0).is_some_and(|topic| topic.transactional)
+        if !self.clients.has_lost_history
+            && self.model.topics.get(&partition_id.0).is_some_and(|topic| topic.transactional)
         {
             let audit = Audit {
                 log_start: 0,
                 high_watermark: leader.log_end_offset().0,
                 records: entries(&log)?,
                 survival: Survival::All,
-                place,
+                partition_id,
                 retention: false,
             };
-            self.model.check(place, |partition, sent| partition.audited(&audit, sent));
+            self.model.check(partition_id, |partition, sent| partition.audited(&audit, sent));
         }
         Ok(())
     }
@@ -243,7 +250,9 @@ fn entries(log: &[Vec<u8>]) -> Result<Vec<(i64, Entry)>, Violation> {
     let mut all = Vec::new();
     for bytes in log {
         let batch = BatchView::parse(bytes).expect("a batch that was parsed before");
-        all.extend(records::open(&batch).map_err(|what| ViolationKind::RecordCorrupt.with(what))?);
+        all.extend(
+            records::open(&batch).map_err(|message| ViolationKind::RecordCorrupt.with(message))?,
+        );
     }
     Ok(all)
 }

@@ -1,11 +1,11 @@
 //! Checks of the connections between clients and brokers.
 
-use crate::driver::Cluster;
+use crate::driver::Simulation;
 use crate::driver::network::{ConnectionId, Origin};
 use crate::driver::wire::WriteError;
 use crate::violation::{Violation, ViolationKind};
 
-impl Cluster {
+impl Simulation {
     /// Checks that a response belongs to the oldest outstanding request of its connection.
     pub(crate) fn check_response_order(
         &mut self,
@@ -25,11 +25,11 @@ impl Cluster {
     /// Checks that no request has waited longer than `limit` for its response.
     pub(super) fn check_response_times(&self, limit: u64) -> Result<(), Violation> {
         for (id, socket) in self.network.sockets.iter().filter(|(_, socket)| !socket.is_abandoned) {
-            if let Origin::Guest(client) = socket.origin
+            if let Origin::Client(client) = socket.origin
                 && let Some((correlation, sent_at)) = socket.outstanding.first_key_value()
                 && self.now - sent_at > limit
             {
-                let name = self.guests.name(client);
+                let name = self.clients.name(client);
                 let message =
                     format!("request {correlation} of {name} on connection {id} has no response");
                 return Err(ViolationKind::InvalidResponse.with(message));

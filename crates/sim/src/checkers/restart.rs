@@ -14,12 +14,12 @@ use ottla_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListO
 use ottla_protocol::messages::{FetchRequest, ListOffsetsRequest, MetadataRequest};
 use ottla_protocol::records::batches;
 
-use crate::driver::Cluster;
+use crate::driver::Simulation;
 use crate::driver::env::SimEnv;
-use crate::driver::machine::Way;
-use crate::driver::network::Place as Address;
+use crate::driver::machine::CrashKind;
+use crate::driver::network::Address;
 use crate::driver::wire;
-use crate::model::Place;
+use crate::model::PartitionId;
 use crate::model::{Audit, Model, Survival};
 use crate::records;
 use crate::time::SECOND;
@@ -58,7 +58,7 @@ impl RestartChecker {
     }
 }
 
-impl Cluster {
+impl Simulation {
     /// The periodic checks of a single node. Returns whether the run is over.
     pub(crate) fn check_single_node(&mut self) -> Result<bool, Violation> {
         if self.trace.events() > EVENTS_MAX {
@@ -87,8 +87,8 @@ impl Cluster {
     /// Everything that was acknowledged must survive a graceful shutdown and then a power loss while idle.
     fn run_final_restarts(&mut self) {
         self.machines[NODE].storage.set_fault(None);
-        self.machines[NODE].fails = None;
-        for crash in [None, Some(Way::PowerLoss), Some(Way::Kill)] {
+        self.machines[NODE].pending_crash = None;
+        for crash in [None, Some(CrashKind::PowerLoss), Some(CrashKind::Kill)] {
             self.machines[NODE].down_until = 0;
             self.start(NODE);
             if self.model.violation().is_some() {
@@ -96,7 +96,7 @@ impl Cluster {
             }
             self.set_clock(NODE);
             match crash {
-                Some(way) => self.crash(NODE, way, 0),
+                Some(crash_kind) => self.crash(NODE, crash_kind, 0),
                 None => self.shut_down(NODE),
             }
         }
@@ -104,15 +104,15 @@ impl Cluster {
 
     /// Lowers the expectations to what an exit preserves, and checks that nothing retains the broker, if one
     /// was running. `crash` is `None` after a graceful shutdown.
-    pub(crate) fn record_exit(&mut self, crash: Option<Way>, broker: Option<Weak<Broker>>) {
+    pub(crate) fn record_exit(&mut self, crash: Option<CrashKind>, broker: Option<Weak<Broker>>) {
         let Some(checker) = &mut self.restarts else { return };
         let survival = match crash {
-            Some(Way::PowerLoss) => Survival::Synced,
+            Some(CrashKind::PowerLoss) => Survival::Synced,
             None if !self.model.disk_fault => Survival::Clean,
-            Some(Way::Kill) | None => Survival::All,
+            Some(CrashKind::Kill) | None => Survival::All,
         };
         checker.survival = checker.survival.min(survival);
-        if survival == Survival::Synced && !self.shape.is_synced {
+        if survival == Survival::Synced && !self.topology.is_synced {
             self.model.commits.forget();
         }
         let Some(broker) = broker else { return };
@@ -139,7 +139,7 @@ impl Cluster {
         let is_full = self.now < self.faults.full_until;
         if is_full && !has_all_partitions(&process.broker) {
             // The audit, and therefore the clients, must wait for a start that opens every log.
-            return self.crash(id, Way::Kill, self.faults.full_until - self.now);
+            return self.crash(id, CrashKind::Kill, self.faults.full_until - self.now);
         }
         self.model.disk_fault = is_full;
         let survival = std::mem::replace(&mut checker.survival, Survival::Clean);
@@ -178,7 +178,7 @@ fn audit(
     let connection = wire::accept(broker, env, u64::MAX, Address::broker(NODE));
     let mut auditor = Auditor { env: Arc::clone(env), connection };
     let metadata = MetadataRequest { topics: None, ..MetadataRequest::default() };
-    let metadata = auditor.ask(METADATA, &metadata)?;
+    let metadata = auditor.send(METADATA, &metadata)?;
     let mut found = Vec::new();
     for topic in metadata.topics.iter().filter(|topic| !topic.is_internal) {
         let name = topic.name.as_deref().unwrap_or_default().to_owned();
@@ -197,7 +197,7 @@ fn audit(
 }
 
 impl Auditor {
-    fn ask<R: Request>(&mut self, version: i16, request: &R) -> Result<R::Response, String> {
+    fn send<R: Request>(&mut self, version: i16, request: &R) -> Result<R::Response, String> {
         use ottla_broker::Env;
         let name = R::KEY.name();
         let id = ByteString::from_static("audit");
@@ -224,7 +224,7 @@ impl Auditor {
         };
         let request =
             ListOffsetsRequest { replica_id: -1, topics: vec![topic], ..Default::default() };
-        let response = self.ask(LIST, &request)?;
+        let response = self.send(LIST, &request)?;
         let found = response.topics.first().and_then(|topic| topic.partitions.first());
         match found {
             Some(found) if found.error_code == 0 => Ok(found.offset),
@@ -237,19 +237,19 @@ impl Auditor {
     fn partition(
         &mut self,
         name: &str,
-        place: Place,
+        partition_id: PartitionId,
         survival: Survival,
         retention: bool,
     ) -> Result<Audit, String> {
-        let log_start = self.list(name, place.1, EARLIEST)?;
-        let high_watermark = self.list(name, place.1, LATEST)?;
+        let log_start = self.list(name, partition_id.1, EARLIEST)?;
+        let high_watermark = self.list(name, partition_id.1, LATEST)?;
         let mut found = Vec::new();
         let mut next = log_start;
         while next < high_watermark {
-            let bytes = self.fetch(place, next)?;
+            let bytes = self.fetch(partition_id, next)?;
             let before = next;
             for batch in batches(&bytes) {
-                let batch = batch.map_err(|error| format!("{name}-{}: {error}", place.1))?;
+                let batch = batch.map_err(|error| format!("{name}-{}: {error}", partition_id.1))?;
                 for (offset, id) in records::open(&batch)? {
                     if offset >= log_start {
                         found.push((offset, id));
@@ -258,13 +258,13 @@ impl Auditor {
                 }
             }
             if next == before {
-                return Err(format!("{name}-{} has no record at offset {next}", place.1));
+                return Err(format!("{name}-{} has no record at offset {next}", partition_id.1));
             }
         }
-        Ok(Audit { log_start, high_watermark, records: found, survival, place, retention })
+        Ok(Audit { log_start, high_watermark, records: found, survival, partition_id, retention })
     }
 
-    fn fetch(&mut self, (topic_id, partition): Place, at: i64) -> Result<Bytes, String> {
+    fn fetch(&mut self, (topic_id, partition): PartitionId, at: i64) -> Result<Bytes, String> {
         let partition = FetchPartition {
             partition,
             fetch_offset: at,
@@ -279,7 +279,7 @@ impl Auditor {
             topics: vec![topic],
             ..FetchRequest::default()
         };
-        let response = self.ask(FETCH, &request)?;
+        let response = self.send(FETCH, &request)?;
         let data = response.responses.first().and_then(|topic| topic.partitions.first());
         match data {
             Some(data) if data.error_code == 0 => match &data.records {

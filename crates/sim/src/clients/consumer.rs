@@ -9,9 +9,9 @@ use ottla_protocol::messages::fetch_response::PartitionData;
 use ottla_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use ottla_protocol::messages::{FetchRequest, ListOffsetsRequest};
 
-use super::fetch::{READ_COMMITTED, READ_UNCOMMITTED, take};
-use super::{Client, Cx, Late, Link};
-use crate::model::Place;
+use super::fetch::{READ_COMMITTED, READ_UNCOMMITTED, read_and_record};
+use super::{Client, Connections, Context, LateDelivery};
+use crate::model::PartitionId;
 use crate::mutation::Mutation;
 use crate::violation::ViolationKind;
 
@@ -22,13 +22,13 @@ const EARLIEST: i64 = -2;
 /// A consumer.
 pub(crate) struct Consumer {
     index: usize,
-    link: Link,
-    positions: BTreeMap<Place, Position>,
+    connections: Connections,
+    positions: BTreeMap<PartitionId, Position>,
     /// Id and next epoch of the fetch session.
     session: Option<(i32, i32)>,
     /// What the broker believes this session wants.
-    told: BTreeMap<Place, i64>,
-    asked: Option<Pending>,
+    session_offsets: BTreeMap<PartitionId, i64>,
+    in_flight: Option<Pending>,
     incarnation: u64,
 }
 
@@ -42,12 +42,12 @@ struct Position {
     /// The position is to be looked up again.
     lost: bool,
     /// Below it everything had to be there when the latest Fetch was sent.
-    sure: i64,
+    durable_end: i64,
 }
 
 enum Pending {
     Fetch(Fetch),
-    List(Place),
+    List(PartitionId),
 }
 
 /// A Fetch on the way.
@@ -63,20 +63,20 @@ impl Consumer {
     pub(crate) fn new(index: usize) -> Self {
         Self {
             index,
-            link: Link::default(),
+            connections: Connections::default(),
             positions: BTreeMap::new(),
             session: None,
-            told: BTreeMap::new(),
-            asked: None,
+            session_offsets: BTreeMap::new(),
+            in_flight: None,
             incarnation: 0,
         }
     }
 
-    fn fetch(&mut self, cx: &mut Cx<'_>) {
-        let places = cx.model.readable();
-        self.positions.retain(|place, _| places.contains(place));
-        for place in &places {
-            self.positions.entry(*place).or_default();
+    fn fetch(&mut self, cx: &mut Context<'_>) {
+        let partition_ids = cx.model.readable();
+        self.positions.retain(|partition_id, _| partition_ids.contains(partition_id));
+        for partition_id in &partition_ids {
+            self.positions.entry(*partition_id).or_default();
         }
         if self.positions.is_empty() {
             return;
@@ -87,7 +87,7 @@ impl Consumer {
         let (session_id, session_epoch) = self.session.unwrap_or((0, 0));
         let full = session_epoch == 0;
         if full {
-            self.told.clear();
+            self.session_offsets.clear();
         }
         let committed = cx.rng.chance(1, if cx.model.transactional() { 2 } else { 4 });
         let isolation = if committed { READ_COMMITTED } else { READ_UNCOMMITTED };
@@ -100,41 +100,49 @@ impl Consumer {
             session_epoch,
             ..FetchRequest::default()
         };
-        for (place, position) in &mut self.positions {
-            position.sure = cx.model.durable_end(*place);
+        for (partition_id, position) in &mut self.positions {
+            position.durable_end = cx.model.durable_end(*partition_id);
         }
         let bytes_max = *cx.rng.pick(&[1, 700, 20_000, 1 << 20]);
-        for (place, position) in &self.positions {
-            if self.told.get(place) == Some(&position.next) {
+        for (partition_id, position) in &self.positions {
+            if self.session_offsets.get(partition_id) == Some(&position.next) {
                 continue;
             }
-            self.told.insert(*place, position.next);
+            self.session_offsets.insert(*partition_id, position.next);
             let partition = FetchPartition {
-                partition: place.1,
+                partition: partition_id.1,
                 fetch_offset: position.next,
                 partition_max_bytes: bytes_max,
                 ..FetchPartition::default()
             };
             let partitions = vec![partition];
-            request.topics.push(FetchTopic { topic_id: place.0, partitions, ..Default::default() });
+            request.topics.push(FetchTopic {
+                topic_id: partition_id.0,
+                partitions,
+                ..Default::default()
+            });
         }
-        let gone: Vec<_> =
-            self.told.keys().copied().filter(|p| !self.positions.contains_key(p)).collect();
-        for place in gone {
-            self.told.remove(&place);
-            let (topic_id, partitions) = (place.0, vec![place.1]);
+        let gone: Vec<_> = self
+            .session_offsets
+            .keys()
+            .copied()
+            .filter(|p| !self.positions.contains_key(p))
+            .collect();
+        for partition_id in gone {
+            self.session_offsets.remove(&partition_id);
+            let (topic_id, partitions) = (partition_id.0, vec![partition_id.1]);
             let forgotten = ForgottenTopic { topic_id, partitions, ..Default::default() };
             request.forgotten_topics_data.push(forgotten);
         }
-        self.link.send(cx, FETCH, &request);
+        self.connections.send(cx, FETCH, &request);
         let max_wait_ms = request.max_wait_ms;
-        self.asked = Some(Pending::Fetch(Fetch { sent: cx.now, max_wait_ms, full, isolation }));
+        self.in_flight = Some(Pending::Fetch(Fetch { sent: cx.now, max_wait_ms, full, isolation }));
     }
 
-    fn list(&mut self, cx: &mut Cx<'_>, place: Place) {
-        let Some(topic) = cx.model.topics.get(&place.0) else { return };
+    fn list(&mut self, cx: &mut Context<'_>, partition_id: PartitionId) {
+        let Some(topic) = cx.model.topics.get(&partition_id.0) else { return };
         let partition = ListOffsetsPartition {
-            partition_index: place.1,
+            partition_index: partition_id.1,
             timestamp: EARLIEST,
             ..Default::default()
         };
@@ -142,28 +150,34 @@ impl Consumer {
         let topic = ListOffsetsTopic { name, partitions: vec![partition], ..Default::default() };
         let request =
             ListOffsetsRequest { replica_id: -1, topics: vec![topic], ..Default::default() };
-        self.link.send(cx, LIST, &request);
-        self.asked = Some(Pending::List(place));
+        self.connections.send(cx, LIST, &request);
+        self.in_flight = Some(Pending::List(partition_id));
     }
 
-    fn partition(&mut self, cx: &mut Cx<'_>, place: Place, isolation: i8, data: &PartitionData) {
-        let Some(position) = self.positions.get_mut(&place) else { return };
+    fn partition(
+        &mut self,
+        cx: &mut Context<'_>,
+        partition_id: PartitionId,
+        isolation: i8,
+        data: &PartitionData,
+    ) {
+        let Some(position) = self.positions.get_mut(&partition_id) else { return };
         if data.error_code != 0 {
             // The session tells an error again only if the partition is named again.
-            self.told.remove(&place);
-            return failed(cx, place, position, data.error_code);
+            self.session_offsets.remove(&partition_id);
+            return failed(cx, partition_id, position, data.error_code);
         }
         let (high_watermark, log_start) = (data.high_watermark, data.log_start_offset);
         if high_watermark < position.high_watermark {
             let before = position.high_watermark;
             cx.model.violate(ViolationKind::OffsetRegressed.with(format!(
-                "{place:?}: a consumer saw the high watermark go from {before} to {high_watermark}"
+                "{partition_id:?}: a consumer saw the high watermark go from {before} to {high_watermark}"
             )));
         }
         if log_start < position.log_start || log_start > high_watermark {
             let before = position.log_start;
             cx.model.violate(ViolationKind::OffsetRegressed.with(format!(
-                "{place:?}: the log start offset went from {before} to {log_start}, with high watermark {high_watermark}"
+                "{partition_id:?}: the log start offset went from {before} to {log_start}, with high watermark {high_watermark}"
             )));
         }
         position.high_watermark = high_watermark;
@@ -176,20 +190,20 @@ impl Consumer {
             if last_stable < position.last_stable {
                 let before = position.last_stable;
                 cx.model.violate(ViolationKind::OffsetRegressed.with(format!(
-                    "{place:?}: a consumer saw the last stable offset go from {before} to {last_stable}"
+                    "{partition_id:?}: a consumer saw the last stable offset go from {before} to {last_stable}"
                 )));
             }
             position.last_stable = last_stable;
         }
-        if let Some(items) = take(cx, place, data, position.next, isolation)
+        if let Some(items) = read_and_record(cx, partition_id, data, position.next, isolation)
             && let Some(last) = items.last()
         {
             position.next = last.offset + 1;
         }
     }
 
-    fn fetched(&mut self, cx: &mut Cx<'_>, frame: Bytes, asked: Fetch) {
-        let (waited, wait) = (cx.now - asked.sent, asked.max_wait_ms);
+    fn fetched(&mut self, cx: &mut Context<'_>, frame: Bytes, in_flight: Fetch) {
+        let (waited, wait) = (cx.now - in_flight.sent, in_flight.max_wait_ms);
         let most = wait as u64 * 1000 + cx.round_trip_max;
         if waited > most {
             cx.model.violate(
@@ -212,24 +226,26 @@ impl Consumer {
         }
         self.session = match (response.session_id, self.session) {
             (0, _) => None,
-            (id, _) if asked.full => Some((id, 1)),
+            (id, _) if in_flight.full => Some((id, 1)),
             (id, Some((_, epoch))) => Some((id, epoch + 1)),
             (_, None) => None,
         };
         for topic in &response.responses {
             for data in &topic.partitions {
-                let place = (topic.topic_id, data.partition_index);
-                self.partition(cx, place, asked.isolation, data);
+                let partition_id = (topic.topic_id, data.partition_index);
+                self.partition(cx, partition_id, in_flight.isolation, data);
             }
         }
     }
 
-    fn listed(&mut self, cx: &mut Cx<'_>, frame: Bytes, place: Place) {
+    fn listed(&mut self, cx: &mut Context<'_>, frame: Bytes, partition_id: PartitionId) {
         let Some(response) = cx.decode::<ListOffsetsRequest>(frame, LIST) else { return };
         let found = response.topics.first().and_then(|topic| topic.partitions.first());
-        let (Some(found), Some(position)) = (found, self.positions.get_mut(&place)) else { return };
+        let (Some(found), Some(position)) = (found, self.positions.get_mut(&partition_id)) else {
+            return;
+        };
         if found.error_code != 0 {
-            return failed(cx, place, position, found.error_code);
+            return failed(cx, partition_id, position, found.error_code);
         }
         position.next = found.offset;
         position.lost = false;
@@ -237,8 +253,8 @@ impl Consumer {
 }
 
 /// What the error of one partition means.
-fn failed(cx: &mut Cx<'_>, place: Place, position: &mut Position, code: i16) {
-    let gone = !cx.model.is_usable(place);
+fn failed(cx: &mut Context<'_>, partition_id: PartitionId, position: &mut Position, code: i16) {
+    let gone = !cx.model.is_usable(partition_id);
     match ErrorCode::from_code(code) {
         Some(
             ErrorCode::UnknownTopicOrPartition
@@ -248,11 +264,12 @@ fn failed(cx: &mut Cx<'_>, place: Place, position: &mut Position, code: i16) {
         Some(ErrorCode::KafkaStorageError | ErrorCode::NotLeaderOrFollower)
             if cx.model.disk_fault => {}
         Some(ErrorCode::OffsetOutOfRange) => {
-            let retention = cx.model.topics.get(&place.0).is_none_or(|topic| topic.retention);
+            let retention =
+                cx.model.topics.get(&partition_id.0).is_none_or(|topic| topic.retention);
             position.lost = true;
-            let (at, sure) = (position.next, position.sure);
-            cx.model.check(place, |partition, _| {
-                if partition.may_be_out_of_range(at, sure, retention) {
+            let (at, durable_end) = (position.next, position.durable_end);
+            cx.model.check(partition_id, |partition, _| {
+                if partition.may_be_out_of_range(at, durable_end, retention) {
                     return Ok(());
                 }
                 Err(ViolationKind::RecordLost
@@ -264,45 +281,46 @@ fn failed(cx: &mut Cx<'_>, place: Place, position: &mut Position, code: i16) {
 }
 
 impl Client for Consumer {
-    fn act(&mut self, cx: &mut Cx<'_>) {
+    fn on_timer(&mut self, cx: &mut Context<'_>) {
         if self.incarnation != cx.model.incarnation {
             self.incarnation = cx.model.incarnation;
-            for (place, position) in &mut self.positions {
+            for (partition_id, position) in &mut self.positions {
                 (position.high_watermark, position.log_start) = (0, 0);
-                if !cx.model.survives(*place) {
+                if !cx.model.survives(*partition_id) {
                     position.last_stable = 0;
                 }
             }
         }
-        if self.asked.is_none() && !cx.model.stopping {
-            let usable = |place: &Place| cx.model.is_usable(*place);
-            let mut lost = self.positions.iter().filter(|(place, p)| p.lost && usable(place));
-            match lost.next().map(|(place, _)| *place) {
-                Some(place) => self.list(cx, place),
+        if self.in_flight.is_none() && !cx.model.stopping {
+            let usable = |partition_id: &PartitionId| cx.model.is_usable(*partition_id);
+            let mut lost =
+                self.positions.iter().filter(|(partition_id, p)| p.lost && usable(partition_id));
+            match lost.next().map(|(partition_id, _)| *partition_id) {
+                Some(partition_id) => self.list(cx, partition_id),
                 None => self.fetch(cx),
             }
         }
-        if cx.rng.chance(1, 80) && self.link.cut(cx, Late::Lost) {
-            self.closed(cx);
+        if cx.rng.chance(1, 80) && self.connections.close(cx, LateDelivery::Lost) {
+            self.on_disconnect(cx);
         }
         if !cx.model.stopping {
-            cx.act_in(1_000, 120_000);
+            cx.set_timer(1_000, 120_000);
         }
     }
 
-    fn answer(&mut self, cx: &mut Cx<'_>, _correlation: i32, frame: Bytes) {
-        match self.asked.take() {
-            Some(Pending::Fetch(asked)) => self.fetched(cx, frame, asked),
-            Some(Pending::List(place)) => self.listed(cx, frame, place),
+    fn on_response(&mut self, cx: &mut Context<'_>, _correlation: i32, frame: Bytes) {
+        match self.in_flight.take() {
+            Some(Pending::Fetch(in_flight)) => self.fetched(cx, frame, in_flight),
+            Some(Pending::List(partition_id)) => self.listed(cx, frame, partition_id),
             None => cx.model.violate(
                 ViolationKind::InvalidResponse.with("received a response without a request"),
             ),
         }
     }
 
-    fn closed(&mut self, cx: &mut Cx<'_>) {
-        self.link.lost(cx);
-        self.asked = None;
+    fn on_disconnect(&mut self, cx: &mut Context<'_>) {
+        self.connections.lost(cx);
+        self.in_flight = None;
         // The session may go on with another connection; its epoch is not known any more.
         self.session = None;
     }

@@ -8,8 +8,8 @@ use ottla_protocol::Records;
 use ottla_protocol::messages::fetch_response::PartitionData;
 use ottla_protocol::records::{BatchView, batches};
 
-use super::Cx;
-use crate::model::Place;
+use super::Context;
+use crate::model::PartitionId;
 use crate::mutation::Mutation;
 use crate::records::{self, Entry, RecordId};
 use crate::violation::ViolationKind;
@@ -81,22 +81,22 @@ pub(crate) fn read(data: &PartitionData, next: i64, isolation: i8) -> Result<Vec
     };
     let mut aborted = Aborted::new(data);
     let mut found = Vec::new();
-    let mut want = None;
+    let mut expected = None;
     for batch in batches(&bytes) {
         let batch = batch.map_err(|error| format!("a fetched batch is invalid: {error}"))?;
         let base = batch.header().base_offset.0;
-        match want {
+        match expected {
             None if base > next => {
                 return Err(format!("a fetch from offset {next} started at {base}"));
             }
-            Some(want) if base != want => {
-                return Err(format!("a fetched batch starts at {base} instead of {want}"));
+            Some(expected) if base != expected => {
+                return Err(format!("a fetched batch starts at {base} instead of {expected}"));
             }
             _ => {}
         }
         let entries = records::open(&batch)?;
         let Some(&(last, _)) = entries.last() else { continue };
-        want = Some(last + 1);
+        expected = Some(last + 1);
         if last >= end {
             return Err(format!(
                 "fetched offset {last}, but isolation level {isolation} ends at {end}"
@@ -113,9 +113,9 @@ pub(crate) fn read(data: &PartitionData, next: i64, isolation: i8) -> Result<Vec
 }
 
 /// Reads, and tells the model everything that was learnt.
-pub(crate) fn take(
-    cx: &mut Cx<'_>,
-    place: Place,
+pub(crate) fn read_and_record(
+    cx: &mut Context<'_>,
+    partition_id: PartitionId,
     data: &PartitionData,
     next: i64,
     isolation: i8,
@@ -123,7 +123,7 @@ pub(crate) fn take(
     let (high_watermark, last_stable) = (data.high_watermark, data.last_stable_offset);
     if isolation == READ_COMMITTED && last_stable > high_watermark {
         cx.model.violate(ViolationKind::InvalidResponse.with(format!(
-            "{place:?}: last stable offset {last_stable} exceeds high watermark {high_watermark}"
+            "{partition_id:?}: last stable offset {last_stable} exceeds high watermark {high_watermark}"
         )));
     }
     let mut read = read(data, next, isolation);
@@ -135,18 +135,20 @@ pub(crate) fn take(
     let items = match read {
         Ok(items) => items,
         Err(what) => {
-            cx.model.violate(ViolationKind::RecordCorrupt.with(format!("{place:?}: {what}")));
+            cx.model
+                .violate(ViolationKind::RecordCorrupt.with(format!("{partition_id:?}: {what}")));
             return None;
         }
     };
     cx.model.counts.fetched += items.len() as u64;
     let entries: Vec<_> = items.iter().map(|item| (item.offset, item.entry)).collect();
-    cx.model.check(place, |partition, sent| {
+    cx.model.check(partition_id, |partition, sent| {
         partition.shown(high_watermark);
-        partition.fetched(place, &entries, sent)
+        partition.fetched(partition_id, &entries, sent)
     });
     if isolation == READ_COMMITTED {
-        cx.model.seen(place, items.iter().map(|item| (item.offset, item.entry, item.visible)));
+        cx.model
+            .seen(partition_id, items.iter().map(|item| (item.offset, item.entry, item.visible)));
     }
     Some(items)
 }

@@ -4,20 +4,20 @@ use bytes::Bytes;
 use ottla_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use ottla_protocol::messages::{CreateTopicsRequest, MetadataRequest};
 
-use super::{Client, Cx, Late, Link};
+use super::{Client, Connections, Context, LateDelivery};
 use crate::model::{ANY, Durability, Model, PendingTopic, TOPIC};
-use crate::records::SEGMENT_MIN;
+use crate::records::SEGMENT_BYTES_MIN;
 use crate::time::SECOND;
-use crate::topology::Shape;
+use crate::topology::Topology;
 
 const METADATA: i16 = 12;
 pub(crate) const CREATE: i16 = 7;
 /// The client tries another broker after this time.
 const TIMEOUT: u64 = 2 * SECOND;
 
-pub(crate) struct Scout {
-    link: Link,
-    shape: Shape,
+pub(crate) struct MetadataClient {
+    connections: Connections,
+    topology: Topology,
     topics: Vec<&'static str>,
     /// When the request in flight was sent.
     sent_at: Option<u64>,
@@ -26,15 +26,17 @@ pub(crate) struct Scout {
 }
 
 /// A topic with the replication and durability settings of a run.
-pub(crate) fn creatable(name: &str, num_partitions: i32, shape: Shape) -> CreatableTopic {
-    let min_isr = shape.min_isr.to_string();
+pub(crate) fn creatable(name: &str, num_partitions: i32, topology: Topology) -> CreatableTopic {
+    let min_isr = topology.min_isr.to_string();
     let mut settings = vec![("min.insync.replicas", min_isr.as_str())];
-    settings.extend(shape.is_synced.then_some(("flush.messages", "1")));
+    settings.extend(topology.is_synced.then_some(("flush.messages", "1")));
     settings.extend(name.starts_with("__").then_some(("cleanup.policy", "compact")));
     if name == TOPIC {
-        settings.extend(shape.allows_unclean.then_some(("unclean.leader.election.enable", "true")));
         settings
-            .extend(shape.has_small_segments.then_some(("internal.segment.bytes", SEGMENT_MIN)));
+            .extend(topology.allows_unclean.then_some(("unclean.leader.election.enable", "true")));
+        settings.extend(
+            topology.has_small_segments.then_some(("internal.segment.bytes", SEGMENT_BYTES_MIN)),
+        );
     }
     let config = |(name, value): (&str, &str)| CreatableTopicConfig {
         name: name.into(),
@@ -44,88 +46,94 @@ pub(crate) fn creatable(name: &str, num_partitions: i32, shape: Shape) -> Creata
     CreatableTopic {
         name: name.into(),
         num_partitions,
-        replication_factor: shape.replicas as i16,
+        replication_factor: topology.replicas as i16,
         configs: settings.into_iter().map(config).collect(),
         ..Default::default()
     }
 }
 
-impl Scout {
-    pub(crate) fn new(topics: Vec<&'static str>, shape: Shape) -> Self {
-        Self { link: Link::default(), shape, topics, sent_at: None, is_creating: false }
+impl MetadataClient {
+    pub(crate) fn new(topics: Vec<&'static str>, topology: Topology) -> Self {
+        Self {
+            connections: Connections::default(),
+            topology,
+            topics,
+            sent_at: None,
+            is_creating: false,
+        }
     }
 
-    fn create(&mut self, cx: &mut Cx<'_>) {
+    fn create(&mut self, cx: &mut Context<'_>) {
         let durability =
-            if self.shape.is_synced { Durability::Synced } else { Durability::Unsynced };
+            if self.topology.is_synced { Durability::Synced } else { Durability::Unsynced };
         let mut topics = Vec::new();
         for &name in &self.topics {
             let count = match name {
-                _ if !cx.model.places_of(name).is_empty() => continue,
+                _ if !cx.model.partitions_of(name).is_empty() => continue,
                 _ if name.starts_with("__") => 1,
-                TOPIC => self.shape.partitions,
+                TOPIC => self.topology.partitions,
                 _ => cx.rng.between(1, 2) as i32,
             };
             // An earlier request may have succeeded without a response.
             let requested = cx.model.creating.entry(name.to_owned());
             let count =
                 requested.or_insert(PendingTopic { count, durability, retention: false }).count;
-            topics.push(creatable(name, count, self.shape));
+            topics.push(creatable(name, count, self.topology));
         }
         let request = CreateTopicsRequest { topics, timeout_ms: 2000, ..Default::default() };
-        self.link.send(cx, CREATE, &request);
+        self.connections.send(cx, CREATE, &request);
     }
 
     /// Metadata also shows the outcome of a creation.
-    fn learn(cx: &mut Cx<'_>, frame: Bytes) {
+    fn learn(cx: &mut Context<'_>, frame: Bytes) {
         let Some(response) = cx.decode::<MetadataRequest>(frame, METADATA) else { return };
         for topic in response.topics.iter().filter(|topic| topic.error_code == 0) {
             let name = topic.name.as_deref().unwrap_or_default();
             cx.model.created(name, topic.topic_id);
             for partition in &topic.partitions {
                 let (epoch, leader) = (partition.leader_epoch, partition.leader_id);
-                cx.model.nodes.learn(name, partition.partition_index, epoch, leader);
+                cx.model.leaders.learn(name, partition.partition_index, epoch, leader);
             }
         }
     }
 }
 
-impl Client for Scout {
-    fn act(&mut self, cx: &mut Cx<'_>) {
+impl Client for MetadataClient {
+    fn on_timer(&mut self, cx: &mut Context<'_>) {
         let is_missing = cx.model.topics.len() < self.topics.len();
         if self.sent_at.take_if(|at| cx.now > *at + TIMEOUT).is_some() {
-            self.link.cut(cx, Late::Lost);
+            self.connections.close(cx, LateDelivery::Lost);
         }
         if self.sent_at.is_none() {
             self.sent_at = Some(cx.now);
-            self.link.to(if cx.rng.chance(1, 4) {
+            self.connections.to(if cx.rng.chance(1, 4) {
                 ANY
             } else {
-                cx.model.nodes.any_healthy(cx.rng)
+                cx.model.leaders.any_healthy(cx.rng)
             });
             self.is_creating = is_missing && !self.is_creating;
             if self.is_creating {
                 self.create(cx);
             } else {
-                self.link.send(
+                self.connections.send(
                     cx,
                     METADATA,
                     &MetadataRequest { topics: None, ..Default::default() },
                 );
             }
         }
-        cx.act_in(SECOND / 50, if is_missing { SECOND / 10 } else { SECOND / 3 });
+        cx.set_timer(SECOND / 50, if is_missing { SECOND / 10 } else { SECOND / 3 });
     }
 
-    fn answer(&mut self, cx: &mut Cx<'_>, _correlation: i32, frame: Bytes) {
+    fn on_response(&mut self, cx: &mut Context<'_>, _correlation: i32, frame: Bytes) {
         self.sent_at = None;
         if !self.is_creating {
             Self::learn(cx, frame);
         }
     }
 
-    fn closed(&mut self, cx: &mut Cx<'_>) {
-        self.link.lost(cx);
+    fn on_disconnect(&mut self, cx: &mut Context<'_>) {
+        self.connections.lost(cx);
         self.sent_at = None;
     }
 

@@ -21,18 +21,18 @@ use ottla_protocol::codec::Request;
 use ottla_protocol::frame::{decode_response, encode_request};
 use ottla_testkit::Rng;
 
-use crate::model::{Model, NodeNumber};
+use crate::model::{BrokerNumber, Model};
 use crate::mutation::Mutation;
 use crate::violation::ViolationKind;
 
 /// A client.
 pub(crate) trait Client {
     /// Its timer fired.
-    fn act(&mut self, cx: &mut Cx<'_>);
+    fn on_timer(&mut self, cx: &mut Context<'_>);
     /// An answer arrived.
-    fn answer(&mut self, cx: &mut Cx<'_>, correlation: i32, frame: Bytes);
+    fn on_response(&mut self, cx: &mut Context<'_>, correlation: i32, frame: Bytes);
     /// The connection was closed by the other side or by the network.
-    fn closed(&mut self, cx: &mut Cx<'_>);
+    fn on_disconnect(&mut self, cx: &mut Context<'_>);
     /// Describes unfinished work that must complete after the last fault.
     fn pending(&self, _model: &Model) -> Option<String> {
         None
@@ -42,7 +42,7 @@ pub(crate) trait Client {
 }
 
 /// What a client may look at and ask for.
-pub(crate) struct Cx<'a> {
+pub(crate) struct Context<'a> {
     pub(crate) now: u64,
     /// The wall clock of the client, in milliseconds.
     pub(crate) wall: i64,
@@ -52,46 +52,46 @@ pub(crate) struct Cx<'a> {
     pub(crate) next_connection: &'a mut u64,
     /// The connection that an answer or the end of a connection came on.
     pub(crate) connection: u64,
-    pub(crate) asked: Vec<Asked>,
+    pub(crate) commands: Vec<Command>,
     /// Longest way of a frame there and back, in microseconds.
     pub(crate) round_trip_max: u64,
 }
 
 /// What a client asks of the simulation.
-pub(crate) enum Asked {
+pub(crate) enum Command {
     Open {
         connection: u64,
-        node: NodeNumber,
+        node: BrokerNumber,
     },
     Send {
         connection: u64,
         correlation: i32,
         frame: Bytes,
-        answered: bool,
-        what: &'static str,
+        expects_response: bool,
+        api: &'static str,
     },
     /// The client hears nothing of this connection any more.
-    Cut {
+    Close {
         connection: u64,
-        late: Late,
+        late: LateDelivery,
     },
-    ActAt(u64),
+    SetTimer(u64),
 }
 
 /// What becomes of requests that are on the way when a connection breaks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Late {
+pub(crate) enum LateDelivery {
     /// They are lost.
     Lost,
     /// They arrive, so many microseconds later than they would have.
     By(u64),
 }
 
-impl Cx<'_> {
+impl Context<'_> {
     /// Asks for the next call of `act`, within these bounds in microseconds.
-    pub(crate) fn act_in(&mut self, low: u64, high: u64) {
+    pub(crate) fn set_timer(&mut self, low: u64, high: u64) {
         let at = self.now + self.rng.between(low, high);
-        self.asked.push(Asked::ActAt(at));
+        self.commands.push(Command::SetTimer(at));
     }
 
     /// Decodes an answer; one that cannot be read is a violation.
@@ -109,17 +109,17 @@ impl Cx<'_> {
     }
 
     /// An error code that nothing explains.
-    pub(crate) fn unexpected(&mut self, what: &str, code: i16) {
+    pub(crate) fn unexpected(&mut self, api: &str, code: i16) {
         let name = ErrorCode::from_code(code).map(|code| code.to_string());
         self.model.violate(
             ViolationKind::UnexpectedError
-                .with(format!("{what}: unexpected error {code} {}", name.unwrap_or_default())),
+                .with(format!("{api}: unexpected error {code} {}", name.unwrap_or_default())),
         );
     }
 }
 
 /// Whether a coordinator may say this.
-pub(crate) fn refused(cx: &mut Cx<'_>, what: &str, code: i16) {
+pub(crate) fn check_retriable(cx: &mut Context<'_>, api: &str, code: i16) {
     match ErrorCode::from_code(code) {
         Some(
             ErrorCode::CoordinatorLoadInProgress
@@ -128,45 +128,45 @@ pub(crate) fn refused(cx: &mut Cx<'_>, what: &str, code: i16) {
         ) => {}
         Some(ErrorCode::KafkaStorageError | ErrorCode::UnknownServerError)
             if cx.model.disk_fault => {}
-        Some(code) if cx.model.nodes.explain(code) => {}
-        _ => cx.unexpected(what, code),
+        Some(code) if cx.model.leaders.is_retriable(code) => {}
+        _ => cx.unexpected(api, code),
     }
 }
 
 /// A client's connections, one to each node: opened when something is sent.
 #[derive(Default)]
-pub(crate) struct Link {
-    connections: BTreeMap<NodeNumber, u64>,
+pub(crate) struct Connections {
+    by_broker: BTreeMap<BrokerNumber, u64>,
     /// Where requests go.
-    to: NodeNumber,
+    to: BrokerNumber,
     next: i32,
 }
 
-impl Link {
+impl Connections {
     /// Requests go to this node from now on.
-    pub(crate) fn to(&mut self, node: NodeNumber) -> &mut Self {
+    pub(crate) fn to(&mut self, node: BrokerNumber) -> &mut Self {
         self.to = node;
         self
     }
 
     /// Sends a request; returns its correlation id.
-    pub(crate) fn send<R: Request>(&mut self, cx: &mut Cx<'_>, version: i16, body: &R) -> i32 {
+    pub(crate) fn send<R: Request>(&mut self, cx: &mut Context<'_>, version: i16, body: &R) -> i32 {
         self.send_with(cx, version, body, true)
     }
 
     /// Sends a request that may have no answer.
     pub(crate) fn send_with<R: Request>(
         &mut self,
-        cx: &mut Cx<'_>,
+        cx: &mut Context<'_>,
         version: i16,
         body: &R,
-        answered: bool,
+        expects_response: bool,
     ) -> i32 {
         let node = self.to;
-        let connection = *self.connections.entry(node).or_insert_with(|| {
+        let connection = *self.by_broker.entry(node).or_insert_with(|| {
             let id = *cx.next_connection;
             *cx.next_connection += 1;
-            cx.asked.push(Asked::Open { connection: id, node });
+            cx.commands.push(Command::Open { connection: id, node });
             id
         });
         self.next += 1;
@@ -175,30 +175,30 @@ impl Link {
         let encoded =
             encode_request(version, correlation, Some(&id), body).expect("a valid request");
         let frame = encoded.bytes.slice(4..);
-        let what = R::KEY.name();
-        cx.asked.push(Asked::Send { connection, correlation, frame, answered, what });
+        let api = R::KEY.name();
+        cx.commands.push(Command::Send { connection, correlation, frame, expects_response, api });
         correlation
     }
 
     /// The connection that `cx` tells of is gone, and the others are given up with it. The next request
     /// opens another one.
-    pub(crate) fn lost(&mut self, cx: &mut Cx<'_>) {
+    pub(crate) fn lost(&mut self, cx: &mut Context<'_>) {
         let gone = cx.connection;
-        self.connections.retain(|_, connection| *connection != gone);
-        self.cut(cx, Late::Lost);
+        self.by_broker.retain(|_, connection| *connection != gone);
+        self.close(cx, LateDelivery::Lost);
     }
 
     /// Cuts the connections, if there are any.
-    pub(crate) fn cut(&mut self, cx: &mut Cx<'_>, late: Late) -> bool {
-        let connections = std::mem::take(&mut self.connections);
+    pub(crate) fn close(&mut self, cx: &mut Context<'_>, late: LateDelivery) -> bool {
+        let connections = std::mem::take(&mut self.by_broker);
         let any = !connections.is_empty();
-        let cuts = connections.into_values().map(|connection| Asked::Cut { connection, late });
-        cx.asked.extend(cuts);
+        let cuts = connections.into_values().map(|connection| Command::Close { connection, late });
+        cx.commands.extend(cuts);
         any
     }
 
     /// Whether this is one of the connections.
     pub(crate) fn is(&self, connection: u64) -> bool {
-        self.connections.values().any(|known| *known == connection)
+        self.by_broker.values().any(|known| *known == connection)
     }
 }

@@ -7,7 +7,7 @@ use ottla_protocol::records::batches;
 use ottla_protocol::{ErrorCode, Records};
 
 use super::route::Route;
-use super::{Client, Cx, Link, refused};
+use super::{Client, Connections, Context, check_retriable};
 use crate::mutation::ClusterMutation;
 use crate::records;
 use crate::time::SECOND;
@@ -15,26 +15,34 @@ use crate::violation::{Violation, ViolationKind};
 
 const FETCH: i16 = 12;
 
-pub(crate) struct Reader {
-    link: Link,
+pub(crate) struct PartitionConsumer {
+    connections: Connections,
     route: Route,
     mutation: ClusterMutation,
     is_waiting: bool,
     position: i64,
 }
 
-impl Reader {
+impl PartitionConsumer {
     pub(crate) fn new(route: Route, mutation: ClusterMutation) -> Self {
-        Self { link: Link::default(), route, mutation, is_waiting: false, position: 0 }
+        Self {
+            connections: Connections::default(),
+            route,
+            mutation,
+            is_waiting: false,
+            position: 0,
+        }
     }
 
-    fn send(&mut self, cx: &mut Cx<'_>) {
-        let Some(leader) = self.route.leader else { return self.route.refresh(cx, &mut self.link) };
+    fn send(&mut self, cx: &mut Context<'_>) {
+        let Some(leader) = self.route.leader else {
+            return self.route.refresh(cx, &mut self.connections);
+        };
         if cx.rng.chance(1, 30) {
             self.position = 0;
         }
         let partitions = vec![FetchPartition {
-            partition: self.route.place.1,
+            partition: self.route.partition_id.1,
             current_leader_epoch: self.route.leader_epoch,
             fetch_offset: self.position,
             partition_max_bytes: 20_000,
@@ -50,13 +58,13 @@ impl Reader {
             topics: vec![topic],
             ..Default::default()
         };
-        self.link.to(leader).send(cx, FETCH, &request);
+        self.connections.to(leader).send(cx, FETCH, &request);
     }
 
-    fn on_fetch(&mut self, cx: &mut Cx<'_>, frame: Bytes) -> Result<(), Violation> {
+    fn on_fetch(&mut self, cx: &mut Context<'_>, frame: Bytes) -> Result<(), Violation> {
         let Some(response) = cx.decode::<FetchRequest>(frame, FETCH) else { return Ok(()) };
         let data = &response.responses[0].partitions[0];
-        let history = cx.model.ledger.of(self.route.place);
+        let history = cx.model.ledger.of(self.route.partition_id);
         match ErrorCode::from_code(data.error_code) {
             Some(ErrorCode::None) => {
                 let bytes = data.records.as_ref().and_then(Records::as_bytes);
@@ -71,14 +79,14 @@ impl Reader {
                 }
             }
             Some(ErrorCode::FencedLeaderEpoch | ErrorCode::UnknownLeaderEpoch) => {}
-            _ => refused(cx, "Fetch", data.error_code),
+            _ => check_retriable(cx, "Fetch", data.error_code),
         }
         self.route.leader = None;
         Ok(())
     }
 
-    fn consume(&mut self, cx: &mut Cx<'_>, bytes: &[u8]) -> Result<(), Violation> {
-        let history = cx.model.ledger.of(self.route.place);
+    fn consume(&mut self, cx: &mut Context<'_>, bytes: &[u8]) -> Result<(), Violation> {
+        let history = cx.model.ledger.of(self.route.partition_id);
         for batch in batches(bytes).map_while(Result::ok) {
             let entries =
                 records::open(&batch).map_err(|what| ViolationKind::RecordCorrupt.with(what))?;
@@ -94,15 +102,15 @@ impl Reader {
     }
 }
 
-impl Client for Reader {
-    fn act(&mut self, cx: &mut Cx<'_>) {
+impl Client for PartitionConsumer {
+    fn on_timer(&mut self, cx: &mut Context<'_>) {
         if !std::mem::replace(&mut self.is_waiting, true) {
             self.send(cx);
         }
-        cx.act_in(SECOND / 50, SECOND / 2);
+        cx.set_timer(SECOND / 50, SECOND / 2);
     }
 
-    fn answer(&mut self, cx: &mut Cx<'_>, _correlation: i32, frame: Bytes) {
+    fn on_response(&mut self, cx: &mut Context<'_>, _correlation: i32, frame: Bytes) {
         self.is_waiting = false;
         if self.route.leader.is_none() {
             self.route.update(cx, frame);
@@ -111,13 +119,13 @@ impl Client for Reader {
         }
     }
 
-    fn closed(&mut self, cx: &mut Cx<'_>) {
-        self.link.lost(cx);
+    fn on_disconnect(&mut self, cx: &mut Context<'_>) {
+        self.connections.lost(cx);
         self.is_waiting = false;
         self.route.leader = None;
     }
 
     fn name(&self) -> String {
-        format!("reader of {}-{}", self.route.topic, self.route.place.1)
+        format!("reader of {}-{}", self.route.topic, self.route.partition_id.1)
     }
 }

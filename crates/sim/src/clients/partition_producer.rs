@@ -7,21 +7,21 @@ use ottla_protocol::records::Compression;
 use ottla_protocol::{ErrorCode, Records};
 
 use super::route::Route;
-use super::{Client, Cx, Link, refused};
+use super::{Client, Connections, Context, check_retriable};
 use crate::model::{Model, Sent};
 use crate::mutation::ClusterMutation;
-use crate::records::{self, Identity, RecordId};
+use crate::records::{self, ProducerFields, RecordId};
 use crate::time::SECOND;
 
 const INIT: i16 = 4;
 const PRODUCE: i16 = 13;
 
 pub(crate) struct PartitionProducer {
-    link: Link,
+    connections: Connections,
     route: Route,
     mutation: ClusterMutation,
     in_flight: Option<Request>,
-    identity: Option<Identity>,
+    identity: Option<ProducerFields>,
     batch: Vec<RecordId>,
     timestamp: i64,
     last_error: i16,
@@ -36,7 +36,7 @@ enum Request {
 impl PartitionProducer {
     pub(crate) fn new(route: Route, mutation: ClusterMutation) -> Self {
         Self {
-            link: Link::default(),
+            connections: Connections::default(),
             route,
             mutation,
             in_flight: None,
@@ -47,9 +47,9 @@ impl PartitionProducer {
         }
     }
 
-    fn send(&mut self, cx: &mut Cx<'_>) -> Request {
+    fn send(&mut self, cx: &mut Context<'_>) -> Request {
         let Some(leader) = self.route.leader else {
-            self.route.refresh(cx, &mut self.link);
+            self.route.refresh(cx, &mut self.connections);
             return Request::Metadata;
         };
         let Some(identity) = self.identity else {
@@ -60,13 +60,13 @@ impl PartitionProducer {
                 producer_epoch: -1,
                 ..Default::default()
             };
-            self.link.to(cx.model.nodes.any_healthy(cx.rng)).send(cx, INIT, &request);
+            self.connections.to(cx.model.leaders.any_healthy(cx.rng)).send(cx, INIT, &request);
             return Request::ProducerId;
         };
         if self.batch.is_empty() {
             self.fill_batch(cx, identity.id);
         }
-        let (topic_id, index) = self.route.place;
+        let (topic_id, index) = self.route.partition_id;
         let compression = if identity.id % 4 == 1 { Compression::Lz4 } else { Compression::None };
         let batch = records::batch(&self.batch, self.timestamp, Some(identity), compression);
         let records = Some(Records::Bytes(batch));
@@ -77,15 +77,15 @@ impl PartitionProducer {
             topic_data: vec![TopicProduceData { topic_id, partition_data, ..Default::default() }],
             ..Default::default()
         };
-        self.link.to(leader).send(cx, PRODUCE, &request);
+        self.connections.to(leader).send(cx, PRODUCE, &request);
         Request::Produce
     }
 
-    fn fill_batch(&mut self, cx: &mut Cx<'_>, producer_id: i64) {
+    fn fill_batch(&mut self, cx: &mut Context<'_>, producer_id: i64) {
         let count = cx.rng.between(1, 4) as usize;
         while self.batch.len() < count && records::has_room(&self.batch) {
-            let id = cx.model.new_record(Sent::plain(self.route.place, None));
-            cx.model.ledger.of(self.route.place).sent.insert(id, producer_id);
+            let id = cx.model.new_record(Sent::plain(self.route.partition_id, None));
+            cx.model.ledger.of(self.route.partition_id).sent.insert(id, producer_id);
             self.batch.push(id);
         }
         self.timestamp = cx.wall;
@@ -94,17 +94,17 @@ impl PartitionProducer {
         }
     }
 
-    fn on_producer_id(&mut self, cx: &mut Cx<'_>, frame: Bytes) {
+    fn on_producer_id(&mut self, cx: &mut Context<'_>, frame: Bytes) {
         let Some(response) = cx.decode::<InitProducerIdRequest>(frame, INIT) else { return };
         if response.error_code != 0 {
-            return refused(cx, "InitProducerId", response.error_code);
+            return check_retriable(cx, "InitProducerId", response.error_code);
         }
         let (id, epoch) = (response.producer_id, response.producer_epoch);
         cx.model.producer_id(id);
-        self.identity = Some(Identity { id, epoch, sequence: 0, transactional: false });
+        self.identity = Some(ProducerFields { id, epoch, sequence: 0, transactional: false });
     }
 
-    fn on_produce(&mut self, cx: &mut Cx<'_>, frame: Bytes) {
+    fn on_produce(&mut self, cx: &mut Context<'_>, frame: Bytes) {
         let Some(response) = cx.decode::<ProduceRequest>(frame, PRODUCE) else { return };
         let result = &response.responses[0].partition_responses[0];
         self.last_error = result.error_code;
@@ -114,13 +114,13 @@ impl PartitionProducer {
                     identity.sequence += self.batch.len() as i32;
                 }
                 let offsets = self.batch.drain(..).zip(result.base_offset..);
-                cx.model.ledger.of(self.route.place).acknowledged.extend(offsets);
+                cx.model.ledger.of(self.route.partition_id).acknowledged.extend(offsets);
             }
             // Not fatal (KIP-360). If the leader lost records, the ledger reports that.
             Some(ErrorCode::OutOfOrderSequenceNumber) => self.reset(),
             Some(ErrorCode::RequestTimedOut) if self.route.is_sticky => {}
             _ => {
-                refused(cx, "Produce", result.error_code);
+                check_retriable(cx, "Produce", result.error_code);
                 self.retry();
             }
         }
@@ -141,22 +141,22 @@ impl PartitionProducer {
 }
 
 impl Client for PartitionProducer {
-    fn act(&mut self, cx: &mut Cx<'_>) {
+    fn on_timer(&mut self, cx: &mut Context<'_>) {
         if cx.model.stopping && self.batch.is_empty() {
             return;
         }
         if self.in_flight.is_none() {
             self.in_flight = Some(self.send(cx));
         }
-        cx.act_in(SECOND / 100, SECOND / 3);
+        cx.set_timer(SECOND / 100, SECOND / 3);
     }
 
-    fn answer(&mut self, cx: &mut Cx<'_>, _correlation: i32, frame: Bytes) {
+    fn on_response(&mut self, cx: &mut Context<'_>, _correlation: i32, frame: Bytes) {
         match self.in_flight.take() {
             Some(Request::Metadata) => {
-                let before = self.route.place;
+                let before = self.route.partition_id;
                 self.route.update(cx, frame);
-                if self.route.place != before {
+                if self.route.partition_id != before {
                     self.reset();
                 }
             }
@@ -166,8 +166,8 @@ impl Client for PartitionProducer {
         }
     }
 
-    fn closed(&mut self, cx: &mut Cx<'_>) {
-        self.link.lost(cx);
+    fn on_disconnect(&mut self, cx: &mut Context<'_>) {
+        self.connections.lost(cx);
         self.in_flight = None;
         self.retry();
     }
@@ -178,6 +178,6 @@ impl Client for PartitionProducer {
     }
 
     fn name(&self) -> String {
-        format!("producer of {}-{}", self.route.topic, self.route.place.1)
+        format!("producer of {}-{}", self.route.topic, self.route.partition_id.1)
     }
 }

@@ -10,10 +10,10 @@ use ottla_protocol::messages::{InitProducerIdRequest, ProduceRequest};
 use ottla_protocol::records::Compression;
 use ottla_protocol::{ErrorCode, Records};
 
-use super::{Client, Cx, Late, Link};
-use crate::model::{Place, Sent};
+use super::{Client, Connections, Context, LateDelivery};
+use crate::model::{PartitionId, Sent};
 use crate::mutation::Mutation;
-use crate::records::{self, Identity, RecordId};
+use crate::records::{self, ProducerFields, RecordId};
 use crate::violation::ViolationKind;
 
 /// Most batches of one partition from the oldest that is not acknowledged on: the broker knows as
@@ -25,15 +25,15 @@ const INIT: i16 = 4;
 /// A producer.
 pub(crate) struct Producer {
     index: usize,
-    link: Link,
+    connections: Connections,
     acks: i16,
     idempotent: bool,
     /// Id and epoch, and the session number that records are noted under.
     identity: Option<ProducerSession>,
-    initialising: bool,
-    queues: BTreeMap<Place, Queue>,
+    initializing: bool,
+    queues: BTreeMap<PartitionId, Queue>,
     /// What was asked, by correlation id.
-    asked: BTreeMap<i32, Request>,
+    requests: BTreeMap<i32, Request>,
 }
 
 #[derive(Clone, Copy)]
@@ -45,8 +45,8 @@ struct ProducerSession {
 }
 
 impl ProducerSession {
-    const fn at(self, sequence: i32) -> Identity {
-        Identity { id: self.id, epoch: self.epoch, sequence, transactional: false }
+    const fn at(self, sequence: i32) -> ProducerFields {
+        ProducerFields { id: self.id, epoch: self.epoch, sequence, transactional: false }
     }
 }
 
@@ -63,7 +63,7 @@ struct Batch {
     ids: Vec<RecordId>,
     sequence: i32,
     bytes: Bytes,
-    first_sent: u64,
+    first_sent_at: u64,
     /// The broker's start in which it was made.
     incarnation: u64,
     in_flight: Option<i32>,
@@ -76,11 +76,11 @@ struct Batch {
 struct Request {
     sent: u64,
     timeout_ms: i32,
-    places: Vec<Place>,
+    partition_ids: Vec<PartitionId>,
 }
 
 /// What becomes of a batch that was refused.
-enum Verdict {
+enum ErrorAction {
     Retry,
     /// The partition is gone.
     Drop,
@@ -94,36 +94,36 @@ impl Producer {
         let idempotent = acks != 0 && rng.chance(3, 4);
         Self {
             index,
-            link: Link::default(),
+            connections: Connections::default(),
             acks,
             idempotent,
             identity: None,
-            initialising: false,
+            initializing: false,
             queues: BTreeMap::new(),
-            asked: BTreeMap::new(),
+            requests: BTreeMap::new(),
         }
     }
 
-    fn initialise(&mut self, cx: &mut Cx<'_>) {
-        if !self.initialising {
-            self.initialising = true;
+    fn initialize(&mut self, cx: &mut Context<'_>) {
+        if !self.initializing {
+            self.initializing = true;
             let request = InitProducerIdRequest {
                 transactional_id: None,
                 transaction_timeout_ms: 1000,
                 ..Default::default()
             };
-            self.link.send(cx, INIT, &request);
+            self.connections.send(cx, INIT, &request);
         }
     }
 
     /// Makes a batch for a random partition.
-    fn fill(&mut self, cx: &mut Cx<'_>) {
+    fn fill(&mut self, cx: &mut Context<'_>) {
         let usable = cx.model.writable();
         if usable.is_empty() {
             return;
         }
-        let place = *cx.rng.pick(&usable);
-        let queue = self.queues.entry(place).or_default();
+        let partition_id = *cx.rng.pick(&usable);
+        let queue = self.queues.entry(partition_id).or_default();
         if queue.rewind || queue.batches.iter().any(|batch| batch.newer + 1 >= IN_FLIGHT_MAX) {
             return;
         }
@@ -131,7 +131,7 @@ impl Producer {
         let count = if cx.rng.chance(1, 5) { cx.rng.between(2, 30) as usize } else { 1 };
         let mut ids = Vec::new();
         while ids.len() < count && records::has_room(&ids) {
-            ids.push(cx.model.new_record(Sent::plain(place, session)));
+            ids.push(cx.model.new_record(Sent::plain(partition_id, session)));
         }
         let sequence = queue.next_sequence;
         queue.next_sequence += ids.len() as i32;
@@ -141,13 +141,13 @@ impl Producer {
             _ => Compression::None,
         };
         let bytes = records::batch(&ids, cx.wall, identity, compression);
-        let first_sent = cx.now;
+        let first_sent_at = cx.now;
         queue.batches.iter_mut().for_each(|batch| batch.newer += 1);
         queue.batches.push_back(Batch {
             ids,
             sequence,
             bytes,
-            first_sent,
+            first_sent_at,
             incarnation: cx.model.incarnation,
             in_flight: None,
             tries: 0,
@@ -156,11 +156,11 @@ impl Producer {
     }
 
     /// Sends every batch that waits, in order; those of different partitions share requests.
-    fn pump(&mut self, cx: &mut Cx<'_>) {
+    fn send_pending(&mut self, cx: &mut Context<'_>) {
         loop {
-            let mut places = Vec::new();
+            let mut partition_ids = Vec::new();
             let mut topic_data: Vec<TopicProduceData> = Vec::new();
-            for (place, queue) in &mut self.queues {
+            for (partition_id, queue) in &mut self.queues {
                 if queue.rewind && queue.batches.iter().all(|batch| batch.in_flight.is_none()) {
                     queue.rewind = false;
                 }
@@ -173,72 +173,77 @@ impl Producer {
                 }
                 batch.in_flight = Some(0);
                 let data = PartitionProduceData {
-                    index: place.1,
+                    index: partition_id.1,
                     records: Some(Records::Bytes(batch.bytes.clone())),
                     ..Default::default()
                 };
-                places.push(*place);
+                partition_ids.push(*partition_id);
                 topic_data.push(TopicProduceData {
-                    topic_id: place.0,
+                    topic_id: partition_id.0,
                     partition_data: vec![data],
                     ..Default::default()
                 });
             }
-            if places.is_empty() {
+            if partition_ids.is_empty() {
                 return;
             }
-            self.request(cx, places, topic_data);
+            self.request(cx, partition_ids, topic_data);
         }
     }
 
-    fn request(&mut self, cx: &mut Cx<'_>, places: Vec<Place>, data: Vec<TopicProduceData>) {
+    fn request(
+        &mut self,
+        cx: &mut Context<'_>,
+        partition_ids: Vec<PartitionId>,
+        data: Vec<TopicProduceData>,
+    ) {
         let timeout_ms = *cx.rng.pick(&[100, 1500, 30_000]);
         let request =
             ProduceRequest { acks: self.acks, timeout_ms, topic_data: data, ..Default::default() };
-        let answered = self.acks != 0;
-        let correlation = self.link.send_with(cx, PRODUCE, &request, answered);
-        for place in &places {
-            let Some(queue) = self.queues.get_mut(place) else { continue };
+        let expects_response = self.acks != 0;
+        let correlation = self.connections.send_with(cx, PRODUCE, &request, expects_response);
+        for partition_id in &partition_ids {
+            let Some(queue) = self.queues.get_mut(partition_id) else { continue };
             let sent = queue.batches.iter().position(|batch| batch.in_flight == Some(0));
             let Some(sent) = sent else { continue };
-            if answered {
+            if expects_response {
                 queue.batches[sent].in_flight = Some(correlation);
             } else {
                 queue.batches.remove(sent);
             }
         }
-        if answered {
-            self.asked.insert(correlation, Request { sent: cx.now, timeout_ms, places });
+        if expects_response {
+            self.requests.insert(correlation, Request { sent: cx.now, timeout_ms, partition_ids });
         }
     }
 
-    fn answered(
+    fn on_batch_result(
         &mut self,
-        cx: &mut Cx<'_>,
+        cx: &mut Context<'_>,
         correlation: i32,
         request: &Request,
-        place: Place,
-        answer: &PartitionProduceResponse,
+        partition_id: PartitionId,
+        response: &PartitionProduceResponse,
     ) {
-        let Some(queue) = self.queues.get_mut(&place) else { return };
+        let Some(queue) = self.queues.get_mut(&partition_id) else { return };
         let found = queue.batches.iter().position(|b| b.in_flight == Some(correlation));
         let Some(position) = found else { return };
-        if answer.error_code == 0 {
+        if response.error_code == 0 {
             let Some(batch) = queue.batches.remove(position) else { return };
             cx.model.counts.acknowledged += batch.ids.len() as u64;
-            let base = answer.base_offset;
-            cx.model.check(place, |partition, _| {
-                partition.acknowledged(base, &batch.ids, batch.first_sent)
+            let base = response.base_offset;
+            cx.model.check(partition_id, |partition, _| {
+                partition.acknowledged(base, &batch.ids, batch.first_sent_at)
             });
             return;
         }
         queue.batches[position].in_flight = None;
         queue.rewind = true;
-        match self.verdict(cx, request, place, position, answer.error_code) {
-            Verdict::Retry if self.idempotent => {}
-            Verdict::Retry => drop(self.queues.remove(&place)),
-            Verdict::Drop if !self.idempotent => drop(self.queues.remove(&place)),
-            Verdict::Drop | Verdict::Renew => {
+        match self.action(cx, request, partition_id, position, response.error_code) {
+            ErrorAction::Retry if self.idempotent => {}
+            ErrorAction::Retry => drop(self.queues.remove(&partition_id)),
+            ErrorAction::Drop if !self.idempotent => drop(self.queues.remove(&partition_id)),
+            ErrorAction::Drop | ErrorAction::Renew => {
                 // A partition that is there again would not know where sequences began. What is not acknowledged may or may not be in the log: it is not sent again.
                 self.identity = None;
                 self.queues.clear();
@@ -246,26 +251,26 @@ impl Producer {
         }
     }
 
-    fn verdict(
+    fn action(
         &self,
-        cx: &mut Cx<'_>,
+        cx: &mut Context<'_>,
         request: &Request,
-        place: Place,
+        partition_id: PartitionId,
         position: usize,
         code: i16,
-    ) -> Verdict {
+    ) -> ErrorAction {
         let is_oldest = position == 0;
         let predates_restart =
-            self.queues[&place].batches[position].incarnation != cx.model.incarnation;
-        let gone = !cx.model.is_usable(place);
+            self.queues[&partition_id].batches[position].incarnation != cx.model.incarnation;
+        let gone = !cx.model.is_usable(partition_id);
         match ErrorCode::from_code(code) {
             Some(
                 ErrorCode::UnknownTopicOrPartition
                 | ErrorCode::UnknownTopicId
                 | ErrorCode::NotLeaderOrFollower,
-            ) if gone => Verdict::Drop,
-            Some(ErrorCode::KafkaStorageError) if cx.model.disk_fault => Verdict::Retry,
-            Some(ErrorCode::NotLeaderOrFollower) if cx.model.disk_fault => Verdict::Retry,
+            ) if gone => ErrorAction::Drop,
+            Some(ErrorCode::KafkaStorageError) if cx.model.disk_fault => ErrorAction::Retry,
+            Some(ErrorCode::NotLeaderOrFollower) if cx.model.disk_fault => ErrorAction::Retry,
             Some(ErrorCode::RequestTimedOut) => {
                 let waited = cx.now.saturating_sub(request.sent);
                 if waited < request.timeout_ms as u64 * 1000 {
@@ -274,25 +279,25 @@ impl Producer {
                             .with(format!("Produce timed out early, after {waited} us")),
                     );
                 }
-                Verdict::Retry
+                ErrorAction::Retry
             }
             // A batch before it failed or was timed out.
             Some(ErrorCode::OutOfOrderSequenceNumber) if self.idempotent && !is_oldest => {
-                Verdict::Retry
+                ErrorAction::Retry
             }
             Some(ErrorCode::OutOfOrderSequenceNumber) if self.idempotent => {
                 // Records before it, or what is known of the producer, did not survive; or it is an
                 // unknown producer's first batch, refused by a full disk while the second was not.
-                let survives = cx.model.survives(place);
+                let survives = cx.model.survives(partition_id);
                 // After a start only the last batch of each producer may be known, as in Kafka.
                 if survives && !predates_restart && !cx.model.disk_fault {
                     cx.unexpected("Produce with the next sequence number", code);
                 }
-                Verdict::Renew
+                ErrorAction::Renew
             }
             _ => {
                 cx.unexpected("Produce", code);
-                Verdict::Drop
+                ErrorAction::Drop
             }
         }
     }
@@ -308,51 +313,54 @@ fn renumber(batch: &mut Batch, session: Option<ProducerSession>, next: &mut i32,
 }
 
 impl Client for Producer {
-    fn act(&mut self, cx: &mut Cx<'_>) {
+    fn on_timer(&mut self, cx: &mut Context<'_>) {
         if self.idempotent && self.identity.is_none() {
-            self.initialise(cx);
+            self.initialize(cx);
         } else {
             if !cx.model.stopping {
                 self.fill(cx);
             }
             if cx.rng.chance(4, 5) || cx.model.stopping {
-                self.pump(cx);
+                self.send_pending(cx);
             }
-            if cx.rng.chance(1, 60) && self.link.cut(cx, Late::By(0)) {
-                self.closed(cx);
+            if cx.rng.chance(1, 60) && self.connections.close(cx, LateDelivery::By(0)) {
+                self.on_disconnect(cx);
             }
         }
         let busy = self.queues.values().any(|queue| !queue.batches.is_empty());
         if !cx.model.stopping || busy {
-            cx.act_in(500, 90_000);
+            cx.set_timer(500, 90_000);
         }
     }
 
-    fn answer(&mut self, cx: &mut Cx<'_>, correlation: i32, frame: Bytes) {
-        let Some(request) = self.asked.remove(&correlation) else {
-            return self.initialised(cx, frame);
+    fn on_response(&mut self, cx: &mut Context<'_>, correlation: i32, frame: Bytes) {
+        let Some(request) = self.requests.remove(&correlation) else {
+            return self.initialized(cx, frame);
         };
         let Some(response) = cx.decode::<ProduceRequest>(frame, PRODUCE) else { return };
-        let answers = response.responses.iter().flat_map(|topic| {
-            topic.partition_responses.iter().map(|answer| ((topic.topic_id, answer.index), answer))
+        let responses = response.responses.iter().flat_map(|topic| {
+            topic
+                .partition_responses
+                .iter()
+                .map(|response| ((topic.topic_id, response.index), response))
         });
-        let mut places = Vec::new();
-        for (place, answer) in answers {
-            places.push(place);
-            self.answered(cx, correlation, &request, place, answer);
+        let mut partition_ids = Vec::new();
+        for (partition_id, response) in responses {
+            partition_ids.push(partition_id);
+            self.on_batch_result(cx, correlation, &request, partition_id, response);
         }
-        if places != request.places {
+        if partition_ids != request.partition_ids {
             cx.model.violate(ViolationKind::InvalidResponse.with(format!(
-                "a Produce to {:?} returned results for {places:?}",
-                request.places
+                "a Produce to {:?} returned results for {partition_ids:?}",
+                request.partition_ids
             )));
         }
     }
 
-    fn closed(&mut self, cx: &mut Cx<'_>) {
-        self.link.lost(cx);
-        self.asked.clear();
-        self.initialising = false;
+    fn on_disconnect(&mut self, cx: &mut Context<'_>) {
+        self.connections.lost(cx);
+        self.requests.clear();
+        self.initializing = false;
         if self.idempotent {
             for batch in self.queues.values_mut().flat_map(|queue| &mut queue.batches) {
                 batch.in_flight = None;
@@ -369,8 +377,8 @@ impl Client for Producer {
 }
 
 impl Producer {
-    fn initialised(&mut self, cx: &mut Cx<'_>, frame: Bytes) {
-        self.initialising = false;
+    fn initialized(&mut self, cx: &mut Context<'_>, frame: Bytes) {
+        self.initializing = false;
         let Some(response) = cx.decode::<InitProducerIdRequest>(frame, INIT) else { return };
         match ErrorCode::from_code(response.error_code) {
             Some(ErrorCode::None) => {

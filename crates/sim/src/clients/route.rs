@@ -5,16 +5,16 @@ use ottla_protocol::Uuid;
 use ottla_protocol::messages::MetadataRequest;
 use ottla_protocol::messages::metadata_request::MetadataRequestTopic;
 
-use super::{Cx, Link};
-use crate::model::{ANY, NodeNumber, Place};
+use super::{Connections, Context};
+use crate::model::{ANY, BrokerNumber, PartitionId};
 
 const METADATA: i16 = 12;
 
 #[derive(Debug)]
 pub(crate) struct Route {
     pub(crate) topic: &'static str,
-    pub(crate) place: Place,
-    pub(crate) leader: Option<NodeNumber>,
+    pub(crate) partition_id: PartitionId,
+    pub(crate) leader: Option<BrokerNumber>,
     pub(crate) leader_epoch: i32,
     /// The client takes metadata from any broker and keeps a leader whose requests time out.
     pub(crate) is_sticky: bool,
@@ -24,7 +24,7 @@ impl Route {
     pub(crate) fn new(topic: &'static str, index: i32) -> Self {
         Self {
             topic,
-            place: (Uuid::default(), index),
+            partition_id: (Uuid::default(), index),
             leader: None,
             leader_epoch: 0,
             is_sticky: false,
@@ -36,21 +36,21 @@ impl Route {
     }
 
     /// Requests metadata. The response goes to [`Route::update`].
-    pub(crate) fn refresh(&self, cx: &mut Cx<'_>, link: &mut Link) {
+    pub(crate) fn refresh(&self, cx: &mut Context<'_>, connections: &mut Connections) {
         let topic = MetadataRequestTopic { name: Some(self.topic.into()), ..Default::default() };
         let request = MetadataRequest { topics: Some(vec![topic]), ..Default::default() };
-        let node = if self.is_sticky { ANY } else { cx.model.nodes.any_healthy(cx.rng) };
-        link.to(node).send(cx, METADATA, &request);
+        let node = if self.is_sticky { ANY } else { cx.model.leaders.any_healthy(cx.rng) };
+        connections.to(node).send(cx, METADATA, &request);
     }
 
     /// Takes the leader from a Metadata response, unless its epoch is stale.
-    pub(crate) fn update(&mut self, cx: &mut Cx<'_>, frame: Bytes) {
+    pub(crate) fn update(&mut self, cx: &mut Context<'_>, frame: Bytes) {
         let Some(response) = cx.decode::<MetadataRequest>(frame, METADATA) else { return };
         let Some(topic) = response.topics.first() else { return };
-        let found = topic.partitions.iter().find(|p| p.partition_index == self.place.1);
+        let found = topic.partitions.iter().find(|p| p.partition_index == self.partition_id.1);
         let Some(found) = found else { return };
-        if topic.topic_id != self.place.0 || found.leader_epoch >= self.leader_epoch {
-            self.place.0 = topic.topic_id;
+        if topic.topic_id != self.partition_id.0 || found.leader_epoch >= self.leader_epoch {
+            self.partition_id.0 = topic.topic_id;
             self.leader_epoch = found.leader_epoch;
             self.leader = (found.leader_id > 0).then_some(found.leader_id);
         }

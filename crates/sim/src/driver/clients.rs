@@ -4,12 +4,12 @@ use std::fmt;
 
 use ottla_protocol::crc32c;
 
-use super::network::{ConnectionId, Direction, Origin, Packet, Place, Socket, correlation_of};
-use super::{Cluster, Event};
-use crate::clients::admin::voters::Steward;
-use crate::clients::metadata::Scout;
-use crate::clients::transactions::verifier::Examiner;
-use crate::clients::{Asked, Client, Cx, Late};
+use super::network::{Address, ConnectionId, Direction, Origin, Packet, Socket, correlation_of};
+use super::{Event, Simulation};
+use crate::clients::admin::voters::VoterAdmin;
+use crate::clients::metadata::MetadataClient;
+use crate::clients::transactions::verifier::TxnVerifier;
+use crate::clients::{Client, Command, Context, LateDelivery};
 use crate::model::{ANY, Model};
 use crate::mutation::ClusterMutation;
 use crate::time::jitter;
@@ -26,12 +26,12 @@ const SLOWDOWN: u64 = 20;
 const SLOWDOWN_MAX: u64 = 3 * SECOND / 2;
 
 #[derive(Default)]
-pub(crate) struct Guests {
-    all: Vec<Guest>,
+pub(crate) struct Clients {
+    all: Vec<Entry>,
     has_workload: bool,
-    has_examiner: bool,
+    has_verifier: bool,
     /// Clients run at full speed until then.
-    busy_until: u64,
+    full_speed_until: u64,
     /// A fault destroyed every copy of records that the checks of groups and transactions rely on. Their
     /// clients stop, and all other checks continue.
     pub(crate) has_lost_history: bool,
@@ -39,16 +39,16 @@ pub(crate) struct Guests {
     pub(crate) clock_offset_ms: i64,
 }
 
-struct Guest {
+struct Entry {
     client: Box<dyn Client>,
     name: String,
     needs_history: bool,
 }
 
-impl Guests {
+impl Clients {
     /// Runs the clients at full speed until then.
-    pub(crate) fn hurry(&mut self, until: u64) {
-        self.busy_until = self.busy_until.max(until);
+    pub(crate) fn run_at_full_speed(&mut self, until: u64) {
+        self.full_speed_until = self.full_speed_until.max(until);
     }
 
     pub(crate) fn name(&self, index: usize) -> &str {
@@ -58,9 +58,9 @@ impl Guests {
     /// Describes what a client still waits for.
     pub(crate) fn pending(&self, model: &Model) -> Option<String> {
         let mut active =
-            self.all.iter().filter(|guest| !(guest.needs_history && self.has_lost_history));
-        let pending = active.find_map(|guest| {
-            Some(format!("{} waits for {}", guest.name, guest.client.pending(model)?))
+            self.all.iter().filter(|entry| !(entry.needs_history && self.has_lost_history));
+        let pending = active.find_map(|entry| {
+            Some(format!("{} waits for {}", entry.name, entry.client.pending(model)?))
         });
         if pending.is_some() || self.has_lost_history {
             return pending;
@@ -70,133 +70,133 @@ impl Guests {
     }
 }
 
-impl Cluster {
-    pub(crate) fn add_guest(&mut self, client: Box<dyn Client>, needs_history: bool) {
-        self.at(self.now, Event::Guest(self.guests.all.len()));
-        self.guests.all.push(Guest { name: client.name(), client, needs_history });
+impl Simulation {
+    pub(crate) fn add_client(&mut self, client: Box<dyn Client>, needs_history: bool) {
+        self.at(self.now, Event::ClientTimer(self.clients.all.len()));
+        self.clients.all.push(Entry { name: client.name(), client, needs_history });
     }
 
     /// Adds the whole workload of a single node, or the client that creates the topics of a cluster.
     pub(crate) fn add_first_clients(&mut self) {
         if self.profile.is_single_node() {
-            self.guests.has_workload = true;
-            self.guests.hurry(u64::MAX);
-            for client in self.workload.single_node_clients(self.shape, &mut self.rng) {
-                self.add_guest(client, false);
+            self.clients.has_workload = true;
+            self.clients.run_at_full_speed(u64::MAX);
+            for client in self.workload.single_node_clients(self.topology, &mut self.rng) {
+                self.add_client(client, false);
             }
             return;
         }
-        let mut shape = self.shape;
-        shape.allows_unclean |= self.mutation == ClusterMutation::AllowUnclean;
-        self.add_guest(Box::new(Scout::new(self.workload.topics(), shape)), false);
+        let mut topology = self.topology;
+        topology.allows_unclean |= self.mutation == ClusterMutation::AllowUnclean;
+        self.add_client(Box::new(MetadataClient::new(self.workload.topics(), topology)), false);
     }
 
     /// Starts the other clients once their topics exist.
     pub(crate) fn start_workload(&mut self) {
-        if self.guests.has_workload || self.guests.pending(&self.model).is_some() {
+        if self.clients.has_workload || self.clients.pending(&self.model).is_some() {
             return;
         }
-        self.guests.has_workload = true;
-        self.guests.hurry(self.now + 2 * SECOND);
-        for client in self.workload.plain_clients(self.shape, self.mutation) {
-            self.add_guest(client, false);
+        self.clients.has_workload = true;
+        self.clients.run_at_full_speed(self.now + 2 * SECOND);
+        for client in self.workload.plain_clients(self.topology, self.mutation) {
+            self.add_client(client, false);
         }
-        for client in self.workload.coordinated_clients(self.shape) {
-            self.add_guest(client, true);
+        for client in self.workload.coordinated_clients(self.topology) {
+            self.add_client(client, true);
         }
-        if self.shape.is_changing {
+        if self.topology.is_changing {
             let voter = |id: NodeId| (id, self.machines[id].storage.metadata_directory_id());
-            let steward = Steward::new(self.shape.controllers().map(voter).collect());
-            self.add_guest(Box::new(steward), false);
+            let admin = VoterAdmin::new(self.topology.controllers().map(voter).collect());
+            self.add_client(Box::new(admin), false);
         }
     }
 
     /// Starts the final check of all transactions, once. Returns whether it did.
-    pub(crate) fn start_examiner(&mut self) -> bool {
+    pub(crate) fn start_verifier(&mut self) -> bool {
         if self.workload.transactions.is_none()
-            || std::mem::replace(&mut self.guests.has_examiner, true)
+            || std::mem::replace(&mut self.clients.has_verifier, true)
         {
             return false;
         }
-        self.guests.hurry(self.now + 3 * SECOND);
-        self.add_guest(Box::new(Examiner::new()), true);
+        self.clients.run_at_full_speed(self.now + 3 * SECOND);
+        self.add_client(Box::new(TxnVerifier::new()), true);
         true
     }
 
     /// A guest's timer fired.
-    pub(crate) fn guest_acts(&mut self, index: usize) {
-        self.with_guest(index, NO_CONNECTION, |client, cx| client.act(cx));
+    pub(crate) fn on_client_timer(&mut self, index: usize) {
+        self.with_client(index, NO_CONNECTION, |client, cx| client.on_timer(cx));
     }
 
-    fn with_guest(
+    fn with_client(
         &mut self,
         index: usize,
         connection: u64,
-        call: impl FnOnce(&mut dyn Client, &mut Cx<'_>),
+        call: impl FnOnce(&mut dyn Client, &mut Context<'_>),
     ) {
-        let guest = &mut self.guests.all[index];
-        if guest.needs_history && self.guests.has_lost_history {
+        let entry = &mut self.clients.all[index];
+        if entry.needs_history && self.clients.has_lost_history {
             return;
         }
-        let mut cx = Cx {
+        let mut cx = Context {
             now: self.now,
-            wall: now_at(self.now, EPOCH_MS + self.guests.clock_offset_ms).wall.0,
+            wall: now_at(self.now, EPOCH_MS + self.clients.clock_offset_ms).wall.0,
             rng: &mut self.rng,
             model: &mut self.model,
             mutation: self.mutation.common(),
             round_trip_max: self.network.round_trip_max(),
             next_connection: &mut self.network.next_connection,
             connection,
-            asked: Vec::new(),
+            commands: Vec::new(),
         };
-        call(&mut *guest.client, &mut cx);
-        for asked in cx.asked {
-            self.guest_asks(index, asked);
+        call(&mut *entry.client, &mut cx);
+        for command in cx.commands {
+            self.perform(index, command);
         }
         self.check_deletions();
     }
 
-    fn guest_asks(&mut self, guest: usize, asked: Asked) {
-        match asked {
-            Asked::Open { connection, node } => {
+    fn perform(&mut self, index: usize, command: Command) {
+        match command {
+            Command::Open { connection, node } => {
                 let node = match node {
-                    ANY => self.rng.between(1, self.shape.brokers as u64) as NodeId,
+                    ANY => self.rng.between(1, self.topology.brokers as u64) as NodeId,
                     node => node as NodeId,
                 };
-                let socket = Socket::new(Origin::Guest(guest), Place::broker(node));
+                let socket = Socket::new(Origin::Client(index), Address::broker(node));
                 self.network.sockets.insert(connection, socket);
                 if self.network.resets_on_exit && self.machines[node].process.is_none() {
                     self.reset(connection);
                 }
             }
-            Asked::Send { connection, correlation, frame, answered, what } => {
+            Command::Send { connection, correlation, frame, expects_response, api } => {
                 let checksum = self.checksum(&frame);
                 let Some(socket) = self.network.sockets.get_mut(&connection) else { return };
-                let (name, node) = (&self.guests.all[guest].name, socket.to.node);
+                let (name, node) = (&self.clients.all[index].name, socket.to.node);
                 self.trace.note(
                     self.now,
                     format_args!(
-                        "{name} sends {what} {correlation} on {connection} to {node}{checksum}"
+                        "{name} sends {api} {correlation} on {connection} to {node}{checksum}"
                     ),
                 );
-                socket.outstanding.extend(answered.then_some((correlation, self.now)));
+                socket.outstanding.extend(expects_response.then_some((correlation, self.now)));
                 // A single node must respond to every request, which `check_response_times` verifies.
                 if !self.profile.is_single_node() {
                     self.at(
                         self.now + REQUEST_TIMEOUT,
-                        Event::GuestTimeout { connection, correlation },
+                        Event::ClientTimeout { connection, correlation },
                     );
                 }
                 self.send_request(connection, frame);
             }
-            Asked::Cut { connection, late } => self.cut_guest(connection, late),
-            Asked::ActAt(at) if self.now < self.guests.busy_until => {
-                self.at(at, Event::Guest(guest))
+            Command::Close { connection, late } => self.close_client_connection(connection, late),
+            Command::SetTimer(at) if self.now < self.clients.full_speed_until => {
+                self.at(at, Event::ClientTimer(index))
             }
-            Asked::ActAt(at) => {
+            Command::SetTimer(at) => {
                 let limit = if self.model.stopping { SECOND / 10 } else { SLOWDOWN_MAX };
                 let extra = limit.min((at - self.now) * SLOWDOWN);
-                self.at(at + extra, Event::Guest(guest));
+                self.at(at + extra, Event::ClientTimer(index));
             }
         }
     }
@@ -209,11 +209,12 @@ impl Cluster {
 
     /// Closes a connection. The client decides how late its requests may arrive, because not every protocol
     /// tolerates a late one.
-    fn cut_guest(&mut self, id: ConnectionId, late: Late) {
+    fn close_client_connection(&mut self, id: ConnectionId, late: LateDelivery) {
         self.trace.note(self.now, format_args!("connection {id} is cut, {late:?}"));
         self.abandon(id);
         let linger = jitter(&mut self.rng, self.network.linger_max);
-        let (Late::By(late), Some(socket)) = (late, self.network.sockets.get_mut(&id)) else {
+        let (LateDelivery::By(late), Some(socket)) = (late, self.network.sockets.get_mut(&id))
+        else {
             return self.discard(id);
         };
         for (at, packet) in socket.pipe(Direction::ToServer) {
@@ -222,28 +223,28 @@ impl Cluster {
         self.at(self.now + late + linger + self.network.latency_max + 1000, Event::Discard(id));
     }
 
-    pub(crate) fn time_out_guest(&mut self, id: ConnectionId, correlation: i32) {
+    pub(crate) fn time_out_client(&mut self, id: ConnectionId, correlation: i32) {
         if let Some(socket) = self.network.sockets.get(&id)
-            && let Origin::Guest(guest) = socket.origin
+            && let Origin::Client(index) = socket.origin
             && !socket.is_abandoned
             && socket.outstanding.contains_key(&correlation)
         {
-            self.guest_receives(guest, id, Packet::Close);
+            self.client_receives(index, id, Packet::Close);
         }
     }
 
-    pub(crate) fn guest_receives(&mut self, guest: usize, id: ConnectionId, packet: Packet) {
-        let name = &self.guests.all[guest].name;
+    pub(crate) fn client_receives(&mut self, index: usize, id: ConnectionId, packet: Packet) {
+        let name = &self.clients.all[index].name;
         let Packet::Frame(frame) = packet else {
             self.trace.note(self.now, format_args!("{name} loses {id}"));
-            self.cut_guest(id, Late::Lost);
-            return self.with_guest(guest, id, |client, cx| client.closed(cx));
+            self.close_client_connection(id, LateDelivery::Lost);
+            return self.with_client(index, id, |client, cx| client.on_disconnect(cx));
         };
         let (correlation, checksum) = (correlation_of(&frame), self.checksum(&frame));
         self.trace.note(self.now, format_args!("{name} gets {correlation} on {id}{checksum}"));
         match self.check_response_order(id, correlation) {
             Ok(()) => {
-                self.with_guest(guest, id, |client, cx| client.answer(cx, correlation, frame))
+                self.with_client(index, id, |client, cx| client.on_response(cx, correlation, frame))
             }
             Err(violation) => self.model.violate(violation),
         }

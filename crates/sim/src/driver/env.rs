@@ -14,20 +14,20 @@ use std::time::Duration;
 
 /// One broker process's view of the world. Nothing in it runs by itself.
 pub struct SimEnv {
-    inbox: Mutex<Inbox>,
+    state: Mutex<State>,
 }
 
-struct Inbox {
+struct State {
     now: Now,
     rng: Rng,
-    asked: Asked,
+    effects: Effects,
     /// The directory in which an operation hangs, and since when.
     stall: Option<(&'static str, Monotonic)>,
 }
 
 /// What the broker asked for since the last look.
 #[derive(Default)]
-pub(crate) struct Asked {
+pub(crate) struct Effects {
     pub(crate) jobs: Vec<Job>,
     /// Times at which `Broker::tick_data` is wanted.
     pub(crate) ticks: Vec<u64>,
@@ -46,68 +46,68 @@ impl SimEnv {
     #[must_use]
     pub fn new(now: Now, rng: Rng) -> Arc<Self> {
         Arc::new(Self {
-            inbox: Mutex::new(Inbox { now, rng, asked: Asked::default(), stall: None }),
+            state: Mutex::new(State { now, rng, effects: Effects::default(), stall: None }),
         })
     }
 
     /// Sets both clocks.
     pub fn set_now(&self, now: Now) {
-        self.inbox.lock().now = now;
+        self.state.lock().now = now;
     }
 
     /// An operation in `dir` starts to hang, unless an earlier one still does.
     pub(crate) fn begin_stall(&self, dir: &'static str) {
-        let mut inbox = self.inbox.lock();
-        let now = inbox.now.monotonic;
-        inbox.stall.get_or_insert((dir, now));
+        let mut state = self.state.lock();
+        let now = state.now.monotonic;
+        state.stall.get_or_insert((dir, now));
     }
 
     pub(crate) fn end_stall(&self) {
-        self.inbox.lock().stall = None;
+        self.state.lock().stall = None;
     }
 
-    pub(crate) fn take(&self) -> Asked {
-        std::mem::take(&mut self.inbox.lock().asked)
+    pub(crate) fn take(&self) -> Effects {
+        std::mem::take(&mut self.state.lock().effects)
     }
 }
 
 impl Env for SimEnv {
     fn now(&self) -> Now {
-        self.inbox.lock().now
+        self.state.lock().now
     }
 
     fn random(&self) -> u64 {
-        self.inbox.lock().rng.next_u64()
+        self.state.lock().rng.next_u64()
     }
 
     fn submit(&self, job: Job) {
-        self.inbox.lock().asked.jobs.push(job);
+        self.state.lock().effects.jobs.push(job);
     }
 
     fn schedule(&self, at: Monotonic) {
         if at != Monotonic::NEVER {
-            self.inbox.lock().asked.ticks.push(at.0);
+            self.state.lock().effects.ticks.push(at.0);
         }
     }
 
     fn schedule_control(&self, at: Monotonic) {
         if at != Monotonic::NEVER {
-            self.inbox.lock().asked.control_ticks.push(at.0);
+            self.state.lock().effects.control_ticks.push(at.0);
         }
     }
 
     fn disk_stall(&self, log_dir: &Path) -> Duration {
-        let inbox = self.inbox.lock();
-        let stall = inbox.stall.filter(|(dir, _)| log_dir == Path::new(dir));
-        Duration::from_micros(stall.map_or(0, |(_, since)| inbox.now.monotonic.0 - since.0))
+        let state = self.state.lock();
+        let stall = state.stall.filter(|(dir, _)| log_dir == Path::new(dir));
+        Duration::from_micros(stall.map_or(0, |(_, since)| state.now.monotonic.0 - since.0))
     }
 
     fn give_up(&self, why: &str) {
-        self.inbox.lock().asked.exit = Some(why.to_owned());
+        self.state.lock().effects.exit = Some(why.to_owned());
     }
 
     fn send(&self, call: Call) {
-        self.inbox.lock().asked.calls.push(call);
+        self.state.lock().effects.calls.push(call);
     }
 }
 
@@ -119,6 +119,6 @@ pub(crate) struct ConnectionWake {
 
 impl Wake for ConnectionWake {
     fn wake(&self) {
-        self.env.inbox.lock().asked.woken.push(self.connection);
+        self.env.state.lock().effects.woken.push(self.connection);
     }
 }

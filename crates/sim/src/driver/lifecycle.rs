@@ -6,19 +6,19 @@ use std::time::Duration;
 use ottla_broker::{Env, Stage};
 use ottla_protocol::ErrorCode;
 
-use super::machine::LaneKey;
-use super::machine::{Phase, Way};
+use super::machine::JobQueueKey;
+use super::machine::{CrashKind, Phase};
 use super::network::ConnectionId;
-use super::peers::Link;
+use super::peers::PeerKey;
 use super::storage::DiskFault;
-use super::{Cluster, Event, RETRY};
+use super::{Event, RETRY, Simulation};
 use crate::time::SECOND;
 use crate::time::jitter;
 use crate::topology::NodeId;
 use crate::violation::ViolationKind;
 
 /// How long a controlled shutdown waits for other brokers to take over.
-const LEAVE_WITHIN: Duration = Duration::from_secs(5);
+const CONTROLLED_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 /// The longest extra delay of a job on a slow machine.
 const SLOW: u64 = SECOND / 2;
 
@@ -41,18 +41,18 @@ pub(crate) enum Timer {
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Task {
     Tick(Timer),
-    Job(LaneKey),
+    Job(JobQueueKey),
     Poll(ConnectionId),
     /// The call with this number times out.
-    Timeout(Link, u64),
+    Timeout(PeerKey, u64),
     OpenLog,
-    Leave,
+    BeginShutdown,
     ShutDown,
 }
 
-impl Cluster {
+impl Simulation {
     pub(crate) fn schedule(&mut self, at: u64, id: NodeId, task: Task) {
-        self.at(at, Event::Task { id, life: self.machines[id].life, task });
+        self.at(at, Event::Task { id, incarnation: self.machines[id].incarnation, task });
     }
 
     pub(crate) fn set_clock(&mut self, id: NodeId) {
@@ -90,13 +90,13 @@ impl Cluster {
             Task::Tick(timer) => self.tick(id, timer),
             Task::Job(key) => self.run_job(id, key),
             Task::Poll(connection) if !self.serve(id, connection) => return,
-            Task::Timeout(link, number) if !self.time_out_call(id, link, number) => return,
+            Task::Timeout(key, number) if !self.time_out_call(id, key, number) => return,
             Task::Poll(_) | Task::Timeout(..) => {}
             Task::OpenLog => self.open_log(id),
-            Task::Leave => self.leave(id),
+            Task::BeginShutdown => self.begin_shutdown(id),
             Task::ShutDown => self.shut_down(id),
         }
-        self.settle(id);
+        self.apply_effects(id);
         // Checks are costly, and a timer acts through jobs and requests, which are checked.
         if !matches!(task, Task::Tick(_))
             && let Err(violation) = self.check_node(id)
@@ -125,13 +125,13 @@ impl Cluster {
         }
     }
 
-    fn run_job(&mut self, id: NodeId, key: LaneKey) {
+    fn run_job(&mut self, id: NodeId, key: JobQueueKey) {
         let process = self.machines[id].running();
-        let lane = process.lanes.entry(key).or_default();
-        let Some(job) = lane.pop_front() else { return };
+        let queue = process.job_queues.entry(key).or_default();
+        let Some(job) = queue.pop_front() else { return };
         self.trace.note(self.now, format_args!("node {id}: {job:?}"));
         process.broker.run(job);
-        if !lane.is_empty() {
+        if !queue.is_empty() {
             self.run_soon(id, Task::Job(key));
         }
     }
@@ -143,17 +143,19 @@ impl Cluster {
     }
 
     /// Carries out what a process has requested.
-    pub(crate) fn settle(&mut self, id: NodeId) {
+    pub(crate) fn apply_effects(&mut self, id: NodeId) {
         self.advance_phase(id);
-        if let Some(way) = self.machines[id].failed() {
-            return self.crash(id, way, 0);
+        if let Some(crash_kind) = self.machines[id].failed() {
+            return self.crash(id, crash_kind, 0);
         }
         let Some(process) = &mut self.machines[id].process else { return };
-        let mut asked = process.env.take();
-        if let Some(reason) = asked.exit {
+        let mut effects = process.env.take();
+        if let Some(reason) = effects.exit {
             return self.exit(id, &reason);
         }
-        for (timer, ticks) in [(Timer::Control, asked.control_ticks), (Timer::Data, asked.ticks)] {
+        for (timer, ticks) in
+            [(Timer::Control, effects.control_ticks), (Timer::Data, effects.ticks)]
+        {
             let next = &mut self.machines[id].running().tick_at[timer as usize];
             if let Some(tick) = ticks.into_iter().min()
                 && next.is_none_or(|at| tick < at)
@@ -162,20 +164,20 @@ impl Cluster {
                 self.schedule(tick, id, Task::Tick(timer));
             }
         }
-        for job in asked.jobs {
-            let key = LaneKey::of(&job);
-            let lane = self.machines[id].running().lanes.entry(key).or_default();
-            lane.push_back(job);
-            if lane.len() == 1 {
+        for job in effects.jobs {
+            let key = JobQueueKey::of(&job);
+            let queue = self.machines[id].running().job_queues.entry(key).or_default();
+            queue.push_back(job);
+            if queue.len() == 1 {
                 self.run_soon(id, Task::Job(key));
             }
         }
-        asked.woken.sort_unstable();
-        for connection in asked.woken {
+        effects.woken.sort_unstable();
+        for connection in effects.woken {
             let at = self.now + jitter(&mut self.rng, self.wake_delay_max);
             self.poll_at(at, id, connection);
         }
-        for call in asked.calls {
+        for call in effects.calls {
             self.queue_call(id, call);
         }
     }
@@ -197,7 +199,7 @@ impl Cluster {
             }
             // Like Kafka, a broker exits after `initial.broker.registration.timeout.ms`.
             (_, Stage::Refused(error)) if RETRIED.contains(&error) => {
-                self.crash(id, Way::Kill, SECOND)
+                self.crash(id, CrashKind::Kill, SECOND)
             }
             (_, Stage::Refused(error)) => self.exit(id, &format!("registration failed: {error}")),
             _ => {}
@@ -237,18 +239,18 @@ impl Cluster {
             return self.exit(id, &reason);
         }
         self.audit_restart(id);
-        self.settle(id);
+        self.apply_effects(id);
     }
 
     /// Handles SIGTERM, which ends a starting node at once.
-    fn leave(&mut self, id: NodeId) {
+    fn begin_shutdown(&mut self, id: NodeId) {
         if !self.machines[id].serves() {
-            return self.crash(id, Way::Kill, 0);
+            return self.crash(id, CrashKind::Kill, 0);
         }
         let process = self.machines[id].running();
         process.phase = Phase::Leaving;
         if !process.broker.quorum.is_alone() {
-            process.broker.begin_leaving(LEAVE_WITHIN);
+            process.broker.begin_leaving(CONTROLLED_SHUTDOWN_TIMEOUT);
         }
         self.update_health();
     }
@@ -266,13 +268,13 @@ impl Cluster {
     fn exit(&mut self, id: NodeId, reason: &str) {
         self.trace.note(self.now, format_args!("node {id} exits: {reason}"));
         let machine = &self.machines[id];
-        let way = machine.failed();
+        let crash_kind = machine.failed();
         let is_expected = match machine.storage.fault() {
             // A full disk may prevent a start but must not end a running node.
             Some(DiskFault::Capacity(_) | DiskFault::Full(_)) => !machine.serves(),
             fault => fault.is_some(),
         };
-        if way.is_none() && !is_expected {
+        if crash_kind.is_none() && !is_expected {
             self.model.violate(
                 ViolationKind::HealthyNodeFailed.with(format!("node {id} exits: {reason}")),
             );
@@ -282,35 +284,35 @@ impl Cluster {
             true => self.faults.full_until.saturating_sub(self.now),
             false => 3 * SECOND,
         };
-        self.crash(id, way.unwrap_or(Way::Kill), backoff);
+        self.crash(id, crash_kind.unwrap_or(CrashKind::Kill), backoff);
     }
 
     /// Ends a process abruptly. The node stays down for at least `downtime`.
-    pub(crate) fn crash(&mut self, id: NodeId, way: Way, downtime: u64) {
-        self.trace.note(self.now, format_args!("node {id} crashes: {way:?}"));
+    pub(crate) fn crash(&mut self, id: NodeId, crash_kind: CrashKind, downtime: u64) {
+        self.trace.note(self.now, format_args!("node {id} crashes: {crash_kind:?}"));
         let machine = &mut self.machines[id];
         self.crashes += u32::from(machine.process.is_some());
         machine.down_until = machine.down_until.max(self.now + downtime);
-        self.end_process(id, Some(way));
+        self.end_process(id, Some(crash_kind));
     }
 
     /// Ends a process and schedules its next start. `crash` is `None` after a graceful shutdown.
-    fn end_process(&mut self, id: NodeId, crash: Option<Way>) {
+    fn end_process(&mut self, id: NodeId, crash: Option<CrashKind>) {
         let machine = &mut self.machines[id];
-        let crash = if machine.storage.has_sync_error { Some(Way::PowerLoss) } else { crash };
+        let crash = if machine.storage.has_sync_error { Some(CrashKind::PowerLoss) } else { crash };
         // Unsynced writes stay unsynced, so that a later power loss exposes a sync that the shutdown omitted.
         let keeps_disk = crash.is_none() && self.profile.is_single_node();
-        let way = crash.unwrap_or(Way::Kill);
+        let crash_kind = crash.unwrap_or(CrashKind::Kill);
         if !keeps_disk {
             machine.storage.disk.kill();
-            machine.fails = None;
+            machine.pending_crash = None;
         }
-        machine.life += 1;
+        machine.incarnation += 1;
         machine.paused_until = 0;
         machine.stalled_queues.clear();
-        machine.has_power &= way == Way::Kill;
+        machine.has_power &= crash_kind == CrashKind::Kill;
         let broker = machine.process.take().map(|process| {
-            self.close_sockets(&process, way);
+            self.close_sockets(&process, crash_kind);
             let (env, broker) = (Arc::clone(&process.env), Arc::downgrade(&process.broker));
             drop(process);
             // Its pending requests hold references to the broker.
@@ -320,9 +322,9 @@ impl Cluster {
         self.record_exit(crash, broker);
         if !keeps_disk {
             self.damage_disk(id, |storage, rng| {
-                storage.replace(match way {
-                    Way::PowerLoss => storage.disk.crash(rng.next_u64()),
-                    Way::Kill => storage.disk.crash_keep_all(),
+                storage.replace(match crash_kind {
+                    CrashKind::PowerLoss => storage.disk.crash(rng.next_u64()),
+                    CrashKind::Kill => storage.disk.crash_keep_all(),
                 });
             });
         }

@@ -15,11 +15,11 @@ use ottla_testkit::Rng;
 
 use super::env::SimEnv;
 use super::network::{ConnectionId, api_of};
-use super::peers::{Link, PeerQueue};
+use super::peers::{PeerKey, PeerQueue};
 use super::startup;
 use super::storage::{DiskFault, Storage};
 use crate::time::{EPOCH_MS, now_at};
-use crate::topology::{NodeId, Shape};
+use crate::topology::{NodeId, Topology};
 
 /// The requests to a broker that touch no partition.
 const DISKLESS: [ApiKey; 9] = [
@@ -35,13 +35,13 @@ const DISKLESS: [ApiKey; 9] = [
 ];
 
 /// Threads for partitions, as the server has several.
-const DATA_LANES: u64 = 3;
+const DATA_QUEUES: u64 = 3;
 
 /// Which queue a job waits in.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct LaneKey(pub(crate) Lane, pub(crate) u64);
+pub(crate) struct JobQueueKey(pub(crate) Lane, pub(crate) u64);
 
-impl LaneKey {
+impl JobQueueKey {
     pub(crate) fn of(job: &Job) -> Self {
         let number = match job {
             Job::Flush(partition)
@@ -55,13 +55,13 @@ impl LaneKey {
             }
             _ => 0,
         };
-        Self(job.lane(), number % DATA_LANES)
+        Self(job.lane(), number % DATA_QUEUES)
     }
 }
 
 /// How a process ends abruptly.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Way {
+pub(crate) enum CrashKind {
     PowerLoss,
     Kill,
 }
@@ -71,11 +71,11 @@ pub(crate) struct Machines(Vec<Machine>);
 
 pub(crate) struct Machine {
     pub(crate) id: NodeId,
-    pub(crate) shape: Shape,
+    pub(crate) topology: Topology,
     pub(crate) storage: Storage,
     pub(crate) process: Option<Process>,
     /// Increases whenever the process ends.
-    pub(crate) life: u64,
+    pub(crate) incarnation: u64,
     /// A machine without power is silent; one with power refuses connections if no process runs.
     pub(crate) has_power: bool,
     pub(crate) down_until: u64,
@@ -85,12 +85,12 @@ pub(crate) struct Machine {
     /// No job runs until then.
     pub(crate) stalled_until: u64,
     /// The same for individual job queues.
-    pub(crate) stalled_queues: BTreeMap<LaneKey, u64>,
+    pub(crate) stalled_queues: BTreeMap<JobQueueKey, u64>,
     /// A hung operation holds a partition lock, which blocks the data timer and metadata publishing.
     pub(crate) hang_holds_locks: bool,
     pub(crate) clock_offset_ms: i64,
     /// How the process ends when its disk reaches the operation that it is to crash in.
-    pub(crate) fails: Option<Way>,
+    pub(crate) pending_crash: Option<CrashKind>,
     config: Arc<BrokerConfig>,
 }
 
@@ -98,11 +98,11 @@ pub(crate) struct Process {
     pub(crate) env: Arc<SimEnv>,
     pub(crate) broker: Arc<Broker>,
     pub(crate) phase: Phase,
-    pub(crate) lanes: BTreeMap<LaneKey, VecDeque<Job>>,
+    pub(crate) job_queues: BTreeMap<JobQueueKey, VecDeque<Job>>,
     /// When each timer fires next.
     pub(crate) tick_at: [Option<u64>; 2],
     pub(crate) connections: BTreeMap<ConnectionId, Accepted>,
-    pub(crate) peers: BTreeMap<Link, PeerQueue>,
+    pub(crate) peers: BTreeMap<PeerKey, PeerQueue>,
 }
 
 /// The progress of the main thread.
@@ -154,13 +154,18 @@ impl IndexMut<NodeId> for Machines {
 }
 
 impl Machine {
-    pub(crate) fn new(id: NodeId, storage: Storage, shape: Shape, config: BrokerConfig) -> Self {
+    pub(crate) fn new(
+        id: NodeId,
+        storage: Storage,
+        topology: Topology,
+        config: BrokerConfig,
+    ) -> Self {
         Self {
             id,
-            shape,
+            topology,
             storage,
             process: None,
-            life: 0,
+            incarnation: 0,
             has_power: true,
             down_until: 0,
             paused_until: 0,
@@ -169,7 +174,7 @@ impl Machine {
             stalled_queues: BTreeMap::new(),
             hang_holds_locks: false,
             clock_offset_ms: 0,
-            fails: None,
+            pending_crash: None,
             config: Arc::new(config),
         }
     }
@@ -190,8 +195,8 @@ impl Machine {
     }
 
     /// How the machine crashed in the middle of a disk operation, if it did.
-    pub(crate) fn failed(&self) -> Option<Way> {
-        self.fails.filter(|_| self.storage.disk.is_dead())
+    pub(crate) fn failed(&self) -> Option<CrashKind> {
+        self.pending_crash.filter(|_| self.storage.disk.is_dead())
     }
 
     /// Starts the process. A node that needs no registration opens its logs at once, with `shuffles_logs` in a
@@ -209,9 +214,10 @@ impl Machine {
         if !is_alone {
             ottla_broker::Env::schedule_control(&*env, now.monotonic);
         }
-        let (lanes, connections, peers) = Default::default();
+        let (job_queues, connections, peers) = Default::default();
         let phase = Phase::Registering;
-        let process = Process { env, broker, phase, lanes, tick_at: [None; 2], connections, peers };
+        let process =
+            Process { env, broker, phase, job_queues, tick_at: [None; 2], connections, peers };
         let process = self.process.insert(process);
         if is_alone || !self.config.is_broker() {
             while !tasks.is_empty() {
@@ -254,14 +260,14 @@ impl Machine {
         all.any(|partition| partition.directory().path == dir)
     }
 
-    pub(crate) fn is_stalled(&self, key: LaneKey, now: u64) -> bool {
+    pub(crate) fn is_stalled(&self, key: JobQueueKey, now: u64) -> bool {
         now < self.stalled_until || self.stalled_queues.get(&key).is_some_and(|until| now < *until)
     }
 
     /// Whether the next job of a lane hangs. A job that names no partition may touch any of them.
-    pub(crate) fn job_hangs(&self, key: LaneKey) -> bool {
-        let next = self.process.as_ref().and_then(|process| process.lanes.get(&key)?.front());
-        let metadata_dir = Path::new(self.shape.metadata_dir());
+    pub(crate) fn job_hangs(&self, key: JobQueueKey) -> bool {
+        let next = self.process.as_ref().and_then(|process| process.job_queues.get(&key)?.front());
+        let metadata_dir = Path::new(self.topology.metadata_dir());
         self.hangs(|dir| match next {
             None | Some(Job::ProbeBroker(_) | Job::Watch) => false,
             Some(
@@ -317,7 +323,7 @@ impl Process {
 
     /// Runs the queued jobs and closes the logs.
     pub(crate) fn shut_down(&mut self) {
-        for job in std::mem::take(&mut self.lanes).into_values().flatten() {
+        for job in std::mem::take(&mut self.job_queues).into_values().flatten() {
             self.broker.run(job);
         }
         self.broker.shut_down();

@@ -18,14 +18,14 @@ use ottla_protocol::ids::BrokerId;
 use ottla_raft::VoterSet;
 use ottla_testkit::Rng;
 
-use self::clients::Guests;
+use self::clients::Clients;
 use self::lifecycle::Task;
 use self::machine::{Machine, Machines};
-use self::network::{ConnectionId, Cut, Direction, Network};
+use self::network::{ConnectionId, Direction, Network, NetworkPartition};
 use self::storage::Storage;
-use crate::checkers::availability::Health;
-use crate::checkers::invariants::Checks;
-use crate::checkers::quorum::Quorum;
+use crate::checkers::availability::AvailabilityChecker;
+use crate::checkers::invariants::InvariantChecker;
+use crate::checkers::quorum::QuorumChecker;
 use crate::checkers::restart::RestartChecker;
 use crate::faults::schedule::Fault;
 use crate::faults::{Faults, FollowUp};
@@ -33,7 +33,7 @@ use crate::model::Model;
 use crate::mutation::ClusterMutation;
 use crate::profile::Profile;
 use crate::time::SECOND;
-use crate::topology::{NodeId, Shape};
+use crate::topology::{NodeId, Topology};
 use crate::trace::{Trace, stable_debug};
 use crate::violation::{Counterexample, Failure, Violation, ViolationKind};
 use crate::workload::Workload;
@@ -49,7 +49,7 @@ pub(crate) enum Event {
     Start(NodeId),
     Task {
         id: NodeId,
-        life: u64,
+        incarnation: u64,
         task: Task,
     },
     /// The next packet of a connection arrives, unless something blocks it.
@@ -57,9 +57,9 @@ pub(crate) enum Event {
     /// The requests of a connection that the server has not read yet are lost.
     Discard(ConnectionId),
     /// A client's timer.
-    Guest(usize),
+    ClientTimer(usize),
     /// A client gives up a connection unless this request has its response.
-    GuestTimeout {
+    ClientTimeout {
         connection: ConnectionId,
         correlation: i32,
     },
@@ -69,7 +69,7 @@ pub(crate) enum Event {
 }
 
 /// The state of one run.
-pub(crate) struct Cluster {
+pub(crate) struct Simulation {
     seed: u64,
     pub(crate) profile: Profile,
     pub(crate) mutation: ClusterMutation,
@@ -78,18 +78,18 @@ pub(crate) struct Cluster {
     /// Events by time and then by the order in which they were scheduled.
     queue: BTreeMap<(u64, u64), Event>,
     next_event: u64,
-    pub(crate) shape: Shape,
+    pub(crate) topology: Topology,
     pub(crate) workload: Workload,
     pub(crate) machines: Machines,
     /// The bootstrap snapshot of a controller that joins an existing quorum.
     pub(crate) joining_snapshot: Vec<u8>,
     pub(crate) network: Network,
-    pub(crate) guests: Guests,
+    pub(crate) clients: Clients,
     pub(crate) faults: Faults,
     pub(crate) model: Model,
-    pub(crate) checks: Checks,
-    pub(crate) quorum: Quorum,
-    pub(crate) health: Health,
+    pub(crate) invariants: InvariantChecker,
+    pub(crate) quorum: QuorumChecker,
+    pub(crate) availability: AvailabilityChecker,
     /// `None` in a cluster, whose logs are audited once, after it has recovered.
     pub(crate) restarts: Option<RestartChecker>,
     pub(crate) trace: Trace,
@@ -103,7 +103,7 @@ pub(crate) struct Cluster {
     has_mutated_response: bool,
 }
 
-impl Cluster {
+impl Simulation {
     pub(crate) fn new(
         seed: u64,
         profile: Profile,
@@ -112,18 +112,18 @@ impl Cluster {
     ) -> Self {
         let is_single_node = profile.is_single_node();
         let mut rng = Rng::new(seed ^ 0x636c_7573_7465_7273);
-        let shape = Shape::new(profile, &mut rng);
-        let workload = Workload::new(profile, shape, &mut rng);
+        let topology = Topology::new(profile, &mut rng);
+        let workload = Workload::new(profile, topology, &mut rng);
         let machine = |id| {
-            let storage = Storage::new(id, shape, mutation.common(), &mut rng);
-            Machine::new(id, storage, shape, shape.config(profile, id))
+            let storage = Storage::new(id, topology, mutation.common(), &mut rng);
+            Machine::new(id, storage, topology, topology.config(profile, id))
         };
-        let mut machines = Machines::new((1..=shape.nodes()).map(machine).collect());
-        let voters = shape.voters(|id| machines[id].storage.metadata_directory_id());
+        let mut machines = Machines::new((1..=topology.nodes()).map(machine).collect());
+        let voters = topology.voters(|id| machines[id].storage.metadata_directory_id());
         let level = workload.transactions.as_ref().map_or(2, |transactions| transactions.level);
-        let founding_snapshot = shape.bootstrap(&voters, level);
-        let joining_snapshot = shape.bootstrap(&VoterSet::default(), level);
-        for id in 1..=shape.nodes() {
+        let founding_snapshot = topology.bootstrap(&voters, level);
+        let joining_snapshot = topology.bootstrap(&VoterSet::default(), level);
+        for id in 1..=topology.nodes() {
             let is_founder = voters.get(BrokerId(id as i32)).is_some();
             let storage = &mut machines[id].storage;
             storage.format(if is_founder { &founding_snapshot } else { &joining_snapshot });
@@ -132,10 +132,10 @@ impl Cluster {
                 storage.write_back();
             }
         }
-        let network = Network::new(profile, shape, &mut rng);
+        let network = Network::new(profile, topology, &mut rng);
         let mut model = Model::default();
-        model.nodes.several = !is_single_node;
-        model.generations.come_again = !is_single_node;
+        model.leaders.is_cluster = !is_single_node;
+        model.generations.may_recur = !is_single_node;
         Self {
             seed,
             profile,
@@ -143,17 +143,17 @@ impl Cluster {
             now: 0,
             queue: BTreeMap::new(),
             next_event: 0,
-            shape,
+            topology,
             workload,
             machines,
             joining_snapshot,
             network,
-            guests: Guests::default(),
+            clients: Clients::default(),
             faults: Faults::default(),
             model,
-            checks: Checks::new(mutation),
-            quorum: Quorum::new(shape, mutation),
-            health: Health::new(shape),
+            invariants: InvariantChecker::new(mutation),
+            quorum: QuorumChecker::new(topology, mutation),
+            availability: AvailabilityChecker::new(topology),
             restarts: is_single_node.then(RestartChecker::new),
             trace,
             crashes: 0,
@@ -183,10 +183,10 @@ impl Cluster {
         let Network { latency_max, flakiness, .. } = self.network;
         self.trace.note(
             0,
-            format_args!("{}, {}", stable_debug(&self.shape), stable_debug(&self.workload)),
+            format_args!("{}, {}", stable_debug(&self.topology), stable_debug(&self.workload)),
         );
         self.trace.note(0, format_args!("latency up to {latency_max} us, flakiness {flakiness:?}"));
-        for id in 1..=self.shape.nodes() {
+        for id in 1..=self.topology.nodes() {
             self.at(id as u64 * 1000, Event::Start(id));
         }
         self.add_first_clients();
@@ -218,15 +218,17 @@ impl Cluster {
     fn step(&mut self, event: Event) -> Result<(), Violation> {
         match event {
             Event::Start(id) => self.start(id),
-            Event::Task { id, life, task } if self.machines[id].life == life => {
+            Event::Task { id, incarnation, task }
+                if self.machines[id].incarnation == incarnation =>
+            {
                 self.run_task(id, task)
             }
             Event::Task { .. } => {}
             Event::Deliver(connection, direction) => self.deliver(connection, direction),
             Event::Discard(connection) => self.discard(connection),
-            Event::Guest(guest) => self.guest_acts(guest),
-            Event::GuestTimeout { connection, correlation } => {
-                self.time_out_guest(connection, correlation)
+            Event::ClientTimer(index) => self.on_client_timer(index),
+            Event::ClientTimeout { connection, correlation } => {
+                self.time_out_client(connection, correlation)
             }
             Event::Fault(fault) => self.begin_fault(fault),
             Event::FollowUp(id, follow_up) => self.follow_up(id, follow_up),
@@ -257,14 +259,14 @@ impl Cluster {
     fn stop(&mut self) {
         self.trace.note(self.now, format_args!("the faults are over, clients stop"));
         self.model.stopping = true;
-        self.guests.hurry(self.now + 4 * SECOND);
+        self.clients.run_at_full_speed(self.now + 4 * SECOND);
         self.network.flakiness = None;
         let victims = match self.mutation {
-            ClusterMutation::CutForGood => vec![self.shape.brokers],
-            ClusterMutation::NoQuorum => self.shape.controllers().skip(1).collect(),
+            ClusterMutation::CutForGood => vec![self.topology.brokers],
+            ClusterMutation::NoQuorum => self.topology.controllers().skip(1).collect(),
             _ => Vec::new(),
         };
-        let isolate = |id| Cut::complete(vec![id], self.shape.nodes(), u64::MAX);
-        self.network.cuts = victims.into_iter().map(isolate).collect();
+        let isolate = |id| NetworkPartition::complete(vec![id], self.topology.nodes(), u64::MAX);
+        self.network.partitions = victims.into_iter().map(isolate).collect();
     }
 }

@@ -9,12 +9,12 @@ use ottla_protocol::codec::Message;
 use ottla_protocol::messages::VoteRequest;
 use ottla_testkit::Rng;
 
-use super::peers::Link;
+use super::peers::PeerKey;
 use crate::profile::Profile;
 use crate::time::SECOND;
 use crate::time::jitter;
 use crate::topology::NodeId;
-use crate::topology::Shape;
+use crate::topology::Topology;
 
 /// The ports of clients' listeners are these and the node's number; the host is not looked at.
 const BROKER_PORTS: u16 = 9000;
@@ -23,12 +23,12 @@ const CONTROLLER_PORTS: u16 = 9100;
 
 /// A listener.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Place {
+pub(crate) struct Address {
     pub(crate) node: NodeId,
     pub(crate) kind: ListenerKind,
 }
 
-impl Place {
+impl Address {
     pub(crate) const fn broker(node: NodeId) -> Self {
         Self { node, kind: ListenerKind::Broker }
     }
@@ -59,8 +59,8 @@ pub(crate) type ConnectionId = u64;
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Origin {
     /// A client. Partitions do not affect clients, so they also reach stale leaders.
-    Guest(usize),
-    Node(NodeId, Link),
+    Client(usize),
+    Node(NodeId, PeerKey),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -79,7 +79,7 @@ pub(crate) enum Packet {
 /// A connection. Each direction delivers its packets in order and at most once.
 pub(crate) struct Socket {
     pub(crate) origin: Origin,
-    pub(crate) to: Place,
+    pub(crate) to: Address,
     pub(crate) is_established: bool,
     /// The client has closed its end. Requests that it sent earlier may still arrive.
     pub(crate) is_abandoned: bool,
@@ -91,7 +91,7 @@ pub(crate) struct Socket {
 
 /// A network partition.
 #[derive(Debug)]
-pub(crate) struct Cut {
+pub(crate) struct NetworkPartition {
     /// The nodes that are cut off from the others.
     pub(crate) victims: Vec<NodeId>,
     /// The blocked directions, as sender and receiver.
@@ -105,14 +105,14 @@ pub(crate) struct Cut {
 pub(crate) struct Network {
     pub(crate) sockets: BTreeMap<ConnectionId, Socket>,
     pub(crate) next_connection: ConnectionId,
-    pub(crate) cuts: Vec<Cut>,
+    pub(crate) partitions: Vec<NetworkPartition>,
     latency_min: u64,
     /// The longest usual one-way latency.
     pub(crate) latency_max: u64,
     /// One frame in this many is delayed by seconds, and as many reset their connection.
     pub(crate) flakiness: Option<u64>,
     /// Controllers that close the connection on a pre-vote, as Kafka 3.9 does.
-    old_voters: Vec<NodeId>,
+    legacy_voters: Vec<NodeId>,
     /// The longest extra delay of one packet in 200. Unlike flakiness, it resets no connection.
     spike_max: u64,
     /// The longest time that the server holds one response in 20 before it writes it.
@@ -142,7 +142,7 @@ fn rare_delay(rng: &mut Rng, period: u64, max: u64) -> u64 {
 }
 
 impl Socket {
-    pub(crate) fn new(origin: Origin, to: Place) -> Self {
+    pub(crate) fn new(origin: Origin, to: Address) -> Self {
         Self {
             origin,
             to,
@@ -158,18 +158,18 @@ impl Socket {
     }
 }
 
-impl Cut {
+impl NetworkPartition {
     /// Blocks both directions between the victims and the rest of the `nodes` nodes.
     pub(crate) fn complete(victims: Vec<NodeId>, nodes: usize, until: u64) -> Self {
-        let others = (1..=nodes).filter(|id| !victims.contains(id));
-        let pairs = others.flat_map(|other| victims.iter().map(move |&victim| (victim, other)));
+        let members = (1..=nodes).filter(|id| !victims.contains(id));
+        let pairs = members.flat_map(|other| victims.iter().map(move |&victim| (victim, other)));
         let blocked = pairs.flat_map(|(a, b)| [(a, b), (b, a)]).collect();
         Self { victims, blocked, is_complete: true, until }
     }
 }
 
 impl Network {
-    pub(crate) fn new(profile: Profile, shape: Shape, rng: &mut Rng) -> Self {
+    pub(crate) fn new(profile: Profile, topology: Topology, rng: &mut Rng) -> Self {
         if let Profile::SingleNode { is_transactional } = profile {
             let latency_max = *rng.pick(&[50, 1_000, 20_000]);
             return Self {
@@ -191,7 +191,10 @@ impl Network {
             latency_min: latency_max / 4,
             latency_max,
             flakiness: *rng.pick(&[None, None, None, None, Some(1000), Some(150)]),
-            old_voters: shape.controllers().filter(|_| shape.is_3_9 && rng.chance(1, 2)).collect(),
+            legacy_voters: topology
+                .controllers()
+                .filter(|_| topology.is_3_9 && rng.chance(1, 2))
+                .collect(),
             ..Self::default()
         }
     }
@@ -204,7 +207,7 @@ impl Network {
     /// Whether a node closes the connection when this request arrives.
     pub(crate) fn is_unknown_to(&self, node: NodeId, frame: &[u8]) -> bool {
         let newest = VoteRequest::VERSIONS.end().to_be_bytes();
-        self.old_voters.contains(&node) && api_of(frame) == ApiKey::Vote && frame[2..4] == newest
+        self.legacy_voters.contains(&node) && api_of(frame) == ApiKey::Vote && frame[2..4] == newest
     }
 
     /// The travel time of a packet. It is never zero, so that time passes in every exchange.
@@ -228,8 +231,11 @@ impl Network {
     /// Whether a partition blocks one direction of a connection. A handshake needs both directions.
     pub(crate) fn is_blocked(&self, socket: &Socket, direction: Direction, now: u64) -> bool {
         let Origin::Node(client, _) = socket.origin else { return false };
-        let is_cut =
-            |pair| self.cuts.iter().any(|cut| now < cut.until && cut.blocked.contains(&pair));
+        let is_cut = |pair| {
+            self.partitions
+                .iter()
+                .any(|partition| now < partition.until && partition.blocked.contains(&pair))
+        };
         let (forth, back) = ((client, socket.to.node), (socket.to.node, client));
         match direction {
             Direction::ToServer => is_cut(forth) || (!socket.is_established && is_cut(back)),

@@ -7,9 +7,9 @@ use bytes::Bytes;
 use ottla_broker::peers::{Call, CallError, Channel, Line};
 use ottla_protocol::ApiKey;
 
-use super::Cluster;
+use super::Simulation;
 use super::lifecycle::Task;
-use super::network::{ConnectionId, Origin, Packet, Place, Socket, api_of};
+use super::network::{Address, ConnectionId, Origin, Packet, Socket, api_of};
 use crate::time::SECOND;
 use crate::topology::NodeId;
 
@@ -17,7 +17,7 @@ use crate::topology::NodeId;
 const IDLE: u64 = 60 * SECOND;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Link {
+pub(crate) struct PeerKey {
     line: Line,
     channel: Channel,
     port: u16,
@@ -40,7 +40,7 @@ pub(crate) struct PeerConnection {
     last_used: u64,
 }
 
-impl Link {
+impl PeerKey {
     /// A probe only opens a connection.
     pub(crate) fn is_probe(self) -> bool {
         self.line == Line::Probe
@@ -53,51 +53,51 @@ impl PeerQueue {
     }
 }
 
-impl Cluster {
-    fn peer_queue(&mut self, id: NodeId, link: Link) -> &mut PeerQueue {
-        self.machines[id].running().peers.entry(link).or_default()
+impl Simulation {
+    fn peer_queue(&mut self, id: NodeId, key: PeerKey) -> &mut PeerQueue {
+        self.machines[id].running().peers.entry(key).or_default()
     }
 
     pub(crate) fn queue_call(&mut self, id: NodeId, call: Call) {
-        let link = Link { line: call.line, channel: call.channel, port: call.to.port };
+        let key = PeerKey { line: call.line, channel: call.channel, port: call.to.port };
         let deadline = self.now + call.timeout.as_micros() as u64;
-        let queue = self.peer_queue(id, link);
+        let queue = self.peer_queue(id, key);
         queue.calls.push_back((call, deadline));
         if queue.calls.len() == 1 {
-            self.begin_call(id, link);
+            self.begin_call(id, key);
         }
     }
 
-    fn begin_call(&mut self, id: NodeId, link: Link) {
+    fn begin_call(&mut self, id: NodeId, key: PeerKey) {
         let now = self.now;
-        let queue = self.peer_queue(id, link);
+        let queue = self.peer_queue(id, key);
         let Some(&(_, deadline)) = queue.calls.front() else { return };
-        let timeout = Task::Timeout(link, queue.completed);
+        let timeout = Task::Timeout(key, queue.completed);
         let idle = queue
             .connection
-            .take_if(|connection| link.is_probe() || now > connection.last_used + IDLE);
+            .take_if(|connection| key.is_probe() || now > connection.last_used + IDLE);
         queue.may_repeat = queue.connection.is_some()
-            && matches!(link.line, Line::Metadata | Line::Quorum | Line::Replicas);
+            && matches!(key.line, Line::Metadata | Line::Quorum | Line::Replicas);
         self.abandon_peer(idle);
         self.schedule(deadline, id, timeout);
         if now < deadline {
-            self.send_call(id, link);
+            self.send_call(id, key);
         }
     }
 
-    fn send_call(&mut self, id: NodeId, link: Link) {
-        let queue = self.peer_queue(id, link);
-        let (frame, to) = (queue.calls[0].0.frame.slice(4..), Place::of_port(link.port));
+    fn send_call(&mut self, id: NodeId, key: PeerKey) {
+        let queue = self.peer_queue(id, key);
+        let (frame, to) = (queue.calls[0].0.frame.slice(4..), Address::of_port(key.port));
         let connection = queue.connection.map(|connection| connection.id).unwrap_or_else(|| {
             let new = self.network.next_connection;
             self.network.next_connection += 1;
-            self.network.sockets.insert(new, Socket::new(Origin::Node(id, link), to));
+            self.network.sockets.insert(new, Socket::new(Origin::Node(id, key), to));
             new
         });
         let (last_api, last_used) = (api_of(&frame), self.now);
-        self.peer_queue(id, link).connection =
+        self.peer_queue(id, key).connection =
             Some(PeerConnection { id: connection, last_api, last_used });
-        self.trace.note(self.now, format_args!("node {id} sends {last_api:?} to {}", link.port));
+        self.trace.note(self.now, format_args!("node {id} sends {last_api:?} to {}", key.port));
         self.send_request(connection, frame);
     }
 
@@ -111,44 +111,44 @@ impl Cluster {
         }
     }
 
-    pub(crate) fn peer_receives(&mut self, id: NodeId, link: Link, packet: Packet) {
-        let queue = self.peer_queue(id, link);
+    pub(crate) fn peer_receives(&mut self, id: NodeId, key: PeerKey, packet: Packet) {
+        let queue = self.peer_queue(id, key);
         let result = match packet {
             // An idle connection is not read: the next request finds it closed.
             _ if queue.calls.is_empty() => return,
             Packet::Close if std::mem::take(&mut queue.may_repeat) => {
                 let closed = queue.connection.take();
                 self.abandon_peer(closed);
-                return self.send_call(id, link);
+                return self.send_call(id, key);
             }
             Packet::Close => Err(CallError::Disconnected("connection reset".to_owned())),
             Packet::Refused => Err(CallError::Refused("connection refused".to_owned())),
             Packet::Frame(frame) => Ok(frame),
         };
         self.set_clock(id);
-        self.complete_call(id, link, result);
-        self.settle(id);
+        self.complete_call(id, key, result);
+        self.apply_effects(id);
     }
 
     /// Returns whether the call was still in flight.
-    pub(crate) fn time_out_call(&mut self, id: NodeId, link: Link, number: u64) -> bool {
-        let is_in_flight = self.peer_queue(id, link).completed == number;
+    pub(crate) fn time_out_call(&mut self, id: NodeId, key: PeerKey, number: u64) -> bool {
+        let is_in_flight = self.peer_queue(id, key).completed == number;
         if is_in_flight {
-            self.complete_call(id, link, Err(CallError::NoAnswer("timed out".to_owned())));
+            self.complete_call(id, key, Err(CallError::NoAnswer("timed out".to_owned())));
         }
         is_in_flight
     }
 
-    fn complete_call(&mut self, id: NodeId, link: Link, result: Result<Bytes, CallError>) {
-        let queue = self.peer_queue(id, link);
+    fn complete_call(&mut self, id: NodeId, key: PeerKey, result: Result<Bytes, CallError>) {
+        let queue = self.peer_queue(id, key);
         let (call, _) = queue.calls.pop_front().expect("a call in flight");
         queue.completed += 1;
         if let Err(error) = &result {
             let (failed, api) = (queue.connection.take(), api_of(&call.frame[4..]));
-            self.trace.note(self.now, format_args!("node {id}: {api:?} to {}: {error}", link.port));
+            self.trace.note(self.now, format_args!("node {id}: {api:?} to {}: {error}", key.port));
             self.abandon_peer(failed);
         }
         call.answer(&self.machines[id].running().broker, result);
-        self.begin_call(id, link);
+        self.begin_call(id, key);
     }
 }

@@ -16,7 +16,7 @@ use ottla_testkit::MemDisk;
 
 use super::env::SimEnv;
 
-pub(crate) const CLUSTER: &str = "c2ltdWxhdGlvbnNpbXVsYQ";
+pub(crate) const CLUSTER_ID: &str = "c2ltdWxhdGlvbnNpbXVsYQ";
 
 /// Few, so that files are closed and opened again all the time.
 const OPEN_FILES_MAX: usize = 3;

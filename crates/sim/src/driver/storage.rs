@@ -10,9 +10,9 @@ use ottla_storage::Disk;
 use ottla_storage::dirs::{FormatParams, MetadataDir, format_dirs};
 use ottla_testkit::{Fault, MemDisk, OpKind, Rng};
 
-use super::startup::CLUSTER;
+use super::startup::CLUSTER_ID;
 use crate::mutation::Mutation;
-use crate::topology::{NodeId, Shape};
+use crate::topology::{NodeId, Topology};
 
 /// The operations that fail in a failed directory. Cached data stays readable.
 const FAILING: [OpKind; 11] = [
@@ -34,7 +34,7 @@ pub(crate) struct Storage {
     /// An fsync has failed or will fail. Its pages never reach the disk, however the process ends.
     pub(crate) has_sync_error: bool,
     node: NodeId,
-    shape: Shape,
+    topology: Topology,
     mutation: Mutation,
     ids: BTreeMap<&'static str, Uuid>,
     fault: Option<DiskFault>,
@@ -65,12 +65,12 @@ fn random_id(rng: &mut Rng) -> Uuid {
 }
 
 impl Storage {
-    pub(crate) fn new(node: NodeId, shape: Shape, mutation: Mutation, rng: &mut Rng) -> Self {
-        let ids = shape.dirs().into_iter().map(|dir| (dir, random_id(rng))).collect();
+    pub(crate) fn new(node: NodeId, topology: Topology, mutation: Mutation, rng: &mut Rng) -> Self {
+        let ids = topology.dirs().into_iter().map(|dir| (dir, random_id(rng))).collect();
         Self {
-            disk: MemDisk::with_dirs(&shape.dirs()),
+            disk: MemDisk::with_dirs(&topology.dirs()),
             node,
-            shape,
+            topology,
             mutation,
             ids,
             has_sync_error: false,
@@ -80,18 +80,18 @@ impl Storage {
     }
 
     pub(crate) fn metadata_directory_id(&self) -> Uuid {
-        self.ids[self.shape.metadata_dir()]
+        self.ids[self.topology.metadata_dir()]
     }
 
     /// Formats the empty directories, as `kafka-storage format --ignore-formatted` does.
     pub(crate) fn format(&mut self, snapshot: &[u8]) {
         let dirs: Vec<_> = self.ids.iter().map(|(dir, id)| (PathBuf::from(dir), *id)).collect();
-        let metadata = MetadataDir { path: Path::new(self.shape.metadata_dir()), snapshot };
+        let metadata = MetadataDir { path: Path::new(self.topology.metadata_dir()), snapshot };
         let params = FormatParams {
-            cluster_id: CLUSTER,
+            cluster_id: CLUSTER_ID,
             node_id: BrokerId(self.node as i32),
             dirs: &dirs,
-            metadata: self.shape.is_controller(self.node).then_some(metadata),
+            metadata: self.topology.is_controller(self.node).then_some(metadata),
             ignore_formatted: true,
         };
         format_dirs(&self.disk, &params).expect("a working disk");
@@ -172,8 +172,8 @@ impl Storage {
     /// that forgets.
     pub(crate) fn restore(&mut self) {
         let Some(backup) = self.backup.take() else { return };
-        if self.shape.is_controller(self.node) {
-            let log = format!("{}/__cluster_metadata-0", self.shape.metadata_dir());
+        if self.topology.is_controller(self.node) {
+            let log = format!("{}/__cluster_metadata-0", self.topology.metadata_dir());
             backup.remove_dir_all(Path::new(&log)).expect("a formatted disk");
             for path in self.disk.tree().iter().filter(|path| path.starts_with(&log)) {
                 if let Some(bytes) = self.disk.get(path) {

@@ -6,9 +6,9 @@ use bytes::Bytes;
 use ottla_broker::Response;
 
 use super::lifecycle::Task;
-use super::machine::{Accepted, Process, Way};
+use super::machine::{Accepted, CrashKind, Process};
 use super::network::{ConnectionId, Direction, Origin, Packet, api_of, correlation_of};
-use super::{Cluster, Event, RETRY, wire};
+use super::{Event, RETRY, Simulation, wire};
 use crate::faults::schedule::Trigger;
 use crate::mutation::Mutation;
 use crate::time::SECOND;
@@ -18,7 +18,7 @@ use crate::violation::ViolationKind;
 /// The longest interval between retransmissions.
 const RETRANSMIT_MAX: u64 = 2 * SECOND;
 
-impl Cluster {
+impl Simulation {
     pub(crate) fn transmit(&mut self, id: ConnectionId, direction: Direction, packet: Packet) {
         let at = self.now + self.network.latency(&mut self.rng) + self.network.delay(&mut self.rng);
         let Some(socket) = self.network.sockets.get_mut(&id) else { return };
@@ -64,9 +64,9 @@ impl Cluster {
     }
 
     /// The kernel closes the sockets of a process that ended. After a power loss, peers notice nothing.
-    pub(crate) fn close_sockets(&mut self, process: &Process, way: Way) {
+    pub(crate) fn close_sockets(&mut self, process: &Process, crash_kind: CrashKind) {
         for &id in process.connections.keys() {
-            if way == Way::Kill {
+            if crash_kind == CrashKind::Kill {
                 self.transmit(id, Direction::ToClient, Packet::Close);
             } else if let Some(socket) = self.network.sockets.get_mut(&id) {
                 socket.pipe(Direction::ToClient).clear();
@@ -80,7 +80,7 @@ impl Cluster {
         }
         for queue in process.peers.values() {
             self.abandon_peer(queue.in_use());
-            if way == Way::PowerLoss
+            if crash_kind == CrashKind::PowerLoss
                 && let Some(connection) = queue.in_use()
             {
                 self.network.sockets.remove(&connection.id);
@@ -122,10 +122,8 @@ impl Cluster {
         }
         match (direction, origin) {
             (Direction::ToServer, _) => self.server_receives(id, packet),
-            (Direction::ToClient, Origin::Guest(guest)) => self.guest_receives(guest, id, packet),
-            (Direction::ToClient, Origin::Node(node, link)) => {
-                self.peer_receives(node, link, packet)
-            }
+            (Direction::ToClient, Origin::Client(index)) => self.client_receives(index, id, packet),
+            (Direction::ToClient, Origin::Node(node, key)) => self.peer_receives(node, key, packet),
         }
     }
 
@@ -148,7 +146,7 @@ impl Cluster {
             let Some(process) = &mut self.machines[to.node].process else {
                 return self.transmit(id, Direction::ToClient, Packet::Refused);
             };
-            if matches!(socket.origin, Origin::Node(_, link) if link.is_probe()) {
+            if matches!(socket.origin, Origin::Node(_, key) if key.is_probe()) {
                 return self.transmit(id, Direction::ToClient, Packet::Frame(Bytes::new()));
             }
             let accepted = Accepted {
@@ -279,7 +277,7 @@ impl Cluster {
         // Skips Produce requests with `acks=0`, which have no response. Clients check the order of responses.
         let mut requests = std::iter::from_fn(|| accepted.in_progress.pop_front());
         if let Some(request) = requests.find(|request| request[4..8] == frame[..4]) {
-            if let Err(violation) = self.quorum.hear(node, &request, &frame) {
+            if let Err(violation) = self.quorum.check_vote(node, &request, &frame) {
                 self.model.violate(violation);
             }
             self.transmit(id, Direction::ToClient, Packet::Frame(frame));

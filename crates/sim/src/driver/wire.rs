@@ -8,7 +8,7 @@ use ottla_broker::{Broker, Connection, ConnectionInfo, Listener, ListenerKind, P
 use ottla_protocol::records::{BatchView, crc32c};
 
 use super::env::{ConnectionWake, SimEnv};
-use super::network::Place;
+use super::network::Address;
 
 /// Where a batch's CRC is, and where what it covers begins.
 const CRC_AT: usize = 17;
@@ -23,7 +23,7 @@ pub(crate) enum WriteError {
 }
 
 /// The broker's side of a new connection to a listener of this kind.
-pub(crate) fn accept(broker: &Arc<Broker>, env: &Arc<SimEnv>, id: u64, to: Place) -> Connection {
+pub(crate) fn accept(broker: &Arc<Broker>, env: &Arc<SimEnv>, id: u64, to: Address) -> Connection {
     let (kind, port) = (to.kind, to.port());
     let name = match kind {
         ListenerKind::Broker => "PLAINTEXT",
@@ -49,7 +49,7 @@ pub(crate) fn accept(broker: &Arc<Broker>, env: &Arc<SimEnv>, id: u64, to: Place
 
 /// The bytes of an answer without its size, read from memory and from the log. With `spoil`, the
 /// last byte of the first batch is another one, under a correct CRC.
-pub(crate) fn flatten(response: Response, spoil: bool) -> Result<Bytes, WriteError> {
+pub(crate) fn flatten(response: Response, corrupt: bool) -> Result<Bytes, WriteError> {
     let mut frame = Vec::new();
     for part in response.parts {
         match part {
@@ -60,8 +60,8 @@ pub(crate) fn flatten(response: Response, spoil: bool) -> Result<Bytes, WriteErr
                     return Err(WriteError::Truncated);
                 }
                 let mut bytes = read.map_err(WriteError::Io)?;
-                if spoil {
-                    spoil_batch(&mut bytes);
+                if corrupt {
+                    corrupt_batch(&mut bytes);
                 }
                 frame.extend_from_slice(&bytes);
             }
@@ -73,7 +73,7 @@ pub(crate) fn flatten(response: Response, spoil: bool) -> Result<Bytes, WriteErr
     Ok(frame.slice(4..))
 }
 
-fn spoil_batch(bytes: &mut [u8]) {
+fn corrupt_batch(bytes: &mut [u8]) {
     let Ok(size) = BatchView::parse(bytes).map(|batch| batch.size()) else { return };
     let batch = &mut bytes[..size];
     // The last byte of all is the record's number of headers; before it the value ends.

@@ -5,12 +5,12 @@ pub(crate) mod schedule;
 use std::collections::BTreeMap;
 
 use self::schedule::{Fault, FaultKind, Trigger, Variant};
-use crate::clients::admin::voters::Steward;
+use crate::clients::admin::voters::VoterAdmin;
 use crate::driver::lifecycle::Task;
-use crate::driver::machine::Way;
-use crate::driver::network::{ConnectionId, Cut, Origin};
+use crate::driver::machine::CrashKind;
+use crate::driver::network::{ConnectionId, NetworkPartition, Origin};
 use crate::driver::storage::DiskFault;
-use crate::driver::{Cluster, Event};
+use crate::driver::{Event, Simulation};
 use crate::model::TOPIC;
 use crate::time::SECOND;
 use crate::topology::NodeId;
@@ -48,10 +48,10 @@ pub(crate) enum FollowUp {
     Restart,
 }
 
-impl Cluster {
+impl Simulation {
     pub(crate) fn schedule_faults(&mut self) {
-        self.guests.hurry(4 * SECOND);
-        for (at, fault) in schedule::draw(self.shape, &self.workload, &mut self.rng) {
+        self.clients.run_at_full_speed(4 * SECOND);
+        for (at, fault) in schedule::draw(self.topology, &self.workload, &mut self.rng) {
             self.faults.until = self.faults.until.max(at + AFTERMATH);
             self.at(at, Event::Fault(fault));
         }
@@ -84,7 +84,7 @@ impl Cluster {
         // A disk that stops accepting writes matters most under a busy leader.
         if matches!(fault.kind, K::FullDisk | K::HungDisk) && self.rng.chance(2, 3) {
             let mut partitions =
-                self.checks.image.topic(TOPIC).into_iter().flat_map(|t| t.partitions());
+                self.invariants.image.topic(TOPIC).into_iter().flat_map(|t| t.partitions());
             let leader = partitions.find_map(|(_, partition)| partition.leader());
             fault.node = leader.map_or(fault.node, |leader| leader.0 as NodeId);
         }
@@ -100,7 +100,7 @@ impl Cluster {
             .note(self.now, format_args!("fault {kind:?} on {id} for {} ms", duration / 1000));
         *self.faults.injected.entry(kind).or_default() += 1;
         self.faults.until = self.faults.until.max(self.now + duration + AFTERMATH);
-        self.guests.hurry(self.now + AFTERMATH);
+        self.clients.run_at_full_speed(self.now + AFTERMATH);
         let follow_up = match fault.variant {
             Some(variant) => self.inject_variant(id, variant, self.now + duration),
             None => self.inject(&fault),
@@ -113,21 +113,21 @@ impl Cluster {
         use FaultKind as K;
         let &Fault { kind, node: id, duration, .. } = fault;
         let (machine, end) = (&mut self.machines[id], self.now + duration);
-        let way = *self.rng.pick(&[Way::Kill, Way::PowerLoss]);
+        let crash_kind = *self.rng.pick(&[CrashKind::Kill, CrashKind::PowerLoss]);
         match kind {
-            K::Kill => self.crash(id, Way::Kill, duration),
-            K::PowerLoss => self.crash(id, Way::PowerLoss, duration),
+            K::Kill => self.crash(id, CrashKind::Kill, duration),
+            K::PowerLoss => self.crash(id, CrashKind::PowerLoss, duration),
             K::CrashDuringWrite => {
                 machine.storage.disk.crash_after_ops(self.rng.below(40));
-                machine.fails = Some(way);
+                machine.pending_crash = Some(crash_kind);
                 machine.down_until = machine.down_until.max(end);
                 return FollowUp::Crash;
             }
-            K::Outage => self.outage(fault, way),
+            K::Outage => self.outage(fault, crash_kind),
             K::Restart => {
                 machine.down_until = machine.down_until.max(end);
                 if machine.process.is_some() {
-                    self.schedule(self.now, id, Task::Leave);
+                    self.schedule(self.now, id, Task::BeginShutdown);
                 }
             }
             K::Pause => machine.paused_until = machine.paused_until.max(end),
@@ -143,7 +143,7 @@ impl Cluster {
             }
             K::Partition | K::OneWayPartition | K::PartialPartition => self.partition(fault),
             K::FullDisk | K::HungDisk | K::FailedDisk => {
-                let dir = *self.rng.pick(&self.shape.dirs());
+                let dir = *self.rng.pick(&self.topology.dirs());
                 let fault = match kind {
                     K::HungDisk => DiskFault::Hung(dir),
                     K::FailedDisk => DiskFault::Failed(dir),
@@ -156,7 +156,7 @@ impl Cluster {
                 return FollowUp::Repair;
             }
             K::WipedDisk => {
-                self.crash(id, way, duration);
+                self.crash(id, crash_kind, duration);
                 self.wipe(id);
             }
             K::RestoredDisk => {
@@ -173,7 +173,7 @@ impl Cluster {
         match variant {
             Variant::PowerLossAfter(mutations) => {
                 machine.storage.disk.crash_after_ops(mutations);
-                machine.fails = Some(Way::PowerLoss);
+                machine.pending_crash = Some(CrashKind::PowerLoss);
             }
             Variant::FreeBytes(bytes) => {
                 machine.storage.set_capacity(Some(machine.storage.used() + bytes));
@@ -183,17 +183,18 @@ impl Cluster {
             }
             Variant::SyncError if machine.process.is_none() => {}
             Variant::SyncError => {
-                machine.storage.fail_next_sync(self.rng.pick(self.shape.log_dirs()));
+                let dir = *self.rng.pick(self.topology.log_dirs());
+                machine.storage.fail_next_sync(dir);
                 self.model.disk_fault = true;
                 return FollowUp::Restart;
             }
             Variant::ClockStep(millis) => {
                 machine.clock_offset_ms += millis;
-                self.guests.clock_offset_ms += millis;
+                self.clients.clock_offset_ms += millis;
                 self.model.transactions.clock_jumped = Some(self.now);
             }
             Variant::BusyQueues => {
-                let queues = machine.process.iter().flat_map(|process| &process.lanes);
+                let queues = machine.process.iter().flat_map(|process| &process.job_queues);
                 for (key, _) in queues.filter(|(_, jobs)| !jobs.is_empty()) {
                     let until = machine.stalled_queues.entry(*key).or_default();
                     *until = end.max(*until);
@@ -205,56 +206,56 @@ impl Cluster {
 
     pub(crate) fn follow_up(&mut self, id: NodeId, follow_up: FollowUp) {
         self.trace.note(self.now, format_args!("fault on {id} ends: {follow_up:?}"));
-        self.guests.hurry(self.now + AFTERMATH / 2);
+        self.clients.run_at_full_speed(self.now + AFTERMATH / 2);
         let machine = &mut self.machines[id];
         match follow_up {
             FollowUp::Expire => {}
             FollowUp::Crash => {
-                if let Some(way) = machine.fails {
-                    self.crash(id, way, 0);
+                if let Some(crash_kind) = machine.pending_crash {
+                    self.crash(id, crash_kind, 0);
                 }
             }
             FollowUp::Repair => {
                 let has_failed = matches!(machine.storage.fault(), Some(DiskFault::Failed(_)));
                 machine.storage.set_fault(None);
                 if has_failed {
-                    self.crash(id, Way::PowerLoss, 0);
+                    self.crash(id, CrashKind::PowerLoss, 0);
                 } else if let Some(process) = &machine.process {
                     process.env.end_stall();
                 }
             }
             FollowUp::Restore => {
-                self.crash(id, Way::Kill, SECOND / 2);
+                self.crash(id, CrashKind::Kill, SECOND / 2);
                 self.damage_disk(id, |storage, _| storage.restore());
             }
             FollowUp::ResetClock => machine.clock_offset_ms = 0,
             FollowUp::FreeSpace => machine.storage.set_capacity(None),
             FollowUp::Restart if machine.process.is_none() => {}
             FollowUp::Restart => match self.rng.below(3) {
-                0 => self.crash(id, Way::PowerLoss, 0),
-                1 => self.crash(id, Way::Kill, 0),
-                _ => self.schedule(self.now, id, Task::Leave),
+                0 => self.crash(id, CrashKind::PowerLoss, 0),
+                1 => self.crash(id, CrashKind::Kill, 0),
+                _ => self.schedule(self.now, id, Task::BeginShutdown),
             },
         }
     }
 
-    fn outage(&mut self, fault: &Fault, way: Way) {
-        let (shape, scope) = (self.shape, self.rng.below(4));
+    fn outage(&mut self, fault: &Fault, crash_kind: CrashKind) {
+        let (topology, scope) = (self.topology, self.rng.below(4));
         let is_hit = |id: &NodeId| match scope {
-            0 => shape.is_controller(*id),
-            1 => shape.rack(*id) == shape.rack(fault.node),
+            0 => topology.is_controller(*id),
+            1 => topology.rack(*id) == topology.rack(fault.node),
             _ => true,
         };
-        for id in (1..=shape.nodes()).filter(is_hit) {
+        for id in (1..=topology.nodes()).filter(is_hit) {
             let downtime = self.rng.below(fault.duration);
-            self.crash(id, way, downtime);
+            self.crash(id, crash_kind, downtime);
         }
     }
 
     fn partition(&mut self, fault: &Fault) {
-        let (nodes, rng) = (self.shape.nodes(), &mut self.rng);
+        let (nodes, rng) = (self.topology.nodes(), &mut self.rng);
         // The node takes along random others, or the ISR of a partition that it leads and so can still commit.
-        let partitions = self.checks.image.topics().flat_map(|topic| topic.partitions());
+        let partitions = self.invariants.image.topics().flat_map(|topic| topic.partitions());
         let led: Vec<_> = partitions.filter(|(_, p)| p.leader.0 == fault.node as i32).collect();
         let companions: Vec<_> = if !led.is_empty() && rng.chance(1, 2) {
             rng.pick(&led).1.isr.iter().map(|id| id.0 as NodeId).collect()
@@ -264,7 +265,7 @@ impl Cluster {
         };
         let is_victim =
             |id: &NodeId| *id == fault.node || (Some(*id) != fault.peer && companions.contains(id));
-        let mut cut = Cut::complete(
+        let mut cut = NetworkPartition::complete(
             (1..=nodes).filter(is_victim).collect(),
             nodes,
             self.now + fault.duration,
@@ -277,18 +278,19 @@ impl Cluster {
             _ => true,
         });
         self.trace.note(self.now, format_args!("network fault {}", stable_debug(&cut)));
-        self.network.cuts.push(cut);
+        self.network.partitions.push(cut);
     }
 
     /// Raft tolerates the loss of a voter's log only if it returns under a new directory id (KIP-853) and
     /// the other voters are a majority. Other controllers keep their metadata directory.
     fn wipe(&mut self, id: NodeId) {
-        let shape = self.shape;
-        let mut dirs = shape.dirs();
-        let is_replaceable = !(shape.is_static || shape.is_changing || self.faults.has_wiped_voter)
-            && shape.controllers().count() >= 3;
-        if shape.is_controller(id) && !is_replaceable {
-            dirs.retain(|dir| *dir != shape.metadata_dir());
+        let topology = self.topology;
+        let mut dirs = topology.dirs();
+        let is_replaceable =
+            !(topology.is_static || topology.is_changing || self.faults.has_wiped_voter)
+                && topology.controllers().count() >= 3;
+        if topology.is_controller(id) && !is_replaceable {
+            dirs.retain(|dir| *dir != topology.metadata_dir());
         }
         if dirs.len() > 1 && self.rng.chance(1, 2) {
             dirs = vec![*self.rng.pick(&dirs)];
@@ -299,10 +301,10 @@ impl Cluster {
         self.machines[id].storage.format(&self.joining_snapshot);
         self.machines[id].storage.write_back();
         let new = self.machines[id].storage.metadata_directory_id();
-        if shape.is_controller(id) && new != old {
+        if topology.is_controller(id) && new != old {
             self.faults.has_wiped_voter = true;
             self.quorum.forget_votes(id);
-            self.add_guest(Box::new(Steward::new(vec![(id, new)]).replacing(id, old)), false);
+            self.add_client(Box::new(VoterAdmin::new(vec![(id, new)]).replacing(id, old)), false);
         }
     }
 }

@@ -5,7 +5,7 @@ use ottla_testkit::Rng;
 
 use crate::driver::network::Direction;
 use crate::time::SECOND;
-use crate::topology::{NodeId, Shape};
+use crate::topology::{NodeId, Topology};
 use crate::workload::Workload;
 
 /// A kind of fault.
@@ -123,8 +123,8 @@ pub(crate) enum Variant {
 }
 
 /// The faults of a run with their start times.
-pub(crate) fn draw(shape: Shape, workload: &Workload, rng: &mut Rng) -> Vec<(u64, Fault)> {
-    let Some(end) = workload.end else { return cluster_faults(shape, rng) };
+pub(crate) fn draw(topology: Topology, workload: &Workload, rng: &mut Rng) -> Vec<(u64, Fault)> {
+    let Some(end) = workload.end else { return cluster_faults(topology, rng) };
     let is_transactional = workload.transactions.is_some();
     let count = rng.between(1, 6);
     (0..count)
@@ -159,14 +159,14 @@ fn single_node_fault(is_transactional: bool, rng: &mut Rng) -> Fault {
     Fault { kind, node: 1, peer: None, duration, triggers: Vec::new(), variant }
 }
 
-fn cluster_faults(shape: Shape, rng: &mut Rng) -> Vec<(u64, Fault)> {
+fn cluster_faults(topology: Topology, rng: &mut Rng) -> Vec<(u64, Fault)> {
     let kinds: Vec<_> = (0..rng.between(2, 6)).map(|_| *rng.pick(FaultKind::ALL)).collect();
     let (has_long_faults, has_triggers) = (rng.chance(1, 3), rng.chance(1, 2));
     let earliest = if rng.chance(1, 10) { 0 } else { 3 * SECOND };
     let mut faults: Vec<(u64, Fault)> = Vec::new();
     for _ in 0..rng.between(1, 7) {
         let mut at = rng.between(earliest, 8 * SECOND);
-        let mut node = rng.between(1, shape.nodes() as u64) as NodeId;
+        let mut node = rng.between(1, topology.nodes() as u64) as NodeId;
         // Bugs gather where a fault hits the failover or the recovery from another one.
         if !faults.is_empty() && rng.chance(1, 2) {
             let (start, other) = rng.pick(&faults);
@@ -178,8 +178,8 @@ fn cluster_faults(shape: Shape, rng: &mut Rng) -> Vec<(u64, Fault)> {
         let needs_handover = matches!(kind, FaultKind::FullDisk | FaultKind::HungDisk);
         let may_be_long = (has_long_faults || needs_handover) && at < 20 * SECOND;
         let duration = match rng.below(6) {
-            0 | 1 if may_be_long => shape.failover_time() + rng.between(5 * SECOND, 25 * SECOND),
-            2 if may_be_long => rng.between(12 * SECOND, shape.failover_time()),
+            0 | 1 if may_be_long => topology.failover_time() + rng.between(5 * SECOND, 25 * SECOND),
+            2 if may_be_long => rng.between(12 * SECOND, topology.failover_time()),
             3 => rng.between(SECOND / 100, SECOND / 2),
             4 => rng.between(SECOND, 12 * SECOND),
             _ => rng.between(SECOND / 2, 5 * SECOND),
@@ -187,7 +187,7 @@ fn cluster_faults(shape: Shape, rng: &mut Rng) -> Vec<(u64, Fault)> {
         let mut fault =
             Fault { kind, node, peer: None, duration, triggers: Vec::new(), variant: None };
         if has_triggers && rng.chance(1, 2) {
-            add_triggers(&mut fault, shape, rng);
+            add_triggers(&mut fault, topology, rng);
         }
         faults.push((at, fault));
     }
@@ -195,7 +195,7 @@ fn cluster_faults(shape: Shape, rng: &mut Rng) -> Vec<(u64, Fault)> {
 }
 
 /// Favours ISR changes, on which durability depends, and partitions that outlast the request's timeout.
-fn add_triggers(fault: &mut Fault, shape: Shape, rng: &mut Rng) {
+fn add_triggers(fault: &mut Fault, topology: Topology, rng: &mut Rng) {
     let direction = *rng.pick(&[Direction::ToServer, Direction::ToServer, Direction::ToClient]);
     let apis = match rng.below(2) {
         0 => vec![ApiKey::AlterPartition],
@@ -205,7 +205,7 @@ fn add_triggers(fault: &mut Fault, shape: Shape, rng: &mut Rng) {
     if rng.chance(1, 2) {
         fault.kind = FaultKind::Partition;
         if rng.chance(1, 2) {
-            fault.duration = rng.between(35 * SECOND, shape.failover_time());
+            fault.duration = rng.between(35 * SECOND, topology.failover_time());
         }
     }
 }

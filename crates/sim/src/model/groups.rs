@@ -15,16 +15,16 @@ pub(crate) struct Commits {
 
 #[derive(Default)]
 struct Commit {
-    asked: i64,
+    requested: i64,
     acknowledged: i64,
 }
 
 impl Commits {
     /// The next number to commit, noted as asked for.
-    pub(crate) fn ask(&mut self, key: &CommitKey) -> i64 {
+    pub(crate) fn next_offset(&mut self, key: &CommitKey) -> i64 {
         let commit = self.by_key.entry(key.clone()).or_default();
-        commit.asked += 1;
-        commit.asked
+        commit.requested += 1;
+        commit.requested
     }
 
     pub(crate) fn acknowledged(&mut self, key: &CommitKey, value: i64) {
@@ -45,7 +45,7 @@ impl Commits {
         let commit = self.by_key.entry(key.clone()).or_default();
         let value = value.max(0);
         let (group, index) = key;
-        if value > commit.asked {
+        if value > commit.requested {
             return Err(ViolationKind::CommittedOffsetWrong.with(format!(
                 "group {group} partition {index}: offset {value} was never committed"
             )));
@@ -79,7 +79,7 @@ pub(crate) struct Generations {
     seen: BTreeMap<(String, i32), Generation>,
 
     /// One that was not stored yet may come again with other members, under another coordinator.
-    pub(crate) come_again: bool,
+    pub(crate) may_recur: bool,
 }
 
 struct Generation {
@@ -104,7 +104,7 @@ impl Generations {
 
             assigned: BTreeMap::new(),
         });
-        if seen.leader != leader && self.come_again {
+        if seen.leader != leader && self.may_recur {
             *seen = Generation { leader: leader.to_owned(), assigned: BTreeMap::new() };
         }
         if seen.leader != leader {

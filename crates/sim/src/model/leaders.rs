@@ -6,10 +6,10 @@ use ottla_protocol::ErrorCode;
 use ottla_testkit::Rng;
 
 /// A node's number.
-pub(crate) type NodeNumber = i32;
+pub(crate) type BrokerNumber = i32;
 
 /// Whichever node answers: none has this number as a broker.
-pub(crate) const ANY: NodeNumber = 0;
+pub(crate) const ANY: BrokerNumber = 0;
 
 /// Internal topics, of which a cluster in the simulation has one partition each: their leaders are the
 /// coordinators.
@@ -20,18 +20,18 @@ pub(crate) const SHARE_STATES: &str = "__share_group_state";
 /// What all clients of a run know of leaders, as one client's metadata would tell: it is old at times,
 /// and never gets older.
 #[derive(Default)]
-pub(crate) struct Nodes {
+pub(crate) struct LeaderCache {
     /// There are several, and leaders move.
-    pub(crate) several: bool,
+    pub(crate) is_cluster: bool,
     /// Leader epoch and leader, by topic and partition.
-    leaders: BTreeMap<String, BTreeMap<i32, (i32, NodeNumber)>>,
+    leaders: BTreeMap<String, BTreeMap<i32, (i32, BrokerNumber)>>,
     /// The brokers that no fault affects.
-    pub(crate) healthy: Vec<NodeNumber>,
+    pub(crate) healthy: Vec<BrokerNumber>,
 }
 
-impl Nodes {
+impl LeaderCache {
     /// Somebody told who leads a partition.
-    pub(crate) fn learn(&mut self, topic: &str, index: i32, epoch: i32, leader: NodeNumber) {
+    pub(crate) fn learn(&mut self, topic: &str, index: i32, epoch: i32, leader: BrokerNumber) {
         let known = self.leaders.entry(topic.to_owned()).or_default().entry(index).or_default();
         if epoch >= known.0 && leader > 0 {
             *known = (epoch, leader);
@@ -39,11 +39,11 @@ impl Nodes {
     }
 
     /// A healthy broker, if there is one: a client eventually finds it among its bootstrap servers.
-    pub(crate) fn any_healthy(&self, rng: &mut Rng) -> NodeNumber {
+    pub(crate) fn any_healthy(&self, rng: &mut Rng) -> BrokerNumber {
         if self.healthy.is_empty() { ANY } else { *rng.pick(&self.healthy) }
     }
 
-    pub(crate) fn leader(&self, topic: &str, index: i32) -> NodeNumber {
+    pub(crate) fn leader(&self, topic: &str, index: i32) -> BrokerNumber {
         let known = self.leaders.get(topic).and_then(|partitions| partitions.get(&index));
         known.map_or(ANY, |(_, leader)| *leader)
     }
@@ -63,14 +63,14 @@ impl Nodes {
     }
 
     /// Who coordinates what is stored in an internal topic.
-    pub(crate) fn coordinator(&self, topic: &str) -> NodeNumber {
+    pub(crate) fn coordinator(&self, topic: &str) -> BrokerNumber {
         self.leader(topic, 0)
     }
 
     /// Whether an error is over once leaders, coordinators and replicas have settled.
-    pub(crate) fn explain(&self, code: ErrorCode) -> bool {
+    pub(crate) fn is_retriable(&self, code: ErrorCode) -> bool {
         use ErrorCode as E;
-        self.several
+        self.is_cluster
             && matches!(
                 code,
                 E::NotLeaderOrFollower

@@ -3,15 +3,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::Place;
+use super::PartitionId;
 use crate::records::{Entry, RecordId};
 use crate::violation::{Violation, ViolationKind};
 
 #[derive(Default)]
 pub(crate) struct Ledger {
-    pub(crate) partitions: BTreeMap<Place, History>,
+    pub(crate) partitions: BTreeMap<PartitionId, History>,
     /// Acknowledged DeleteRecords offsets that have not been compared with the replicas yet.
-    pub(crate) deletions: Vec<(Place, i64)>,
+    pub(crate) deletions: Vec<(PartitionId, i64)>,
 }
 
 /// The history of one partition.
@@ -33,8 +33,8 @@ pub(crate) struct History {
 }
 
 impl Ledger {
-    pub(crate) fn of(&mut self, place: Place) -> &mut History {
-        self.partitions.entry(place).or_default()
+    pub(crate) fn of(&mut self, partition_id: PartitionId) -> &mut History {
+        self.partitions.entry(partition_id).or_default()
     }
 
     pub(crate) fn acknowledged(&self) -> usize {

@@ -11,11 +11,13 @@ use std::collections::BTreeMap;
 use ottla_protocol::Uuid;
 
 pub(crate) use self::groups::{Assignments, Commits, Generations};
-pub(crate) use self::leaders::{ANY, GROUPS, NodeNumber, Nodes, SHARE_STATES, TRANSACTIONS};
+pub(crate) use self::leaders::{
+    ANY, BrokerNumber, GROUPS, LeaderCache, SHARE_STATES, TRANSACTIONS,
+};
 pub(crate) use self::ledger::Ledger;
 pub(crate) use self::partition::{Audit, Durability, Partition, Survival};
 pub(crate) use self::transactions::{
-    ACCOUNTS, Content, Instance, OPENING_BALANCE, Transactions, TxnNumber, Verdict, check_total,
+    ACCOUNTS, Content, FinalState, Instance, OPENING_BALANCE, Transactions, TxnNumber, check_total,
     content,
 };
 use crate::records::{Entry, RecordId};
@@ -37,7 +39,7 @@ pub(crate) const SINK: &str = "sink";
 pub(crate) const TRANSACTIONAL: [&str; 4] = [JOURNAL, BANK, SOURCE, SINK];
 
 /// A topic's partition in the model.
-pub(crate) type Place = (Uuid, i32);
+pub(crate) type PartitionId = (Uuid, i32);
 
 /// What is known about a topic's existence.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -79,7 +81,7 @@ pub(crate) struct PendingTopic {
 /// Who sent a record, and where to.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Sent {
-    pub(crate) place: Place,
+    pub(crate) partition_id: PartitionId,
     /// Producer session: within one, numbers ascend with offsets.
     pub(crate) session: Option<u64>,
     /// The transaction it is part of.
@@ -89,8 +91,8 @@ pub(crate) struct Sent {
 
 impl Sent {
     /// A record that is in no transaction.
-    pub(crate) const fn plain(place: Place, session: Option<u64>) -> Self {
-        Self { place, session, transaction: None, content: Content::Plain }
+    pub(crate) const fn plain(partition_id: PartitionId, session: Option<u64>) -> Self {
+        Self { partition_id, session, transaction: None, content: Content::Plain }
     }
 }
 
@@ -104,7 +106,7 @@ pub(crate) struct Model {
     pub(crate) commits: Commits,
     pub(crate) generations: Generations,
     pub(crate) transactions: Transactions,
-    pub(crate) nodes: Nodes,
+    pub(crate) leaders: LeaderCache,
     pub(crate) assignments: Assignments,
     pub(crate) ledger: Ledger,
     /// What must come true before the end, and did not yet.
@@ -179,8 +181,8 @@ impl std::ops::AddAssign for Counts {
 
 impl Model {
     /// Notes that something which must hold does not. The first stays.
-    pub(crate) fn violate(&mut self, what: Violation) {
-        self.violation.get_or_insert(what);
+    pub(crate) fn violate(&mut self, violation: Violation) {
+        self.violation.get_or_insert(violation);
     }
 
     pub(crate) fn violation(&self) -> Option<&Violation> {
@@ -215,32 +217,36 @@ impl Model {
     }
 
     /// Partitions that exist.
-    pub(crate) fn readable(&self) -> Vec<Place> {
+    pub(crate) fn readable(&self) -> Vec<PartitionId> {
         let topics = self.topics.iter().filter(|(_, t)| t.existence == Existence::Exists);
         topics.flat_map(|(id, topic)| (0..topic.count).map(|index| (*id, index))).collect()
     }
 
     /// Partitions that any client may write to.
-    pub(crate) fn writable(&self) -> Vec<Place> {
-        let mut places = self.readable();
-        places.retain(|(id, _)| !self.topics[id].transactional);
-        places
+    pub(crate) fn writable(&self) -> Vec<PartitionId> {
+        let mut partition_ids = self.readable();
+        partition_ids.retain(|(id, _)| !self.topics[id].transactional);
+        partition_ids
     }
 
     /// The partitions of a topic, once it exists.
-    pub(crate) fn places_of(&self, name: &str) -> Vec<Place> {
-        let mut places = self.readable();
-        places.retain(|(id, _)| self.topics[id].name == name);
-        places
+    pub(crate) fn partitions_of(&self, name: &str) -> Vec<PartitionId> {
+        let mut partition_ids = self.readable();
+        partition_ids.retain(|(id, _)| self.topics[id].name == name);
+        partition_ids
     }
 
     /// Who leads a partition, as far as clients know.
-    pub(crate) fn leader(&self, (topic, index): Place) -> NodeNumber {
-        self.topics.get(&topic).map_or(ANY, |topic| self.nodes.leader(&topic.name, index))
+    pub(crate) fn leader(&self, (topic, index): PartitionId) -> BrokerNumber {
+        self.topics.get(&topic).map_or(ANY, |topic| self.leaders.leader(&topic.name, index))
     }
 
     /// A reader of committed records was shown these entries, or told that they are aborted.
-    pub(crate) fn seen(&mut self, place: Place, entries: impl Iterator<Item = (i64, Entry, bool)>) {
+    pub(crate) fn seen(
+        &mut self,
+        partition_id: PartitionId,
+        entries: impl Iterator<Item = (i64, Entry, bool)>,
+    ) {
         for (offset, entry, visible) in entries {
             let sent = entry.record().and_then(|id| self.sent.get(usize::try_from(id).ok()?));
             let seen = match sent.and_then(|sent| sent.transaction) {
@@ -249,27 +255,27 @@ impl Model {
                 None => Err(ViolationKind::RecordLost
                     .with(format!("{entry} is not transactional but is reported as aborted"))),
             };
-            if let Err(what) = seen {
-                let name = self.topics.get(&place.0).map_or("", |topic| &topic.name);
-                let what =
-                    what.context(format_args!("{name}-{}, {entry} at offset {offset}", place.1));
-                self.violate(what);
+            if let Err(violation) = seen {
+                let name = self.topics.get(&partition_id.0).map_or("", |topic| &topic.name);
+                let violation = violation
+                    .context(format_args!("{name}-{}, {entry} at offset {offset}", partition_id.1));
+                self.violate(violation);
             }
         }
     }
 
-    pub(crate) fn is_usable(&self, (topic, index): Place) -> bool {
+    pub(crate) fn is_usable(&self, (topic, index): PartitionId) -> bool {
         self.topics.get(&topic).is_some_and(|t| t.existence == Existence::Exists && index < t.count)
     }
 
     /// Whether everything acknowledged in a partition survives everything, and nothing of it was
     /// deleted: what is known of its producers is complete then.
-    pub(crate) fn survives(&self, (topic, index): Place) -> bool {
+    pub(crate) fn survives(&self, (topic, index): PartitionId) -> bool {
         let partition = self
             .topics
             .get(&topic)
             .and_then(|topic| topic.partitions.get(&index).filter(|_| !topic.retention));
-        partition.is_some_and(|p| p.always_synced() && p.delete_asked == 0)
+        partition.is_some_and(|p| p.always_synced() && p.delete_requested == 0)
     }
 
     /// A topic whose creation was acknowledged.
@@ -296,7 +302,7 @@ impl Model {
     }
 
     /// More partitions exist.
-    pub(crate) fn grown(&mut self, id: Uuid, count: i32) {
+    pub(crate) fn partitions_added(&mut self, id: Uuid, count: i32) {
         let Some(topic) = self.topics.get_mut(&id) else { return };
         topic.count = topic.count.max(count);
         for index in 0..count {
@@ -306,7 +312,7 @@ impl Model {
     }
 
     /// Below it everything of a partition is on the disk.
-    pub(crate) fn durable_end(&self, (id, index): Place) -> i64 {
+    pub(crate) fn durable_end(&self, (id, index): PartitionId) -> i64 {
         let partition = self.topics.get(&id).and_then(|topic| topic.partitions.get(&index));
         partition.map_or(0, Partition::durable_end)
     }
@@ -314,24 +320,24 @@ impl Model {
     /// Runs a check of a partition and keeps what it found.
     pub(crate) fn check(
         &mut self,
-        place: Place,
+        partition_id: PartitionId,
         check: impl FnOnce(&mut Partition, &[Sent]) -> Result<(), Violation>,
     ) {
-        let Some(topic) = self.topics.get_mut(&place.0) else {
+        let Some(topic) = self.topics.get_mut(&partition_id.0) else {
             return self.violate(
                 ViolationKind::MetadataDiverged
-                    .with(format!("topic {} was never created", place.0)),
+                    .with(format!("topic {} was never created", partition_id.0)),
             );
         };
         let name = topic.name.clone();
-        let Some(partition) = topic.partitions.get_mut(&place.1) else {
+        let Some(partition) = topic.partitions.get_mut(&partition_id.1) else {
             return self.violate(
                 ViolationKind::MetadataDiverged
-                    .with(format!("{name}-{} was never created", place.1)),
+                    .with(format!("{name}-{} was never created", partition_id.1)),
             );
         };
-        if let Err(what) = check(partition, &self.sent) {
-            self.violate(what.context(format_args!("{name}-{}", place.1)));
+        if let Err(violation) = check(partition, &self.sent) {
+            self.violate(violation.context(format_args!("{name}-{}", partition_id.1)));
         }
     }
 
@@ -363,7 +369,7 @@ impl Model {
             } else {
                 topic.existence = Existence::Exists;
                 topic.count_max = *count;
-                self.grown(*id, *count);
+                self.partitions_added(*id, *count);
             }
         }
         self.creating.clear();
@@ -380,8 +386,8 @@ impl Model {
             }
             topic.existence = Existence::Gone;
         }
-        if let Some(what) = lost {
-            self.violate(ViolationKind::MetadataDiverged.with(what));
+        if let Some(violation) = lost {
+            self.violate(ViolationKind::MetadataDiverged.with(violation));
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Place, Sent};
+use super::{PartitionId, Sent};
 use crate::records::{Entry, RecordId};
 use crate::violation::{Violation, ViolationKind};
 
@@ -36,7 +36,7 @@ pub(crate) struct Audit {
     /// What is at each offset, in order.
     pub(crate) records: Vec<(i64, Entry)>,
     pub(crate) survival: Survival,
-    pub(crate) place: Place,
+    pub(crate) partition_id: PartitionId,
     /// `retention.*` was set once.
     pub(crate) retention: bool,
 }
@@ -55,7 +55,7 @@ pub(crate) struct Partition {
     /// It was [`Durability::Synced`] from the beginning.
     always_synced: bool,
     /// Highest offset that DeleteRecords was asked to delete up to.
-    pub(crate) delete_asked: i64,
+    pub(crate) delete_requested: i64,
     /// The same, acknowledged.
     pub(crate) deleted: i64,
 }
@@ -69,7 +69,7 @@ impl Partition {
             high_watermark: 0,
             durable_end: 0,
             always_synced: durability == Durability::Synced,
-            delete_asked: 0,
+            delete_requested: 0,
             deleted: 0,
         }
     }
@@ -122,14 +122,14 @@ impl Partition {
         &mut self,
         base: i64,
         ids: &[RecordId],
-        asked_at: u64,
+        sent_at: u64,
     ) -> Result<(), Violation> {
         for (offset, &id) in (base..).zip(ids) {
             let entry = Entry::Record(id);
             self.put(offset, entry).map_err(|what| what.context("acknowledged"))?;
         }
         if let Durability::SyncedSince(since) = self.durability
-            && asked_at > since
+            && sent_at > since
         {
             self.durability = Durability::Synced;
         }
@@ -153,20 +153,25 @@ impl Partition {
     /// One was never sent here, or it contradicts what is known.
     pub(crate) fn fetched(
         &mut self,
-        place: Place,
+        partition_id: PartitionId,
         entries: &[(i64, Entry)],
         sent: &[Sent],
     ) -> Result<(), Violation> {
         for &(offset, entry) in entries {
-            check_sent(place, offset, entry, sent)?;
+            check_sent(partition_id, offset, entry, sent)?;
             self.put(offset, entry).map_err(|what| what.context("fetched"))?;
         }
         Ok(())
     }
 
     /// Whether an offset may be out of range for who asked when everything below `sure` was there.
-    pub(crate) fn may_be_out_of_range(&self, offset: i64, sure: i64, retention: bool) -> bool {
-        retention || offset < self.delete_asked || offset > sure.min(self.durable_end)
+    pub(crate) fn may_be_out_of_range(
+        &self,
+        offset: i64,
+        durable_end: i64,
+        retention: bool,
+    ) -> bool {
+        retention || offset < self.delete_requested || offset > durable_end.min(self.durable_end)
     }
 
     /// Everything below is on the disk.
@@ -190,8 +195,8 @@ impl Partition {
                  or visible and had to survive"
             )));
         }
-        if log_start > self.delete_asked && !audit.retention {
-            let asked = self.delete_asked;
+        if log_start > self.delete_requested && !audit.retention {
+            let asked = self.delete_requested;
             return Err(ViolationKind::RecordLost.with(format!(
                 "the log starts at {log_start}, but deletion was only requested up to {asked}"
             )));
@@ -219,12 +224,17 @@ impl Partition {
     }
 }
 
-fn check_sent(place: Place, offset: i64, entry: Entry, sent: &[Sent]) -> Result<(), Violation> {
+fn check_sent(
+    partition_id: PartitionId,
+    offset: i64,
+    entry: Entry,
+    sent: &[Sent],
+) -> Result<(), Violation> {
     let Some(id) = entry.record() else { return Ok(()) };
     match usize::try_from(id).ok().and_then(|id| sent.get(id)) {
-        Some(sent) if sent.place == place => Ok(()),
+        Some(sent) if sent.partition_id == partition_id => Ok(()),
         Some(sent) => Err(ViolationKind::RecordCorrupt
-            .with(format!("record {id} at offset {offset} was sent to {:?}", sent.place))),
+            .with(format!("record {id} at offset {offset} was sent to {:?}", sent.partition_id))),
         None => Err(ViolationKind::RecordCorrupt
             .with(format!("record {id} at offset {offset} was never sent"))),
     }
@@ -232,15 +242,15 @@ fn check_sent(place: Place, offset: i64, entry: Entry, sent: &[Sent]) -> Result<
 
 /// Offsets without a gap, each record once, those of one producer session in order.
 fn check_order(audit: &Audit, sent: &[Sent]) -> Result<(), Violation> {
-    let mut want = audit.log_start;
+    let mut expected = audit.log_start;
     let mut last = BTreeMap::new();
     for &(offset, entry) in &audit.records {
-        if offset != want {
+        if offset != expected {
             return Err(ViolationKind::RecordLost
-                .with(format!("offset {} is followed by {offset}", want - 1)));
+                .with(format!("offset {} is followed by {offset}", expected - 1)));
         }
-        want += 1;
-        check_sent(audit.place, offset, entry, sent)?;
+        expected += 1;
+        check_sent(audit.partition_id, offset, entry, sent)?;
         let Some(id) = entry.record() else { continue };
         let Some(session) = sent[id as usize].session else { continue };
         if let Some(before) = last.insert(session, id)
@@ -251,10 +261,10 @@ fn check_order(audit: &Audit, sent: &[Sent]) -> Result<(), Violation> {
             )));
         }
     }
-    if want != audit.high_watermark {
+    if expected != audit.high_watermark {
         let end = audit.high_watermark;
         return Err(ViolationKind::RecordLost
-            .with(format!("the records end at {want}, but the high watermark is {end}")));
+            .with(format!("the records end at {expected}, but the high watermark is {end}")));
     }
     Ok(())
 }

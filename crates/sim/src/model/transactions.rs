@@ -29,20 +29,20 @@ pub(crate) enum Content {
 
 /// What can become of a transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Fate {
+enum CommitState {
     /// Nobody asked for its commit: it may only be aborted.
-    NotAsked,
+    NotRequested,
     /// Its commit was asked for: either.
-    Asked,
+    Requested,
     /// Its commit was acknowledged.
     Committed,
     /// Its commit was refused, and not asked for before: it must be aborted.
-    Refused,
+    Rejected,
 }
 
 struct Transaction {
     owner: String,
-    fate: Fate,
+    commit_state: CommitState,
     records: Vec<RecordId>,
     /// What a reader learnt of it.
     seen: Option<bool>,
@@ -52,7 +52,7 @@ struct Transaction {
 #[derive(Default)]
 struct Owner {
     /// When each instance last asked for a producer id.
-    asked: BTreeMap<Instance, u64>,
+    requested_at: BTreeMap<Instance, u64>,
 }
 
 /// What is known of transactions and their owners.
@@ -72,7 +72,7 @@ pub(crate) struct Transactions {
 }
 
 /// What is visible of everything at the end, from a reader that saw all.
-pub(crate) struct Verdict<'a> {
+pub(crate) struct FinalState<'a> {
     pub(crate) sent: &'a [Sent],
     /// Record and its offset, in the order of each partition.
     pub(crate) visible: &'a [(RecordId, i64)],
@@ -90,8 +90,8 @@ impl Transactions {
     }
 
     /// An instance asks for the transactional id.
-    pub(crate) fn initialising(&mut self, owner: &str, instance: Instance, now: u64) {
-        self.owners.entry(owner.to_owned()).or_default().asked.insert(instance, now);
+    pub(crate) fn initializing(&mut self, owner: &str, instance: Instance, now: u64) {
+        self.owners.entry(owner.to_owned()).or_default().requested_at.insert(instance, now);
     }
 
     /// The transactional ids in use.
@@ -102,7 +102,7 @@ impl Transactions {
     /// Whether another instance asked for the id since a time: it may have fenced this one.
     pub(crate) fn may_be_fenced(&self, owner: &str, instance: Instance, since: u64) -> bool {
         self.owners.get(owner).is_some_and(|owner| {
-            owner.asked.iter().any(|(other, at)| *other != instance && *at >= since)
+            owner.requested_at.iter().any(|(other, at)| *other != instance && *at >= since)
         })
     }
 
@@ -110,7 +110,7 @@ impl Transactions {
     ///
     /// # Errors
     /// Another one has them.
-    pub(crate) fn given(
+    pub(crate) fn issued(
         &mut self,
         (id, epoch): (i64, i16),
         instance: Instance,
@@ -126,7 +126,7 @@ impl Transactions {
     pub(crate) fn begin(&mut self, owner: &str) -> TxnNumber {
         self.all.push(Transaction {
             owner: owner.to_owned(),
-            fate: Fate::NotAsked,
+            commit_state: CommitState::NotRequested,
             records: Vec::new(),
             seen: None,
         });
@@ -149,9 +149,9 @@ impl Transactions {
         self.all[number].records.push(record);
     }
 
-    pub(crate) fn commit_asked(&mut self, number: TxnNumber) {
-        if self.all[number].fate == Fate::NotAsked {
-            self.all[number].fate = Fate::Asked;
+    pub(crate) fn commit_requested(&mut self, number: TxnNumber) {
+        if self.all[number].commit_state == CommitState::NotRequested {
+            self.all[number].commit_state = CommitState::Requested;
         }
     }
 
@@ -160,7 +160,7 @@ impl Transactions {
     /// # Errors
     /// A reader saw it aborted.
     pub(crate) fn committed(&mut self, number: TxnNumber) -> Result<(), Violation> {
-        self.all[number].fate = Fate::Committed;
+        self.all[number].commit_state = CommitState::Committed;
         self.check(number)
     }
 
@@ -168,8 +168,8 @@ impl Transactions {
     ///
     /// # Errors
     /// A reader saw it committed.
-    pub(crate) fn refused(&mut self, number: TxnNumber) -> Result<(), Violation> {
-        self.all[number].fate = Fate::Refused;
+    pub(crate) fn commit_rejected(&mut self, number: TxnNumber) -> Result<(), Violation> {
+        self.all[number].commit_state = CommitState::Rejected;
         self.check(number)
     }
 
@@ -189,15 +189,15 @@ impl Transactions {
     }
 
     fn check(&self, number: TxnNumber) -> Result<(), Violation> {
-        let Transaction { owner, fate, seen, .. } = &self.all[number];
-        match (fate, seen) {
-            (Fate::NotAsked, Some(true)) => Err(ViolationKind::AbortedRead.with(format!(
+        let Transaction { owner, commit_state, seen, .. } = &self.all[number];
+        match (commit_state, seen) {
+            (CommitState::NotRequested, Some(true)) => Err(ViolationKind::AbortedRead.with(format!(
                 "a record of transaction {number} of {owner} is visible although no commit was requested"
             ))),
-            (Fate::Refused, Some(true)) => Err(ViolationKind::AbortedRead.with(format!(
+            (CommitState::Rejected, Some(true)) => Err(ViolationKind::AbortedRead.with(format!(
                 "a record of transaction {number} of {owner} is visible although its commit was rejected"
             ))),
-            (Fate::Committed, Some(false)) => Err(ViolationKind::CommitLost.with(format!(
+            (CommitState::Committed, Some(false)) => Err(ViolationKind::CommitLost.with(format!(
                 "transaction {number} of {owner} is aborted although its commit was acknowledged"
             ))),
             _ => Ok(()),
@@ -208,9 +208,9 @@ impl Transactions {
     ///
     /// # Errors
     /// What is lost, torn, there twice, or does not add up.
-    pub(crate) fn judge(&mut self, verdict: &Verdict<'_>) -> Result<(), Violation> {
+    pub(crate) fn verify(&mut self, state: &FinalState<'_>) -> Result<(), Violation> {
         let mut seen = BTreeSet::new();
-        for (record, offset) in verdict.visible {
+        for (record, offset) in state.visible {
             if !seen.insert(*record) {
                 return Err(ViolationKind::RecordDuplicated
                     .with(format!("record {record} is visible twice, also at offset {offset}")));
@@ -218,19 +218,19 @@ impl Transactions {
         }
         for number in 0..self.all.len() {
             let transaction = &self.all[number];
-            let there = transaction.records.iter().filter(|id| seen.contains(id)).count();
+            let visible_count = transaction.records.iter().filter(|id| seen.contains(id)).count();
             let (owner, all) = (&transaction.owner, transaction.records.len());
-            if there != 0 && there != all {
+            if visible_count != 0 && visible_count != all {
                 return Err(ViolationKind::TornTransaction.with(format!(
-                    "transaction {number} of {owner} is torn: {there} of {all} records are visible"
+                    "transaction {number} of {owner} is torn: {visible_count} of {all} records are visible"
                 )));
             }
             if all != 0 {
-                self.seen(number, there != 0)?;
+                self.seen(number, visible_count != 0)?;
             }
         }
-        balance(verdict)?;
-        processed(verdict)
+        balance(state)?;
+        processed(state)
     }
 }
 
@@ -252,10 +252,10 @@ pub(crate) fn check_total(balances: &BTreeMap<i64, i64>) -> Result<(), Violation
         .with(format!("the balances add up to {total} instead of {opening}: {balances:?}")))
 }
 
-fn balance(verdict: &Verdict<'_>) -> Result<(), Violation> {
+fn balance(state: &FinalState<'_>) -> Result<(), Violation> {
     let mut balances = BTreeMap::new();
-    for (record, _) in verdict.visible {
-        if let Some(Content::Balance { account, amount }) = content(verdict.sent, *record) {
+    for (record, _) in state.visible {
+        if let Some(Content::Balance { account, amount }) = content(state.sent, *record) {
             balances.insert(account, amount);
         }
     }
@@ -263,18 +263,18 @@ fn balance(verdict: &Verdict<'_>) -> Result<(), Violation> {
 }
 
 /// Every input below the group's position has one output, and no other has.
-fn processed(verdict: &Verdict<'_>) -> Result<(), Violation> {
+fn processed(state: &FinalState<'_>) -> Result<(), Violation> {
     let mut outputs: BTreeMap<(i32, i64), u32> = BTreeMap::new();
-    for (record, _) in verdict.visible {
-        if let Some(Content::Output { partition, offset }) = content(verdict.sent, *record) {
+    for (record, _) in state.visible {
+        if let Some(Content::Output { partition, offset }) = content(state.sent, *record) {
             *outputs.entry((partition, offset)).or_default() += 1;
         }
     }
-    for &(partition, offset) in verdict.inputs {
-        let position = verdict.positions.get(&partition).copied().unwrap_or(0);
+    for &(partition, offset) in state.inputs {
+        let position = state.positions.get(&partition).copied().unwrap_or(0);
         let found = outputs.remove(&(partition, offset)).unwrap_or(0);
-        let want = u32::from(offset < position);
-        if found != want {
+        let expected = u32::from(offset < position);
+        if found != expected {
             return Err(ViolationKind::NotExactlyOnce.with(format!(
                 "input {offset} of partition {partition} has {found} outputs; the committed offset is \
                  {position}"

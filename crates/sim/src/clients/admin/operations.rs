@@ -12,7 +12,7 @@ use ottla_protocol::messages::incremental_alter_configs_request::{
 };
 
 use crate::clients::groups::member::Protocol;
-use crate::clients::{Client, Cx, Link};
+use crate::clients::{Client, Connections, Context};
 use crate::model::{ANY, GROUPS, RECREATED, TOPIC, TRANSACTIONS};
 use crate::time::SECOND;
 
@@ -20,19 +20,19 @@ const TOPIC_RESOURCE: i8 = 2;
 const BROKER_RESOURCE: i8 = 4;
 
 #[derive(Default)]
-pub(crate) struct Operator {
-    link: Link,
+pub(crate) struct OperationsAdmin {
+    connections: Connections,
     is_waiting: bool,
 }
 
-impl Operator {
-    fn send<R: Request>(&mut self, cx: &mut Cx<'_>, request: &R) {
-        self.link.send(cx, *R::VERSIONS.start(), request);
+impl OperationsAdmin {
+    fn send<R: Request>(&mut self, cx: &mut Context<'_>, request: &R) {
+        self.connections.send(cx, *R::VERSIONS.start(), request);
         self.is_waiting = true;
     }
 
-    fn inspect_groups(&mut self, cx: &mut Cx<'_>) {
-        self.link.to(cx.model.nodes.coordinator(GROUPS));
+    fn inspect_groups(&mut self, cx: &mut Context<'_>) {
+        self.connections.to(cx.model.leaders.coordinator(GROUPS));
         let protocols = [Protocol::Consumer, Protocol::Share, Protocol::Streams];
         let group_ids = protocols.map(|protocol| protocol.group().into()).to_vec();
         match cx.rng.below(5) {
@@ -57,8 +57,8 @@ impl Operator {
         }
     }
 
-    fn inspect_transactions(&mut self, cx: &mut Cx<'_>) {
-        self.link.to(cx.model.nodes.coordinator(TRANSACTIONS));
+    fn inspect_transactions(&mut self, cx: &mut Context<'_>) {
+        self.connections.to(cx.model.leaders.coordinator(TRANSACTIONS));
         if cx.rng.chance(1, 2) {
             return self.send(cx, &m::ListTransactionsRequest::default());
         }
@@ -67,7 +67,7 @@ impl Operator {
         self.send(cx, &m::DescribeTransactionsRequest { transactional_ids, ..Default::default() });
     }
 
-    fn describe_quorum(&mut self, cx: &mut Cx<'_>) {
+    fn describe_quorum(&mut self, cx: &mut Context<'_>) {
         let partitions = vec![PartitionData::default()];
         let topics = vec![TopicData {
             topic_name: "__cluster_metadata".into(),
@@ -77,7 +77,7 @@ impl Operator {
         self.send(cx, &m::DescribeQuorumRequest { topics, ..Default::default() });
     }
 
-    fn add_partitions(&mut self, cx: &mut Cx<'_>) {
+    fn add_partitions(&mut self, cx: &mut Context<'_>) {
         let topics = vec![CreatePartitionsTopic {
             name: RECREATED.into(),
             count: 3,
@@ -91,7 +91,7 @@ impl Operator {
     }
 
     /// Sets or deletes a replication throttle.
-    fn throttle(&mut self, cx: &mut Cx<'_>) {
+    fn throttle(&mut self, cx: &mut Context<'_>) {
         let side = *cx.rng.pick(&["leader", "follower"]);
         let config_operation = i8::from(cx.rng.chance(1, 3));
         let resource = |resource_type, name: &str, key: &str, value: &str| AlterConfigsResource {
@@ -113,9 +113,9 @@ impl Operator {
     }
 }
 
-impl Client for Operator {
-    fn act(&mut self, cx: &mut Cx<'_>) {
-        self.link.to(ANY);
+impl Client for OperationsAdmin {
+    fn on_timer(&mut self, cx: &mut Context<'_>) {
+        self.connections.to(ANY);
         match cx.rng.below(8) {
             _ if cx.model.stopping => return,
             _ if self.is_waiting => {}
@@ -126,15 +126,15 @@ impl Client for Operator {
             4 => self.send(cx, &m::ListPartitionReassignmentsRequest::default()),
             _ => self.inspect_groups(cx),
         }
-        cx.act_in(SECOND / 10, SECOND);
+        cx.set_timer(SECOND / 10, SECOND);
     }
 
-    fn answer(&mut self, _cx: &mut Cx<'_>, _correlation: i32, _frame: Bytes) {
+    fn on_response(&mut self, _cx: &mut Context<'_>, _correlation: i32, _frame: Bytes) {
         self.is_waiting = false;
     }
 
-    fn closed(&mut self, cx: &mut Cx<'_>) {
-        self.link.lost(cx);
+    fn on_disconnect(&mut self, cx: &mut Context<'_>) {
+        self.connections.lost(cx);
         self.is_waiting = false;
     }
 

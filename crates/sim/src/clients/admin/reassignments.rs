@@ -12,10 +12,10 @@ use ottla_protocol::messages::{
     AlterPartitionReassignmentsRequest, AlterReplicaLogDirsRequest, ElectLeadersRequest,
 };
 
-use crate::clients::{Client, Cx, Link};
+use crate::clients::{Client, Connections, Context};
 use crate::model::ANY;
 use crate::time::SECOND;
-use crate::topology::Shape;
+use crate::topology::Topology;
 
 const ELECT: i16 = 2;
 const REASSIGN: i16 = 0;
@@ -23,28 +23,28 @@ const MOVE: i16 = 2;
 
 type Partition = (String, i32);
 
-pub(crate) struct Mover {
-    shape: Shape,
-    link: Link,
+pub(crate) struct ReassignmentAdmin {
+    topology: Topology,
+    connections: Connections,
     /// A request waits for its answer.
-    has_asked: bool,
+    is_waiting: bool,
 }
 
-impl Mover {
-    pub(crate) fn new(shape: Shape) -> Self {
-        Self { shape, link: Link::default(), has_asked: false }
+impl ReassignmentAdmin {
+    pub(crate) fn new(topology: Topology) -> Self {
+        Self { topology, connections: Connections::default(), is_waiting: false }
     }
 
-    fn elect(&mut self, cx: &mut Cx<'_>) {
+    fn elect(&mut self, cx: &mut Context<'_>) {
         let request =
             ElectLeadersRequest { topic_partitions: None, timeout_ms: 2000, ..Default::default() };
-        self.link.send(cx, ELECT, &request);
-        self.has_asked = true;
+        self.connections.send(cx, ELECT, &request);
+        self.is_waiting = true;
     }
 
     /// A count of zero cancels the reassignment in progress.
-    fn reassign(&mut self, cx: &mut Cx<'_>, (topic, index): &Partition, count: u64) {
-        let mut left: Vec<i32> = (1..=self.shape.brokers as i32).collect();
+    fn reassign(&mut self, cx: &mut Context<'_>, (topic, index): &Partition, count: u64) {
+        let mut left: Vec<i32> = (1..=self.topology.brokers as i32).collect();
         let replicas =
             (0..count).map(|_| left.swap_remove(cx.rng.below(left.len() as u64) as usize));
         let partition = ReassignablePartition {
@@ -62,30 +62,30 @@ impl Mover {
             topics: vec![topic],
             ..Default::default()
         };
-        self.link.send(cx, REASSIGN, &request);
-        self.has_asked = true;
+        self.connections.send(cx, REASSIGN, &request);
+        self.is_waiting = true;
     }
 
-    fn move_replica(&mut self, cx: &mut Cx<'_>, (topic, index): &Partition) {
+    fn move_replica(&mut self, cx: &mut Context<'_>, (topic, index): &Partition) {
         let topic = AlterReplicaLogDirTopic {
             name: topic.as_str().into(),
             partitions: vec![*index],
             ..Default::default()
         };
-        let path = (*cx.rng.pick(self.shape.log_dirs())).into();
+        let path = (*cx.rng.pick(self.topology.log_dirs())).into();
         let dirs = vec![AlterReplicaLogDir { path, topics: vec![topic], ..Default::default() }];
-        self.link.send(cx, MOVE, &AlterReplicaLogDirsRequest { dirs, ..Default::default() });
-        self.has_asked = true;
+        self.connections.send(cx, MOVE, &AlterReplicaLogDirsRequest { dirs, ..Default::default() });
+        self.is_waiting = true;
     }
 
-    fn next(&mut self, cx: &mut Cx<'_>) {
-        self.link.to(ANY);
-        let partition = cx.rng.pick(&cx.model.nodes.partitions()).clone();
-        let Shape { brokers, replicas, min_isr, .. } = self.shape;
+    fn next(&mut self, cx: &mut Context<'_>) {
+        self.connections.to(ANY);
+        let partition = cx.rng.pick(&cx.model.leaders.partitions()).clone();
+        let Topology { brokers, replicas, min_isr, .. } = self.topology;
         match cx.rng.below(8) {
             0 | 1 => self.elect(cx),
             2 => self.reassign(cx, &partition, 0),
-            3 | 4 if self.shape.log_dirs().len() > 1 => self.move_replica(cx, &partition),
+            3 | 4 if self.topology.log_dirs().len() > 1 => self.move_replica(cx, &partition),
             _ => {
                 let count = cx.rng.between(min_isr as u64, brokers.min(replicas + 1) as u64);
                 self.reassign(cx, &partition, count);
@@ -94,24 +94,24 @@ impl Mover {
     }
 }
 
-impl Client for Mover {
-    fn act(&mut self, cx: &mut Cx<'_>) {
+impl Client for ReassignmentAdmin {
+    fn on_timer(&mut self, cx: &mut Context<'_>) {
         if cx.model.stopping {
             return;
         }
-        if !self.has_asked {
+        if !self.is_waiting {
             self.next(cx);
         }
-        cx.act_in(SECOND / 10, 3 * SECOND);
+        cx.set_timer(SECOND / 10, 3 * SECOND);
     }
 
-    fn answer(&mut self, _cx: &mut Cx<'_>, _correlation: i32, _frame: Bytes) {
-        self.has_asked = false;
+    fn on_response(&mut self, _cx: &mut Context<'_>, _correlation: i32, _frame: Bytes) {
+        self.is_waiting = false;
     }
 
-    fn closed(&mut self, cx: &mut Cx<'_>) {
-        self.link.lost(cx);
-        self.has_asked = false;
+    fn on_disconnect(&mut self, cx: &mut Context<'_>) {
+        self.connections.lost(cx);
+        self.is_waiting = false;
     }
 
     fn name(&self) -> String {

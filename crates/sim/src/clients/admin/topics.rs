@@ -18,14 +18,14 @@ use ottla_protocol::messages::{
 use ottla_protocol::{ErrorCode, Uuid};
 use ottla_testkit::Rng;
 
-use crate::clients::{Client, Cx, Late, Link};
-use crate::model::{Durability, Existence, PendingTopic, Place, STABLE, TRANSACTIONAL};
-use crate::records::SEGMENT_MIN;
+use crate::clients::{Client, Connections, Context, LateDelivery};
+use crate::model::{Durability, Existence, PartitionId, PendingTopic, STABLE, TRANSACTIONAL};
+use crate::records::SEGMENT_BYTES_MIN;
 use crate::violation::ViolationKind;
 
 const CREATE: i16 = 7;
 const DELETE: i16 = 6;
-const GROW: i16 = 3;
+const CREATE_PARTITIONS: i16 = 3;
 const RECORDS: i16 = 2;
 const ALTER: i16 = 1;
 const TOPICS_MAX: usize = 5;
@@ -34,35 +34,42 @@ const TOPIC: i8 = 2;
 const SET: i8 = 0;
 
 /// The administrator.
-pub(crate) struct Admin {
-    link: Link,
+pub(crate) struct TopicAdmin {
+    connections: Connections,
     synced: bool,
     /// Topics that are created first, and never deleted.
     fixed: Vec<&'static str>,
     /// No other topics are created.
     only_fixed: bool,
     next_name: u32,
-    asked: Option<Pending>,
+    in_flight: Option<Pending>,
 }
 
 enum Pending {
     Create(String),
     Delete(Uuid),
-    Grow(Uuid, i32),
-    DeleteRecords(Place),
+    CreatePartitions(Uuid, i32),
+    DeleteRecords(PartitionId),
     Alter(Uuid, Option<Durability>),
 }
 
-impl Admin {
+impl TopicAdmin {
     /// `synced`: topics wait for fsync unless they say otherwise. `transactional`: there are the
     /// topics of transactional clients, and no others.
     pub(crate) fn new(synced: bool, transactional: bool) -> Self {
         let fixed = if transactional { TRANSACTIONAL.to_vec() } else { vec![STABLE] };
-        let link = Link::default();
-        Self { link, synced, fixed, only_fixed: transactional, next_name: 0, asked: None }
+        let connections = Connections::default();
+        Self {
+            connections,
+            synced,
+            fixed,
+            only_fixed: transactional,
+            next_name: 0,
+            in_flight: None,
+        }
     }
 
-    fn create(&mut self, cx: &mut Cx<'_>, name: String) {
+    fn create(&mut self, cx: &mut Context<'_>, name: String) {
         let fixed = self.fixed.contains(&&*name);
         let own = !fixed && cx.rng.chance(1, 3);
         let synced = if own { !self.synced } else { self.synced };
@@ -76,7 +83,7 @@ impl Admin {
         }
         set(
             "internal.segment.bytes",
-            one_of(cx.rng, &[SEGMENT_MIN, SEGMENT_MIN, "40000", "1000000"]),
+            one_of(cx.rng, &[SEGMENT_BYTES_MIN, SEGMENT_BYTES_MIN, "40000", "1000000"]),
         );
         set("index.interval.bytes", one_of(cx.rng, &["0", "300", "4096"]));
         set("segment.ms", one_of(cx.rng, &["300", "2000", "604800000"]));
@@ -99,22 +106,22 @@ impl Admin {
         };
         let request =
             CreateTopicsRequest { topics: vec![topic], timeout_ms: 20_000, ..Default::default() };
-        self.link.send(cx, CREATE, &request);
-        self.asked = Some(Pending::Create(name));
+        self.connections.send(cx, CREATE, &request);
+        self.in_flight = Some(Pending::Create(name));
     }
 
-    fn delete(&mut self, cx: &mut Cx<'_>, id: Uuid) {
+    fn delete(&mut self, cx: &mut Context<'_>, id: Uuid) {
         if let Some(topic) = cx.model.topics.get_mut(&id) {
             topic.existence = Existence::Leaving;
         }
         let topic = DeleteTopicState { topic_id: id, ..Default::default() };
         let request =
             DeleteTopicsRequest { topics: vec![topic], timeout_ms: 20_000, ..Default::default() };
-        self.link.send(cx, DELETE, &request);
-        self.asked = Some(Pending::Delete(id));
+        self.connections.send(cx, DELETE, &request);
+        self.in_flight = Some(Pending::Delete(id));
     }
 
-    fn grow(&mut self, cx: &mut Cx<'_>, id: Uuid) {
+    fn create_partitions(&mut self, cx: &mut Context<'_>, id: Uuid) {
         let Some(topic) = cx.model.topics.get_mut(&id) else { return };
         topic.count_max = topic.count_max.max(topic.count + 1);
         let count = topic.count_max;
@@ -122,31 +129,34 @@ impl Admin {
         let topic = CreatePartitionsTopic { name, count, assignments: None, ..Default::default() };
         let topics = vec![topic];
         let request = CreatePartitionsRequest { topics, timeout_ms: 20_000, ..Default::default() };
-        self.link.send(cx, GROW, &request);
-        self.asked = Some(Pending::Grow(id, count));
+        self.connections.send(cx, CREATE_PARTITIONS, &request);
+        self.in_flight = Some(Pending::CreatePartitions(id, count));
     }
 
-    fn delete_records(&mut self, cx: &mut Cx<'_>, place: Place) {
-        let Some(topic) = cx.model.topics.get_mut(&place.0) else { return };
+    fn delete_records(&mut self, cx: &mut Context<'_>, partition_id: PartitionId) {
+        let Some(topic) = cx.model.topics.get_mut(&partition_id.0) else { return };
         let name = topic.name.as_str().into();
-        let Some(partition) = topic.partitions.get_mut(&place.1) else { return };
+        let Some(partition) = topic.partitions.get_mut(&partition_id.1) else { return };
         let offset = cx.rng.below(partition.known_end() as u64 + 1) as i64;
-        partition.delete_asked = partition.delete_asked.max(offset);
-        let part =
-            DeleteRecordsPartition { partition_index: place.1, offset, ..Default::default() };
+        partition.delete_requested = partition.delete_requested.max(offset);
+        let part = DeleteRecordsPartition {
+            partition_index: partition_id.1,
+            offset,
+            ..Default::default()
+        };
         let topic = DeleteRecordsTopic { name, partitions: vec![part], ..Default::default() };
         let topics = vec![topic];
         let request = DeleteRecordsRequest { topics, timeout_ms: 20_000, ..Default::default() };
-        self.link.send(cx, RECORDS, &request);
-        self.asked = Some(Pending::DeleteRecords(place));
+        self.connections.send(cx, RECORDS, &request);
+        self.in_flight = Some(Pending::DeleteRecords(partition_id));
     }
 
-    fn alter(&mut self, cx: &mut Cx<'_>, id: Uuid) {
+    fn alter(&mut self, cx: &mut Context<'_>, id: Uuid) {
         let Some(topic) = cx.model.topics.get_mut(&id) else { return };
         let (mut durability, mut retention) = (None, false);
         let (name, value) = match cx.rng.below(5) {
             _ if topic.transactional => {
-                ("internal.segment.bytes", one_of(cx.rng, &[SEGMENT_MIN, "20000"]))
+                ("internal.segment.bytes", one_of(cx.rng, &[SEGMENT_BYTES_MIN, "20000"]))
             }
             0 => {
                 // From now on until it is acknowledged, nothing is sure.
@@ -157,7 +167,7 @@ impl Admin {
                 durability = Some(Durability::Synced);
                 ("flush.messages", "1")
             }
-            2 => ("internal.segment.bytes", one_of(cx.rng, &[SEGMENT_MIN, "20000"])),
+            2 => ("internal.segment.bytes", one_of(cx.rng, &[SEGMENT_BYTES_MIN, "20000"])),
             3 if topic.name != STABLE => {
                 retention = true;
                 ("retention.ms", one_of(cx.rng, &["800", "604800000"]))
@@ -167,17 +177,17 @@ impl Admin {
         topic.retention |= retention;
         let name_of_topic = topic.name.clone();
         self.set(cx, &name_of_topic, name, value);
-        self.asked = Some(Pending::Alter(id, durability));
+        self.in_flight = Some(Pending::Alter(id, durability));
     }
 
     /// Lets a coordinator's log have many segments, so that it is compacted.
-    fn shrink(&mut self, cx: &mut Cx<'_>, topic: &str) {
+    fn shrink_segments(&mut self, cx: &mut Context<'_>, topic: &str) {
         let bytes = one_of(cx.rng, &["20000", "60000"]);
         self.set(cx, topic, "internal.segment.bytes", bytes);
-        self.asked = Some(Pending::Alter(Uuid::ZERO, None));
+        self.in_flight = Some(Pending::Alter(Uuid::ZERO, None));
     }
 
-    fn set(&mut self, cx: &mut Cx<'_>, topic: &str, name: &str, value: &str) {
+    fn set(&mut self, cx: &mut Context<'_>, topic: &str, name: &str, value: &str) {
         let config = AlterableConfig {
             name: name.into(),
             config_operation: SET,
@@ -192,10 +202,10 @@ impl Admin {
         };
         let request =
             IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() };
-        self.link.send(cx, ALTER, &request);
+        self.connections.send(cx, ALTER, &request);
     }
 
-    fn next(&mut self, cx: &mut Cx<'_>) {
+    fn next(&mut self, cx: &mut Context<'_>) {
         let exists: Vec<_> = cx
             .model
             .topics
@@ -212,8 +222,12 @@ impl Admin {
         }
         if self.only_fixed {
             return match cx.rng.below(4) {
-                0 if cx.model.counts.transactions > 0 => self.shrink(cx, "__transaction_state"),
-                1 if cx.model.counts.processed > 0 => self.shrink(cx, "__consumer_offsets"),
+                0 if cx.model.counts.transactions > 0 => {
+                    self.shrink_segments(cx, "__transaction_state")
+                }
+                1 if cx.model.counts.processed > 0 => {
+                    self.shrink_segments(cx, "__consumer_offsets")
+                }
                 // There may be none yet.
                 _ if exists.is_empty() => {}
                 _ => {
@@ -230,19 +244,24 @@ impl Admin {
         let (id, other) = *cx.rng.pick(&exists);
         match cx.rng.below(10) {
             0..2 if other => self.delete(cx, id),
-            2..4 => self.grow(cx, id),
+            2..4 => self.create_partitions(cx, id),
             4..7 => {
-                let places = cx.model.writable();
-                if !places.is_empty() {
-                    let place = *cx.rng.pick(&places);
-                    self.delete_records(cx, place);
+                let partition_ids = cx.model.writable();
+                if !partition_ids.is_empty() {
+                    let partition_id = *cx.rng.pick(&partition_ids);
+                    self.delete_records(cx, partition_id);
                 }
             }
             _ => self.alter(cx, id),
         }
     }
 
-    fn done(&mut self, cx: &mut Cx<'_>, pending: Pending, frame: Bytes) -> Option<i16> {
+    fn handle_response(
+        &mut self,
+        cx: &mut Context<'_>,
+        pending: Pending,
+        frame: Bytes,
+    ) -> Option<i16> {
         Some(match pending {
             Pending::Create(name) => {
                 let response = cx.decode::<CreateTopicsRequest>(frame, CREATE)?;
@@ -260,8 +279,8 @@ impl Admin {
                 }
                 code
             }
-            Pending::Grow(id, count) => {
-                let response = cx.decode::<CreatePartitionsRequest>(frame, GROW)?;
+            Pending::CreatePartitions(id, count) => {
+                let response = cx.decode::<CreatePartitionsRequest>(frame, CREATE_PARTITIONS)?;
                 // INVALID_PARTITIONS: an earlier request for this count, whose answer was lost, was
                 // carried out; the audit looks for the partitions.
                 match response.results.first()?.error_code {
@@ -269,15 +288,15 @@ impl Admin {
                     code if code == ErrorCode::InvalidPartitions.code() => {}
                     code => return Some(code),
                 }
-                cx.model.grown(id, count);
+                cx.model.partitions_added(id, count);
                 0
             }
-            Pending::DeleteRecords(place) => {
+            Pending::DeleteRecords(partition_id) => {
                 let response = cx.decode::<DeleteRecordsRequest>(frame, RECORDS)?;
                 let found = response.topics.first()?.partitions.first()?;
                 let (code, low) = (found.error_code, found.low_watermark);
                 if code == 0 {
-                    cx.model.check(place, |partition, _| {
+                    cx.model.check(partition_id, |partition, _| {
                         partition.deleted = partition.deleted.max(low);
                         Ok(())
                     });
@@ -303,28 +322,28 @@ fn one_of(rng: &mut Rng, values: &[&'static str]) -> &'static str {
     values[index as usize]
 }
 
-impl Client for Admin {
-    fn act(&mut self, cx: &mut Cx<'_>) {
-        if self.asked.is_none() && !cx.model.stopping {
+impl Client for TopicAdmin {
+    fn on_timer(&mut self, cx: &mut Context<'_>) {
+        if self.in_flight.is_none() && !cx.model.stopping {
             self.next(cx);
         }
-        if cx.rng.chance(1, 60) && self.link.cut(cx, Late::Lost) {
-            self.closed(cx);
+        if cx.rng.chance(1, 60) && self.connections.close(cx, LateDelivery::Lost) {
+            self.on_disconnect(cx);
         }
         if !cx.model.stopping {
             let busy = cx.model.topics.len() >= 2;
-            cx.act_in(1_000, if busy { 500_000 } else { 20_000 });
+            cx.set_timer(1_000, if busy { 500_000 } else { 20_000 });
         }
     }
 
-    fn answer(&mut self, cx: &mut Cx<'_>, _correlation: i32, frame: Bytes) {
-        let Some(pending) = self.asked.take() else {
+    fn on_response(&mut self, cx: &mut Context<'_>, _correlation: i32, frame: Bytes) {
+        let Some(pending) = self.in_flight.take() else {
             return cx.model.violate(
                 ViolationKind::InvalidResponse.with("received a response without a request"),
             );
         };
         let records = matches!(pending, Pending::DeleteRecords(_));
-        match self.done(cx, pending, frame) {
+        match self.handle_response(cx, pending, frame) {
             None => cx
                 .model
                 .violate(ViolationKind::InvalidResponse.with("an admin response is incomplete")),
@@ -338,9 +357,9 @@ impl Client for Admin {
         }
     }
 
-    fn closed(&mut self, cx: &mut Cx<'_>) {
-        self.link.lost(cx);
-        self.asked = None;
+    fn on_disconnect(&mut self, cx: &mut Context<'_>) {
+        self.connections.lost(cx);
+        self.in_flight = None;
     }
 
     fn name(&self) -> String {

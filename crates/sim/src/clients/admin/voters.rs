@@ -6,9 +6,9 @@ use ottla_protocol::messages::add_raft_voter_request::Listener;
 use ottla_protocol::messages::{AddRaftVoterRequest, RemoveRaftVoterRequest};
 use ottla_protocol::{ErrorCode, Uuid};
 
-use crate::clients::{Client, Cx, Link};
-use crate::driver::network::Place;
-use crate::driver::startup::CLUSTER;
+use crate::clients::{Client, Connections, Context};
+use crate::driver::network::Address;
+use crate::driver::startup::CLUSTER_ID;
 use crate::model::ANY;
 use crate::time::SECOND;
 use crate::topology::NodeId;
@@ -16,24 +16,24 @@ use crate::topology::NodeId;
 const ADD: i16 = 1;
 const REMOVE: i16 = 0;
 
-pub(crate) struct Steward {
-    link: Link,
+pub(crate) struct VoterAdmin {
+    connections: Connections,
     /// The controllers, with their directories.
     controllers: Vec<(NodeId, Uuid)>,
     /// A voter whose disk was replaced. If there is one, no other voter is removed.
     lost: Option<(NodeId, Uuid)>,
-    asked: Option<Asked>,
+    in_flight: Option<Request>,
 }
 
 #[derive(Clone, Copy)]
-enum Asked {
+enum Request {
     Addition,
     Removal,
 }
 
-impl Steward {
+impl VoterAdmin {
     pub(crate) fn new(controllers: Vec<(NodeId, Uuid)>) -> Self {
-        Self { link: Link::default(), controllers, lost: None, asked: None }
+        Self { connections: Connections::default(), controllers, lost: None, in_flight: None }
     }
 
     /// Also removes the voter that had a directory which no longer exists.
@@ -41,38 +41,38 @@ impl Steward {
         Self { lost: Some((id, directory)), ..self }
     }
 
-    fn add(&mut self, cx: &mut Cx<'_>, (id, voter_directory_id): (NodeId, Uuid)) {
+    fn add(&mut self, cx: &mut Context<'_>, (id, voter_directory_id): (NodeId, Uuid)) {
         let listener = Listener {
             name: "CONTROLLER".into(),
             host: "localhost".into(),
-            port: Place::controller(id).port(),
+            port: Address::controller(id).port(),
             ..Default::default()
         };
         let request = AddRaftVoterRequest {
-            cluster_id: Some(CLUSTER.into()),
+            cluster_id: Some(CLUSTER_ID.into()),
             timeout_ms: 2000,
             voter_id: id as i32,
             voter_directory_id,
             listeners: vec![listener],
             ..Default::default()
         };
-        self.link.send(cx, ADD, &request);
-        self.asked = Some(Asked::Addition);
+        self.connections.send(cx, ADD, &request);
+        self.in_flight = Some(Request::Addition);
     }
 
-    fn remove(&mut self, cx: &mut Cx<'_>, (id, voter_directory_id): (NodeId, Uuid)) {
+    fn remove(&mut self, cx: &mut Context<'_>, (id, voter_directory_id): (NodeId, Uuid)) {
         let request = RemoveRaftVoterRequest {
-            cluster_id: Some(CLUSTER.into()),
+            cluster_id: Some(CLUSTER_ID.into()),
             voter_id: id as i32,
             voter_directory_id,
             ..Default::default()
         };
-        self.link.send(cx, REMOVE, &request);
-        self.asked = Some(Asked::Removal);
+        self.connections.send(cx, REMOVE, &request);
+        self.in_flight = Some(Request::Removal);
     }
 
     /// What may come of a change while nodes fail.
-    fn check(cx: &mut Cx<'_>, what: &str, code: i16) {
+    fn check(cx: &mut Context<'_>, what: &str, code: i16) {
         let is_known = matches!(
             ErrorCode::from_code(code),
             Some(
@@ -91,39 +91,39 @@ impl Steward {
     }
 }
 
-impl Client for Steward {
-    fn act(&mut self, cx: &mut Cx<'_>) {
-        if self.asked.is_none() {
-            self.link.to(ANY);
-            let whom = *cx.rng.pick(&self.controllers);
+impl Client for VoterAdmin {
+    fn on_timer(&mut self, cx: &mut Context<'_>) {
+        if self.in_flight.is_none() {
+            self.connections.to(ANY);
+            let voter = *cx.rng.pick(&self.controllers);
             match (cx.model.stopping && self.lost.is_none()) || cx.rng.chance(1, 2) {
-                true => self.add(cx, whom),
-                false => self.remove(cx, self.lost.unwrap_or(whom)),
+                true => self.add(cx, voter),
+                false => self.remove(cx, self.lost.unwrap_or(voter)),
             }
         }
         let pause = if cx.model.stopping { SECOND / 4 } else { 2 * SECOND };
-        cx.act_in(SECOND / 10, pause);
+        cx.set_timer(SECOND / 10, pause);
     }
 
-    fn answer(&mut self, cx: &mut Cx<'_>, _correlation: i32, frame: Bytes) {
-        match self.asked.take() {
-            Some(Asked::Addition) => {
-                if let Some(answer) = cx.decode::<AddRaftVoterRequest>(frame, ADD) {
-                    Self::check(cx, "AddRaftVoter", answer.error_code);
+    fn on_response(&mut self, cx: &mut Context<'_>, _correlation: i32, frame: Bytes) {
+        match self.in_flight.take() {
+            Some(Request::Addition) => {
+                if let Some(response) = cx.decode::<AddRaftVoterRequest>(frame, ADD) {
+                    Self::check(cx, "AddRaftVoter", response.error_code);
                 }
             }
-            Some(Asked::Removal) => {
-                if let Some(answer) = cx.decode::<RemoveRaftVoterRequest>(frame, REMOVE) {
-                    Self::check(cx, "RemoveRaftVoter", answer.error_code);
+            Some(Request::Removal) => {
+                if let Some(response) = cx.decode::<RemoveRaftVoterRequest>(frame, REMOVE) {
+                    Self::check(cx, "RemoveRaftVoter", response.error_code);
                 }
             }
             None => {}
         }
     }
 
-    fn closed(&mut self, cx: &mut Cx<'_>) {
-        self.link.lost(cx);
-        self.asked = None;
+    fn on_disconnect(&mut self, cx: &mut Context<'_>) {
+        self.connections.lost(cx);
+        self.in_flight = None;
     }
 
     fn name(&self) -> String {

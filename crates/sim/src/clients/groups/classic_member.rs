@@ -13,7 +13,7 @@ use ottla_protocol::messages::{
     OffsetCommitRequest, SyncGroupRequest,
 };
 
-use crate::clients::{Client, Cx, Late, Link, refused};
+use crate::clients::{Client, Connections, Context, LateDelivery, check_retriable};
 use crate::model::{GROUPS, STABLE};
 use crate::violation::ViolationKind;
 
@@ -26,22 +26,22 @@ const COMMIT: i16 = 9;
 const GROUP: &str = "members";
 
 /// A member.
-pub(crate) struct Member {
+pub(crate) struct ClassicMember {
     index: usize,
-    link: Link,
+    connections: Connections,
     state: State,
     id: ByteString,
     generation: i32,
     /// Of the generation this member leads.
-    others: Vec<ByteString>,
-    leads: bool,
-    asked: Option<Pending>,
+    members: Vec<ByteString>,
+    is_leader: bool,
+    in_flight: Option<Pending>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum State {
     NoCoordinator,
-    Outside,
+    Unjoined,
     Joined,
     Stable,
 }
@@ -55,21 +55,21 @@ enum Pending {
     Commit(i64),
 }
 
-impl Member {
+impl ClassicMember {
     pub(crate) fn new(index: usize) -> Self {
         Self {
             index,
-            link: Link::default(),
+            connections: Connections::default(),
             state: State::NoCoordinator,
             id: ByteString::default(),
             generation: -1,
-            others: Vec::new(),
-            leads: false,
-            asked: None,
+            members: Vec::new(),
+            is_leader: false,
+            in_flight: None,
         }
     }
 
-    fn join(&mut self, cx: &mut Cx<'_>) {
+    fn join(&mut self, cx: &mut Context<'_>) {
         let protocol = JoinGroupRequestProtocol { name: "range".into(), ..Default::default() };
         let request = JoinGroupRequest {
             group_id: GROUP.into(),
@@ -80,11 +80,11 @@ impl Member {
             protocols: vec![protocol],
             ..Default::default()
         };
-        self.link.send(cx, JOIN, &request);
-        self.asked = Some(Pending::Join);
+        self.connections.send(cx, JOIN, &request);
+        self.in_flight = Some(Pending::Join);
     }
 
-    fn sync(&mut self, cx: &mut Cx<'_>) {
+    fn sync(&mut self, cx: &mut Context<'_>) {
         let assign = |(part, member): (u8, &ByteString)| SyncGroupRequestAssignment {
             member_id: member.clone(),
             assignment: Bytes::copy_from_slice(&[part]),
@@ -96,25 +96,25 @@ impl Member {
             member_id: self.id.clone(),
             protocol_type: Some("consumer".into()),
             protocol_name: Some("range".into()),
-            assignments: (0..).zip(&self.others).map(assign).collect(),
+            assignments: (0..).zip(&self.members).map(assign).collect(),
             ..Default::default()
         };
-        self.link.send(cx, SYNC, &request);
-        self.asked = Some(Pending::Sync);
+        self.connections.send(cx, SYNC, &request);
+        self.in_flight = Some(Pending::Sync);
     }
 
-    fn heartbeat(&mut self, cx: &mut Cx<'_>) {
+    fn heartbeat(&mut self, cx: &mut Context<'_>) {
         let request = HeartbeatRequest {
             group_id: GROUP.into(),
             generation_id: self.generation,
             member_id: self.id.clone(),
             ..Default::default()
         };
-        self.link.send(cx, HEARTBEAT, &request);
-        self.asked = Some(Pending::Heartbeat);
+        self.connections.send(cx, HEARTBEAT, &request);
+        self.in_flight = Some(Pending::Heartbeat);
     }
 
-    fn leave(&mut self, cx: &mut Cx<'_>) {
+    fn leave(&mut self, cx: &mut Context<'_>) {
         let member = ottla_protocol::messages::leave_group_request::MemberIdentity {
             member_id: self.id.clone(),
             ..Default::default()
@@ -124,12 +124,12 @@ impl Member {
             members: vec![member],
             ..Default::default()
         };
-        self.link.send(cx, LEAVE, &request);
-        self.asked = Some(Pending::Leave);
+        self.connections.send(cx, LEAVE, &request);
+        self.in_flight = Some(Pending::Leave);
     }
 
-    fn commit(&mut self, cx: &mut Cx<'_>) {
-        let value = cx.model.commits.ask(&key());
+    fn commit(&mut self, cx: &mut Context<'_>) {
+        let value = cx.model.commits.next_offset(&key());
         let partition =
             OffsetCommitRequestPartition { committed_offset: value, ..Default::default() };
         let topic = OffsetCommitRequestTopic {
@@ -144,25 +144,25 @@ impl Member {
             topics: vec![topic],
             ..Default::default()
         };
-        self.link.send(cx, COMMIT, &request);
-        self.asked = Some(Pending::Commit(value));
+        self.connections.send(cx, COMMIT, &request);
+        self.in_flight = Some(Pending::Commit(value));
     }
 
     /// What an error of the coordinator means for this member.
-    fn failed(&mut self, cx: &mut Cx<'_>, what: &str, code: i16) {
+    fn failed(&mut self, cx: &mut Context<'_>, what: &str, code: i16) {
         match ErrorCode::from_code(code) {
             Some(ErrorCode::UnknownMemberId | ErrorCode::GroupIdNotFound) => {
                 self.id = ByteString::default();
-                self.state = State::Outside;
+                self.state = State::Unjoined;
             }
             Some(ErrorCode::IllegalGeneration | ErrorCode::RebalanceInProgress) => {
-                self.state = State::Outside;
+                self.state = State::Unjoined;
             }
-            _ => refused(cx, what, code),
+            _ => check_retriable(cx, what, code),
         }
     }
 
-    fn joined(&mut self, cx: &mut Cx<'_>, frame: Bytes) {
+    fn joined(&mut self, cx: &mut Context<'_>, frame: Bytes) {
         let Some(response) = cx.decode::<JoinGroupRequest>(frame, JOIN) else { return };
         match ErrorCode::from_code(response.error_code) {
             Some(ErrorCode::None) => {}
@@ -174,9 +174,9 @@ impl Member {
         }
         self.id = ByteString::from(response.member_id.to_string());
         self.generation = response.generation_id;
-        self.leads = response.leader == response.member_id;
+        self.is_leader = response.leader == response.member_id;
         let members = response.members.iter();
-        self.others = members.map(|m| ByteString::from(m.member_id.to_string())).collect();
+        self.members = members.map(|m| ByteString::from(m.member_id.to_string())).collect();
         self.state = State::Joined;
 
         if let Err(what) = cx.model.generations.joined(GROUP, self.generation, &response.leader) {
@@ -184,7 +184,7 @@ impl Member {
         }
     }
 
-    fn synced(&mut self, cx: &mut Cx<'_>, frame: Bytes) {
+    fn synced(&mut self, cx: &mut Context<'_>, frame: Bytes) {
         let Some(response) = cx.decode::<SyncGroupRequest>(frame, SYNC) else { return };
         if response.error_code != 0 {
             return self.failed(cx, "SyncGroup", response.error_code);
@@ -198,7 +198,7 @@ impl Member {
         }
     }
 
-    fn committed(&mut self, cx: &mut Cx<'_>, frame: Bytes, value: i64) {
+    fn committed(&mut self, cx: &mut Context<'_>, frame: Bytes, value: i64) {
         let Some(response) = cx.decode::<OffsetCommitRequest>(frame, COMMIT) else { return };
         let mut codes = response.topics.iter().flat_map(|topic| &topic.partitions);
         match codes.next().map(|partition| partition.error_code) {
@@ -213,18 +213,18 @@ impl Member {
         }
     }
 
-    fn next(&mut self, cx: &mut Cx<'_>) {
+    fn next(&mut self, cx: &mut Context<'_>) {
         match self.state {
             State::NoCoordinator => {
                 let coordinator_keys = vec![GROUP.into()];
                 let request = FindCoordinatorRequest { coordinator_keys, ..Default::default() };
-                self.link.send(cx, FIND, &request);
-                self.asked = Some(Pending::Find);
+                self.connections.send(cx, FIND, &request);
+                self.in_flight = Some(Pending::Find);
             }
-            State::Outside => self.join(cx),
+            State::Unjoined => self.join(cx),
             State::Joined => self.sync(cx),
             State::Stable if cx.rng.chance(1, 30) => self.leave(cx),
-            State::Stable if self.leads && cx.rng.chance(1, 2) => self.commit(cx),
+            State::Stable if self.is_leader && cx.rng.chance(1, 2) => self.commit(cx),
             State::Stable => self.heartbeat(cx),
         }
     }
@@ -234,30 +234,30 @@ fn key() -> (String, i32) {
     (GROUP.to_owned(), 0)
 }
 
-impl Client for Member {
-    fn act(&mut self, cx: &mut Cx<'_>) {
+impl Client for ClassicMember {
+    fn on_timer(&mut self, cx: &mut Context<'_>) {
         let ready = cx.model.topics.values().any(|topic| topic.name == STABLE);
-        self.link.to(cx.model.nodes.coordinator(GROUPS));
-        if self.asked.is_none() && ready && !cx.model.stopping {
+        self.connections.to(cx.model.leaders.coordinator(GROUPS));
+        if self.in_flight.is_none() && ready && !cx.model.stopping {
             self.next(cx);
         }
-        if cx.rng.chance(1, 60) && self.link.cut(cx, Late::Lost) {
-            self.closed(cx);
+        if cx.rng.chance(1, 60) && self.connections.close(cx, LateDelivery::Lost) {
+            self.on_disconnect(cx);
         }
         if !cx.model.stopping {
             let pause = if cx.rng.chance(1, 40) { 3_000_000 } else { 150_000 };
-            cx.act_in(5_000, pause);
+            cx.set_timer(5_000, pause);
         }
     }
 
-    fn answer(&mut self, cx: &mut Cx<'_>, _correlation: i32, frame: Bytes) {
-        match self.asked.take() {
+    fn on_response(&mut self, cx: &mut Context<'_>, _correlation: i32, frame: Bytes) {
+        match self.in_flight.take() {
             Some(Pending::Find) => {
                 let found = cx.decode::<FindCoordinatorRequest>(frame, FIND);
                 let first = found.and_then(|found| found.coordinators.into_iter().next());
                 match first.map(|first| first.error_code) {
-                    Some(0) => self.state = State::Outside,
-                    Some(code) => refused(cx, "FindCoordinator", code),
+                    Some(0) => self.state = State::Unjoined,
+                    Some(code) => check_retriable(cx, "FindCoordinator", code),
                     None => {}
                 }
             }
@@ -272,7 +272,7 @@ impl Client for Member {
             }
             Some(Pending::Leave) => {
                 self.id = ByteString::default();
-                self.state = State::Outside;
+                self.state = State::Unjoined;
             }
             Some(Pending::Commit(value)) => self.committed(cx, frame, value),
             None => cx.model.violate(
@@ -281,9 +281,9 @@ impl Client for Member {
         }
     }
 
-    fn closed(&mut self, cx: &mut Cx<'_>) {
-        self.link.lost(cx);
-        self.asked = None;
+    fn on_disconnect(&mut self, cx: &mut Context<'_>) {
+        self.connections.lost(cx);
+        self.in_flight = None;
     }
 
     fn name(&self) -> String {

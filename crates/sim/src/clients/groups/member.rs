@@ -10,7 +10,7 @@ use ottla_protocol::messages::{
     ConsumerGroupHeartbeatRequest, ShareGroupHeartbeatRequest, StreamsGroupHeartbeatRequest,
 };
 
-use crate::clients::{Client, Cx, Link, refused};
+use crate::clients::{Client, Connections, Context, check_retriable};
 use crate::model::{GROUPS, Model, TOPIC};
 use crate::time::SECOND;
 
@@ -30,7 +30,7 @@ pub(crate) enum Protocol {
 }
 
 pub(crate) struct GroupMember {
-    link: Link,
+    connections: Connections,
     protocol: Protocol,
     index: usize,
     epoch: i32,
@@ -56,7 +56,7 @@ impl Protocol {
         }
     }
 
-    fn decode(self, cx: &mut Cx<'_>, frame: Bytes) -> Option<Heartbeat> {
+    fn decode(self, cx: &mut Context<'_>, frame: Bytes) -> Option<Heartbeat> {
         let (error_code, epoch, assignment) = match self {
             Self::Consumer => {
                 let response = cx.decode::<ConsumerGroupHeartbeatRequest>(frame, CONSUMER)?;
@@ -84,7 +84,7 @@ impl Protocol {
 impl GroupMember {
     pub(crate) fn new(protocol: Protocol, index: usize) -> Self {
         Self {
-            link: Link::default(),
+            connections: Connections::default(),
             protocol,
             index,
             epoch: JOIN_EPOCH,
@@ -94,15 +94,15 @@ impl GroupMember {
         }
     }
 
-    fn send(&mut self, cx: &mut Cx<'_>, member_epoch: i32) {
+    fn send(&mut self, cx: &mut Context<'_>, member_epoch: i32) {
         let group_id = self.protocol.group().into();
         let member_id = ByteString::from(format!("member-{}", self.index));
         let topics = vec![TOPIC.into()];
         let owned = (!self.owned.is_empty()).then(|| self.owned.clone()).into_iter();
-        let link = self.link.to(cx.model.nodes.coordinator(GROUPS));
+        let connections = self.connections.to(cx.model.leaders.coordinator(GROUPS));
         match self.protocol {
             Protocol::Consumer => {
-                let (topic_id, _) = cx.model.places_of(TOPIC)[0];
+                let (topic_id, _) = cx.model.partitions_of(TOPIC)[0];
                 let topic =
                     |partitions| TopicPartitions { topic_id, partitions, ..Default::default() };
                 let request = ConsumerGroupHeartbeatRequest {
@@ -114,7 +114,7 @@ impl GroupMember {
                     topic_partitions: Some(owned.map(topic).collect()),
                     ..Default::default()
                 };
-                link.send(cx, CONSUMER, &request);
+                connections.send(cx, CONSUMER, &request);
             }
             Protocol::Share => {
                 let request = ShareGroupHeartbeatRequest {
@@ -124,7 +124,7 @@ impl GroupMember {
                     subscribed_topic_names: Some(topics),
                     ..Default::default()
                 };
-                link.send(cx, SHARE, &request);
+                connections.send(cx, SHARE, &request);
             }
             Protocol::Streams => {
                 let tasks = |partitions| TaskIds {
@@ -150,25 +150,25 @@ impl GroupMember {
                     warmup_tasks: Some(Vec::new()),
                     ..Default::default()
                 };
-                link.send(cx, STREAMS, &request);
+                connections.send(cx, STREAMS, &request);
             }
         }
     }
 
-    fn rejoin(&mut self, cx: &mut Cx<'_>) {
+    fn rejoin(&mut self, cx: &mut Context<'_>) {
         self.epoch = JOIN_EPOCH;
         self.owned.clear();
         cx.model.assignments.set(self.protocol.group(), self.index, &[]);
     }
 
     /// The outcome of a heartbeat is unknown. A streams group repeats an assignment only on a join.
-    fn on_failure(&mut self, cx: &mut Cx<'_>) {
+    fn on_failure(&mut self, cx: &mut Context<'_>) {
         if self.protocol == Protocol::Streams {
             self.rejoin(cx);
         }
     }
 
-    fn reconcile(&mut self, cx: &mut Cx<'_>, heartbeat: Heartbeat) {
+    fn reconcile(&mut self, cx: &mut Context<'_>, heartbeat: Heartbeat) {
         self.epoch = heartbeat.epoch.max(JOIN_EPOCH);
         self.has_recovered = cx.model.stopping;
         let Some(assignment) = heartbeat.assignment else { return };
@@ -184,7 +184,7 @@ impl GroupMember {
 }
 
 impl Client for GroupMember {
-    fn act(&mut self, cx: &mut Cx<'_>) {
+    fn on_timer(&mut self, cx: &mut Context<'_>) {
         let is_erratic = !cx.model.stopping && cx.rng.chance(1, 15);
         if !std::mem::replace(&mut self.is_waiting, true) {
             if is_erratic && self.epoch > JOIN_EPOCH && cx.rng.chance(1, 2) {
@@ -194,31 +194,31 @@ impl Client for GroupMember {
                 self.send(cx, self.epoch);
             }
         }
-        cx.act_in(SECOND / 10, if is_erratic { 6 * SECOND } else { SECOND / 2 });
+        cx.set_timer(SECOND / 10, if is_erratic { 6 * SECOND } else { SECOND / 2 });
     }
 
-    fn answer(&mut self, cx: &mut Cx<'_>, _correlation: i32, frame: Bytes) {
+    fn on_response(&mut self, cx: &mut Context<'_>, _correlation: i32, frame: Bytes) {
         self.is_waiting = false;
         let Some(heartbeat) = self.protocol.decode(cx, frame) else { return };
         match ErrorCode::from_code(heartbeat.error_code) {
             Some(ErrorCode::None) => self.reconcile(cx, heartbeat),
             Some(ErrorCode::UnknownMemberId | ErrorCode::FencedMemberEpoch) => self.rejoin(cx),
             _ => {
-                refused(cx, &self.name(), heartbeat.error_code);
+                check_retriable(cx, &self.name(), heartbeat.error_code);
                 self.on_failure(cx);
             }
         }
     }
 
-    fn closed(&mut self, cx: &mut Cx<'_>) {
-        self.link.lost(cx);
+    fn on_disconnect(&mut self, cx: &mut Context<'_>) {
+        self.connections.lost(cx);
         if std::mem::take(&mut self.is_waiting) {
             self.on_failure(cx);
         }
     }
 
     fn pending(&self, model: &Model) -> Option<String> {
-        let is_assigned = model.places_of(TOPIC).iter().all(|(_, index)| {
+        let is_assigned = model.partitions_of(TOPIC).iter().all(|(_, index)| {
             let owners = model.assignments.owner_count(self.protocol.group(), *index);
             owners == 1 || (owners > 1 && self.protocol == Protocol::Share)
         });

@@ -11,8 +11,8 @@ use ottla_protocol::messages::offset_fetch_request::{
 };
 use ottla_protocol::messages::{FindCoordinatorRequest, OffsetCommitRequest, OffsetFetchRequest};
 
-use crate::clients::refused;
-use crate::clients::{Client, Cx, Late, Link};
+use crate::clients::check_retriable;
+use crate::clients::{Client, Connections, Context, LateDelivery};
 use crate::model::GROUPS;
 use crate::model::STABLE;
 use crate::violation::ViolationKind;
@@ -22,11 +22,11 @@ const COMMIT: i16 = 9;
 const FETCH: i16 = 9;
 
 /// A committer.
-pub(crate) struct Committer {
+pub(crate) struct OffsetCommitter {
     group: String,
-    link: Link,
+    connections: Connections,
     coordinator_known: bool,
-    asked: Option<Pending>,
+    in_flight: Option<Pending>,
 }
 
 enum Pending {
@@ -35,25 +35,30 @@ enum Pending {
     Fetch(i64),
 }
 
-impl Committer {
+impl OffsetCommitter {
     pub(crate) fn new(index: usize) -> Self {
         let group = format!("simple-{index}");
-        Self { group, link: Link::default(), coordinator_known: false, asked: None }
+        Self {
+            group,
+            connections: Connections::default(),
+            coordinator_known: false,
+            in_flight: None,
+        }
     }
 
     fn key(&self) -> (String, i32) {
         (self.group.clone(), 0)
     }
 
-    fn find(&mut self, cx: &mut Cx<'_>) {
+    fn find(&mut self, cx: &mut Context<'_>) {
         let coordinator_keys = vec![self.group.as_str().into()];
         let request = FindCoordinatorRequest { coordinator_keys, ..Default::default() };
-        self.link.send(cx, FIND, &request);
-        self.asked = Some(Pending::Find);
+        self.connections.send(cx, FIND, &request);
+        self.in_flight = Some(Pending::Find);
     }
 
-    fn commit(&mut self, cx: &mut Cx<'_>) {
-        let value = cx.model.commits.ask(&self.key());
+    fn commit(&mut self, cx: &mut Context<'_>) {
+        let value = cx.model.commits.next_offset(&self.key());
         let partition = OffsetCommitRequestPartition {
             committed_offset: value,
             committed_metadata: Some("".into()),
@@ -68,11 +73,11 @@ impl Committer {
             topics: vec![topic],
             ..Default::default()
         };
-        self.link.send(cx, COMMIT, &request);
-        self.asked = Some(Pending::Commit(value));
+        self.connections.send(cx, COMMIT, &request);
+        self.in_flight = Some(Pending::Commit(value));
     }
 
-    fn fetch(&mut self, cx: &mut Cx<'_>) {
+    fn fetch(&mut self, cx: &mut Context<'_>) {
         let floor = cx.model.commits.floor(&self.key());
         let topic = OffsetFetchRequestTopics {
             name: STABLE.into(),
@@ -85,11 +90,11 @@ impl Committer {
             ..Default::default()
         };
         let request = OffsetFetchRequest { groups: vec![group], ..Default::default() };
-        self.link.send(cx, FETCH, &request);
-        self.asked = Some(Pending::Fetch(floor));
+        self.connections.send(cx, FETCH, &request);
+        self.in_flight = Some(Pending::Fetch(floor));
     }
 
-    fn committed(&mut self, cx: &mut Cx<'_>, frame: Bytes, value: i64) {
+    fn committed(&mut self, cx: &mut Context<'_>, frame: Bytes, value: i64) {
         let Some(response) = cx.decode::<OffsetCommitRequest>(frame, COMMIT) else { return };
         let mut codes = response.topics.iter().flat_map(|topic| &topic.partitions);
         let Some(code) = codes.next().map(|partition| partition.error_code) else {
@@ -101,11 +106,11 @@ impl Committer {
             cx.model.counts.commits += 1;
             cx.model.commits.acknowledged(&self.key(), value);
         } else {
-            refused(cx, "OffsetCommit", code);
+            check_retriable(cx, "OffsetCommit", code);
         }
     }
 
-    fn fetched(&mut self, cx: &mut Cx<'_>, frame: Bytes, floor: i64) {
+    fn fetched(&mut self, cx: &mut Context<'_>, frame: Bytes, floor: i64) {
         let Some(response) = cx.decode::<OffsetFetchRequest>(frame, FETCH) else { return };
         let Some(group) = response.groups.first() else { return };
         let partition = group.topics.first().and_then(|topic| topic.partitions.first());
@@ -114,7 +119,7 @@ impl Committer {
             (code, _) => code,
         };
         if code != 0 {
-            return refused(cx, "OffsetFetch", code);
+            return check_retriable(cx, "OffsetFetch", code);
         }
         let value = partition.map_or(-1, |partition| partition.committed_offset);
         if let Err(what) = cx.model.commits.found(&self.key(), floor, value) {
@@ -123,33 +128,33 @@ impl Committer {
     }
 }
 
-impl Client for Committer {
-    fn act(&mut self, cx: &mut Cx<'_>) {
+impl Client for OffsetCommitter {
+    fn on_timer(&mut self, cx: &mut Context<'_>) {
         let ready = cx.model.topics.values().any(|topic| topic.name == STABLE);
-        self.link.to(cx.model.nodes.coordinator(GROUPS));
-        if self.asked.is_none() && ready && !cx.model.stopping {
+        self.connections.to(cx.model.leaders.coordinator(GROUPS));
+        if self.in_flight.is_none() && ready && !cx.model.stopping {
             match cx.rng.below(4) {
                 _ if !self.coordinator_known => self.find(cx),
                 0 => self.fetch(cx),
                 _ => self.commit(cx),
             }
         }
-        if cx.rng.chance(1, 60) && self.link.cut(cx, Late::Lost) {
-            self.closed(cx);
+        if cx.rng.chance(1, 60) && self.connections.close(cx, LateDelivery::Lost) {
+            self.on_disconnect(cx);
         }
         if !cx.model.stopping {
-            cx.act_in(2_000, 150_000);
+            cx.set_timer(2_000, 150_000);
         }
     }
 
-    fn answer(&mut self, cx: &mut Cx<'_>, _correlation: i32, frame: Bytes) {
-        match self.asked.take() {
+    fn on_response(&mut self, cx: &mut Context<'_>, _correlation: i32, frame: Bytes) {
+        match self.in_flight.take() {
             Some(Pending::Find) => {
                 let found = cx.decode::<FindCoordinatorRequest>(frame, FIND);
                 let first = found.and_then(|found| found.coordinators.into_iter().next());
                 match first.map(|first| first.error_code) {
                     Some(0) => self.coordinator_known = true,
-                    Some(code) => refused(cx, "FindCoordinator", code),
+                    Some(code) => check_retriable(cx, "FindCoordinator", code),
                     None => {}
                 }
             }
@@ -161,9 +166,9 @@ impl Client for Committer {
         }
     }
 
-    fn closed(&mut self, cx: &mut Cx<'_>) {
-        self.link.lost(cx);
-        self.asked = None;
+    fn on_disconnect(&mut self, cx: &mut Context<'_>) {
+        self.connections.lost(cx);
+        self.in_flight = None;
     }
 
     fn name(&self) -> String {

@@ -13,8 +13,8 @@ use ottla_protocol::messages::share_fetch_response::AcquiredRecords;
 use ottla_protocol::messages::{ShareAcknowledgeRequest, ShareFetchRequest};
 
 use super::member::Protocol;
-use crate::clients::{Client, Cx, Link, refused};
-use crate::model::{ANY, Model, NodeNumber, Place, TOPIC};
+use crate::clients::{Client, Connections, Context, check_retriable};
+use crate::model::{ANY, BrokerNumber, Model, PartitionId, TOPIC};
 use crate::time::SECOND;
 use crate::violation::ViolationKind;
 
@@ -24,9 +24,9 @@ const ACCEPT: i8 = 1;
 const RELEASE: i8 = 2;
 
 pub(crate) struct ShareConsumer {
-    link: Link,
+    connections: Connections,
     index: i32,
-    leader: NodeNumber,
+    leader: BrokerNumber,
     session_epoch: i32,
     in_flight: Option<Request>,
     acquired: Vec<AcquiredRecords>,
@@ -45,7 +45,7 @@ enum Request {
 impl ShareConsumer {
     pub(crate) fn new(index: i32) -> Self {
         Self {
-            link: Link::default(),
+            connections: Connections::default(),
             index,
             leader: ANY,
             session_epoch: 0,
@@ -58,14 +58,14 @@ impl ShareConsumer {
         }
     }
 
-    fn place(&self, model: &Model) -> Place {
-        model.places_of(TOPIC)[self.index as usize]
+    fn partition_id(&self, model: &Model) -> PartitionId {
+        model.partitions_of(TOPIC)[self.index as usize]
     }
 
-    fn send(&mut self, cx: &mut Cx<'_>) -> Request {
-        let place @ (topic_id, partition_index) = self.place(cx.model);
-        if self.leader != cx.model.leader(place) {
-            self.leader = cx.model.leader(place);
+    fn send(&mut self, cx: &mut Context<'_>) -> Request {
+        let partition_id @ (topic_id, partition_index) = self.partition_id(cx.model);
+        if self.leader != cx.model.leader(partition_id) {
+            self.leader = cx.model.leader(partition_id);
             self.reset();
         }
         let (group_id, member_id) =
@@ -87,7 +87,7 @@ impl ShareConsumer {
                 topics: vec![FetchTopic { topic_id, partitions, ..Default::default() }],
                 ..Default::default()
             };
-            self.link.to(self.leader).send(cx, VERSION, &request);
+            self.connections.to(self.leader).send(cx, VERSION, &request);
             return Request::Fetch;
         }
         let kind = if cx.rng.chance(1, 8) { RELEASE } else { ACCEPT };
@@ -111,11 +111,11 @@ impl ShareConsumer {
             topics,
             ..Default::default()
         };
-        self.link.to(self.leader).send(cx, VERSION, &request);
+        self.connections.to(self.leader).send(cx, VERSION, &request);
         Request::Acknowledge(kind)
     }
 
-    fn on_fetch(&mut self, cx: &mut Cx<'_>, frame: Bytes) {
+    fn on_fetch(&mut self, cx: &mut Context<'_>, frame: Bytes) {
         let Some(mut response) = cx.decode::<ShareFetchRequest>(frame, VERSION) else { return };
         let data = response.responses.pop().and_then(|mut topic| topic.partitions.pop());
         let code = data.as_ref().map_or(response.error_code, |data| data.error_code);
@@ -132,7 +132,7 @@ impl ShareConsumer {
         }
     }
 
-    fn on_acknowledge(&mut self, cx: &mut Cx<'_>, frame: Bytes, kind: i8) {
+    fn on_acknowledge(&mut self, cx: &mut Context<'_>, frame: Bytes, kind: i8) {
         let Some(response) = cx.decode::<ShareAcknowledgeRequest>(frame, VERSION) else { return };
         let data = response.responses.first().and_then(|topic| topic.partitions.first());
         match data.map_or(response.error_code, |data| data.error_code) {
@@ -144,7 +144,7 @@ impl ShareConsumer {
     }
 
     /// Like `commitSync` of the Java client, it repeats an acknowledgement after a retriable error.
-    fn on_error(&mut self, cx: &mut Cx<'_>, code: i16) {
+    fn on_error(&mut self, cx: &mut Context<'_>, code: i16) {
         self.last_error = code;
         self.has_recovered = false;
         match ErrorCode::from_code(code) {
@@ -156,7 +156,7 @@ impl ShareConsumer {
                 | ErrorCode::NotLeaderOrFollower
                 | ErrorCode::UnknownTopicOrPartition,
             ) => self.reset(),
-            _ => refused(cx, &self.name(), code),
+            _ => check_retriable(cx, &self.name(), code),
         }
     }
 
@@ -171,14 +171,14 @@ fn offsets(ranges: &[AcquiredRecords]) -> impl Iterator<Item = i64> {
 }
 
 impl Client for ShareConsumer {
-    fn act(&mut self, cx: &mut Cx<'_>) {
+    fn on_timer(&mut self, cx: &mut Context<'_>) {
         if self.in_flight.is_none() && cx.model.assignments.owner_count(GROUP, self.index) > 0 {
             self.in_flight = Some(self.send(cx));
         }
-        cx.act_in(SECOND / 100, SECOND / 3);
+        cx.set_timer(SECOND / 100, SECOND / 3);
     }
 
-    fn answer(&mut self, cx: &mut Cx<'_>, _correlation: i32, frame: Bytes) {
+    fn on_response(&mut self, cx: &mut Context<'_>, _correlation: i32, frame: Bytes) {
         match self.in_flight.take() {
             Some(Request::Fetch) => self.on_fetch(cx, frame),
             Some(Request::Acknowledge(kind)) => self.on_acknowledge(cx, frame, kind),
@@ -186,8 +186,8 @@ impl Client for ShareConsumer {
         }
     }
 
-    fn closed(&mut self, cx: &mut Cx<'_>) {
-        self.link.lost(cx);
+    fn on_disconnect(&mut self, cx: &mut Context<'_>) {
+        self.connections.lost(cx);
         self.in_flight = None;
         self.reset();
     }
@@ -196,7 +196,7 @@ impl Client for ShareConsumer {
         if !self.has_recovered {
             return Some(format!("a successful fetch; the last error was {}", self.last_error));
         }
-        let history = model.ledger.partitions.get(&self.place(model))?;
+        let history = model.ledger.partitions.get(&self.partition_id(model))?;
         // The start offset is durable from the first acknowledgement on.
         let first = history.delete_requested.max(*self.accepted.first()?);
         let mut offsets = history.acknowledged.values();

@@ -6,20 +6,20 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use super::TxnClient;
-use super::committed_reader::{Found, Scan};
-use super::session::{Session, Status};
+use super::TxnConfig;
+use super::committed_reader::{CommittedReader, ReadResult};
+use super::session::{Status, TxnSession};
 use crate::clients::fetch::READ_UNCOMMITTED;
-use crate::clients::{Client, Cx};
-use crate::model::{ACCOUNTS, BANK, Content, OPENING_BALANCE, Place, check_total, content};
+use crate::clients::{Client, Context};
+use crate::model::{ACCOUNTS, BANK, Content, OPENING_BALANCE, PartitionId, check_total, content};
 use crate::mutation::Mutation;
 
 /// A teller.
-pub(crate) struct Teller {
+pub(crate) struct BankClient {
     index: usize,
-    who: TxnClient,
-    session: Option<Session>,
-    scan: Scan,
+    config: TxnConfig,
+    session: Option<TxnSession>,
+    reader: CommittedReader,
     load: Load,
     /// As they were read, or written since.
     balances: BTreeMap<i64, i64>,
@@ -34,21 +34,21 @@ pub(crate) struct Teller {
 enum Load {
     Needed,
     /// Partitions to be read, the position in the last, and its end once it is known.
-    Under {
-        left: Vec<Place>,
+    InProgress {
+        left: Vec<PartitionId>,
         next: i64,
         end: Option<i64>,
     },
     Done,
 }
 
-impl Teller {
-    pub(crate) fn new(index: usize, who: TxnClient) -> Self {
+impl BankClient {
+    pub(crate) fn new(index: usize, config: TxnConfig) -> Self {
         Self {
             index,
-            who,
+            config,
             session: None,
-            scan: Scan::default(),
+            reader: CommittedReader::default(),
             load: Load::Needed,
             balances: BTreeMap::new(),
             transfers: BTreeMap::new(),
@@ -57,7 +57,7 @@ impl Teller {
         }
     }
 
-    fn restart(&mut self, cx: &mut Cx<'_>, pause: u64) {
+    fn restart(&mut self, cx: &mut Context<'_>, pause: u64) {
         if let Some(mut session) = self.session.take() {
             session.abandon(cx);
         }
@@ -66,38 +66,40 @@ impl Teller {
         self.restart_at = cx.now + cx.rng.below(pause);
     }
 
-    fn load(&mut self, cx: &mut Cx<'_>) {
-        if self.scan.is_busy() {
+    fn load(&mut self, cx: &mut Context<'_>) {
+        if self.reader.is_busy() {
             return;
         }
         match &mut self.load {
             Load::Needed => {
-                let left = cx.model.places_of(BANK);
+                let left = cx.model.partitions_of(BANK);
                 self.balances.clear();
                 self.unproven = true;
                 if !left.is_empty() {
-                    self.load = Load::Under { left, next: 0, end: None };
+                    self.load = Load::InProgress { left, next: 0, end: None };
                 }
             }
-            Load::Under { left, next, end } => match (left.last(), *end) {
+            Load::InProgress { left, next, end } => match (left.last(), *end) {
                 (None, _) => self.load = Load::Done,
-                (Some(&place), None) => self.scan.list(cx, place, READ_UNCOMMITTED),
+                (Some(&partition_id), None) => self.reader.list(cx, partition_id, READ_UNCOMMITTED),
                 (Some(_), Some(last)) if *next >= last => {
                     left.pop();
                     (*next, *end) = (0, None);
                 }
-                (Some(&place), Some(_)) => self.scan.fetch(cx, place, *next),
+                (Some(&partition_id), Some(_)) => self.reader.fetch(cx, partition_id, *next),
             },
             Load::Done => {}
         }
     }
 
-    fn loaded(&mut self, cx: &mut Cx<'_>, frame: Bytes) {
-        let found = self.scan.answer(cx, frame);
-        let Load::Under { left, next, end } = &mut self.load else { return };
+    fn loaded(&mut self, cx: &mut Context<'_>, frame: Bytes) {
+        let found = self.reader.on_response(cx, frame);
+        let Load::InProgress { left, next, end } = &mut self.load else { return };
         match found {
-            Found::End(place, _, offset) if left.last() == Some(&place) => *end = Some(offset),
-            Found::Items(place, items, then) if left.last() == Some(&place) => {
+            ReadResult::End(partition_id, _, offset) if left.last() == Some(&partition_id) => {
+                *end = Some(offset)
+            }
+            ReadResult::Items(partition_id, items, then) if left.last() == Some(&partition_id) => {
                 for item in &items {
                     let sent = item.record().and_then(|id| content(&cx.model.sent, id));
                     if let Some(Content::Balance { account, amount }) = sent {
@@ -115,23 +117,23 @@ impl Teller {
         known.copied().unwrap_or(OPENING_BALANCE)
     }
 
-    fn transfer(&mut self, cx: &mut Cx<'_>) {
-        let places = cx.model.places_of(BANK);
+    fn transfer(&mut self, cx: &mut Context<'_>) {
+        let partition_ids = cx.model.partitions_of(BANK);
         let from = cx.rng.below(ACCOUNTS as u64) as i64;
         let to = (from + 1 + cx.rng.below(ACCOUNTS as u64 - 1) as i64) % ACCOUNTS;
         let amount = cx.rng.between(1, 50) as i64;
         for (account, change) in [(from, -amount), (to, amount)] {
-            let place = places[account as usize % places.len()];
+            let partition_id = partition_ids[account as usize % partition_ids.len()];
             let amount = self.balance(account) + change;
             self.transfers.insert(account, amount);
             let half = cx.mutation == Mutation::HalfTransfer && change > 0;
             if let Some(session) = self.session.as_mut().filter(|_| !half) {
-                session.write(cx, place, &[Content::Balance { account, amount }]);
+                session.write(cx, partition_id, &[Content::Balance { account, amount }]);
             }
         }
     }
 
-    fn next(&mut self, cx: &mut Cx<'_>) {
+    fn next(&mut self, cx: &mut Context<'_>) {
         let Some(session) = &mut self.session else { return };
         let stopping = cx.model.stopping;
         match session.take_outcome() {
@@ -168,47 +170,47 @@ impl Teller {
     }
 }
 
-impl Client for Teller {
-    fn act(&mut self, cx: &mut Cx<'_>) {
+impl Client for BankClient {
+    fn on_timer(&mut self, cx: &mut Context<'_>) {
         let idle = self.session.as_ref().is_none_or(|s| s.status() == Status::Ready);
         if cx.model.stopping && idle {
             return;
         }
-        if cx.now >= self.restart_at && !cx.model.places_of(BANK).is_empty() {
+        if cx.now >= self.restart_at && !cx.model.partitions_of(BANK).is_empty() {
             if self.session.is_none() {
-                self.session = Some(Session::new(cx, &self.who));
+                self.session = Some(TxnSession::new(cx, &self.config));
             }
             self.next(cx);
             if let Some(session) = &mut self.session {
-                session.pump(cx);
+                session.send_pending(cx);
                 match cx.rng.below(120) {
-                    0 | 1 => session.cut(cx),
-                    2 => self.scan.cut(cx),
+                    0 | 1 => session.close(cx),
+                    2 => self.reader.close(cx),
                     3 => self.restart(cx, 800_000),
                     _ => {}
                 }
             }
         }
-        cx.act_in(500, 60_000);
+        cx.set_timer(500, 60_000);
     }
 
-    fn answer(&mut self, cx: &mut Cx<'_>, correlation: i32, frame: Bytes) {
-        if self.scan.owns(cx) {
+    fn on_response(&mut self, cx: &mut Context<'_>, correlation: i32, frame: Bytes) {
+        if self.reader.owns(cx) {
             self.loaded(cx, frame);
         } else if let Some(session) = self.session.as_mut().filter(|session| session.owns(cx)) {
-            session.answer(cx, correlation, frame);
+            session.on_response(cx, correlation, frame);
         }
     }
 
-    fn closed(&mut self, cx: &mut Cx<'_>) {
-        if self.scan.owns(cx) {
-            self.scan.closed(cx);
+    fn on_disconnect(&mut self, cx: &mut Context<'_>) {
+        if self.reader.owns(cx) {
+            self.reader.on_disconnect(cx);
         } else if let Some(session) = self.session.as_mut().filter(|session| session.owns(cx)) {
-            session.closed(cx);
+            session.on_disconnect(cx);
         }
     }
 
     fn name(&self) -> String {
-        format!("teller {} {:?}", self.index, self.who.style)
+        format!("teller {} {:?}", self.index, self.config.txn_protocol)
     }
 }

@@ -6,9 +6,9 @@ use ottla_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use ottla_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use ottla_protocol::messages::{FetchRequest, ListOffsetsRequest};
 
-use crate::clients::fetch::{Item, READ_COMMITTED, take};
-use crate::clients::{Cx, Late, Link};
-use crate::model::Place;
+use crate::clients::fetch::{Item, READ_COMMITTED, read_and_record};
+use crate::clients::{Connections, Context, LateDelivery};
+use crate::model::PartitionId;
 use crate::violation::ViolationKind;
 
 const FETCH: i16 = 17;
@@ -17,44 +17,44 @@ const LATEST: i64 = -1;
 
 /// A reader of one partition at a time.
 #[derive(Default)]
-pub(super) struct Scan {
-    link: Link,
-    asked: Option<Asked>,
+pub(super) struct CommittedReader {
+    connections: Connections,
+    in_flight: Option<Request>,
 }
 
-enum Asked {
-    List(Place, i8),
-    Fetch(Place, i64),
+enum Request {
+    List(PartitionId, i8),
+    Fetch(PartitionId, i64),
 }
 
 /// What a reader learnt.
-pub(super) enum Found {
+pub(super) enum ReadResult {
     /// Nothing; ask again.
     Nothing,
     /// The end of a partition for an isolation level.
-    End(Place, i8, i64),
+    End(PartitionId, i8, i64),
     /// Entries of a partition, and where to go on.
-    Items(Place, Vec<Item>, i64),
+    Items(PartitionId, Vec<Item>, i64),
 }
 
-impl Scan {
+impl CommittedReader {
     pub(super) fn is_busy(&self) -> bool {
-        self.asked.is_some()
+        self.in_flight.is_some()
     }
 
     /// Whether the connection that something came on is this reader's.
-    pub(super) fn owns(&self, cx: &Cx<'_>) -> bool {
-        self.link.is(cx.connection)
+    pub(super) fn owns(&self, cx: &Context<'_>) -> bool {
+        self.connections.is(cx.connection)
     }
 
     /// Asks for the end of a partition.
-    pub(super) fn list(&mut self, cx: &mut Cx<'_>, place: Place, isolation: i8) {
+    pub(super) fn list(&mut self, cx: &mut Context<'_>, partition_id: PartitionId, isolation: i8) {
         let partition = ListOffsetsPartition {
-            partition_index: place.1,
+            partition_index: partition_id.1,
             timestamp: LATEST,
             ..Default::default()
         };
-        let name = cx.model.topics[&place.0].name.as_str().into();
+        let name = cx.model.topics[&partition_id.0].name.as_str().into();
         let topic = ListOffsetsTopic { name, partitions: vec![partition], ..Default::default() };
         let request = ListOffsetsRequest {
             replica_id: -1,
@@ -62,23 +62,23 @@ impl Scan {
             topics: vec![topic],
             ..Default::default()
         };
-        self.link.to(cx.model.leader(place)).send(cx, LIST, &request);
-        self.asked = Some(Asked::List(place, isolation));
+        self.connections.to(cx.model.leader(partition_id)).send(cx, LIST, &request);
+        self.in_flight = Some(Request::List(partition_id, isolation));
     }
 
     /// Reads a partition from an offset on.
-    pub(super) fn fetch(&mut self, cx: &mut Cx<'_>, place: Place, next: i64) {
+    pub(super) fn fetch(&mut self, cx: &mut Context<'_>, partition_id: PartitionId, next: i64) {
         let bytes_max = *cx.rng.pick(&[1, 3_000, 1 << 20]);
-        let name = &cx.model.topics[&place.0].name;
+        let name = &cx.model.topics[&partition_id.0].name;
         let partition = FetchPartition {
-            partition: place.1,
-            current_leader_epoch: cx.model.nodes.leader_epoch(name, place.1),
+            partition: partition_id.1,
+            current_leader_epoch: cx.model.leaders.leader_epoch(name, partition_id.1),
             fetch_offset: next,
             partition_max_bytes: bytes_max,
             ..FetchPartition::default()
         };
         let partitions = vec![partition];
-        let topic = FetchTopic { topic_id: place.0, partitions, ..FetchTopic::default() };
+        let topic = FetchTopic { topic_id: partition_id.0, partitions, ..FetchTopic::default() };
         let request = FetchRequest {
             max_wait_ms: *cx.rng.pick(&[0, 50]),
             min_bytes: 1,
@@ -88,65 +88,80 @@ impl Scan {
             topics: vec![topic],
             ..FetchRequest::default()
         };
-        self.link.to(cx.model.leader(place)).send(cx, FETCH, &request);
-        self.asked = Some(Asked::Fetch(place, next));
+        self.connections.to(cx.model.leader(partition_id)).send(cx, FETCH, &request);
+        self.in_flight = Some(Request::Fetch(partition_id, next));
     }
 
     /// An answer arrived.
-    pub(super) fn answer(&mut self, cx: &mut Cx<'_>, frame: Bytes) -> Found {
-        match self.asked.take() {
-            Some(Asked::List(place, isolation)) => listed(cx, frame, place, isolation),
-            Some(Asked::Fetch(place, next)) => fetched(cx, frame, place, next),
+    pub(super) fn on_response(&mut self, cx: &mut Context<'_>, frame: Bytes) -> ReadResult {
+        match self.in_flight.take() {
+            Some(Request::List(partition_id, isolation)) => {
+                listed(cx, frame, partition_id, isolation)
+            }
+            Some(Request::Fetch(partition_id, next)) => fetched(cx, frame, partition_id, next),
             None => {
                 cx.model.violate(
                     ViolationKind::InvalidResponse.with("received a response without a request"),
                 );
-                Found::Nothing
+                ReadResult::Nothing
             }
         }
     }
 
     /// Breaks the connection.
-    pub(super) fn cut(&mut self, cx: &mut Cx<'_>) {
-        if self.link.cut(cx, Late::Lost) {
-            self.asked = None;
+    pub(super) fn close(&mut self, cx: &mut Context<'_>) {
+        if self.connections.close(cx, LateDelivery::Lost) {
+            self.in_flight = None;
         }
     }
 
     /// The connection was closed.
-    pub(super) fn closed(&mut self, cx: &mut Cx<'_>) {
-        self.link.lost(cx);
-        self.asked = None;
+    pub(super) fn on_disconnect(&mut self, cx: &mut Context<'_>) {
+        self.connections.lost(cx);
+        self.in_flight = None;
     }
 }
 
-fn listed(cx: &mut Cx<'_>, frame: Bytes, place: Place, isolation: i8) -> Found {
-    let Some(answer) = cx.decode::<ListOffsetsRequest>(frame, LIST) else { return Found::Nothing };
-    match answer.topics.first().and_then(|topic| topic.partitions.first()) {
-        Some(found) if found.error_code == 0 => Found::End(place, isolation, found.offset),
-        found => refused(cx, "ListOffsets", found.map_or(-1, |found| found.error_code)),
+fn listed(
+    cx: &mut Context<'_>,
+    frame: Bytes,
+    partition_id: PartitionId,
+    isolation: i8,
+) -> ReadResult {
+    let Some(response) = cx.decode::<ListOffsetsRequest>(frame, LIST) else {
+        return ReadResult::Nothing;
+    };
+    match response.topics.first().and_then(|topic| topic.partitions.first()) {
+        Some(found) if found.error_code == 0 => {
+            ReadResult::End(partition_id, isolation, found.offset)
+        }
+        found => on_error(cx, "ListOffsets", found.map_or(-1, |found| found.error_code)),
     }
 }
 
-fn fetched(cx: &mut Cx<'_>, frame: Bytes, place: Place, next: i64) -> Found {
-    let Some(answer) = cx.decode::<FetchRequest>(frame, FETCH) else { return Found::Nothing };
-    let data = answer.responses.first().and_then(|topic| topic.partitions.first());
-    let code = data.map_or(answer.error_code, |data| data.error_code);
-    let Some(data) = data.filter(|_| code == 0) else { return refused(cx, "Fetch", code) };
-    let Some(items) = take(cx, place, data, next, READ_COMMITTED) else { return Found::Nothing };
+fn fetched(cx: &mut Context<'_>, frame: Bytes, partition_id: PartitionId, next: i64) -> ReadResult {
+    let Some(response) = cx.decode::<FetchRequest>(frame, FETCH) else {
+        return ReadResult::Nothing;
+    };
+    let data = response.responses.first().and_then(|topic| topic.partitions.first());
+    let code = data.map_or(response.error_code, |data| data.error_code);
+    let Some(data) = data.filter(|_| code == 0) else { return on_error(cx, "Fetch", code) };
+    let Some(items) = read_and_record(cx, partition_id, data, next, READ_COMMITTED) else {
+        return ReadResult::Nothing;
+    };
     let next = items.last().map_or(next, |last| last.offset + 1);
-    Found::Items(place, items, next)
+    ReadResult::Items(partition_id, items, next)
 }
 
 /// Nothing is ever deleted from the partitions read here.
-fn refused(cx: &mut Cx<'_>, what: &str, code: i16) -> Found {
+fn on_error(cx: &mut Context<'_>, what: &str, code: i16) -> ReadResult {
     match ErrorCode::from_code(code) {
         Some(ErrorCode::KafkaStorageError | ErrorCode::NotLeaderOrFollower)
             if cx.model.disk_fault => {}
         Some(ErrorCode::FencedLeaderEpoch | ErrorCode::UnknownLeaderEpoch)
-            if cx.model.nodes.several => {}
-        Some(code) if cx.model.nodes.explain(code) => {}
+            if cx.model.leaders.is_cluster => {}
+        Some(code) if cx.model.leaders.is_retriable(code) => {}
         _ => cx.unexpected(what, code),
     }
-    Found::Nothing
+    ReadResult::Nothing
 }

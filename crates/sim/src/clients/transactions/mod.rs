@@ -10,56 +10,56 @@ pub(crate) mod verifier;
 
 use ottla_testkit::Rng;
 
-use self::bank::Teller;
-use self::processor::Worker;
-use self::producer::Scribe;
-use self::session::Style;
+use self::bank::BankClient;
+use self::processor::TxnProcessor;
+use self::producer::TxnProducer;
+use self::session::TxnProtocol;
 use super::Client;
 
 /// Who uses transactions, and how.
 #[derive(Debug, Clone)]
-pub(crate) struct Transactions {
+pub(crate) struct TxnWorkload {
     /// The level of `transaction.version`.
     pub(crate) level: i16,
     /// Producers without a purpose; some share a transactional id.
-    pub(crate) scribes: Vec<TxnClient>,
+    pub(crate) producers: Vec<TxnConfig>,
     /// Tellers of the bank; all share a transactional id.
-    pub(crate) tellers: Vec<TxnClient>,
-    pub(crate) workers: Vec<TxnClient>,
+    pub(crate) bank_clients: Vec<TxnConfig>,
+    pub(crate) processors: Vec<TxnConfig>,
 }
 
 /// A transactional client.
 #[derive(Debug, Clone)]
-pub(crate) struct TxnClient {
+pub(crate) struct TxnConfig {
     pub(crate) id: String,
-    pub(crate) style: Style,
+    pub(crate) txn_protocol: TxnProtocol,
     pub(crate) timeout_ms: i32,
 }
 
-impl Transactions {
+impl TxnWorkload {
     pub(crate) fn clients(&self) -> Vec<Box<dyn Client>> {
         let mut clients: Vec<Box<dyn Client>> = Vec::new();
-        for who in &self.scribes {
-            clients.push(Box::new(Scribe::new(who.clone())));
+        for config in &self.producers {
+            clients.push(Box::new(TxnProducer::new(config.clone())));
         }
-        for (index, who) in self.tellers.iter().enumerate() {
-            clients.push(Box::new(Teller::new(index, who.clone())));
+        for (index, config) in self.bank_clients.iter().enumerate() {
+            clients.push(Box::new(BankClient::new(index, config.clone())));
         }
-        for (index, who) in self.workers.iter().enumerate() {
-            clients.push(Box::new(Worker::new(index, who.clone())));
+        for (index, config) in self.processors.iter().enumerate() {
+            clients.push(Box::new(TxnProcessor::new(index, config.clone())));
         }
         clients
     }
 
     /// Whether a producer keeps its epoch across transactions (before KIP-890).
     pub(crate) fn has_v1_client(&self) -> bool {
-        let mut all = [&self.scribes, &self.tellers, &self.workers].into_iter().flatten();
-        all.any(|client| client.style == Style::Explicit)
+        let mut all = [&self.producers, &self.bank_clients, &self.processors].into_iter().flatten();
+        all.any(|client| client.txn_protocol == TxnProtocol::Explicit)
     }
 
     /// Gives every transaction so many times as long.
-    pub(crate) fn prolong(&mut self, times: i32) {
-        let all = [&mut self.scribes, &mut self.tellers, &mut self.workers];
+    pub(crate) fn scale_timeouts(&mut self, times: i32) {
+        let all = [&mut self.producers, &mut self.bank_clients, &mut self.processors];
         for client in all.into_iter().flatten() {
             client.timeout_ms *= times;
         }
@@ -67,33 +67,33 @@ impl Transactions {
 
     pub(crate) fn new(rng: &mut Rng) -> Self {
         let level = *rng.pick(&[2, 2, 2, 1, 0]);
-        let mut scribes = Vec::new();
+        let mut producers = Vec::new();
         for number in 0..rng.between(0, 2) {
             let id = format!("scribe-{number}");
-            scribes.push(TxnClient::new(rng, id.clone(), level));
+            producers.push(TxnConfig::new(rng, id.clone(), level));
             if rng.chance(1, 3) {
-                scribes.push(TxnClient::new(rng, id, level));
+                producers.push(TxnConfig::new(rng, id, level));
             }
         }
-        let tellers = rng.between(0, 2);
-        let tellers =
-            (0..tellers).map(|_| TxnClient::new(rng, "teller".to_owned(), level)).collect();
-        let workers = rng.between(0, 3);
-        let workers =
-            (0..workers).map(|n| TxnClient::new(rng, format!("worker-{n}"), level)).collect();
-        if scribes.is_empty() {
-            scribes.push(TxnClient::new(rng, "scribe-0".to_owned(), level));
+        let bank_clients = rng.between(0, 2);
+        let bank_clients =
+            (0..bank_clients).map(|_| TxnConfig::new(rng, "teller".to_owned(), level)).collect();
+        let processors = rng.between(0, 3);
+        let processors =
+            (0..processors).map(|n| TxnConfig::new(rng, format!("worker-{n}"), level)).collect();
+        if producers.is_empty() {
+            producers.push(TxnConfig::new(rng, "scribe-0".to_owned(), level));
         }
-        Self { level, scribes, tellers, workers }
+        Self { level, producers, bank_clients, processors }
     }
 }
 
-impl TxnClient {
+impl TxnConfig {
     /// A client that speaks what the cluster allows.
     fn new(rng: &mut Rng, id: String, level: i16) -> Self {
         let implicit = level >= 2 && rng.chance(2, 3);
-        let style = if implicit { Style::Implicit } else { Style::Explicit };
+        let txn_protocol = if implicit { TxnProtocol::Implicit } else { TxnProtocol::Explicit };
         let timeout_ms = *rng.pick(&[700, 1_500, 3_000]);
-        Self { id, style, timeout_ms }
+        Self { id, txn_protocol, timeout_ms }
     }
 }

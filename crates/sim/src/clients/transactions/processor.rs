@@ -20,11 +20,11 @@ use ottla_protocol::messages::{
     OffsetFetchRequest, SyncGroupRequest,
 };
 
-use super::TxnClient;
-use super::committed_reader::{Found, Scan};
-use super::session::{GroupOffsets, Session, Status};
-use crate::clients::{Client, Cx, Late, Link, refused};
-use crate::model::{Content, GROUPS, Place, SINK, SOURCE};
+use super::TxnConfig;
+use super::committed_reader::{CommittedReader, ReadResult};
+use super::session::{GroupOffsets, Status, TxnSession};
+use crate::clients::{Client, Connections, Context, LateDelivery, check_retriable};
+use crate::model::{Content, GROUPS, PartitionId, SINK, SOURCE};
 use crate::mutation::Mutation;
 
 pub(super) const FIND: i16 = 4;
@@ -38,17 +38,17 @@ pub(super) const GROUP: &str = "workers";
 const BUFFER_MAX: usize = 40;
 
 /// A worker.
-pub(crate) struct Worker {
+pub(crate) struct TxnProcessor {
     index: usize,
-    who: TxnClient,
-    session: Option<Session>,
-    scan: Scan,
-    link: Link,
-    asked: Option<Pending>,
+    config: TxnConfig,
+    session: Option<TxnSession>,
+    reader: CommittedReader,
+    connections: Connections,
+    in_flight: Option<Pending>,
     state: State,
     member: ByteString,
     generation: i32,
-    others: Vec<ByteString>,
+    members: Vec<ByteString>,
     /// Partitions of this member, once their positions are known.
     inputs: BTreeMap<i32, Input>,
     assigned: Vec<i32>,
@@ -58,7 +58,7 @@ pub(crate) struct Worker {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum State {
     NoCoordinator,
-    Outside,
+    Unjoined,
     Joined,
     /// The positions are to be read, the first time or after an aborted transaction.
     Assigned,
@@ -86,19 +86,19 @@ struct Input {
     position: i64,
 }
 
-impl Worker {
-    pub(crate) fn new(index: usize, who: TxnClient) -> Self {
+impl TxnProcessor {
+    pub(crate) fn new(index: usize, config: TxnConfig) -> Self {
         Self {
             index,
-            who,
+            config,
             session: None,
-            scan: Scan::default(),
-            link: Link::default(),
-            asked: None,
+            reader: CommittedReader::default(),
+            connections: Connections::default(),
+            in_flight: None,
             state: State::NoCoordinator,
             member: ByteString::default(),
             generation: -1,
-            others: Vec::new(),
+            members: Vec::new(),
             inputs: BTreeMap::new(),
             assigned: Vec::new(),
             restart_at: 0,
@@ -107,19 +107,19 @@ impl Worker {
 
     // The group.
 
-    fn ask_group(&mut self, cx: &mut Cx<'_>) {
-        if self.asked.is_some() {
+    fn send_group_request(&mut self, cx: &mut Context<'_>) {
+        if self.in_flight.is_some() {
             return;
         }
-        self.link.to(cx.model.nodes.coordinator(GROUPS));
-        self.asked = match self.state {
+        self.connections.to(cx.model.leaders.coordinator(GROUPS));
+        self.in_flight = match self.state {
             State::NoCoordinator => {
                 let coordinator_keys = vec![GROUP.into()];
                 let request = FindCoordinatorRequest { coordinator_keys, ..Default::default() };
-                self.link.send(cx, FIND, &request);
+                self.connections.send(cx, FIND, &request);
                 Some(Pending::Find)
             }
-            State::Outside => Some(self.join(cx)),
+            State::Unjoined => Some(self.join(cx)),
             State::Joined => Some(self.sync(cx)),
             // Before that, a transaction of an earlier instance may still move them.
             State::Assigned if self.session_is(Status::Ready) => Some(self.positions(cx)),
@@ -133,7 +133,7 @@ impl Worker {
         self.session.as_ref().is_some_and(|session| session.status() == status)
     }
 
-    fn join(&mut self, cx: &mut Cx<'_>) -> Pending {
+    fn join(&mut self, cx: &mut Context<'_>) -> Pending {
         let protocol = JoinGroupRequestProtocol { name: "range".into(), ..Default::default() };
         let request = JoinGroupRequest {
             group_id: GROUP.into(),
@@ -144,13 +144,13 @@ impl Worker {
             protocols: vec![protocol],
             ..Default::default()
         };
-        self.link.send(cx, JOIN, &request);
+        self.connections.send(cx, JOIN, &request);
         Pending::Join
     }
 
     /// The leader gives every member each partition whose number is its own, modulo the members.
-    fn sync(&mut self, cx: &mut Cx<'_>) -> Pending {
-        let count = self.others.len() as u8;
+    fn sync(&mut self, cx: &mut Context<'_>) -> Pending {
+        let count = self.members.len() as u8;
         let assign = |(part, member): (u8, &ByteString)| SyncGroupRequestAssignment {
             member_id: member.clone(),
             assignment: Bytes::copy_from_slice(&[part, count]),
@@ -162,85 +162,88 @@ impl Worker {
             member_id: self.member.clone(),
             protocol_type: Some("consumer".into()),
             protocol_name: Some("range".into()),
-            assignments: (0..).zip(&self.others).map(assign).collect(),
+            assignments: (0..).zip(&self.members).map(assign).collect(),
             ..Default::default()
         };
-        self.link.send(cx, SYNC, &request);
+        self.connections.send(cx, SYNC, &request);
         Pending::Sync
     }
 
-    fn heartbeat(&mut self, cx: &mut Cx<'_>) -> Pending {
+    fn heartbeat(&mut self, cx: &mut Context<'_>) -> Pending {
         let request = HeartbeatRequest {
             group_id: GROUP.into(),
             generation_id: self.generation,
             member_id: self.member.clone(),
             ..Default::default()
         };
-        self.link.send(cx, HEARTBEAT, &request);
+        self.connections.send(cx, HEARTBEAT, &request);
         Pending::Heartbeat
     }
 
-    fn positions(&mut self, cx: &mut Cx<'_>) -> Pending {
-        self.link.send(cx, OFFSETS, &positions_of(self.assigned.clone()));
+    fn positions(&mut self, cx: &mut Context<'_>) -> Pending {
+        self.connections.send(cx, OFFSETS, &positions_of(self.assigned.clone()));
         Pending::Offsets
     }
 
-    fn failed(&mut self, cx: &mut Cx<'_>, what: &str, code: i16) {
+    fn failed(&mut self, cx: &mut Context<'_>, what: &str, code: i16) {
         match ErrorCode::from_code(code) {
             Some(ErrorCode::UnknownMemberId | ErrorCode::GroupIdNotFound) => {
                 self.member = ByteString::default();
-                self.state = State::Outside;
+                self.state = State::Unjoined;
             }
             Some(ErrorCode::IllegalGeneration | ErrorCode::RebalanceInProgress) => {
-                self.state = State::Outside;
+                self.state = State::Unjoined;
             }
-            _ => refused(cx, what, code),
+            _ => check_retriable(cx, what, code),
         }
     }
 
-    fn joined(&mut self, cx: &mut Cx<'_>, frame: Bytes) {
-        let Some(answer) = cx.decode::<JoinGroupRequest>(frame, JOIN) else { return };
-        match ErrorCode::from_code(answer.error_code) {
+    fn joined(&mut self, cx: &mut Context<'_>, frame: Bytes) {
+        let Some(response) = cx.decode::<JoinGroupRequest>(frame, JOIN) else { return };
+        match ErrorCode::from_code(response.error_code) {
             Some(ErrorCode::None) => {}
             Some(ErrorCode::MemberIdRequired) => {
-                self.member = ByteString::from(answer.member_id.to_string());
+                self.member = ByteString::from(response.member_id.to_string());
                 return;
             }
-            _ => return self.failed(cx, "JoinGroup", answer.error_code),
+            _ => return self.failed(cx, "JoinGroup", response.error_code),
         }
-        self.member = ByteString::from(answer.member_id.to_string());
-        self.generation = answer.generation_id;
-        let members = answer.members.iter();
-        self.others = members.map(|m| ByteString::from(m.member_id.to_string())).collect();
+        self.member = ByteString::from(response.member_id.to_string());
+        self.generation = response.generation_id;
+        let members = response.members.iter();
+        self.members = members.map(|m| ByteString::from(m.member_id.to_string())).collect();
         self.state = State::Joined;
 
-        if let Err(what) = cx.model.generations.joined(GROUP, self.generation, &answer.leader) {
+        if let Err(what) = cx.model.generations.joined(GROUP, self.generation, &response.leader) {
             cx.model.violate(what);
         }
     }
 
-    fn synced(&mut self, cx: &mut Cx<'_>, frame: Bytes) {
-        let Some(answer) = cx.decode::<SyncGroupRequest>(frame, SYNC) else { return };
-        if answer.error_code != 0 {
-            return self.failed(cx, "SyncGroup", answer.error_code);
+    fn synced(&mut self, cx: &mut Context<'_>, frame: Bytes) {
+        let Some(response) = cx.decode::<SyncGroupRequest>(frame, SYNC) else { return };
+        if response.error_code != 0 {
+            return self.failed(cx, "SyncGroup", response.error_code);
         }
 
-        if let Err(what) =
-            cx.model.generations.assigned(GROUP, self.generation, &self.member, &answer.assignment)
-        {
+        if let Err(what) = cx.model.generations.assigned(
+            GROUP,
+            self.generation,
+            &self.member,
+            &response.assignment,
+        ) {
             cx.model.violate(what);
         }
-        let (part, of) = match *answer.assignment {
+        let (part, of) = match *response.assignment {
             [part, of] if of > 0 => (i32::from(part), i32::from(of)),
             _ => (0, i32::MAX),
         };
-        let all = cx.model.places_of(SOURCE);
+        let all = cx.model.partitions_of(SOURCE);
         self.assigned = all.iter().map(|(_, i)| *i).filter(|i| i % of == part).collect();
         self.inputs.clear();
         self.state = State::Assigned;
     }
 
-    fn positions_read(&mut self, cx: &mut Cx<'_>, frame: Bytes) {
+    fn positions_read(&mut self, cx: &mut Context<'_>, frame: Bytes) {
         match positions_in(cx, frame) {
             Ok(Some(found)) => {
                 self.inputs.clear();
@@ -257,23 +260,26 @@ impl Worker {
 
     // The work.
 
-    fn read(&mut self, cx: &mut Cx<'_>) {
-        if self.scan.is_busy() || self.state != State::Working {
+    fn read(&mut self, cx: &mut Context<'_>) {
+        if self.reader.is_busy() || self.state != State::Working {
             return;
         }
-        let hungry = self.inputs.iter().filter(|(_, input)| input.waiting.len() < BUFFER_MAX);
-        let hungry: Vec<(i32, i64)> = hungry.map(|(index, input)| (*index, input.next)).collect();
-        let topic = cx.model.places_of(SOURCE).first().map(|(topic, _)| *topic);
-        if let Some(topic) = topic.filter(|_| !hungry.is_empty()) {
-            let (index, next) = *cx.rng.pick(&hungry);
-            self.scan.fetch(cx, (topic, index), next);
+        let wanted = self.inputs.iter().filter(|(_, input)| input.waiting.len() < BUFFER_MAX);
+        let wanted: Vec<(i32, i64)> = wanted.map(|(index, input)| (*index, input.next)).collect();
+        let topic = cx.model.partitions_of(SOURCE).first().map(|(topic, _)| *topic);
+        if let Some(topic) = topic.filter(|_| !wanted.is_empty()) {
+            let (index, next) = *cx.rng.pick(&wanted);
+            self.reader.fetch(cx, (topic, index), next);
         }
     }
 
-    fn found(&mut self, cx: &mut Cx<'_>, frame: Bytes) {
-        let Found::Items(place, items, next) = self.scan.answer(cx, frame) else { return };
+    fn found(&mut self, cx: &mut Context<'_>, frame: Bytes) {
+        let ReadResult::Items(partition_id, items, next) = self.reader.on_response(cx, frame)
+        else {
+            return;
+        };
         // The partition may be another member's now, or be read again from another position.
-        let Some(input) = self.inputs.get_mut(&place.1) else { return };
+        let Some(input) = self.inputs.get_mut(&partition_id.1) else { return };
         if items.first().is_none_or(|first| first.offset != input.next) {
             return;
         }
@@ -283,8 +289,8 @@ impl Worker {
     }
 
     /// Begins a transaction with what was read of some partitions.
-    fn work(&mut self, cx: &mut Cx<'_>) {
-        let sink: Vec<Place> = cx.model.places_of(SINK);
+    fn work(&mut self, cx: &mut Context<'_>) {
+        let sink: Vec<PartitionId> = cx.model.partitions_of(SINK);
         let ready = self.inputs.iter_mut().filter(|(_, input)| input.next > input.position);
         let chosen: Vec<_> = ready.filter(|_| cx.rng.chance(3, 4)).collect();
         let Some(session) = self.session.as_mut() else { return };
@@ -297,8 +303,8 @@ impl Worker {
             let count = (cx.rng.between(1, 6) as usize).min(input.waiting.len());
             let done: Vec<i64> = input.waiting.drain(..count).collect();
             for &offset in &done {
-                let place = *cx.rng.pick(&sink);
-                session.write(cx, place, &[Content::Output { partition, offset }]);
+                let partition_id = *cx.rng.pick(&sink);
+                session.write(cx, partition_id, &[Content::Output { partition, offset }]);
             }
             // When nothing waits, what was skipped last, markers and aborted records, is done, too.
             input.position = match (input.waiting.first(), done.last()) {
@@ -317,7 +323,7 @@ impl Worker {
     }
 
     /// The defect: the positions are committed by themselves, before the transaction ends.
-    fn commit_outside(&mut self, cx: &mut Cx<'_>) {
+    fn commit_outside(&mut self, cx: &mut Context<'_>) {
         let position = |(index, input): (&i32, &Input)| OffsetCommitRequestPartition {
             partition_index: *index,
             committed_offset: input.position,
@@ -333,8 +339,8 @@ impl Worker {
             topics: vec![topic],
             ..Default::default()
         };
-        self.link.send(cx, COMMIT, &request);
-        self.asked = Some(Pending::Commit);
+        self.connections.send(cx, COMMIT, &request);
+        self.in_flight = Some(Pending::Commit);
     }
 
     /// The transaction did not come about, or it is not known: go on from where the group is.
@@ -345,7 +351,7 @@ impl Worker {
         }
     }
 
-    fn restart(&mut self, cx: &mut Cx<'_>, pause: u64) {
+    fn restart(&mut self, cx: &mut Context<'_>, pause: u64) {
         if let Some(mut session) = self.session.take() {
             session.abandon(cx);
         }
@@ -353,8 +359,8 @@ impl Worker {
         self.restart_at = cx.now + cx.rng.below(pause);
     }
 
-    fn next(&mut self, cx: &mut Cx<'_>) {
-        let outside = cx.mutation == Mutation::OffsetsOutside && self.asked.is_none();
+    fn next(&mut self, cx: &mut Context<'_>) {
+        let outside = cx.mutation == Mutation::OffsetsOutside && self.in_flight.is_none();
         let Some(session) = &mut self.session else { return };
         if session.take_outcome() == Some(false) {
             self.start_over();
@@ -393,11 +399,11 @@ pub(super) fn positions_of(partition_indexes: Vec<i32>) -> OffsetFetchRequest {
 /// # Errors
 /// The code of an answer that has none.
 pub(super) fn positions_in(
-    cx: &mut Cx<'_>,
+    cx: &mut Context<'_>,
     frame: Bytes,
 ) -> Result<Option<BTreeMap<i32, i64>>, i16> {
-    let Some(answer) = cx.decode::<OffsetFetchRequest>(frame, OFFSETS) else { return Ok(None) };
-    let Some(group) = answer.groups.first() else { return Ok(None) };
+    let Some(response) = cx.decode::<OffsetFetchRequest>(frame, OFFSETS) else { return Ok(None) };
+    let Some(group) = response.groups.first() else { return Ok(None) };
     if group.error_code != 0 {
         return Err(group.error_code);
     }
@@ -413,52 +419,52 @@ pub(super) fn positions_in(
     Ok(Some(found))
 }
 
-impl Client for Worker {
-    fn act(&mut self, cx: &mut Cx<'_>) {
+impl Client for TxnProcessor {
+    fn on_timer(&mut self, cx: &mut Context<'_>) {
         let idle = self.session.as_ref().is_none_or(|s| s.status() == Status::Ready);
         if cx.model.stopping && idle {
             return;
         }
-        if cx.now >= self.restart_at && !cx.model.places_of(SOURCE).is_empty() {
+        if cx.now >= self.restart_at && !cx.model.partitions_of(SOURCE).is_empty() {
             if self.session.is_none() {
-                self.session = Some(Session::new(cx, &self.who));
+                self.session = Some(TxnSession::new(cx, &self.config));
             }
             self.next(cx);
-            self.ask_group(cx);
+            self.send_group_request(cx);
             self.read(cx);
             if let Some(session) = &mut self.session {
-                session.pump(cx);
+                session.send_pending(cx);
                 match cx.rng.below(120) {
-                    0 | 1 => session.cut(cx),
-                    2 => self.scan.cut(cx),
+                    0 | 1 => session.close(cx),
+                    2 => self.reader.close(cx),
                     3 => self.restart(cx, 800_000),
-                    4 if self.link.cut(cx, Late::Lost) => self.asked = None,
+                    4 if self.connections.close(cx, LateDelivery::Lost) => self.in_flight = None,
                     _ => {}
                 }
             }
         }
         // Now and then longer than the group waits for a heartbeat.
         let pause = if cx.rng.chance(1, 150) { 3_500_000 } else { 50_000 };
-        cx.act_in(500, pause);
+        cx.set_timer(500, pause);
     }
 
-    fn answer(&mut self, cx: &mut Cx<'_>, correlation: i32, frame: Bytes) {
-        if self.scan.owns(cx) {
+    fn on_response(&mut self, cx: &mut Context<'_>, correlation: i32, frame: Bytes) {
+        if self.reader.owns(cx) {
             return self.found(cx, frame);
         }
         if let Some(session) = self.session.as_mut().filter(|session| session.owns(cx)) {
-            return session.answer(cx, correlation, frame);
+            return session.on_response(cx, correlation, frame);
         }
-        if !self.link.is(cx.connection) {
+        if !self.connections.is(cx.connection) {
             return;
         }
-        match self.asked.take() {
+        match self.in_flight.take() {
             Some(Pending::Find) => {
                 let found = cx.decode::<FindCoordinatorRequest>(frame, FIND);
                 let first = found.and_then(|found| found.coordinators.into_iter().next());
                 match first.map(|first| first.error_code) {
-                    Some(0) => self.state = State::Outside,
-                    Some(code) => refused(cx, "FindCoordinator", code),
+                    Some(0) => self.state = State::Unjoined,
+                    Some(code) => check_retriable(cx, "FindCoordinator", code),
                     None => {}
                 }
             }
@@ -475,18 +481,18 @@ impl Client for Worker {
         }
     }
 
-    fn closed(&mut self, cx: &mut Cx<'_>) {
-        if self.scan.owns(cx) {
-            self.scan.closed(cx);
+    fn on_disconnect(&mut self, cx: &mut Context<'_>) {
+        if self.reader.owns(cx) {
+            self.reader.on_disconnect(cx);
         } else if let Some(session) = self.session.as_mut().filter(|session| session.owns(cx)) {
-            session.closed(cx);
-        } else if self.link.is(cx.connection) {
-            self.link.lost(cx);
-            self.asked = None;
+            session.on_disconnect(cx);
+        } else if self.connections.is(cx.connection) {
+            self.connections.lost(cx);
+            self.in_flight = None;
         }
     }
 
     fn name(&self) -> String {
-        format!("worker {} {:?}", self.index, self.who.style)
+        format!("worker {} {:?}", self.index, self.config.txn_protocol)
     }
 }

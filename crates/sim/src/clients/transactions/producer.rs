@@ -3,19 +3,19 @@
 
 use bytes::Bytes;
 
-use super::TxnClient;
-use super::session::{Session, Status};
-use crate::clients::{Client, Cx};
-use crate::model::{Content, JOURNAL, Place, SOURCE};
+use super::TxnConfig;
+use super::session::{Status, TxnSession};
+use crate::clients::{Client, Context};
+use crate::model::{Content, JOURNAL, PartitionId, SOURCE};
 
 /// A transactional producer.
-pub(crate) struct Scribe {
-    who: TxnClient,
-    session: Option<Session>,
+pub(crate) struct TxnProducer {
+    config: TxnConfig,
+    session: Option<TxnSession>,
     /// Batches still to be written in this transaction.
     left: u64,
     /// What happens when they are.
-    plan: Ending,
+    ending: Ending,
     restart_at: u64,
 }
 
@@ -24,24 +24,24 @@ enum Ending {
     Commit,
     Abort,
     /// The process ends.
-    Die,
+    Crash,
     /// It goes silent for longer than the transaction may take.
     Sleep,
 }
 
-impl Scribe {
+impl TxnProducer {
     /// A producer with this transactional id.
-    pub(crate) fn new(who: TxnClient) -> Self {
-        Self { who, session: None, left: 0, plan: Ending::Commit, restart_at: 0 }
+    pub(crate) fn new(config: TxnConfig) -> Self {
+        Self { config, session: None, left: 0, ending: Ending::Commit, restart_at: 0 }
     }
 
-    fn begin(&mut self, cx: &mut Cx<'_>) {
+    fn begin(&mut self, cx: &mut Context<'_>) {
         let Some(session) = &mut self.session else { return };
         session.begin(cx);
         self.left = cx.rng.between(1, 6);
-        self.plan = match cx.rng.below(20) {
+        self.ending = match cx.rng.below(20) {
             0..=3 => Ending::Abort,
-            4 => Ending::Die,
+            4 => Ending::Crash,
             5 => Ending::Sleep,
             _ => Ending::Commit,
         };
@@ -49,98 +49,100 @@ impl Scribe {
     }
 
     /// Writes a batch or a few.
-    fn write(&mut self, cx: &mut Cx<'_>) {
-        let mut places: Vec<Place> = cx.model.places_of(JOURNAL);
-        places.extend(cx.model.places_of(SOURCE));
-        let Some(session) = self.session.as_mut().filter(|_| !places.is_empty()) else { return };
+    fn write(&mut self, cx: &mut Context<'_>) {
+        let mut partition_ids: Vec<PartitionId> = cx.model.partitions_of(JOURNAL);
+        partition_ids.extend(cx.model.partitions_of(SOURCE));
+        let Some(session) = self.session.as_mut().filter(|_| !partition_ids.is_empty()) else {
+            return;
+        };
         for _ in 0..cx.rng.between(1, self.left.max(1)) {
-            let place = *cx.rng.pick(&places);
-            if self.left == 0 || !session.has_room(place) {
+            let partition_id = *cx.rng.pick(&partition_ids);
+            if self.left == 0 || !session.has_room(partition_id) {
                 return;
             }
             let count = if cx.rng.chance(1, 6) { cx.rng.between(2, 12) } else { 1 };
-            session.write(cx, place, &vec![Content::Plain; count as usize]);
+            session.write(cx, partition_id, &vec![Content::Plain; count as usize]);
             self.left -= 1;
         }
     }
 
-    fn end(&mut self, cx: &mut Cx<'_>) {
+    fn end(&mut self, cx: &mut Context<'_>) {
         let Some(session) = &mut self.session else { return };
-        match self.plan {
+        match self.ending {
             Ending::Commit => session.end(cx, true),
             Ending::Abort => session.end(cx, false),
-            Ending::Die => self.die(cx, 500_000),
+            Ending::Crash => self.crash(cx, 500_000),
             Ending::Sleep => {
-                self.plan = Ending::Commit;
-                self.restart_at = cx.now + self.who.timeout_ms as u64 * 1_300;
+                self.ending = Ending::Commit;
+                self.restart_at = cx.now + self.config.timeout_ms as u64 * 1_300;
             }
         }
     }
 
-    fn die(&mut self, cx: &mut Cx<'_>, pause: u64) {
+    fn crash(&mut self, cx: &mut Context<'_>, pause: u64) {
         if let Some(mut session) = self.session.take() {
             session.abandon(cx);
         }
         self.restart_at = cx.now + cx.rng.below(pause);
     }
 
-    fn next(&mut self, cx: &mut Cx<'_>) {
+    fn next(&mut self, cx: &mut Context<'_>) {
         let Some(session) = &mut self.session else { return };
         let stopping = cx.model.stopping;
         match session.status() {
-            Status::Ready if stopping || cx.model.places_of(JOURNAL).is_empty() => {}
+            Status::Ready if stopping || cx.model.partitions_of(JOURNAL).is_empty() => {}
             Status::Ready => self.begin(cx),
             Status::Writing | Status::Open if self.left > 0 && cx.rng.chance(1, 2) => {
                 self.write(cx);
             }
             Status::Writing | Status::Open if stopping && cx.rng.chance(1, 10) => {
-                self.die(cx, 0);
+                self.crash(cx, 0);
             }
             Status::Writing if cx.rng.chance(1, 50) => session.end(cx, false),
             Status::Open if self.left == 0 || stopping => self.end(cx),
             Status::Failed => session.end(cx, false),
-            Status::Fenced => self.die(cx, 2_000_000),
+            Status::Fenced => self.crash(cx, 2_000_000),
             Status::Writing | Status::Open | Status::Starting | Status::Ending => {}
         }
     }
 }
 
-impl Client for Scribe {
-    fn act(&mut self, cx: &mut Cx<'_>) {
+impl Client for TxnProducer {
+    fn on_timer(&mut self, cx: &mut Context<'_>) {
         let idle = self.session.as_ref().is_none_or(|s| s.status() == Status::Ready);
         if cx.now >= self.restart_at && !(cx.model.stopping && idle) {
             if self.session.is_none() {
-                self.session = Some(Session::new(cx, &self.who));
+                self.session = Some(TxnSession::new(cx, &self.config));
             }
             self.next(cx);
             if let Some(session) = &mut self.session {
-                session.pump(cx);
+                session.send_pending(cx);
                 if cx.rng.chance(1, 40) {
-                    session.cut(cx);
+                    session.close(cx);
                 }
             }
             if cx.rng.chance(1, 150) {
-                self.die(cx, 500_000);
+                self.crash(cx, 500_000);
             }
         }
         if !(cx.model.stopping && idle) {
-            cx.act_in(500, 60_000);
+            cx.set_timer(500, 60_000);
         }
     }
 
-    fn answer(&mut self, cx: &mut Cx<'_>, correlation: i32, frame: Bytes) {
+    fn on_response(&mut self, cx: &mut Context<'_>, correlation: i32, frame: Bytes) {
         if let Some(session) = self.session.as_mut().filter(|session| session.owns(cx)) {
-            session.answer(cx, correlation, frame);
+            session.on_response(cx, correlation, frame);
         }
     }
 
-    fn closed(&mut self, cx: &mut Cx<'_>) {
+    fn on_disconnect(&mut self, cx: &mut Context<'_>) {
         if let Some(session) = self.session.as_mut().filter(|session| session.owns(cx)) {
-            session.closed(cx);
+            session.on_disconnect(cx);
         }
     }
 
     fn name(&self) -> String {
-        format!("scribe {} {:?}", self.who.id, self.who.style)
+        format!("scribe {} {:?}", self.config.id, self.config.txn_protocol)
     }
 }

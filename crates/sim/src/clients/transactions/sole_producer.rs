@@ -3,23 +3,26 @@
 
 use bytes::Bytes;
 
-use super::TxnClient;
-use super::session::{Session, Status, Style};
-use crate::clients::{Client, Cx};
+use super::TxnConfig;
+use super::session::{Status, TxnProtocol, TxnSession};
+use crate::clients::{Client, Context};
 use crate::model::{Content, JOURNAL};
 
 const TIMEOUT_MS: i32 = 30_000;
 
 #[derive(Default)]
-pub(crate) struct TxnProducer {
-    session: Option<Session>,
+pub(crate) struct SoleTxnProducer {
+    session: Option<TxnSession>,
 }
 
-impl TxnProducer {
-    fn step(&mut self, cx: &mut Cx<'_>) {
+impl SoleTxnProducer {
+    fn step(&mut self, cx: &mut Context<'_>) {
         let session = self.session.get_or_insert_with(|| {
             let id = "sole-owner".to_owned();
-            Session::new(cx, &TxnClient { id, style: Style::Implicit, timeout_ms: TIMEOUT_MS })
+            TxnSession::new(
+                cx,
+                &TxnConfig { id, txn_protocol: TxnProtocol::Implicit, timeout_ms: TIMEOUT_MS },
+            )
         });
         match session.status() {
             Status::Ready if !cx.model.stopping => begin(session, cx),
@@ -35,44 +38,44 @@ impl TxnProducer {
             }
             Status::Ready | Status::Starting | Status::Writing | Status::Ending => {}
         }
-        session.pump(cx);
+        session.send_pending(cx);
     }
 }
 
-fn begin(session: &mut Session, cx: &mut Cx<'_>) {
+fn begin(session: &mut TxnSession, cx: &mut Context<'_>) {
     session.begin(cx);
     if cx.rng.chance(1, 3) {
         return session.abort_unsent(cx);
     }
     // Some transactions stay empty.
     for _ in 0..cx.rng.below(4) {
-        let place = *cx.rng.pick(&cx.model.places_of(JOURNAL));
-        session.write(cx, place, &[Content::Plain]);
+        let partition_id = *cx.rng.pick(&cx.model.partitions_of(JOURNAL));
+        session.write(cx, partition_id, &[Content::Plain]);
     }
 }
 
-impl Client for TxnProducer {
-    fn act(&mut self, cx: &mut Cx<'_>) {
-        let is_idle = |session: &Session| session.status() == Status::Ready;
+impl Client for SoleTxnProducer {
+    fn on_timer(&mut self, cx: &mut Context<'_>) {
+        let is_idle = |session: &TxnSession| session.status() == Status::Ready;
         if !(cx.model.stopping && self.session.as_ref().is_none_or(is_idle)) {
             self.step(cx);
-            cx.act_in(10_000, 300_000);
+            cx.set_timer(10_000, 300_000);
         }
     }
 
-    fn answer(&mut self, cx: &mut Cx<'_>, correlation: i32, frame: Bytes) {
+    fn on_response(&mut self, cx: &mut Context<'_>, correlation: i32, frame: Bytes) {
         let Some(session) = self.session.as_mut().filter(|session| session.owns(cx)) else {
             return;
         };
-        session.answer(cx, correlation, frame);
+        session.on_response(cx, correlation, frame);
         if cx.rng.chance(1, 2) {
             self.step(cx);
         }
     }
 
-    fn closed(&mut self, cx: &mut Cx<'_>) {
+    fn on_disconnect(&mut self, cx: &mut Context<'_>) {
         if let Some(session) = self.session.as_mut().filter(|session| session.owns(cx)) {
-            session.closed(cx);
+            session.on_disconnect(cx);
         }
     }
 

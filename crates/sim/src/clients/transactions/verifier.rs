@@ -7,24 +7,24 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use ottla_protocol::messages::FindCoordinatorRequest;
 
-use super::TxnClient;
-use super::committed_reader::{Found, Scan};
+use super::TxnConfig;
+use super::committed_reader::{CommittedReader, ReadResult};
 use super::processor::{FIND, GROUP, OFFSETS, positions_in, positions_of};
-use super::session::{Session, Status, Style};
+use super::session::{Status, TxnProtocol, TxnSession};
 use crate::clients::fetch::{READ_COMMITTED, READ_UNCOMMITTED};
-use crate::clients::{Client, Cx, Link, refused};
-use crate::model::{GROUPS, Place, SOURCE, TRANSACTIONAL, Verdict};
+use crate::clients::{Client, Connections, Context, check_retriable};
+use crate::model::{FinalState, GROUPS, PartitionId, SOURCE, TRANSACTIONAL};
 use crate::records::RecordId;
 
 /// Who looks last.
-pub(crate) struct Examiner {
-    scan: Scan,
-    link: Link,
-    asked: bool,
+pub(crate) struct TxnVerifier {
+    reader: CommittedReader,
+    connections: Connections,
+    in_flight: bool,
     /// The group's coordinator was asked for: it may not have been there.
     found: bool,
     /// Partitions that are not decided, with the ends that were found, or not read.
-    places: Vec<Place>,
+    partition_ids: Vec<PartitionId>,
     ends: BTreeMap<i8, i64>,
     next: i64,
     step: Step,
@@ -33,7 +33,7 @@ pub(crate) struct Examiner {
     positions: BTreeMap<i32, i64>,
     /// Transactional ids that were not given out again yet.
     owners: Vec<String>,
-    session: Option<Session>,
+    session: Option<TxnSession>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -43,18 +43,18 @@ enum Step {
     Decided,
     Read,
     Positions,
-    Initialise,
+    Initialize,
     Done,
 }
 
-impl Examiner {
+impl TxnVerifier {
     pub(crate) fn new() -> Self {
         Self {
-            scan: Scan::default(),
-            link: Link::default(),
-            asked: false,
+            reader: CommittedReader::default(),
+            connections: Connections::default(),
+            in_flight: false,
             found: false,
-            places: Vec::new(),
+            partition_ids: Vec::new(),
             ends: BTreeMap::new(),
             next: 0,
             step: Step::Waiting,
@@ -66,32 +66,32 @@ impl Examiner {
         }
     }
 
-    fn all(cx: &Cx<'_>) -> Vec<Place> {
-        TRANSACTIONAL.iter().flat_map(|name| cx.model.places_of(name)).collect()
+    fn all(cx: &Context<'_>) -> Vec<PartitionId> {
+        TRANSACTIONAL.iter().flat_map(|name| cx.model.partitions_of(name)).collect()
     }
 
-    fn next(&mut self, cx: &mut Cx<'_>) {
+    fn next(&mut self, cx: &mut Context<'_>) {
         match self.step {
             Step::Waiting if cx.model.stopping && !cx.model.transactions.any_open() => {
-                self.places = Self::all(cx);
+                self.partition_ids = Self::all(cx);
                 self.step = Step::Decided;
             }
             Step::Waiting => {}
             Step::Decided => self.decided(cx),
             Step::Read => self.read(cx),
-            Step::Positions => self.ask_positions(cx),
-            Step::Initialise => self.initialise(cx),
+            Step::Positions => self.fetch_offsets(cx),
+            Step::Initialize => self.initialize(cx),
             Step::Done => {}
         }
         cx.model.awaited = match self.step {
             Step::Done => None,
             step => {
-                let place = self.places.last();
-                let place = place.and_then(|(topic, index)| {
+                let partition_id = self.partition_ids.last();
+                let partition_id = partition_id.and_then(|(topic, index)| {
                     cx.model.topics.get(topic).map(|topic| format!("{}-{index}", topic.name))
                 });
                 Some(format!(
-                    "{step:?} at {place:?}, ends by isolation level {:?}, transactional id {:?}",
+                    "{step:?} at {partition_id:?}, ends by isolation level {:?}, transactional id {:?}",
                     self.ends,
                     self.owners.last()
                 ))
@@ -99,20 +99,20 @@ impl Examiner {
         };
     }
 
-    fn decided(&mut self, cx: &mut Cx<'_>) {
-        let Some(&place) = self.places.last() else {
-            self.places = Self::all(cx);
+    fn decided(&mut self, cx: &mut Context<'_>) {
+        let Some(&partition_id) = self.partition_ids.last() else {
+            self.partition_ids = Self::all(cx);
             self.step = Step::Read;
             return;
         };
         let ends = (self.ends.get(&READ_COMMITTED), self.ends.get(&READ_UNCOMMITTED));
         match ends {
-            _ if self.scan.is_busy() => {}
-            (None, _) => self.scan.list(cx, place, READ_COMMITTED),
-            (_, None) => self.scan.list(cx, place, READ_UNCOMMITTED),
+            _ if self.reader.is_busy() => {}
+            (None, _) => self.reader.list(cx, partition_id, READ_COMMITTED),
+            (_, None) => self.reader.list(cx, partition_id, READ_UNCOMMITTED),
             (stable, end) => {
                 if stable == end {
-                    self.places.pop();
+                    self.partition_ids.pop();
                 }
                 self.ends.clear();
             }
@@ -120,103 +120,105 @@ impl Examiner {
     }
 
     /// Reads every partition up to the end that was just found to be decided.
-    fn read(&mut self, cx: &mut Cx<'_>) {
-        let Some(&place) = self.places.last() else {
+    fn read(&mut self, cx: &mut Context<'_>) {
+        let Some(&partition_id) = self.partition_ids.last() else {
             self.step = Step::Positions;
             return;
         };
         match self.ends.get(&READ_COMMITTED) {
-            _ if self.scan.is_busy() => {}
-            None => self.scan.list(cx, place, READ_COMMITTED),
+            _ if self.reader.is_busy() => {}
+            None => self.reader.list(cx, partition_id, READ_COMMITTED),
             Some(end) if self.next >= *end => {
-                self.places.pop();
+                self.partition_ids.pop();
                 self.ends.clear();
                 self.next = 0;
             }
-            Some(_) => self.scan.fetch(cx, place, self.next),
+            Some(_) => self.reader.fetch(cx, partition_id, self.next),
         }
     }
 
-    fn found(&mut self, cx: &mut Cx<'_>, frame: Bytes) {
-        match self.scan.answer(cx, frame) {
-            Found::End(_, isolation, offset) => drop(self.ends.insert(isolation, offset)),
-            Found::Items(place, items, next) => {
-                let source = cx.model.topics.get(&place.0).is_some_and(|t| t.name == SOURCE);
+    fn found(&mut self, cx: &mut Context<'_>, frame: Bytes) {
+        match self.reader.on_response(cx, frame) {
+            ReadResult::End(_, isolation, offset) => drop(self.ends.insert(isolation, offset)),
+            ReadResult::Items(partition_id, items, next) => {
+                let source = cx.model.topics.get(&partition_id.0).is_some_and(|t| t.name == SOURCE);
                 for item in items {
                     let Some(record) = item.record() else { continue };
                     self.visible.push((record, item.offset));
                     if source {
-                        self.inputs.push((place.1, item.offset));
+                        self.inputs.push((partition_id.1, item.offset));
                     }
                 }
                 self.next = next;
             }
-            Found::Nothing => {}
+            ReadResult::Nothing => {}
         }
     }
 
-    fn ask_positions(&mut self, cx: &mut Cx<'_>) {
-        if self.asked {
+    fn fetch_offsets(&mut self, cx: &mut Context<'_>) {
+        if self.in_flight {
             return;
         }
-        self.asked = true;
-        self.link.to(cx.model.nodes.coordinator(GROUPS));
+        self.in_flight = true;
+        self.connections.to(cx.model.leaders.coordinator(GROUPS));
         if self.found {
-            let partitions = cx.model.places_of(SOURCE).iter().map(|(_, index)| *index).collect();
-            self.link.send(cx, OFFSETS, &positions_of(partitions));
+            let partitions =
+                cx.model.partitions_of(SOURCE).iter().map(|(_, index)| *index).collect();
+            self.connections.send(cx, OFFSETS, &positions_of(partitions));
         } else {
             let coordinator_keys = vec![GROUP.into()];
             let request = FindCoordinatorRequest { coordinator_keys, ..Default::default() };
-            self.link.send(cx, FIND, &request);
+            self.connections.send(cx, FIND, &request);
         }
     }
 
-    fn coordinator_found(&mut self, cx: &mut Cx<'_>, frame: Bytes) {
+    fn coordinator_found(&mut self, cx: &mut Context<'_>, frame: Bytes) {
         let found = cx.decode::<FindCoordinatorRequest>(frame, FIND);
         match found.and_then(|found| found.coordinators.first().map(|first| first.error_code)) {
             Some(0) => self.found = true,
-            Some(code) => refused(cx, "FindCoordinator", code),
+            Some(code) => check_retriable(cx, "FindCoordinator", code),
             None => {}
         }
     }
 
-    fn positions_read(&mut self, cx: &mut Cx<'_>, frame: Bytes) {
+    fn positions_read(&mut self, cx: &mut Context<'_>, frame: Bytes) {
         match positions_in(cx, frame) {
             Ok(Some(found)) => {
                 self.positions = found;
-                self.judge(cx);
+                self.verify(cx);
                 self.owners = cx.model.transactions.owners();
-                self.step = Step::Initialise;
+                self.step = Step::Initialize;
             }
             Ok(None) => {}
-            Err(code) => refused(cx, "OffsetFetch", code),
+            Err(code) => check_retriable(cx, "OffsetFetch", code),
         }
     }
 
-    fn judge(&self, cx: &mut Cx<'_>) {
-        let verdict = Verdict {
+    fn verify(&self, cx: &mut Context<'_>) {
+        let state = FinalState {
             sent: &cx.model.sent,
             visible: &self.visible,
             positions: &self.positions,
             inputs: &self.inputs,
         };
-        if let Err(what) = cx.model.transactions.judge(&verdict) {
+        if let Err(what) = cx.model.transactions.verify(&state) {
             cx.model.violate(what);
         }
     }
 
     /// Every transactional id can be used again.
-    fn initialise(&mut self, cx: &mut Cx<'_>) {
+    fn initialize(&mut self, cx: &mut Context<'_>) {
         let Some(owner) = self.owners.last() else {
             self.step = Step::Done;
             return;
         };
         if self.session.is_none() {
-            let (id, style) = (owner.clone(), Style::Explicit);
-            self.session = Some(Session::new(cx, &TxnClient { id, style, timeout_ms: 1000 }));
+            let (id, txn_protocol) = (owner.clone(), TxnProtocol::Explicit);
+            self.session =
+                Some(TxnSession::new(cx, &TxnConfig { id, txn_protocol, timeout_ms: 1000 }));
         }
         let Some(session) = &mut self.session else { return };
-        session.pump(cx);
+        session.send_pending(cx);
         if session.status() == Status::Ready {
             session.abandon(cx);
             self.session = None;
@@ -225,21 +227,21 @@ impl Examiner {
     }
 }
 
-impl Client for Examiner {
-    fn act(&mut self, cx: &mut Cx<'_>) {
+impl Client for TxnVerifier {
+    fn on_timer(&mut self, cx: &mut Context<'_>) {
         self.next(cx);
         if self.step != Step::Done {
-            cx.act_in(500, if cx.model.stopping { 20_000 } else { 500_000 });
+            cx.set_timer(500, if cx.model.stopping { 20_000 } else { 500_000 });
         }
     }
 
-    fn answer(&mut self, cx: &mut Cx<'_>, correlation: i32, frame: Bytes) {
-        if self.scan.owns(cx) {
+    fn on_response(&mut self, cx: &mut Context<'_>, correlation: i32, frame: Bytes) {
+        if self.reader.owns(cx) {
             self.found(cx, frame);
         } else if let Some(session) = self.session.as_mut().filter(|session| session.owns(cx)) {
-            session.answer(cx, correlation, frame);
-        } else if self.link.is(cx.connection) {
-            self.asked = false;
+            session.on_response(cx, correlation, frame);
+        } else if self.connections.is(cx.connection) {
+            self.in_flight = false;
             match self.found {
                 true => self.positions_read(cx, frame),
                 false => self.coordinator_found(cx, frame),
@@ -247,14 +249,14 @@ impl Client for Examiner {
         }
     }
 
-    fn closed(&mut self, cx: &mut Cx<'_>) {
-        if self.scan.owns(cx) {
-            self.scan.closed(cx);
+    fn on_disconnect(&mut self, cx: &mut Context<'_>) {
+        if self.reader.owns(cx) {
+            self.reader.on_disconnect(cx);
         } else if let Some(session) = self.session.as_mut().filter(|session| session.owns(cx)) {
-            session.closed(cx);
-        } else if self.link.is(cx.connection) {
-            self.link.lost(cx);
-            self.asked = false;
+            session.on_disconnect(cx);
+        } else if self.connections.is(cx.connection) {
+            self.connections.lost(cx);
+            self.in_flight = false;
         }
     }
 

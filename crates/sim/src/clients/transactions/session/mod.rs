@@ -10,10 +10,10 @@ use bytes::Bytes;
 use bytestring::ByteString;
 use ottla_protocol::records::Compression;
 
-use super::TxnClient;
-use crate::clients::{Cx, Late, Link};
-use crate::model::{Content, Instance, Place, Sent, TxnNumber};
-use crate::records::{self, Identity, RecordId};
+use super::TxnConfig;
+use crate::clients::{Connections, Context, LateDelivery};
+use crate::model::{Content, Instance, PartitionId, Sent, TxnNumber};
+use crate::records::{self, ProducerFields, RecordId};
 
 /// Most batches of one partition from the oldest that is not acknowledged on: the broker knows as
 /// many again. Those between may be acknowledged already, as a batch may be timed out alone.
@@ -25,7 +25,7 @@ const FENCE_LATE_MAX: u64 = 10_000_000;
 
 /// Which protocol it speaks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Style {
+pub(crate) enum TxnProtocol {
     /// Partitions are added by themselves; the epoch stays.
     Explicit,
     /// KIP-890: Produce adds partitions, EndTxn bumps the epoch.
@@ -63,11 +63,11 @@ enum Phase {
 
 /// A batch that is not acknowledged.
 struct Batch {
-    place: Place,
+    partition_id: PartitionId,
     ids: Vec<RecordId>,
     sequence: i32,
     bytes: Bytes,
-    first_sent: u64,
+    first_sent_at: u64,
     /// The broker's start in which it was made.
     incarnation: u64,
     in_flight: Option<i32>,
@@ -91,17 +91,17 @@ pub(super) struct GroupOffsets {
 enum Control {
     Find,
     Init,
-    AddPartitions(Vec<Place>),
+    AddPartitions(Vec<PartitionId>),
     AddOffsets,
     CommitOffsets,
     End { commit: bool },
 }
 
 /// A Produce on the way.
-struct Asked {
+struct InFlightProduce {
     sent: u64,
     timeout_ms: i32,
-    places: Vec<(Place, ByteString)>,
+    partition_ids: Vec<(PartitionId, ByteString)>,
 }
 
 /// The open transaction.
@@ -111,7 +111,7 @@ struct Open {
     /// When the broker may have learnt of it first.
     since: Option<u64>,
     /// Partitions that were added by themselves.
-    added: BTreeSet<Place>,
+    added: BTreeSet<PartitionId>,
     offsets: Option<GroupOffsets>,
     offsets_added: bool,
     offsets_committed: bool,
@@ -121,10 +121,10 @@ struct Open {
 }
 
 /// A transactional producer.
-pub(super) struct Session {
-    link: Link,
+pub(super) struct TxnSession {
+    connections: Connections,
     id: ByteString,
-    style: Style,
+    txn_protocol: TxnProtocol,
     timeout_ms: i32,
     produce_version: i16,
     instance: Instance,
@@ -138,15 +138,15 @@ pub(super) struct Session {
     inits: u32,
     /// Before the next transaction another epoch is needed: it is not known what became of batches.
     bump: bool,
-    sequences: BTreeMap<Place, i32>,
+    sequences: BTreeMap<PartitionId, i32>,
     batches: VecDeque<Batch>,
     /// Batches in flight of transactions that were given up.
     strays: Vec<Batch>,
     /// A batch failed: when nothing of its partition is in flight any more, all are sent again.
-    rewind: BTreeSet<Place>,
+    rewind: BTreeSet<PartitionId>,
     open: Open,
     control: Option<Control>,
-    asked: BTreeMap<i32, Asked>,
+    produces: BTreeMap<i32, InFlightProduce>,
     /// Nothing is sent before this time.
     pause_until: u64,
     outcome: Option<bool>,
@@ -154,19 +154,19 @@ pub(super) struct Session {
     split: bool,
 }
 
-impl Session {
+impl TxnSession {
     /// A new instance of the producer with a transactional id.
-    pub(super) fn new(cx: &mut Cx<'_>, who: &TxnClient) -> Self {
-        let TxnClient { id, style, timeout_ms } = who;
-        let (style, timeout_ms) = (*style, *timeout_ms);
-        let produce_version = match style {
-            Style::Explicit => *cx.rng.pick(&[7, 9, 11]),
-            Style::Implicit => *cx.rng.pick(&[12, 13]),
+    pub(super) fn new(cx: &mut Context<'_>, config: &TxnConfig) -> Self {
+        let TxnConfig { id, txn_protocol, timeout_ms } = config;
+        let (txn_protocol, timeout_ms) = (*txn_protocol, *timeout_ms);
+        let produce_version = match txn_protocol {
+            TxnProtocol::Explicit => *cx.rng.pick(&[7, 9, 11]),
+            TxnProtocol::Implicit => *cx.rng.pick(&[12, 13]),
         };
         Self {
-            link: Link::default(),
+            connections: Connections::default(),
             id: ByteString::from(id.as_str()),
-            style,
+            txn_protocol,
             timeout_ms,
             produce_version,
             instance: cx.model.transactions.new_instance(),
@@ -182,7 +182,7 @@ impl Session {
             rewind: BTreeSet::new(),
             open: Open::default(),
             control: None,
-            asked: BTreeMap::new(),
+            produces: BTreeMap::new(),
             pause_until: 0,
             outcome: None,
             split: false,
@@ -205,8 +205,8 @@ impl Session {
     }
 
     /// Whether the connection that something came on is this producer's.
-    pub(super) fn owns(&self, cx: &Cx<'_>) -> bool {
-        self.link.is(cx.connection)
+    pub(super) fn owns(&self, cx: &Context<'_>) -> bool {
+        self.connections.is(cx.connection)
     }
 
     /// What became of the transaction that ended last, once.
@@ -214,27 +214,33 @@ impl Session {
         self.outcome.take()
     }
 
-    pub(super) fn begin(&mut self, cx: &mut Cx<'_>) {
+    pub(super) fn begin(&mut self, cx: &mut Context<'_>) {
         let number = cx.model.transactions.begin(&self.id);
         self.open = Open { number, ..Open::default() };
         self.phase = Phase::Open;
     }
 
     /// Whether a partition takes another batch now.
-    pub(super) fn has_room(&self, place: Place) -> bool {
-        let waiting = self.batches.iter().filter(|batch| batch.place == place).count();
-        waiting < IN_FLIGHT_MAX && !self.rewind.contains(&place)
+    pub(super) fn has_room(&self, partition_id: PartitionId) -> bool {
+        let waiting =
+            self.batches.iter().filter(|batch| batch.partition_id == partition_id).count();
+        waiting < IN_FLIGHT_MAX && !self.rewind.contains(&partition_id)
     }
 
     /// Writes one batch; records that do not fit into it are left out.
-    pub(super) fn write(&mut self, cx: &mut Cx<'_>, place: Place, contents: &[Content]) {
+    pub(super) fn write(
+        &mut self,
+        cx: &mut Context<'_>,
+        partition_id: PartitionId,
+        contents: &[Content],
+    ) {
         let mut ids = Vec::new();
         for &content in contents {
             if !records::has_room(&ids) {
                 break;
             }
             let sent = Sent {
-                place,
+                partition_id,
                 session: Some(self.session),
                 transaction: Some(self.open.number),
                 content,
@@ -243,7 +249,7 @@ impl Session {
             cx.model.transactions.add(self.open.number, id);
             ids.push(id);
         }
-        let next = self.sequences.entry(place).or_default();
+        let next = self.sequences.entry(partition_id).or_default();
         let sequence = *next;
         *next += ids.len() as i32;
         let compression = match cx.rng.below(6) {
@@ -251,15 +257,15 @@ impl Session {
             _ => Compression::None,
         };
         let bytes = records::batch(&ids, cx.wall, Some(self.identity(sequence)), compression);
-        for batch in self.batches.iter_mut().filter(|batch| batch.place == place) {
+        for batch in self.batches.iter_mut().filter(|batch| batch.partition_id == partition_id) {
             batch.newer += 1;
         }
         self.batches.push_back(Batch {
-            place,
+            partition_id,
             ids,
             sequence,
             bytes,
-            first_sent: cx.now,
+            first_sent_at: cx.now,
             incarnation: cx.model.incarnation,
             in_flight: None,
             tries: 0,
@@ -267,9 +273,9 @@ impl Session {
         });
     }
 
-    fn identity(&self, sequence: i32) -> Identity {
+    fn identity(&self, sequence: i32) -> ProducerFields {
         let (id, epoch) = self.producer;
-        Identity { id, epoch, sequence, transactional: true }
+        ProducerFields { id, epoch, sequence, transactional: true }
     }
 
     /// Adds the group's offsets to the transaction.
@@ -278,12 +284,12 @@ impl Session {
     }
 
     /// Ends the transaction. A commit is allowed when the status is [`Status::Open`].
-    pub(super) fn end(&mut self, cx: &mut Cx<'_>, commit: bool) {
+    pub(super) fn end(&mut self, cx: &mut Context<'_>, commit: bool) {
         self.phase = Phase::Ending { commit };
         let in_flight = self.batches.drain(..).filter(|batch| batch.in_flight.is_some());
         self.strays.extend(in_flight);
         self.rewind.clear();
-        if !commit && self.style == Style::Explicit {
+        if !commit && self.txn_protocol == TxnProtocol::Explicit {
             // Batches that were not acknowledged may be in the log, or not.
             self.bump |= self.open.since.is_some();
         }
@@ -295,22 +301,22 @@ impl Session {
 
     /// Aborts a transaction whose records never left the client's buffer. The Java client sends EndTxn for
     /// it, although the coordinator has not seen the transaction.
-    pub(super) fn abort_unsent(&mut self, cx: &mut Cx<'_>) {
-        self.touch(cx);
+    pub(super) fn abort_unsent(&mut self, cx: &mut Context<'_>) {
+        self.mark_started(cx);
         self.end(cx, false);
     }
 
-    fn ended(&mut self, cx: &mut Cx<'_>, committed: bool) {
+    fn ended(&mut self, cx: &mut Context<'_>, committed: bool) {
         cx.model.transactions.close(self.open.number);
         self.outcome = Some(committed);
         self.phase = Phase::Ready;
     }
 
     /// The instance ends without a word; what it sent may still arrive.
-    pub(super) fn abandon(&mut self, cx: &mut Cx<'_>) {
-        let late = self.style == Style::Implicit && cx.rng.chance(1, 2);
+    pub(super) fn abandon(&mut self, cx: &mut Context<'_>) {
+        let late = self.txn_protocol == TxnProtocol::Implicit && cx.rng.chance(1, 2);
         let late = if late { cx.rng.below(LATE_MAX) } else { 0 };
-        self.link.cut(cx, Late::By(late));
+        self.connections.close(cx, LateDelivery::By(late));
         if matches!(self.phase, Phase::Open | Phase::Ending { .. }) {
             cx.model.transactions.close(self.open.number);
         }
@@ -321,16 +327,16 @@ impl Session {
 
     /// The connection breaks: what is on the way is lost, or its answer is, or it arrives later than
     /// what is sent next.
-    pub(super) fn cut(&mut self, cx: &mut Cx<'_>) {
-        let late = match (cx.rng.below(3), self.style) {
-            (0, _) => Late::Lost,
-            (1, Style::Implicit) => Late::By(cx.rng.below(LATE_MAX)),
-            _ => Late::By(0),
+    pub(super) fn close(&mut self, cx: &mut Context<'_>) {
+        let late = match (cx.rng.below(3), self.txn_protocol) {
+            (0, _) => LateDelivery::Lost,
+            (1, TxnProtocol::Implicit) => LateDelivery::By(cx.rng.below(LATE_MAX)),
+            _ => LateDelivery::By(0),
         };
-        if !self.link.cut(cx, late) {
+        if !self.connections.close(cx, late) {
             return;
         }
-        if self.style == Style::Explicit {
+        if self.txn_protocol == TxnProtocol::Explicit {
             // Requests that arrive twice are told apart only if both arrive within the transaction.
             self.pause_until = cx.now + cx.round_trip_max;
         }
@@ -338,14 +344,14 @@ impl Session {
     }
 
     /// The connection was closed.
-    pub(super) fn closed(&mut self, cx: &mut Cx<'_>) {
-        self.link.lost(cx);
+    pub(super) fn on_disconnect(&mut self, cx: &mut Context<'_>) {
+        self.connections.lost(cx);
         self.reset();
     }
 
     fn reset(&mut self) {
         self.control = None;
-        self.asked.clear();
+        self.produces.clear();
         self.strays.clear();
         self.rewind.clear();
         for batch in &mut self.batches {
@@ -354,12 +360,12 @@ impl Session {
     }
 
     /// The broker may hear of the transaction from now on.
-    fn touch(&mut self, cx: &Cx<'_>) {
+    fn mark_started(&mut self, cx: &Context<'_>) {
         self.open.since.get_or_insert(cx.now);
     }
 
     /// Whether the broker may put this instance out.
-    fn may_be_fenced(&self, cx: &Cx<'_>) -> bool {
+    fn may_be_fenced(&self, cx: &Context<'_>) -> bool {
         let since = self.since.saturating_sub(FENCE_LATE_MAX);
         let timeout = self.timeout_ms as u64 * 1000;
         let late = self.open.since.is_some_and(|since| {

@@ -14,9 +14,11 @@ use ottla_protocol::messages::{
 };
 use ottla_protocol::records::Compression;
 
-use super::{Asked, Batch, Control, FENCE_LATE_MAX, IN_FLIGHT_MAX, Phase, Session, Style};
-use crate::clients::Cx;
-use crate::model::{GROUPS, Place, TRANSACTIONS};
+use super::{
+    Batch, Control, FENCE_LATE_MAX, IN_FLIGHT_MAX, InFlightProduce, Phase, TxnProtocol, TxnSession,
+};
+use crate::clients::Context;
+use crate::model::{GROUPS, PartitionId, TRANSACTIONS};
 use crate::mutation::Mutation;
 use crate::records;
 
@@ -29,23 +31,23 @@ const TIMEOUT_MAX_MS: i32 = 900_000;
 /// Coordinator type of a transactional id.
 const TRANSACTION: i8 = 1;
 
-impl Session {
+impl TxnSession {
     pub(super) const fn end_version(&self) -> i16 {
-        match self.style {
-            Style::Explicit => 4,
-            Style::Implicit => 5,
+        match self.txn_protocol {
+            TxnProtocol::Explicit => 4,
+            TxnProtocol::Implicit => 5,
         }
     }
 
     pub(super) const fn offsets_version(&self) -> i16 {
-        match self.style {
-            Style::Explicit => 4,
-            Style::Implicit => 5,
+        match self.txn_protocol {
+            TxnProtocol::Explicit => 4,
+            TxnProtocol::Implicit => 5,
         }
     }
 
     /// Sends what is to be sent, the first time or again.
-    pub(crate) fn pump(&mut self, cx: &mut Cx<'_>) {
+    pub(crate) fn send_pending(&mut self, cx: &mut Context<'_>) {
         if cx.now < self.pause_until {
             return;
         }
@@ -57,12 +59,12 @@ impl Session {
         }
     }
 
-    fn next_control(&mut self, cx: &mut Cx<'_>) -> Option<Control> {
-        self.link.to(cx.model.nodes.coordinator(TRANSACTIONS));
+    fn next_control(&mut self, cx: &mut Context<'_>) -> Option<Control> {
+        self.connections.to(cx.model.leaders.coordinator(TRANSACTIONS));
         match self.phase {
             Phase::NoCoordinator => Some(self.find(cx)),
-            Phase::NoId => Some(self.initialise(cx)),
-            Phase::Ready if self.bump => Some(self.initialise(cx)),
+            Phase::NoId => Some(self.initialize(cx)),
+            Phase::Ready if self.bump => Some(self.initialize(cx)),
             Phase::Open if self.splits(cx) => {
                 self.split = true;
                 Some(self.send_end(cx, true))
@@ -74,23 +76,23 @@ impl Session {
     }
 
     /// The defect: what was written so far is committed by itself.
-    fn splits(&self, cx: &Cx<'_>) -> bool {
+    fn splits(&self, cx: &Context<'_>) -> bool {
         let written = self.open.since.is_some() && self.batches.is_empty();
         cx.mutation == Mutation::CommitInPart && written && !self.split
     }
 
-    fn find(&mut self, cx: &mut Cx<'_>) -> Control {
+    fn find(&mut self, cx: &mut Context<'_>) -> Control {
         let coordinator_keys = vec![self.id.clone()];
         let request = FindCoordinatorRequest {
             key_type: TRANSACTION,
             coordinator_keys,
             ..Default::default()
         };
-        self.link.send(cx, FIND, &request);
+        self.connections.send(cx, FIND, &request);
         Control::Find
     }
 
-    fn initialise(&mut self, cx: &mut Cx<'_>) -> Control {
+    fn initialize(&mut self, cx: &mut Context<'_>) -> Control {
         let (producer_id, producer_epoch) = self.producer;
         let endless = cx.mutation == Mutation::NoTimeout;
         let request = InitProducerIdRequest {
@@ -105,15 +107,15 @@ impl Session {
         }
         self.inits += 1;
         self.since = cx.now;
-        cx.model.transactions.initialising(&self.id, self.instance, cx.now);
-        self.link.send(cx, INIT, &request);
+        cx.model.transactions.initializing(&self.id, self.instance, cx.now);
+        self.connections.send(cx, INIT, &request);
         Control::Init
     }
 
     /// What the open transaction needs besides records.
-    fn add(&mut self, cx: &mut Cx<'_>) -> Option<Control> {
-        let explicit = self.style == Style::Explicit;
-        if explicit && self.batches.iter().any(|b| !self.open.added.contains(&b.place)) {
+    fn add(&mut self, cx: &mut Context<'_>) -> Option<Control> {
+        let explicit = self.txn_protocol == TxnProtocol::Explicit;
+        if explicit && self.batches.iter().any(|b| !self.open.added.contains(&b.partition_id)) {
             return Some(self.add_partitions(cx));
         }
         let offsets = self.open.offsets.as_ref().filter(|_| !self.open.offsets_committed)?;
@@ -126,8 +128,8 @@ impl Session {
                 group_id: offsets.group.into(),
                 ..Default::default()
             };
-            self.link.send(cx, ADD_OFFSETS, &request);
-            self.touch(cx);
+            self.connections.send(cx, ADD_OFFSETS, &request);
+            self.mark_started(cx);
             return Some(Control::AddOffsets);
         }
         let position = |(index, offset): (&i32, &i64)| TxnOffsetCommitRequestPartition {
@@ -149,15 +151,19 @@ impl Session {
             ..Default::default()
         };
         let version = self.offsets_version();
-        self.link.to(cx.model.nodes.coordinator(GROUPS)).send(cx, version, &request);
-        self.touch(cx);
+        self.connections.to(cx.model.leaders.coordinator(GROUPS)).send(cx, version, &request);
+        self.mark_started(cx);
         Some(Control::CommitOffsets)
     }
 
-    fn add_partitions(&mut self, cx: &mut Cx<'_>) -> Control {
+    fn add_partitions(&mut self, cx: &mut Context<'_>) -> Control {
         let added = &self.open.added;
-        let wanted = self.batches.iter().map(|b| b.place).filter(|place| !added.contains(place));
-        let wanted: BTreeSet<Place> = wanted.collect();
+        let wanted = self
+            .batches
+            .iter()
+            .map(|b| b.partition_id)
+            .filter(|partition_id| !added.contains(partition_id));
+        let wanted: BTreeSet<PartitionId> = wanted.collect();
         let mut topics = BTreeMap::new();
         for (topic, index) in &wanted {
             topics.entry(*topic).or_insert_with(Vec::new).push(*index);
@@ -174,12 +180,12 @@ impl Session {
             v3_and_below_topics: topics.collect(),
             ..Default::default()
         };
-        self.link.send(cx, ADD_PARTITIONS, &request);
-        self.touch(cx);
+        self.connections.send(cx, ADD_PARTITIONS, &request);
+        self.mark_started(cx);
         Control::AddPartitions(wanted.into_iter().collect())
     }
 
-    fn send_end(&mut self, cx: &mut Cx<'_>, commit: bool) -> Control {
+    fn send_end(&mut self, cx: &mut Context<'_>, commit: bool) -> Control {
         let (producer_id, producer_epoch) = self.producer;
         let request = EndTxnRequest {
             transactional_id: self.id.clone(),
@@ -189,38 +195,44 @@ impl Session {
             ..Default::default()
         };
         if commit && self.phase != Phase::Open {
-            cx.model.transactions.commit_asked(self.open.number);
+            cx.model.transactions.commit_requested(self.open.number);
         }
         self.open.ends += 1;
-        self.link.send(cx, self.end_version(), &request);
+        self.connections.send(cx, self.end_version(), &request);
         Control::End { commit }
     }
 
     /// Sends every batch that waits, in order; those of different partitions share requests.
-    fn produce(&mut self, cx: &mut Cx<'_>) {
-        let in_flight = |batches: &VecDeque<Batch>, place: Place| {
-            batches.iter().filter(|b| b.in_flight.is_some() && b.place == place).count()
+    fn produce(&mut self, cx: &mut Context<'_>) {
+        let in_flight = |batches: &VecDeque<Batch>, partition_id: PartitionId| {
+            batches
+                .iter()
+                .filter(|b| b.in_flight.is_some() && b.partition_id == partition_id)
+                .count()
         };
         let batches = &self.batches;
-        self.rewind.retain(|&place| in_flight(batches, place) > 0);
+        self.rewind.retain(|&partition_id| in_flight(batches, partition_id) > 0);
         loop {
             let mut chosen = BTreeSet::new();
             for (at, batch) in self.batches.iter().enumerate() {
-                let place = batch.place;
-                let oldest = self.batches.iter().find(|other| other.place == place);
+                let partition_id = batch.partition_id;
+                let oldest = self.batches.iter().find(|other| other.partition_id == partition_id);
                 let ready = batch.in_flight.is_none()
-                    && !self.rewind.contains(&place)
+                    && !self.rewind.contains(&partition_id)
                     && oldest.is_some_and(|oldest| oldest.newer - batch.newer < IN_FLIGHT_MAX);
-                let added = self.style == Style::Implicit || self.open.added.contains(&place);
-                let first = !chosen.iter().any(|&other: &usize| self.batches[other].place == place);
+                let added = self.txn_protocol == TxnProtocol::Implicit
+                    || self.open.added.contains(&partition_id);
+                let first = !chosen
+                    .iter()
+                    .any(|&other: &usize| self.batches[other].partition_id == partition_id);
                 if ready && added && first {
                     chosen.insert(at);
                 }
             }
             let Some(first) = chosen.first() else { return };
-            let leader = cx.model.leader(self.batches[*first].place);
-            chosen.retain(|at| cx.model.leader(self.batches[*at].place) == leader);
-            self.link.to(leader);
+            let leader = cx.model.leader(self.batches[*first].partition_id);
+            chosen.retain(|at| cx.model.leader(self.batches[*at].partition_id) == leader);
+            self.connections.to(leader);
             if cx.rng.chance(1, 3) {
                 // A request for each instead of one for all.
                 chosen = chosen.into_iter().take(1).collect();
@@ -229,21 +241,21 @@ impl Session {
         }
     }
 
-    fn send_batches(&mut self, cx: &mut Cx<'_>, chosen: &BTreeSet<usize>) {
-        let (mut places, mut topic_data) = (Vec::new(), Vec::new());
+    fn send_batches(&mut self, cx: &mut Context<'_>, chosen: &BTreeSet<usize>) {
+        let (mut partition_ids, mut topic_data) = (Vec::new(), Vec::new());
         for &at in chosen {
             self.tried(cx, at);
             let batch = &self.batches[at];
-            let name = cx.model.topics[&batch.place.0].name.as_str().into();
+            let name = cx.model.topics[&batch.partition_id.0].name.as_str().into();
             let data = PartitionProduceData {
-                index: batch.place.1,
+                index: batch.partition_id.1,
                 records: Some(Records::Bytes(batch.bytes.clone())),
                 ..Default::default()
             };
-            places.push((batch.place, Clone::clone(&name)));
+            partition_ids.push((batch.partition_id, Clone::clone(&name)));
             let mut topic = TopicProduceData { partition_data: vec![data], ..Default::default() };
             match self.produce_version {
-                13.. => topic.topic_id = batch.place.0,
+                13.. => topic.topic_id = batch.partition_id.0,
                 _ => topic.name = name,
             }
             topic_data.push(topic);
@@ -257,20 +269,21 @@ impl Session {
             topic_data,
             ..Default::default()
         };
-        let correlation = self.link.send(cx, self.produce_version, &request);
+        let correlation = self.connections.send(cx, self.produce_version, &request);
         for &at in chosen {
             self.batches[at].in_flight = Some(correlation);
         }
-        self.touch(cx);
-        self.asked.insert(correlation, Asked { sent: cx.now, timeout_ms, places });
+        self.mark_started(cx);
+        self.produces
+            .insert(correlation, InFlightProduce { sent: cx.now, timeout_ms, partition_ids });
     }
 
-    fn tried(&mut self, cx: &mut Cx<'_>, at: usize) {
+    fn tried(&mut self, cx: &mut Context<'_>, at: usize) {
         let batch = &mut self.batches[at];
         batch.tries += 1;
         cx.model.counts.retries += u64::from(batch.tries > 1);
         if batch.tries > 1 && cx.mutation == Mutation::NewSequenceOnRetry {
-            let next = self.sequences.entry(batch.place).or_default();
+            let next = self.sequences.entry(batch.partition_id).or_default();
             let (sequence, ids) = (*next, batch.ids.clone());
             *next += ids.len() as i32;
             let identity = self.identity(sequence);

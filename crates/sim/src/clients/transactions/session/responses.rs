@@ -9,9 +9,9 @@ use ottla_protocol::messages::{
 };
 
 use super::requests::{ADD_OFFSETS, ADD_PARTITIONS, FIND, INIT};
-use super::{Asked, Batch, Control, Phase, Session, Style};
-use crate::clients::Cx;
-use crate::model::Place;
+use super::{Batch, Control, InFlightProduce, Phase, TxnProtocol, TxnSession};
+use crate::clients::Context;
+use crate::model::PartitionId;
 use crate::violation::ViolationKind;
 
 /// The largest epoch but one: the next transaction is under another producer id.
@@ -19,7 +19,7 @@ const LAST_EPOCH: i16 = i16::MAX - 1;
 
 /// What an error means for a transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Verdict {
+enum ErrorAction {
     Done,
     /// The same again.
     Retry,
@@ -29,25 +29,25 @@ enum Verdict {
     Fenced,
 }
 
-impl Session {
+impl TxnSession {
     /// An answer arrived on this producer's connection.
-    pub(crate) fn answer(&mut self, cx: &mut Cx<'_>, correlation: i32, frame: Bytes) {
-        if let Some(asked) = self.asked.remove(&correlation) {
-            return self.produced(cx, correlation, &asked, frame);
+    pub(crate) fn on_response(&mut self, cx: &mut Context<'_>, correlation: i32, frame: Bytes) {
+        if let Some(request) = self.produces.remove(&correlation) {
+            return self.produced(cx, correlation, &request, frame);
         }
         match self.control.take() {
             Some(Control::Find) => self.found(cx, frame),
-            Some(Control::Init) => self.initialised(cx, frame),
-            Some(Control::AddPartitions(places)) => self.added(cx, &places, frame),
+            Some(Control::Init) => self.initialized(cx, frame),
+            Some(Control::AddPartitions(partition_ids)) => self.added(cx, &partition_ids, frame),
             Some(Control::AddOffsets) => {
-                let answer = cx.decode::<AddOffsetsToTxnRequest>(frame, ADD_OFFSETS);
-                let Some(code) = answer.map(|answer| answer.error_code) else { return };
-                let verdict = self.verdict(cx, "AddOffsetsToTxn", code);
-                self.open.offsets_added |= verdict == Verdict::Done;
-                self.conclude(cx, verdict);
+                let response = cx.decode::<AddOffsetsToTxnRequest>(frame, ADD_OFFSETS);
+                let Some(code) = response.map(|response| response.error_code) else { return };
+                let action = self.action(cx, "AddOffsetsToTxn", code);
+                self.open.offsets_added |= action == ErrorAction::Done;
+                self.conclude(cx, action);
             }
             Some(Control::CommitOffsets) => self.offsets_committed(cx, frame),
-            Some(Control::End { commit }) => self.end_answered(cx, commit, frame),
+            Some(Control::End { commit }) => self.on_end_txn(cx, commit, frame),
             None => cx.model.violate(
                 ViolationKind::InvalidResponse.with("received a response without a request"),
             ),
@@ -55,23 +55,23 @@ impl Session {
     }
 
     /// What an error code of any request inside a transaction means.
-    fn verdict(&self, cx: &mut Cx<'_>, what: &str, code: i16) -> Verdict {
+    fn action(&self, cx: &mut Context<'_>, what: &str, code: i16) -> ErrorAction {
         match ErrorCode::from_code(code) {
-            Some(ErrorCode::None) => Verdict::Done,
+            Some(ErrorCode::None) => ErrorAction::Done,
             Some(
                 ErrorCode::CoordinatorLoadInProgress
                 | ErrorCode::CoordinatorNotAvailable
                 | ErrorCode::NotCoordinator
                 | ErrorCode::ConcurrentTransactions
                 | ErrorCode::NotEnoughReplicas,
-            ) => Verdict::Retry,
+            ) => ErrorAction::Retry,
             Some(
                 ErrorCode::KafkaStorageError
                 | ErrorCode::NotLeaderOrFollower
                 | ErrorCode::UnknownServerError,
-            ) if cx.model.disk_fault => Verdict::Retry,
-            Some(code) if cx.model.nodes.explain(code) => Verdict::Retry,
-            Some(ErrorCode::TransactionAbortable) => Verdict::Abort,
+            ) if cx.model.disk_fault => ErrorAction::Retry,
+            Some(code) if cx.model.leaders.is_retriable(code) => ErrorAction::Retry,
+            Some(ErrorCode::TransactionAbortable) => ErrorAction::Abort,
             Some(
                 ErrorCode::InvalidProducerEpoch
                 | ErrorCode::ProducerFenced
@@ -82,30 +82,30 @@ impl Session {
                     let message = format!("{what} of {} failed with error {code}", self.id);
                     cx.model.violate(ViolationKind::ProducerFenced.with(message));
                 }
-                Verdict::Fenced
+                ErrorAction::Fenced
             }
             _ => {
                 cx.unexpected(what, code);
-                Verdict::Fenced
+                ErrorAction::Fenced
             }
         }
     }
 
-    fn conclude(&mut self, cx: &mut Cx<'_>, verdict: Verdict) {
-        match verdict {
-            Verdict::Done => {}
-            Verdict::Retry => self.pause_until = cx.now + cx.rng.below(40_000),
-            Verdict::Abort => self.open.failed = true,
+    fn conclude(&mut self, cx: &mut Context<'_>, action: ErrorAction) {
+        match action {
+            ErrorAction::Done => {}
+            ErrorAction::Retry => self.pause_until = cx.now + cx.rng.below(40_000),
+            ErrorAction::Abort => self.open.failed = true,
             // What is left of the transaction is aborted by the coordinator, or was. A producer
             // that does not know asks for its abort, and is told.
-            Verdict::Fenced if self.phase == Phase::Open && cx.rng.chance(1, 2) => {
+            ErrorAction::Fenced if self.phase == Phase::Open && cx.rng.chance(1, 2) => {
                 self.open.failed = true;
             }
-            Verdict::Fenced => self.fenced(cx),
+            ErrorAction::Fenced => self.fenced(cx),
         }
     }
 
-    fn fenced(&mut self, cx: &mut Cx<'_>) {
+    fn fenced(&mut self, cx: &mut Context<'_>) {
         cx.model.counts.fenced += 1;
         if matches!(self.phase, Phase::Open | Phase::Ending { .. }) {
             cx.model.transactions.close(self.open.number);
@@ -113,77 +113,76 @@ impl Session {
         self.phase = Phase::Fenced;
     }
 
-    fn found(&mut self, cx: &mut Cx<'_>, frame: Bytes) {
+    fn found(&mut self, cx: &mut Context<'_>, frame: Bytes) {
         let found = cx.decode::<FindCoordinatorRequest>(frame, FIND);
         let first = found.and_then(|found| found.coordinators.into_iter().next());
         let Some(code) = first.map(|first| first.error_code) else { return };
-        let verdict = self.verdict(cx, "FindCoordinator", code);
-        if verdict == Verdict::Done {
+        let action = self.action(cx, "FindCoordinator", code);
+        if action == ErrorAction::Done {
             self.phase = Phase::NoId;
         }
-        self.conclude(cx, verdict);
+        self.conclude(cx, action);
     }
 
-    fn initialised(&mut self, cx: &mut Cx<'_>, frame: Bytes) {
-        let Some(answer) = cx.decode::<InitProducerIdRequest>(frame, INIT) else { return };
+    fn initialized(&mut self, cx: &mut Context<'_>, frame: Bytes) {
+        let Some(response) = cx.decode::<InitProducerIdRequest>(frame, INIT) else { return };
         let first = self.producer.0 < 0;
-        let verdict = self.verdict(cx, "InitProducerId", answer.error_code);
-        if verdict == Verdict::Done {
-            self.given(cx, (answer.producer_id, answer.producer_epoch));
+        let action = self.action(cx, "InitProducerId", response.error_code);
+        if action == ErrorAction::Done {
+            self.set_producer(cx, (response.producer_id, response.producer_epoch));
             self.phase = Phase::Ready;
             self.bump = false;
             return;
         }
-        if self.style == Style::Implicit {
+        if self.txn_protocol == TxnProtocol::Implicit {
             // A rejected request is no longer in flight, so it cannot fence its own retry.
             self.inits -= 1;
         }
-        if verdict == Verdict::Fenced && first {
-            cx.unexpected("the first InitProducerId", answer.error_code);
+        if action == ErrorAction::Fenced && first {
+            cx.unexpected("the first InitProducerId", response.error_code);
         }
-        self.conclude(cx, verdict);
+        self.conclude(cx, action);
     }
 
-    fn given(&mut self, cx: &mut Cx<'_>, producer: (i64, i16)) {
+    fn set_producer(&mut self, cx: &mut Context<'_>, producer: (i64, i16)) {
         self.producer = producer;
         self.sequences.clear();
-        if let Err(what) = cx.model.transactions.given(producer, self.instance) {
+        if let Err(what) = cx.model.transactions.issued(producer, self.instance) {
             cx.model.violate(what);
         }
     }
 
-    fn added(&mut self, cx: &mut Cx<'_>, places: &[Place], frame: Bytes) {
-        let answer = cx.decode::<AddPartitionsToTxnRequest>(frame, ADD_PARTITIONS);
-        let Some(answer) = answer else { return };
-        let topics = &answer.results_by_topic_v3_and_below;
+    fn added(&mut self, cx: &mut Context<'_>, partition_ids: &[PartitionId], frame: Bytes) {
+        let response = cx.decode::<AddPartitionsToTxnRequest>(frame, ADD_PARTITIONS);
+        let Some(response) = response else { return };
+        let topics = &response.results_by_topic_v3_and_below;
         let codes: Vec<_> = topics
             .iter()
             .flat_map(|topic| &topic.results_by_partition)
             .map(|partition| partition.partition_error_code)
             .collect();
-        if codes.len() != places.len() {
-            let (got, want) = (codes.len(), places.len());
-            cx.model.violate(
-                ViolationKind::InvalidResponse.with(format!(
-                    "AddPartitionsToTxn for {want} partitions returned {got} results"
-                )),
-            );
+        if codes.len() != partition_ids.len() {
+            let (got, expected) = (codes.len(), partition_ids.len());
+            cx.model.violate(ViolationKind::InvalidResponse.with(format!(
+                "AddPartitionsToTxn for {expected} partitions returned {got} results"
+            )));
         }
         // One that fails has the others not attempted.
         let left_out = ErrorCode::OperationNotAttempted.code();
         let failed = codes.into_iter().filter(|code| *code != 0);
         let code = failed.min_by_key(|code| *code == left_out).unwrap_or(0);
-        let verdict = self.verdict(cx, "AddPartitionsToTxn", code);
-        if verdict == Verdict::Done {
-            self.open.added.extend(places);
+        let action = self.action(cx, "AddPartitionsToTxn", code);
+        if action == ErrorAction::Done {
+            self.open.added.extend(partition_ids);
         }
-        self.conclude(cx, verdict);
+        self.conclude(cx, action);
     }
 
-    fn offsets_committed(&mut self, cx: &mut Cx<'_>, frame: Bytes) {
+    fn offsets_committed(&mut self, cx: &mut Context<'_>, frame: Bytes) {
         let version = self.offsets_version();
-        let Some(answer) = cx.decode::<TxnOffsetCommitRequest>(frame, version) else { return };
-        let codes = answer.topics.iter().flat_map(|topic| &topic.partitions).map(|p| p.error_code);
+        let Some(response) = cx.decode::<TxnOffsetCommitRequest>(frame, version) else { return };
+        let codes =
+            response.topics.iter().flat_map(|topic| &topic.partitions).map(|p| p.error_code);
         let code = codes.clone().find(|code| *code != 0).unwrap_or(0);
         if codes.count() == 0 {
             cx.model.violate(
@@ -191,41 +190,43 @@ impl Session {
                     .with("the TxnOffsetCommit response has no partition"),
             );
         }
-        let verdict = match ErrorCode::from_code(code) {
+        let action = match ErrorCode::from_code(code) {
             Some(
                 ErrorCode::IllegalGeneration
                 | ErrorCode::UnknownMemberId
                 | ErrorCode::RebalanceInProgress,
-            ) => Verdict::Abort,
-            _ => self.verdict(cx, "TxnOffsetCommit", code),
+            ) => ErrorAction::Abort,
+            _ => self.action(cx, "TxnOffsetCommit", code),
         };
-        self.open.offsets_committed |= verdict == Verdict::Done;
-        self.conclude(cx, verdict);
+        self.open.offsets_committed |= action == ErrorAction::Done;
+        self.conclude(cx, action);
     }
 
-    fn end_answered(&mut self, cx: &mut Cx<'_>, commit: bool, frame: Bytes) {
+    fn on_end_txn(&mut self, cx: &mut Context<'_>, commit: bool, frame: Bytes) {
         let version = self.end_version();
-        let Some(answer) = cx.decode::<EndTxnRequest>(frame, version) else { return };
+        let Some(response) = cx.decode::<EndTxnRequest>(frame, version) else { return };
         let number = self.open.number;
-        let nothing = !commit && self.style == Style::Explicit && self.open.added.is_empty();
-        if nothing && ErrorCode::from_code(answer.error_code) == Some(ErrorCode::InvalidTxnState) {
+        let nothing =
+            !commit && self.txn_protocol == TxnProtocol::Explicit && self.open.added.is_empty();
+        if nothing && ErrorCode::from_code(response.error_code) == Some(ErrorCode::InvalidTxnState)
+        {
             // The request that would have begun it got lost.
             return self.ended(cx, false);
         }
-        let verdict = self.verdict(cx, "EndTxn", answer.error_code);
-        match verdict {
-            Verdict::Done => {}
-            Verdict::Fenced => {
+        let action = self.action(cx, "EndTxn", response.error_code);
+        match action {
+            ErrorAction::Done => {}
+            ErrorAction::Fenced => {
                 let first = self.open.ends == 1;
                 if commit
                     && first
-                    && let Err(what) = cx.model.transactions.refused(number)
+                    && let Err(what) = cx.model.transactions.commit_rejected(number)
                 {
                     cx.model.violate(what);
                 }
                 return self.fenced(cx);
             }
-            Verdict::Retry | Verdict::Abort => return self.conclude(cx, verdict),
+            ErrorAction::Retry | ErrorAction::Abort => return self.conclude(cx, action),
         }
         if self.phase == Phase::Open {
             // The defect of `splits`: the transaction goes on in another.
@@ -233,12 +234,12 @@ impl Session {
         } else {
             self.conclude_end(cx, commit);
         }
-        if self.style == Style::Implicit {
-            self.check_bump(cx, (answer.producer_id, answer.producer_epoch));
+        if self.txn_protocol == TxnProtocol::Implicit {
+            self.check_bump(cx, (response.producer_id, response.producer_epoch));
         }
     }
 
-    fn conclude_end(&mut self, cx: &mut Cx<'_>, commit: bool) {
+    fn conclude_end(&mut self, cx: &mut Context<'_>, commit: bool) {
         if commit {
             cx.model.counts.transactions += 1;
             cx.model.counts.processed += u64::from(self.open.offsets.is_some());
@@ -252,7 +253,7 @@ impl Session {
     }
 
     /// Every end bumps the epoch by one, until they are used up.
-    fn check_bump(&mut self, cx: &mut Cx<'_>, (id, epoch): (i64, i16)) {
+    fn check_bump(&mut self, cx: &mut Context<'_>, (id, epoch): (i64, i16)) {
         let (old_id, old_epoch) = self.producer;
         let next = if old_epoch >= LAST_EPOCH {
             id != old_id && epoch == 0
@@ -264,93 +265,105 @@ impl Session {
                 "EndTxn of producer {old_id} epoch {old_epoch} returned producer {id} epoch {epoch}"
             )));
         }
-        self.given(cx, (id, epoch));
+        self.set_producer(cx, (id, epoch));
     }
 
-    fn produced(&mut self, cx: &mut Cx<'_>, correlation: i32, asked: &Asked, frame: Bytes) {
+    fn produced(
+        &mut self,
+        cx: &mut Context<'_>,
+        correlation: i32,
+        request: &InFlightProduce,
+        frame: Bytes,
+    ) {
         let version = self.produce_version;
-        let Some(answer) = cx.decode::<ProduceRequest>(frame, version) else { return };
-        let answers: Vec<_> = answer
+        let Some(response) = cx.decode::<ProduceRequest>(frame, version) else { return };
+        let responses: Vec<_> = response
             .responses
             .iter()
             .flat_map(|topic| topic.partition_responses.iter().map(move |data| (topic, data)))
             .collect();
-        let same = answers.len() == asked.places.len()
-            && answers.iter().zip(&asked.places).all(|((topic, data), (place, name))| {
-                let topic =
-                    if version >= 13 { topic.topic_id == place.0 } else { topic.name == *name };
-                topic && data.index == place.1
-            });
+        let same = responses.len() == request.partition_ids.len()
+            && responses.iter().zip(&request.partition_ids).all(
+                |((topic, data), (partition_id, name))| {
+                    let topic = if version >= 13 {
+                        topic.topic_id == partition_id.0
+                    } else {
+                        topic.name == *name
+                    };
+                    topic && data.index == partition_id.1
+                },
+            );
         if !same {
-            let places = &asked.places;
-            return cx
-                .model
-                .violate(ViolationKind::InvalidResponse.with(format!(
-                    "a Produce to {places:?} returned results for other partitions"
-                )));
+            let partition_ids = &request.partition_ids;
+            return cx.model.violate(ViolationKind::InvalidResponse.with(format!(
+                "a Produce to {partition_ids:?} returned results for other partitions"
+            )));
         }
-        for ((_, data), (place, _)) in answers.iter().zip(&asked.places) {
-            self.batch_answered(cx, correlation, asked, *place, data);
+        for ((_, data), (partition_id, _)) in responses.iter().zip(&request.partition_ids) {
+            self.on_batch_result(cx, correlation, request, *partition_id, data);
         }
     }
 
-    fn batch_answered(
+    fn on_batch_result(
         &mut self,
-        cx: &mut Cx<'_>,
+        cx: &mut Context<'_>,
         correlation: i32,
-        asked: &Asked,
-        place: Place,
-        answer: &PartitionProduceResponse,
+        request: &InFlightProduce,
+        partition_id: PartitionId,
+        response: &PartitionProduceResponse,
     ) {
-        let this = |batch: &Batch| batch.place == place && batch.in_flight == Some(correlation);
+        let this = |batch: &Batch| {
+            batch.partition_id == partition_id && batch.in_flight == Some(correlation)
+        };
         if let Some(at) = self.strays.iter().position(this) {
             let batch = self.strays.swap_remove(at);
-            if answer.error_code == 0 {
-                acknowledge(cx, &batch, answer.base_offset);
+            if response.error_code == 0 {
+                acknowledge(cx, &batch, response.base_offset);
             }
             return;
         }
         let Some(at) = self.batches.iter().position(this) else { return };
-        let oldest = self.batches.iter().position(|batch| batch.place == place) == Some(at);
-        let verdict = match ErrorCode::from_code(answer.error_code) {
+        let oldest =
+            self.batches.iter().position(|batch| batch.partition_id == partition_id) == Some(at);
+        let action = match ErrorCode::from_code(response.error_code) {
             Some(ErrorCode::RequestTimedOut) => {
-                let waited = cx.now.saturating_sub(asked.sent);
-                if waited < asked.timeout_ms as u64 * 1000 {
+                let waited = cx.now.saturating_sub(request.sent);
+                if waited < request.timeout_ms as u64 * 1000 {
                     cx.model.violate(
                         ViolationKind::InvalidResponse
                             .with(format!("Produce timed out early, after {waited} us")),
                     );
                 }
-                Verdict::Retry
+                ErrorAction::Retry
             }
             // A batch before it failed or was timed out.
-            Some(ErrorCode::OutOfOrderSequenceNumber) if !oldest => Verdict::Retry,
+            Some(ErrorCode::OutOfOrderSequenceNumber) if !oldest => ErrorAction::Retry,
             // After a start only the last batch of each producer may be known, as in Kafka.
             Some(ErrorCode::OutOfOrderSequenceNumber)
                 if self.batches[at].incarnation != cx.model.incarnation
                     || cx.model.disk_fault
-                    || cx.model.nodes.several
+                    || cx.model.leaders.is_cluster
                     || self.may_be_fenced(cx) =>
             {
-                Verdict::Abort
+                ErrorAction::Abort
             }
-            _ => self.verdict(cx, "Produce", answer.error_code),
+            _ => self.action(cx, "Produce", response.error_code),
         };
-        if verdict == Verdict::Done {
+        if action == ErrorAction::Done {
             if let Some(batch) = self.batches.remove(at) {
-                acknowledge(cx, &batch, answer.base_offset);
+                acknowledge(cx, &batch, response.base_offset);
             }
             return;
         }
         self.batches[at].in_flight = None;
-        self.rewind.insert(place);
-        self.conclude(cx, verdict);
+        self.rewind.insert(partition_id);
+        self.conclude(cx, action);
     }
 }
 
-fn acknowledge(cx: &mut Cx<'_>, batch: &Batch, base: i64) {
+fn acknowledge(cx: &mut Context<'_>, batch: &Batch, base: i64) {
     cx.model.counts.acknowledged += batch.ids.len() as u64;
-    cx.model.check(batch.place, |partition, _| {
-        partition.acknowledged(base, &batch.ids, batch.first_sent)
+    cx.model.check(batch.partition_id, |partition, _| {
+        partition.acknowledged(base, &batch.ids, batch.first_sent_at)
     });
 }
