@@ -15,41 +15,41 @@ use crate::profile::Profile;
 use crate::trace::Trace;
 use crate::violation::{Counterexample, Failure};
 
-/// How a seed is played.
+/// The options of a run.
 #[derive(Debug, Clone, Default)]
 pub struct Options {
-    /// A defect put in on purpose.
+    /// A deliberate defect that the checkers must detect.
     pub mutation: Mutation,
     /// Print every event.
     pub trace: bool,
     /// Keep the last events for [`Failure::events`].
     pub keep: bool,
-    /// The cluster is at the levels of Kafka 3.9, and some of its controllers know no question before an
-    /// election: they hang up, as that release does.
+    /// Use the feature levels of Kafka 3.9. Like that release, some controllers close the connection when
+    /// they receive a pre-vote (KIP-996).
     pub is_3_9: bool,
 }
 
-/// What a run was.
+/// The statistics of a run without a violation.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Outcome {
-    /// Hash of all events in order.
+    /// The hash of all events, in order.
     pub hash: u64,
-    /// Records that were acknowledged.
+    /// The number of acknowledged non-transactional records.
     pub acknowledged: usize,
-    /// Machines that ended without a word.
+    /// The number of processes that ended without a graceful shutdown.
     pub crashes: u32,
-    /// Leaders that took over.
+    /// The number of partition leader changes.
     pub elections: usize,
-    /// Epochs of the metadata quorum that had a leader.
+    /// The number of metadata quorum epochs that had a leader.
     pub terms: usize,
-    /// Partition leaders that were elected while the ISR and the ELR were empty (KIP-966).
+    /// The number of partition leaders elected while the ISR and the ELR were empty (KIP-966).
     pub last_known: usize,
     /// Always false: every run is checked to its end.
     pub is_cut_short: bool,
-    /// Those that were neither in sync nor the last known leader, which only
+    /// The number of leaders that were neither in sync nor the last known leader, which only
     /// `unclean.leader.election.enable` allows.
     pub unclean: usize,
-    /// What happened to groups and transactions.
+    /// The counters of groups and transactions.
     pub counts: Counts,
 }
 
@@ -67,10 +67,10 @@ pub struct Report {
     pub has_destroyed_records: bool,
 }
 
-/// Plays a seed.
+/// Runs a seed.
 ///
 /// # Errors
-/// What did not hold; a panic of a broker is that, too.
+/// The first violation. A panic of a broker counts as one.
 pub fn run(seed: u64, options: &Options) -> Result<Outcome, Box<Failure>> {
     simulate(seed, options).result.map_err(|found| found.failure)
 }

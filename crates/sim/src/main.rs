@@ -135,7 +135,7 @@ fn main() -> ExitCode {
 
 fn one(arguments: &Arguments, seed: u64) -> ExitCode {
     if arguments.trace {
-        // The broker's own words between the events.
+        // Interleaves the brokers' logs with the events.
         tracing_subscriber::fmt().without_time().with_ansi(false).init();
     }
     match arguments.run_seed(seed, &Mutex::default()) {

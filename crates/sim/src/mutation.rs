@@ -1,70 +1,71 @@
 //! Deliberate defects outside the broker, with which the tests show that each checker can fail.
 
-/// A defect put in on purpose, outside of the broker: the checkers must see it.
+/// A deliberate defect that the checkers must detect. It applies to any topology that runs the affected
+/// clients.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Mutation {
     /// No defect.
     #[default]
     None,
-    /// Syncs of files that match (`*` stands for any text) do nothing.
+    /// Syncs of the files that match the pattern (`*` matches any text) do nothing.
     IgnoreSyncs(&'static str),
-    /// Syncs of directories that match do nothing.
+    /// Syncs of the directories that match the pattern do nothing.
     IgnoreDirSyncs(&'static str),
-    /// Producers send a batch again under a new sequence.
+    /// Producers retry a batch with a new sequence number.
     NewSequenceOnRetry,
-    /// One served batch has another byte, under a correct CRC.
+    /// One fetched batch has a changed byte and a valid CRC.
     ChangeServedRecord,
-    /// One answer is never written.
+    /// One response is never written.
     LoseAnswer,
-    /// Readers of committed records ignore the list of aborted transactions.
+    /// `read_committed` consumers ignore the list of aborted transactions.
     IgnoreAborted,
-    /// Readers believe that the last stable offset went back.
+    /// Consumers see the last stable offset decrease.
     LastStableGoesBack,
-    /// What a transactional producer wrote so far is committed before it is done.
+    /// A transactional producer commits the first part of a transaction on its own.
     CommitInPart,
-    /// A transfer takes money from one account and gives it to nobody.
+    /// A transfer debits one account without crediting the other.
     HalfTransfer,
-    /// Workers commit positions outside of their transactions.
+    /// Processors commit offsets outside their transactions.
     OffsetsOutside,
-    /// Transactions may stay open for an hour, and one is left so.
+    /// Producers request a transaction timeout of 15 minutes, so an abandoned transaction stays open.
     NoTimeout,
 }
 
-/// A defect put in on purpose, outside of the brokers: the checks must see it.
+/// A deliberate defect in a cluster run that the checkers must detect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum ClusterMutation {
     /// No defect.
     #[default]
     None,
-    /// Syncs of files that match (`*` stands for any text) do nothing.
+    /// Syncs of the files that match the pattern (`*` matches any text) do nothing.
     IgnoreSyncs(&'static str),
-    /// One of the clients that this simulation has from that of one broker.
+    /// A defect that the cluster simulation shares with the single-node simulation.
     Clients(Mutation),
-    /// Producers take what one broker has for acknowledged by all.
+    /// Producers use `acks=1` but expect the guarantees of `acks=all`.
     OneIsEnough,
-    /// Producers send a batch again as another producer.
+    /// Producers retry a batch with a new producer id.
     NewProducerOnRetry,
-    /// Producers send the records of a batch in another order than they were given.
+    /// Producers reverse the order of the records in a batch.
     ReverseBatches,
-    /// Topics allow the election of any replica.
+    /// Topics allow unclean elections without the checkers' knowledge.
     AllowUnclean,
-    /// The links of one machine stay cut.
+    /// One broker stays partitioned from the others forever.
     CutForGood,
-    /// A leader's epoch is read as that of another leader.
+    /// The checker confuses adjacent leader epochs.
     ConfusedEpochs,
-    /// A high watermark is read as lower than it is.
+    /// The checker reads some high watermarks as lower than they are.
     HighWatermarkGoesBack,
-    /// What is read at an offset is taken for what was read before it.
+    /// Consumers record each entry again at the next offset.
     RepeatedEntry,
-    /// The last batch of one replica is overlooked.
+    /// The audit overlooks the last batch of each follower.
     ShortReplica,
-    /// A metadata leader's epoch is read as that of another leader.
+    /// The checker confuses adjacent epochs of the metadata quorum.
     ConfusedTerms,
-    /// The metadata that a node calls committed is read as less than it is.
+    /// The checker reads some metadata high watermarks as lower than they are.
     ForgottenCommit,
-    /// Most controllers stay cut off.
+    /// All controllers but one stay partitioned forever.
     NoQuorum,
-    /// A vote is taken for one of another epoch.
+    /// The checker confuses the votes of adjacent epochs.
     ConfusedVotes,
 }
 

@@ -1,5 +1,5 @@
-//! Records that say what they are: a value is made from its number alone, so that any changed byte
-//! is seen, and the number tells who sent it where.
+//! Self-verifying records. A value is derived from the record's id, so any changed byte is detectable, and
+//! the id identifies the producer and the partition.
 
 use bytes::Bytes;
 use ottla_protocol::ids::{ProducerEpoch, ProducerId, Timestamp};
@@ -8,20 +8,20 @@ use ottla_protocol::records::{
 };
 use ottla_testkit::Rng;
 
-/// A record's number, unique in the run.
+/// Identifies a record within a run.
 pub(crate) type RecordId = u64;
 
-/// What is at an offset.
+/// The content of one offset of a log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Entry {
     /// A client's record.
     Record(RecordId),
-    /// The end of a transaction.
+    /// The control record that ends a transaction.
     Marker { producer_id: i64, epoch: i16, committed: bool },
 }
 
 impl Entry {
-    /// The record's number, if it is one.
+    /// The record id, unless the entry is a marker.
     pub(crate) const fn record(self) -> Option<RecordId> {
         match self {
             Self::Record(id) => Some(id),
@@ -42,13 +42,13 @@ impl std::fmt::Display for Entry {
     }
 }
 
-/// Bytes of values from which on a batch takes no more records.
+/// A batch takes no more records once its values reach this size.
 const BATCH_BYTES: usize = 3_000;
 
-/// Smallest segments used: any batch fits.
+/// The smallest segment size in use. Any batch fits into it.
 pub(crate) const SEGMENT_BYTES_MIN: &str = "8000";
 
-/// The producer's part of a batch header.
+/// The producer fields of a batch header.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ProducerFields {
     pub(crate) id: i64,
@@ -58,7 +58,7 @@ pub(crate) struct ProducerFields {
     pub(crate) transactional: bool,
 }
 
-/// The value of a record: number, timestamp, and bytes that follow from the number.
+/// The value of a record: its id, its timestamp, and pseudo-random bytes derived from the id.
 fn value(id: RecordId, timestamp: i64) -> Vec<u8> {
     let mut rng = Rng::new(id.wrapping_mul(0x2545_f491_4f6c_dd1d));
     let len = match rng.below(20) {
@@ -73,12 +73,12 @@ fn value(id: RecordId, timestamp: i64) -> Vec<u8> {
     value
 }
 
-/// Whether another record of any size still fits into the smallest segments used.
+/// Whether the batch still fits into the smallest segment after another record of any size.
 pub(crate) fn has_room(ids: &[RecordId]) -> bool {
     ids.iter().map(|&id| value(id, 0).len()).sum::<usize>() < BATCH_BYTES
 }
 
-/// A batch of these records.
+/// Encodes the records as one batch.
 pub(crate) fn batch(
     ids: &[RecordId],
     timestamp: i64,
@@ -100,10 +100,8 @@ pub(crate) fn batch(
     builder.build().expect("a small batch").into()
 }
 
-/// What is in a batch that a broker served, with offsets.
-///
-/// # Errors
-/// What is wrong with it, as a sentence.
+/// Decodes and verifies a batch from a broker. Returns its entries with their offsets, or describes the
+/// corruption.
 pub(crate) fn open(batch: &BatchView<'_>) -> Result<Vec<(i64, Entry)>, String> {
     let base = batch.header().base_offset;
     batch.verify_crc().map_err(|error| format!("batch at offset {base}: {error}"))?;

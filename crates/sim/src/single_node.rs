@@ -7,10 +7,10 @@ use crate::profile::Profile;
 use crate::trace::Trace;
 use crate::violation::{Counterexample, Failure};
 
-/// How a seed is played.
+/// The options of a run.
 #[derive(Debug, Clone, Default)]
 pub struct Options {
-    /// A defect put in on purpose.
+    /// A deliberate defect that the checkers must detect.
     pub mutation: Mutation,
     /// Print every event.
     pub trace: bool,
@@ -18,21 +18,21 @@ pub struct Options {
     pub keep: bool,
 }
 
-/// What a run was.
+/// The statistics of a run without a violation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Outcome {
-    /// Hash of all events in order.
+    /// The hash of all events, in order.
     pub hash: u64,
-    /// Number of events.
+    /// The number of events.
     pub events: u64,
-    /// How much happened.
+    /// The activity counters.
     pub counts: Counts,
 }
 
-/// Plays a seed.
+/// Runs a seed.
 ///
 /// # Errors
-/// What did not hold; a panic of the broker is that, too.
+/// The first violation. A panic of the broker counts as one.
 pub fn run(seed: u64, options: &Options) -> Result<Outcome, Box<Failure>> {
     simulate(seed, options).map_err(|found| found.failure)
 }

@@ -87,7 +87,7 @@ pub(crate) struct Topology {
     pub(crate) is_static: bool,
     /// Controllers join and leave the quorum.
     pub(crate) is_changing: bool,
-    /// Zero if brokers have no rack.
+    /// The number of racks; zero if brokers have none.
     racks: usize,
     log_dirs: usize,
     has_metadata_dir: bool,
@@ -233,7 +233,7 @@ impl Topology {
         loaded.expect("a valid configuration").0
     }
 
-    /// The lines of `server.properties` that say what a node is.
+    /// The lines of `server.properties` that set a node's roles, listeners and quorum.
     fn roles(self, id: NodeId) -> Vec<String> {
         let (mut roles, mut listeners) = (Vec::new(), Vec::new());
         if self.is_controller(id) {
@@ -275,7 +275,7 @@ impl Topology {
         VoterSet::new(self.controllers().take(self.initial_voters).map(voter))
     }
 
-    /// The bootstrap snapshot. That of a controller which joins later has no voters.
+    /// The bootstrap snapshot. For a controller that joins later, `voters` is empty.
     pub(crate) fn bootstrap(self, voters: &VoterSet, transaction_version: i16) -> Vec<u8> {
         let mut levels = if self.is_3_9 { LEVELS_3_9.to_vec() } else { Vec::new() };
         levels.push(("transaction.version", transaction_version));

@@ -1,9 +1,9 @@
-//! What happened in a run: a hash of it always, its text on request.
+//! The trace of a run. Events are always hashed, and printed or kept on request.
 
 use std::collections::VecDeque;
 use std::fmt::{self, Write};
 
-/// Most lines kept for a report.
+/// The most lines that are kept for a failure report.
 const LINES_MAX: usize = 200;
 
 /// How traces spell the `Debug` output of some types. The text of a trace determines its hash, which must be
@@ -26,7 +26,6 @@ pub(crate) fn stable_debug(value: &impl fmt::Debug) -> String {
         .fold(format!("{value:?}"), |text, (name, stable)| text.replace(name, stable))
 }
 
-/// A run's events in order.
 pub(crate) struct Trace {
     hash: Fnv,
     events: u64,
@@ -41,7 +40,7 @@ impl Trace {
         Self { hash: Fnv(0xcbf2_9ce4_8422_2325), events: 0, print, lines }
     }
 
-    /// Notes an event.
+    /// Appends an event at virtual time `at`.
     pub(crate) fn note(&mut self, at: u64, what: fmt::Arguments<'_>) {
         self.events += 1;
         let _never = writeln!(self.hash, "{at} {what}");

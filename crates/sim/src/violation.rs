@@ -73,14 +73,14 @@ pub enum ViolationKind {
     Panic,
 }
 
-/// Something that must hold did not.
+/// The details of a violation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Failure {
-    /// Replays it.
+    /// The seed that reproduces the violation.
     pub seed: u64,
-    /// Virtual microseconds from the start.
+    /// The virtual time of the violation, in microseconds.
     pub at: u64,
-    /// What is wrong.
+    /// The description of the violation.
     pub what: String,
     /// The last events, if they were kept.
     pub events: Vec<String>,

@@ -25,17 +25,18 @@ use crate::profile::Profile;
 use crate::time::SECOND;
 use crate::topology::Topology;
 
-/// Transaction timeouts are this much longer than with one broker, so that some outlast a failover.
+/// Transaction timeouts are this many times longer than on a single node, so that some outlast a failover.
 const TIMEOUT_FACTOR: i32 = 5;
 
-/// An optional part of a workload.
+/// An optional part of a cluster's workload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Activity {
     Administration,
     Reassignments,
     TopicRecreation,
     DeleteRecords,
-    /// Producers that stay with a leader while its requests time out, as on its side of a partition.
+    /// Producers that keep a leader whose requests time out, as if they were on its side of a network
+    /// partition.
     StickyProducers,
     ClassicGroup,
     ConsumerGroup,

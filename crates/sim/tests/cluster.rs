@@ -1,4 +1,4 @@
-//! Several brokers in one simulation. `make sim` plays more seeds.
+//! Tests of the cluster simulation. `make sim` runs more seeds.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -9,7 +9,7 @@ use ottla_sim::{Counts, Mutation as Defect, ViolationKind as Kind};
 /// The most seeds that are tried with a defect.
 const TRIES: u64 = 1000;
 
-/// Some seed reports the defect as this kind of violation, and passes without the defect.
+/// Asserts that some seed reports the defect as this kind of violation and passes without the defect.
 #[track_caller]
 fn is_seen_as(mutation: Mutation, kind: Kind) {
     let options = Options { mutation, ..Options::default() };

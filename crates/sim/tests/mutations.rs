@@ -1,17 +1,17 @@
-//! The checkers see: a run with a defect put in on purpose fails within a few seeds.
+//! Tests of the single-node checkers: some seed must report each deliberate defect as the expected violation.
 
 use ottla_sim::{Mutation, Options, ViolationKind as Kind, simulate};
 
-/// Seeds that are tried with each defect.
+/// The number of seeds that are searched for each defect.
 const SEEDS: u64 = 400;
 
-/// Some run without transactions reports the defect as this kind of violation.
+/// Searches the even seeds, which have no transactions.
 #[track_caller]
 fn is_seen_as(mutation: Mutation, kind: Kind) {
     search((0..SEEDS).filter(|seed| seed % 2 == 0), mutation, kind);
 }
 
-/// The same among the runs with transactions, which have the odd seeds.
+/// Searches the odd seeds, which have transactions.
 #[track_caller]
 fn is_seen_in_transactions_as(mutation: Mutation, kind: Kind) {
     search((0..SEEDS).filter(|seed| seed % 2 == 1), mutation, kind);

@@ -1,4 +1,4 @@
-//! Seeds of the simulation. `make sim` plays a hundred thousand.
+//! Tests of the single-node simulation. `make sim` runs a hundred thousand seeds.
 
 use ottla_sim::{Options, run};
 
@@ -10,7 +10,7 @@ fn a_seed_gives_the_same_events_again() {
     }
 }
 
-/// A checker that nothing comes by proves nothing.
+/// A checker that is never reached proves nothing.
 #[test]
 fn transactions_are_committed_aborted_and_fenced_by_the_hundred() {
     let (mut committed, mut processed, mut aborted, mut fenced) = (0, 0, 0, 0);

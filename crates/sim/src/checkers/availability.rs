@@ -29,9 +29,9 @@ enum Condition {
 }
 
 pub(crate) struct AvailabilityChecker {
-    /// By node, starting with node 1.
+    /// The condition of each node, starting with node 1.
     conditions: Vec<Condition>,
-    /// By node: until when a fault may explain its fencing.
+    /// For each node, the time until which a fault may explain its fencing.
     may_be_fenced_until: Vec<u64>,
     has_quorum: bool,
     has_seen_fault: bool,
@@ -164,7 +164,8 @@ impl Simulation {
         Ok(())
     }
 
-    /// Checks that available partitions acknowledge records, and the group coordinator offset commits.
+    /// Checks that available partitions acknowledge records and that the group coordinator acknowledges
+    /// commits.
     pub(crate) fn check_progress(&mut self) -> Result<(), Violation> {
         let mut counts = Vec::new();
         for partition_id in self.model.partitions_of(TOPIC) {

@@ -19,7 +19,7 @@ pub(crate) struct InvariantChecker {
     mutation: ClusterMutation,
     /// The newest metadata that any node has published.
     pub(crate) image: Arc<Image>,
-    /// Elections outside the ISR and ELR while both were empty.
+    /// The number of leaders elected from outside the ISR and ELR while both were empty.
     pub(crate) recoveries: usize,
     pub(crate) unclean_elections: usize,
     /// The leader of each partition and leader epoch.
@@ -33,9 +33,9 @@ pub(crate) struct InvariantChecker {
     pub(crate) damaged: BTreeSet<BatchKey>,
 }
 
-/// The high watermark of a replica when it was last looked at.
+/// The state of a replica at its last check.
 struct ReplicaState {
-    /// In this life of its machine, and since it was last given to it.
+    /// Identifies the replica object, which a restart or a reassignment replaces.
     replica: Weak<Partition>,
     leader_epoch: i32,
     high_watermark: i64,
@@ -46,7 +46,7 @@ impl InvariantChecker {
         Self { mutation, ..Self::default() }
     }
 
-    /// How often another leader, or the same again, took over.
+    /// The number of leader epochs after each partition's first, including re-elections of the same leader.
     pub(crate) fn elections(&self) -> usize {
         let partitions: BTreeSet<_> =
             self.leaders.keys().map(|(partition_id, _)| partition_id).collect();

@@ -1,5 +1,5 @@
-//! What must hold of the metadata quorum: what one node calls committed is what every node has there, ever
-//! after, and no epoch has two leaders.
+//! Safety of the metadata quorum: a batch that one node has committed is the same on every node forever, and
+//! no epoch has two leaders.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -16,10 +16,10 @@ use crate::mutation::ClusterMutation;
 use crate::topology::{NodeId, Topology};
 use crate::violation::{Violation, ViolationKind};
 
-/// The API key of a vote.
+/// The API key of Vote.
 const VOTE: i16 = 52;
 
-/// A batch of the metadata log. Its CRC covers everything but its place.
+/// A batch of the metadata log. Its CRC does not cover its offset or epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Batch {
     last: i64,
@@ -27,28 +27,28 @@ struct Batch {
     crc: u32,
 }
 
-/// What the nodes told so far.
+/// The leaders, votes and committed batches that the nodes have reported so far.
 pub(crate) struct QuorumChecker {
     topology: Topology,
     mutation: ClusterMutation,
-    /// By the offset of the first record.
+    /// The committed batches, by base offset.
     committed: BTreeMap<i64, Batch>,
-    /// Who leads an epoch, as the first node said that knew.
+    /// The leader of each epoch, according to the first node that knew it.
     leaders: BTreeMap<i32, i32>,
-    /// To whom a node gave its vote in an epoch.
+    /// The candidate that each voter voted for in each epoch.
     votes: BTreeMap<(NodeId, i32), i32>,
     nodes: BTreeMap<NodeId, NodeState>,
 }
 
-/// A node when it was last looked at.
+/// The state of a node at its last check.
 #[derive(Default)]
 struct NodeState {
     incarnation: u64,
-    /// Everything below is committed, as it says.
+    /// The node's metadata high watermark.
     committed: i64,
-    /// Everything below was compared.
+    /// The node's log has been compared up to this offset.
     compared: i64,
-    /// The segment that goes on there, and where in it.
+    /// The segment that contains offset `compared`; `position` is the byte position in it.
     segment: String,
     position: u64,
 }
@@ -59,20 +59,17 @@ impl QuorumChecker {
         Self { topology, mutation, committed, leaders, votes, nodes }
     }
 
-    /// A controller with a new disk is a new voter.
+    /// Forgets the votes of a controller whose disk was replaced, because it is a new voter.
     pub(crate) fn forget_votes(&mut self, id: NodeId) {
         self.votes.retain(|(voter, _), _| *voter != id);
     }
 
-    /// How often a controller was elected.
+    /// The number of epochs that had a leader.
     pub(crate) fn elections(&self) -> usize {
         self.leaders.len()
     }
 
-    /// Looks at what a node knows.
-    ///
-    /// # Errors
-    /// What does not hold.
+    /// Checks a node's view of the leader, its high watermark and its newly committed batches.
     pub(crate) fn check(&mut self, machine: &Machine, now: Now) -> Result<(), Violation> {
         let Some(broker) = machine.broker() else { return Ok(()) };
         let leader = broker.quorum.leader("");
@@ -110,10 +107,7 @@ impl QuorumChecker {
         Ok(())
     }
 
-    /// Hears what a node answers to another one, of which only votes matter.
-    ///
-    /// # Errors
-    /// It gave its vote to somebody else before.
+    /// Checks that a voter grants its vote to only one candidate per epoch. Ignores all requests but Vote.
     pub(crate) fn check_vote(
         &mut self,
         voter: NodeId,
@@ -150,7 +144,8 @@ impl QuorumChecker {
         Ok(())
     }
 
-    /// Whether one controller leads, and all nodes follow it and have everything.
+    /// Whether one controller leads, all controllers are voters, and all nodes have caught up with the
+    /// leader.
     pub(crate) fn is_settled(&self, machines: &[Machine], now: Now) -> bool {
         let known = machines.iter().map(|machine| {
             let broker = machine.broker()?;
@@ -182,7 +177,7 @@ impl QuorumChecker {
     }
 }
 
-/// At the end: the same metadata everywhere.
+/// Checks that all nodes have the same metadata image at the end of a run.
 pub(crate) fn compare(machines: &[Machine]) -> Result<(), Violation> {
     let images = machines.iter().map(|machine| Some((machine.id, machine.broker()?.image())));
     let images: Vec<_> = images.flatten().collect();
@@ -199,7 +194,7 @@ pub(crate) fn compare(machines: &[Machine]) -> Result<(), Violation> {
 }
 
 impl NodeState {
-    /// Compares what is newly committed on a node with what any node had there.
+    /// Compares a node's newly committed batches with those that any node has committed at the same offsets.
     fn compare(
         &mut self,
         machine: &Machine,
@@ -236,7 +231,7 @@ impl NodeState {
         Ok(())
     }
 
-    /// The rest of the segment that goes on where the comparison stopped.
+    /// Reads the current segment from the position at which the comparison stopped.
     fn read(&mut self, machine: &Machine, dir: &Path) -> Option<Vec<u8>> {
         let entries = machine.storage.disk.list(dir).ok()?;
         let mut segments: Vec<_> =

@@ -25,7 +25,7 @@ use crate::workload::Activity;
 
 /// The time that the cluster and its clients get to recover after the last fault.
 const RECOVERY_TIME: u64 = 150 * SECOND;
-/// More than any log of a run has.
+/// A read limit that exceeds the size of any log in a run.
 const ALL_BYTES: u32 = 1 << 28;
 
 impl Simulation {
@@ -49,7 +49,7 @@ impl Simulation {
         let partition =
             |key: &BatchKey| image.topic(&key.topic)?.partition(PartitionIndex(key.index));
         lost.retain(|key, _| !kept.contains_key(key) && partition(key).is_some());
-        // A disk that lies about fsync is a planted defect, not an excuse.
+        // A disk that ignores fsync is a mutation that must be detected, so it excuses no loss.
         if lost.is_empty()
             || matches!(self.mutation, ClusterMutation::IgnoreSyncs(_)) && self.topology.is_synced
         {
@@ -59,7 +59,7 @@ impl Simulation {
         self.excuse_without_copy(lost);
     }
 
-    /// Excuses the batches of which disk damage had left one copy, on a replica that a reassignment removed.
+    /// Excuses the loss of batches whose only remaining copy was on a replica that a reassignment removed.
     pub(crate) fn excuse_removed_replicas(&mut self, before: &Image, image: &Image) {
         let is_replica = |image: &Image, key: &BatchKey, id: NodeId| {
             let partition = image.topic(&key.topic)?.partition(PartitionIndex(key.index))?;
@@ -78,7 +78,7 @@ impl Simulation {
         }
     }
 
-    /// Excuses those of the lost batches that no replica's disk holds.
+    /// Excuses the loss of those batches that no replica's disk holds.
     fn excuse_without_copy(&mut self, mut lost: BTreeMap<BatchKey, Vec<u8>>) {
         let image = Arc::clone(&self.invariants.image);
         let partition =

@@ -1,5 +1,5 @@
-//! Durability of a single node: after every start, and before any client connects, its topics and logs are read
-//! in full and compared with the model.
+//! Durability of a single node: after every start, and before any client connects, its topics and logs are
+//! read in full and compared with the model.
 
 use std::sync::{Arc, Weak};
 
@@ -35,7 +35,7 @@ const LATEST: i64 = -1;
 const NODE: NodeId = 1;
 /// How long a run continues after its clients stop. Stalls are shorter.
 const SETTLE_TIME: u64 = 8 * SECOND;
-/// The same for a run with transactions, which may have to time out after a full disk.
+/// The settle time of a run with transactions, which may have to time out after a full disk.
 const TXN_SETTLE_TIME: u64 = 16 * SECOND;
 /// The longest response time. Stalls, full disks, rebalances and the waits that clients request are shorter.
 const RESPONSE_TIME_MAX: u64 = 15 * SECOND;
@@ -48,7 +48,7 @@ const RESUME_TIME: u64 = 5 * SECOND;
 const EVENTS_MAX: u64 = 2_000_000;
 
 pub(crate) struct RestartChecker {
-    /// What must have survived all exits since the last audit.
+    /// The data that must have survived all exits since the last audit.
     survival: Survival,
 }
 
@@ -159,16 +159,14 @@ fn has_all_partitions(broker: &Broker) -> bool {
     })
 }
 
-/// A client that asks one thing after the other and needs no time.
+/// A synchronous client that bypasses the network and takes no virtual time.
 struct Auditor {
     env: Arc<SimEnv>,
     connection: Connection,
 }
 
-/// Compares everything with the model.
-///
-/// # Errors
-/// Something cannot be read at all.
+/// Compares all topics and logs with the model, which records any violation. Fails if something is
+/// unreadable.
 fn audit(
     broker: &Arc<Broker>,
     env: &Arc<SimEnv>,

@@ -1,4 +1,4 @@
-//! A consumer: fetches all partitions through a session, and checks every byte it is given.
+//! A consumer that fetches all partitions through a fetch session (KIP-227) and verifies every byte.
 
 use std::collections::BTreeMap;
 
@@ -19,14 +19,13 @@ const FETCH: i16 = 17;
 const LIST: i16 = 7;
 const EARLIEST: i64 = -2;
 
-/// A consumer.
 pub(crate) struct Consumer {
     index: usize,
     connections: Connections,
     positions: BTreeMap<PartitionId, Position>,
-    /// Id and next epoch of the fetch session.
+    /// The id and next epoch of the fetch session.
     session: Option<(i32, i32)>,
-    /// What the broker believes this session wants.
+    /// The fetch offsets that the broker has cached for the session.
     session_offsets: BTreeMap<PartitionId, i64>,
     in_flight: Option<Pending>,
     incarnation: u64,
@@ -37,11 +36,11 @@ struct Position {
     next: i64,
     high_watermark: i64,
     log_start: i64,
-    /// Of answers to Fetch with read_committed.
+    /// The last stable offset in the latest `read_committed` response.
     last_stable: i64,
-    /// The position is to be looked up again.
+    /// The position is out of range and must be reset with ListOffsets.
     lost: bool,
-    /// Below it everything had to be there when the latest Fetch was sent.
+    /// All offsets below this one were durable when the latest Fetch was sent.
     durable_end: i64,
 }
 
@@ -50,7 +49,7 @@ enum Pending {
     List(PartitionId),
 }
 
-/// A Fetch on the way.
+/// A Fetch request in flight.
 #[derive(Clone, Copy)]
 struct Fetch {
     sent: u64,
@@ -163,7 +162,7 @@ impl Consumer {
     ) {
         let Some(position) = self.positions.get_mut(&partition_id) else { return };
         if data.error_code != 0 {
-            // The session tells an error again only if the partition is named again.
+            // A session repeats an error only if the request names the partition again.
             self.session_offsets.remove(&partition_id);
             return failed(cx, partition_id, position, data.error_code);
         }
@@ -252,7 +251,7 @@ impl Consumer {
     }
 }
 
-/// What the error of one partition means.
+/// Handles a partition error, and reports a violation unless the model explains it.
 fn failed(cx: &mut Context<'_>, partition_id: PartitionId, position: &mut Position, code: i16) {
     let gone = !cx.model.is_usable(partition_id);
     match ErrorCode::from_code(code) {
@@ -321,7 +320,7 @@ impl Client for Consumer {
     fn on_disconnect(&mut self, cx: &mut Context<'_>) {
         self.connections.lost(cx);
         self.in_flight = None;
-        // The session may go on with another connection; its epoch is not known any more.
+        // A session can outlive its connection, but its epoch is now unknown.
         self.session = None;
     }
 

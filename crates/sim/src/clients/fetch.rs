@@ -1,5 +1,5 @@
-//! What a reader makes of a partition's part of a Fetch answer, as Kafka's consumer does: with
-//! read_committed, records of aborted transactions are told by the list that comes with them.
+//! Decodes one partition of a Fetch response as Kafka's consumer does. With `read_committed`, the response's
+//! list of aborted transactions determines which records are hidden.
 
 use std::collections::BTreeSet;
 
@@ -14,31 +14,31 @@ use crate::mutation::Mutation;
 use crate::records::{self, Entry, RecordId};
 use crate::violation::ViolationKind;
 
-/// Isolation levels of Fetch and ListOffsets.
+/// The isolation levels of Fetch and ListOffsets.
 pub(crate) const READ_UNCOMMITTED: i8 = 0;
 pub(crate) const READ_COMMITTED: i8 = 1;
 
-/// One entry of a partition.
+/// A fetched record or marker.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Item {
     pub(crate) offset: i64,
     pub(crate) entry: Entry,
-    /// The reader gives it to the application, if it is a record.
+    /// False if the entry is a record that the consumer hides because its transaction was aborted.
     pub(crate) visible: bool,
 }
 
 impl Item {
-    /// The record, if the application is given it.
+    /// The record, if the consumer returns it to the application.
     pub(crate) fn record(&self) -> Option<RecordId> {
         self.entry.record().filter(|_| self.visible)
     }
 }
 
-/// The aborted transactions of an answer, and how far a reader is.
+/// Tracks the aborted transactions of a response while its batches are read.
 struct Aborted {
-    /// First offset and producer of those to come, the first last.
+    /// The first offset and producer id of the aborted transactions not yet reached, in descending order.
     ahead: Vec<(i64, i64)>,
-    /// Producers whose records are aborted here.
+    /// The producers that are inside an aborted transaction at the current offset.
     open: BTreeSet<i64>,
 }
 
@@ -67,11 +67,8 @@ impl Aborted {
     }
 }
 
-/// The entries from `next` on in what was served: offsets without a gap, all below the end for this
-/// isolation level.
-///
-/// # Errors
-/// What is wrong with it, as a sentence.
+/// The fetched entries from offset `next` on. Fails unless they are contiguous and below the end offset of
+/// the isolation level.
 pub(crate) fn read(data: &PartitionData, next: i64, isolation: i8) -> Result<Vec<Item>, String> {
     let committed = isolation == READ_COMMITTED;
     let end = if committed { data.last_stable_offset } else { data.high_watermark };
@@ -112,7 +109,7 @@ pub(crate) fn read(data: &PartitionData, next: i64, isolation: i8) -> Result<Vec
     Ok(found)
 }
 
-/// Reads, and tells the model everything that was learnt.
+/// Decodes the entries from offset `next` on and records them in the model. `None` after a violation.
 pub(crate) fn read_and_record(
     cx: &mut Context<'_>,
     partition_id: PartitionId,

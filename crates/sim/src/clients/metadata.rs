@@ -84,7 +84,7 @@ impl MetadataClient {
         self.connections.send(cx, CREATE, &request);
     }
 
-    /// Metadata also shows the outcome of a creation.
+    /// Updates the model from a Metadata response, which also reveals the outcome of CreateTopics.
     fn learn(cx: &mut Context<'_>, frame: Bytes) {
         let Some(response) = cx.decode::<MetadataRequest>(frame, METADATA) else { return };
         for topic in response.topics.iter().filter(|topic| topic.error_code == 0) {

@@ -1,5 +1,5 @@
-//! Simulated clients. Each is a state machine: timers, answers and closed connections go in,
-//! frames come out; what it learns it tells the [`Model`].
+//! Simulated clients. Each is a state machine that consumes timers, responses and disconnects, produces
+//! request frames, and records its observations in the [`Model`].
 
 pub(crate) mod admin;
 pub(crate) mod consumer;
@@ -25,23 +25,23 @@ use crate::model::{BrokerNumber, Model};
 use crate::mutation::Mutation;
 use crate::violation::ViolationKind;
 
-/// A client.
+/// The interface between the driver and every client.
 pub(crate) trait Client {
-    /// Its timer fired.
+    /// Called once at the start, and then as requested with [`Context::set_timer`].
     fn on_timer(&mut self, cx: &mut Context<'_>);
-    /// An answer arrived.
+    /// Handles a response frame without its size.
     fn on_response(&mut self, cx: &mut Context<'_>, correlation: i32, frame: Bytes);
-    /// The connection was closed by the other side or by the network.
+    /// Called when the broker, the network or a request timeout has closed a connection.
     fn on_disconnect(&mut self, cx: &mut Context<'_>);
     /// Describes unfinished work that must complete after the last fault.
     fn pending(&self, _model: &Model) -> Option<String> {
         None
     }
-    /// For the trace.
+    /// The client's name in traces. Changing it changes the trace hashes.
     fn name(&self) -> String;
 }
 
-/// What a client may look at and ask for.
+/// The state that a client may use during one callback, and the commands that it issues.
 pub(crate) struct Context<'a> {
     pub(crate) now: u64,
     /// The wall clock of the client, in milliseconds.
@@ -50,14 +50,14 @@ pub(crate) struct Context<'a> {
     pub(crate) model: &'a mut Model,
     pub(crate) mutation: Mutation,
     pub(crate) next_connection: &'a mut u64,
-    /// The connection that an answer or the end of a connection came on.
+    /// The connection on which the response or the disconnect arrived.
     pub(crate) connection: u64,
     pub(crate) commands: Vec<Command>,
-    /// Longest way of a frame there and back, in microseconds.
+    /// The longest network round trip, in microseconds.
     pub(crate) round_trip_max: u64,
 }
 
-/// What a client asks of the simulation.
+/// An action that the driver performs for a client.
 pub(crate) enum Command {
     Open {
         connection: u64,
@@ -70,7 +70,7 @@ pub(crate) enum Command {
         expects_response: bool,
         api: &'static str,
     },
-    /// The client hears nothing of this connection any more.
+    /// Closes a connection. The client receives nothing more from it.
     Close {
         connection: u64,
         late: LateDelivery,
@@ -78,23 +78,23 @@ pub(crate) enum Command {
     SetTimer(u64),
 }
 
-/// What becomes of requests that are on the way when a connection breaks.
+/// The fate of the requests in flight when a client closes their connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum LateDelivery {
-    /// They are lost.
+    /// The requests are lost.
     Lost,
-    /// They arrive, so many microseconds later than they would have.
+    /// The requests arrive with this many microseconds of extra delay.
     By(u64),
 }
 
 impl Context<'_> {
-    /// Asks for the next call of `act`, within these bounds in microseconds.
+    /// Schedules [`Client::on_timer`] after a random delay within these bounds, in microseconds.
     pub(crate) fn set_timer(&mut self, low: u64, high: u64) {
         let at = self.now + self.rng.between(low, high);
         self.commands.push(Command::SetTimer(at));
     }
 
-    /// Decodes an answer; one that cannot be read is a violation.
+    /// Decodes a response. A malformed one is a violation.
     pub(crate) fn decode<R: Request>(&mut self, frame: Bytes, version: i16) -> Option<R::Response> {
         match decode_response::<R>(frame, version) {
             Ok((_, response)) => Some(response),
@@ -108,7 +108,7 @@ impl Context<'_> {
         }
     }
 
-    /// An error code that nothing explains.
+    /// Reports an error code that no fault explains.
     pub(crate) fn unexpected(&mut self, api: &str, code: i16) {
         let name = ErrorCode::from_code(code).map(|code| code.to_string());
         self.model.violate(
@@ -118,7 +118,7 @@ impl Context<'_> {
     }
 }
 
-/// Whether a coordinator may say this.
+/// Reports a violation unless a coordinator change, a disk fault or a failover explains the error.
 pub(crate) fn check_retriable(cx: &mut Context<'_>, api: &str, code: i16) {
     match ErrorCode::from_code(code) {
         Some(
@@ -133,28 +133,28 @@ pub(crate) fn check_retriable(cx: &mut Context<'_>, api: &str, code: i16) {
     }
 }
 
-/// A client's connections, one to each node: opened when something is sent.
+/// A client's connections, at most one per broker. The first request to a broker opens its connection.
 #[derive(Default)]
 pub(crate) struct Connections {
     by_broker: BTreeMap<BrokerNumber, u64>,
-    /// Where requests go.
+    /// The broker that receives the next request.
     to: BrokerNumber,
     next: i32,
 }
 
 impl Connections {
-    /// Requests go to this node from now on.
+    /// Selects the broker for the following requests.
     pub(crate) fn to(&mut self, node: BrokerNumber) -> &mut Self {
         self.to = node;
         self
     }
 
-    /// Sends a request; returns its correlation id.
+    /// Sends a request and returns its correlation id.
     pub(crate) fn send<R: Request>(&mut self, cx: &mut Context<'_>, version: i16, body: &R) -> i32 {
         self.send_with(cx, version, body, true)
     }
 
-    /// Sends a request that may have no answer.
+    /// Like [`Connections::send`], but also for a request without a response (`acks=0`).
     pub(crate) fn send_with<R: Request>(
         &mut self,
         cx: &mut Context<'_>,
@@ -180,15 +180,14 @@ impl Connections {
         correlation
     }
 
-    /// The connection that `cx` tells of is gone, and the others are given up with it. The next request
-    /// opens another one.
+    /// Forgets the connection that has just closed and closes the others. The next request reconnects.
     pub(crate) fn lost(&mut self, cx: &mut Context<'_>) {
         let gone = cx.connection;
         self.by_broker.retain(|_, connection| *connection != gone);
         self.close(cx, LateDelivery::Lost);
     }
 
-    /// Cuts the connections, if there are any.
+    /// Closes all connections. Returns whether any was open.
     pub(crate) fn close(&mut self, cx: &mut Context<'_>, late: LateDelivery) -> bool {
         let connections = std::mem::take(&mut self.by_broker);
         let any = !connections.is_empty();
@@ -197,7 +196,7 @@ impl Connections {
         any
     }
 
-    /// Whether this is one of the connections.
+    /// Whether `connection` belongs to this set.
     pub(crate) fn is(&self, connection: u64) -> bool {
         self.by_broker.values().any(|known| *known == connection)
     }

@@ -116,7 +116,7 @@ impl PartitionProducer {
                 let offsets = self.batch.drain(..).zip(result.base_offset..);
                 cx.model.ledger.of(self.route.partition_id).acknowledged.extend(offsets);
             }
-            // Not fatal (KIP-360). If the leader lost records, the ledger reports that.
+            // The error is not fatal (KIP-360). If the leader lost records, the ledger reports that.
             Some(ErrorCode::OutOfOrderSequenceNumber) => self.reset(),
             Some(ErrorCode::RequestTimedOut) if self.route.is_sticky => {}
             _ => {

@@ -1,5 +1,5 @@
-//! A producer: batches to several partitions, several in flight, sent again as a real idempotent
-//! producer does: in order, with the sequence they had.
+//! A producer that writes to many partitions with several requests in flight. If it is idempotent, it retries
+//! batches in order and with their original sequence numbers.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -16,23 +16,22 @@ use crate::mutation::Mutation;
 use crate::records::{self, ProducerFields, RecordId};
 use crate::violation::ViolationKind;
 
-/// Most batches of one partition from the oldest that is not acknowledged on: the broker knows as
-/// many again. Those between may be acknowledged already, as a batch may be timed out alone.
+/// The most batches of a partition, counted from the oldest unacknowledged one; the broker remembers as many
+/// for deduplication. Later batches may already be acknowledged, because a batch can time out on its own.
 const IN_FLIGHT_MAX: usize = 5;
 const PRODUCE: i16 = 13;
 const INIT: i16 = 4;
 
-/// A producer.
 pub(crate) struct Producer {
     index: usize,
     connections: Connections,
     acks: i16,
     idempotent: bool,
-    /// Id and epoch, and the session number that records are noted under.
+    /// `None` until InitProducerId succeeds, and always without idempotence.
     identity: Option<ProducerSession>,
     initializing: bool,
     queues: BTreeMap<PartitionId, Queue>,
-    /// What was asked, by correlation id.
+    /// The Produce requests in flight, by correlation id.
     requests: BTreeMap<i32, Request>,
 }
 
@@ -50,12 +49,12 @@ impl ProducerSession {
     }
 }
 
-/// The batches of one partition that are not acknowledged, oldest first.
+/// The unacknowledged batches of one partition, oldest first.
 #[derive(Default)]
 struct Queue {
     next_sequence: i32,
     batches: VecDeque<Batch>,
-    /// A batch failed: when nothing is in flight any more, all are sent again.
+    /// A batch failed. Once none is in flight, all are sent again.
     rewind: bool,
 }
 
@@ -64,27 +63,27 @@ struct Batch {
     sequence: i32,
     bytes: Bytes,
     first_sent_at: u64,
-    /// The broker's start in which it was made.
+    /// The broker incarnation during which the batch was created.
     incarnation: u64,
     in_flight: Option<i32>,
     tries: u32,
-    /// How many batches of its partition were made after it.
+    /// The number of later batches for the same partition.
     newer: usize,
 }
 
-/// A Produce request on the way.
+/// A Produce request in flight.
 struct Request {
     sent: u64,
     timeout_ms: i32,
     partition_ids: Vec<PartitionId>,
 }
 
-/// What becomes of a batch that was refused.
+/// How the producer handles a rejected batch.
 enum ErrorAction {
     Retry,
-    /// The partition is gone.
+    /// The partition no longer exists.
     Drop,
-    /// The broker lost this producer's state: begin anew.
+    /// The broker lost this producer's state, so the producer needs a new id.
     Renew,
 }
 
@@ -116,7 +115,7 @@ impl Producer {
         }
     }
 
-    /// Makes a batch for a random partition.
+    /// Creates a batch for a random partition.
     fn fill(&mut self, cx: &mut Context<'_>) {
         let usable = cx.model.writable();
         if usable.is_empty() {
@@ -155,7 +154,7 @@ impl Producer {
         });
     }
 
-    /// Sends every batch that waits, in order; those of different partitions share requests.
+    /// Sends all waiting batches in order. Batches of different partitions share a request.
     fn send_pending(&mut self, cx: &mut Context<'_>) {
         loop {
             let mut partition_ids = Vec::new();
@@ -244,7 +243,8 @@ impl Producer {
             ErrorAction::Retry => drop(self.queues.remove(&partition_id)),
             ErrorAction::Drop if !self.idempotent => drop(self.queues.remove(&partition_id)),
             ErrorAction::Drop | ErrorAction::Renew => {
-                // A partition that is there again would not know where sequences began. What is not acknowledged may or may not be in the log: it is not sent again.
+                // A partition that reappears would not know the producer's sequence numbers. Unacknowledged
+                // batches may or may not be in the log, so they are not retried.
                 self.identity = None;
                 self.queues.clear();
             }
@@ -281,15 +281,15 @@ impl Producer {
                 }
                 ErrorAction::Retry
             }
-            // A batch before it failed or was timed out.
+            // An earlier batch failed or timed out.
             Some(ErrorCode::OutOfOrderSequenceNumber) if self.idempotent && !is_oldest => {
                 ErrorAction::Retry
             }
             Some(ErrorCode::OutOfOrderSequenceNumber) if self.idempotent => {
-                // Records before it, or what is known of the producer, did not survive; or it is an
-                // unknown producer's first batch, refused by a full disk while the second was not.
+                // Either earlier records or the producer state were lost, or a full disk rejected the first
+                // batch of an unknown producer but not its second.
                 let survives = cx.model.survives(partition_id);
-                // After a start only the last batch of each producer may be known, as in Kafka.
+                // As in Kafka, a restarted broker may know only the last batch of each producer.
                 if survives && !predates_restart && !cx.model.disk_fault {
                     cx.unexpected("Produce with the next sequence number", code);
                 }
@@ -303,7 +303,7 @@ impl Producer {
     }
 }
 
-/// The defect: a batch gets another sequence when it is sent again.
+/// Implements [`Mutation::NewSequenceOnRetry`].
 fn renumber(batch: &mut Batch, session: Option<ProducerSession>, next: &mut i32, wall: i64) {
     let Some(session) = session else { return };
     batch.sequence = *next;

@@ -1,4 +1,4 @@
-//! Runs the clients of a cluster and their connections.
+//! Runs the clients and their ends of the connections.
 
 use std::fmt;
 
@@ -16,11 +16,11 @@ use crate::time::jitter;
 use crate::time::{EPOCH_MS, SECOND, now_at};
 use crate::topology::NodeId;
 
-/// For what comes on no connection.
+/// The value of [`Context::connection`] for a timer.
 const NO_CONNECTION: u64 = u64::MAX;
-/// A client closes a connection whose response takes longer.
+/// A cluster's client closes a connection whose response takes longer than this.
 const REQUEST_TIMEOUT: u64 = 10 * SECOND;
-/// Between the start and the end of a long fault, clients wait this many times longer, which keeps it cheap.
+/// During a long fault, clients wait this many times longer between requests, which keeps the run cheap.
 const SLOWDOWN: u64 = 20;
 /// The slowdown adds at most this much to a wait, so that most group sessions survive.
 const SLOWDOWN_MAX: u64 = 3 * SECOND / 2;
@@ -30,7 +30,7 @@ pub(crate) struct Clients {
     all: Vec<Entry>,
     has_workload: bool,
     has_verifier: bool,
-    /// Clients run at full speed until then.
+    /// Clients are not slowed down until this time.
     full_speed_until: u64,
     /// A fault destroyed every copy of records that the checks of groups and transactions rely on. Their
     /// clients stop, and all other checks continue.
@@ -46,7 +46,7 @@ struct Entry {
 }
 
 impl Clients {
-    /// Runs the clients at full speed until then.
+    /// Suspends the slowdown until the given time.
     pub(crate) fn run_at_full_speed(&mut self, until: u64) {
         self.full_speed_until = self.full_speed_until.max(until);
     }
@@ -123,7 +123,6 @@ impl Simulation {
         true
     }
 
-    /// A guest's timer fired.
     pub(crate) fn on_client_timer(&mut self, index: usize) {
         self.with_client(index, NO_CONNECTION, |client, cx| client.on_timer(cx));
     }

@@ -1,5 +1,5 @@
-//! The broker's environment on a virtual clock: what it asks for is collected here and becomes
-//! events of the simulation.
+//! The broker's environment on a virtual clock. It collects the broker's effects, which the driver turns into
+//! events.
 
 use ottla_broker::Env;
 use ottla_broker::jobs::Job;
@@ -12,7 +12,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// One broker process's view of the world. Nothing in it runs by itself.
+/// The [`Env`] of one broker process. It only records requests; the driver carries them out.
 pub struct SimEnv {
     state: Mutex<State>,
 }
@@ -21,19 +21,19 @@ struct State {
     now: Now,
     rng: Rng,
     effects: Effects,
-    /// The directory in which an operation hangs, and since when.
+    /// The directory in which an operation hangs, and when the hang began.
     stall: Option<(&'static str, Monotonic)>,
 }
 
-/// What the broker asked for since the last look.
+/// The effects that the broker has requested since the last [`SimEnv::take`].
 #[derive(Default)]
 pub(crate) struct Effects {
     pub(crate) jobs: Vec<Job>,
-    /// Times at which `Broker::tick_data` is wanted.
+    /// The requested times of `Broker::tick_data`.
     pub(crate) ticks: Vec<u64>,
-    /// The same for `Broker::tick_control`.
+    /// The requested times of `Broker::tick_control`.
     pub(crate) control_ticks: Vec<u64>,
-    /// Connections that want to be polled.
+    /// The connections that must be polled.
     pub(crate) woken: Vec<u64>,
     /// Requests to other nodes.
     pub(crate) calls: Vec<Call>,
@@ -42,7 +42,7 @@ pub(crate) struct Effects {
 }
 
 impl SimEnv {
-    /// An environment at a time, with randomness of its own.
+    /// Creates an environment with its own random number generator.
     #[must_use]
     pub fn new(now: Now, rng: Rng) -> Arc<Self> {
         Arc::new(Self {
@@ -50,12 +50,12 @@ impl SimEnv {
         })
     }
 
-    /// Sets both clocks.
+    /// Sets the monotonic clock and the wall clock.
     pub fn set_now(&self, now: Now) {
         self.state.lock().now = now;
     }
 
-    /// An operation in `dir` starts to hang, unless an earlier one still does.
+    /// Records that an operation in `dir` hangs, unless an earlier one still does.
     pub(crate) fn begin_stall(&self, dir: &'static str) {
         let mut state = self.state.lock();
         let now = state.now.monotonic;

@@ -30,14 +30,14 @@ const RETRIED: [ErrorCode; 4] = [
     ErrorCode::DuplicateBrokerRegistration,
 ];
 
-/// The server runs each timer on its own thread.
+/// A timer of the broker. The server runs each on its own thread.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Timer {
     Control,
     Data,
 }
 
-/// Work of a process. It waits while the process is paused and ends with the process.
+/// A unit of work in a process. It waits while the process is paused and is dropped when the process ends.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Task {
     Tick(Timer),

@@ -1,4 +1,4 @@
-//! One machine: its disks, and the process that runs on it or does not.
+//! A simulated machine: its disks and its broker process.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::{Index, IndexMut};
@@ -34,10 +34,10 @@ const DISKLESS: [ApiKey; 9] = [
     ApiKey::RemoveRaftVoter,
 ];
 
-/// Threads for partitions, as the server has several.
+/// The number of queues for partition jobs, which the server spreads over several threads.
 const DATA_QUEUES: u64 = 3;
 
-/// Which queue a job waits in.
+/// Identifies a job queue. The jobs of one queue run in order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct JobQueueKey(pub(crate) Lane, pub(crate) u64);
 
@@ -80,16 +80,16 @@ pub(crate) struct Machine {
     pub(crate) has_power: bool,
     pub(crate) down_until: u64,
     pub(crate) paused_until: u64,
-    /// Jobs take longer until then.
+    /// Jobs take longer until this time.
     pub(crate) slow_until: u64,
-    /// No job runs until then.
+    /// No job runs until this time.
     pub(crate) stalled_until: u64,
-    /// The same for individual job queues.
+    /// The time until which each individually stalled queue runs no job.
     pub(crate) stalled_queues: BTreeMap<JobQueueKey, u64>,
     /// A hung operation holds a partition lock, which blocks the data timer and metadata publishing.
     pub(crate) hang_holds_locks: bool,
     pub(crate) clock_offset_ms: i64,
-    /// How the process ends when its disk reaches the operation that it is to crash in.
+    /// How the process ends when its disk reaches the operation at which it is set to crash.
     pub(crate) pending_crash: Option<CrashKind>,
     config: Arc<BrokerConfig>,
 }
@@ -199,8 +199,8 @@ impl Machine {
         self.pending_crash.filter(|_| self.storage.disk.is_dead())
     }
 
-    /// Starts the process. A node that needs no registration opens its logs at once, with `shuffles_logs` in a
-    /// random order.
+    /// Starts the process. A node that needs no registration opens its logs at once, with `shuffles_logs` in
+    /// a random order.
     pub(crate) fn start(
         &mut self,
         now: u64,
@@ -264,7 +264,7 @@ impl Machine {
         now < self.stalled_until || self.stalled_queues.get(&key).is_some_and(|until| now < *until)
     }
 
-    /// Whether the next job of a lane hangs. A job that names no partition may touch any of them.
+    /// Whether the next job of a queue hangs. A job that names no partition may touch any of them.
     pub(crate) fn job_hangs(&self, key: JobQueueKey) -> bool {
         let next = self.process.as_ref().and_then(|process| process.job_queues.get(&key)?.front());
         let metadata_dir = Path::new(self.topology.metadata_dir());
@@ -291,7 +291,7 @@ impl Machine {
         })
     }
 
-    /// What it knows of the metadata quorum, for a report.
+    /// Describes the node's view of the metadata quorum, for a violation message.
     pub(crate) fn quorum(&self) -> String {
         let Some(broker) = self.broker() else { return format!("node {} is down", self.id) };
         let leader = broker.quorum.leader("");
@@ -302,7 +302,7 @@ impl Machine {
         )
     }
 
-    /// High watermark and log end of each replica here.
+    /// Describes the high watermark and log end offset of each local replica.
     pub(crate) fn logs(&self) -> String {
         let all = self.broker().into_iter().flat_map(|broker| broker.partitions.all());
         let known = all.map(|partition| {

@@ -58,7 +58,7 @@ pub(crate) enum Event {
     Discard(ConnectionId),
     /// A client's timer.
     ClientTimer(usize),
-    /// A client gives up a connection unless this request has its response.
+    /// A client closes the connection unless this request has received its response.
     ClientTimeout {
         connection: ConnectionId,
         correlation: i32,
@@ -90,7 +90,8 @@ pub(crate) struct Simulation {
     pub(crate) invariants: InvariantChecker,
     pub(crate) quorum: QuorumChecker,
     pub(crate) availability: AvailabilityChecker,
-    /// `None` in a cluster, whose logs are audited once, after it has recovered.
+    /// The checker of a single node; `None` in a cluster, whose logs are audited once, after it has
+    /// recovered.
     pub(crate) restarts: Option<RestartChecker>,
     pub(crate) trace: Trace,
     pub(crate) crashes: u32,
@@ -99,7 +100,7 @@ pub(crate) struct Simulation {
     job_delay_max: u64,
     /// The longest time between the wake-up of a connection and its poll.
     wake_delay_max: u64,
-    /// The mutations of responses apply only once per run.
+    /// A mutation has corrupted or dropped a response, which happens only once per run.
     has_mutated_response: bool,
 }
 

@@ -16,12 +16,12 @@ use crate::time::jitter;
 use crate::topology::NodeId;
 use crate::topology::Topology;
 
-/// The ports of clients' listeners are these and the node's number; the host is not looked at.
+/// A broker listener's port is this base plus the node id. Host names are ignored.
 const BROKER_PORTS: u16 = 9000;
-/// The same for the controllers' listeners.
+/// The base port of the controller listeners.
 const CONTROLLER_PORTS: u16 = 9100;
 
-/// A listener.
+/// The address of a listener.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Address {
     pub(crate) node: NodeId,
@@ -83,7 +83,7 @@ pub(crate) struct Socket {
     pub(crate) is_established: bool,
     /// The client has closed its end. Requests that it sent earlier may still arrive.
     pub(crate) is_abandoned: bool,
-    /// When each of a client's requests that await a response was sent, by correlation id.
+    /// The send time of each client request that awaits a response, by correlation id.
     pub(crate) outstanding: BTreeMap<i32, u64>,
     /// The packets of each direction, with their earliest arrival times.
     pipes: [VecDeque<(u64, Packet)>; 2],

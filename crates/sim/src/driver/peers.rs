@@ -1,5 +1,5 @@
-//! A node's requests to other nodes, sent as the server sends them: one connection for each line, channel
-//! and address, with one request in flight.
+//! Requests between nodes, sent as the server sends them: one connection per [`PeerKey`], with one request in
+//! flight.
 
 use std::collections::VecDeque;
 
@@ -25,7 +25,7 @@ pub(crate) struct PeerKey {
 
 #[derive(Default)]
 pub(crate) struct PeerQueue {
-    /// The first call is in flight. Its deadline counts from the time when it was queued.
+    /// The calls and their deadlines, which count from the time of queueing. The first call is in flight.
     calls: VecDeque<(Call, u64)>,
     completed: u64,
     connection: Option<PeerConnection>,
@@ -101,8 +101,9 @@ impl Simulation {
         self.send_request(connection, frame);
     }
 
-    /// Closes a connection. Its request may still arrive, except for a marker before KIP-890: that does not
-    /// identify its transaction, so a late one ends the next transaction in Kafka too.
+    /// Closes a connection. Its request may still arrive, unless it is a transaction marker from before
+    /// KIP-890. Such a marker does not identify its transaction, so a late one ends the next transaction in
+    /// Kafka too.
     pub(crate) fn abandon_peer(&mut self, connection: Option<PeerConnection>) {
         let Some(connection) = connection else { return };
         self.abandon(connection.id);
@@ -130,7 +131,7 @@ impl Simulation {
         self.apply_effects(id);
     }
 
-    /// Returns whether the call was still in flight.
+    /// Fails a call with a timeout. Returns whether it was still in flight.
     pub(crate) fn time_out_call(&mut self, id: NodeId, key: PeerKey, number: u64) -> bool {
         let is_in_flight = self.peer_queue(id, key).completed == number;
         if is_in_flight {

@@ -1,4 +1,4 @@
-//! The broker process in the simulation: formatting, starting, and the lanes its jobs wait in.
+//! Builds the bootstrap snapshot and opens a broker on a simulated disk.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -18,10 +18,10 @@ use super::env::SimEnv;
 
 pub(crate) const CLUSTER_ID: &str = "c2ltdWxhdGlvbnNpbXVsYQ";
 
-/// Few, so that files are closed and opened again all the time.
+/// A low limit, so that files are constantly closed and reopened.
 const OPEN_FILES_MAX: usize = 3;
 
-/// The snapshot that a cluster begins with. It names the voters, unless the configuration does.
+/// The bootstrap snapshot of a cluster. `voters` is `None` for a static quorum.
 pub(crate) fn bootstrap(voters: Option<&VoterSet>, features: &[(&str, i16)]) -> Vec<u8> {
     let (epoch, timestamp) = (LeaderEpoch(0), Timestamp(0));
     let kraft_version = i16::from(voters.is_some());
@@ -41,10 +41,7 @@ pub(crate) fn bootstrap(voters: Option<&VoterSet>, features: &[(&str, i16)]) -> 
     bytes
 }
 
-/// Opens a node on a formatted disk.
-///
-/// # Errors
-/// What the broker says, as a sentence.
+/// Opens a node on a formatted disk. The error is the broker's message.
 pub(crate) fn open(
     disk: &MemDisk,
     config: &Arc<BrokerConfig>,

@@ -1,4 +1,4 @@
-//! The disks of one machine: formatting, faults that outlive a process, and which batches they hold.
+//! The disks of one machine: formatting, faults that outlive a process, and the batches that they hold.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -130,8 +130,8 @@ impl Storage {
         }
     }
 
-    /// Sets or lifts a [`DiskFault::Capacity`]. Unlike [`Storage::set_fault`], it leaves a pending sync error or
-    /// power loss in place.
+    /// Sets or lifts a [`DiskFault::Capacity`]. Unlike [`Storage::set_fault`], it leaves a pending sync error
+    /// or power loss in place.
     pub(crate) fn set_capacity(&mut self, bytes: Option<u64>) {
         self.fault = bytes.map(DiskFault::Capacity);
         self.disk.set_capacity(bytes);
@@ -147,7 +147,7 @@ impl Storage {
         self.disk.space(Path::new("/")).map_or(0, |space| space.total - space.available)
     }
 
-    /// Continues with the contents that the end of a process left. Faults stay.
+    /// Switches to the disk contents that a crash left behind. The current [`DiskFault`] stays in effect.
     pub(crate) fn replace(&mut self, disk: MemDisk) {
         self.disk = disk;
         self.has_sync_error = false;
@@ -168,8 +168,8 @@ impl Storage {
         self.backup = Some(self.disk.crash_keep_all());
     }
 
-    /// Returns to the snapshot. A controller keeps its metadata log, because Raft does not tolerate a voter
-    /// that forgets.
+    /// Restores the snapshot. A controller keeps its metadata log, because Raft does not tolerate a voter
+    /// that loses state.
     pub(crate) fn restore(&mut self) {
         let Some(backup) = self.backup.take() else { return };
         if self.topology.is_controller(self.node) {
@@ -189,7 +189,7 @@ impl Storage {
         self.scan(|name| name)
     }
 
-    /// The same, with the logs that are renamed for deletion or set aside as strays.
+    /// Like [`Storage::batches`], but includes logs that were renamed for deletion or set aside as strays.
     pub(crate) fn batches_with_removed(&self) -> BTreeMap<BatchKey, Vec<u8>> {
         self.scan(|name| name.split_once('.').map_or(name, |(partition, _)| partition))
     }

@@ -1,4 +1,4 @@
-//! One connection between a client and the broker: two directions, each in order, each slow.
+//! The broker's end of a connection: accepting it and serializing its responses.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -10,19 +10,19 @@ use ottla_protocol::records::{BatchView, crc32c};
 use super::env::{ConnectionWake, SimEnv};
 use super::network::Address;
 
-/// Where a batch's CRC is, and where what it covers begins.
+/// The position of the CRC in a batch. It covers the bytes from `CRC_FROM` on.
 const CRC_AT: usize = 17;
 const CRC_FROM: usize = 21;
 
-/// What was written cannot be read.
+/// The reason why the records of a response are unreadable.
 pub(crate) enum WriteError {
-    /// The log was truncated below it.
+    /// The log was truncated after the response was built.
     Truncated,
-    /// The disk said this.
+    /// The disk returned an error.
     Io(std::io::Error),
 }
 
-/// The broker's side of a new connection to a listener of this kind.
+/// Creates the broker's end of a new connection to a listener.
 pub(crate) fn accept(broker: &Arc<Broker>, env: &Arc<SimEnv>, id: u64, to: Address) -> Connection {
     let (kind, port) = (to.kind, to.port());
     let name = match kind {
@@ -47,8 +47,8 @@ pub(crate) fn accept(broker: &Arc<Broker>, env: &Arc<SimEnv>, id: u64, to: Addre
     Connection::new(Arc::clone(broker), info, Arc::new(wake))
 }
 
-/// The bytes of an answer without its size, read from memory and from the log. With `spoil`, the
-/// last byte of the first batch is another one, under a correct CRC.
+/// The frame of a response without its size, read from memory and from the log. `corrupt` changes one byte in
+/// the first batch of each log slice and recomputes its CRC.
 pub(crate) fn flatten(response: Response, corrupt: bool) -> Result<Bytes, WriteError> {
     let mut frame = Vec::new();
     for part in response.parts {
@@ -76,7 +76,7 @@ pub(crate) fn flatten(response: Response, corrupt: bool) -> Result<Bytes, WriteE
 fn corrupt_batch(bytes: &mut [u8]) {
     let Ok(size) = BatchView::parse(bytes).map(|batch| batch.size()) else { return };
     let batch = &mut bytes[..size];
-    // The last byte of all is the record's number of headers; before it the value ends.
+    // The last byte is the last record's header count, and its value ends just before that.
     batch[size - 2] ^= 0x40;
     let crc = crc32c(&batch[CRC_FROM..]);
     batch[CRC_AT..CRC_FROM].copy_from_slice(&crc.to_be_bytes());

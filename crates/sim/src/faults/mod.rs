@@ -21,7 +21,7 @@ const AFTERMATH: u64 = 2 * SECOND;
 
 #[derive(Default)]
 pub(crate) struct Faults {
-    /// All faults are over by then.
+    /// The time by which all faults are over.
     pub(crate) until: u64,
     /// When the last [`Variant::FreeBytes`] ends.
     pub(crate) full_until: u64,
@@ -57,7 +57,7 @@ impl Simulation {
         }
     }
 
-    /// Starts a fault that waits for this message.
+    /// Starts a fault that waits for this message, if there is one.
     pub(crate) fn trigger(&mut self, connection: ConnectionId, trigger: Trigger) {
         if !self.model.stopping
             && let Some(index) =
@@ -254,7 +254,8 @@ impl Simulation {
 
     fn partition(&mut self, fault: &Fault) {
         let (nodes, rng) = (self.topology.nodes(), &mut self.rng);
-        // The node takes along random others, or the ISR of a partition that it leads and so can still commit.
+        // The node is isolated together with random others, or with the ISR of a partition that it leads, so
+        // that it can still commit.
         let partitions = self.invariants.image.topics().flat_map(|topic| topic.partitions());
         let led: Vec<_> = partitions.filter(|(_, p)| p.leader.0 == fault.node as i32).collect();
         let companions: Vec<_> = if !led.is_empty() && rng.chance(1, 2) {

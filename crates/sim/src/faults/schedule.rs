@@ -49,7 +49,7 @@ pub enum FaultKind {
 }
 
 impl FaultKind {
-    /// Every kind.
+    /// Every kind of fault.
     pub const ALL: &[Self] = &[
         Self::Kill,
         Self::PowerLoss,
@@ -101,13 +101,13 @@ pub(crate) struct Fault {
     /// A node that a partition leaves on the other side.
     pub(crate) peer: Option<NodeId>,
     pub(crate) duration: u64,
-    /// If there are any, the fault waits for one of these messages and hits its sender or receiver.
+    /// If this is not empty, the fault waits for one of these messages and hits its sender or receiver.
     pub(crate) triggers: Vec<Trigger>,
     /// Replaces the default effect of `kind`.
     pub(crate) variant: Option<Variant>,
 }
 
-/// A narrower form of a kind of fault. These can overlap, which the default disk faults cannot.
+/// A special form of a fault kind. Unlike the default disk faults, variants can overlap.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Variant {
     /// The power fails after this many more disk mutations, even if they belong to a shutdown or a startup.

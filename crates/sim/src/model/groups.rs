@@ -1,13 +1,13 @@
-//! Group commits and generations.
+//! The expected state of groups: committed offsets, generations and assignments.
 
 use std::collections::BTreeMap;
 
 use crate::violation::{Violation, ViolationKind};
 
-/// A committed position: group and partition index.
+/// The group and partition index of a committed offset.
 pub(crate) type CommitKey = (String, i32);
 
-/// What is known of committed positions. Every committer commits ascending numbers, one at a time.
+/// The known committed offsets. Every client commits increasing offsets, one at a time.
 #[derive(Default)]
 pub(crate) struct Commits {
     by_key: BTreeMap<CommitKey, Commit>,
@@ -20,7 +20,7 @@ struct Commit {
 }
 
 impl Commits {
-    /// The next number to commit, noted as asked for.
+    /// Returns the next offset to commit and records it as requested.
     pub(crate) fn next_offset(&mut self, key: &CommitKey) -> i64 {
         let commit = self.by_key.entry(key.clone()).or_default();
         commit.requested += 1;
@@ -32,10 +32,8 @@ impl Commits {
         commit.acknowledged = commit.acknowledged.max(value);
     }
 
-    /// A fetch that was sent when `floor` was acknowledged found `value` (-1 for none).
-    ///
-    /// # Errors
-    /// It went back, or was never sent.
+    /// Checks the `value` (-1 for none) returned by an OffsetFetch that was sent when `floor` was
+    /// acknowledged. It must not have regressed, and a client must have committed it.
     pub(crate) fn found(
         &mut self,
         key: &CommitKey,
@@ -60,12 +58,12 @@ impl Commits {
         Ok(())
     }
 
-    /// What a fetch sent now must find at least.
+    /// The lowest offset that an OffsetFetch sent now may return.
     pub(crate) fn floor(&self, key: &CommitKey) -> i64 {
         self.by_key.get(key).map_or(0, |commit| commit.acknowledged)
     }
 
-    /// The machine went down and commits are not synced.
+    /// Drops the guarantees after a power loss, for runs in which commits are not synced.
     pub(crate) fn forget(&mut self) {
         for commit in self.by_key.values_mut() {
             commit.acknowledged = 0;
@@ -73,12 +71,12 @@ impl Commits {
     }
 }
 
-/// What members were told of the generations of their groups.
+/// The generations of classic groups, as reported to their members.
 #[derive(Default)]
 pub(crate) struct Generations {
     seen: BTreeMap<(String, i32), Generation>,
 
-    /// One that was not stored yet may come again with other members, under another coordinator.
+    /// A generation that was not stored yet may recur with other members under another coordinator.
     pub(crate) may_recur: bool,
 }
 
@@ -89,10 +87,7 @@ struct Generation {
 }
 
 impl Generations {
-    /// A member joined.
-    ///
-    /// # Errors
-    /// The generation has two leaders.
+    /// Records a JoinGroup response and checks that the generation has only one leader.
     pub(crate) fn joined(
         &mut self,
         group: &str,
@@ -117,10 +112,8 @@ impl Generations {
         Ok(())
     }
 
-    /// A member was given its assignment.
-    ///
-    /// # Errors
-    /// Another member of the generation has the same, or it was given another one before.
+    /// Records a SyncGroup response. Checks that the assignment is unique in the generation and has not
+    /// changed.
     pub(crate) fn assigned(
         &mut self,
         group: &str,
@@ -145,7 +138,7 @@ impl Generations {
         Ok(())
     }
 
-    /// The broker ended.
+    /// Forgets all generations when the broker's process ends.
     pub(crate) fn forget(&mut self) {
         self.seen.clear();
     }
@@ -154,9 +147,9 @@ impl Generations {
 /// The partitions that the coordinator assigned to members of consumer, share and streams groups.
 #[derive(Default)]
 pub(crate) struct Assignments {
-    /// By group and member.
+    /// The assigned partitions, by group and member.
     current: BTreeMap<&'static str, BTreeMap<usize, Vec<i32>>>,
-    /// The member, by group, member epoch and partition.
+    /// The owning member, by group, member epoch and partition.
     owners: BTreeMap<(&'static str, i32, i32), usize>,
 }
 

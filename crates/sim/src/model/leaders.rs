@@ -1,36 +1,34 @@
-//! What clients know of who leads what. Where there is one broker, that is nothing.
+//! The partition leaders that clients know. The cache stays empty on a single node.
 
 use std::collections::BTreeMap;
 
 use ottla_protocol::ErrorCode;
 use ottla_testkit::Rng;
 
-/// A node's number.
+/// A broker id, or [`ANY`].
 pub(crate) type BrokerNumber = i32;
 
-/// Whichever node answers: none has this number as a broker.
+/// Stands for a random broker. No broker has this id.
 pub(crate) const ANY: BrokerNumber = 0;
 
-/// Internal topics, of which a cluster in the simulation has one partition each: their leaders are the
-/// coordinators.
+/// The internal topics. In a simulated cluster each has one partition, whose leader is the coordinator.
 pub(crate) const GROUPS: &str = "__consumer_offsets";
 pub(crate) const TRANSACTIONS: &str = "__transaction_state";
 pub(crate) const SHARE_STATES: &str = "__share_group_state";
 
-/// What all clients of a run know of leaders, as one client's metadata would tell: it is old at times,
-/// and never gets older.
+/// The metadata cache that the clients of a run share. It may be stale, but its leader epochs never decrease.
 #[derive(Default)]
 pub(crate) struct LeaderCache {
-    /// There are several, and leaders move.
+    /// The run uses the cluster profile, so leaders can move.
     pub(crate) is_cluster: bool,
-    /// Leader epoch and leader, by topic and partition.
+    /// The leader epoch and leader, by topic and partition.
     leaders: BTreeMap<String, BTreeMap<i32, (i32, BrokerNumber)>>,
     /// The brokers that no fault affects.
     pub(crate) healthy: Vec<BrokerNumber>,
 }
 
 impl LeaderCache {
-    /// Somebody told who leads a partition.
+    /// Records a leader from a Metadata response, unless its epoch is stale.
     pub(crate) fn learn(&mut self, topic: &str, index: i32, epoch: i32, leader: BrokerNumber) {
         let known = self.leaders.entry(topic.to_owned()).or_default().entry(index).or_default();
         if epoch >= known.0 && leader > 0 {
@@ -54,7 +52,7 @@ impl LeaderCache {
         known.map_or(-1, |(epoch, _)| *epoch)
     }
 
-    /// All partitions that clients know of.
+    /// The topic name and index of every known partition.
     pub(crate) fn partitions(&self) -> Vec<(String, i32)> {
         let of = |(topic, partitions): (&String, &BTreeMap<i32, _>)| {
             partitions.keys().map(|index| (topic.clone(), *index)).collect::<Vec<_>>()
@@ -62,12 +60,13 @@ impl LeaderCache {
         self.leaders.iter().flat_map(of).collect()
     }
 
-    /// Who coordinates what is stored in an internal topic.
+    /// The coordinator that stores its state in the given internal topic.
     pub(crate) fn coordinator(&self, topic: &str) -> BrokerNumber {
         self.leader(topic, 0)
     }
 
-    /// Whether an error is over once leaders, coordinators and replicas have settled.
+    /// Whether a failover explains the error, which then clears once leaders, coordinators and replicas
+    /// settle.
     pub(crate) fn is_retriable(&self, code: ErrorCode) -> bool {
         use ErrorCode as E;
         self.is_cluster

@@ -1,4 +1,5 @@
-//! What must hold: the checkers' memory of everything that was sent, acknowledged and seen.
+//! The model: everything that clients have sent, had acknowledged and read, and the checks of its
+//! consistency.
 
 mod groups;
 mod leaders;
@@ -27,45 +28,45 @@ use crate::violation::{Violation, ViolationKind};
 pub(crate) const TOPIC: &str = "t";
 /// The topic that is deleted and created again.
 pub(crate) const RECREATED: &str = "recreated";
-/// The topic that positions are committed for; it is never deleted.
+/// The topic for which offsets are committed. It is never deleted.
 pub(crate) const STABLE: &str = "stable";
 
-/// Topics that only transactional clients write to: of nothing in particular, of the bank, and what
-/// workers read and write.
+/// The topics that only transactional clients write to: arbitrary records, bank balances, and the input and
+/// output of the processors.
 pub(crate) const JOURNAL: &str = "journal";
 pub(crate) const BANK: &str = "bank";
 pub(crate) const SOURCE: &str = "source";
 pub(crate) const SINK: &str = "sink";
 pub(crate) const TRANSACTIONAL: [&str; 4] = [JOURNAL, BANK, SOURCE, SINK];
 
-/// A topic's partition in the model.
+/// A topic id and a partition index.
 pub(crate) type PartitionId = (Uuid, i32);
 
-/// What is known about a topic's existence.
+/// Whether a topic is known to exist.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Existence {
-    /// Its creation was acknowledged, or it was seen after a restart.
+    /// Its creation was acknowledged, or an audit found it.
     Exists,
-    /// Its deletion was asked for; nothing is known.
+    /// Its deletion was requested, and the outcome is unknown.
     Leaving,
-    /// Its deletion was acknowledged, or it was gone after a restart.
+    /// Its deletion was acknowledged, or an audit did not find it.
     Gone,
 }
 
-/// A topic in the model.
+/// The expected state of a topic.
 #[derive(Debug)]
 pub(crate) struct Topic {
     pub(crate) name: String,
     pub(crate) existence: Existence,
-    /// Partitions that were acknowledged; more may exist.
+    /// The acknowledged partition count. More partitions may exist.
     pub(crate) count: i32,
-    /// Partitions that were asked for.
+    /// The highest requested partition count.
     pub(crate) count_max: i32,
-    /// `retention.*` was set once: the log may start anywhere.
+    /// `retention.*` has been set at some time, so the log may start at any offset.
     pub(crate) retention: bool,
-    /// What new partitions start with.
+    /// The durability with which new partitions start.
     pub(crate) durability: Durability,
-    /// Only transactional clients write to it, and nobody deletes anything of it.
+    /// Only transactional clients write to the topic, and none of its records are deleted.
     pub(crate) transactional: bool,
     pub(crate) partitions: BTreeMap<i32, Partition>,
 }
@@ -78,29 +79,30 @@ pub(crate) struct PendingTopic {
     pub(crate) retention: bool,
 }
 
-/// Who sent a record, and where to.
+/// The origin and destination of a record.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Sent {
     pub(crate) partition_id: PartitionId,
-    /// Producer session: within one, numbers ascend with offsets.
+    /// The producer session, if the producer is idempotent. Within a session, record ids increase with
+    /// offsets.
     pub(crate) session: Option<u64>,
-    /// The transaction it is part of.
+    /// The transaction that contains the record.
     pub(crate) transaction: Option<TxnNumber>,
     pub(crate) content: Content,
 }
 
 impl Sent {
-    /// A record that is in no transaction.
+    /// A non-transactional record.
     pub(crate) const fn plain(partition_id: PartitionId, session: Option<u64>) -> Self {
         Self { partition_id, session, transaction: None, content: Content::Plain }
     }
 }
 
-/// The checkers' memory.
+/// The expected state of the cluster, and the first violation of it.
 #[derive(Default)]
 pub(crate) struct Model {
     pub(crate) topics: BTreeMap<Uuid, Topic>,
-    /// Creations that were asked for and not answered: name, partitions, durability, retention.
+    /// The topics whose creation was requested but not confirmed, by name.
     pub(crate) creating: BTreeMap<String, PendingTopic>,
     pub(crate) sent: Vec<Sent>,
     pub(crate) commits: Commits,
@@ -109,13 +111,13 @@ pub(crate) struct Model {
     pub(crate) leaders: LeaderCache,
     pub(crate) assignments: Assignments,
     pub(crate) ledger: Ledger,
-    /// What must come true before the end, and did not yet.
+    /// Describes the step of the transaction verifier that has yet to complete before the run ends.
     pub(crate) awaited: Option<String>,
-    /// Counts starts of the broker.
+    /// The number of times that a single node's process has ended. Always zero in a cluster.
     pub(crate) incarnation: u64,
-    /// A disk fault happened since the last start: storage errors are expected.
+    /// A disk fault of a single node is active or recent, so storage errors are expected.
     pub(crate) disk_fault: bool,
-    /// Clients are to start nothing new.
+    /// Clients must finish their work and start nothing new.
     pub(crate) stopping: bool,
     pub(crate) counts: Counts,
     producer_ids: std::collections::BTreeSet<i64>,
@@ -123,7 +125,7 @@ pub(crate) struct Model {
     next_session: u64,
 }
 
-/// How much happened: a run that does nothing proves nothing.
+/// Activity counters, with which tests verify that a run exercises its checkers.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Counts {
     /// Records acknowledged.
@@ -132,21 +134,21 @@ pub struct Counts {
     pub fetched: u64,
     /// Records read after restarts.
     pub audited: u64,
-    /// Group commits acknowledged.
+    /// Offset commits acknowledged.
     pub commits: u64,
     /// Transactions whose commit was acknowledged.
     pub transactions: u64,
-    /// Those of them that moved a group's offsets.
+    /// Committed transactions that also committed a group's offsets.
     pub processed: u64,
-    /// Transactions that were aborted, given up, or left to their timeout.
+    /// Transactions that were aborted, abandoned or left to time out.
     pub aborted: u64,
-    /// Instances of transactional producers that were put out by another, or by a timeout.
+    /// Transactional producer instances that another instance or a timeout fenced.
     pub fenced: u64,
-    /// Topics, partitions and configurations changed.
+    /// Successful changes of topics, partitions and configurations.
     pub changes: u64,
     /// Starts of the broker.
     pub starts: u64,
-    /// Produce requests sent again.
+    /// Batches that producers sent again.
     pub retries: u64,
 }
 
@@ -180,7 +182,7 @@ impl std::ops::AddAssign for Counts {
 }
 
 impl Model {
-    /// Notes that something which must hold does not. The first stays.
+    /// Records a violation. Only the first is kept.
     pub(crate) fn violate(&mut self, violation: Violation) {
         self.violation.get_or_insert(violation);
     }
@@ -189,13 +191,13 @@ impl Model {
         self.violation.as_ref()
     }
 
-    /// A number for a new record.
+    /// Registers a record and returns its id.
     pub(crate) fn new_record(&mut self, sent: Sent) -> RecordId {
         self.sent.push(sent);
         self.sent.len() as u64 - 1
     }
 
-    /// A producer was given this id.
+    /// Checks that a newly allocated producer id is unique.
     pub(crate) fn producer_id(&mut self, id: i64) {
         if !self.producer_ids.insert(id) {
             self.violate(
@@ -205,43 +207,43 @@ impl Model {
         }
     }
 
-    /// A number for a new producer session.
+    /// Allocates a value for [`Sent::session`].
     pub(crate) fn new_session(&mut self) -> u64 {
         self.next_session += 1;
         self.next_session
     }
 
-    /// Whether there are transactions in this run.
+    /// Whether the run has transactional topics.
     pub(crate) fn transactional(&self) -> bool {
         self.topics.values().any(|topic| topic.transactional)
     }
 
-    /// Partitions that exist.
+    /// The partitions that are known to exist.
     pub(crate) fn readable(&self) -> Vec<PartitionId> {
         let topics = self.topics.iter().filter(|(_, t)| t.existence == Existence::Exists);
         topics.flat_map(|(id, topic)| (0..topic.count).map(|index| (*id, index))).collect()
     }
 
-    /// Partitions that any client may write to.
+    /// The partitions that non-transactional clients may write to.
     pub(crate) fn writable(&self) -> Vec<PartitionId> {
         let mut partition_ids = self.readable();
         partition_ids.retain(|(id, _)| !self.topics[id].transactional);
         partition_ids
     }
 
-    /// The partitions of a topic, once it exists.
+    /// The partitions of a topic; empty until it exists.
     pub(crate) fn partitions_of(&self, name: &str) -> Vec<PartitionId> {
         let mut partition_ids = self.readable();
         partition_ids.retain(|(id, _)| self.topics[id].name == name);
         partition_ids
     }
 
-    /// Who leads a partition, as far as clients know.
+    /// The leader of a partition, as far as clients know.
     pub(crate) fn leader(&self, (topic, index): PartitionId) -> BrokerNumber {
         self.topics.get(&topic).map_or(ANY, |topic| self.leaders.leader(&topic.name, index))
     }
 
-    /// A reader of committed records was shown these entries, or told that they are aborted.
+    /// Records entries that a `read_committed` consumer fetched, each with whether it was visible or aborted.
     pub(crate) fn seen(
         &mut self,
         partition_id: PartitionId,
@@ -268,8 +270,8 @@ impl Model {
         self.topics.get(&topic).is_some_and(|t| t.existence == Existence::Exists && index < t.count)
     }
 
-    /// Whether everything acknowledged in a partition survives everything, and nothing of it was
-    /// deleted: what is known of its producers is complete then.
+    /// Whether the partition's producer state must be complete: all acknowledged records were synced, and
+    /// none were deleted.
     pub(crate) fn survives(&self, (topic, index): PartitionId) -> bool {
         let partition = self
             .topics
@@ -278,7 +280,7 @@ impl Model {
         partition.is_some_and(|p| p.always_synced() && p.delete_requested == 0)
     }
 
-    /// A topic whose creation was acknowledged.
+    /// Records that a requested topic exists.
     pub(crate) fn created(&mut self, name: &str, id: Uuid) {
         let Some(PendingTopic { count, durability, retention }) = self.creating.remove(name) else {
             return;
@@ -301,7 +303,7 @@ impl Model {
         }
     }
 
-    /// More partitions exist.
+    /// Records that a topic has at least `count` partitions.
     pub(crate) fn partitions_added(&mut self, id: Uuid, count: i32) {
         let Some(topic) = self.topics.get_mut(&id) else { return };
         topic.count = topic.count.max(count);
@@ -311,13 +313,13 @@ impl Model {
         }
     }
 
-    /// Below it everything of a partition is on the disk.
+    /// The offset below which a partition is known to be on disk.
     pub(crate) fn durable_end(&self, (id, index): PartitionId) -> i64 {
         let partition = self.topics.get(&id).and_then(|topic| topic.partitions.get(&index));
         partition.map_or(0, Partition::durable_end)
     }
 
-    /// Runs a check of a partition and keeps what it found.
+    /// Runs a check on a partition and records its violation, if any.
     pub(crate) fn check(
         &mut self,
         partition_id: PartitionId,
@@ -341,8 +343,8 @@ impl Model {
         }
     }
 
-    /// Compares all topics of a node that just started with what must be there. `found` is name, id
-    /// and number of partitions.
+    /// Compares the topics of a node that has just started with the model. `found` has the name, id and
+    /// partition count of each.
     pub(crate) fn audit_topics(&mut self, found: &[(String, Uuid, i32)]) {
         for (name, id, count) in found {
             if self.creating.contains_key(name) {
@@ -393,7 +395,7 @@ impl Model {
 }
 
 impl Topic {
-    /// What holds for all partitions, those to come included, from now on.
+    /// Sets the durability of all current and future partitions.
     pub(crate) fn set_durability(&mut self, durability: Durability) {
         self.durability = durability;
         for partition in self.partitions.values_mut() {
@@ -401,7 +403,7 @@ impl Topic {
         }
     }
 
-    /// `flush.messages=1` was acknowledged.
+    /// Records that `flush.messages=1` was acknowledged.
     pub(crate) fn switch_to_synced(&mut self, now: u64) {
         self.durability = Durability::Synced;
         for partition in self.partitions.values_mut() {

@@ -1,4 +1,4 @@
-//! One partition: which record is at which offset, and what must survive.
+//! The expected state of one partition: which entry is at which offset, and which must survive a restart.
 
 use std::collections::BTreeMap;
 
@@ -6,57 +6,56 @@ use super::{PartitionId, Sent};
 use crate::records::{Entry, RecordId};
 use crate::violation::{Violation, ViolationKind};
 
-/// What an acknowledgement means.
+/// The guarantee that an acknowledgement gives.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Durability {
-    /// It waits for fsync: what is acknowledged or shown survives everything.
+    /// The broker acknowledges after fsync, so acknowledged and visible records survive every fault.
     Synced,
-    /// It was switched to this since a time: an acknowledgement of something sent later tells that
-    /// everything before it is on the disk, too.
+    /// The topic was switched to fsync at this time. The acknowledgement of a batch sent later implies that
+    /// all earlier records are on disk too.
     SyncedSince(u64),
-    /// It survives the process, not the machine.
+    /// Acknowledged records survive a process crash but not a power loss.
     Unsynced,
 }
 
-/// What must have survived a restart, the least first.
+/// The data that must survive a restart, from the weakest guarantee to the strongest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Survival {
-    /// What was known to be synced.
+    /// After a power loss: the records that were known to be synced.
     Synced,
-    /// Everything acknowledged or shown: the page cache survived.
+    /// After a kill, which preserves the page cache: all acknowledged or visible records.
     All,
-    /// The same, and the log start with it: a clean stop.
+    /// After a graceful shutdown: those records and the log start offset.
     Clean,
 }
 
-/// What a partition holds after a restart.
+/// The contents of a partition after a restart, or at the end of a cluster run.
 pub(crate) struct Audit {
     pub(crate) log_start: i64,
     pub(crate) high_watermark: i64,
-    /// What is at each offset, in order.
+    /// The entries with their offsets, in order.
     pub(crate) records: Vec<(i64, Entry)>,
     pub(crate) survival: Survival,
     pub(crate) partition_id: PartitionId,
-    /// `retention.*` was set once.
+    /// `retention.*` has been set at some time.
     pub(crate) retention: bool,
 }
 
-/// One partition in the model.
 #[derive(Debug)]
 pub(crate) struct Partition {
-    /// Acknowledged or seen.
+    /// The acknowledged or fetched entries, by offset.
     at: BTreeMap<i64, Entry>,
     offset_of: BTreeMap<RecordId, i64>,
     durability: Durability,
-    /// Highest high watermark that was shown.
+    /// The highest high watermark that a consumer has seen.
     high_watermark: i64,
-    /// Everything below is on the disk.
+    /// All offsets below this one are on disk.
     durable_end: i64,
-    /// It was [`Durability::Synced`] from the beginning.
+    /// The partition has always been [`Durability::Synced`].
     always_synced: bool,
-    /// Highest offset that DeleteRecords was asked to delete up to.
+    /// The highest offset in a DeleteRecords request.
     pub(crate) delete_requested: i64,
-    /// The same, acknowledged.
+    /// The highest log start offset that DeleteRecords has acknowledged.
     pub(crate) deleted: i64,
 }
 
@@ -85,12 +84,12 @@ impl Partition {
         }
     }
 
-    /// One past the last record that is known.
+    /// The offset after the last known record.
     pub(crate) fn known_end(&self) -> i64 {
         self.at.last_key_value().map_or(0, |(offset, _)| offset + 1).max(self.high_watermark)
     }
 
-    /// Whether every acknowledgement so far told that the records are on the disk.
+    /// Whether every acknowledgement so far implied an fsync.
     pub(crate) fn always_synced(&self) -> bool {
         self.always_synced
     }
@@ -114,10 +113,8 @@ impl Partition {
         Ok(())
     }
 
-    /// A batch was acknowledged at `base`. `asked_at` is when its request was first sent.
-    ///
-    /// # Errors
-    /// It contradicts what is known.
+    /// Records that a batch, first sent at `sent_at`, was acknowledged at offset `base`. Fails if that
+    /// contradicts a known entry.
     pub(crate) fn acknowledged(
         &mut self,
         base: i64,
@@ -139,7 +136,7 @@ impl Partition {
         Ok(())
     }
 
-    /// A consumer was shown this high watermark.
+    /// Records a high watermark that a consumer saw.
     pub(crate) fn shown(&mut self, high_watermark: i64) {
         self.high_watermark = self.high_watermark.max(high_watermark);
         if self.durability == Durability::Synced {
@@ -147,10 +144,7 @@ impl Partition {
         }
     }
 
-    /// A consumer read these records.
-    ///
-    /// # Errors
-    /// One was never sent here, or it contradicts what is known.
+    /// Records fetched entries. Fails if one was never sent to this partition or contradicts a known entry.
     pub(crate) fn fetched(
         &mut self,
         partition_id: PartitionId,
@@ -164,7 +158,8 @@ impl Partition {
         Ok(())
     }
 
-    /// Whether an offset may be out of range for who asked when everything below `sure` was there.
+    /// Whether `offset` may be out of range for a Fetch that was sent when the log was durable up to
+    /// `durable_end`.
     pub(crate) fn may_be_out_of_range(
         &self,
         offset: i64,
@@ -174,15 +169,12 @@ impl Partition {
         retention || offset < self.delete_requested || offset > durable_end.min(self.durable_end)
     }
 
-    /// Everything below is on the disk.
     pub(crate) fn durable_end(&self) -> i64 {
         self.durable_end
     }
 
-    /// Compares the partition after a restart with what must be there, and takes it over.
-    ///
-    /// # Errors
-    /// What is lost, changed or where it must not be.
+    /// Compares the partition's actual contents with the model and then adopts them. Fails if a record is
+    /// lost, changed, duplicated or misplaced.
     pub(crate) fn audited(&mut self, audit: &Audit, sent: &[Sent]) -> Result<(), Violation> {
         let Audit { log_start, high_watermark, survival, .. } = *audit;
         let must_end = match survival {
@@ -207,8 +199,8 @@ impl Partition {
                 "the log starts at {log_start}, but deletion up to {deleted} was acknowledged"
             )));
         }
-        // What the broker knew of a producer may have gone with records that were deleted: one that
-        // was not acknowledged may come again.
+        // Deleting records may also delete their producer's state, so an unacknowledged one may be written
+        // again.
         self.offset_of.retain(|_, offset| (log_start..high_watermark).contains(offset));
         drop(self.at.split_off(&high_watermark));
         check_order(audit, sent)?;
@@ -216,9 +208,9 @@ impl Partition {
             self.put(offset, entry).map_err(|what| what.context("after the restart"))?;
         }
         self.high_watermark = high_watermark;
-        // The log start is a checkpoint: only a clean stop is sure to keep it.
+        // The log start offset is checkpointed, so only a graceful shutdown is certain to preserve it.
         self.deleted = self.deleted.min(log_start);
-        // Recovery syncs what it found before it is served.
+        // Recovery syncs the log before the broker serves it.
         self.durable_end = high_watermark;
         Ok(())
     }
@@ -240,7 +232,7 @@ fn check_sent(
     }
 }
 
-/// Offsets without a gap, each record once, those of one producer session in order.
+/// Checks that the offsets are contiguous and that each producer session's records appear once and in order.
 fn check_order(audit: &Audit, sent: &[Sent]) -> Result<(), Violation> {
     let mut expected = audit.log_start;
     let mut last = BTreeMap::new();

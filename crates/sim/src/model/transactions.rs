@@ -1,4 +1,4 @@
-//! Transactions: what may, what must and what must not be seen of each.
+//! The expected state of transactions: which of them may, must and must not be visible.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,37 +6,37 @@ use super::Sent;
 use crate::records::RecordId;
 use crate::violation::{Violation, ViolationKind};
 
-/// Number of a transaction in the run.
+/// Identifies a transaction within a run.
 pub(crate) type TxnNumber = usize;
 
-/// Number of an instance of a producer: each start of a client is one.
+/// Identifies an instance of a producer. Each restart of a client creates a new one.
 pub(crate) type Instance = u64;
 
-/// Money in the bank at the start, for each account.
+/// The initial balance of each bank account.
 pub(crate) const OPENING_BALANCE: i64 = 100;
 pub(crate) const ACCOUNTS: i64 = 6;
 
-/// What a record of a transaction means.
+/// The meaning of a record in its workload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Content {
-    /// Nothing else.
+    /// The record has no further meaning.
     Plain,
-    /// The balance of an account of the bank.
+    /// The new balance of a bank account.
     Balance { account: i64, amount: i64 },
-    /// What became of the input at a partition and offset.
+    /// The result of processing the input record at this partition and offset.
     Output { partition: i32, offset: i64 },
 }
 
-/// What can become of a transaction.
+/// The progress of a transaction's commit, as its producer knows it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum CommitState {
-    /// Nobody asked for its commit: it may only be aborted.
+    /// No commit was requested, so the transaction can only abort.
     NotRequested,
-    /// Its commit was asked for: either.
+    /// A commit was requested, so either outcome is possible.
     Requested,
-    /// Its commit was acknowledged.
+    /// The commit was acknowledged.
     Committed,
-    /// Its commit was refused, and not asked for before: it must be aborted.
+    /// The first and only commit request was rejected, so the transaction must abort.
     Rejected,
 }
 
@@ -44,26 +44,26 @@ struct Transaction {
     owner: String,
     commit_state: CommitState,
     records: Vec<RecordId>,
-    /// What a reader learnt of it.
+    /// Whether a consumer saw the transaction as committed or as aborted; `None` until one reads it.
     seen: Option<bool>,
 }
 
-/// Who used a transactional id last.
+/// The instances that have used a transactional id.
 #[derive(Default)]
 struct Owner {
-    /// When each instance last asked for a producer id.
+    /// When each instance last sent InitProducerId.
     requested_at: BTreeMap<Instance, u64>,
 }
 
-/// What is known of transactions and their owners.
+/// All transactions of a run and their producers.
 #[derive(Default)]
 pub(crate) struct Transactions {
     all: Vec<Transaction>,
     owners: BTreeMap<String, Owner>,
-    /// Which instance an id and epoch belong to.
+    /// The instance that received each producer id and epoch.
     epochs: BTreeMap<(i64, i16), Instance>,
     instances: Instance,
-    /// Those whose producers live and have not heard of their end.
+    /// The transactions whose producers are alive and have not learned their outcome.
     open: BTreeSet<TxnNumber>,
     /// When a broker last acted as the coordinator although another one had taken over.
     pub(crate) deposed_coordinator: Option<u64>,
@@ -71,25 +71,24 @@ pub(crate) struct Transactions {
     pub(crate) clock_jumped: Option<u64>,
 }
 
-/// What is visible of everything at the end, from a reader that saw all.
+/// The committed contents of all transactional topics at the end of a run.
 pub(crate) struct FinalState<'a> {
     pub(crate) sent: &'a [Sent],
-    /// Record and its offset, in the order of each partition.
+    /// The visible records with their offsets, in offset order within each partition.
     pub(crate) visible: &'a [(RecordId, i64)],
-    /// Topic partitions that workers read: index, and position of their group.
+    /// The committed offsets of the processors' group, by input partition.
     pub(crate) positions: &'a BTreeMap<i32, i64>,
-    /// Visible records of these partitions.
+    /// The partition index and offset of each visible input record.
     pub(crate) inputs: &'a [(i32, i64)],
 }
 
 impl Transactions {
-    /// Another instance of a producer.
     pub(crate) fn new_instance(&mut self) -> Instance {
         self.instances += 1;
         self.instances
     }
 
-    /// An instance asks for the transactional id.
+    /// Records that an instance sends InitProducerId for the transactional id `owner`.
     pub(crate) fn initializing(&mut self, owner: &str, instance: Instance, now: u64) {
         self.owners.entry(owner.to_owned()).or_default().requested_at.insert(instance, now);
     }
@@ -99,17 +98,15 @@ impl Transactions {
         self.owners.keys().cloned().collect()
     }
 
-    /// Whether another instance asked for the id since a time: it may have fenced this one.
+    /// Whether another instance has sent InitProducerId since the given time, and so may have fenced this
+    /// one.
     pub(crate) fn may_be_fenced(&self, owner: &str, instance: Instance, since: u64) -> bool {
         self.owners.get(owner).is_some_and(|owner| {
             owner.requested_at.iter().any(|(other, at)| *other != instance && *at >= since)
         })
     }
 
-    /// An instance was given an id and an epoch.
-    ///
-    /// # Errors
-    /// Another one has them.
+    /// Records that an instance received a producer id and epoch. Fails if another instance has the same.
     pub(crate) fn issued(
         &mut self,
         (id, epoch): (i64, i16),
@@ -135,7 +132,7 @@ impl Transactions {
         number
     }
 
-    /// Its producer does nothing more for it.
+    /// Records that the producer sends nothing more for the transaction.
     pub(crate) fn close(&mut self, number: TxnNumber) {
         self.open.remove(&number);
     }
@@ -155,28 +152,21 @@ impl Transactions {
         }
     }
 
-    /// Its commit was acknowledged.
-    ///
-    /// # Errors
-    /// A reader saw it aborted.
+    /// Records that the commit was acknowledged. Fails if a consumer saw the transaction as aborted.
     pub(crate) fn committed(&mut self, number: TxnNumber) -> Result<(), Violation> {
         self.all[number].commit_state = CommitState::Committed;
         self.check(number)
     }
 
-    /// Its only commit was refused for good.
-    ///
-    /// # Errors
-    /// A reader saw it committed.
+    /// Records that the only commit request failed permanently. Fails if a consumer saw the transaction as
+    /// committed.
     pub(crate) fn commit_rejected(&mut self, number: TxnNumber) -> Result<(), Violation> {
         self.all[number].commit_state = CommitState::Rejected;
         self.check(number)
     }
 
-    /// A reader of committed records was shown a record of it, or was told that it is aborted.
-    ///
-    /// # Errors
-    /// That cannot be, or somebody saw the contrary.
+    /// Records that a `read_committed` consumer saw a record of the transaction as visible or as aborted.
+    /// Fails if that contradicts the commit state or another consumer.
     pub(crate) fn seen(&mut self, number: TxnNumber, visible: bool) -> Result<(), Violation> {
         let transaction = &mut self.all[number];
         if transaction.seen.is_some_and(|before| before != visible) {
@@ -204,10 +194,8 @@ impl Transactions {
         }
     }
 
-    /// Compares what is visible at the end with everything that was asked and answered.
-    ///
-    /// # Errors
-    /// What is lost, torn, there twice, or does not add up.
+    /// Compares the final state with all commit requests and responses. Fails if a transaction is lost or
+    /// torn, a record is duplicated, or the invariant of the bank or the processors is broken.
     pub(crate) fn verify(&mut self, state: &FinalState<'_>) -> Result<(), Violation> {
         let mut seen = BTreeSet::new();
         for (record, offset) in state.visible {
@@ -234,15 +222,12 @@ impl Transactions {
     }
 }
 
-/// The money in the bank, from the last balance of each account.
+/// The sum of all account balances.
 pub(crate) fn total(balances: &BTreeMap<i64, i64>) -> i64 {
     (0..ACCOUNTS).map(|account| balances.get(&account).copied().unwrap_or(OPENING_BALANCE)).sum()
 }
 
-/// Whether no money was made or lost.
-///
-/// # Errors
-/// How much there is.
+/// Checks that transfers have preserved the total balance.
 pub(crate) fn check_total(balances: &BTreeMap<i64, i64>) -> Result<(), Violation> {
     let (total, opening) = (total(balances), ACCOUNTS * OPENING_BALANCE);
     if total == opening {
@@ -262,7 +247,7 @@ fn balance(state: &FinalState<'_>) -> Result<(), Violation> {
     check_total(&balances)
 }
 
-/// Every input below the group's position has one output, and no other has.
+/// Checks that each input below the committed offset has exactly one output, and that no other input has any.
 fn processed(state: &FinalState<'_>) -> Result<(), Violation> {
     let mut outputs: BTreeMap<(i32, i64), u32> = BTreeMap::new();
     for (record, _) in state.visible {
@@ -289,7 +274,7 @@ fn processed(state: &FinalState<'_>) -> Result<(), Violation> {
     }
 }
 
-/// What a record was sent as.
+/// The content with which a record was sent.
 pub(crate) fn content(sent: &[Sent], record: RecordId) -> Option<Content> {
     sent.get(usize::try_from(record).ok()?).map(|sent| sent.content)
 }

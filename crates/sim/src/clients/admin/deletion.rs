@@ -1,4 +1,4 @@
-//! Administrators that delete data: whole topics, or the oldest records of a partition.
+//! Admin clients that delete data: whole topics, or the oldest records of a partition.
 
 use bytes::Bytes;
 use ottla_protocol::ErrorCode;

@@ -1,5 +1,5 @@
-//! An administrator that inspects coordinators and changes configurations and partition counts while nodes
-//! fail. It only loads those code paths; the other clients check that their guarantees still hold.
+//! An admin client that inspects coordinators and changes configurations and partition counts while nodes
+//! fail. It only exercises those code paths; the other clients check that their guarantees still hold.
 
 use bytes::Bytes;
 use ottla_protocol::codec::Request;

@@ -1,4 +1,4 @@
-//! An administrator that elects preferred leaders, reassigns partitions and moves replicas between log
+//! An admin client that elects preferred leaders, reassigns partitions and moves replicas between log
 //! directories.
 
 use bytes::Bytes;
@@ -26,7 +26,7 @@ type Partition = (String, i32);
 pub(crate) struct ReassignmentAdmin {
     topology: Topology,
     connections: Connections,
-    /// A request waits for its answer.
+    /// A request is in flight.
     is_waiting: bool,
 }
 
@@ -42,7 +42,7 @@ impl ReassignmentAdmin {
         self.is_waiting = true;
     }
 
-    /// A count of zero cancels the reassignment in progress.
+    /// Reassigns a partition to `count` random brokers. A count of zero cancels the reassignment in progress.
     fn reassign(&mut self, cx: &mut Context<'_>, (topic, index): &Partition, count: u64) {
         let mut left: Vec<i32> = (1..=self.topology.brokers as i32).collect();
         let replicas =

@@ -1,5 +1,6 @@
-//! The only client that changes topics: creates and deletes them, adds partitions, deletes records,
-//! and changes configurations, one thing at a time.
+//! The admin client of a single node. It creates and deletes topics, adds partitions, deletes records and
+//! alters configurations, one request at a time. No other client changes topics, so the model knows their
+//! state.
 
 use bytes::Bytes;
 use ottla_protocol::messages::create_partitions_request::CreatePartitionsTopic;
@@ -29,17 +30,16 @@ const CREATE_PARTITIONS: i16 = 3;
 const RECORDS: i16 = 2;
 const ALTER: i16 = 1;
 const TOPICS_MAX: usize = 5;
-/// Resource type of a topic, and the operation that sets a value.
+/// The config resource type of a topic.
 const TOPIC: i8 = 2;
 const SET: i8 = 0;
 
-/// The administrator.
 pub(crate) struct TopicAdmin {
     connections: Connections,
     synced: bool,
     /// Topics that are created first, and never deleted.
     fixed: Vec<&'static str>,
-    /// No other topics are created.
+    /// The client creates no topics besides the fixed ones.
     only_fixed: bool,
     next_name: u32,
     in_flight: Option<Pending>,
@@ -54,8 +54,8 @@ enum Pending {
 }
 
 impl TopicAdmin {
-    /// `synced`: topics wait for fsync unless they say otherwise. `transactional`: there are the
-    /// topics of transactional clients, and no others.
+    /// With `synced`, topics fsync before they acknowledge unless they override that. With `transactional`,
+    /// the client creates only the topics of the transactional clients.
     pub(crate) fn new(synced: bool, transactional: bool) -> Self {
         let fixed = if transactional { TRANSACTIONAL.to_vec() } else { vec![STABLE] };
         let connections = Connections::default();
@@ -159,7 +159,7 @@ impl TopicAdmin {
                 ("internal.segment.bytes", one_of(cx.rng, &[SEGMENT_BYTES_MIN, "20000"]))
             }
             0 => {
-                // From now on until it is acknowledged, nothing is sure.
+                // The change may take effect before its response arrives.
                 topic.set_durability(Durability::Unsynced);
                 ("flush.messages", "100")
             }
@@ -180,7 +180,7 @@ impl TopicAdmin {
         self.in_flight = Some(Pending::Alter(id, durability));
     }
 
-    /// Lets a coordinator's log have many segments, so that it is compacted.
+    /// Reduces the segment size of a coordinator's topic, so that it rolls segments and is compacted.
     fn shrink_segments(&mut self, cx: &mut Context<'_>, topic: &str) {
         let bytes = one_of(cx.rng, &["20000", "60000"]);
         self.set(cx, topic, "internal.segment.bytes", bytes);
@@ -228,7 +228,7 @@ impl TopicAdmin {
                 1 if cx.model.counts.processed > 0 => {
                     self.shrink_segments(cx, "__consumer_offsets")
                 }
-                // There may be none yet.
+                // No topic may exist yet.
                 _ if exists.is_empty() => {}
                 _ => {
                     let (id, _) = *cx.rng.pick(&exists);
@@ -281,8 +281,8 @@ impl TopicAdmin {
             }
             Pending::CreatePartitions(id, count) => {
                 let response = cx.decode::<CreatePartitionsRequest>(frame, CREATE_PARTITIONS)?;
-                // INVALID_PARTITIONS: an earlier request for this count, whose answer was lost, was
-                // carried out; the audit looks for the partitions.
+                // INVALID_PARTITIONS means that an earlier request for this count succeeded, but its response
+                // was lost. The next audit verifies the partitions.
                 match response.results.first()?.error_code {
                     0 => {}
                     code if code == ErrorCode::InvalidPartitions.code() => {}
@@ -349,7 +349,8 @@ impl Client for TopicAdmin {
                 .violate(ViolationKind::InvalidResponse.with("an admin response is incomplete")),
             Some(0) => cx.model.counts.changes += 1,
             Some(code) => match ErrorCode::from_code(code) {
-                // An acknowledgement, or the high watermark, was of records that are gone.
+                // The offset came from an acknowledgement or a high watermark whose records have since been
+                // lost.
                 Some(ErrorCode::OffsetOutOfRange) if records => {}
                 _ if cx.model.disk_fault => {}
                 _ => cx.unexpected("admin request", code),

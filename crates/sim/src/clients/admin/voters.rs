@@ -1,5 +1,5 @@
-//! A client that only a cluster has: takes controllers their vote and gives it back (KIP-853). In the end all
-//! of them vote.
+//! An admin client that removes controllers from the quorum and adds them again (KIP-853). At the end of a
+//! run, all of them are voters.
 
 use bytes::Bytes;
 use ottla_protocol::messages::add_raft_voter_request::Listener;
@@ -18,7 +18,7 @@ const REMOVE: i16 = 0;
 
 pub(crate) struct VoterAdmin {
     connections: Connections,
-    /// The controllers, with their directories.
+    /// The node id and metadata directory id of each controller.
     controllers: Vec<(NodeId, Uuid)>,
     /// A voter whose disk was replaced. If there is one, no other voter is removed.
     lost: Option<(NodeId, Uuid)>,
@@ -36,7 +36,7 @@ impl VoterAdmin {
         Self { connections: Connections::default(), controllers, lost: None, in_flight: None }
     }
 
-    /// Also removes the voter that had a directory which no longer exists.
+    /// Makes the client also remove the voter whose metadata directory no longer exists.
     pub(crate) fn replacing(self, id: NodeId, directory: Uuid) -> Self {
         Self { lost: Some((id, directory)), ..self }
     }
@@ -71,7 +71,7 @@ impl VoterAdmin {
         self.in_flight = Some(Request::Removal);
     }
 
-    /// What may come of a change while nodes fail.
+    /// Accepts the errors that a voter change may return while nodes fail.
     fn check(cx: &mut Context<'_>, what: &str, code: i16) {
         let is_known = matches!(
             ErrorCode::from_code(code),

@@ -1,4 +1,5 @@
-//! A member of a classic group: joins, syncs, sends heartbeats, and commits while it leads.
+//! A member of a classic group. It joins, syncs, sends heartbeats, and commits offsets while it is the
+//! leader.
 
 use bytes::Bytes;
 use bytestring::ByteString;
@@ -25,14 +26,13 @@ const LEAVE: i16 = 3;
 const COMMIT: i16 = 9;
 const GROUP: &str = "members";
 
-/// A member.
 pub(crate) struct ClassicMember {
     index: usize,
     connections: Connections,
     state: State,
     id: ByteString,
     generation: i32,
-    /// Of the generation this member leads.
+    /// The members of the generation; empty unless this member is its leader.
     members: Vec<ByteString>,
     is_leader: bool,
     in_flight: Option<Pending>,
@@ -148,7 +148,7 @@ impl ClassicMember {
         self.in_flight = Some(Pending::Commit(value));
     }
 
-    /// What an error of the coordinator means for this member.
+    /// Rejoins after a membership error. Any other error must be retriable.
     fn failed(&mut self, cx: &mut Context<'_>, what: &str, code: i16) {
         match ErrorCode::from_code(code) {
             Some(ErrorCode::UnknownMemberId | ErrorCode::GroupIdNotFound) => {

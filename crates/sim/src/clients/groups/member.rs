@@ -161,7 +161,7 @@ impl GroupMember {
         cx.model.assignments.set(self.protocol.group(), self.index, &[]);
     }
 
-    /// The outcome of a heartbeat is unknown. A streams group repeats an assignment only on a join.
+    /// Handles a heartbeat with an unknown outcome. A streams group repeats an assignment only on a join.
     fn on_failure(&mut self, cx: &mut Context<'_>) {
         if self.protocol == Protocol::Streams {
             self.rejoin(cx);

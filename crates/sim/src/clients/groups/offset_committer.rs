@@ -1,5 +1,5 @@
-//! A consumer of the simplest kind: commits positions of a group without members, and reads them
-//! back. Its numbers ascend, so that one that goes back is seen.
+//! A client that commits offsets for a group without members and reads them back. The offsets increase, so a
+//! regression is detectable.
 
 use bytes::Bytes;
 
@@ -21,7 +21,6 @@ const FIND: i16 = 4;
 const COMMIT: i16 = 9;
 const FETCH: i16 = 9;
 
-/// A committer.
 pub(crate) struct OffsetCommitter {
     group: String,
     connections: Connections,

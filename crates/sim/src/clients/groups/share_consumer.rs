@@ -143,7 +143,8 @@ impl ShareConsumer {
         self.acquired.clear();
     }
 
-    /// Like `commitSync` of the Java client, it repeats an acknowledgement after a retriable error.
+    /// Handles an error. Like the Java client's `commitSync`, it repeats an acknowledgement if that is
+    /// retriable.
     fn on_error(&mut self, cx: &mut Context<'_>, code: i16) {
         self.last_error = code;
         self.has_recovered = false;

@@ -1,6 +1,6 @@
-//! A teller of the bank: balances are records of a topic, a transfer writes two of them in a
-//! transaction. Who is given the transactional id reads them all and may rely on what it read, because
-//! nobody else can write any more. Lost updates and torn transfers make or destroy money.
+//! The bank workload. Account balances are records, and a transfer writes two of them in one transaction. A
+//! client that obtains the transactional id reads all balances and can rely on them, because it has fenced
+//! all other writers. A lost update or a torn transfer changes the total.
 
 use std::collections::BTreeMap;
 
@@ -14,26 +14,27 @@ use crate::clients::{Client, Context};
 use crate::model::{ACCOUNTS, BANK, Content, OPENING_BALANCE, PartitionId, check_total, content};
 use crate::mutation::Mutation;
 
-/// A teller.
 pub(crate) struct BankClient {
     index: usize,
     config: TxnConfig,
     session: Option<TxnSession>,
     reader: CommittedReader,
     load: Load,
-    /// As they were read, or written since.
+    /// The committed balance of each account, as loaded or written since.
     balances: BTreeMap<i64, i64>,
-    /// What the open transaction makes of them.
+    /// The balances that the open transaction has written.
     transfers: BTreeMap<i64, i64>,
-    /// The next commit proves that the balances were read as the only owner of the id.
+    /// No commit has succeeded since the load. The first one proves that the client was not fenced while it
+    /// read.
     unproven: bool,
     restart_at: u64,
 }
 
-/// How much of the bank was read.
+/// The progress of loading the balances.
 enum Load {
     Needed,
-    /// Partitions to be read, the position in the last, and its end once it is known.
+    /// `left` holds the unread partitions. `next` and `end` are the position in the last one and its end
+    /// offset.
     InProgress {
         left: Vec<PartitionId>,
         next: i64,

@@ -1,4 +1,4 @@
-//! Reads partitions with read_committed, one at a time and without a session.
+//! Reads partitions with `read_committed`, one request at a time and without a fetch session.
 
 use bytes::Bytes;
 use ottla_protocol::ErrorCode;
@@ -15,7 +15,6 @@ const FETCH: i16 = 17;
 const LIST: i16 = 7;
 const LATEST: i64 = -1;
 
-/// A reader of one partition at a time.
 #[derive(Default)]
 pub(super) struct CommittedReader {
     connections: Connections,
@@ -27,13 +26,13 @@ enum Request {
     Fetch(PartitionId, i64),
 }
 
-/// What a reader learnt.
+/// The result of a response.
 pub(super) enum ReadResult {
-    /// Nothing; ask again.
+    /// The request failed and must be repeated.
     Nothing,
-    /// The end of a partition for an isolation level.
+    /// The partition, the isolation level and the end offset at that level.
     End(PartitionId, i8, i64),
-    /// Entries of a partition, and where to go on.
+    /// The partition, its entries and the next fetch offset.
     Items(PartitionId, Vec<Item>, i64),
 }
 
@@ -42,12 +41,12 @@ impl CommittedReader {
         self.in_flight.is_some()
     }
 
-    /// Whether the connection that something came on is this reader's.
+    /// Whether the current event arrived on this reader's connection.
     pub(super) fn owns(&self, cx: &Context<'_>) -> bool {
         self.connections.is(cx.connection)
     }
 
-    /// Asks for the end of a partition.
+    /// Requests the end offset of a partition.
     pub(super) fn list(&mut self, cx: &mut Context<'_>, partition_id: PartitionId, isolation: i8) {
         let partition = ListOffsetsPartition {
             partition_index: partition_id.1,
@@ -66,7 +65,7 @@ impl CommittedReader {
         self.in_flight = Some(Request::List(partition_id, isolation));
     }
 
-    /// Reads a partition from an offset on.
+    /// Fetches a partition from offset `next`.
     pub(super) fn fetch(&mut self, cx: &mut Context<'_>, partition_id: PartitionId, next: i64) {
         let bytes_max = *cx.rng.pick(&[1, 3_000, 1 << 20]);
         let name = &cx.model.topics[&partition_id.0].name;
@@ -92,7 +91,6 @@ impl CommittedReader {
         self.in_flight = Some(Request::Fetch(partition_id, next));
     }
 
-    /// An answer arrived.
     pub(super) fn on_response(&mut self, cx: &mut Context<'_>, frame: Bytes) -> ReadResult {
         match self.in_flight.take() {
             Some(Request::List(partition_id, isolation)) => {
@@ -108,14 +106,13 @@ impl CommittedReader {
         }
     }
 
-    /// Breaks the connection.
+    /// Closes the connections and abandons the request in flight.
     pub(super) fn close(&mut self, cx: &mut Context<'_>) {
         if self.connections.close(cx, LateDelivery::Lost) {
             self.in_flight = None;
         }
     }
 
-    /// The connection was closed.
     pub(super) fn on_disconnect(&mut self, cx: &mut Context<'_>) {
         self.connections.lost(cx);
         self.in_flight = None;
@@ -153,7 +150,7 @@ fn fetched(cx: &mut Context<'_>, frame: Bytes, partition_id: PartitionId, next: 
     ReadResult::Items(partition_id, items, next)
 }
 
-/// Nothing is ever deleted from the partitions read here.
+/// Checks an error. Nothing is ever deleted from these partitions, so only a fault can explain one.
 fn on_error(cx: &mut Context<'_>, what: &str, code: i16) -> ReadResult {
     match ErrorCode::from_code(code) {
         Some(ErrorCode::KafkaStorageError | ErrorCode::NotLeaderOrFollower)

@@ -16,19 +16,19 @@ use self::producer::TxnProducer;
 use self::session::TxnProtocol;
 use super::Client;
 
-/// Who uses transactions, and how.
+/// The transactional clients of a run.
 #[derive(Debug, Clone)]
 pub(crate) struct TxnWorkload {
     /// The level of `transaction.version`.
     pub(crate) level: i16,
-    /// Producers without a purpose; some share a transactional id.
+    /// Producers of arbitrary records; some share a transactional id.
     pub(crate) producers: Vec<TxnConfig>,
-    /// Tellers of the bank; all share a transactional id.
+    /// The clients of the bank workload; all share one transactional id.
     pub(crate) bank_clients: Vec<TxnConfig>,
     pub(crate) processors: Vec<TxnConfig>,
 }
 
-/// A transactional client.
+/// The settings of a transactional client.
 #[derive(Debug, Clone)]
 pub(crate) struct TxnConfig {
     pub(crate) id: String,
@@ -57,7 +57,7 @@ impl TxnWorkload {
         all.any(|client| client.txn_protocol == TxnProtocol::Explicit)
     }
 
-    /// Gives every transaction so many times as long.
+    /// Multiplies every transaction timeout.
     pub(crate) fn scale_timeouts(&mut self, times: i32) {
         let all = [&mut self.producers, &mut self.bank_clients, &mut self.processors];
         for client in all.into_iter().flatten() {
@@ -89,7 +89,7 @@ impl TxnWorkload {
 }
 
 impl TxnConfig {
-    /// A client that speaks what the cluster allows.
+    /// Draws settings that are valid at this level of `transaction.version`.
     fn new(rng: &mut Rng, id: String, level: i16) -> Self {
         let implicit = level >= 2 && rng.chance(2, 3);
         let txn_protocol = if implicit { TxnProtocol::Implicit } else { TxnProtocol::Explicit };

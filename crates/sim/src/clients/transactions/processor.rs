@@ -1,6 +1,6 @@
-//! A worker: consumes what is committed in one topic, writes one record for each to another, and
-//! commits its positions in the same transaction (KIP-447). Each worker has a transactional id of its
-//! own; that two of them do not do the same work is the business of the group's generations.
+//! A consume-transform-produce client. It writes one output record for each committed input record and
+//! commits its offsets in the same transaction (KIP-447). Each processor has its own transactional id, so
+//! only the group's generations keep two of them from processing the same input.
 
 use std::collections::BTreeMap;
 
@@ -34,10 +34,9 @@ const HEARTBEAT: i16 = 4;
 pub(super) const OFFSETS: i16 = 9;
 const COMMIT: i16 = 9;
 pub(super) const GROUP: &str = "workers";
-/// Most records that are read ahead of one partition.
+/// The read-ahead limit per partition, in records.
 const BUFFER_MAX: usize = 40;
 
-/// A worker.
 pub(crate) struct TxnProcessor {
     index: usize,
     config: TxnConfig,
@@ -49,7 +48,7 @@ pub(crate) struct TxnProcessor {
     member: ByteString,
     generation: i32,
     members: Vec<ByteString>,
-    /// Partitions of this member, once their positions are known.
+    /// The assigned partitions, once their committed offsets are known.
     inputs: BTreeMap<i32, Input>,
     assigned: Vec<i32>,
     restart_at: u64,
@@ -60,7 +59,7 @@ enum State {
     NoCoordinator,
     Unjoined,
     Joined,
-    /// The positions are to be read, the first time or after an aborted transaction.
+    /// The committed offsets must be fetched, after a rebalance or an aborted transaction.
     Assigned,
     Working,
 }
@@ -71,18 +70,18 @@ enum Pending {
     Sync,
     Offsets,
     Heartbeat,
-    /// The defect: a commit outside of the transaction.
+    /// The OffsetCommit of [`Mutation::OffsetsOutside`].
     Commit,
 }
 
-/// A partition that is worked on.
+/// The progress in one input partition.
 #[derive(Default)]
 struct Input {
-    /// Where the reader is.
+    /// The next offset to fetch.
     next: i64,
-    /// Offsets of records that were read and not worked on.
+    /// The offsets of the records that were fetched but not processed.
     waiting: Vec<i64>,
-    /// Where the group is once the open transaction is committed.
+    /// The group's committed offset once the open transaction commits.
     position: i64,
 }
 
@@ -105,7 +104,7 @@ impl TxnProcessor {
         }
     }
 
-    // The group.
+    // Group membership.
 
     fn send_group_request(&mut self, cx: &mut Context<'_>) {
         if self.in_flight.is_some() {
@@ -121,7 +120,8 @@ impl TxnProcessor {
             }
             State::Unjoined => Some(self.join(cx)),
             State::Joined => Some(self.sync(cx)),
-            // Before that, a transaction of an earlier instance may still move them.
+            // Until InitProducerId completes, a transaction of an earlier instance may still change the
+            // offsets.
             State::Assigned if self.session_is(Status::Ready) => Some(self.positions(cx)),
             State::Assigned => None,
             State::Working if cx.rng.chance(1, 4) => Some(self.heartbeat(cx)),
@@ -148,7 +148,7 @@ impl TxnProcessor {
         Pending::Join
     }
 
-    /// The leader gives every member each partition whose number is its own, modulo the members.
+    /// Sends SyncGroup. The leader assigns partition `p` to member `p` modulo the number of members.
     fn sync(&mut self, cx: &mut Context<'_>) -> Pending {
         let count = self.members.len() as u8;
         let assign = |(part, member): (u8, &ByteString)| SyncGroupRequestAssignment {
@@ -258,7 +258,7 @@ impl TxnProcessor {
         }
     }
 
-    // The work.
+    // Processing.
 
     fn read(&mut self, cx: &mut Context<'_>) {
         if self.reader.is_busy() || self.state != State::Working {
@@ -278,7 +278,7 @@ impl TxnProcessor {
         else {
             return;
         };
-        // The partition may be another member's now, or be read again from another position.
+        // The partition may have been revoked or rewound since the request.
         let Some(input) = self.inputs.get_mut(&partition_id.1) else { return };
         if items.first().is_none_or(|first| first.offset != input.next) {
             return;
@@ -288,7 +288,7 @@ impl TxnProcessor {
         input.next = next;
     }
 
-    /// Begins a transaction with what was read of some partitions.
+    /// Begins a transaction that processes the buffered records of some partitions.
     fn work(&mut self, cx: &mut Context<'_>) {
         let sink: Vec<PartitionId> = cx.model.partitions_of(SINK);
         let ready = self.inputs.iter_mut().filter(|(_, input)| input.next > input.position);
@@ -306,7 +306,7 @@ impl TxnProcessor {
                 let partition_id = *cx.rng.pick(&sink);
                 session.write(cx, partition_id, &[Content::Output { partition, offset }]);
             }
-            // When nothing waits, what was skipped last, markers and aborted records, is done, too.
+            // With an empty buffer, the position also moves past trailing markers and aborted records.
             input.position = match (input.waiting.first(), done.last()) {
                 (Some(_), Some(last)) => last + 1,
                 _ => input.next,
@@ -322,7 +322,7 @@ impl TxnProcessor {
         });
     }
 
-    /// The defect: the positions are committed by themselves, before the transaction ends.
+    /// Implements [`Mutation::OffsetsOutside`]: commits the offsets before the transaction ends.
     fn commit_outside(&mut self, cx: &mut Context<'_>) {
         let position = |(index, input): (&i32, &Input)| OffsetCommitRequestPartition {
             partition_index: *index,
@@ -343,7 +343,7 @@ impl TxnProcessor {
         self.in_flight = Some(Pending::Commit);
     }
 
-    /// The transaction did not come about, or it is not known: go on from where the group is.
+    /// Rewinds to the committed offsets after a transaction that was aborted or has an unknown outcome.
     fn start_over(&mut self) {
         self.inputs.clear();
         if self.state == State::Working {
@@ -382,7 +382,7 @@ impl TxnProcessor {
     }
 }
 
-/// Asks for the group's positions once no transaction can change them any more (KIP-447).
+/// A request for the group's stable offsets, which no open transaction can change (KIP-447).
 pub(super) fn positions_of(partition_indexes: Vec<i32>) -> OffsetFetchRequest {
     let topic =
         OffsetFetchRequestTopics { name: SOURCE.into(), partition_indexes, ..Default::default() };
@@ -394,10 +394,8 @@ pub(super) fn positions_of(partition_indexes: Vec<i32>) -> OffsetFetchRequest {
     OffsetFetchRequest { groups: vec![group], require_stable: true, ..Default::default() }
 }
 
-/// The positions by partition index; `None` if a transaction is still to be decided.
-///
-/// # Errors
-/// The code of an answer that has none.
+/// The committed offsets by partition index, or the response's error code. `None` while a transaction that
+/// commits offsets is undecided.
 pub(super) fn positions_in(
     cx: &mut Context<'_>,
     frame: Bytes,
@@ -443,7 +441,7 @@ impl Client for TxnProcessor {
                 }
             }
         }
-        // Now and then longer than the group waits for a heartbeat.
+        // An occasional pause exceeds the group's session timeout.
         let pause = if cx.rng.chance(1, 150) { 3_500_000 } else { 50_000 };
         cx.set_timer(500, pause);
     }

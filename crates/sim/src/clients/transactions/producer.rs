@@ -1,5 +1,6 @@
-//! A transactional producer without a purpose: writes to several partitions, commits, aborts, dies in
-//! the middle, forgets its transaction, and fights with another instance for its id.
+//! A transactional producer of arbitrary records. It writes to several partitions, commits, aborts, crashes
+//! in mid-transaction, lets transactions time out, and competes with another instance for its transactional
+//! id.
 
 use bytes::Bytes;
 
@@ -8,13 +9,12 @@ use super::session::{Status, TxnSession};
 use crate::clients::{Client, Context};
 use crate::model::{Content, JOURNAL, PartitionId, SOURCE};
 
-/// A transactional producer.
 pub(crate) struct TxnProducer {
     config: TxnConfig,
     session: Option<TxnSession>,
-    /// Batches still to be written in this transaction.
+    /// The number of batches that this transaction has yet to write.
     left: u64,
-    /// What happens when they are.
+    /// How the transaction ends after its last batch.
     ending: Ending,
     restart_at: u64,
 }
@@ -23,14 +23,13 @@ pub(crate) struct TxnProducer {
 enum Ending {
     Commit,
     Abort,
-    /// The process ends.
+    /// The producer crashes and leaves the transaction open.
     Crash,
-    /// It goes silent for longer than the transaction may take.
+    /// The producer pauses for longer than the transaction timeout.
     Sleep,
 }
 
 impl TxnProducer {
-    /// A producer with this transactional id.
     pub(crate) fn new(config: TxnConfig) -> Self {
         Self { config, session: None, left: 0, ending: Ending::Commit, restart_at: 0 }
     }
@@ -48,7 +47,7 @@ impl TxnProducer {
         self.write(cx);
     }
 
-    /// Writes a batch or a few.
+    /// Writes one or more batches.
     fn write(&mut self, cx: &mut Context<'_>) {
         let mut partition_ids: Vec<PartitionId> = cx.model.partitions_of(JOURNAL);
         partition_ids.extend(cx.model.partitions_of(SOURCE));

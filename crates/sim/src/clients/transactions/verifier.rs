@@ -1,6 +1,6 @@
-//! Looks at everything when the others have stopped: every transaction is decided in bounded time, the
-//! last stable offset reaches the end, nobody's transactional id is stuck, and what is visible is what
-//! was committed.
+//! The final check of transactions, after the other clients have stopped. Every transaction must be decided
+//! in bounded time, each last stable offset must reach the log end, exactly the committed records must be
+//! visible, and every transactional id must be usable again.
 
 use std::collections::BTreeMap;
 
@@ -16,14 +16,13 @@ use crate::clients::{Client, Connections, Context, check_retriable};
 use crate::model::{FinalState, GROUPS, PartitionId, SOURCE, TRANSACTIONAL};
 use crate::records::RecordId;
 
-/// Who looks last.
 pub(crate) struct TxnVerifier {
     reader: CommittedReader,
     connections: Connections,
     in_flight: bool,
-    /// The group's coordinator was asked for: it may not have been there.
+    /// FindCoordinator has succeeded. It comes first because the offsets topic may not exist yet.
     found: bool,
-    /// Partitions that are not decided, with the ends that were found, or not read.
+    /// The partitions that the current step has yet to process. `ends` has the end offsets of the last one.
     partition_ids: Vec<PartitionId>,
     ends: BTreeMap<i8, i64>,
     next: i64,
@@ -31,7 +30,7 @@ pub(crate) struct TxnVerifier {
     visible: Vec<(RecordId, i64)>,
     inputs: Vec<(i32, i64)>,
     positions: BTreeMap<i32, i64>,
-    /// Transactional ids that were not given out again yet.
+    /// The transactional ids that have yet to be initialized again.
     owners: Vec<String>,
     session: Option<TxnSession>,
 }
@@ -39,7 +38,7 @@ pub(crate) struct TxnVerifier {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Step {
     Waiting,
-    /// Every partition's last stable offset is its end.
+    /// Waits until the last stable offset of every partition equals its high watermark.
     Decided,
     Read,
     Positions,
@@ -119,7 +118,7 @@ impl TxnVerifier {
         }
     }
 
-    /// Reads every partition up to the end that was just found to be decided.
+    /// Reads every partition up to its last stable offset.
     fn read(&mut self, cx: &mut Context<'_>) {
         let Some(&partition_id) = self.partition_ids.last() else {
             self.step = Step::Positions;
@@ -206,7 +205,7 @@ impl TxnVerifier {
         }
     }
 
-    /// Every transactional id can be used again.
+    /// Checks that InitProducerId succeeds for every transactional id.
     fn initialize(&mut self, cx: &mut Context<'_>) {
         let Some(owner) = self.owners.last() else {
             self.step = Step::Done;

@@ -1,5 +1,6 @@
-//! A transactional producer, as Kafka's own is: finds its coordinator, is given an id and an epoch,
-//! writes in transactions, ends them, and does each step again until it is answered.
+//! The transaction protocol of a producer, modelled on the Java client. A session finds its coordinator,
+//! obtains a producer id and epoch, writes and ends transactions, and retries each step until it has a
+//! response.
 
 mod requests;
 mod responses;
@@ -15,39 +16,39 @@ use crate::clients::{Connections, Context, LateDelivery};
 use crate::model::{Content, Instance, PartitionId, Sent, TxnNumber};
 use crate::records::{self, ProducerFields, RecordId};
 
-/// Most batches of one partition from the oldest that is not acknowledged on: the broker knows as
-/// many again. Those between may be acknowledged already, as a batch may be timed out alone.
+/// The most batches of a partition, counted from the oldest unacknowledged one; the broker remembers as many
+/// for deduplication. Later batches may already be acknowledged, because a batch can time out on its own.
 const IN_FLIGHT_MAX: usize = 5;
-/// A frame of a client of KIP-890 may arrive so much later than it should.
+/// The longest extra delay of a KIP-890 client's request after its connection closes, in microseconds.
 const LATE_MAX: u64 = 3_000_000;
-/// So long after another instance asked for the id, its request may still arrive.
+/// How long after it was sent an InitProducerId request may still arrive and fence another instance.
 const FENCE_LATE_MAX: u64 = 10_000_000;
 
-/// Which protocol it speaks.
+/// How a producer adds partitions to a transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum TxnProtocol {
-    /// Partitions are added by themselves; the epoch stays.
+    /// Transaction V1: AddPartitionsToTxn adds partitions, and the epoch stays the same across transactions.
     Explicit,
-    /// KIP-890: Produce adds partitions, EndTxn bumps the epoch.
+    /// Transaction V2 (KIP-890): Produce adds partitions, and EndTxn bumps the epoch.
     Implicit,
 }
 
-/// Where a producer is.
+/// The state of a session, as its client sees it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Status {
-    /// It has no id yet, or not the next epoch.
+    /// The session waits for its producer id or for an epoch bump.
     Starting,
     /// No transaction is open.
     Ready,
-    /// A transaction is open, and not all of it is acknowledged.
+    /// A transaction is open and has unacknowledged writes.
     Writing,
-    /// A transaction is open, and all of it is acknowledged.
+    /// A transaction is open, and all its writes are acknowledged.
     Open,
-    /// A transaction is open and cannot be committed any more.
+    /// A transaction is open and can only be aborted.
     Failed,
-    /// Its end was asked for.
+    /// EndTxn is pending.
     Ending,
-    /// It was put out: another instance has the id, or its transaction took too long.
+    /// Another instance has taken the transactional id, or the transaction timed out.
     Fenced,
 }
 
@@ -61,33 +62,33 @@ enum Phase {
     Fenced,
 }
 
-/// A batch that is not acknowledged.
+/// An unacknowledged batch.
 struct Batch {
     partition_id: PartitionId,
     ids: Vec<RecordId>,
     sequence: i32,
     bytes: Bytes,
     first_sent_at: u64,
-    /// The broker's start in which it was made.
+    /// The broker incarnation during which the batch was created.
     incarnation: u64,
     in_flight: Option<i32>,
     tries: u32,
-    /// How many batches of its partition were made after it.
+    /// The number of later batches for the same partition.
     newer: usize,
 }
 
-/// Offsets that go with the transaction.
+/// The offsets that a transaction commits for a group.
 #[derive(Debug, Clone)]
 pub(super) struct GroupOffsets {
     pub(super) group: &'static str,
     pub(super) topic: &'static str,
     pub(super) generation: i32,
     pub(super) member: ByteString,
-    /// By partition index.
+    /// The offsets by partition index.
     pub(super) offsets: BTreeMap<i32, i64>,
 }
 
-/// A request that is not a Produce, on the way: one at a time.
+/// A request in flight other than Produce. There is at most one.
 enum Control {
     Find,
     Init,
@@ -97,7 +98,7 @@ enum Control {
     End { commit: bool },
 }
 
-/// A Produce on the way.
+/// A Produce request in flight.
 struct InFlightProduce {
     sent: u64,
     timeout_ms: i32,
@@ -108,19 +109,19 @@ struct InFlightProduce {
 #[derive(Default)]
 struct Open {
     number: TxnNumber,
-    /// When the broker may have learnt of it first.
+    /// When the first request of the transaction was sent.
     since: Option<u64>,
-    /// Partitions that were added by themselves.
+    /// The partitions that AddPartitionsToTxn has added.
     added: BTreeSet<PartitionId>,
     offsets: Option<GroupOffsets>,
     offsets_added: bool,
     offsets_committed: bool,
     failed: bool,
-    /// How often its end was asked for.
+    /// The number of EndTxn requests sent.
     ends: u32,
 }
 
-/// A transactional producer.
+/// One instance of a transactional producer.
 pub(super) struct TxnSession {
     connections: Connections,
     id: ByteString,
@@ -128,34 +129,34 @@ pub(super) struct TxnSession {
     timeout_ms: i32,
     produce_version: i16,
     instance: Instance,
-    /// The number that its records are noted under.
+    /// The value of [`Sent::session`] for its records.
     session: u64,
     phase: Phase,
     producer: (i64, i16),
-    /// When the id was asked for.
+    /// When the latest InitProducerId was sent.
     since: u64,
-    /// How many requests for it may arrive yet, and put out whoever has an answer to another one.
+    /// The number of InitProducerId requests that may still arrive. A late one fences the epoch of another.
     inits: u32,
-    /// Before the next transaction another epoch is needed: it is not known what became of batches.
+    /// The next transaction needs a new epoch, because the outcome of some batches is unknown.
     bump: bool,
     sequences: BTreeMap<PartitionId, i32>,
     batches: VecDeque<Batch>,
-    /// Batches in flight of transactions that were given up.
+    /// The batches in flight of transactions that have been aborted.
     strays: Vec<Batch>,
-    /// A batch failed: when nothing of its partition is in flight any more, all are sent again.
+    /// The partitions with a failed batch. Once none of a partition's batches is in flight, all are sent
+    /// again.
     rewind: BTreeSet<PartitionId>,
     open: Open,
     control: Option<Control>,
     produces: BTreeMap<i32, InFlightProduce>,
-    /// Nothing is sent before this time.
+    /// The session sends nothing before this time.
     pause_until: u64,
     outcome: Option<bool>,
-    /// The defect of [`Mutation::CommitInPart`] was done.
+    /// [`crate::Mutation::CommitInPart`] has been applied.
     split: bool,
 }
 
 impl TxnSession {
-    /// A new instance of the producer with a transactional id.
     pub(super) fn new(cx: &mut Context<'_>, config: &TxnConfig) -> Self {
         let TxnConfig { id, txn_protocol, timeout_ms } = config;
         let (txn_protocol, timeout_ms) = (*txn_protocol, *timeout_ms);
@@ -204,12 +205,12 @@ impl TxnSession {
         }
     }
 
-    /// Whether the connection that something came on is this producer's.
+    /// Whether the current event arrived on one of this session's connections.
     pub(super) fn owns(&self, cx: &Context<'_>) -> bool {
         self.connections.is(cx.connection)
     }
 
-    /// What became of the transaction that ended last, once.
+    /// Returns, once, whether the last transaction was committed.
     pub(super) fn take_outcome(&mut self) -> Option<bool> {
         self.outcome.take()
     }
@@ -220,14 +221,14 @@ impl TxnSession {
         self.phase = Phase::Open;
     }
 
-    /// Whether a partition takes another batch now.
+    /// Whether another batch may be written to the partition now.
     pub(super) fn has_room(&self, partition_id: PartitionId) -> bool {
         let waiting =
             self.batches.iter().filter(|batch| batch.partition_id == partition_id).count();
         waiting < IN_FLIGHT_MAX && !self.rewind.contains(&partition_id)
     }
 
-    /// Writes one batch; records that do not fit into it are left out.
+    /// Writes one batch and omits the records that do not fit.
     pub(super) fn write(
         &mut self,
         cx: &mut Context<'_>,
@@ -290,11 +291,11 @@ impl TxnSession {
         self.strays.extend(in_flight);
         self.rewind.clear();
         if !commit && self.txn_protocol == TxnProtocol::Explicit {
-            // Batches that were not acknowledged may be in the log, or not.
+            // Unacknowledged batches may or may not be in the log.
             self.bump |= self.open.since.is_some();
         }
         if self.open.since.is_none() {
-            // The broker never heard of it.
+            // No request was sent, so the broker does not know the transaction.
             self.ended(cx, false);
         }
     }
@@ -312,7 +313,7 @@ impl TxnSession {
         self.phase = Phase::Ready;
     }
 
-    /// The instance ends without a word; what it sent may still arrive.
+    /// Simulates a crash of the instance. Its requests in flight may still arrive.
     pub(super) fn abandon(&mut self, cx: &mut Context<'_>) {
         let late = self.txn_protocol == TxnProtocol::Implicit && cx.rng.chance(1, 2);
         let late = if late { cx.rng.below(LATE_MAX) } else { 0 };
@@ -325,8 +326,8 @@ impl TxnSession {
         }
     }
 
-    /// The connection breaks: what is on the way is lost, or its answer is, or it arrives later than
-    /// what is sent next.
+    /// Closes the connections. A request in flight is lost, loses its response, or arrives after later
+    /// requests.
     pub(super) fn close(&mut self, cx: &mut Context<'_>) {
         let late = match (cx.rng.below(3), self.txn_protocol) {
             (0, _) => LateDelivery::Lost,
@@ -337,13 +338,12 @@ impl TxnSession {
             return;
         }
         if self.txn_protocol == TxnProtocol::Explicit {
-            // Requests that arrive twice are told apart only if both arrive within the transaction.
+            // The broker detects a duplicate request only if both copies arrive within the same transaction.
             self.pause_until = cx.now + cx.round_trip_max;
         }
         self.reset();
     }
 
-    /// The connection was closed.
     pub(super) fn on_disconnect(&mut self, cx: &mut Context<'_>) {
         self.connections.lost(cx);
         self.reset();
@@ -359,12 +359,12 @@ impl TxnSession {
         }
     }
 
-    /// The broker may hear of the transaction from now on.
+    /// Records that the broker may know the transaction from now on.
     fn mark_started(&mut self, cx: &Context<'_>) {
         self.open.since.get_or_insert(cx.now);
     }
 
-    /// Whether the broker may put this instance out.
+    /// Whether the broker may legitimately fence this instance.
     fn may_be_fenced(&self, cx: &Context<'_>) -> bool {
         let since = self.since.saturating_sub(FENCE_LATE_MAX);
         let timeout = self.timeout_ms as u64 * 1000;

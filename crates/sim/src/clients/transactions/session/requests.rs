@@ -1,4 +1,4 @@
-//! What a transactional producer sends.
+//! The requests of a transactional producer.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -26,9 +26,9 @@ pub(super) const FIND: i16 = 4;
 pub(super) const INIT: i16 = 5;
 pub(super) const ADD_PARTITIONS: i16 = 3;
 pub(super) const ADD_OFFSETS: i16 = 3;
-/// The longest that a broker allows by default.
+/// The default of `transaction.max.timeout.ms`.
 const TIMEOUT_MAX_MS: i32 = 900_000;
-/// Coordinator type of a transactional id.
+/// The FindCoordinator key type of a transactional id.
 const TRANSACTION: i8 = 1;
 
 impl TxnSession {
@@ -46,7 +46,7 @@ impl TxnSession {
         }
     }
 
-    /// Sends what is to be sent, the first time or again.
+    /// Sends the requests that are due, including retries.
     pub(crate) fn send_pending(&mut self, cx: &mut Context<'_>) {
         if cx.now < self.pause_until {
             return;
@@ -75,7 +75,7 @@ impl TxnSession {
         }
     }
 
-    /// The defect: what was written so far is committed by itself.
+    /// Whether [`Mutation::CommitInPart`] commits the writes so far as a transaction of their own.
     fn splits(&self, cx: &Context<'_>) -> bool {
         let written = self.open.since.is_some() && self.batches.is_empty();
         cx.mutation == Mutation::CommitInPart && written && !self.split
@@ -112,7 +112,7 @@ impl TxnSession {
         Control::Init
     }
 
-    /// What the open transaction needs besides records.
+    /// Sends the next request that adds partitions or offsets to the open transaction, if one is needed.
     fn add(&mut self, cx: &mut Context<'_>) -> Option<Control> {
         let explicit = self.txn_protocol == TxnProtocol::Explicit;
         if explicit && self.batches.iter().any(|b| !self.open.added.contains(&b.partition_id)) {
@@ -202,7 +202,7 @@ impl TxnSession {
         Control::End { commit }
     }
 
-    /// Sends every batch that waits, in order; those of different partitions share requests.
+    /// Sends all waiting batches in order. Batches of different partitions may share a request.
     fn produce(&mut self, cx: &mut Context<'_>) {
         let in_flight = |batches: &VecDeque<Batch>, partition_id: PartitionId| {
             batches
@@ -234,7 +234,7 @@ impl TxnSession {
             chosen.retain(|at| cx.model.leader(self.batches[*at].partition_id) == leader);
             self.connections.to(leader);
             if cx.rng.chance(1, 3) {
-                // A request for each instead of one for all.
+                // Sometimes a batch gets a request of its own.
                 chosen = chosen.into_iter().take(1).collect();
             }
             self.send_batches(cx, &chosen);

@@ -1,4 +1,4 @@
-//! What a transactional producer makes of answers.
+//! The response handling of a transactional producer.
 
 use bytes::Bytes;
 use ottla_protocol::ErrorCode;
@@ -14,23 +14,22 @@ use crate::clients::Context;
 use crate::model::PartitionId;
 use crate::violation::ViolationKind;
 
-/// The largest epoch but one: the next transaction is under another producer id.
+/// The last usable epoch. The transaction after it uses a new producer id.
 const LAST_EPOCH: i16 = i16::MAX - 1;
 
-/// What an error means for a transaction.
+/// How a session reacts to an error code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum ErrorAction {
     Done,
-    /// The same again.
+    /// The request is sent again.
     Retry,
     /// The transaction can only be aborted.
     Abort,
-    /// This instance was put out.
+    /// This instance is fenced.
     Fenced,
 }
 
 impl TxnSession {
-    /// An answer arrived on this producer's connection.
     pub(crate) fn on_response(&mut self, cx: &mut Context<'_>, correlation: i32, frame: Bytes) {
         if let Some(request) = self.produces.remove(&correlation) {
             return self.produced(cx, correlation, &request, frame);
@@ -54,7 +53,8 @@ impl TxnSession {
         }
     }
 
-    /// What an error code of any request inside a transaction means.
+    /// Classifies the error code of any request of a transaction, and reports a violation if no fault
+    /// explains it.
     fn action(&self, cx: &mut Context<'_>, what: &str, code: i16) -> ErrorAction {
         match ErrorCode::from_code(code) {
             Some(ErrorCode::None) => ErrorAction::Done,
@@ -96,8 +96,8 @@ impl TxnSession {
             ErrorAction::Done => {}
             ErrorAction::Retry => self.pause_until = cx.now + cx.rng.below(40_000),
             ErrorAction::Abort => self.open.failed = true,
-            // What is left of the transaction is aborted by the coordinator, or was. A producer
-            // that does not know asks for its abort, and is told.
+            // The coordinator aborts the rest of the transaction, or already has. A producer that misses this
+            // sends an abort and learns from the response that it is fenced.
             ErrorAction::Fenced if self.phase == Phase::Open && cx.rng.chance(1, 2) => {
                 self.open.failed = true;
             }
@@ -167,7 +167,7 @@ impl TxnSession {
                 "AddPartitionsToTxn for {expected} partitions returned {got} results"
             )));
         }
-        // One that fails has the others not attempted.
+        // If one partition fails, the others report OPERATION_NOT_ATTEMPTED.
         let left_out = ErrorCode::OperationNotAttempted.code();
         let failed = codes.into_iter().filter(|code| *code != 0);
         let code = failed.min_by_key(|code| *code == left_out).unwrap_or(0);
@@ -210,7 +210,7 @@ impl TxnSession {
             !commit && self.txn_protocol == TxnProtocol::Explicit && self.open.added.is_empty();
         if nothing && ErrorCode::from_code(response.error_code) == Some(ErrorCode::InvalidTxnState)
         {
-            // The request that would have begun it got lost.
+            // The request that would have begun the transaction was lost.
             return self.ended(cx, false);
         }
         let action = self.action(cx, "EndTxn", response.error_code);
@@ -229,7 +229,7 @@ impl TxnSession {
             ErrorAction::Retry | ErrorAction::Abort => return self.conclude(cx, action),
         }
         if self.phase == Phase::Open {
-            // The defect of `splits`: the transaction goes on in another.
+            // `Mutation::CommitInPart` continues the writes in a second transaction.
             self.open.added.clear();
         } else {
             self.conclude_end(cx, commit);
@@ -252,7 +252,7 @@ impl TxnSession {
         self.ended(cx, commit);
     }
 
-    /// Every end bumps the epoch by one, until they are used up.
+    /// Checks that EndTxn bumped the epoch by one, or issued a new producer id after the last epoch.
     fn check_bump(&mut self, cx: &mut Context<'_>, (id, epoch): (i64, i16)) {
         let (old_id, old_epoch) = self.producer;
         let next = if old_epoch >= LAST_EPOCH {
@@ -336,9 +336,9 @@ impl TxnSession {
                 }
                 ErrorAction::Retry
             }
-            // A batch before it failed or was timed out.
+            // An earlier batch failed or timed out.
             Some(ErrorCode::OutOfOrderSequenceNumber) if !oldest => ErrorAction::Retry,
-            // After a start only the last batch of each producer may be known, as in Kafka.
+            // As in Kafka, a restarted broker may know only the last batch of each producer.
             Some(ErrorCode::OutOfOrderSequenceNumber)
                 if self.batches[at].incarnation != cx.model.incarnation
                     || cx.model.disk_fault
