@@ -7,10 +7,10 @@
 //! `workload` of `clients` and a schedule of `faults`. The clients record what they send and receive in the
 //! `model`, which detects contradictions, and the `checkers` inspect the nodes themselves.
 //!
-//! - [`run`] simulates the smallest topology, a single node. Clients produce, fetch, commit offsets and change
-//!   topics while connections break, jobs stall, disks fill up or fail, and the machine loses power with any
-//!   subset of its unsynced writes. Odd seeds run transactional clients instead. Their topics all fsync before
-//!   they acknowledge, so exactly-once semantics must hold under every fault.
+//! - [`run`] simulates the smallest topology, a single node. Clients produce, fetch, commit offsets and
+//!   change topics while connections break, jobs stall, disks fill up or fail, and the machine loses power
+//!   with any subset of its unsynced writes. Odd seeds run transactional clients instead. Their topics all
+//!   fsync before they acknowledge, so exactly-once semantics must hold under every fault.
 //! - [`cluster::run`] simulates several nodes on a network that delays, resets and partitions connections.
 //!
 //! The library uses no threads, clocks or files. The binary runs many seeds in parallel.

@@ -11,17 +11,17 @@ const TRIES: u64 = 1000;
 
 /// Asserts that some seed reports the defect as this kind of violation and passes without the defect.
 #[track_caller]
-fn is_seen_as(mutation: Mutation, kind: Kind) {
+fn assert_detected(mutation: Mutation, kind: Kind) {
     let options = Options { mutation, ..Options::default() };
-    let is_seen = (0..TRIES).any(|seed| {
+    let is_detected = (0..TRIES).any(|seed| {
         simulate(seed, &options).result.is_err_and(|found| found.kind == kind)
             && run(seed, &Options::default()).is_ok()
     });
-    assert!(is_seen, "{mutation:?} is not reported as {kind:?}");
+    assert!(is_detected, "{mutation:?} is not reported as {kind:?}");
 }
 
 /// Runs seeds that must pass. Returns their totals and the kinds of fault that they injected.
-fn play(seeds: Range<u64>, options: &Options) -> (Outcome, BTreeSet<FaultKind>) {
+fn run_seeds(seeds: Range<u64>, options: &Options) -> (Outcome, BTreeSet<FaultKind>) {
     let (mut all, mut faults) = (Outcome::default(), BTreeSet::new());
     for seed in seeds {
         let report = simulate(seed, options);
@@ -39,8 +39,8 @@ fn play(seeds: Range<u64>, options: &Options) -> (Outcome, BTreeSet<FaultKind>) 
 }
 
 #[test]
-fn seeds_0_to_99_hold() {
-    let (all, faults) = play(0..100, &Options::default());
+fn seeds_0_to_99_pass() {
+    let (all, faults) = run_seeds(0..100, &Options::default());
     // A check that is never reached proves nothing.
     assert_eq!(Vec::from_iter(faults), FaultKind::ALL);
     assert!(all.acknowledged > 1000 && all.crashes > 50 && all.elections > 50, "{all:?}");
@@ -51,12 +51,12 @@ fn seeds_0_to_99_hold() {
 
 #[test]
 fn a_leader_with_frozen_metadata_is_fenced_after_it_expands_the_isr() {
-    play(31_225_304_507..31_225_304_508, &Options::default());
+    run_seeds(31_225_304_507..31_225_304_508, &Options::default());
 }
 
 #[test]
-fn clusters_at_the_levels_of_kafka_3_9_hold() {
-    play(0..25, &Options { is_3_9: true, ..Options::default() });
+fn clusters_at_the_levels_of_kafka_3_9_pass() {
+    run_seeds(0..25, &Options { is_3_9: true, ..Options::default() });
 }
 
 #[test]
@@ -68,81 +68,81 @@ fn a_seed_of_a_cluster_gives_the_same_events_again() {
 }
 
 #[test]
-fn a_loss_despite_fsync_is_seen() {
-    is_seen_as(Mutation::IgnoreSyncs("*/t-*.log"), Kind::RecordLost);
+fn a_loss_despite_fsync_is_detected() {
+    assert_detected(Mutation::IgnoreSyncs("*/t-*.log"), Kind::RecordLost);
 }
 
 #[test]
-fn a_loss_of_what_one_replica_acknowledged_is_seen() {
-    is_seen_as(Mutation::OneIsEnough, Kind::RecordLost);
+fn a_loss_of_what_one_replica_acknowledged_is_detected() {
+    assert_detected(Mutation::OneIsEnough, Kind::RecordLost);
 }
 
 #[test]
-fn a_doubled_record_is_seen() {
-    is_seen_as(Mutation::NewProducerOnRetry, Kind::RecordDuplicated);
+fn a_duplicate_record_is_detected() {
+    assert_detected(Mutation::NewProducerOnRetry, Kind::RecordDuplicated);
 }
 
 #[test]
-fn a_read_of_an_aborted_record_is_seen() {
-    is_seen_as(Mutation::Clients(Defect::IgnoreAborted), Kind::AbortedRead);
+fn a_read_of_an_aborted_record_is_detected() {
+    assert_detected(Mutation::Clients(Defect::IgnoreAborted), Kind::AbortedRead);
 }
 
 #[test]
-fn another_order_is_seen() {
-    is_seen_as(Mutation::ReverseBatches, Kind::RecordReordered);
+fn a_reordering_is_detected() {
+    assert_detected(Mutation::ReverseBatches, Kind::RecordReordered);
 }
 
 #[test]
-fn a_loss_of_committed_metadata_is_seen() {
-    is_seen_as(Mutation::IgnoreSyncs("*/__cluster_metadata-0/*.log"), Kind::MetadataDiverged);
+fn a_loss_of_committed_metadata_is_detected() {
+    assert_detected(Mutation::IgnoreSyncs("*/__cluster_metadata-0/*.log"), Kind::MetadataDiverged);
 }
 
 #[test]
-fn two_votes_in_one_epoch_are_seen() {
-    is_seen_as(Mutation::ConfusedVotes, Kind::DoubleVote);
+fn two_votes_in_one_epoch_are_detected() {
+    assert_detected(Mutation::ConfusedVotes, Kind::DoubleVote);
 }
 
 #[test]
-fn two_controllers_that_lead_one_epoch_are_seen() {
-    is_seen_as(Mutation::ConfusedTerms, Kind::TwoQuorumLeaders);
+fn two_controllers_that_lead_one_epoch_are_detected() {
+    assert_detected(Mutation::ConfusedTerms, Kind::TwoQuorumLeaders);
 }
 
 #[test]
-fn committed_metadata_that_is_committed_no_longer_is_seen() {
-    is_seen_as(Mutation::ForgottenCommit, Kind::MetadataRegressed);
+fn a_metadata_high_watermark_that_decreases_is_detected() {
+    assert_detected(Mutation::ForgottenCommit, Kind::MetadataRegressed);
 }
 
 #[test]
-fn a_quorum_that_does_not_recover_is_seen() {
-    is_seen_as(Mutation::NoQuorum, Kind::NoRecovery);
+fn a_quorum_that_does_not_recover_is_detected() {
+    assert_detected(Mutation::NoQuorum, Kind::NoRecovery);
 }
 
 #[test]
-fn two_leaders_in_one_epoch_are_seen() {
-    is_seen_as(Mutation::ConfusedEpochs, Kind::TwoLeaders);
+fn two_leaders_in_one_epoch_are_detected() {
+    assert_detected(Mutation::ConfusedEpochs, Kind::TwoLeaders);
 }
 
 #[test]
-fn a_high_watermark_that_goes_back_is_seen() {
-    is_seen_as(Mutation::HighWatermarkGoesBack, Kind::OffsetRegressed);
+fn a_high_watermark_that_goes_back_is_detected() {
+    assert_detected(Mutation::HighWatermarkGoesBack, Kind::OffsetRegressed);
 }
 
 #[test]
-fn a_change_of_what_was_read_is_seen() {
-    is_seen_as(Mutation::RepeatedEntry, Kind::RecordChanged);
+fn a_change_of_what_was_read_is_detected() {
+    assert_detected(Mutation::RepeatedEntry, Kind::RecordChanged);
 }
 
 #[test]
-fn replicas_that_differ_are_seen() {
-    is_seen_as(Mutation::ShortReplica, Kind::ReplicasDiverged);
+fn replicas_that_differ_are_detected() {
+    assert_detected(Mutation::ShortReplica, Kind::ReplicasDiverged);
 }
 
 #[test]
-fn an_unclean_election_is_seen() {
-    is_seen_as(Mutation::AllowUnclean, Kind::UncleanElection);
+fn an_unclean_election_is_detected() {
+    assert_detected(Mutation::AllowUnclean, Kind::UncleanElection);
 }
 
 #[test]
-fn a_cluster_that_does_not_recover_is_seen() {
-    is_seen_as(Mutation::CutForGood, Kind::NoRecovery);
+fn a_cluster_that_does_not_recover_is_detected() {
+    assert_detected(Mutation::CutForGood, Kind::NoRecovery);
 }

@@ -15,7 +15,7 @@ fn a_seed_gives_the_same_events_again() {
 fn transactions_are_committed_aborted_and_fenced_by_the_hundred() {
     let (mut committed, mut processed, mut aborted, mut fenced) = (0, 0, 0, 0);
     for seed in (1..60).step_by(2) {
-        let counts = run(seed, &Options::default()).expect("a run that holds").counts;
+        let counts = run(seed, &Options::default()).expect("a run without a violation").counts;
         committed += counts.transactions;
         processed += counts.processed;
         aborted += counts.aborted;
@@ -27,7 +27,7 @@ fn transactions_are_committed_aborted_and_fenced_by_the_hundred() {
 
 /// Every second seed exercises transactions. The ranges are separate tests so that they run in parallel.
 #[track_caller]
-fn play(seeds: std::ops::Range<u64>) {
+fn run_seeds(seeds: std::ops::Range<u64>) {
     for seed in seeds {
         let failure = run(seed, &Options { keep: true, ..Options::default() }).err();
         let text = failure.map(|failure| failure.to_string()).unwrap_or_default();
@@ -36,23 +36,23 @@ fn play(seeds: std::ops::Range<u64>) {
 }
 
 #[test]
-fn seeds_0_to_99_hold() {
-    play(0..100);
+fn seeds_0_to_99_pass() {
+    run_seeds(0..100);
 }
 
 #[test]
-fn seeds_100_to_199_hold() {
-    play(100..200);
-}
-
-#[test]
-#[ignore = "slow: `make test-system` runs it"]
-fn seeds_200_to_599_hold() {
-    play(200..600);
+fn seeds_100_to_199_pass() {
+    run_seeds(100..200);
 }
 
 #[test]
 #[ignore = "slow: `make test-system` runs it"]
-fn seeds_600_to_999_hold() {
-    play(600..1000);
+fn seeds_200_to_599_pass() {
+    run_seeds(200..600);
+}
+
+#[test]
+#[ignore = "slow: `make test-system` runs it"]
+fn seeds_600_to_999_pass() {
+    run_seeds(600..1000);
 }

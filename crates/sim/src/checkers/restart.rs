@@ -14,13 +14,11 @@ use ottla_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListO
 use ottla_protocol::messages::{FetchRequest, ListOffsetsRequest, MetadataRequest};
 use ottla_protocol::records::batches;
 
-use crate::driver::Simulation;
 use crate::driver::env::SimEnv;
 use crate::driver::machine::CrashKind;
 use crate::driver::network::Address;
-use crate::driver::wire;
-use crate::model::PartitionId;
-use crate::model::{Audit, Model, Survival};
+use crate::driver::{Simulation, wire};
+use crate::model::{Audit, Model, PartitionId, Survival};
 use crate::records;
 use crate::time::SECOND;
 use crate::topology::NodeId;

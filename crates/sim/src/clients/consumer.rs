@@ -311,9 +311,7 @@ impl Client for Consumer {
         match self.in_flight.take() {
             Some(Pending::Fetch(in_flight)) => self.fetched(cx, frame, in_flight),
             Some(Pending::List(partition_id)) => self.listed(cx, frame, partition_id),
-            None => cx.model.violate(
-                ViolationKind::InvalidResponse.with("received a response without a request"),
-            ),
+            None => cx.unsolicited_response(),
         }
     }
 

@@ -108,6 +108,12 @@ impl Context<'_> {
         }
     }
 
+    /// Reports a response that arrived while no request was in flight.
+    pub(crate) fn unsolicited_response(&mut self) {
+        self.model
+            .violate(ViolationKind::InvalidResponse.with("received a response without a request"));
+    }
+
     /// Reports an error code that no fault explains.
     pub(crate) fn unexpected(&mut self, api: &str, code: i16) {
         let name = ErrorCode::from_code(code).map(|code| code.to_string());
@@ -191,8 +197,9 @@ impl Connections {
     pub(crate) fn close(&mut self, cx: &mut Context<'_>, late: LateDelivery) -> bool {
         let connections = std::mem::take(&mut self.by_broker);
         let any = !connections.is_empty();
-        let cuts = connections.into_values().map(|connection| Command::Close { connection, late });
-        cx.commands.extend(cuts);
+        let closes =
+            connections.into_values().map(|connection| Command::Close { connection, late });
+        cx.commands.extend(closes);
         any
     }
 

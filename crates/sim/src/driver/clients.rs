@@ -12,8 +12,7 @@ use crate::clients::transactions::verifier::TxnVerifier;
 use crate::clients::{Client, Command, Context, LateDelivery};
 use crate::model::{ANY, Model};
 use crate::mutation::ClusterMutation;
-use crate::time::jitter;
-use crate::time::{EPOCH_MS, SECOND, now_at};
+use crate::time::{EPOCH_MS, SECOND, jitter, now_at};
 use crate::topology::NodeId;
 
 /// The value of [`Context::connection`] for a timer.

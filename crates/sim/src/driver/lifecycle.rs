@@ -6,14 +6,12 @@ use std::time::Duration;
 use ottla_broker::{Env, Stage};
 use ottla_protocol::ErrorCode;
 
-use super::machine::JobQueueKey;
-use super::machine::{CrashKind, Phase};
+use super::machine::{CrashKind, JobQueueKey, Phase};
 use super::network::ConnectionId;
 use super::peers::PeerKey;
 use super::storage::DiskFault;
 use super::{Event, RETRY, Simulation};
-use crate::time::SECOND;
-use crate::time::jitter;
+use crate::time::{SECOND, jitter};
 use crate::topology::NodeId;
 use crate::violation::ViolationKind;
 

@@ -11,10 +11,8 @@ use ottla_testkit::Rng;
 
 use super::peers::PeerKey;
 use crate::profile::Profile;
-use crate::time::SECOND;
-use crate::time::jitter;
-use crate::topology::NodeId;
-use crate::topology::Topology;
+use crate::time::{SECOND, jitter};
+use crate::topology::{NodeId, Topology};
 
 /// A broker listener's port is this base plus the node id. Host names are ignored.
 const BROKER_PORTS: u16 = 9000;

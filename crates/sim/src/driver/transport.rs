@@ -240,15 +240,14 @@ impl Simulation {
             let is_drained = response.is_none();
             let delayed = |response| (self.now + self.network.write_delay(&mut self.rng), response);
             accepted.unwritten.extend(response.map(delayed));
-            match accepted.unwritten.pop_front_if(|(at, _)| *at <= self.now) {
-                Some((_, response)) => {
-                    if !self.write(node, id, accepted, response) {
-                        accepted.is_closed = true;
-                        return false;
-                    }
+            if let Some((_, response)) = accepted.unwritten.pop_front_if(|(at, _)| *at <= self.now)
+            {
+                if !self.write(node, id, accepted, response) {
+                    accepted.is_closed = true;
+                    return false;
                 }
-                None if is_drained => return true,
-                None => {}
+            } else if is_drained {
+                return true;
             }
         }
     }

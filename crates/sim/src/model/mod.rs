@@ -48,9 +48,9 @@ pub(crate) enum Existence {
     /// Its creation was acknowledged, or an audit found it.
     Exists,
     /// Its deletion was requested, and the outcome is unknown.
-    Leaving,
+    Deleting,
     /// Its deletion was acknowledged, or an audit did not find it.
-    Gone,
+    Deleted,
 }
 
 /// The expected state of a topic.
@@ -358,7 +358,7 @@ impl Model {
                 continue;
             };
             let (low, high) = (topic.count, topic.count_max);
-            if topic.existence == Existence::Gone {
+            if topic.existence == Existence::Deleted {
                 self.violate(
                     ViolationKind::MetadataDiverged
                         .with(format!("topic {name} reappeared after its deletion")),
@@ -386,7 +386,7 @@ impl Model {
                     topic.name
                 ));
             }
-            topic.existence = Existence::Gone;
+            topic.existence = Existence::Deleted;
         }
         if let Some(violation) = lost {
             self.violate(ViolationKind::MetadataDiverged.with(violation));

@@ -123,7 +123,7 @@ impl Partition {
     ) -> Result<(), Violation> {
         for (offset, &id) in (base..).zip(ids) {
             let entry = Entry::Record(id);
-            self.put(offset, entry).map_err(|what| what.context("acknowledged"))?;
+            self.put(offset, entry).map_err(|violation| violation.context("acknowledged"))?;
         }
         if let Durability::SyncedSince(since) = self.durability
             && sent_at > since
@@ -153,7 +153,7 @@ impl Partition {
     ) -> Result<(), Violation> {
         for &(offset, entry) in entries {
             check_sent(partition_id, offset, entry, sent)?;
-            self.put(offset, entry).map_err(|what| what.context("fetched"))?;
+            self.put(offset, entry).map_err(|violation| violation.context("fetched"))?;
         }
         Ok(())
     }
@@ -188,9 +188,9 @@ impl Partition {
             )));
         }
         if log_start > self.delete_requested && !audit.retention {
-            let asked = self.delete_requested;
+            let requested = self.delete_requested;
             return Err(ViolationKind::RecordLost.with(format!(
-                "the log starts at {log_start}, but deletion was only requested up to {asked}"
+                "the log starts at {log_start}, but deletion was only requested up to {requested}"
             )));
         }
         if survival == Survival::Clean && log_start < self.deleted {
@@ -205,7 +205,7 @@ impl Partition {
         drop(self.at.split_off(&high_watermark));
         check_order(audit, sent)?;
         for &(offset, entry) in &audit.records {
-            self.put(offset, entry).map_err(|what| what.context("after the restart"))?;
+            self.put(offset, entry).map_err(|violation| violation.context("after the restart"))?;
         }
         self.high_watermark = high_watermark;
         // The log start offset is checkpointed, so only a graceful shutdown is certain to preserve it.

@@ -112,7 +112,7 @@ impl TopicAdmin {
 
     fn delete(&mut self, cx: &mut Context<'_>, id: Uuid) {
         if let Some(topic) = cx.model.topics.get_mut(&id) {
-            topic.existence = Existence::Leaving;
+            topic.existence = Existence::Deleting;
         }
         let topic = DeleteTopicState { topic_id: id, ..Default::default() };
         let request =
@@ -275,7 +275,7 @@ impl TopicAdmin {
                 let response = cx.decode::<DeleteTopicsRequest>(frame, DELETE)?;
                 let code = response.responses.first()?.error_code;
                 if let Some(topic) = cx.model.topics.get_mut(&id).filter(|_| code == 0) {
-                    topic.existence = Existence::Gone;
+                    topic.existence = Existence::Deleted;
                 }
                 code
             }
@@ -338,9 +338,7 @@ impl Client for TopicAdmin {
 
     fn on_response(&mut self, cx: &mut Context<'_>, _correlation: i32, frame: Bytes) {
         let Some(pending) = self.in_flight.take() else {
-            return cx.model.violate(
-                ViolationKind::InvalidResponse.with("received a response without a request"),
-            );
+            return cx.unsolicited_response();
         };
         let records = matches!(pending, Pending::DeleteRecords(_));
         match self.handle_response(cx, pending, frame) {

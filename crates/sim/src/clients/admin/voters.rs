@@ -72,7 +72,7 @@ impl VoterAdmin {
     }
 
     /// Accepts the errors that a voter change may return while nodes fail.
-    fn check(cx: &mut Context<'_>, what: &str, code: i16) {
+    fn check(cx: &mut Context<'_>, api: &str, code: i16) {
         let is_known = matches!(
             ErrorCode::from_code(code),
             Some(
@@ -86,7 +86,7 @@ impl VoterAdmin {
             )
         );
         if !is_known {
-            cx.unexpected(what, code);
+            cx.unexpected(api, code);
         }
     }
 }

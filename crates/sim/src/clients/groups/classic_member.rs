@@ -10,15 +10,14 @@ use ottla_protocol::messages::offset_commit_request::{
 };
 use ottla_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
 use ottla_protocol::messages::{
-    FindCoordinatorRequest, HeartbeatRequest, JoinGroupRequest, LeaveGroupRequest,
-    OffsetCommitRequest, SyncGroupRequest,
+    HeartbeatRequest, JoinGroupRequest, LeaveGroupRequest, OffsetCommitRequest, SyncGroupRequest,
 };
 
+use super::{find_coordinator, is_coordinator_found};
 use crate::clients::{Client, Connections, Context, LateDelivery, check_retriable};
 use crate::model::{GROUPS, STABLE};
 use crate::violation::ViolationKind;
 
-const FIND: i16 = 4;
 const JOIN: i16 = 9;
 const SYNC: i16 = 5;
 const HEARTBEAT: i16 = 4;
@@ -149,7 +148,7 @@ impl ClassicMember {
     }
 
     /// Rejoins after a membership error. Any other error must be retriable.
-    fn failed(&mut self, cx: &mut Context<'_>, what: &str, code: i16) {
+    fn failed(&mut self, cx: &mut Context<'_>, api: &str, code: i16) {
         match ErrorCode::from_code(code) {
             Some(ErrorCode::UnknownMemberId | ErrorCode::GroupIdNotFound) => {
                 self.id = ByteString::default();
@@ -158,7 +157,7 @@ impl ClassicMember {
             Some(ErrorCode::IllegalGeneration | ErrorCode::RebalanceInProgress) => {
                 self.state = State::Unjoined;
             }
-            _ => check_retriable(cx, what, code),
+            _ => check_retriable(cx, api, code),
         }
     }
 
@@ -179,8 +178,10 @@ impl ClassicMember {
         self.members = members.map(|m| ByteString::from(m.member_id.to_string())).collect();
         self.state = State::Joined;
 
-        if let Err(what) = cx.model.generations.joined(GROUP, self.generation, &response.leader) {
-            cx.model.violate(what);
+        if let Err(violation) =
+            cx.model.generations.joined(GROUP, self.generation, &response.leader)
+        {
+            cx.model.violate(violation);
         }
     }
 
@@ -191,10 +192,10 @@ impl ClassicMember {
         }
         self.state = State::Stable;
 
-        if let Err(what) =
+        if let Err(violation) =
             cx.model.generations.assigned(GROUP, self.generation, &self.id, &response.assignment)
         {
-            cx.model.violate(what);
+            cx.model.violate(violation);
         }
     }
 
@@ -216,9 +217,7 @@ impl ClassicMember {
     fn next(&mut self, cx: &mut Context<'_>) {
         match self.state {
             State::NoCoordinator => {
-                let coordinator_keys = vec![GROUP.into()];
-                let request = FindCoordinatorRequest { coordinator_keys, ..Default::default() };
-                self.connections.send(cx, FIND, &request);
+                find_coordinator(cx, &mut self.connections, GROUP);
                 self.in_flight = Some(Pending::Find);
             }
             State::Unjoined => self.join(cx),
@@ -253,13 +252,8 @@ impl Client for ClassicMember {
     fn on_response(&mut self, cx: &mut Context<'_>, _correlation: i32, frame: Bytes) {
         match self.in_flight.take() {
             Some(Pending::Find) => {
-                let found = cx.decode::<FindCoordinatorRequest>(frame, FIND);
-                let first = found.and_then(|found| found.coordinators.into_iter().next());
-                match first.map(|first| first.error_code) {
-                    Some(0) => self.state = State::Unjoined,
-                    Some(code) => check_retriable(cx, "FindCoordinator", code),
-                    None => {}
-                }
+                self.state =
+                    if is_coordinator_found(cx, frame) { State::Unjoined } else { self.state };
             }
             Some(Pending::Join) => self.joined(cx, frame),
             Some(Pending::Sync) => self.synced(cx, frame),
@@ -275,9 +269,7 @@ impl Client for ClassicMember {
                 self.state = State::Unjoined;
             }
             Some(Pending::Commit(value)) => self.committed(cx, frame, value),
-            None => cx.model.violate(
-                ViolationKind::InvalidResponse.with("received a response without a request"),
-            ),
+            None => cx.unsolicited_response(),
         }
     }
 

@@ -4,3 +4,27 @@ pub(crate) mod classic_member;
 pub(crate) mod member;
 pub(crate) mod offset_committer;
 pub(crate) mod share_consumer;
+
+use bytes::Bytes;
+use ottla_protocol::messages::FindCoordinatorRequest;
+
+use super::{Connections, Context, check_retriable};
+
+const FIND: i16 = 4;
+
+/// Sends FindCoordinator for a group. The response goes to [`is_coordinator_found`].
+pub(super) fn find_coordinator(cx: &mut Context<'_>, connections: &mut Connections, group: &str) {
+    let request =
+        FindCoordinatorRequest { coordinator_keys: vec![group.into()], ..Default::default() };
+    connections.send(cx, FIND, &request);
+}
+
+/// Whether FindCoordinator succeeded. An error must be retriable.
+pub(super) fn is_coordinator_found(cx: &mut Context<'_>, frame: Bytes) -> bool {
+    let response = cx.decode::<FindCoordinatorRequest>(frame, FIND);
+    let code = response.and_then(|response| Some(response.coordinators.first()?.error_code));
+    if let Some(code) = code.filter(|code| *code != 0) {
+        check_retriable(cx, "FindCoordinator", code);
+    }
+    code == Some(0)
+}

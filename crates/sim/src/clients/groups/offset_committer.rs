@@ -9,15 +9,13 @@ use ottla_protocol::messages::offset_commit_request::{
 use ottla_protocol::messages::offset_fetch_request::{
     OffsetFetchRequestGroup, OffsetFetchRequestTopics,
 };
-use ottla_protocol::messages::{FindCoordinatorRequest, OffsetCommitRequest, OffsetFetchRequest};
+use ottla_protocol::messages::{OffsetCommitRequest, OffsetFetchRequest};
 
-use crate::clients::check_retriable;
-use crate::clients::{Client, Connections, Context, LateDelivery};
-use crate::model::GROUPS;
-use crate::model::STABLE;
+use super::{find_coordinator, is_coordinator_found};
+use crate::clients::{Client, Connections, Context, LateDelivery, check_retriable};
+use crate::model::{GROUPS, STABLE};
 use crate::violation::ViolationKind;
 
-const FIND: i16 = 4;
 const COMMIT: i16 = 9;
 const FETCH: i16 = 9;
 
@@ -50,9 +48,7 @@ impl OffsetCommitter {
     }
 
     fn find(&mut self, cx: &mut Context<'_>) {
-        let coordinator_keys = vec![self.group.as_str().into()];
-        let request = FindCoordinatorRequest { coordinator_keys, ..Default::default() };
-        self.connections.send(cx, FIND, &request);
+        find_coordinator(cx, &mut self.connections, &self.group);
         self.in_flight = Some(Pending::Find);
     }
 
@@ -121,8 +117,8 @@ impl OffsetCommitter {
             return check_retriable(cx, "OffsetFetch", code);
         }
         let value = partition.map_or(-1, |partition| partition.committed_offset);
-        if let Err(what) = cx.model.commits.found(&self.key(), floor, value) {
-            cx.model.violate(what);
+        if let Err(violation) = cx.model.commits.found(&self.key(), floor, value) {
+            cx.model.violate(violation);
         }
     }
 }
@@ -149,19 +145,11 @@ impl Client for OffsetCommitter {
     fn on_response(&mut self, cx: &mut Context<'_>, _correlation: i32, frame: Bytes) {
         match self.in_flight.take() {
             Some(Pending::Find) => {
-                let found = cx.decode::<FindCoordinatorRequest>(frame, FIND);
-                let first = found.and_then(|found| found.coordinators.into_iter().next());
-                match first.map(|first| first.error_code) {
-                    Some(0) => self.coordinator_known = true,
-                    Some(code) => check_retriable(cx, "FindCoordinator", code),
-                    None => {}
-                }
+                self.coordinator_known = is_coordinator_found(cx, frame);
             }
             Some(Pending::Commit(value)) => self.committed(cx, frame, value),
             Some(Pending::Fetch(floor)) => self.fetched(cx, frame, floor),
-            None => cx.model.violate(
-                ViolationKind::InvalidResponse.with("received a response without a request"),
-            ),
+            None => cx.unsolicited_response(),
         }
     }
 

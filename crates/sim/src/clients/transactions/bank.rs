@@ -141,9 +141,9 @@ impl BankClient {
             Some(true) => {
                 self.balances.append(&mut self.transfers);
                 if std::mem::take(&mut self.unproven)
-                    && let Err(what) = check_total(&self.balances)
+                    && let Err(violation) = check_total(&self.balances)
                 {
-                    cx.model.violate(what);
+                    cx.model.violate(violation);
                 }
             }
             Some(false) => self.transfers.clear(),

@@ -9,7 +9,6 @@ use ottla_protocol::messages::{FetchRequest, ListOffsetsRequest};
 use crate::clients::fetch::{Item, READ_COMMITTED, read_and_record};
 use crate::clients::{Connections, Context, LateDelivery};
 use crate::model::PartitionId;
-use crate::violation::ViolationKind;
 
 const FETCH: i16 = 17;
 const LIST: i16 = 7;
@@ -98,9 +97,7 @@ impl CommittedReader {
             }
             Some(Request::Fetch(partition_id, next)) => fetched(cx, frame, partition_id, next),
             None => {
-                cx.model.violate(
-                    ViolationKind::InvalidResponse.with("received a response without a request"),
-                );
+                cx.unsolicited_response();
                 ReadResult::Nothing
             }
         }
@@ -151,14 +148,14 @@ fn fetched(cx: &mut Context<'_>, frame: Bytes, partition_id: PartitionId, next: 
 }
 
 /// Checks an error. Nothing is ever deleted from these partitions, so only a fault can explain one.
-fn on_error(cx: &mut Context<'_>, what: &str, code: i16) -> ReadResult {
+fn on_error(cx: &mut Context<'_>, api: &str, code: i16) -> ReadResult {
     match ErrorCode::from_code(code) {
         Some(ErrorCode::KafkaStorageError | ErrorCode::NotLeaderOrFollower)
             if cx.model.disk_fault => {}
         Some(ErrorCode::FencedLeaderEpoch | ErrorCode::UnknownLeaderEpoch)
             if cx.model.leaders.is_cluster => {}
         Some(code) if cx.model.leaders.is_retriable(code) => {}
-        _ => cx.unexpected(what, code),
+        _ => cx.unexpected(api, code),
     }
     ReadResult::Nothing
 }

@@ -16,18 +16,17 @@ use ottla_protocol::messages::offset_fetch_request::{
 };
 use ottla_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
 use ottla_protocol::messages::{
-    FindCoordinatorRequest, HeartbeatRequest, JoinGroupRequest, OffsetCommitRequest,
-    OffsetFetchRequest, SyncGroupRequest,
+    HeartbeatRequest, JoinGroupRequest, OffsetCommitRequest, OffsetFetchRequest, SyncGroupRequest,
 };
 
 use super::TxnConfig;
 use super::committed_reader::{CommittedReader, ReadResult};
 use super::session::{GroupOffsets, Status, TxnSession};
+use crate::clients::groups::{find_coordinator, is_coordinator_found};
 use crate::clients::{Client, Connections, Context, LateDelivery, check_retriable};
 use crate::model::{Content, GROUPS, PartitionId, SINK, SOURCE};
 use crate::mutation::Mutation;
 
-pub(super) const FIND: i16 = 4;
 const JOIN: i16 = 9;
 const SYNC: i16 = 5;
 const HEARTBEAT: i16 = 4;
@@ -113,9 +112,7 @@ impl TxnProcessor {
         self.connections.to(cx.model.leaders.coordinator(GROUPS));
         self.in_flight = match self.state {
             State::NoCoordinator => {
-                let coordinator_keys = vec![GROUP.into()];
-                let request = FindCoordinatorRequest { coordinator_keys, ..Default::default() };
-                self.connections.send(cx, FIND, &request);
+                find_coordinator(cx, &mut self.connections, GROUP);
                 Some(Pending::Find)
             }
             State::Unjoined => Some(self.join(cx)),
@@ -185,7 +182,7 @@ impl TxnProcessor {
         Pending::Offsets
     }
 
-    fn failed(&mut self, cx: &mut Context<'_>, what: &str, code: i16) {
+    fn failed(&mut self, cx: &mut Context<'_>, api: &str, code: i16) {
         match ErrorCode::from_code(code) {
             Some(ErrorCode::UnknownMemberId | ErrorCode::GroupIdNotFound) => {
                 self.member = ByteString::default();
@@ -194,7 +191,7 @@ impl TxnProcessor {
             Some(ErrorCode::IllegalGeneration | ErrorCode::RebalanceInProgress) => {
                 self.state = State::Unjoined;
             }
-            _ => check_retriable(cx, what, code),
+            _ => check_retriable(cx, api, code),
         }
     }
 
@@ -214,8 +211,10 @@ impl TxnProcessor {
         self.members = members.map(|m| ByteString::from(m.member_id.to_string())).collect();
         self.state = State::Joined;
 
-        if let Err(what) = cx.model.generations.joined(GROUP, self.generation, &response.leader) {
-            cx.model.violate(what);
+        if let Err(violation) =
+            cx.model.generations.joined(GROUP, self.generation, &response.leader)
+        {
+            cx.model.violate(violation);
         }
     }
 
@@ -225,13 +224,13 @@ impl TxnProcessor {
             return self.failed(cx, "SyncGroup", response.error_code);
         }
 
-        if let Err(what) = cx.model.generations.assigned(
+        if let Err(violation) = cx.model.generations.assigned(
             GROUP,
             self.generation,
             &self.member,
             &response.assignment,
         ) {
-            cx.model.violate(what);
+            cx.model.violate(violation);
         }
         let (part, of) = match *response.assignment {
             [part, of] if of > 0 => (i32::from(part), i32::from(of)),
@@ -458,13 +457,8 @@ impl Client for TxnProcessor {
         }
         match self.in_flight.take() {
             Some(Pending::Find) => {
-                let found = cx.decode::<FindCoordinatorRequest>(frame, FIND);
-                let first = found.and_then(|found| found.coordinators.into_iter().next());
-                match first.map(|first| first.error_code) {
-                    Some(0) => self.state = State::Unjoined,
-                    Some(code) => check_retriable(cx, "FindCoordinator", code),
-                    None => {}
-                }
+                self.state =
+                    if is_coordinator_found(cx, frame) { State::Unjoined } else { self.state };
             }
             Some(Pending::Join) => self.joined(cx, frame),
             Some(Pending::Sync) => self.synced(cx, frame),

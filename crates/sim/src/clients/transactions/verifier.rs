@@ -5,13 +5,13 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use ottla_protocol::messages::FindCoordinatorRequest;
 
 use super::TxnConfig;
 use super::committed_reader::{CommittedReader, ReadResult};
-use super::processor::{FIND, GROUP, OFFSETS, positions_in, positions_of};
+use super::processor::{GROUP, OFFSETS, positions_in, positions_of};
 use super::session::{Status, TxnProtocol, TxnSession};
 use crate::clients::fetch::{READ_COMMITTED, READ_UNCOMMITTED};
+use crate::clients::groups::{find_coordinator, is_coordinator_found};
 use crate::clients::{Client, Connections, Context, check_retriable};
 use crate::model::{FinalState, GROUPS, PartitionId, SOURCE, TRANSACTIONAL};
 use crate::records::RecordId;
@@ -165,18 +165,7 @@ impl TxnVerifier {
                 cx.model.partitions_of(SOURCE).iter().map(|(_, index)| *index).collect();
             self.connections.send(cx, OFFSETS, &positions_of(partitions));
         } else {
-            let coordinator_keys = vec![GROUP.into()];
-            let request = FindCoordinatorRequest { coordinator_keys, ..Default::default() };
-            self.connections.send(cx, FIND, &request);
-        }
-    }
-
-    fn coordinator_found(&mut self, cx: &mut Context<'_>, frame: Bytes) {
-        let found = cx.decode::<FindCoordinatorRequest>(frame, FIND);
-        match found.and_then(|found| found.coordinators.first().map(|first| first.error_code)) {
-            Some(0) => self.found = true,
-            Some(code) => check_retriable(cx, "FindCoordinator", code),
-            None => {}
+            find_coordinator(cx, &mut self.connections, GROUP);
         }
     }
 
@@ -200,8 +189,8 @@ impl TxnVerifier {
             positions: &self.positions,
             inputs: &self.inputs,
         };
-        if let Err(what) = cx.model.transactions.verify(&state) {
-            cx.model.violate(what);
+        if let Err(violation) = cx.model.transactions.verify(&state) {
+            cx.model.violate(violation);
         }
     }
 
@@ -243,7 +232,7 @@ impl Client for TxnVerifier {
             self.in_flight = false;
             match self.found {
                 true => self.positions_read(cx, frame),
-                false => self.coordinator_found(cx, frame),
+                false => self.found = is_coordinator_found(cx, frame),
             }
         }
     }

@@ -47,15 +47,13 @@ impl TxnSession {
             }
             Some(Control::CommitOffsets) => self.offsets_committed(cx, frame),
             Some(Control::End { commit }) => self.on_end_txn(cx, commit, frame),
-            None => cx.model.violate(
-                ViolationKind::InvalidResponse.with("received a response without a request"),
-            ),
+            None => cx.unsolicited_response(),
         }
     }
 
     /// Classifies the error code of any request of a transaction, and reports a violation if no fault
     /// explains it.
-    fn action(&self, cx: &mut Context<'_>, what: &str, code: i16) -> ErrorAction {
+    fn action(&self, cx: &mut Context<'_>, api: &str, code: i16) -> ErrorAction {
         match ErrorCode::from_code(code) {
             Some(ErrorCode::None) => ErrorAction::Done,
             Some(
@@ -79,13 +77,13 @@ impl TxnSession {
                 | ErrorCode::InvalidTxnState,
             ) => {
                 if !self.may_be_fenced(cx) {
-                    let message = format!("{what} of {} failed with error {code}", self.id);
+                    let message = format!("{api} of {} failed with error {code}", self.id);
                     cx.model.violate(ViolationKind::ProducerFenced.with(message));
                 }
                 ErrorAction::Fenced
             }
             _ => {
-                cx.unexpected(what, code);
+                cx.unexpected(api, code);
                 ErrorAction::Fenced
             }
         }
@@ -147,8 +145,8 @@ impl TxnSession {
     fn set_producer(&mut self, cx: &mut Context<'_>, producer: (i64, i16)) {
         self.producer = producer;
         self.sequences.clear();
-        if let Err(what) = cx.model.transactions.issued(producer, self.instance) {
-            cx.model.violate(what);
+        if let Err(violation) = cx.model.transactions.issued(producer, self.instance) {
+            cx.model.violate(violation);
         }
     }
 
@@ -220,9 +218,9 @@ impl TxnSession {
                 let first = self.open.ends == 1;
                 if commit
                     && first
-                    && let Err(what) = cx.model.transactions.commit_rejected(number)
+                    && let Err(violation) = cx.model.transactions.commit_rejected(number)
                 {
-                    cx.model.violate(what);
+                    cx.model.violate(violation);
                 }
                 return self.fenced(cx);
             }
@@ -243,8 +241,8 @@ impl TxnSession {
         if commit {
             cx.model.counts.transactions += 1;
             cx.model.counts.processed += u64::from(self.open.offsets.is_some());
-            if let Err(what) = cx.model.transactions.committed(self.open.number) {
-                cx.model.violate(what);
+            if let Err(violation) = cx.model.transactions.committed(self.open.number) {
+                cx.model.violate(violation);
             }
         } else {
             cx.model.counts.aborted += 1;
