@@ -8,11 +8,12 @@ const LINES_MAX: usize = 200;
 
 /// How traces spell the `Debug` output of some types. The text of a trace determines its hash, which must be
 /// comparable across refactorings.
-const STABLE_NAMES: [(&str, &str); 8] = [
+const STABLE_NAMES: [(&str, &str); 9] = [
     ("Topology {", "Shape {"),
     ("TxnWorkload {", "Transactions {"),
     ("TxnConfig {", "TxnClient {"),
     ("NetworkPartition {", "Cut {"),
+    ("txn_protocol:", "style:"),
     ("producers:", "scribes:"),
     ("bank_clients:", "tellers:"),
     ("processors:", "workers:"),

@@ -1,4 +1,4 @@
-//! The invariants that are checked after every job and request of a node.
+//! Invariants, checked after every job and request in a cluster, and periodically on a single node.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};

@@ -59,6 +59,7 @@ impl RestartChecker {
 impl Simulation {
     /// The periodic checks of a single node. Returns whether the run is over.
     pub(crate) fn check_single_node(&mut self) -> Result<bool, Violation> {
+        self.check_node(NODE)?;
         if self.trace.events() > EVENTS_MAX {
             return Err(ViolationKind::Livelock.with(format!("more than {EVENTS_MAX} events")));
         }

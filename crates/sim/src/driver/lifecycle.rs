@@ -95,8 +95,10 @@ impl Simulation {
             Task::ShutDown => self.shut_down(id),
         }
         self.apply_effects(id);
-        // Checks are costly, and a timer acts through jobs and requests, which are checked.
+        // Checks are costly, and a timer acts through jobs and requests, which are checked. A single node
+        // handles far more requests per run, so it is checked periodically instead.
         if !matches!(task, Task::Tick(_))
+            && !self.profile.is_single_node()
             && let Err(violation) = self.check_node(id)
         {
             self.model.violate(violation);
@@ -272,7 +274,8 @@ impl Simulation {
             Some(DiskFault::Capacity(_) | DiskFault::Full(_)) => !machine.serves(),
             fault => fault.is_some(),
         };
-        if crash_kind.is_none() && !is_expected {
+        // The broker exits when an fsync fails in its metadata directory.
+        if crash_kind.is_none() && !is_expected && !machine.storage.has_sync_error {
             self.model.violate(
                 ViolationKind::HealthyNodeFailed.with(format!("node {id} exits: {reason}")),
             );
