@@ -15,12 +15,14 @@ usage: ottla-sim [--cluster | --cluster-3.9] --seed N [--trace]
        ottla-sim [--cluster | --cluster-3.9] (--seeds A..B | --random --minutes N)
                  [--threads N] [--fail-fast]
 
-  --cluster      simulate a cluster instead of one broker
+  --cluster      simulate a cluster instead of a single node
   --cluster-3.9  simulate a cluster at the feature levels of Kafka 3.9
+  --seed N       run one seed and print its outcome
+  --seeds A..B   run the seeds from A up to, but not including, B
   --trace        print every event and the brokers' logs
-  --random       draw the seeds at random
-  --minutes N    start no seed after N minutes (may be fractional)
-  --threads N    run N seeds at a time (default: one per core)
+  --random       choose random seeds
+  --minutes N    stop starting new seeds after N minutes (may be fractional)
+  --threads N    run N seeds in parallel (default: one per core)
   --fail-fast    stop at the first violation";
 
 #[derive(Default)]
@@ -81,7 +83,7 @@ impl Arguments {
     }
 
     /// Runs a seed, adds its faults to the summary and describes its outcome.
-    fn play(&self, seed: u64, summary: &Mutex<Summary>) -> Result<String, Counterexample> {
+    fn run_seed(&self, seed: u64, summary: &Mutex<Summary>) -> Result<String, Counterexample> {
         let is_single = self.single_seed().is_some();
         let (trace, keep) = (is_single && self.trace, is_single && !self.trace);
         if !self.is_cluster {
@@ -133,10 +135,10 @@ fn main() -> ExitCode {
 
 fn one(arguments: &Arguments, seed: u64) -> ExitCode {
     if arguments.trace {
-        // The broker's own words between the events.
+        // Interleaves the brokers' logs with the events.
         tracing_subscriber::fmt().without_time().with_ansi(false).init();
     }
-    match arguments.play(seed, &Mutex::default()) {
+    match arguments.run_seed(seed, &Mutex::default()) {
         Ok(outcome) => {
             println!("{outcome}");
             ExitCode::SUCCESS
@@ -166,7 +168,7 @@ fn many(arguments: &Arguments) -> ExitCode {
     };
     let work = || {
         while let Some(seed) = next_seed() {
-            let result = arguments.play(seed, &summary);
+            let result = arguments.run_seed(seed, &summary);
             let mut summary = summary.lock();
             summary.seeds += 1;
             if let Err(found) = result {

@@ -1,218 +1,210 @@
-//! Simulated clients. Each is a state machine: timers, answers and closed connections go in,
-//! frames come out; what it learns it tells the [`Model`].
+//! Simulated clients. Each is a state machine that consumes timers, responses and disconnects, produces
+//! request frames, and records its observations in the [`Model`].
 
-mod admin;
-mod committer;
-mod consumer;
-mod examiner;
-mod member;
-mod producer;
-mod reading;
-mod scan;
-mod scribe;
-mod session;
-mod teller;
-mod txn_producer;
-mod worker;
+pub(crate) mod admin;
+pub(crate) mod consumer;
+mod fetch;
+pub(crate) mod groups;
+pub(crate) mod metadata;
+pub(crate) mod partition_consumer;
+pub(crate) mod partition_producer;
+pub(crate) mod producer;
+pub(crate) mod route;
+pub(crate) mod transactions;
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use bytestring::ByteString;
+use ottla_protocol::ErrorCode;
 use ottla_protocol::codec::Request;
 use ottla_protocol::frame::{decode_response, encode_request};
 use ottla_testkit::Rng;
 
-pub(crate) use self::admin::Admin;
-pub(crate) use self::committer::{Committer, STABLE, refused};
-pub(crate) use self::consumer::Consumer;
-pub(crate) use self::examiner::Examiner;
-pub(crate) use self::member::Member;
-pub(crate) use self::producer::Producer;
-use self::scribe::Scribe;
-pub(crate) use self::session::Style;
-use self::teller::Teller;
-pub(crate) use self::txn_producer::TxnProducer;
-use self::worker::Worker;
-use crate::Mutation;
-use crate::model::{Model, NodeNumber};
-use crate::plan::Transactions;
+use crate::model::{BrokerNumber, Model};
+use crate::mutation::Mutation;
 use crate::violation::ViolationKind;
 
-/// A client.
+/// The interface between the driver and every client.
 pub(crate) trait Client {
-    /// Its timer fired.
-    fn act(&mut self, cx: &mut Cx<'_>);
-    /// An answer arrived.
-    fn answer(&mut self, cx: &mut Cx<'_>, correlation: i32, frame: Bytes);
-    /// The connection was closed by the other side or by the network.
-    fn closed(&mut self, cx: &mut Cx<'_>);
+    /// Called once at the start, and then as requested with [`Context::set_timer`].
+    fn on_timer(&mut self, cx: &mut Context<'_>);
+    /// Handles a response frame without its size.
+    fn on_response(&mut self, cx: &mut Context<'_>, correlation: i32, frame: Bytes);
+    /// Called when the broker, the network or a request timeout has closed a connection.
+    fn on_disconnect(&mut self, cx: &mut Context<'_>);
     /// Describes unfinished work that must complete after the last fault.
     fn pending(&self, _model: &Model) -> Option<String> {
         None
     }
-    /// For the trace.
+    /// The client's name in traces. Changing it changes the trace hashes.
     fn name(&self) -> String;
 }
 
-/// The clients of a plan that use transactions.
-pub(crate) fn transactional(plan: &Transactions) -> Vec<Box<dyn Client>> {
-    let mut clients: Vec<Box<dyn Client>> = Vec::new();
-    for who in &plan.scribes {
-        clients.push(Box::new(Scribe::new(who.clone())));
-    }
-    for (index, who) in plan.tellers.iter().enumerate() {
-        clients.push(Box::new(Teller::new(index, who.clone())));
-    }
-    for (index, who) in plan.workers.iter().enumerate() {
-        clients.push(Box::new(Worker::new(index, who.clone())));
-    }
-    clients
-}
-
-/// What a client may look at and ask for.
-pub(crate) struct Cx<'a> {
+/// The state that a client may use during one callback, and the commands that it issues.
+pub(crate) struct Context<'a> {
     pub(crate) now: u64,
     /// The wall clock of the client, in milliseconds.
     pub(crate) wall: i64,
     pub(crate) rng: &'a mut Rng,
     pub(crate) model: &'a mut Model,
-    pub(crate) mutation: &'a Mutation,
+    pub(crate) mutation: Mutation,
     pub(crate) next_connection: &'a mut u64,
-    /// The connection that an answer or the end of a connection came on.
+    /// The connection on which the response or the disconnect arrived.
     pub(crate) connection: u64,
-    pub(crate) asked: Vec<Asked>,
-    /// Longest way of a frame there and back, in microseconds.
+    pub(crate) commands: Vec<Command>,
+    /// The longest network round trip, in microseconds.
     pub(crate) round_trip_max: u64,
 }
 
-/// What a client asks of the simulation.
-pub(crate) enum Asked {
+/// An action that the driver performs for a client.
+pub(crate) enum Command {
     Open {
         connection: u64,
-        node: NodeNumber,
+        node: BrokerNumber,
     },
     Send {
         connection: u64,
         correlation: i32,
         frame: Bytes,
-        answered: bool,
-        what: &'static str,
+        expects_response: bool,
+        api: &'static str,
     },
-    /// The client hears nothing of this connection any more.
-    Cut {
+    /// Closes a connection. The client receives nothing more from it.
+    Close {
         connection: u64,
-        late: Late,
+        late: LateDelivery,
     },
-    ActAt(u64),
+    SetTimer(u64),
 }
 
-/// What becomes of requests that are on the way when a connection breaks.
+/// The fate of the requests in flight when a client closes their connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Late {
-    /// They are lost.
+pub(crate) enum LateDelivery {
+    /// The requests are lost.
     Lost,
-    /// They arrive, so many microseconds later than they would have.
+    /// The requests arrive with this many microseconds of extra delay.
     By(u64),
 }
 
-impl Cx<'_> {
-    /// Asks for the next call of `act`, within these bounds in microseconds.
-    pub(crate) fn act_in(&mut self, low: u64, high: u64) {
+impl Context<'_> {
+    /// Schedules [`Client::on_timer`] after a random delay within these bounds, in microseconds.
+    pub(crate) fn set_timer(&mut self, low: u64, high: u64) {
         let at = self.now + self.rng.between(low, high);
-        self.asked.push(Asked::ActAt(at));
+        self.commands.push(Command::SetTimer(at));
     }
 
-    /// Decodes an answer; one that cannot be read is a violation.
+    /// Decodes a response. A malformed one is a violation.
     pub(crate) fn decode<R: Request>(&mut self, frame: Bytes, version: i16) -> Option<R::Response> {
         match decode_response::<R>(frame, version) {
             Ok((_, response)) => Some(response),
             Err(error) => {
                 self.model.violate(
                     ViolationKind::InvalidResponse
-                        .with(format!("an answer cannot be read: {error}")),
+                        .with(format!("failed to decode a response: {error}")),
                 );
                 None
             }
         }
     }
 
-    /// An error code that nothing explains.
-    pub(crate) fn unexpected(&mut self, what: &str, code: i16) {
-        let name = ottla_protocol::ErrorCode::from_code(code).map(|code| code.to_string());
+    /// Reports a response that arrived while no request was in flight.
+    pub(crate) fn unsolicited_response(&mut self) {
+        self.model
+            .violate(ViolationKind::InvalidResponse.with("received a response without a request"));
+    }
+
+    /// Reports an error code that no fault explains.
+    pub(crate) fn unexpected(&mut self, api: &str, code: i16) {
+        let name = ErrorCode::from_code(code).map(|code| code.to_string());
         self.model.violate(
             ViolationKind::UnexpectedError
-                .with(format!("{what}: unexpected error {code} {}", name.unwrap_or_default())),
+                .with(format!("{api}: unexpected error {code} {}", name.unwrap_or_default())),
         );
     }
 }
 
-/// A client's connections, one to each node: opened when something is sent.
+/// Reports a violation unless a coordinator change, a disk fault or a failover explains the error.
+pub(crate) fn check_retriable(cx: &mut Context<'_>, api: &str, code: i16) {
+    match ErrorCode::from_code(code) {
+        Some(
+            ErrorCode::CoordinatorLoadInProgress
+            | ErrorCode::CoordinatorNotAvailable
+            | ErrorCode::NotCoordinator,
+        ) => {}
+        Some(ErrorCode::KafkaStorageError | ErrorCode::UnknownServerError)
+            if cx.model.disk_fault => {}
+        Some(code) if cx.model.leaders.is_retriable(code) => {}
+        _ => cx.unexpected(api, code),
+    }
+}
+
+/// A client's connections, at most one per broker. The first request to a broker opens its connection.
 #[derive(Default)]
-pub(crate) struct Link {
-    connections: BTreeMap<NodeNumber, u64>,
-    /// Where requests go.
-    to: NodeNumber,
+pub(crate) struct Connections {
+    by_broker: BTreeMap<BrokerNumber, u64>,
+    /// The broker that receives the next request.
+    to: BrokerNumber,
     next: i32,
 }
 
-impl Link {
-    /// Requests go to this node from now on.
-    pub(crate) fn to(&mut self, node: NodeNumber) -> &mut Self {
+impl Connections {
+    /// Selects the broker for the following requests.
+    pub(crate) fn to(&mut self, node: BrokerNumber) -> &mut Self {
         self.to = node;
         self
     }
 
-    /// Sends a request; returns its correlation id.
-    pub(crate) fn send<R: Request>(&mut self, cx: &mut Cx<'_>, version: i16, body: &R) -> i32 {
+    /// Sends a request and returns its correlation id.
+    pub(crate) fn send<R: Request>(&mut self, cx: &mut Context<'_>, version: i16, body: &R) -> i32 {
         self.send_with(cx, version, body, true)
     }
 
-    /// Sends a request that may have no answer.
+    /// Like [`Connections::send`], but also for a request without a response (`acks=0`).
     pub(crate) fn send_with<R: Request>(
         &mut self,
-        cx: &mut Cx<'_>,
+        cx: &mut Context<'_>,
         version: i16,
         body: &R,
-        answered: bool,
+        expects_response: bool,
     ) -> i32 {
         let node = self.to;
-        let connection = *self.connections.entry(node).or_insert_with(|| {
+        let connection = *self.by_broker.entry(node).or_insert_with(|| {
             let id = *cx.next_connection;
             *cx.next_connection += 1;
-            cx.asked.push(Asked::Open { connection: id, node });
+            cx.commands.push(Command::Open { connection: id, node });
             id
         });
         self.next += 1;
         let correlation = self.next;
         let id = ByteString::from_static("sim");
         let encoded =
-            encode_request(version, correlation, Some(&id), body).expect("a message we made");
+            encode_request(version, correlation, Some(&id), body).expect("a valid request");
         let frame = encoded.bytes.slice(4..);
-        let what = R::KEY.name();
-        cx.asked.push(Asked::Send { connection, correlation, frame, answered, what });
+        let api = R::KEY.name();
+        cx.commands.push(Command::Send { connection, correlation, frame, expects_response, api });
         correlation
     }
 
-    /// The connection that `cx` tells of is gone, and the others are given up with it. The next request
-    /// opens another one.
-    pub(crate) fn lost(&mut self, cx: &mut Cx<'_>) {
+    /// Forgets the connection that has just closed and closes the others. The next request reconnects.
+    pub(crate) fn lost(&mut self, cx: &mut Context<'_>) {
         let gone = cx.connection;
-        self.connections.retain(|_, connection| *connection != gone);
-        self.cut(cx, Late::Lost);
+        self.by_broker.retain(|_, connection| *connection != gone);
+        self.close(cx, LateDelivery::Lost);
     }
 
-    /// Cuts the connections, if there are any.
-    pub(crate) fn cut(&mut self, cx: &mut Cx<'_>, late: Late) -> bool {
-        let connections = std::mem::take(&mut self.connections);
+    /// Closes all connections. Returns whether any was open.
+    pub(crate) fn close(&mut self, cx: &mut Context<'_>, late: LateDelivery) -> bool {
+        let connections = std::mem::take(&mut self.by_broker);
         let any = !connections.is_empty();
-        let cuts = connections.into_values().map(|connection| Asked::Cut { connection, late });
-        cx.asked.extend(cuts);
+        let closes =
+            connections.into_values().map(|connection| Command::Close { connection, late });
+        cx.commands.extend(closes);
         any
     }
 
-    /// Whether this is one of the connections.
+    /// Whether `connection` belongs to this set.
     pub(crate) fn is(&self, connection: u64) -> bool {
-        self.connections.values().any(|known| *known == connection)
+        self.by_broker.values().any(|known| *known == connection)
     }
 }

@@ -1,5 +1,5 @@
-//! A producer: batches to several partitions, several in flight, sent again as a real idempotent
-//! producer does: in order, with the sequence they had.
+//! A producer that writes to many partitions with several requests in flight. If it is idempotent, it retries
+//! batches in order and with their original sequence numbers.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -10,38 +10,51 @@ use ottla_protocol::messages::{InitProducerIdRequest, ProduceRequest};
 use ottla_protocol::records::Compression;
 use ottla_protocol::{ErrorCode, Records};
 
-use super::{Client, Cx, Late, Link};
-use crate::Mutation;
-use crate::model::{Place, Sent};
-use crate::records::{self, Identity, RecordId};
+use super::{Client, Connections, Context, LateDelivery};
+use crate::model::{PartitionId, Sent};
+use crate::mutation::Mutation;
+use crate::records::{self, ProducerFields, RecordId};
 use crate::violation::ViolationKind;
 
-/// Most batches of one partition from the oldest that is not acknowledged on: the broker knows as
-/// many again. Those between may be acknowledged already, as a batch may be timed out alone.
+/// The most batches of a partition, counted from the oldest unacknowledged one; the broker remembers as many
+/// for deduplication. Later batches may already be acknowledged, because a batch can time out on its own.
 const IN_FLIGHT_MAX: usize = 5;
 const PRODUCE: i16 = 13;
 const INIT: i16 = 4;
 
-/// A producer.
 pub(crate) struct Producer {
     index: usize,
-    link: Link,
+    connections: Connections,
     acks: i16,
     idempotent: bool,
-    /// Id and epoch, and the session number that records are noted under.
-    identity: Option<(i64, i16, u64)>,
-    initialising: bool,
-    queues: BTreeMap<Place, Queue>,
-    /// What was asked, by correlation id.
-    asked: BTreeMap<i32, Request>,
+    /// `None` until InitProducerId succeeds, and always without idempotence.
+    identity: Option<ProducerSession>,
+    initializing: bool,
+    queues: BTreeMap<PartitionId, Queue>,
+    /// The Produce requests in flight, by correlation id.
+    requests: BTreeMap<i32, Request>,
 }
 
-/// The batches of one partition that are not acknowledged, oldest first.
+#[derive(Clone, Copy)]
+struct ProducerSession {
+    id: i64,
+    epoch: i16,
+    /// The value of [`Sent::session`] for its records.
+    number: u64,
+}
+
+impl ProducerSession {
+    const fn at(self, sequence: i32) -> ProducerFields {
+        ProducerFields { id: self.id, epoch: self.epoch, sequence, transactional: false }
+    }
+}
+
+/// The unacknowledged batches of one partition, oldest first.
 #[derive(Default)]
 struct Queue {
     next_sequence: i32,
     batches: VecDeque<Batch>,
-    /// A batch failed: when nothing is in flight any more, all are sent again.
+    /// A batch failed. Once none is in flight, all are sent again.
     rewind: bool,
 }
 
@@ -49,28 +62,28 @@ struct Batch {
     ids: Vec<RecordId>,
     sequence: i32,
     bytes: Bytes,
-    first_sent: u64,
-    /// The broker's start in which it was made.
+    first_sent_at: u64,
+    /// The broker incarnation during which the batch was created.
     incarnation: u64,
     in_flight: Option<i32>,
     tries: u32,
-    /// How many batches of its partition were made after it.
+    /// The number of later batches for the same partition.
     newer: usize,
 }
 
-/// A Produce request on the way.
+/// A Produce request in flight.
 struct Request {
     sent: u64,
     timeout_ms: i32,
-    places: Vec<Place>,
+    partition_ids: Vec<PartitionId>,
 }
 
-/// What becomes of a batch that was refused.
-enum Verdict {
+/// How the producer handles a rejected batch.
+enum ErrorAction {
     Retry,
-    /// The partition is gone.
+    /// The partition no longer exists.
     Drop,
-    /// The broker lost this producer's state: begin anew.
+    /// The broker lost this producer's state, so the producer needs a new id.
     Renew,
 }
 
@@ -80,65 +93,60 @@ impl Producer {
         let idempotent = acks != 0 && rng.chance(3, 4);
         Self {
             index,
-            link: Link::default(),
+            connections: Connections::default(),
             acks,
             idempotent,
             identity: None,
-            initialising: false,
+            initializing: false,
             queues: BTreeMap::new(),
-            asked: BTreeMap::new(),
+            requests: BTreeMap::new(),
         }
     }
 
-    fn initialise(&mut self, cx: &mut Cx<'_>) {
-        if !self.initialising {
-            self.initialising = true;
+    fn initialize(&mut self, cx: &mut Context<'_>) {
+        if !self.initializing {
+            self.initializing = true;
             let request = InitProducerIdRequest {
                 transactional_id: None,
                 transaction_timeout_ms: 1000,
                 ..Default::default()
             };
-            self.link.send(cx, INIT, &request);
+            self.connections.send(cx, INIT, &request);
         }
     }
 
-    /// Makes a batch for a random partition.
-    fn fill(&mut self, cx: &mut Cx<'_>) {
+    /// Creates a batch for a random partition.
+    fn fill(&mut self, cx: &mut Context<'_>) {
         let usable = cx.model.writable();
         if usable.is_empty() {
             return;
         }
-        let place = *cx.rng.pick(&usable);
-        let queue = self.queues.entry(place).or_default();
+        let partition_id = *cx.rng.pick(&usable);
+        let queue = self.queues.entry(partition_id).or_default();
         if queue.rewind || queue.batches.iter().any(|batch| batch.newer + 1 >= IN_FLIGHT_MAX) {
             return;
         }
-        let session = self.identity.map(|(_, _, session)| session);
+        let session = self.identity.map(|session| session.number);
         let count = if cx.rng.chance(1, 5) { cx.rng.between(2, 30) as usize } else { 1 };
         let mut ids = Vec::new();
         while ids.len() < count && records::has_room(&ids) {
-            ids.push(cx.model.new_record(Sent::plain(place, session)));
+            ids.push(cx.model.new_record(Sent::plain(partition_id, session)));
         }
         let sequence = queue.next_sequence;
         queue.next_sequence += ids.len() as i32;
-        let identity = self.identity.map(|(id, epoch, _)| Identity {
-            id,
-            epoch,
-            sequence,
-            transactional: false,
-        });
+        let identity = self.identity.map(|session| session.at(sequence));
         let compression = match cx.rng.below(6) {
             0 => *cx.rng.pick(&Compression::ALL),
             _ => Compression::None,
         };
         let bytes = records::batch(&ids, cx.wall, identity, compression);
-        let first_sent = cx.now;
+        let first_sent_at = cx.now;
         queue.batches.iter_mut().for_each(|batch| batch.newer += 1);
         queue.batches.push_back(Batch {
             ids,
             sequence,
             bytes,
-            first_sent,
+            first_sent_at,
             incarnation: cx.model.incarnation,
             in_flight: None,
             tries: 0,
@@ -146,12 +154,12 @@ impl Producer {
         });
     }
 
-    /// Sends every batch that waits, in order; those of different partitions share requests.
-    fn pump(&mut self, cx: &mut Cx<'_>) {
+    /// Sends all waiting batches in order. Batches of different partitions share a request.
+    fn send_pending(&mut self, cx: &mut Context<'_>) {
         loop {
-            let mut places = Vec::new();
+            let mut partition_ids = Vec::new();
             let mut topic_data: Vec<TopicProduceData> = Vec::new();
-            for (place, queue) in &mut self.queues {
+            for (partition_id, queue) in &mut self.queues {
                 if queue.rewind && queue.batches.iter().all(|batch| batch.in_flight.is_none()) {
                     queue.rewind = false;
                 }
@@ -159,187 +167,200 @@ impl Producer {
                 let Some(batch) = next.filter(|_| !queue.rewind) else { continue };
                 batch.tries += 1;
                 cx.model.counts.retries += u64::from(batch.tries > 1);
-                if batch.tries > 1 && *cx.mutation == Mutation::NewSequenceOnRetry {
-                    renumber(batch, (self.identity, &mut queue.next_sequence), cx.wall);
+                if batch.tries > 1 && cx.mutation == Mutation::NewSequenceOnRetry {
+                    renumber(batch, self.identity, &mut queue.next_sequence, cx.wall);
                 }
                 batch.in_flight = Some(0);
                 let data = PartitionProduceData {
-                    index: place.1,
+                    index: partition_id.1,
                     records: Some(Records::Bytes(batch.bytes.clone())),
                     ..Default::default()
                 };
-                places.push(*place);
+                partition_ids.push(*partition_id);
                 topic_data.push(TopicProduceData {
-                    topic_id: place.0,
+                    topic_id: partition_id.0,
                     partition_data: vec![data],
                     ..Default::default()
                 });
             }
-            if places.is_empty() {
+            if partition_ids.is_empty() {
                 return;
             }
-            self.request(cx, places, topic_data);
+            self.request(cx, partition_ids, topic_data);
         }
     }
 
-    fn request(&mut self, cx: &mut Cx<'_>, places: Vec<Place>, data: Vec<TopicProduceData>) {
+    fn request(
+        &mut self,
+        cx: &mut Context<'_>,
+        partition_ids: Vec<PartitionId>,
+        data: Vec<TopicProduceData>,
+    ) {
         let timeout_ms = *cx.rng.pick(&[100, 1500, 30_000]);
         let request =
             ProduceRequest { acks: self.acks, timeout_ms, topic_data: data, ..Default::default() };
-        let answered = self.acks != 0;
-        let correlation = self.link.send_with(cx, PRODUCE, &request, answered);
-        for place in &places {
-            let Some(queue) = self.queues.get_mut(place) else { continue };
+        let expects_response = self.acks != 0;
+        let correlation = self.connections.send_with(cx, PRODUCE, &request, expects_response);
+        for partition_id in &partition_ids {
+            let Some(queue) = self.queues.get_mut(partition_id) else { continue };
             let sent = queue.batches.iter().position(|batch| batch.in_flight == Some(0));
             let Some(sent) = sent else { continue };
-            if answered {
+            if expects_response {
                 queue.batches[sent].in_flight = Some(correlation);
             } else {
                 queue.batches.remove(sent);
             }
         }
-        if answered {
-            self.asked.insert(correlation, Request { sent: cx.now, timeout_ms, places });
+        if expects_response {
+            self.requests.insert(correlation, Request { sent: cx.now, timeout_ms, partition_ids });
         }
     }
 
-    fn answered(
+    fn on_batch_result(
         &mut self,
-        cx: &mut Cx<'_>,
-        (correlation, request): (i32, &Request),
-        (place, answer): (Place, &PartitionProduceResponse),
+        cx: &mut Context<'_>,
+        correlation: i32,
+        request: &Request,
+        partition_id: PartitionId,
+        response: &PartitionProduceResponse,
     ) {
-        let Some(queue) = self.queues.get_mut(&place) else { return };
+        let Some(queue) = self.queues.get_mut(&partition_id) else { return };
         let found = queue.batches.iter().position(|b| b.in_flight == Some(correlation));
         let Some(position) = found else { return };
-        if answer.error_code == 0 {
+        if response.error_code == 0 {
             let Some(batch) = queue.batches.remove(position) else { return };
             cx.model.counts.acknowledged += batch.ids.len() as u64;
-            let base = answer.base_offset;
-            cx.model.check(place, |partition, _| {
-                partition.acknowledged(base, &batch.ids, batch.first_sent)
+            let base = response.base_offset;
+            cx.model.check(partition_id, |partition, _| {
+                partition.acknowledged(base, &batch.ids, batch.first_sent_at)
             });
             return;
         }
         queue.batches[position].in_flight = None;
         queue.rewind = true;
-        let oldest = position == 0;
-        let old = queue.batches[position].incarnation != cx.model.incarnation;
-        match self.verdict(cx, request, (place, oldest, old), answer.error_code) {
-            Verdict::Retry if self.idempotent => {}
-            Verdict::Retry => drop(self.queues.remove(&place)),
-            Verdict::Drop if !self.idempotent => drop(self.queues.remove(&place)),
-            Verdict::Drop | Verdict::Renew => {
-                // A partition that is there again would not know where sequences began. What is not acknowledged may or may not be in the log: it is not sent again.
+        match self.action(cx, request, partition_id, position, response.error_code) {
+            ErrorAction::Retry if self.idempotent => {}
+            ErrorAction::Retry => drop(self.queues.remove(&partition_id)),
+            ErrorAction::Drop if !self.idempotent => drop(self.queues.remove(&partition_id)),
+            ErrorAction::Drop | ErrorAction::Renew => {
+                // A partition that reappears would not know the producer's sequence numbers. Unacknowledged
+                // batches may or may not be in the log, so they are not retried.
                 self.identity = None;
                 self.queues.clear();
             }
         }
     }
 
-    fn verdict(
+    fn action(
         &self,
-        cx: &mut Cx<'_>,
+        cx: &mut Context<'_>,
         request: &Request,
-        (place, oldest, old): (Place, bool, bool),
+        partition_id: PartitionId,
+        position: usize,
         code: i16,
-    ) -> Verdict {
-        let gone = !cx.model.is_usable(place);
+    ) -> ErrorAction {
+        let is_oldest = position == 0;
+        let predates_restart =
+            self.queues[&partition_id].batches[position].incarnation != cx.model.incarnation;
+        let gone = !cx.model.is_usable(partition_id);
         match ErrorCode::from_code(code) {
             Some(
                 ErrorCode::UnknownTopicOrPartition
                 | ErrorCode::UnknownTopicId
                 | ErrorCode::NotLeaderOrFollower,
-            ) if gone => Verdict::Drop,
-            Some(ErrorCode::KafkaStorageError) if cx.model.disk_fault => Verdict::Retry,
-            Some(ErrorCode::NotLeaderOrFollower) if cx.model.disk_fault => Verdict::Retry,
+            ) if gone => ErrorAction::Drop,
+            Some(ErrorCode::KafkaStorageError) if cx.model.disk_fault => ErrorAction::Retry,
+            Some(ErrorCode::NotLeaderOrFollower) if cx.model.disk_fault => ErrorAction::Retry,
             Some(ErrorCode::RequestTimedOut) => {
                 let waited = cx.now.saturating_sub(request.sent);
                 if waited < request.timeout_ms as u64 * 1000 {
                     cx.model.violate(
                         ViolationKind::InvalidResponse
-                            .with(format!("Produce timed out after {waited} us")),
+                            .with(format!("Produce timed out early, after {waited} us")),
                     );
                 }
-                Verdict::Retry
+                ErrorAction::Retry
             }
-            // A batch before it failed or was timed out.
-            Some(ErrorCode::OutOfOrderSequenceNumber) if self.idempotent && !oldest => {
-                Verdict::Retry
+            // An earlier batch failed or timed out.
+            Some(ErrorCode::OutOfOrderSequenceNumber) if self.idempotent && !is_oldest => {
+                ErrorAction::Retry
             }
             Some(ErrorCode::OutOfOrderSequenceNumber) if self.idempotent => {
-                // Records before it, or what is known of the producer, did not survive; or it is an
-                // unknown producer's first batch, refused by a full disk while the second was not.
-                let survives = cx.model.survives(place);
-                // After a start only the last batch of each producer may be known, as in Kafka.
-                if survives && !old && !cx.model.disk_fault {
-                    cx.unexpected("Produce of the next sequence", code);
+                // Either earlier records or the producer state were lost, or a full disk rejected the first
+                // batch of an unknown producer but not its second.
+                let survives = cx.model.survives(partition_id);
+                // As in Kafka, a restarted broker may know only the last batch of each producer.
+                if survives && !predates_restart && !cx.model.disk_fault {
+                    cx.unexpected("Produce with the next sequence number", code);
                 }
-                Verdict::Renew
+                ErrorAction::Renew
             }
             _ => {
                 cx.unexpected("Produce", code);
-                Verdict::Drop
+                ErrorAction::Drop
             }
         }
     }
 }
 
-/// The defect: a batch gets another sequence when it is sent again.
-fn renumber(batch: &mut Batch, (identity, next): (Option<(i64, i16, u64)>, &mut i32), wall: i64) {
-    let Some((id, epoch, _)) = identity else { return };
+/// Implements [`Mutation::NewSequenceOnRetry`].
+fn renumber(batch: &mut Batch, session: Option<ProducerSession>, next: &mut i32, wall: i64) {
+    let Some(session) = session else { return };
     batch.sequence = *next;
     *next += batch.ids.len() as i32;
-    let identity = Identity { id, epoch, sequence: batch.sequence, transactional: false };
+    let identity = session.at(batch.sequence);
     batch.bytes = records::batch(&batch.ids, wall, Some(identity), Compression::None);
 }
 
 impl Client for Producer {
-    fn act(&mut self, cx: &mut Cx<'_>) {
+    fn on_timer(&mut self, cx: &mut Context<'_>) {
         if self.idempotent && self.identity.is_none() {
-            self.initialise(cx);
+            self.initialize(cx);
         } else {
             if !cx.model.stopping {
                 self.fill(cx);
             }
             if cx.rng.chance(4, 5) || cx.model.stopping {
-                self.pump(cx);
+                self.send_pending(cx);
             }
-            if cx.rng.chance(1, 60) && self.link.cut(cx, Late::By(0)) {
-                self.closed(cx);
+            if cx.rng.chance(1, 60) && self.connections.close(cx, LateDelivery::By(0)) {
+                self.on_disconnect(cx);
             }
         }
         let busy = self.queues.values().any(|queue| !queue.batches.is_empty());
         if !cx.model.stopping || busy {
-            cx.act_in(500, 90_000);
+            cx.set_timer(500, 90_000);
         }
     }
 
-    fn answer(&mut self, cx: &mut Cx<'_>, correlation: i32, frame: Bytes) {
-        let Some(request) = self.asked.remove(&correlation) else {
-            return self.initialised(cx, frame);
+    fn on_response(&mut self, cx: &mut Context<'_>, correlation: i32, frame: Bytes) {
+        let Some(request) = self.requests.remove(&correlation) else {
+            return self.initialized(cx, frame);
         };
         let Some(response) = cx.decode::<ProduceRequest>(frame, PRODUCE) else { return };
-        let answers = response.responses.iter().flat_map(|topic| {
-            topic.partition_responses.iter().map(|answer| ((topic.topic_id, answer.index), answer))
+        let responses = response.responses.iter().flat_map(|topic| {
+            topic
+                .partition_responses
+                .iter()
+                .map(|response| ((topic.topic_id, response.index), response))
         });
-        let mut places = Vec::new();
-        for (place, answer) in answers {
-            places.push(place);
-            self.answered(cx, (correlation, &request), (place, answer));
+        let mut partition_ids = Vec::new();
+        for (partition_id, response) in responses {
+            partition_ids.push(partition_id);
+            self.on_batch_result(cx, correlation, &request, partition_id, response);
         }
-        if places != request.places {
-            cx.model.violate(
-                ViolationKind::InvalidResponse
-                    .with(format!("Produce of {:?} was answered for {places:?}", request.places)),
-            );
+        if partition_ids != request.partition_ids {
+            cx.model.violate(ViolationKind::InvalidResponse.with(format!(
+                "a Produce to {:?} returned results for {partition_ids:?}",
+                request.partition_ids
+            )));
         }
     }
 
-    fn closed(&mut self, cx: &mut Cx<'_>) {
-        self.link.lost(cx);
-        self.asked.clear();
-        self.initialising = false;
+    fn on_disconnect(&mut self, cx: &mut Context<'_>) {
+        self.connections.lost(cx);
+        self.requests.clear();
+        self.initializing = false;
         if self.idempotent {
             for batch in self.queues.values_mut().flat_map(|queue| &mut queue.batches) {
                 batch.in_flight = None;
@@ -356,13 +377,13 @@ impl Client for Producer {
 }
 
 impl Producer {
-    fn initialised(&mut self, cx: &mut Cx<'_>, frame: Bytes) {
-        self.initialising = false;
+    fn initialized(&mut self, cx: &mut Context<'_>, frame: Bytes) {
+        self.initializing = false;
         let Some(response) = cx.decode::<InitProducerIdRequest>(frame, INIT) else { return };
         match ErrorCode::from_code(response.error_code) {
             Some(ErrorCode::None) => {
-                let session = cx.model.new_session();
-                self.identity = Some((response.producer_id, response.producer_epoch, session));
+                let (id, epoch) = (response.producer_id, response.producer_epoch);
+                self.identity = Some(ProducerSession { id, epoch, number: cx.model.new_session() });
                 cx.model.producer_id(response.producer_id);
             }
             Some(ErrorCode::CoordinatorLoadInProgress | ErrorCode::CoordinatorNotAvailable) => {}

@@ -1,12 +1,13 @@
-//! Group commits and generations.
+//! The expected state of groups: committed offsets, generations and assignments.
+
+use std::collections::BTreeMap;
 
 use crate::violation::{Violation, ViolationKind};
-use std::collections::{BTreeMap, BTreeSet};
 
-/// A committed position: group and partition index.
+/// The group and partition index of a committed offset.
 pub(crate) type CommitKey = (String, i32);
 
-/// What is known of committed positions. Every committer commits ascending numbers, one at a time.
+/// The known committed offsets. Every client commits increasing offsets, one at a time.
 #[derive(Default)]
 pub(crate) struct Commits {
     by_key: BTreeMap<CommitKey, Commit>,
@@ -14,16 +15,16 @@ pub(crate) struct Commits {
 
 #[derive(Default)]
 struct Commit {
-    asked: i64,
+    requested: i64,
     acknowledged: i64,
 }
 
 impl Commits {
-    /// The next number to commit, noted as asked for.
-    pub(crate) fn ask(&mut self, key: &CommitKey) -> i64 {
+    /// Returns the next offset to commit and records it as requested.
+    pub(crate) fn next_offset(&mut self, key: &CommitKey) -> i64 {
         let commit = self.by_key.entry(key.clone()).or_default();
-        commit.asked += 1;
-        commit.asked
+        commit.requested += 1;
+        commit.requested
     }
 
     pub(crate) fn acknowledged(&mut self, key: &CommitKey, value: i64) {
@@ -31,10 +32,8 @@ impl Commits {
         commit.acknowledged = commit.acknowledged.max(value);
     }
 
-    /// A fetch that was sent when `floor` was acknowledged found `value` (-1 for none).
-    ///
-    /// # Errors
-    /// It went back, or was never sent.
+    /// Checks the `value` (-1 for none) returned by an OffsetFetch that was sent when `floor` was
+    /// acknowledged. It must not have regressed, and a client must have committed it.
     pub(crate) fn found(
         &mut self,
         key: &CommitKey,
@@ -44,13 +43,14 @@ impl Commits {
         let commit = self.by_key.entry(key.clone()).or_default();
         let value = value.max(0);
         let (group, index) = key;
-        if value > commit.asked {
-            return Err(ViolationKind::CommittedOffsetWrong
-                .with(format!("group {group} partition {index}: {value} was never committed")));
+        if value > commit.requested {
+            return Err(ViolationKind::CommittedOffsetWrong.with(format!(
+                "group {group} partition {index}: offset {value} was never committed"
+            )));
         }
         if value < floor.min(commit.acknowledged) {
             return Err(ViolationKind::CommittedOffsetWrong.with(format!(
-                "group {group} partition {index}: position {value}, but {} was acknowledged",
+                "group {group} partition {index}: the offset is {value}, but {} was acknowledged",
                 commit.acknowledged
             )));
         }
@@ -58,12 +58,12 @@ impl Commits {
         Ok(())
     }
 
-    /// What a fetch sent now must find at least.
+    /// The lowest offset that an OffsetFetch sent now may return.
     pub(crate) fn floor(&self, key: &CommitKey) -> i64 {
         self.by_key.get(key).map_or(0, |commit| commit.acknowledged)
     }
 
-    /// The machine went down and commits are not synced.
+    /// Drops the guarantees after a power loss, for runs in which commits are not synced.
     pub(crate) fn forget(&mut self) {
         for commit in self.by_key.values_mut() {
             commit.acknowledged = 0;
@@ -71,42 +71,36 @@ impl Commits {
     }
 }
 
-/// What members were told of the generations of their groups.
+/// The generations of classic groups, as reported to their members.
 #[derive(Default)]
 pub(crate) struct Generations {
     seen: BTreeMap<(String, i32), Generation>,
-    last: BTreeMap<String, i32>,
-    /// One that was not stored yet may come again with other members, under another coordinator.
-    pub(crate) come_again: bool,
+
+    /// A generation that was not stored yet may recur with other members under another coordinator.
+    pub(crate) may_recur: bool,
 }
 
 struct Generation {
     leader: String,
-    members: BTreeSet<String>,
+
     assigned: BTreeMap<String, Vec<u8>>,
 }
 
 impl Generations {
-    /// A member joined.
-    ///
-    /// # Errors
-    /// The generation has two leaders.
+    /// Records a JoinGroup response and checks that the generation has only one leader.
     pub(crate) fn joined(
         &mut self,
         group: &str,
         generation: i32,
-        (leader, member): (&str, &str),
+        leader: &str,
     ) -> Result<(), Violation> {
-        let last = self.last.entry(group.to_owned()).or_insert(generation);
-        *last = (*last).max(generation);
         let seen = self.seen.entry((group.to_owned(), generation)).or_insert_with(|| Generation {
             leader: leader.to_owned(),
-            members: BTreeSet::new(),
+
             assigned: BTreeMap::new(),
         });
-        if seen.leader != leader && self.come_again {
-            let members = BTreeSet::new();
-            *seen = Generation { leader: leader.to_owned(), members, assigned: BTreeMap::new() };
+        if seen.leader != leader && self.may_recur {
+            *seen = Generation { leader: leader.to_owned(), assigned: BTreeMap::new() };
         }
         if seen.leader != leader {
             let first = &seen.leader;
@@ -114,48 +108,48 @@ impl Generations {
                 "generation {generation} of {group} is led by {leader} and {first}"
             )));
         }
-        seen.members.insert(member.to_owned());
+
         Ok(())
     }
 
-    /// A member was given its assignment.
-    ///
-    /// # Errors
-    /// Another member of the generation has the same, or it was given another one before.
+    /// Records a SyncGroup response. Checks that the assignment is unique in the generation and has not
+    /// changed.
     pub(crate) fn assigned(
         &mut self,
         group: &str,
         generation: i32,
-        (member, assignment): (&str, &[u8]),
+        member: &str,
+        assignment: &[u8],
     ) -> Result<(), Violation> {
         let Some(seen) = self.seen.get_mut(&(group.to_owned(), generation)) else { return Ok(()) };
         let twice =
             seen.assigned.iter().any(|(other, a)| other != member && a.as_slice() == assignment);
         if twice {
-            return Err(ViolationKind::AssignmentConflict
-                .with(format!("two members of generation {generation} of {group} share a part")));
+            return Err(ViolationKind::AssignmentConflict.with(format!(
+                "two members of generation {generation} of {group} have the same assignment"
+            )));
         }
         let before = seen.assigned.insert(member.to_owned(), assignment.to_vec());
         if before.is_some_and(|before| before != assignment) {
-            return Err(ViolationKind::AssignmentConflict
-                .with(format!("{member} of {group} was assigned twice in {generation}")));
+            return Err(ViolationKind::AssignmentConflict.with(format!(
+                "{member} of {group} received two assignments in generation {generation}"
+            )));
         }
         Ok(())
     }
 
-    /// The broker ended.
+    /// Forgets all generations when the broker's process ends.
     pub(crate) fn forget(&mut self) {
         self.seen.clear();
-        self.last.clear();
     }
 }
 
 /// The partitions that the coordinator assigned to members of consumer, share and streams groups.
 #[derive(Default)]
 pub(crate) struct Assignments {
-    /// By group and member.
+    /// The assigned partitions, by group and member.
     current: BTreeMap<&'static str, BTreeMap<usize, Vec<i32>>>,
-    /// The member, by group, member epoch and partition.
+    /// The owning member, by group, member epoch and partition.
     owners: BTreeMap<(&'static str, i32, i32), usize>,
 }
 

@@ -1,8 +1,9 @@
-//! What must hold: the checkers' memory of everything that was sent, acknowledged and seen.
+//! The model: everything that clients have sent, had acknowledged and read, and the checks of its
+//! consistency.
 
 mod groups;
+mod leaders;
 mod ledger;
-mod nodes;
 mod partition;
 mod transactions;
 
@@ -11,96 +12,112 @@ use std::collections::BTreeMap;
 use ottla_protocol::Uuid;
 
 pub(crate) use self::groups::{Assignments, Commits, Generations};
+pub(crate) use self::leaders::{
+    ANY, BrokerNumber, GROUPS, LeaderCache, SHARE_STATES, TRANSACTIONS,
+};
 pub(crate) use self::ledger::Ledger;
-pub(crate) use self::nodes::{ANY, GROUPS, NodeNumber, Nodes, SHARE_STATES, TRANSACTIONS};
 pub(crate) use self::partition::{Audit, Durability, Partition, Survival};
 pub(crate) use self::transactions::{
-    ACCOUNTS, Content, Instance, OPENING_BALANCE, Transactions, TxnNumber, Verdict, check_total,
+    ACCOUNTS, Content, FinalState, Instance, OPENING_BALANCE, Transactions, TxnNumber, check_total,
     content,
 };
 use crate::records::{Entry, RecordId};
 use crate::violation::{Violation, ViolationKind};
 
-/// Topics that only transactional clients write to: of nothing in particular, of the bank, and what
-/// workers read and write.
+/// The topic that is written without transactions.
+pub(crate) const TOPIC: &str = "t";
+/// The topic that is deleted and created again.
+pub(crate) const RECREATED: &str = "recreated";
+/// The topic for which offsets are committed. It is never deleted.
+pub(crate) const STABLE: &str = "stable";
+
+/// The topics that only transactional clients write to: arbitrary records, bank balances, and the input and
+/// output of the processors.
 pub(crate) const JOURNAL: &str = "journal";
 pub(crate) const BANK: &str = "bank";
 pub(crate) const SOURCE: &str = "source";
 pub(crate) const SINK: &str = "sink";
 pub(crate) const TRANSACTIONAL: [&str; 4] = [JOURNAL, BANK, SOURCE, SINK];
 
-/// A topic's partition in the model.
-pub(crate) type Place = (Uuid, i32);
+/// A topic id and a partition index.
+pub(crate) type PartitionId = (Uuid, i32);
 
-/// What is known about a topic's existence.
+/// Whether a topic is known to exist.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Existence {
-    /// Its creation was acknowledged, or it was seen after a restart.
+    /// Its creation was acknowledged, or an audit found it.
     Exists,
-    /// Its deletion was asked for; nothing is known.
-    Leaving,
-    /// Its deletion was acknowledged, or it was gone after a restart.
-    Gone,
+    /// Its deletion was requested, and the outcome is unknown.
+    Deleting,
+    /// Its deletion was acknowledged, or an audit did not find it.
+    Deleted,
 }
 
-/// A topic in the model.
+/// The expected state of a topic.
 #[derive(Debug)]
 pub(crate) struct Topic {
     pub(crate) name: String,
     pub(crate) existence: Existence,
-    /// Partitions that were acknowledged; more may exist.
+    /// The acknowledged partition count. More partitions may exist.
     pub(crate) count: i32,
-    /// Partitions that were asked for.
+    /// The highest requested partition count.
     pub(crate) count_max: i32,
-    /// `retention.*` was set once: the log may start anywhere.
+    /// `retention.*` has been set at some time, so the log may start at any offset.
     pub(crate) retention: bool,
-    /// What new partitions start with.
+    /// The durability with which new partitions start.
     pub(crate) durability: Durability,
-    /// Only transactional clients write to it, and nobody deletes anything of it.
+    /// Only transactional clients write to the topic, and none of its records are deleted.
     pub(crate) transactional: bool,
     pub(crate) partitions: BTreeMap<i32, Partition>,
 }
 
-/// Who sent a record, and where to.
+/// The settings of a topic in a CreateTopics request.
+#[derive(Clone, Copy)]
+pub(crate) struct PendingTopic {
+    pub(crate) count: i32,
+    pub(crate) durability: Durability,
+    pub(crate) retention: bool,
+}
+
+/// The origin and destination of a record.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Sent {
-    pub(crate) place: Place,
-    /// Producer session: within one, numbers ascend with offsets.
+    pub(crate) partition_id: PartitionId,
+    /// The producer session, if the producer is idempotent. Within a session, record ids increase with
+    /// offsets.
     pub(crate) session: Option<u64>,
-    /// The transaction it is part of.
+    /// The transaction that contains the record.
     pub(crate) transaction: Option<TxnNumber>,
     pub(crate) content: Content,
 }
 
 impl Sent {
-    /// A record that is in no transaction.
-    pub(crate) const fn plain(place: Place, session: Option<u64>) -> Self {
-        Self { place, session, transaction: None, content: Content::Plain }
+    /// A non-transactional record.
+    pub(crate) const fn plain(partition_id: PartitionId, session: Option<u64>) -> Self {
+        Self { partition_id, session, transaction: None, content: Content::Plain }
     }
 }
 
-/// The checkers' memory.
+/// The expected state of the cluster, and the first violation of it.
 #[derive(Default)]
 pub(crate) struct Model {
     pub(crate) topics: BTreeMap<Uuid, Topic>,
-    /// Creations that were asked for and not answered: name, partitions, durability, retention.
-    pub(crate) creating: BTreeMap<String, (i32, Durability, bool)>,
+    /// The topics whose creation was requested but not confirmed, by name.
+    pub(crate) creating: BTreeMap<String, PendingTopic>,
     pub(crate) sent: Vec<Sent>,
     pub(crate) commits: Commits,
     pub(crate) generations: Generations,
     pub(crate) transactions: Transactions,
-    pub(crate) nodes: Nodes,
+    pub(crate) leaders: LeaderCache,
     pub(crate) assignments: Assignments,
     pub(crate) ledger: Ledger,
-    /// What must come true before the end, and did not yet.
+    /// Describes the step of the transaction verifier that has yet to complete before the run ends.
     pub(crate) awaited: Option<String>,
-    /// Counts starts of the broker.
+    /// The number of times that a single node's process has ended. Always zero in a cluster.
     pub(crate) incarnation: u64,
-    /// A disk fault happened since the last start: storage errors are expected.
+    /// A disk fault of a single node is active or recent, so storage errors are expected.
     pub(crate) disk_fault: bool,
-    /// A sync failed since the last start.
-    pub(crate) sync_failed: bool,
-    /// Clients are to start nothing new.
+    /// Clients must finish their work and start nothing new.
     pub(crate) stopping: bool,
     pub(crate) counts: Counts,
     producer_ids: std::collections::BTreeSet<i64>,
@@ -108,7 +125,7 @@ pub(crate) struct Model {
     next_session: u64,
 }
 
-/// How much happened: a run that does nothing proves nothing.
+/// Activity counters, with which tests verify that a run exercises its checkers.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Counts {
     /// Records acknowledged.
@@ -117,21 +134,21 @@ pub struct Counts {
     pub fetched: u64,
     /// Records read after restarts.
     pub audited: u64,
-    /// Group commits acknowledged.
+    /// Offset commits acknowledged.
     pub commits: u64,
     /// Transactions whose commit was acknowledged.
     pub transactions: u64,
-    /// Those of them that moved a group's offsets.
+    /// Committed transactions that also committed a group's offsets.
     pub processed: u64,
-    /// Transactions that were aborted, given up, or left to their timeout.
+    /// Transactions that were aborted, abandoned or left to time out.
     pub aborted: u64,
-    /// Instances of transactional producers that were put out by another, or by a timeout.
+    /// Transactional producer instances that another instance or a timeout fenced.
     pub fenced: u64,
-    /// Topics, partitions and configurations changed.
+    /// Successful changes of topics, partitions and configurations.
     pub changes: u64,
     /// Starts of the broker.
     pub starts: u64,
-    /// Produce requests sent again.
+    /// Batches that producers sent again.
     pub retries: u64,
 }
 
@@ -165,102 +182,109 @@ impl std::ops::AddAssign for Counts {
 }
 
 impl Model {
-    /// Notes that something which must hold does not. The first stays.
-    pub(crate) fn violate(&mut self, what: Violation) {
-        self.violation.get_or_insert(what);
+    /// Records a violation. Only the first is kept.
+    pub(crate) fn violate(&mut self, violation: Violation) {
+        self.violation.get_or_insert(violation);
     }
 
     pub(crate) fn violation(&self) -> Option<&Violation> {
         self.violation.as_ref()
     }
 
-    /// A number for a new record.
+    /// Registers a record and returns its id.
     pub(crate) fn new_record(&mut self, sent: Sent) -> RecordId {
         self.sent.push(sent);
         self.sent.len() as u64 - 1
     }
 
-    /// A producer was given this id.
+    /// Checks that a newly allocated producer id is unique.
     pub(crate) fn producer_id(&mut self, id: i64) {
         if !self.producer_ids.insert(id) {
             self.violate(
-                ViolationKind::ProducerIdReused.with(format!("producer id {id} was given twice")),
+                ViolationKind::ProducerIdReused
+                    .with(format!("producer id {id} was allocated twice")),
             );
         }
     }
 
-    /// A number for a new producer session.
+    /// Allocates a value for [`Sent::session`].
     pub(crate) fn new_session(&mut self) -> u64 {
         self.next_session += 1;
         self.next_session
     }
 
-    /// Whether there are transactions in this run.
+    /// Whether the run has transactional topics.
     pub(crate) fn transactional(&self) -> bool {
         self.topics.values().any(|topic| topic.transactional)
     }
 
-    /// Partitions that exist.
-    pub(crate) fn readable(&self) -> Vec<Place> {
+    /// The partitions that are known to exist.
+    pub(crate) fn readable(&self) -> Vec<PartitionId> {
         let topics = self.topics.iter().filter(|(_, t)| t.existence == Existence::Exists);
         topics.flat_map(|(id, topic)| (0..topic.count).map(|index| (*id, index))).collect()
     }
 
-    /// Partitions that any client may write to.
-    pub(crate) fn writable(&self) -> Vec<Place> {
-        let mut places = self.readable();
-        places.retain(|(id, _)| !self.topics[id].transactional);
-        places
+    /// The partitions that non-transactional clients may write to.
+    pub(crate) fn writable(&self) -> Vec<PartitionId> {
+        let mut partition_ids = self.readable();
+        partition_ids.retain(|(id, _)| !self.topics[id].transactional);
+        partition_ids
     }
 
-    /// The partitions of a topic, once it exists.
-    pub(crate) fn places_of(&self, name: &str) -> Vec<Place> {
-        let mut places = self.readable();
-        places.retain(|(id, _)| self.topics[id].name == name);
-        places
+    /// The partitions of a topic; empty until it exists.
+    pub(crate) fn partitions_of(&self, name: &str) -> Vec<PartitionId> {
+        let mut partition_ids = self.readable();
+        partition_ids.retain(|(id, _)| self.topics[id].name == name);
+        partition_ids
     }
 
-    /// Who leads a partition, as far as clients know.
-    pub(crate) fn leader(&self, (topic, index): Place) -> NodeNumber {
-        self.topics.get(&topic).map_or(ANY, |topic| self.nodes.leader(&topic.name, index))
+    /// The leader of a partition, as far as clients know.
+    pub(crate) fn leader(&self, (topic, index): PartitionId) -> BrokerNumber {
+        self.topics.get(&topic).map_or(ANY, |topic| self.leaders.leader(&topic.name, index))
     }
 
-    /// A reader of committed records was shown these entries, or told that they are aborted.
-    pub(crate) fn seen(&mut self, place: Place, entries: impl Iterator<Item = (i64, Entry, bool)>) {
+    /// Records entries that a `read_committed` consumer fetched, each with whether it was visible or aborted.
+    pub(crate) fn seen(
+        &mut self,
+        partition_id: PartitionId,
+        entries: impl Iterator<Item = (i64, Entry, bool)>,
+    ) {
         for (offset, entry, visible) in entries {
             let sent = entry.record().and_then(|id| self.sent.get(usize::try_from(id).ok()?));
             let seen = match sent.and_then(|sent| sent.transaction) {
                 Some(number) => self.transactions.seen(number, visible),
                 None if visible || entry.record().is_none() => Ok(()),
                 None => Err(ViolationKind::RecordLost
-                    .with(format!("{entry} is in no transaction, and is said to be aborted"))),
+                    .with(format!("{entry} is not transactional but is reported as aborted"))),
             };
-            if let Err(what) = seen {
-                let name = self.topics.get(&place.0).map_or("", |topic| &topic.name);
-                let what =
-                    what.context(format_args!("{name}-{}, {entry} at offset {offset}", place.1));
-                self.violate(what);
+            if let Err(violation) = seen {
+                let name = self.topics.get(&partition_id.0).map_or("", |topic| &topic.name);
+                let violation = violation
+                    .context(format_args!("{name}-{}, {entry} at offset {offset}", partition_id.1));
+                self.violate(violation);
             }
         }
     }
 
-    pub(crate) fn is_usable(&self, (topic, index): Place) -> bool {
+    pub(crate) fn is_usable(&self, (topic, index): PartitionId) -> bool {
         self.topics.get(&topic).is_some_and(|t| t.existence == Existence::Exists && index < t.count)
     }
 
-    /// Whether everything acknowledged in a partition survives everything, and nothing of it was
-    /// deleted: what is known of its producers is complete then.
-    pub(crate) fn survives(&self, (topic, index): Place) -> bool {
+    /// Whether the partition's producer state must be complete: all acknowledged records were synced, and
+    /// none were deleted.
+    pub(crate) fn survives(&self, (topic, index): PartitionId) -> bool {
         let partition = self
             .topics
             .get(&topic)
             .and_then(|topic| topic.partitions.get(&index).filter(|_| !topic.retention));
-        partition.is_some_and(|p| p.always_synced() && p.delete_asked == 0)
+        partition.is_some_and(|p| p.always_synced() && p.delete_requested == 0)
     }
 
-    /// A topic whose creation was acknowledged.
+    /// Records that a requested topic exists.
     pub(crate) fn created(&mut self, name: &str, id: Uuid) {
-        let Some((count, durability, retention)) = self.creating.remove(name) else { return };
+        let Some(PendingTopic { count, durability, retention }) = self.creating.remove(name) else {
+            return;
+        };
         let partitions = (0..count).map(|index| (index, Partition::new(durability))).collect();
         let topic = Topic {
             name: name.to_owned(),
@@ -279,8 +303,8 @@ impl Model {
         }
     }
 
-    /// More partitions exist.
-    pub(crate) fn grown(&mut self, id: Uuid, count: i32) {
+    /// Records that a topic has at least `count` partitions.
+    pub(crate) fn partitions_added(&mut self, id: Uuid, count: i32) {
         let Some(topic) = self.topics.get_mut(&id) else { return };
         topic.count = topic.count.max(count);
         for index in 0..count {
@@ -289,38 +313,38 @@ impl Model {
         }
     }
 
-    /// Below it everything of a partition is on the disk.
-    pub(crate) fn durable_end(&self, (id, index): Place) -> i64 {
+    /// The offset below which a partition is known to be on disk.
+    pub(crate) fn durable_end(&self, (id, index): PartitionId) -> i64 {
         let partition = self.topics.get(&id).and_then(|topic| topic.partitions.get(&index));
         partition.map_or(0, Partition::durable_end)
     }
 
-    /// Runs a check of a partition and keeps what it found.
+    /// Runs a check on a partition and records its violation, if any.
     pub(crate) fn check(
         &mut self,
-        place: Place,
+        partition_id: PartitionId,
         check: impl FnOnce(&mut Partition, &[Sent]) -> Result<(), Violation>,
     ) {
-        let Some(topic) = self.topics.get_mut(&place.0) else {
+        let Some(topic) = self.topics.get_mut(&partition_id.0) else {
             return self.violate(
                 ViolationKind::MetadataDiverged
-                    .with(format!("topic {} was never created", place.0)),
+                    .with(format!("topic {} was never created", partition_id.0)),
             );
         };
         let name = topic.name.clone();
-        let Some(partition) = topic.partitions.get_mut(&place.1) else {
+        let Some(partition) = topic.partitions.get_mut(&partition_id.1) else {
             return self.violate(
                 ViolationKind::MetadataDiverged
-                    .with(format!("{name}-{} was never created", place.1)),
+                    .with(format!("{name}-{} was never created", partition_id.1)),
             );
         };
-        if let Err(what) = check(partition, &self.sent) {
-            self.violate(what.context(format_args!("{name}-{}", place.1)));
+        if let Err(violation) = check(partition, &self.sent) {
+            self.violate(violation.context(format_args!("{name}-{}", partition_id.1)));
         }
     }
 
-    /// Compares all topics of a node that just started with what must be there. `found` is name, id
-    /// and number of partitions.
+    /// Compares the topics of a node that has just started with the model. `found` has the name, id and
+    /// partition count of each.
     pub(crate) fn audit_topics(&mut self, found: &[(String, Uuid, i32)]) {
         for (name, id, count) in found {
             if self.creating.contains_key(name) {
@@ -334,10 +358,10 @@ impl Model {
                 continue;
             };
             let (low, high) = (topic.count, topic.count_max);
-            if topic.existence == Existence::Gone {
+            if topic.existence == Existence::Deleted {
                 self.violate(
                     ViolationKind::MetadataDiverged
-                        .with(format!("topic {name} came back after its deletion")),
+                        .with(format!("topic {name} reappeared after its deletion")),
                 );
             } else if !(low..=high).contains(count) {
                 self.violate(
@@ -347,7 +371,7 @@ impl Model {
             } else {
                 topic.existence = Existence::Exists;
                 topic.count_max = *count;
-                self.grown(*id, *count);
+                self.partitions_added(*id, *count);
             }
         }
         self.creating.clear();
@@ -357,18 +381,21 @@ impl Model {
                 continue;
             }
             if topic.existence == Existence::Exists {
-                lost = Some(format!("topic {} was acknowledged and is gone", topic.name));
+                lost = Some(format!(
+                    "topic {} is missing although its creation was acknowledged",
+                    topic.name
+                ));
             }
-            topic.existence = Existence::Gone;
+            topic.existence = Existence::Deleted;
         }
-        if let Some(what) = lost {
-            self.violate(ViolationKind::MetadataDiverged.with(what));
+        if let Some(violation) = lost {
+            self.violate(ViolationKind::MetadataDiverged.with(violation));
         }
     }
 }
 
 impl Topic {
-    /// What holds for all partitions, those to come included, from now on.
+    /// Sets the durability of all current and future partitions.
     pub(crate) fn set_durability(&mut self, durability: Durability) {
         self.durability = durability;
         for partition in self.partitions.values_mut() {
@@ -376,7 +403,7 @@ impl Topic {
         }
     }
 
-    /// `flush.messages=1` was acknowledged.
+    /// Records that `flush.messages=1` was acknowledged.
     pub(crate) fn switch_to_synced(&mut self, now: u64) {
         self.durability = Durability::Synced;
         for partition in self.partitions.values_mut() {

@@ -1,62 +1,61 @@
-//! One partition: which record is at which offset, and what must survive.
+//! The expected state of one partition: which entry is at which offset, and which must survive a restart.
 
 use std::collections::BTreeMap;
 
-use super::{Place, Sent};
+use super::{PartitionId, Sent};
 use crate::records::{Entry, RecordId};
 use crate::violation::{Violation, ViolationKind};
 
-/// What an acknowledgement means.
+/// The guarantee that an acknowledgement gives.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Durability {
-    /// It waits for fsync: what is acknowledged or shown survives everything.
+    /// The broker acknowledges after fsync, so acknowledged and visible records survive every fault.
     Synced,
-    /// It was switched to this since a time: an acknowledgement of something sent later tells that
-    /// everything before it is on the disk, too.
+    /// The topic was switched to fsync at this time. The acknowledgement of a batch sent later implies that
+    /// all earlier records are on disk too.
     SyncedSince(u64),
-    /// It survives the process, not the machine.
+    /// Acknowledged records survive a process crash but not a power loss.
     Unsynced,
 }
 
-/// What must have survived a restart, the least first.
+/// The data that must survive a restart, from the weakest guarantee to the strongest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Survival {
-    /// What was known to be synced.
+    /// After a power loss: the records that were known to be synced.
     Synced,
-    /// Everything acknowledged or shown: the page cache survived.
+    /// After a kill, which preserves the page cache: all acknowledged or visible records.
     All,
-    /// The same, and the log start with it: a clean stop.
+    /// After a graceful shutdown: those records and the log start offset.
     Clean,
 }
 
-/// What a partition holds after a restart.
+/// The contents of a partition after a restart, or at the end of a cluster run.
 pub(crate) struct Audit {
     pub(crate) log_start: i64,
     pub(crate) high_watermark: i64,
-    /// What is at each offset, in order.
+    /// The entries with their offsets, in order.
     pub(crate) records: Vec<(i64, Entry)>,
     pub(crate) survival: Survival,
-    pub(crate) place: Place,
-    /// `retention.*` was set once.
+    pub(crate) partition_id: PartitionId,
+    /// `retention.*` has been set at some time.
     pub(crate) retention: bool,
 }
 
-/// One partition in the model.
 #[derive(Debug)]
 pub(crate) struct Partition {
-    /// Acknowledged or seen.
+    /// The acknowledged or fetched entries, by offset.
     at: BTreeMap<i64, Entry>,
     offset_of: BTreeMap<RecordId, i64>,
     durability: Durability,
-    /// Highest high watermark that was shown.
+    /// The highest high watermark that a consumer has seen.
     high_watermark: i64,
-    /// Everything below is on the disk.
+    /// All offsets below this one are on disk.
     durable_end: i64,
-    /// It was [`Durability::Synced`] from the beginning.
+    /// The partition has always been [`Durability::Synced`].
     always_synced: bool,
-    /// Highest offset that DeleteRecords was asked to delete up to.
-    pub(crate) delete_asked: i64,
-    /// The same, acknowledged.
+    /// The highest offset in a DeleteRecords request.
+    pub(crate) delete_requested: i64,
+    /// The highest log start offset that DeleteRecords has acknowledged.
     pub(crate) deleted: i64,
 }
 
@@ -69,7 +68,7 @@ impl Partition {
             high_watermark: 0,
             durable_end: 0,
             always_synced: durability == Durability::Synced,
-            delete_asked: 0,
+            delete_requested: 0,
             deleted: 0,
         }
     }
@@ -85,12 +84,12 @@ impl Partition {
         }
     }
 
-    /// One past the last record that is known.
+    /// The offset after the last known record.
     pub(crate) fn known_end(&self) -> i64 {
         self.at.last_key_value().map_or(0, |(offset, _)| offset + 1).max(self.high_watermark)
     }
 
-    /// Whether every acknowledgement so far told that the records are on the disk.
+    /// Whether every acknowledgement so far implied an fsync.
     pub(crate) fn always_synced(&self) -> bool {
         self.always_synced
     }
@@ -100,7 +99,7 @@ impl Partition {
             && before != entry
         {
             return Err(ViolationKind::RecordChanged
-                .with(format!("offset {offset} holds {entry}, before it was {before}")));
+                .with(format!("offset {offset} changed from {before} to {entry}")));
         }
         self.at.insert(offset, entry);
         let Some(id) = entry.record() else { return Ok(()) };
@@ -114,22 +113,20 @@ impl Partition {
         Ok(())
     }
 
-    /// A batch was acknowledged at `base`. `asked_at` is when its request was first sent.
-    ///
-    /// # Errors
-    /// It contradicts what is known.
+    /// Records that a batch, first sent at `sent_at`, was acknowledged at offset `base`. Fails if that
+    /// contradicts a known entry.
     pub(crate) fn acknowledged(
         &mut self,
         base: i64,
         ids: &[RecordId],
-        asked_at: u64,
+        sent_at: u64,
     ) -> Result<(), Violation> {
         for (offset, &id) in (base..).zip(ids) {
             let entry = Entry::Record(id);
-            self.put(offset, entry).map_err(|what| what.context("acknowledged"))?;
+            self.put(offset, entry).map_err(|violation| violation.context("acknowledged"))?;
         }
         if let Durability::SyncedSince(since) = self.durability
-            && asked_at > since
+            && sent_at > since
         {
             self.durability = Durability::Synced;
         }
@@ -139,7 +136,7 @@ impl Partition {
         Ok(())
     }
 
-    /// A consumer was shown this high watermark.
+    /// Records a high watermark that a consumer saw.
     pub(crate) fn shown(&mut self, high_watermark: i64) {
         self.high_watermark = self.high_watermark.max(high_watermark);
         if self.durability == Durability::Synced {
@@ -147,37 +144,37 @@ impl Partition {
         }
     }
 
-    /// A consumer read these records.
-    ///
-    /// # Errors
-    /// One was never sent here, or it contradicts what is known.
+    /// Records fetched entries. Fails if one was never sent to this partition or contradicts a known entry.
     pub(crate) fn fetched(
         &mut self,
-        place: Place,
+        partition_id: PartitionId,
         entries: &[(i64, Entry)],
         sent: &[Sent],
     ) -> Result<(), Violation> {
         for &(offset, entry) in entries {
-            check_sent(place, (offset, entry), sent)?;
-            self.put(offset, entry).map_err(|what| what.context("fetched"))?;
+            check_sent(partition_id, offset, entry, sent)?;
+            self.put(offset, entry).map_err(|violation| violation.context("fetched"))?;
         }
         Ok(())
     }
 
-    /// Whether an offset may be out of range for who asked when everything below `sure` was there.
-    pub(crate) fn may_be_out_of_range(&self, offset: i64, sure: i64, retention: bool) -> bool {
-        retention || offset < self.delete_asked || offset > sure.min(self.durable_end)
+    /// Whether `offset` may be out of range for a Fetch that was sent when the log was durable up to
+    /// `durable_end`.
+    pub(crate) fn may_be_out_of_range(
+        &self,
+        offset: i64,
+        durable_end: i64,
+        retention: bool,
+    ) -> bool {
+        retention || offset < self.delete_requested || offset > durable_end.min(self.durable_end)
     }
 
-    /// Everything below is on the disk.
     pub(crate) fn durable_end(&self) -> i64 {
         self.durable_end
     }
 
-    /// Compares the partition after a restart with what must be there, and takes it over.
-    ///
-    /// # Errors
-    /// What is lost, changed or where it must not be.
+    /// Compares the partition's actual contents with the model and then adopts them. Fails if a record is
+    /// lost, changed, duplicated or misplaced.
     pub(crate) fn audited(&mut self, audit: &Audit, sent: &[Sent]) -> Result<(), Violation> {
         let Audit { log_start, high_watermark, survival, .. } = *audit;
         let must_end = match survival {
@@ -186,60 +183,66 @@ impl Partition {
         };
         if high_watermark < must_end {
             return Err(ViolationKind::RecordLost.with(format!(
-                "after the restart the log ends at {high_watermark}: {must_end} was acknowledged \
-                 or shown, and had to survive"
+                "after the restart the log ends at {high_watermark}, but offsets below {must_end} were acknowledged \
+                 or visible and had to survive"
             )));
         }
-        if log_start > self.delete_asked && !audit.retention {
-            let asked = self.delete_asked;
-            return Err(ViolationKind::RecordLost
-                .with(format!("the log starts at {log_start}; deleted was up to {asked}")));
+        if log_start > self.delete_requested && !audit.retention {
+            let requested = self.delete_requested;
+            return Err(ViolationKind::RecordLost.with(format!(
+                "the log starts at {log_start}, but deletion was only requested up to {requested}"
+            )));
         }
         if survival == Survival::Clean && log_start < self.deleted {
             let deleted = self.deleted;
-            return Err(ViolationKind::OffsetRegressed
-                .with(format!("the log starts at {log_start}; {deleted} was acknowledged")));
+            return Err(ViolationKind::OffsetRegressed.with(format!(
+                "the log starts at {log_start}, but deletion up to {deleted} was acknowledged"
+            )));
         }
-        // What the broker knew of a producer may have gone with records that were deleted: one that
-        // was not acknowledged may come again.
+        // Deleting records may also delete their producer's state, so an unacknowledged one may be written
+        // again.
         self.offset_of.retain(|_, offset| (log_start..high_watermark).contains(offset));
         drop(self.at.split_off(&high_watermark));
         check_order(audit, sent)?;
         for &(offset, entry) in &audit.records {
-            self.put(offset, entry).map_err(|what| what.context("after the restart"))?;
+            self.put(offset, entry).map_err(|violation| violation.context("after the restart"))?;
         }
         self.high_watermark = high_watermark;
-        // The log start is a checkpoint: only a clean stop is sure to keep it.
+        // The log start offset is checkpointed, so only a graceful shutdown is certain to preserve it.
         self.deleted = self.deleted.min(log_start);
-        // Recovery syncs what it found before it is served.
+        // Recovery syncs the log before the broker serves it.
         self.durable_end = high_watermark;
         Ok(())
     }
 }
 
-fn check_sent(place: Place, (offset, entry): (i64, Entry), sent: &[Sent]) -> Result<(), Violation> {
+fn check_sent(
+    partition_id: PartitionId,
+    offset: i64,
+    entry: Entry,
+    sent: &[Sent],
+) -> Result<(), Violation> {
     let Some(id) = entry.record() else { return Ok(()) };
     match usize::try_from(id).ok().and_then(|id| sent.get(id)) {
-        Some(sent) if sent.place == place => Ok(()),
+        Some(sent) if sent.partition_id == partition_id => Ok(()),
         Some(sent) => Err(ViolationKind::RecordCorrupt
-            .with(format!("record {id} at offset {offset} was sent to {:?}", sent.place))),
+            .with(format!("record {id} at offset {offset} was sent to {:?}", sent.partition_id))),
         None => Err(ViolationKind::RecordCorrupt
             .with(format!("record {id} at offset {offset} was never sent"))),
     }
 }
 
-/// Offsets without a gap, each record once, those of one producer session in order.
+/// Checks that the offsets are contiguous and that each producer session's records appear once and in order.
 fn check_order(audit: &Audit, sent: &[Sent]) -> Result<(), Violation> {
-    let mut want = audit.log_start;
+    let mut expected = audit.log_start;
     let mut last = BTreeMap::new();
     for &(offset, entry) in &audit.records {
-        if offset != want {
-            return Err(
-                ViolationKind::RecordLost.with(format!("after offset {} comes {offset}", want - 1))
-            );
+        if offset != expected {
+            return Err(ViolationKind::RecordLost
+                .with(format!("offset {} is followed by {offset}", expected - 1)));
         }
-        want += 1;
-        check_sent(audit.place, (offset, entry), sent)?;
+        expected += 1;
+        check_sent(audit.partition_id, offset, entry, sent)?;
         let Some(id) = entry.record() else { continue };
         let Some(session) = sent[id as usize].session else { continue };
         if let Some(before) = last.insert(session, id)
@@ -250,10 +253,10 @@ fn check_order(audit: &Audit, sent: &[Sent]) -> Result<(), Violation> {
             )));
         }
     }
-    if want != audit.high_watermark {
+    if expected != audit.high_watermark {
         let end = audit.high_watermark;
         return Err(ViolationKind::RecordLost
-            .with(format!("the records end at {want}, the high watermark is {end}")));
+            .with(format!("the records end at {expected}, but the high watermark is {end}")));
     }
     Ok(())
 }

@@ -1,0 +1,219 @@
+//! Invariants, checked after every job and request in a cluster, and periodically on a single node.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Weak};
+
+use ottla_broker::Partition;
+use ottla_metadata::{Image, LeaderRecovery, PartitionImage};
+use ottla_protocol::ids::{BrokerId, PartitionIndex};
+
+use crate::driver::Simulation;
+use crate::driver::storage::{BatchKey, DiskFault};
+use crate::model::{PartitionId, TOPIC, TRANSACTIONS};
+use crate::mutation::ClusterMutation;
+use crate::topology::NodeId;
+use crate::violation::{Violation, ViolationKind};
+
+#[derive(Default)]
+pub(crate) struct InvariantChecker {
+    mutation: ClusterMutation,
+    /// The newest metadata that any node has published.
+    pub(crate) image: Arc<Image>,
+    /// The number of leaders elected from outside the ISR and ELR while both were empty.
+    pub(crate) recoveries: usize,
+    pub(crate) unclean_elections: usize,
+    /// The leader of each partition and leader epoch.
+    leaders: BTreeMap<(PartitionId, i32), usize>,
+    high_watermarks: BTreeMap<(PartitionId, usize), ReplicaState>,
+    /// The highest high watermark of each partition so far.
+    pub(crate) committed: BTreeMap<PartitionId, i64>,
+    /// The partitions with an excused loss, whose followers may truncate committed records.
+    pub(crate) lossy: BTreeSet<PartitionId>,
+    /// The batches that a fault has removed from some disk.
+    pub(crate) damaged: BTreeSet<BatchKey>,
+}
+
+/// The state of a replica at its last check.
+struct ReplicaState {
+    /// Identifies the replica object, which a restart or a reassignment replaces.
+    replica: Weak<Partition>,
+    leader_epoch: i32,
+    high_watermark: i64,
+}
+
+impl InvariantChecker {
+    pub(crate) fn new(mutation: ClusterMutation) -> Self {
+        Self { mutation, ..Self::default() }
+    }
+
+    /// The number of leader epochs after each partition's first, including re-elections of the same leader.
+    pub(crate) fn elections(&self) -> usize {
+        let partitions: BTreeSet<_> =
+            self.leaders.keys().map(|(partition_id, _)| partition_id).collect();
+        self.leaders.len() - partitions.len()
+    }
+
+    /// Whether a replica leads although another one has led a later epoch.
+    fn is_deposed(&self, replica: &Partition) -> bool {
+        let partition_id = (replica.name.topic_id, replica.name.index.0);
+        let later = (partition_id, replica.leader_epoch().0 + 1)..(partition_id, i32::MAX);
+        replica.is_leader() && self.leaders.range(later).next().is_some()
+    }
+
+    /// Checks that an epoch has one leader and that high watermarks only grow within it.
+    fn check_replica(
+        &mut self,
+        machine: usize,
+        partition: &Arc<Partition>,
+    ) -> Result<(), Violation> {
+        let name = &partition.name;
+        let partition_id = (name.topic_id, name.index.0);
+        let epoch = partition.leader_epoch().0;
+        if partition.is_leader() {
+            let seen =
+                if self.mutation == ClusterMutation::ConfusedEpochs { epoch / 2 } else { epoch };
+            let leader = *self.leaders.entry((partition_id, seen)).or_insert(machine);
+            if leader != machine {
+                return Err(ViolationKind::TwoLeaders
+                    .with(format!("{leader} and {machine} both lead {name} in epoch {seen}")));
+            }
+        }
+        let mut high_watermark = partition.high_watermark().0;
+        let committed = self.committed.entry(partition_id).or_default();
+        *committed = high_watermark.max(*committed);
+        if self.mutation == ClusterMutation::HighWatermarkGoesBack && high_watermark % 10 == 9 {
+            high_watermark -= 5;
+        }
+        let seen = self.high_watermarks.entry((partition_id, machine)).or_insert_with(|| {
+            ReplicaState { replica: Weak::new(), leader_epoch: epoch, high_watermark }
+        });
+        let is_same = seen.replica.as_ptr() == Arc::as_ptr(partition);
+        let before = seen.high_watermark;
+        if !is_same {
+            seen.replica = Arc::downgrade(partition);
+        }
+        let is_same_epoch = is_same && seen.leader_epoch == epoch;
+        (seen.leader_epoch, seen.high_watermark) = (epoch, high_watermark);
+        if is_same_epoch
+            && high_watermark < before
+            && (partition.is_leader() || !self.lossy.contains(&partition_id))
+        {
+            let is_truncated = partition.log_end_offset().0 < before;
+            let kind = if is_truncated {
+                ViolationKind::RecordLost
+            } else {
+                ViolationKind::OffsetRegressed
+            };
+            return Err(kind.with(format!(
+                "the high watermark of {name} on {machine} went from {before} to {high_watermark} in \
+                 epoch {epoch}"
+)));
+        }
+        Ok(())
+    }
+}
+
+impl Simulation {
+    pub(crate) fn check_node(&mut self, id: NodeId) -> Result<(), Violation> {
+        let machine = &self.machines[id];
+        let Some(broker) = machine.broker() else { return Ok(()) };
+        for partition in broker.partitions.all() {
+            self.invariants.check_replica(id, &partition)?;
+            if partition.name.topic == TRANSACTIONS && self.invariants.is_deposed(&partition) {
+                self.model.transactions.deposed_coordinator = Some(self.now);
+            }
+        }
+        if !machine.storage.has_sync_error
+            && !matches!(machine.storage.fault(), Some(DiskFault::Failed(_)))
+            && let Some(reason) = broker.directories().iter().find_map(|dir| dir.offline())
+        {
+            let message = format!("node {id} took a working directory offline: {reason}");
+            return Err(ViolationKind::HealthyNodeFailed.with(message));
+        }
+        self.quorum.check(machine, machine.clock(self.now))?;
+        let image = broker.image();
+        if image.provenance().offset <= self.invariants.image.provenance().offset {
+            return Ok(());
+        }
+        let before = std::mem::replace(&mut self.invariants.image, Arc::clone(&image));
+        self.excuse_removed_replicas(&before, &image);
+        self.check_fencing(&before, &image)?;
+        self.check_elections(&before, &image)
+    }
+
+    fn check_elections(&mut self, before: &Image, image: &Image) -> Result<(), Violation> {
+        for topic in image.topics() {
+            for (index, new) in topic.partitions() {
+                let (name, old) = (&topic.name, before.partition(topic.id, index));
+                if old == Some(new) {
+                    continue;
+                }
+                self.trace.note(self.now, format_args!("{name}-{index}: {}", describe(new)));
+                let is_recovering =
+                    new.leader_recovery == LeaderRecovery::Recovering && new.leader().is_some();
+                let Some(old) =
+                    old.filter(|old| is_recovering && old.leader_epoch != new.leader_epoch)
+                else {
+                    continue;
+                };
+                if self.topology.allows_unclean && &**name == TOPIC {
+                    self.invariants.unclean_elections += 1;
+                    self.invariants.lossy.insert((topic.id, index.0));
+                    self.model.ledger.of((topic.id, index.0)).had_unclean_election = true;
+                    continue;
+                }
+                // A new registration or a lost directory ends a replica's eligibility.
+                let is_eligible = |id: &BrokerId| {
+                    let epoch = |image: &Image| image.broker(*id).map(|broker| broker.epoch);
+                    epoch(before) == epoch(image) && !image.has_lost(new, *id)
+                };
+                let complete = [&old.isr[..], &old.elr[..]].concat();
+                let is_next = new.partition_epoch == old.partition_epoch + 1;
+                // Without ELR, this state marks a last ISR member that restarted uncleanly.
+                let is_trusted = old.leader_recovery != LeaderRecovery::Recovering;
+                if is_next
+                    && is_trusted
+                    && !complete.contains(&new.leader)
+                    && complete.iter().any(is_eligible)
+                {
+                    let message =
+                        format!("{name}-{index} elected {} after {}", new.leader, describe(old));
+                    return Err(ViolationKind::UncleanElection.with(message));
+                }
+                self.invariants.recoveries += 1;
+            }
+        }
+        Ok(())
+    }
+
+    /// A DeleteRecords response means that all live replicas have advanced their log start offset.
+    pub(crate) fn check_deletions(&mut self) {
+        for ((topic, index), offset) in std::mem::take(&mut self.model.ledger.deletions) {
+            if self.availability.has_seen_fault() || self.network.flakiness.is_some() {
+                continue;
+            }
+            let partition = self.invariants.image.partition(topic, PartitionIndex(index));
+            for id in partition.iter().flat_map(|partition| &partition.isr) {
+                let broker = self.machines[id.0 as NodeId].broker();
+                let replica = broker.and_then(|broker| broker.partitions.get(topic, index));
+                let start =
+                    replica.and_then(|replica| replica.with_replica(|_, at| at.log_start.0).ok());
+                if let Some(start) = start.filter(|start| *start < offset) {
+                    self.model.violate(ViolationKind::InvalidResponse.with(format!(
+                        "{TOPIC}-{index} starts at {start} on broker {id} after DeleteRecords to {offset}"
+                    )));
+                }
+            }
+        }
+    }
+}
+
+pub(crate) fn describe(partition: &PartitionImage) -> String {
+    let PartitionImage { leader, leader_epoch, isr, elr, last_known_elr, replicas, .. } = partition;
+    let [isr, elr, last_known, replicas] = [isr, elr, last_known_elr, replicas]
+        .map(|ids| ids.iter().map(|id| id.0).collect::<Vec<_>>());
+    format!(
+        "leader {leader} in epoch {leader_epoch}, ISR {isr:?} of {replicas:?}, ELR {elr:?}, \
+         last known ELR {last_known:?}"
+    )
+}

@@ -1,0 +1,283 @@
+//! Recovery and durability: after the last fault the cluster heals, and its logs hold every acknowledged
+//! record of which a copy survived.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use ottla_broker::Partition;
+use ottla_metadata::{Image, PartitionImage};
+use ottla_protocol::ids::{BrokerId, Offset, PartitionIndex};
+use ottla_protocol::records::{BatchView, batches};
+use ottla_testkit::Rng;
+
+use super::invariants::describe;
+use super::quorum;
+use crate::driver::Simulation;
+use crate::driver::machine::Machine;
+use crate::driver::storage::{BatchKey, Storage};
+use crate::model::{Audit, PartitionId, RECREATED, SHARE_STATES, Survival, TOPIC};
+use crate::mutation::ClusterMutation;
+use crate::records::{self, Entry};
+use crate::time::SECOND;
+use crate::topology::NodeId;
+use crate::violation::{Violation, ViolationKind};
+use crate::workload::Activity;
+
+/// The time that the cluster and its clients get to recover after the last fault.
+const RECOVERY_TIME: u64 = 150 * SECOND;
+/// A read limit that exceeds the size of any log in a run.
+const ALL_BYTES: u32 = 1 << 28;
+
+impl Simulation {
+    /// Changes the disks of a stopped machine, and excuses the loss of the batches that no replica's disk
+    /// holds afterwards.
+    pub(crate) fn damage_disk(&mut self, id: NodeId, damage: impl FnOnce(&mut Storage, &mut Rng)) {
+        let storage = &mut self.machines[id].storage;
+        if self.restarts.is_some() {
+            // The restart checker excuses nothing that was synced.
+            return damage(storage, &mut self.rng);
+        }
+        let mut lost = storage.batches();
+        damage(storage, &mut self.rng);
+        let kept = storage.batches();
+        let image = Arc::clone(&self.invariants.image);
+        for ((topic, index), history) in &mut self.model.ledger.partitions {
+            let partition = image.partition(*topic, PartitionIndex(*index));
+            history.has_damaged_replica |=
+                partition.is_some_and(|state| state.replicas.contains(&BrokerId(id as i32)));
+        }
+        let partition =
+            |key: &BatchKey| image.topic(&key.topic)?.partition(PartitionIndex(key.index));
+        lost.retain(|key, _| !kept.contains_key(key) && partition(key).is_some());
+        // A disk that ignores fsync is a mutation that must be detected, so it excuses no loss.
+        if lost.is_empty()
+            || matches!(self.mutation, ClusterMutation::IgnoreSyncs(_)) && self.topology.is_synced
+        {
+            return;
+        }
+        self.invariants.damaged.extend(lost.keys().cloned());
+        self.excuse_without_copy(lost);
+    }
+
+    /// Excuses the loss of batches whose only remaining copy was on a replica that a reassignment removed.
+    pub(crate) fn excuse_removed_replicas(&mut self, before: &Image, image: &Image) {
+        let is_replica = |image: &Image, key: &BatchKey, id: NodeId| {
+            let partition = image.topic(&key.topic)?.partition(PartitionIndex(key.index))?;
+            Some(partition.replicas.contains(&BrokerId(id as i32)))
+        };
+        for id in 1..=self.topology.brokers {
+            let was_removed = |key: &BatchKey| {
+                (is_replica(before, key, id), is_replica(image, key, id))
+                    == (Some(true), Some(false))
+            };
+            if self.invariants.damaged.iter().any(was_removed) {
+                let mut lost = self.machines[id].storage.batches_with_removed();
+                lost.retain(|key, _| self.invariants.damaged.contains(key) && was_removed(key));
+                self.excuse_without_copy(lost);
+            }
+        }
+    }
+
+    /// Excuses the loss of those batches that no replica's disk holds.
+    fn excuse_without_copy(&mut self, mut lost: BTreeMap<BatchKey, Vec<u8>>) {
+        let image = Arc::clone(&self.invariants.image);
+        let partition =
+            |key: &BatchKey| image.topic(&key.topic)?.partition(PartitionIndex(key.index));
+        for other in 1..=self.topology.brokers {
+            let copies = self.machines[other].storage.batches();
+            let is_replica =
+                |partition: &PartitionImage| partition.replicas.contains(&BrokerId(other as i32));
+            lost.retain(|key, _| {
+                !(copies.contains_key(key) && partition(key).is_some_and(is_replica))
+            });
+        }
+        for (key, bytes) in lost {
+            let partition_id = (image.topic(&key.topic).expect("it exists").id, key.index);
+            let is_plain = [TOPIC, RECREATED].contains(&key.topic.as_str());
+            if is_plain {
+                let entries = entries(&[bytes]).unwrap_or_default().into_iter();
+                let records = entries.filter_map(|(offset, entry)| Some((offset, entry.record()?)));
+                self.model.ledger.of(partition_id).destroyed.extend(records);
+            }
+            if self.invariants.committed.get(&partition_id).is_some_and(|end| key.offset < *end) {
+                self.trace.note(self.now, format_args!("the last copy of {key:?} is destroyed"));
+                self.faults.has_destroyed_records = true;
+                self.invariants.lossy.insert(partition_id);
+                self.clients.has_lost_history |=
+                    !is_plain || (key.topic == TOPIC && self.workload.has(Activity::ShareGroup));
+            }
+        }
+    }
+
+    /// Returns whether the cluster has recovered and passed the final checks.
+    pub(crate) fn check_recovery(&mut self) -> Result<bool, Violation> {
+        match self.cluster_pending().or_else(|| self.clients.pending(&self.model)) {
+            Some(_) if self.now < self.faults.until + RECOVERY_TIME => Ok(false),
+            Some(pending) => {
+                // Lost records are the more serious finding, and often the cause.
+                self.audit_logs()?;
+                let message =
+                    format!("{} s after the last fault, {pending}", RECOVERY_TIME / SECOND);
+                Err(ViolationKind::NoRecovery.with(message))
+            }
+            None if self.start_verifier() => Ok(false),
+            None => {
+                quorum::compare(self.machines.all())?;
+                self.audit_logs().map(|()| true)
+            }
+        }
+    }
+
+    fn replica(&self, id: BrokerId, (topic, index): PartitionId) -> Option<Arc<Partition>> {
+        self.machines[id.0 as NodeId].broker()?.partitions.get(topic, index)
+    }
+
+    /// Describes a part of the cluster that has not recovered.
+    fn cluster_pending(&self) -> Option<String> {
+        let (machines, image) = (self.machines.all(), &self.invariants.image);
+        if !self.quorum.is_settled(machines, machines[0].clock(self.now)) {
+            let known: Vec<_> = machines.iter().map(Machine::quorum).collect();
+            return Some(format!("the quorum has not converged: {}", known.join("; ")));
+        }
+        if let Some(machine) = machines.iter().find(|machine| !machine.serves()) {
+            let stage = machine.broker().map(|broker| broker.stage());
+            return Some(format!("node {} is in stage {stage:?}", machine.id));
+        }
+        if let Some(broker) = image.brokers().find(|broker| !broker.is_active()) {
+            return Some(format!("broker {} is fenced or shutting down", broker.id));
+        }
+        image.topics().find_map(|topic| {
+            topic.partitions().find_map(|(index, partition)| {
+                let pending = self.partition_pending((topic.id, index.0), partition)?;
+                Some(format!("{}-{index} has {pending}", topic.name))
+            })
+        })
+    }
+
+    fn partition_pending(
+        &self,
+        partition_id: PartitionId,
+        partition: &PartitionImage,
+    ) -> Option<String> {
+        let ends = partition.replicas.iter().map(|id| {
+            self.replica(*id, partition_id)
+                .map(|replica| (replica.high_watermark().0, replica.log_end_offset().0))
+        });
+        let ends: Vec<_> = ends.collect();
+        let has_recovered = partition.leader().is_some()
+            && !partition.is_reassigning()
+            && partition.isr.len() == ends.len()
+            && ends[0].is_some_and(|(_, end)| ends.iter().all(|other| *other == Some((end, end))));
+        (!has_recovered)
+            .then(|| format!("{}, high watermarks and ends {ends:?}", describe(partition)))
+    }
+
+    fn audit_logs(&mut self) -> Result<(), Violation> {
+        let image = Arc::clone(&self.invariants.image);
+        for topic in image.topics() {
+            for (index, partition) in topic.partitions() {
+                let audited = self.audit_partition((topic.id, index.0), partition);
+                audited.map_err(|violation| {
+                    violation.context(format_args!("{}-{index}", topic.name))
+                })?;
+            }
+        }
+        Ok(())
+    }
+
+    fn audit_partition(
+        &mut self,
+        partition_id: PartitionId,
+        partition: &PartitionImage,
+    ) -> Result<(), Violation> {
+        let Some(leader) = partition.leader().and_then(|id| self.replica(id, partition_id)) else {
+            return Ok(());
+        };
+        let log = read_log(&leader)?;
+        let is_level = self.partition_pending(partition_id, partition).is_none();
+        for &id in partition.replicas.iter().filter(|id| is_level && **id != partition.leader) {
+            let mut copy = read_log(&self.replica(id, partition_id).expect("an open replica"))?;
+            if self.mutation == ClusterMutation::ShortReplica {
+                copy.pop();
+            }
+            // After DeleteRecords or the pruning of share state, replicas may start at different offsets.
+            let is_pruned = self
+                .invariants
+                .image
+                .topic(SHARE_STATES)
+                .is_some_and(|topic| topic.id == partition_id.0);
+            let may_start_later = is_pruned
+                || self
+                    .model
+                    .ledger
+                    .partitions
+                    .get(&partition_id)
+                    .is_some_and(|history| history.delete_requested > 0);
+            if log != copy && !(may_start_later && (log.ends_with(&copy) || copy.ends_with(&log))) {
+                let common = log.iter().zip(&copy).take_while(|(a, b)| a == b).count();
+                let [expected, found] = [&log, &copy].map(|log| {
+                    let batch = BatchView::parse(log.get(common)?).ok()?;
+                    Some((batch.header().base_offset.0, batch.header().partition_leader_epoch.0))
+                });
+                let message = format!(
+                    "the log of broker {id} differs from the leader's after {common} batches: \
+                     the next offset and epoch are {found:?} instead of {expected:?}"
+                );
+                return Err(ViolationKind::ReplicasDiverged.with(message));
+            }
+        }
+        if let Some(history) = self.model.ledger.partitions.get(&partition_id) {
+            return history.check(&entries(&log)?);
+        }
+        if !self.clients.has_lost_history
+            && self.model.topics.get(&partition_id.0).is_some_and(|topic| topic.transactional)
+        {
+            let audit = Audit {
+                log_start: 0,
+                high_watermark: leader.log_end_offset().0,
+                records: entries(&log)?,
+                survival: Survival::All,
+                partition_id,
+                retention: false,
+            };
+            self.model.check(partition_id, |partition, sent| partition.audited(&audit, sent));
+        }
+        Ok(())
+    }
+}
+
+fn entries(log: &[Vec<u8>]) -> Result<Vec<(i64, Entry)>, Violation> {
+    let mut all = Vec::new();
+    for bytes in log {
+        let batch = BatchView::parse(bytes).expect("a batch that was parsed before");
+        all.extend(
+            records::open(&batch).map_err(|message| ViolationKind::RecordCorrupt.with(message))?,
+        );
+    }
+    Ok(all)
+}
+
+/// The batches of a replica from its log start offset on.
+fn read_log(replica: &Partition) -> Result<Vec<Vec<u8>>, Violation> {
+    fn unreadable(error: impl std::fmt::Display) -> Violation {
+        ViolationKind::RecordLost.with(format!("a replica is unreadable: {error}"))
+    }
+    let (mut found, mut at) = (Vec::new(), Offset::ZERO);
+    loop {
+        let read = replica.with_replica(|log, offsets| {
+            at = at.max(offsets.log_start);
+            (at < offsets.log_end).then(|| log.read(at, ALL_BYTES, offsets.log_end, true))
+        });
+        let Some(slice) = read.map_err(unreadable)? else { return Ok(found) };
+        let (bytes, from) = (slice.map_err(unreadable)?.read().map_err(unreadable)?, at);
+        for batch in batches(&bytes).map_while(Result::ok) {
+            if batch.header().last_offset() >= at {
+                found.push(batch.bytes().to_vec());
+                at = batch.header().last_offset().plus(1);
+            }
+        }
+        if at == from {
+            return Err(unreadable(format_args!("no batch at offset {at}")));
+        }
+    }
+}

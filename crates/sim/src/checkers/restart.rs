@@ -1,0 +1,289 @@
+//! Durability of a single node: after every start, and before any client connects, its topics and logs are
+//! read in full and compared with the model.
+
+use std::sync::{Arc, Weak};
+
+use bytes::Bytes;
+use bytestring::ByteString;
+use ottla_broker::{Broker, Connection};
+use ottla_protocol::Records;
+use ottla_protocol::codec::Request;
+use ottla_protocol::frame::{decode_response, encode_request};
+use ottla_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+use ottla_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use ottla_protocol::messages::{FetchRequest, ListOffsetsRequest, MetadataRequest};
+use ottla_protocol::records::batches;
+
+use crate::driver::env::SimEnv;
+use crate::driver::machine::CrashKind;
+use crate::driver::network::Address;
+use crate::driver::{Simulation, wire};
+use crate::model::{Audit, Model, PartitionId, Survival};
+use crate::records;
+use crate::time::SECOND;
+use crate::topology::NodeId;
+use crate::violation::{Violation, ViolationKind};
+
+const METADATA: i16 = 12;
+const FETCH: i16 = 17;
+const LIST: i16 = 7;
+const EARLIEST: i64 = -2;
+const LATEST: i64 = -1;
+
+const NODE: NodeId = 1;
+/// How long a run continues after its clients stop. Stalls are shorter.
+const SETTLE_TIME: u64 = 8 * SECOND;
+/// The settle time of a run with transactions, which may have to time out after a full disk.
+const TXN_SETTLE_TIME: u64 = 16 * SECOND;
+/// The longest response time. Stalls, full disks, rebalances and the waits that clients request are shorter.
+const RESPONSE_TIME_MAX: u64 = 15 * SECOND;
+/// The longest time that a request may have been outstanding at the end of the run.
+const FINAL_RESPONSE_TIME_MAX: u64 = 6 * SECOND;
+/// The broker must stop returning storage errors this long after a full disk has space again. Stalls are
+/// shorter.
+const RESUME_TIME: u64 = 5 * SECOND;
+/// More trace events than this in one run are a livelock.
+const EVENTS_MAX: u64 = 2_000_000;
+
+pub(crate) struct RestartChecker {
+    /// The data that must have survived all exits since the last audit.
+    survival: Survival,
+}
+
+impl RestartChecker {
+    pub(crate) const fn new() -> Self {
+        Self { survival: Survival::Clean }
+    }
+}
+
+impl Simulation {
+    /// The periodic checks of a single node. Returns whether the run is over.
+    pub(crate) fn check_single_node(&mut self) -> Result<bool, Violation> {
+        self.check_node(NODE)?;
+        if self.trace.events() > EVENTS_MAX {
+            return Err(ViolationKind::Livelock.with(format!("more than {EVENTS_MAX} events")));
+        }
+        if !self.machines[NODE].storage.has_sync_error
+            && self.now >= self.faults.full_until + RESUME_TIME
+        {
+            self.model.disk_fault = false;
+        }
+        let settle_time =
+            if self.workload.transactions.is_some() { TXN_SETTLE_TIME } else { SETTLE_TIME };
+        if self.workload.end.is_none_or(|end| self.now < end + settle_time) {
+            return self.check_response_times(RESPONSE_TIME_MAX).map(|()| false);
+        }
+        self.check_response_times(FINAL_RESPONSE_TIME_MAX)?;
+        if let Some(awaited) = self.model.awaited.take() {
+            return Err(
+                ViolationKind::NoRecovery.with(format!("still waiting at the end: {awaited}"))
+            );
+        }
+        self.run_final_restarts();
+        Ok(true)
+    }
+
+    /// Everything that was acknowledged must survive a graceful shutdown and then a power loss while idle.
+    fn run_final_restarts(&mut self) {
+        self.machines[NODE].storage.set_fault(None);
+        self.machines[NODE].pending_crash = None;
+        for crash in [None, Some(CrashKind::PowerLoss), Some(CrashKind::Kill)] {
+            self.machines[NODE].down_until = 0;
+            self.start(NODE);
+            if self.model.violation().is_some() {
+                return;
+            }
+            self.set_clock(NODE);
+            match crash {
+                Some(crash_kind) => self.crash(NODE, crash_kind, 0),
+                None => self.shut_down(NODE),
+            }
+        }
+    }
+
+    /// Lowers the expectations to what an exit preserves, and checks that nothing retains the broker, if one
+    /// was running. `crash` is `None` after a graceful shutdown.
+    pub(crate) fn record_exit(&mut self, crash: Option<CrashKind>, broker: Option<Weak<Broker>>) {
+        let Some(checker) = &mut self.restarts else { return };
+        let survival = match crash {
+            Some(CrashKind::PowerLoss) => Survival::Synced,
+            None if !self.model.disk_fault => Survival::Clean,
+            Some(CrashKind::Kill) | None => Survival::All,
+        };
+        checker.survival = checker.survival.min(survival);
+        if survival == Survival::Synced && !self.topology.is_synced {
+            self.model.commits.forget();
+        }
+        let Some(broker) = broker else { return };
+        self.model.incarnation += 1;
+        // A generation is stored at SyncGroup, so one that only completed JoinGroup may recur.
+        self.model.generations.forget();
+        if broker.strong_count() > 0 {
+            self.model.violate(
+                ViolationKind::Leak.with("the broker is still referenced after its process ended"),
+            );
+        }
+    }
+
+    /// Audits a node that has just started.
+    pub(crate) fn audit_restart(&mut self, id: NodeId) {
+        if self.restarts.is_none() || self.machines[id].failed().is_some() {
+            return;
+        }
+        if let Err(violation) = self.check_node(id) {
+            return self.model.violate(violation);
+        }
+        let machine = &self.machines[id];
+        let (Some(checker), Some(process)) = (&mut self.restarts, &machine.process) else { return };
+        let is_full = self.now < self.faults.full_until;
+        if is_full && !has_all_partitions(&process.broker) {
+            // The audit, and therefore the clients, must wait for a start that opens every log.
+            return self.crash(id, CrashKind::Kill, self.faults.full_until - self.now);
+        }
+        self.model.disk_fault = is_full;
+        let survival = std::mem::replace(&mut checker.survival, Survival::Clean);
+        let result = audit(&process.broker, &process.env, &mut self.model, survival);
+        if let Err(message) = result
+            && machine.failed().is_none()
+        {
+            self.model.violate(ViolationKind::RecordLost.with(message));
+        }
+    }
+}
+
+/// Whether every partition in the metadata has an open log.
+fn has_all_partitions(broker: &Broker) -> bool {
+    broker.image().topics().all(|topic| {
+        topic.partitions().all(|(index, _)| broker.partitions.get(topic.id, index.0).is_some())
+    })
+}
+
+/// A synchronous client that bypasses the network and takes no virtual time.
+struct Auditor {
+    env: Arc<SimEnv>,
+    connection: Connection,
+}
+
+/// Compares all topics and logs with the model, which records any violation. Fails if something is
+/// unreadable.
+fn audit(
+    broker: &Arc<Broker>,
+    env: &Arc<SimEnv>,
+    model: &mut Model,
+    survival: Survival,
+) -> Result<(), String> {
+    let connection = wire::accept(broker, env, u64::MAX, Address::broker(NODE));
+    let mut auditor = Auditor { env: Arc::clone(env), connection };
+    let metadata = MetadataRequest { topics: None, ..MetadataRequest::default() };
+    let metadata = auditor.send(METADATA, &metadata)?;
+    let mut found = Vec::new();
+    for topic in metadata.topics.iter().filter(|topic| !topic.is_internal) {
+        let name = topic.name.as_deref().unwrap_or_default().to_owned();
+        found.push((name, topic.topic_id, topic.partitions.len() as i32));
+    }
+    model.audit_topics(&found);
+    for (name, id, count) in &found {
+        for index in 0..*count {
+            let retention = model.topics.get(id).is_some_and(|topic| topic.retention);
+            let audit = auditor.partition(name, (*id, index), survival, retention)?;
+            model.counts.audited += audit.records.len() as u64;
+            model.check((*id, index), |partition, sent| partition.audited(&audit, sent));
+        }
+    }
+    Ok(())
+}
+
+impl Auditor {
+    fn send<R: Request>(&mut self, version: i16, request: &R) -> Result<R::Response, String> {
+        use ottla_broker::Env;
+        let name = R::KEY.name();
+        let id = ByteString::from_static("audit");
+        let frame = encode_request(version, 1, Some(&id), request).map_err(|e| e.to_string())?;
+        self.connection.frame(frame.bytes.slice(4..), self.env.now());
+        let response = self.connection.take_response();
+        let response =
+            response.ok_or_else(|| format!("no response to {name} after the restart"))?;
+        let frame: Bytes = match wire::flatten(response, false) {
+            Ok(frame) => frame,
+            Err(wire::WriteError::Truncated) => return Err(format!("{name}: truncated")),
+            Err(wire::WriteError::Io(error)) => return Err(format!("{name}: {error}")),
+        };
+        decode_response::<R>(frame, version).map(|(_, r)| r).map_err(|e| e.to_string())
+    }
+
+    fn list(&mut self, name: &str, index: i32, timestamp: i64) -> Result<i64, String> {
+        let partition =
+            ListOffsetsPartition { partition_index: index, timestamp, ..Default::default() };
+        let topic = ListOffsetsTopic {
+            name: name.into(),
+            partitions: vec![partition],
+            ..Default::default()
+        };
+        let request =
+            ListOffsetsRequest { replica_id: -1, topics: vec![topic], ..Default::default() };
+        let response = self.send(LIST, &request)?;
+        let found = response.topics.first().and_then(|topic| topic.partitions.first());
+        match found {
+            Some(found) if found.error_code == 0 => Ok(found.offset),
+            found => {
+                Err(format!("ListOffsets of {name}-{index} failed after the restart: {found:?}"))
+            }
+        }
+    }
+
+    fn partition(
+        &mut self,
+        name: &str,
+        partition_id: PartitionId,
+        survival: Survival,
+        retention: bool,
+    ) -> Result<Audit, String> {
+        let log_start = self.list(name, partition_id.1, EARLIEST)?;
+        let high_watermark = self.list(name, partition_id.1, LATEST)?;
+        let mut found = Vec::new();
+        let mut next = log_start;
+        while next < high_watermark {
+            let bytes = self.fetch(partition_id, next)?;
+            let before = next;
+            for batch in batches(&bytes) {
+                let batch = batch.map_err(|error| format!("{name}-{}: {error}", partition_id.1))?;
+                for (offset, id) in records::open(&batch)? {
+                    if offset >= log_start {
+                        found.push((offset, id));
+                        next = offset + 1;
+                    }
+                }
+            }
+            if next == before {
+                return Err(format!("{name}-{} has no record at offset {next}", partition_id.1));
+            }
+        }
+        Ok(Audit { log_start, high_watermark, records: found, survival, partition_id, retention })
+    }
+
+    fn fetch(&mut self, (topic_id, partition): PartitionId, at: i64) -> Result<Bytes, String> {
+        let partition = FetchPartition {
+            partition,
+            fetch_offset: at,
+            partition_max_bytes: 1 << 20,
+            ..FetchPartition::default()
+        };
+        let partitions = vec![partition];
+        let topic = FetchTopic { topic_id, partitions, ..FetchTopic::default() };
+        let request = FetchRequest {
+            max_bytes: 1 << 20,
+            session_epoch: -1,
+            topics: vec![topic],
+            ..FetchRequest::default()
+        };
+        let response = self.send(FETCH, &request)?;
+        let data = response.responses.first().and_then(|topic| topic.partitions.first());
+        match data {
+            Some(data) if data.error_code == 0 => match &data.records {
+                Some(Records::Bytes(bytes)) => Ok(bytes.clone()),
+                _ => Ok(Bytes::new()),
+            },
+            data => Err(format!("failed to fetch offset {at} after the restart: {data:?}")),
+        }
+    }
+}

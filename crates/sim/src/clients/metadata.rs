@@ -1,0 +1,147 @@
+//! Creates the workload's topics and then keeps the metadata that most clients share up to date.
+
+use bytes::Bytes;
+use ottla_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+use ottla_protocol::messages::{CreateTopicsRequest, MetadataRequest};
+
+use super::{Client, Connections, Context, LateDelivery};
+use crate::model::{ANY, Durability, Model, PendingTopic, TOPIC};
+use crate::records::SEGMENT_BYTES_MIN;
+use crate::time::SECOND;
+use crate::topology::Topology;
+
+const METADATA: i16 = 12;
+pub(crate) const CREATE: i16 = 7;
+/// The client tries another broker after this time.
+const TIMEOUT: u64 = 2 * SECOND;
+
+pub(crate) struct MetadataClient {
+    connections: Connections,
+    topology: Topology,
+    topics: Vec<&'static str>,
+    /// When the request in flight was sent.
+    sent_at: Option<u64>,
+    /// The last request was CreateTopics.
+    is_creating: bool,
+}
+
+/// A topic with the replication and durability settings of a run.
+pub(crate) fn creatable(name: &str, num_partitions: i32, topology: Topology) -> CreatableTopic {
+    let min_isr = topology.min_isr.to_string();
+    let mut settings = vec![("min.insync.replicas", min_isr.as_str())];
+    settings.extend(topology.is_synced.then_some(("flush.messages", "1")));
+    settings.extend(name.starts_with("__").then_some(("cleanup.policy", "compact")));
+    if name == TOPIC {
+        settings
+            .extend(topology.allows_unclean.then_some(("unclean.leader.election.enable", "true")));
+        settings.extend(
+            topology.has_small_segments.then_some(("internal.segment.bytes", SEGMENT_BYTES_MIN)),
+        );
+    }
+    let config = |(name, value): (&str, &str)| CreatableTopicConfig {
+        name: name.into(),
+        value: Some(value.into()),
+        ..Default::default()
+    };
+    CreatableTopic {
+        name: name.into(),
+        num_partitions,
+        replication_factor: topology.replicas as i16,
+        configs: settings.into_iter().map(config).collect(),
+        ..Default::default()
+    }
+}
+
+impl MetadataClient {
+    pub(crate) fn new(topics: Vec<&'static str>, topology: Topology) -> Self {
+        Self {
+            connections: Connections::default(),
+            topology,
+            topics,
+            sent_at: None,
+            is_creating: false,
+        }
+    }
+
+    fn create(&mut self, cx: &mut Context<'_>) {
+        let durability =
+            if self.topology.is_synced { Durability::Synced } else { Durability::Unsynced };
+        let mut topics = Vec::new();
+        for &name in &self.topics {
+            let count = match name {
+                _ if !cx.model.partitions_of(name).is_empty() => continue,
+                _ if name.starts_with("__") => 1,
+                TOPIC => self.topology.partitions,
+                _ => cx.rng.between(1, 2) as i32,
+            };
+            // An earlier request may have succeeded without a response.
+            let requested = cx.model.creating.entry(name.to_owned());
+            let count =
+                requested.or_insert(PendingTopic { count, durability, retention: false }).count;
+            topics.push(creatable(name, count, self.topology));
+        }
+        let request = CreateTopicsRequest { topics, timeout_ms: 2000, ..Default::default() };
+        self.connections.send(cx, CREATE, &request);
+    }
+
+    /// Updates the model from a Metadata response, which also reveals the outcome of CreateTopics.
+    fn learn(cx: &mut Context<'_>, frame: Bytes) {
+        let Some(response) = cx.decode::<MetadataRequest>(frame, METADATA) else { return };
+        for topic in response.topics.iter().filter(|topic| topic.error_code == 0) {
+            let name = topic.name.as_deref().unwrap_or_default();
+            cx.model.created(name, topic.topic_id);
+            for partition in &topic.partitions {
+                let (epoch, leader) = (partition.leader_epoch, partition.leader_id);
+                cx.model.leaders.learn(name, partition.partition_index, epoch, leader);
+            }
+        }
+    }
+}
+
+impl Client for MetadataClient {
+    fn on_timer(&mut self, cx: &mut Context<'_>) {
+        let is_missing = cx.model.topics.len() < self.topics.len();
+        if self.sent_at.take_if(|at| cx.now > *at + TIMEOUT).is_some() {
+            self.connections.close(cx, LateDelivery::Lost);
+        }
+        if self.sent_at.is_none() {
+            self.sent_at = Some(cx.now);
+            self.connections.to(if cx.rng.chance(1, 4) {
+                ANY
+            } else {
+                cx.model.leaders.any_healthy(cx.rng)
+            });
+            self.is_creating = is_missing && !self.is_creating;
+            if self.is_creating {
+                self.create(cx);
+            } else {
+                self.connections.send(
+                    cx,
+                    METADATA,
+                    &MetadataRequest { topics: None, ..Default::default() },
+                );
+            }
+        }
+        cx.set_timer(SECOND / 50, if is_missing { SECOND / 10 } else { SECOND / 3 });
+    }
+
+    fn on_response(&mut self, cx: &mut Context<'_>, _correlation: i32, frame: Bytes) {
+        self.sent_at = None;
+        if !self.is_creating {
+            Self::learn(cx, frame);
+        }
+    }
+
+    fn on_disconnect(&mut self, cx: &mut Context<'_>) {
+        self.connections.lost(cx);
+        self.sent_at = None;
+    }
+
+    fn pending(&self, model: &Model) -> Option<String> {
+        (model.topics.len() < self.topics.len()).then(|| "topic creation".to_owned())
+    }
+
+    fn name(&self) -> String {
+        "scout".to_owned()
+    }
+}

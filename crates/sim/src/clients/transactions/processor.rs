@@ -1,0 +1,490 @@
+//! A consume-transform-produce client. It writes one output record for each committed input record and
+//! commits its offsets in the same transaction (KIP-447). Each processor has its own transactional id, so
+//! only the group's generations keep two of them from processing the same input.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use bytestring::ByteString;
+use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::join_group_request::JoinGroupRequestProtocol;
+use ottla_protocol::messages::offset_commit_request::{
+    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
+use ottla_protocol::messages::offset_fetch_request::{
+    OffsetFetchRequestGroup, OffsetFetchRequestTopics,
+};
+use ottla_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
+use ottla_protocol::messages::{
+    HeartbeatRequest, JoinGroupRequest, OffsetCommitRequest, OffsetFetchRequest, SyncGroupRequest,
+};
+
+use super::TxnConfig;
+use super::committed_reader::{CommittedReader, ReadResult};
+use super::session::{GroupOffsets, Status, TxnSession};
+use crate::clients::groups::{find_coordinator, is_coordinator_found};
+use crate::clients::{Client, Connections, Context, LateDelivery, check_retriable};
+use crate::model::{Content, GROUPS, PartitionId, SINK, SOURCE};
+use crate::mutation::Mutation;
+
+const JOIN: i16 = 9;
+const SYNC: i16 = 5;
+const HEARTBEAT: i16 = 4;
+pub(super) const OFFSETS: i16 = 9;
+const COMMIT: i16 = 9;
+pub(super) const GROUP: &str = "workers";
+/// The read-ahead limit per partition, in records.
+const BUFFER_MAX: usize = 40;
+
+pub(crate) struct TxnProcessor {
+    index: usize,
+    config: TxnConfig,
+    session: Option<TxnSession>,
+    reader: CommittedReader,
+    connections: Connections,
+    in_flight: Option<Pending>,
+    state: State,
+    member: ByteString,
+    generation: i32,
+    members: Vec<ByteString>,
+    /// The assigned partitions, once their committed offsets are known.
+    inputs: BTreeMap<i32, Input>,
+    assigned: Vec<i32>,
+    restart_at: u64,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum State {
+    NoCoordinator,
+    Unjoined,
+    Joined,
+    /// The committed offsets must be fetched, after a rebalance or an aborted transaction.
+    Assigned,
+    Working,
+}
+
+enum Pending {
+    Find,
+    Join,
+    Sync,
+    Offsets,
+    Heartbeat,
+    /// The OffsetCommit of [`Mutation::OffsetsOutside`].
+    Commit,
+}
+
+/// The progress in one input partition.
+#[derive(Default)]
+struct Input {
+    /// The next offset to fetch.
+    next: i64,
+    /// The offsets of the records that were fetched but not processed.
+    waiting: Vec<i64>,
+    /// The group's committed offset once the open transaction commits.
+    position: i64,
+}
+
+impl TxnProcessor {
+    pub(crate) fn new(index: usize, config: TxnConfig) -> Self {
+        Self {
+            index,
+            config,
+            session: None,
+            reader: CommittedReader::default(),
+            connections: Connections::default(),
+            in_flight: None,
+            state: State::NoCoordinator,
+            member: ByteString::default(),
+            generation: -1,
+            members: Vec::new(),
+            inputs: BTreeMap::new(),
+            assigned: Vec::new(),
+            restart_at: 0,
+        }
+    }
+
+    // Group membership.
+
+    fn send_group_request(&mut self, cx: &mut Context<'_>) {
+        if self.in_flight.is_some() {
+            return;
+        }
+        self.connections.to(cx.model.leaders.coordinator(GROUPS));
+        self.in_flight = match self.state {
+            State::NoCoordinator => {
+                find_coordinator(cx, &mut self.connections, GROUP);
+                Some(Pending::Find)
+            }
+            State::Unjoined => Some(self.join(cx)),
+            State::Joined => Some(self.sync(cx)),
+            // Until InitProducerId completes, a transaction of an earlier instance may still change the
+            // offsets.
+            State::Assigned if self.session_is(Status::Ready) => Some(self.positions(cx)),
+            State::Assigned => None,
+            State::Working if cx.rng.chance(1, 4) => Some(self.heartbeat(cx)),
+            State::Working => None,
+        };
+    }
+
+    fn session_is(&self, status: Status) -> bool {
+        self.session.as_ref().is_some_and(|session| session.status() == status)
+    }
+
+    fn join(&mut self, cx: &mut Context<'_>) -> Pending {
+        let protocol = JoinGroupRequestProtocol { name: "range".into(), ..Default::default() };
+        let request = JoinGroupRequest {
+            group_id: GROUP.into(),
+            session_timeout_ms: 2000,
+            rebalance_timeout_ms: 1500,
+            member_id: self.member.clone(),
+            protocol_type: "consumer".into(),
+            protocols: vec![protocol],
+            ..Default::default()
+        };
+        self.connections.send(cx, JOIN, &request);
+        Pending::Join
+    }
+
+    /// Sends SyncGroup. The leader assigns partition `p` to member `p` modulo the number of members.
+    fn sync(&mut self, cx: &mut Context<'_>) -> Pending {
+        let count = self.members.len() as u8;
+        let assign = |(part, member): (u8, &ByteString)| SyncGroupRequestAssignment {
+            member_id: member.clone(),
+            assignment: Bytes::copy_from_slice(&[part, count]),
+            ..Default::default()
+        };
+        let request = SyncGroupRequest {
+            group_id: GROUP.into(),
+            generation_id: self.generation,
+            member_id: self.member.clone(),
+            protocol_type: Some("consumer".into()),
+            protocol_name: Some("range".into()),
+            assignments: (0..).zip(&self.members).map(assign).collect(),
+            ..Default::default()
+        };
+        self.connections.send(cx, SYNC, &request);
+        Pending::Sync
+    }
+
+    fn heartbeat(&mut self, cx: &mut Context<'_>) -> Pending {
+        let request = HeartbeatRequest {
+            group_id: GROUP.into(),
+            generation_id: self.generation,
+            member_id: self.member.clone(),
+            ..Default::default()
+        };
+        self.connections.send(cx, HEARTBEAT, &request);
+        Pending::Heartbeat
+    }
+
+    fn positions(&mut self, cx: &mut Context<'_>) -> Pending {
+        self.connections.send(cx, OFFSETS, &positions_of(self.assigned.clone()));
+        Pending::Offsets
+    }
+
+    fn failed(&mut self, cx: &mut Context<'_>, api: &str, code: i16) {
+        match ErrorCode::from_code(code) {
+            Some(ErrorCode::UnknownMemberId | ErrorCode::GroupIdNotFound) => {
+                self.member = ByteString::default();
+                self.state = State::Unjoined;
+            }
+            Some(ErrorCode::IllegalGeneration | ErrorCode::RebalanceInProgress) => {
+                self.state = State::Unjoined;
+            }
+            _ => check_retriable(cx, api, code),
+        }
+    }
+
+    fn joined(&mut self, cx: &mut Context<'_>, frame: Bytes) {
+        let Some(response) = cx.decode::<JoinGroupRequest>(frame, JOIN) else { return };
+        match ErrorCode::from_code(response.error_code) {
+            Some(ErrorCode::None) => {}
+            Some(ErrorCode::MemberIdRequired) => {
+                self.member = ByteString::from(response.member_id.to_string());
+                return;
+            }
+            _ => return self.failed(cx, "JoinGroup", response.error_code),
+        }
+        self.member = ByteString::from(response.member_id.to_string());
+        self.generation = response.generation_id;
+        let members = response.members.iter();
+        self.members = members.map(|m| ByteString::from(m.member_id.to_string())).collect();
+        self.state = State::Joined;
+
+        if let Err(violation) =
+            cx.model.generations.joined(GROUP, self.generation, &response.leader)
+        {
+            cx.model.violate(violation);
+        }
+    }
+
+    fn synced(&mut self, cx: &mut Context<'_>, frame: Bytes) {
+        let Some(response) = cx.decode::<SyncGroupRequest>(frame, SYNC) else { return };
+        if response.error_code != 0 {
+            return self.failed(cx, "SyncGroup", response.error_code);
+        }
+
+        if let Err(violation) = cx.model.generations.assigned(
+            GROUP,
+            self.generation,
+            &self.member,
+            &response.assignment,
+        ) {
+            cx.model.violate(violation);
+        }
+        let (part, of) = match *response.assignment {
+            [part, of] if of > 0 => (i32::from(part), i32::from(of)),
+            _ => (0, i32::MAX),
+        };
+        let all = cx.model.partitions_of(SOURCE);
+        self.assigned = all.iter().map(|(_, i)| *i).filter(|i| i % of == part).collect();
+        self.inputs.clear();
+        self.state = State::Assigned;
+    }
+
+    fn positions_read(&mut self, cx: &mut Context<'_>, frame: Bytes) {
+        match positions_in(cx, frame) {
+            Ok(Some(found)) => {
+                self.inputs.clear();
+                for (index, position) in found {
+                    let input = Input { next: position, waiting: Vec::new(), position };
+                    self.inputs.insert(index, input);
+                }
+                self.state = State::Working;
+            }
+            Ok(None) => {}
+            Err(code) => self.failed(cx, "OffsetFetch", code),
+        }
+    }
+
+    // Processing.
+
+    fn read(&mut self, cx: &mut Context<'_>) {
+        if self.reader.is_busy() || self.state != State::Working {
+            return;
+        }
+        let wanted = self.inputs.iter().filter(|(_, input)| input.waiting.len() < BUFFER_MAX);
+        let wanted: Vec<(i32, i64)> = wanted.map(|(index, input)| (*index, input.next)).collect();
+        let topic = cx.model.partitions_of(SOURCE).first().map(|(topic, _)| *topic);
+        if let Some(topic) = topic.filter(|_| !wanted.is_empty()) {
+            let (index, next) = *cx.rng.pick(&wanted);
+            self.reader.fetch(cx, (topic, index), next);
+        }
+    }
+
+    fn found(&mut self, cx: &mut Context<'_>, frame: Bytes) {
+        let ReadResult::Items(partition_id, items, next) = self.reader.on_response(cx, frame)
+        else {
+            return;
+        };
+        // The partition may have been revoked or rewound since the request.
+        let Some(input) = self.inputs.get_mut(&partition_id.1) else { return };
+        if items.first().is_none_or(|first| first.offset != input.next) {
+            return;
+        }
+        let records = items.iter().filter(|item| item.record().is_some());
+        input.waiting.extend(records.map(|item| item.offset));
+        input.next = next;
+    }
+
+    /// Begins a transaction that processes the buffered records of some partitions.
+    fn work(&mut self, cx: &mut Context<'_>) {
+        let sink: Vec<PartitionId> = cx.model.partitions_of(SINK);
+        let ready = self.inputs.iter_mut().filter(|(_, input)| input.next > input.position);
+        let chosen: Vec<_> = ready.filter(|_| cx.rng.chance(3, 4)).collect();
+        let Some(session) = self.session.as_mut() else { return };
+        if chosen.is_empty() || sink.is_empty() {
+            return;
+        }
+        session.begin(cx);
+        let mut offsets = BTreeMap::new();
+        for (&partition, input) in chosen {
+            let count = (cx.rng.between(1, 6) as usize).min(input.waiting.len());
+            let done: Vec<i64> = input.waiting.drain(..count).collect();
+            for &offset in &done {
+                let partition_id = *cx.rng.pick(&sink);
+                session.write(cx, partition_id, &[Content::Output { partition, offset }]);
+            }
+            // With an empty buffer, the position also moves past trailing markers and aborted records.
+            input.position = match (input.waiting.first(), done.last()) {
+                (Some(_), Some(last)) => last + 1,
+                _ => input.next,
+            };
+            offsets.insert(partition, input.position);
+        }
+        session.send_offsets(GroupOffsets {
+            group: GROUP,
+            topic: SOURCE,
+            generation: self.generation,
+            member: self.member.clone(),
+            offsets,
+        });
+    }
+
+    /// Implements [`Mutation::OffsetsOutside`]: commits the offsets before the transaction ends.
+    fn commit_outside(&mut self, cx: &mut Context<'_>) {
+        let position = |(index, input): (&i32, &Input)| OffsetCommitRequestPartition {
+            partition_index: *index,
+            committed_offset: input.position,
+            ..Default::default()
+        };
+        let partitions = self.inputs.iter().map(position).collect();
+        let topic =
+            OffsetCommitRequestTopic { name: SOURCE.into(), partitions, ..Default::default() };
+        let request = OffsetCommitRequest {
+            group_id: GROUP.into(),
+            generation_id_or_member_epoch: self.generation,
+            member_id: self.member.clone(),
+            topics: vec![topic],
+            ..Default::default()
+        };
+        self.connections.send(cx, COMMIT, &request);
+        self.in_flight = Some(Pending::Commit);
+    }
+
+    /// Rewinds to the committed offsets after a transaction that was aborted or has an unknown outcome.
+    fn start_over(&mut self) {
+        self.inputs.clear();
+        if self.state == State::Working {
+            self.state = State::Assigned;
+        }
+    }
+
+    fn restart(&mut self, cx: &mut Context<'_>, pause: u64) {
+        if let Some(mut session) = self.session.take() {
+            session.abandon(cx);
+        }
+        self.start_over();
+        self.restart_at = cx.now + cx.rng.below(pause);
+    }
+
+    fn next(&mut self, cx: &mut Context<'_>) {
+        let outside = cx.mutation == Mutation::OffsetsOutside && self.in_flight.is_none();
+        let Some(session) = &mut self.session else { return };
+        if session.take_outcome() == Some(false) {
+            self.start_over();
+        }
+        let Some(session) = &mut self.session else { return };
+        match session.status() {
+            Status::Ready if cx.model.stopping || self.state != State::Working => {}
+            Status::Ready => self.work(cx),
+            Status::Open => match cx.rng.below(12) {
+                0 => self.restart(cx, 800_000),
+                1 => session.end(cx, false),
+                2 if outside => self.commit_outside(cx),
+                _ => session.end(cx, true),
+            },
+            Status::Failed => session.end(cx, false),
+            Status::Fenced => self.restart(cx, 500_000),
+            Status::Starting | Status::Writing | Status::Ending => {}
+        }
+    }
+}
+
+/// A request for the group's stable offsets, which no open transaction can change (KIP-447).
+pub(super) fn positions_of(partition_indexes: Vec<i32>) -> OffsetFetchRequest {
+    let topic =
+        OffsetFetchRequestTopics { name: SOURCE.into(), partition_indexes, ..Default::default() };
+    let group = OffsetFetchRequestGroup {
+        group_id: GROUP.into(),
+        topics: Some(vec![topic]),
+        ..Default::default()
+    };
+    OffsetFetchRequest { groups: vec![group], require_stable: true, ..Default::default() }
+}
+
+/// The committed offsets by partition index, or the response's error code. `None` while a transaction that
+/// commits offsets is undecided.
+pub(super) fn positions_in(
+    cx: &mut Context<'_>,
+    frame: Bytes,
+) -> Result<Option<BTreeMap<i32, i64>>, i16> {
+    let Some(response) = cx.decode::<OffsetFetchRequest>(frame, OFFSETS) else { return Ok(None) };
+    let Some(group) = response.groups.first() else { return Ok(None) };
+    if group.error_code != 0 {
+        return Err(group.error_code);
+    }
+    let mut found = BTreeMap::new();
+    for partition in group.topics.iter().flat_map(|topic| &topic.partitions) {
+        match ErrorCode::from_code(partition.error_code) {
+            Some(ErrorCode::None) => {}
+            Some(ErrorCode::UnstableOffsetCommit) => return Ok(None),
+            _ => return Err(partition.error_code),
+        }
+        found.insert(partition.partition_index, partition.committed_offset.max(0));
+    }
+    Ok(Some(found))
+}
+
+impl Client for TxnProcessor {
+    fn on_timer(&mut self, cx: &mut Context<'_>) {
+        let idle = self.session.as_ref().is_none_or(|s| s.status() == Status::Ready);
+        if cx.model.stopping && idle {
+            return;
+        }
+        if cx.now >= self.restart_at && !cx.model.partitions_of(SOURCE).is_empty() {
+            if self.session.is_none() {
+                self.session = Some(TxnSession::new(cx, &self.config));
+            }
+            self.next(cx);
+            self.send_group_request(cx);
+            self.read(cx);
+            if let Some(session) = &mut self.session {
+                session.send_pending(cx);
+                match cx.rng.below(120) {
+                    0 | 1 => session.close(cx),
+                    2 => self.reader.close(cx),
+                    3 => self.restart(cx, 800_000),
+                    4 if self.connections.close(cx, LateDelivery::Lost) => self.in_flight = None,
+                    _ => {}
+                }
+            }
+        }
+        // An occasional pause exceeds the group's session timeout.
+        let pause = if cx.rng.chance(1, 150) { 3_500_000 } else { 50_000 };
+        cx.set_timer(500, pause);
+    }
+
+    fn on_response(&mut self, cx: &mut Context<'_>, correlation: i32, frame: Bytes) {
+        if self.reader.owns(cx) {
+            return self.found(cx, frame);
+        }
+        if let Some(session) = self.session.as_mut().filter(|session| session.owns(cx)) {
+            return session.on_response(cx, correlation, frame);
+        }
+        if !self.connections.is(cx.connection) {
+            return;
+        }
+        match self.in_flight.take() {
+            Some(Pending::Find) => {
+                self.state =
+                    if is_coordinator_found(cx, frame) { State::Unjoined } else { self.state };
+            }
+            Some(Pending::Join) => self.joined(cx, frame),
+            Some(Pending::Sync) => self.synced(cx, frame),
+            Some(Pending::Offsets) => self.positions_read(cx, frame),
+            Some(Pending::Heartbeat) => {
+                match cx.decode::<HeartbeatRequest>(frame, HEARTBEAT).map(|a| a.error_code) {
+                    None | Some(0) => {}
+                    Some(code) => self.failed(cx, "Heartbeat", code),
+                }
+            }
+            Some(Pending::Commit) | None => {}
+        }
+    }
+
+    fn on_disconnect(&mut self, cx: &mut Context<'_>) {
+        if self.reader.owns(cx) {
+            self.reader.on_disconnect(cx);
+        } else if let Some(session) = self.session.as_mut().filter(|session| session.owns(cx)) {
+            session.on_disconnect(cx);
+        } else if self.connections.is(cx.connection) {
+            self.connections.lost(cx);
+            self.in_flight = None;
+        }
+    }
+
+    fn name(&self) -> String {
+        format!("worker {} {:?}", self.index, self.config.txn_protocol)
+    }
+}

@@ -1,0 +1,381 @@
+//! The transaction protocol of a producer, modelled on the Java client. A session finds its coordinator,
+//! obtains a producer id and epoch, writes and ends transactions, and retries each step until it has a
+//! response.
+
+mod requests;
+mod responses;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use bytes::Bytes;
+use bytestring::ByteString;
+use ottla_protocol::records::Compression;
+
+use super::TxnConfig;
+use crate::clients::{Connections, Context, LateDelivery};
+use crate::model::{Content, Instance, PartitionId, Sent, TxnNumber};
+use crate::records::{self, ProducerFields, RecordId};
+
+/// The most batches of a partition, counted from the oldest unacknowledged one; the broker remembers as many
+/// for deduplication. Later batches may already be acknowledged, because a batch can time out on its own.
+const IN_FLIGHT_MAX: usize = 5;
+/// The longest extra delay of a KIP-890 client's request after its connection closes, in microseconds.
+const LATE_MAX: u64 = 3_000_000;
+/// How long after it was sent an InitProducerId request may still arrive and fence another instance.
+const FENCE_LATE_MAX: u64 = 10_000_000;
+
+/// How a producer adds partitions to a transaction.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum TxnProtocol {
+    /// Transaction V1: AddPartitionsToTxn adds partitions, and the epoch stays the same across transactions.
+    Explicit,
+    /// Transaction V2 (KIP-890): Produce adds partitions, and EndTxn bumps the epoch.
+    Implicit,
+}
+
+/// The state of a session, as its client sees it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Status {
+    /// The session waits for its producer id or for an epoch bump.
+    Starting,
+    /// No transaction is open.
+    Ready,
+    /// A transaction is open and has unacknowledged writes.
+    Writing,
+    /// A transaction is open, and all its writes are acknowledged.
+    Open,
+    /// A transaction is open and can only be aborted.
+    Failed,
+    /// EndTxn is pending.
+    Ending,
+    /// Another instance has taken the transactional id, or the transaction timed out.
+    Fenced,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Phase {
+    NoCoordinator,
+    NoId,
+    Ready,
+    Open,
+    Ending { commit: bool },
+    Fenced,
+}
+
+/// An unacknowledged batch.
+struct Batch {
+    partition_id: PartitionId,
+    ids: Vec<RecordId>,
+    sequence: i32,
+    bytes: Bytes,
+    first_sent_at: u64,
+    /// The broker incarnation during which the batch was created.
+    incarnation: u64,
+    in_flight: Option<i32>,
+    tries: u32,
+    /// The number of later batches for the same partition.
+    newer: usize,
+}
+
+/// The offsets that a transaction commits for a group.
+#[derive(Debug, Clone)]
+pub(super) struct GroupOffsets {
+    pub(super) group: &'static str,
+    pub(super) topic: &'static str,
+    pub(super) generation: i32,
+    pub(super) member: ByteString,
+    /// The offsets by partition index.
+    pub(super) offsets: BTreeMap<i32, i64>,
+}
+
+/// A request in flight other than Produce. There is at most one.
+enum Control {
+    Find,
+    Init,
+    AddPartitions(Vec<PartitionId>),
+    AddOffsets,
+    CommitOffsets,
+    End { commit: bool },
+}
+
+/// A Produce request in flight.
+struct InFlightProduce {
+    sent: u64,
+    timeout_ms: i32,
+    partition_ids: Vec<(PartitionId, ByteString)>,
+}
+
+/// The open transaction.
+#[derive(Default)]
+struct Open {
+    number: TxnNumber,
+    /// When the first request of the transaction was sent.
+    since: Option<u64>,
+    /// The partitions that AddPartitionsToTxn has added.
+    added: BTreeSet<PartitionId>,
+    offsets: Option<GroupOffsets>,
+    offsets_added: bool,
+    offsets_committed: bool,
+    failed: bool,
+    /// The number of EndTxn requests sent.
+    ends: u32,
+}
+
+/// One instance of a transactional producer.
+pub(super) struct TxnSession {
+    connections: Connections,
+    id: ByteString,
+    txn_protocol: TxnProtocol,
+    timeout_ms: i32,
+    produce_version: i16,
+    instance: Instance,
+    /// The value of [`Sent::session`] for its records.
+    session: u64,
+    phase: Phase,
+    producer: (i64, i16),
+    /// When the latest InitProducerId was sent.
+    since: u64,
+    /// The number of InitProducerId requests that may still arrive. A late one fences the epoch of another.
+    inits: u32,
+    /// The next transaction needs a new epoch, because the outcome of some batches is unknown.
+    bump: bool,
+    sequences: BTreeMap<PartitionId, i32>,
+    batches: VecDeque<Batch>,
+    /// The batches in flight of transactions that have been aborted.
+    strays: Vec<Batch>,
+    /// The partitions with a failed batch. Once none of a partition's batches is in flight, all are sent
+    /// again.
+    rewind: BTreeSet<PartitionId>,
+    open: Open,
+    control: Option<Control>,
+    produces: BTreeMap<i32, InFlightProduce>,
+    /// The session sends nothing before this time.
+    pause_until: u64,
+    outcome: Option<bool>,
+    /// [`crate::Mutation::CommitInPart`] has been applied.
+    split: bool,
+}
+
+impl TxnSession {
+    pub(super) fn new(cx: &mut Context<'_>, config: &TxnConfig) -> Self {
+        let TxnConfig { id, txn_protocol, timeout_ms } = config;
+        let (txn_protocol, timeout_ms) = (*txn_protocol, *timeout_ms);
+        let produce_version = match txn_protocol {
+            TxnProtocol::Explicit => *cx.rng.pick(&[7, 9, 11]),
+            TxnProtocol::Implicit => *cx.rng.pick(&[12, 13]),
+        };
+        Self {
+            connections: Connections::default(),
+            id: ByteString::from(id.as_str()),
+            txn_protocol,
+            timeout_ms,
+            produce_version,
+            instance: cx.model.transactions.new_instance(),
+            session: cx.model.new_session(),
+            phase: Phase::NoCoordinator,
+            producer: (-1, -1),
+            since: 0,
+            inits: 0,
+            bump: false,
+            sequences: BTreeMap::new(),
+            batches: VecDeque::new(),
+            strays: Vec::new(),
+            rewind: BTreeSet::new(),
+            open: Open::default(),
+            control: None,
+            produces: BTreeMap::new(),
+            pause_until: 0,
+            outcome: None,
+            split: false,
+        }
+    }
+
+    pub(super) fn status(&self) -> Status {
+        let acknowledged =
+            self.batches.is_empty() && (self.open.offsets.is_none() || self.open.offsets_committed);
+        match self.phase {
+            Phase::NoCoordinator | Phase::NoId => Status::Starting,
+            Phase::Ready if self.bump => Status::Starting,
+            Phase::Ready => Status::Ready,
+            Phase::Open if self.open.failed => Status::Failed,
+            Phase::Open if acknowledged => Status::Open,
+            Phase::Open => Status::Writing,
+            Phase::Ending { .. } => Status::Ending,
+            Phase::Fenced => Status::Fenced,
+        }
+    }
+
+    /// Whether the current event arrived on one of this session's connections.
+    pub(super) fn owns(&self, cx: &Context<'_>) -> bool {
+        self.connections.is(cx.connection)
+    }
+
+    /// Returns, once, whether the last transaction was committed.
+    pub(super) fn take_outcome(&mut self) -> Option<bool> {
+        self.outcome.take()
+    }
+
+    pub(super) fn begin(&mut self, cx: &mut Context<'_>) {
+        let number = cx.model.transactions.begin(&self.id);
+        self.open = Open { number, ..Open::default() };
+        self.phase = Phase::Open;
+    }
+
+    /// Whether another batch may be written to the partition now.
+    pub(super) fn has_room(&self, partition_id: PartitionId) -> bool {
+        let waiting =
+            self.batches.iter().filter(|batch| batch.partition_id == partition_id).count();
+        waiting < IN_FLIGHT_MAX && !self.rewind.contains(&partition_id)
+    }
+
+    /// Writes one batch and omits the records that do not fit.
+    pub(super) fn write(
+        &mut self,
+        cx: &mut Context<'_>,
+        partition_id: PartitionId,
+        contents: &[Content],
+    ) {
+        let mut ids = Vec::new();
+        for &content in contents {
+            if !records::has_room(&ids) {
+                break;
+            }
+            let sent = Sent {
+                partition_id,
+                session: Some(self.session),
+                transaction: Some(self.open.number),
+                content,
+            };
+            let id = cx.model.new_record(sent);
+            cx.model.transactions.add(self.open.number, id);
+            ids.push(id);
+        }
+        let next = self.sequences.entry(partition_id).or_default();
+        let sequence = *next;
+        *next += ids.len() as i32;
+        let compression = match cx.rng.below(6) {
+            0 => *cx.rng.pick(&Compression::ALL),
+            _ => Compression::None,
+        };
+        let bytes = records::batch(&ids, cx.wall, Some(self.identity(sequence)), compression);
+        for batch in self.batches.iter_mut().filter(|batch| batch.partition_id == partition_id) {
+            batch.newer += 1;
+        }
+        self.batches.push_back(Batch {
+            partition_id,
+            ids,
+            sequence,
+            bytes,
+            first_sent_at: cx.now,
+            incarnation: cx.model.incarnation,
+            in_flight: None,
+            tries: 0,
+            newer: 0,
+        });
+    }
+
+    fn identity(&self, sequence: i32) -> ProducerFields {
+        let (id, epoch) = self.producer;
+        ProducerFields { id, epoch, sequence, transactional: true }
+    }
+
+    /// Adds the group's offsets to the transaction.
+    pub(super) fn send_offsets(&mut self, offsets: GroupOffsets) {
+        self.open.offsets = Some(offsets);
+    }
+
+    /// Ends the transaction. A commit is allowed when the status is [`Status::Open`].
+    pub(super) fn end(&mut self, cx: &mut Context<'_>, commit: bool) {
+        self.phase = Phase::Ending { commit };
+        let in_flight = self.batches.drain(..).filter(|batch| batch.in_flight.is_some());
+        self.strays.extend(in_flight);
+        self.rewind.clear();
+        if !commit && self.txn_protocol == TxnProtocol::Explicit {
+            // Unacknowledged batches may or may not be in the log.
+            self.bump |= self.open.since.is_some();
+        }
+        if self.open.since.is_none() {
+            // No request was sent, so the broker does not know the transaction.
+            self.ended(cx, false);
+        }
+    }
+
+    /// Aborts a transaction whose records never left the client's buffer. The Java client sends EndTxn for
+    /// it, although the coordinator has not seen the transaction.
+    pub(super) fn abort_unsent(&mut self, cx: &mut Context<'_>) {
+        self.mark_started(cx);
+        self.end(cx, false);
+    }
+
+    fn ended(&mut self, cx: &mut Context<'_>, committed: bool) {
+        cx.model.transactions.close(self.open.number);
+        self.outcome = Some(committed);
+        self.phase = Phase::Ready;
+    }
+
+    /// Simulates a crash of the instance. Its requests in flight may still arrive.
+    pub(super) fn abandon(&mut self, cx: &mut Context<'_>) {
+        let late = self.txn_protocol == TxnProtocol::Implicit && cx.rng.chance(1, 2);
+        let late = if late { cx.rng.below(LATE_MAX) } else { 0 };
+        self.connections.close(cx, LateDelivery::By(late));
+        if matches!(self.phase, Phase::Open | Phase::Ending { .. }) {
+            cx.model.transactions.close(self.open.number);
+        }
+        if matches!(self.phase, Phase::Open | Phase::Ending { commit: false }) {
+            cx.model.counts.aborted += 1;
+        }
+    }
+
+    /// Closes the connections. A request in flight is lost, loses its response, or arrives after later
+    /// requests.
+    pub(super) fn close(&mut self, cx: &mut Context<'_>) {
+        let late = match (cx.rng.below(3), self.txn_protocol) {
+            (0, _) => LateDelivery::Lost,
+            (1, TxnProtocol::Implicit) => LateDelivery::By(cx.rng.below(LATE_MAX)),
+            _ => LateDelivery::By(0),
+        };
+        if !self.connections.close(cx, late) {
+            return;
+        }
+        if self.txn_protocol == TxnProtocol::Explicit {
+            // The broker detects a duplicate request only if both copies arrive within the same transaction.
+            self.pause_until = cx.now + cx.round_trip_max;
+        }
+        self.reset();
+    }
+
+    pub(super) fn on_disconnect(&mut self, cx: &mut Context<'_>) {
+        self.connections.lost(cx);
+        self.reset();
+    }
+
+    fn reset(&mut self) {
+        self.control = None;
+        self.produces.clear();
+        self.strays.clear();
+        self.rewind.clear();
+        for batch in &mut self.batches {
+            batch.in_flight = None;
+        }
+    }
+
+    /// Records that the broker may know the transaction from now on.
+    fn mark_started(&mut self, cx: &Context<'_>) {
+        self.open.since.get_or_insert(cx.now);
+    }
+
+    /// Whether the broker may legitimately fence this instance.
+    fn may_be_fenced(&self, cx: &Context<'_>) -> bool {
+        let since = self.since.saturating_sub(FENCE_LATE_MAX);
+        let timeout = self.timeout_ms as u64 * 1000;
+        let late = self.open.since.is_some_and(|since| {
+            // The broker's clock may be a millisecond ahead of the client's, after rounding.
+            let jumped = cx.model.transactions.clock_jumped.is_some_and(|at| at >= since);
+            // As in Kafka, a deposed coordinator rejects epochs and partitions that only its successor knows.
+            let is_stale = cx.model.transactions.deposed_coordinator.is_some_and(|at| at >= since);
+            jumped || is_stale || cx.now + 2_000 >= since + timeout
+        });
+        late || self.inits > 1
+            || cx.model.transactions.may_be_fenced(&self.id, self.instance, since)
+    }
+}

@@ -1,0 +1,101 @@
+//! The cluster simulation. Each seed draws its own topology, workload and subset of faults, which is known as
+//! swarm testing.
+//!
+//! Invariants are checked after every step, availability while faults last, and recovery and durability after
+//! the last fault. A record may be lost only if a fault destroyed its last copy, or after an unclean election
+//! that its topic allows.
+
+use std::collections::BTreeMap;
+
+use crate::driver::Simulation;
+pub use crate::faults::schedule::FaultKind;
+use crate::model::Counts;
+pub use crate::mutation::ClusterMutation as Mutation;
+use crate::profile::Profile;
+use crate::trace::Trace;
+use crate::violation::{Counterexample, Failure};
+
+/// The options of a run.
+#[derive(Debug, Clone, Default)]
+pub struct Options {
+    /// A deliberate defect that the checkers must detect.
+    pub mutation: Mutation,
+    /// Print every event.
+    pub trace: bool,
+    /// Keep the last events for [`Failure::events`].
+    pub keep: bool,
+    /// Use the feature levels of Kafka 3.9. Like that release, some controllers close the connection when
+    /// they receive a pre-vote (KIP-996).
+    pub is_3_9: bool,
+}
+
+/// The statistics of a run without a violation.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Outcome {
+    /// The hash of all events, in order.
+    pub hash: u64,
+    /// The number of acknowledged non-transactional records.
+    pub acknowledged: usize,
+    /// The number of processes that ended without a graceful shutdown.
+    pub crashes: u32,
+    /// The number of partition leader changes.
+    pub elections: usize,
+    /// The number of metadata quorum epochs that had a leader.
+    pub terms: usize,
+    /// The number of partition leaders elected while the ISR and the ELR were empty (KIP-966).
+    pub last_known: usize,
+    /// Always false: every run is checked to its end.
+    pub is_cut_short: bool,
+    /// The number of leaders that were neither in sync nor the last known leader, which only
+    /// `unclean.leader.election.enable` allows.
+    pub unclean: usize,
+    /// The counters of groups and transactions.
+    pub counts: Counts,
+}
+
+/// The result of a run and the faults that it exercised.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Report {
+    /// The outcome, or the first violation.
+    pub result: Result<Outcome, Counterexample>,
+    /// The number of injected faults of each kind.
+    pub faults: BTreeMap<FaultKind, u64>,
+    /// How many of the faults a message triggered.
+    pub triggered_faults: u64,
+    /// A fault destroyed the last copy of a committed record.
+    pub has_destroyed_records: bool,
+}
+
+/// Runs a seed.
+///
+/// # Errors
+/// The first violation. A panic of a broker counts as one.
+pub fn run(seed: u64, options: &Options) -> Result<Outcome, Box<Failure>> {
+    simulate(seed, options).result.map_err(|found| found.failure)
+}
+
+/// Runs a seed like [`run`] and also reports the faults and the type of a violation.
+#[must_use]
+pub fn simulate(seed: u64, options: &Options) -> Report {
+    let profile = Profile::Cluster { is_3_9: options.is_3_9 };
+    let trace = Trace::new(options.trace, options.keep);
+    let mut simulation = Simulation::new(seed, profile, options.mutation, trace);
+    let result = simulation.run().map(|()| Outcome {
+        hash: simulation.trace.hash(),
+        acknowledged: simulation.model.ledger.acknowledged(),
+        crashes: simulation.crashes,
+        elections: simulation.invariants.elections(),
+        terms: simulation.quorum.elections(),
+        last_known: simulation.invariants.recoveries,
+        is_cut_short: false,
+        unclean: simulation.invariants.unclean_elections,
+        counts: simulation.model.counts,
+    });
+    Report {
+        result,
+        faults: simulation.faults.injected,
+        triggered_faults: simulation.faults.triggered,
+        has_destroyed_records: simulation.faults.has_destroyed_records,
+    }
+}

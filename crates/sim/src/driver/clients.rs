@@ -1,0 +1,250 @@
+//! Runs the clients and their ends of the connections.
+
+use std::fmt;
+
+use ottla_protocol::crc32c;
+
+use super::network::{Address, ConnectionId, Direction, Origin, Packet, Socket, correlation_of};
+use super::{Event, Simulation};
+use crate::clients::admin::voters::VoterAdmin;
+use crate::clients::metadata::MetadataClient;
+use crate::clients::transactions::verifier::TxnVerifier;
+use crate::clients::{Client, Command, Context, LateDelivery};
+use crate::model::{ANY, Model};
+use crate::mutation::ClusterMutation;
+use crate::time::{EPOCH_MS, SECOND, jitter, now_at};
+use crate::topology::NodeId;
+
+/// The value of [`Context::connection`] for a timer.
+const NO_CONNECTION: u64 = u64::MAX;
+/// A cluster's client closes a connection whose response takes longer than this.
+const REQUEST_TIMEOUT: u64 = 10 * SECOND;
+/// During a long fault, clients wait this many times longer between requests, which keeps the run cheap.
+const SLOWDOWN: u64 = 20;
+/// The slowdown adds at most this much to a wait, so that most group sessions survive.
+const SLOWDOWN_MAX: u64 = 3 * SECOND / 2;
+
+#[derive(Default)]
+pub(crate) struct Clients {
+    all: Vec<Entry>,
+    has_workload: bool,
+    has_verifier: bool,
+    /// Clients are not slowed down until this time.
+    full_speed_until: u64,
+    /// A fault destroyed every copy of records that the checks of groups and transactions rely on. Their
+    /// clients stop, and all other checks continue.
+    pub(crate) has_lost_history: bool,
+    /// The offset of the clients' wall clock from virtual time.
+    pub(crate) clock_offset_ms: i64,
+}
+
+struct Entry {
+    client: Box<dyn Client>,
+    name: String,
+    needs_history: bool,
+}
+
+impl Clients {
+    /// Suspends the slowdown until the given time.
+    pub(crate) fn run_at_full_speed(&mut self, until: u64) {
+        self.full_speed_until = self.full_speed_until.max(until);
+    }
+
+    pub(crate) fn name(&self, index: usize) -> &str {
+        &self.all[index].name
+    }
+
+    /// Describes what a client still waits for.
+    pub(crate) fn pending(&self, model: &Model) -> Option<String> {
+        let mut active =
+            self.all.iter().filter(|entry| !(entry.needs_history && self.has_lost_history));
+        let pending = active.find_map(|entry| {
+            Some(format!("{} waits for {}", entry.name, entry.client.pending(model)?))
+        });
+        if pending.is_some() || self.has_lost_history {
+            return pending;
+        }
+        let open = model.transactions.any_open().then(|| "a transaction is open".to_owned());
+        open.or_else(|| model.awaited.clone())
+    }
+}
+
+impl Simulation {
+    pub(crate) fn add_client(&mut self, client: Box<dyn Client>, needs_history: bool) {
+        self.at(self.now, Event::ClientTimer(self.clients.all.len()));
+        self.clients.all.push(Entry { name: client.name(), client, needs_history });
+    }
+
+    /// Adds the whole workload of a single node, or the client that creates the topics of a cluster.
+    pub(crate) fn add_first_clients(&mut self) {
+        if self.profile.is_single_node() {
+            self.clients.has_workload = true;
+            self.clients.run_at_full_speed(u64::MAX);
+            for client in self.workload.single_node_clients(self.topology, &mut self.rng) {
+                self.add_client(client, false);
+            }
+            return;
+        }
+        let mut topology = self.topology;
+        topology.allows_unclean |= self.mutation == ClusterMutation::AllowUnclean;
+        self.add_client(Box::new(MetadataClient::new(self.workload.topics(), topology)), false);
+    }
+
+    /// Starts the other clients once their topics exist.
+    pub(crate) fn start_workload(&mut self) {
+        if self.clients.has_workload || self.clients.pending(&self.model).is_some() {
+            return;
+        }
+        self.clients.has_workload = true;
+        self.clients.run_at_full_speed(self.now + 2 * SECOND);
+        for client in self.workload.plain_clients(self.topology, self.mutation) {
+            self.add_client(client, false);
+        }
+        for client in self.workload.coordinated_clients(self.topology) {
+            self.add_client(client, true);
+        }
+        if self.topology.is_changing {
+            let voter = |id: NodeId| (id, self.machines[id].storage.metadata_directory_id());
+            let admin = VoterAdmin::new(self.topology.controllers().map(voter).collect());
+            self.add_client(Box::new(admin), false);
+        }
+    }
+
+    /// Starts the final check of all transactions, once. Returns whether it did.
+    pub(crate) fn start_verifier(&mut self) -> bool {
+        if self.workload.transactions.is_none()
+            || std::mem::replace(&mut self.clients.has_verifier, true)
+        {
+            return false;
+        }
+        self.clients.run_at_full_speed(self.now + 3 * SECOND);
+        self.add_client(Box::new(TxnVerifier::new()), true);
+        true
+    }
+
+    pub(crate) fn on_client_timer(&mut self, index: usize) {
+        self.with_client(index, NO_CONNECTION, |client, cx| client.on_timer(cx));
+    }
+
+    fn with_client(
+        &mut self,
+        index: usize,
+        connection: u64,
+        call: impl FnOnce(&mut dyn Client, &mut Context<'_>),
+    ) {
+        let entry = &mut self.clients.all[index];
+        if entry.needs_history && self.clients.has_lost_history {
+            return;
+        }
+        let mut cx = Context {
+            now: self.now,
+            wall: now_at(self.now, EPOCH_MS + self.clients.clock_offset_ms).wall.0,
+            rng: &mut self.rng,
+            model: &mut self.model,
+            mutation: self.mutation.common(),
+            round_trip_max: self.network.round_trip_max(),
+            next_connection: &mut self.network.next_connection,
+            connection,
+            commands: Vec::new(),
+        };
+        call(&mut *entry.client, &mut cx);
+        for command in cx.commands {
+            self.perform(index, command);
+        }
+        self.check_deletions();
+    }
+
+    fn perform(&mut self, index: usize, command: Command) {
+        match command {
+            Command::Open { connection, node } => {
+                let node = match node {
+                    ANY => self.rng.between(1, self.topology.brokers as u64) as NodeId,
+                    node => node as NodeId,
+                };
+                let socket = Socket::new(Origin::Client(index), Address::broker(node));
+                self.network.sockets.insert(connection, socket);
+                if self.network.resets_on_exit && self.machines[node].process.is_none() {
+                    self.reset(connection);
+                }
+            }
+            Command::Send { connection, correlation, frame, expects_response, api } => {
+                let checksum = self.checksum(&frame);
+                let Some(socket) = self.network.sockets.get_mut(&connection) else { return };
+                let (name, node) = (&self.clients.all[index].name, socket.to.node);
+                self.trace.note(
+                    self.now,
+                    format_args!(
+                        "{name} sends {api} {correlation} on {connection} to {node}{checksum}"
+                    ),
+                );
+                socket.outstanding.extend(expects_response.then_some((correlation, self.now)));
+                // A single node must respond to every request, which `check_response_times` verifies.
+                if !self.profile.is_single_node() {
+                    self.at(
+                        self.now + REQUEST_TIMEOUT,
+                        Event::ClientTimeout { connection, correlation },
+                    );
+                }
+                self.send_request(connection, frame);
+            }
+            Command::Close { connection, late } => self.close_client_connection(connection, late),
+            Command::SetTimer(at) if self.now < self.clients.full_speed_until => {
+                self.at(at, Event::ClientTimer(index))
+            }
+            Command::SetTimer(at) => {
+                let limit = if self.model.stopping { SECOND / 10 } else { SLOWDOWN_MAX };
+                let extra = limit.min((at - self.now) * SLOWDOWN);
+                self.at(at + extra, Event::ClientTimer(index));
+            }
+        }
+    }
+
+    /// The trace suffix that makes a single node's hash depend on every byte of every frame.
+    fn checksum(&self, frame: &[u8]) -> impl fmt::Display + use<> {
+        let crc = self.profile.is_single_node().then(|| crc32c(frame));
+        fmt::from_fn(move |f| crc.map_or(Ok(()), |crc| write!(f, ": {crc:08x}")))
+    }
+
+    /// Closes a connection. The client decides how late its requests may arrive, because not every protocol
+    /// tolerates a late one.
+    fn close_client_connection(&mut self, id: ConnectionId, late: LateDelivery) {
+        self.trace.note(self.now, format_args!("connection {id} is cut, {late:?}"));
+        self.abandon(id);
+        let linger = jitter(&mut self.rng, self.network.linger_max);
+        let (LateDelivery::By(late), Some(socket)) = (late, self.network.sockets.get_mut(&id))
+        else {
+            return self.discard(id);
+        };
+        for (at, packet) in socket.pipe(Direction::ToServer) {
+            *at += late + if matches!(packet, Packet::Close) { linger } else { 0 };
+        }
+        self.at(self.now + late + linger + self.network.latency_max + 1000, Event::Discard(id));
+    }
+
+    pub(crate) fn time_out_client(&mut self, id: ConnectionId, correlation: i32) {
+        if let Some(socket) = self.network.sockets.get(&id)
+            && let Origin::Client(index) = socket.origin
+            && !socket.is_abandoned
+            && socket.outstanding.contains_key(&correlation)
+        {
+            self.client_receives(index, id, Packet::Close);
+        }
+    }
+
+    pub(crate) fn client_receives(&mut self, index: usize, id: ConnectionId, packet: Packet) {
+        let name = &self.clients.all[index].name;
+        let Packet::Frame(frame) = packet else {
+            self.trace.note(self.now, format_args!("{name} loses {id}"));
+            self.close_client_connection(id, LateDelivery::Lost);
+            return self.with_client(index, id, |client, cx| client.on_disconnect(cx));
+        };
+        let (correlation, checksum) = (correlation_of(&frame), self.checksum(&frame));
+        self.trace.note(self.now, format_args!("{name} gets {correlation} on {id}{checksum}"));
+        match self.check_response_order(id, correlation) {
+            Ok(()) => {
+                self.with_client(index, id, |client, cx| client.on_response(cx, correlation, frame))
+            }
+            Err(violation) => self.model.violate(violation),
+        }
+    }
+}

@@ -1,0 +1,123 @@
+//! The broker's environment on a virtual clock. It collects the broker's effects, which the driver turns into
+//! events.
+
+use ottla_broker::jobs::Job;
+use ottla_broker::wait::Wake;
+use ottla_broker::{Call, Env};
+use ottla_protocol::ids::{Monotonic, Now};
+use ottla_testkit::Rng;
+use parking_lot::Mutex;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The [`Env`] of one broker process. It only records requests; the driver carries them out.
+pub struct SimEnv {
+    state: Mutex<State>,
+}
+
+struct State {
+    now: Now,
+    rng: Rng,
+    effects: Effects,
+    /// The directory in which an operation hangs, and when the hang began.
+    stall: Option<(&'static str, Monotonic)>,
+}
+
+/// The effects that the broker has requested since the last [`SimEnv::take`].
+#[derive(Default)]
+pub(crate) struct Effects {
+    pub(crate) jobs: Vec<Job>,
+    /// The requested times of `Broker::tick_data`.
+    pub(crate) ticks: Vec<u64>,
+    /// The requested times of `Broker::tick_control`.
+    pub(crate) control_ticks: Vec<u64>,
+    /// The connections that must be polled.
+    pub(crate) woken: Vec<u64>,
+    /// Requests to other nodes.
+    pub(crate) calls: Vec<Call>,
+    /// The reason why the process exits.
+    pub(crate) exit: Option<String>,
+}
+
+impl SimEnv {
+    /// Creates an environment with its own random number generator.
+    #[must_use]
+    pub fn new(now: Now, rng: Rng) -> Arc<Self> {
+        Arc::new(Self {
+            state: Mutex::new(State { now, rng, effects: Effects::default(), stall: None }),
+        })
+    }
+
+    /// Sets the monotonic clock and the wall clock.
+    pub fn set_now(&self, now: Now) {
+        self.state.lock().now = now;
+    }
+
+    /// Records that an operation in `dir` hangs, unless an earlier one still does.
+    pub(crate) fn begin_stall(&self, dir: &'static str) {
+        let mut state = self.state.lock();
+        let now = state.now.monotonic;
+        state.stall.get_or_insert((dir, now));
+    }
+
+    pub(crate) fn end_stall(&self) {
+        self.state.lock().stall = None;
+    }
+
+    pub(crate) fn take(&self) -> Effects {
+        std::mem::take(&mut self.state.lock().effects)
+    }
+}
+
+impl Env for SimEnv {
+    fn now(&self) -> Now {
+        self.state.lock().now
+    }
+
+    fn random(&self) -> u64 {
+        self.state.lock().rng.next_u64()
+    }
+
+    fn submit(&self, job: Job) {
+        self.state.lock().effects.jobs.push(job);
+    }
+
+    fn schedule(&self, at: Monotonic) {
+        if at != Monotonic::NEVER {
+            self.state.lock().effects.ticks.push(at.0);
+        }
+    }
+
+    fn schedule_control(&self, at: Monotonic) {
+        if at != Monotonic::NEVER {
+            self.state.lock().effects.control_ticks.push(at.0);
+        }
+    }
+
+    fn disk_stall(&self, log_dir: &Path) -> Duration {
+        let state = self.state.lock();
+        let stall = state.stall.filter(|(dir, _)| log_dir == Path::new(dir));
+        Duration::from_micros(stall.map_or(0, |(_, since)| state.now.monotonic.0 - since.0))
+    }
+
+    fn give_up(&self, why: &str) {
+        self.state.lock().effects.exit = Some(why.to_owned());
+    }
+
+    fn send(&self, call: Call) {
+        self.state.lock().effects.calls.push(call);
+    }
+}
+
+/// Wakes one connection.
+pub(crate) struct ConnectionWake {
+    pub(crate) env: Arc<SimEnv>,
+    pub(crate) connection: u64,
+}
+
+impl Wake for ConnectionWake {
+    fn wake(&self) {
+        self.env.state.lock().effects.woken.push(self.connection);
+    }
+}

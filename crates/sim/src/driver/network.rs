@@ -1,0 +1,243 @@
+//! The state of the network: TCP connections, the packets on them, and partitions.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use bytes::Bytes;
+use ottla_broker::ListenerKind;
+use ottla_protocol::ApiKey;
+use ottla_protocol::codec::Message;
+use ottla_protocol::messages::VoteRequest;
+use ottla_testkit::Rng;
+
+use super::peers::PeerKey;
+use crate::profile::Profile;
+use crate::time::{SECOND, jitter};
+use crate::topology::{NodeId, Topology};
+
+/// A broker listener's port is this base plus the node id. Host names are ignored.
+const BROKER_PORTS: u16 = 9000;
+/// The base port of the controller listeners.
+const CONTROLLER_PORTS: u16 = 9100;
+
+/// The address of a listener.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Address {
+    pub(crate) node: NodeId,
+    pub(crate) kind: ListenerKind,
+}
+
+impl Address {
+    pub(crate) const fn broker(node: NodeId) -> Self {
+        Self { node, kind: ListenerKind::Broker }
+    }
+
+    pub(crate) const fn controller(node: NodeId) -> Self {
+        Self { node, kind: ListenerKind::Controller }
+    }
+
+    pub(crate) const fn of_port(port: u16) -> Self {
+        match port.checked_sub(CONTROLLER_PORTS) {
+            Some(node) => Self::controller(node as NodeId),
+            None => Self::broker((port - BROKER_PORTS) as NodeId),
+        }
+    }
+
+    pub(crate) const fn port(self) -> u16 {
+        let ports = match self.kind {
+            ListenerKind::Broker => BROKER_PORTS,
+            ListenerKind::Controller => CONTROLLER_PORTS,
+        };
+        ports + self.node as u16
+    }
+}
+
+pub(crate) type ConnectionId = u64;
+
+/// The side that opened a connection.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Origin {
+    /// A client. Partitions do not affect clients, so they also reach stale leaders.
+    Client(usize),
+    Node(NodeId, PeerKey),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Direction {
+    ToServer,
+    ToClient,
+}
+
+pub(crate) enum Packet {
+    Frame(Bytes),
+    Close,
+    /// No process listens on the port.
+    Refused,
+}
+
+/// A connection. Each direction delivers its packets in order and at most once.
+pub(crate) struct Socket {
+    pub(crate) origin: Origin,
+    pub(crate) to: Address,
+    pub(crate) is_established: bool,
+    /// The client has closed its end. Requests that it sent earlier may still arrive.
+    pub(crate) is_abandoned: bool,
+    /// The send time of each client request that awaits a response, by correlation id.
+    pub(crate) outstanding: BTreeMap<i32, u64>,
+    /// The packets of each direction, with their earliest arrival times.
+    pipes: [VecDeque<(u64, Packet)>; 2],
+}
+
+/// A network partition.
+#[derive(Debug)]
+pub(crate) struct NetworkPartition {
+    /// The nodes that are cut off from the others.
+    pub(crate) victims: Vec<NodeId>,
+    /// The blocked directions, as sender and receiver.
+    pub(crate) blocked: Vec<(NodeId, NodeId)>,
+    /// No packet passes between a victim and another node.
+    pub(crate) is_complete: bool,
+    pub(crate) until: u64,
+}
+
+#[derive(Default)]
+pub(crate) struct Network {
+    pub(crate) sockets: BTreeMap<ConnectionId, Socket>,
+    pub(crate) next_connection: ConnectionId,
+    pub(crate) partitions: Vec<NetworkPartition>,
+    latency_min: u64,
+    /// The longest usual one-way latency.
+    pub(crate) latency_max: u64,
+    /// One frame in this many is delayed by seconds, and as many reset their connection.
+    pub(crate) flakiness: Option<u64>,
+    /// Controllers that close the connection on a pre-vote, as Kafka 3.9 does.
+    legacy_voters: Vec<NodeId>,
+    /// The longest extra delay of one packet in 200. Unlike flakiness, it resets no connection.
+    spike_max: u64,
+    /// The longest time that the server holds one response in 20 before it writes it.
+    write_delay_max: u64,
+    /// The longest time that the server keeps reading from a connection that its client has closed.
+    pub(crate) linger_max: u64,
+    /// The server reads requests that arrive together as one burst.
+    pub(crate) reads_in_bursts: bool,
+    /// The end of a process resets all client connections and drops their packets, so that no request or
+    /// response crosses a restart. The restart checker relies on that.
+    pub(crate) resets_on_exit: bool,
+}
+
+/// The API of a request frame without its size.
+pub(crate) fn api_of(frame: &[u8]) -> ApiKey {
+    ApiKey::from_key(i16::from_be_bytes([frame[0], frame[1]])).expect("a known API")
+}
+
+/// The correlation id of a response frame without its size.
+pub(crate) fn correlation_of(response: &[u8]) -> i32 {
+    i32::from_be_bytes(*response.first_chunk().expect("a response header"))
+}
+
+/// A delay below `max` in one of `period` cases, and otherwise zero.
+fn rare_delay(rng: &mut Rng, period: u64, max: u64) -> u64 {
+    if max > 0 && rng.chance(1, period) { jitter(rng, max) } else { 0 }
+}
+
+impl Socket {
+    pub(crate) fn new(origin: Origin, to: Address) -> Self {
+        Self {
+            origin,
+            to,
+            is_established: false,
+            is_abandoned: false,
+            outstanding: BTreeMap::new(),
+            pipes: Default::default(),
+        }
+    }
+
+    pub(crate) const fn pipe(&mut self, direction: Direction) -> &mut VecDeque<(u64, Packet)> {
+        &mut self.pipes[direction as usize]
+    }
+}
+
+impl NetworkPartition {
+    /// Blocks both directions between the victims and the rest of the `nodes` nodes.
+    pub(crate) fn complete(victims: Vec<NodeId>, nodes: usize, until: u64) -> Self {
+        let members = (1..=nodes).filter(|id| !victims.contains(id));
+        let pairs = members.flat_map(|other| victims.iter().map(move |&victim| (victim, other)));
+        let blocked = pairs.flat_map(|(a, b)| [(a, b), (b, a)]).collect();
+        Self { victims, blocked, is_complete: true, until }
+    }
+}
+
+impl Network {
+    pub(crate) fn new(profile: Profile, topology: Topology, rng: &mut Rng) -> Self {
+        if let Profile::SingleNode { is_transactional } = profile {
+            let latency_max = *rng.pick(&[50, 1_000, 20_000]);
+            return Self {
+                latency_max,
+                spike_max: if is_transactional {
+                    *rng.pick(&[0, 0, 100_000, 1_500_000])
+                } else {
+                    0
+                },
+                write_delay_max: latency_max,
+                linger_max: SECOND / 5,
+                reads_in_bursts: true,
+                resets_on_exit: true,
+                ..Self::default()
+            };
+        }
+        let latency_max = *rng.pick(&[0, 100, 2_000, 2_000, 20_000, 20_000, 100_000]);
+        Self {
+            latency_min: latency_max / 4,
+            latency_max,
+            flakiness: *rng.pick(&[None, None, None, None, Some(1000), Some(150)]),
+            legacy_voters: topology
+                .controllers()
+                .filter(|_| topology.is_3_9 && rng.chance(1, 2))
+                .collect(),
+            ..Self::default()
+        }
+    }
+
+    /// An upper bound on the time that a request and its response spend on a network without flakiness.
+    pub(crate) const fn round_trip_max(&self) -> u64 {
+        4 * self.latency_max + 2 * self.spike_max + 1000
+    }
+
+    /// Whether a node closes the connection when this request arrives.
+    pub(crate) fn is_unknown_to(&self, node: NodeId, frame: &[u8]) -> bool {
+        let newest = VoteRequest::VERSIONS.end().to_be_bytes();
+        self.legacy_voters.contains(&node) && api_of(frame) == ApiKey::Vote && frame[2..4] == newest
+    }
+
+    /// The travel time of a packet. It is never zero, so that time passes in every exchange.
+    pub(crate) fn latency(&self, rng: &mut Rng) -> u64 {
+        50 + rng.between(self.latency_min, self.latency_max) + rare_delay(rng, 200, self.spike_max)
+    }
+
+    pub(crate) fn write_delay(&self, rng: &mut Rng) -> u64 {
+        rare_delay(rng, 20, self.write_delay_max)
+    }
+
+    pub(crate) fn glitches(&self, rng: &mut Rng) -> bool {
+        self.flakiness.is_some_and(|frames| rng.chance(1, frames))
+    }
+
+    /// The extra travel time of a packet that needs retransmissions.
+    pub(crate) fn delay(&self, rng: &mut Rng) -> u64 {
+        if self.glitches(rng) { rng.below(5 * SECOND) } else { 0 }
+    }
+
+    /// Whether a partition blocks one direction of a connection. A handshake needs both directions.
+    pub(crate) fn is_blocked(&self, socket: &Socket, direction: Direction, now: u64) -> bool {
+        let Origin::Node(client, _) = socket.origin else { return false };
+        let is_cut = |pair| {
+            self.partitions
+                .iter()
+                .any(|partition| now < partition.until && partition.blocked.contains(&pair))
+        };
+        let (forth, back) = ((client, socket.to.node), (socket.to.node, client));
+        match direction {
+            Direction::ToServer => is_cut(forth) || (!socket.is_established && is_cut(back)),
+            Direction::ToClient => is_cut(back),
+        }
+    }
+}

@@ -1,0 +1,284 @@
+//! The topology and configuration that a seed draws.
+
+use std::ops::RangeInclusive;
+
+use ottla_config::BrokerConfig;
+use ottla_protocol::Uuid;
+use ottla_protocol::ids::BrokerId;
+use ottla_raft::{Endpoint, ReplicaKey, Voter, VoterSet};
+use ottla_testkit::Rng;
+
+use crate::driver::network::Address;
+use crate::driver::startup;
+use crate::profile::Profile;
+use crate::time::SECOND;
+
+/// The id of a node and of its machine, starting at 1.
+pub(crate) type NodeId = usize;
+
+const LOG_DIRS: [&str; 3] = ["/data0", "/data1", "/data2"];
+const METADATA_DIR: &str = "/metadata";
+
+/// The feature levels of a new Kafka 3.9 cluster, except `transaction.version`, which the workload sets.
+const LEVELS_3_9: [(&str, i16); 5] = [
+    ("metadata.version", 21),
+    ("group.version", 0),
+    ("eligible.leader.replicas.version", 0),
+    ("share.version", 0),
+    ("streams.version", 0),
+];
+
+const SETTINGS: &str = "\
+controller.listener.names=CONTROLLER
+inter.broker.listener.name=PLAINTEXT
+listener.security.protocol.map=CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT
+auto.create.topics.enable=false
+log.message.timestamp.after.max.ms=9223372036854775807
+metadata.log.max.record.bytes.between.snapshots=3000
+group.initial.rebalance.delay.ms=50
+group.min.session.timeout.ms=500
+group.share.delivery.count.limit=10";
+
+const SHORT_TIMEOUTS: &str = "\
+broker.heartbeat.interval.ms=500
+broker.session.timeout.ms=3000
+replica.lag.time.max.ms=4000
+replica.fetch.wait.max.ms=1500
+log.initial.task.delay.ms=700
+log.retention.check.interval.ms=5000
+log.segment.delete.delay.ms=2000
+log.dir.failure.timeout.ms=10000
+leader.imbalance.check.interval.seconds=7
+unclean.leader.election.interval.ms=5000
+metadata.max.retention.bytes=0
+controller.quorum.fetch.snapshot.max.bytes=1500
+replica.high.watermark.checkpoint.interval.ms=3100
+log.flush.offset.checkpoint.interval.ms=5300
+group.streams.initial.rebalance.delay.ms=50
+group.share.min.record.lock.duration.ms=1000
+group.share.record.lock.duration.ms=3000
+transaction.abort.timed.out.transaction.cleanup.interval.ms=900";
+
+/// Overrides of the packaged configuration, with intervals so short that every periodic job runs many times.
+const SINGLE_NODE_SETTINGS: &str = "\
+log.initial.task.delay.ms=700
+log.retention.check.interval.ms=1500
+replica.high.watermark.checkpoint.interval.ms=1100
+log.flush.offset.checkpoint.interval.ms=1300
+log.segment.delete.delay.ms=900
+offsets.topic.num.partitions=2";
+
+const SINGLE_NODE_TXN_SETTINGS: &str = "\
+transaction.state.log.num.partitions=2
+transaction.state.log.replication.factor=1
+transaction.state.log.min.isr=1
+transaction.abort.timed.out.transaction.cleanup.interval.ms=400
+log.cleaner.min.cleanable.ratio=0.2
+log.cleaner.backoff.ms=700";
+
+/// The nodes of a run. Brokers are numbered from 1, and dedicated controllers follow them.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Topology {
+    pub(crate) brokers: usize,
+    controllers: usize,
+    initial_voters: usize,
+    has_dedicated_controllers: bool,
+    /// `controller.quorum.voters` names the voters; otherwise the metadata log does.
+    pub(crate) is_static: bool,
+    /// Controllers join and leave the quorum.
+    pub(crate) is_changing: bool,
+    /// The number of racks; zero if brokers have none.
+    racks: usize,
+    log_dirs: usize,
+    has_metadata_dir: bool,
+    pub(crate) has_default_timeouts: bool,
+    pub(crate) is_3_9: bool,
+    /// The partition count of the non-transactional topic.
+    pub(crate) partitions: i32,
+    pub(crate) replicas: usize,
+    pub(crate) min_isr: usize,
+    /// Replicas fsync before they acknowledge.
+    pub(crate) is_synced: bool,
+    /// The non-transactional topic allows unclean elections.
+    pub(crate) allows_unclean: bool,
+    pub(crate) has_small_segments: bool,
+}
+
+impl Topology {
+    pub(crate) fn new(profile: Profile, rng: &mut Rng) -> Self {
+        match profile {
+            Profile::SingleNode { is_transactional } => Self::single_node(is_transactional, rng),
+            Profile::Cluster { is_3_9 } => Self::cluster(is_3_9, rng),
+        }
+    }
+
+    fn single_node(is_transactional: bool, rng: &mut Rng) -> Self {
+        Self {
+            brokers: 1,
+            controllers: 1,
+            initial_voters: 1,
+            has_dedicated_controllers: false,
+            is_static: false,
+            is_changing: false,
+            racks: 0,
+            log_dirs: rng.between(1, 3) as usize,
+            has_metadata_dir: false,
+            has_default_timeouts: true,
+            is_3_9: false,
+            partitions: 0,
+            replicas: 1,
+            min_isr: 1,
+            // Without replicas, exactly-once semantics depend on fsync.
+            is_synced: is_transactional || rng.chance(1, 2),
+            allows_unclean: false,
+            has_small_segments: false,
+        }
+    }
+
+    fn cluster(is_3_9: bool, rng: &mut Rng) -> Self {
+        let brokers = *rng.pick(&[1, 2, 2, 3, 3, 3, 3, 3, 3, 4, 4, 5, 6, 7]);
+        let controllers = *rng.pick(&[1, 1, 1, 1, 2, 3, 3, 3, 3, 3, 4, 5]);
+        let is_static = rng.chance(1, 3);
+        let is_changing = !is_static && controllers > 1 && rng.chance(1, 3);
+        let replicas = brokers.min(*rng.pick(&[1, 2, 2, 3, 3, 3, 3, 3, 4]));
+        Self {
+            brokers,
+            controllers,
+            initial_voters: if is_changing {
+                rng.between(1, controllers as u64) as usize
+            } else {
+                controllers
+            },
+            has_dedicated_controllers: controllers > brokers || rng.chance(1, 2),
+            is_static,
+            is_changing,
+            racks: *rng.pick(&[0, 0, 2, 3]),
+            log_dirs: *rng.pick(&[1, 1, 2, 3]),
+            has_metadata_dir: rng.chance(1, 3),
+            has_default_timeouts: rng.chance(1, 4),
+            is_3_9,
+            partitions: rng.between(1, 3) as i32,
+            replicas,
+            min_isr: replicas.min(*rng.pick(&[1, 2, 2])),
+            is_synced: rng.chance(1, 2),
+            allows_unclean: rng.chance(1, 12),
+            has_small_segments: rng.chance(1, 3),
+        }
+    }
+
+    pub(crate) const fn nodes(self) -> usize {
+        if self.has_dedicated_controllers { self.brokers + self.controllers } else { self.brokers }
+    }
+
+    pub(crate) fn controllers(self) -> RangeInclusive<NodeId> {
+        let before = if self.has_dedicated_controllers { self.brokers } else { 0 };
+        before + 1..=before + self.controllers
+    }
+
+    pub(crate) fn is_controller(self, id: NodeId) -> bool {
+        self.controllers().contains(&id)
+    }
+
+    pub(crate) fn rack(self, id: NodeId) -> Option<usize> {
+        id.checked_rem(self.racks)
+    }
+
+    pub(crate) fn log_dirs(self) -> &'static [&'static str] {
+        &LOG_DIRS[..self.log_dirs]
+    }
+
+    pub(crate) const fn metadata_dir(self) -> &'static str {
+        if self.has_metadata_dir { METADATA_DIR } else { LOG_DIRS[0] }
+    }
+
+    /// The log directories and the metadata directory.
+    pub(crate) fn dirs(self) -> Vec<&'static str> {
+        let metadata = self.has_metadata_dir.then_some(METADATA_DIR);
+        self.log_dirs().iter().copied().chain(metadata).collect()
+    }
+
+    /// The time in which the cluster must work around a fault: a 30 s request timeout, 1.5 times
+    /// `replica.lag.time.max.ms`, a broker session and client retries.
+    pub(crate) const fn failover_time(self) -> u64 {
+        if self.has_default_timeouts { 90 * SECOND } else { 45 * SECOND }
+    }
+
+    pub(crate) fn config(self, profile: Profile, id: NodeId) -> BrokerConfig {
+        let mut lines = self.roles(id);
+        lines.push(SETTINGS.to_owned());
+        lines.push(format!("node.id={id}"));
+        lines.push(format!("log.dirs={}", self.log_dirs().join(",")));
+        lines.extend(self.has_metadata_dir.then(|| format!("metadata.log.dir={METADATA_DIR}")));
+        lines.extend(self.rack(id).map(|rack| format!("broker.rack=rack-{rack}")));
+        if !self.has_default_timeouts {
+            lines.push(SHORT_TIMEOUTS.to_owned());
+            for group in ["consumer", "share", "streams"] {
+                for bound in ["", "min."] {
+                    lines.push(format!("group.{group}.{bound}heartbeat.interval.ms=500"));
+                    lines.push(format!("group.{group}.{bound}session.timeout.ms=3000"));
+                }
+            }
+        }
+        let loaded = if let Profile::SingleNode { is_transactional } = profile {
+            lines.push(SINGLE_NODE_SETTINGS.to_owned());
+            lines.push(format!("metadata.log.dir={}", self.metadata_dir()));
+            lines.extend(is_transactional.then(|| SINGLE_NODE_TXN_SETTINGS.to_owned()));
+            lines.extend(self.is_synced.then(|| "log.flush.interval.messages=1".to_owned()));
+            let text = lines.join("\n");
+            let overrides: Vec<_> = text.lines().filter_map(|line| line.split_once('=')).collect();
+            BrokerConfig::load(None, &overrides)
+        } else {
+            BrokerConfig::load(Some(&lines.join("\n")), &[])
+        };
+        loaded.expect("a valid configuration").0
+    }
+
+    /// The lines of `server.properties` that set a node's roles, listeners and quorum.
+    fn roles(self, id: NodeId) -> Vec<String> {
+        let (mut roles, mut listeners) = (Vec::new(), Vec::new());
+        if self.is_controller(id) {
+            roles.push("controller");
+            listeners.push(format!("CONTROLLER://localhost:{}", Address::controller(id).port()));
+        }
+        if id <= self.brokers {
+            roles.push("broker");
+            listeners.push(format!("PLAINTEXT://localhost:{}", Address::broker(id).port()));
+        }
+        let address = |id| format!("localhost:{}", Address::controller(id).port());
+        let quorum = if self.is_static {
+            let voters = self.controllers().map(|id| format!("{id}@{}", address(id)));
+            format!("controller.quorum.voters={}", voters.collect::<Vec<_>>().join(","))
+        } else {
+            let servers = self.controllers().map(address).collect::<Vec<_>>();
+            format!("controller.quorum.bootstrap.servers={}", servers.join(","))
+        };
+        let listeners = listeners.join(",");
+        vec![
+            format!("process.roles={}", roles.join(",")),
+            format!("listeners={listeners}"),
+            format!("advertised.listeners={listeners}"),
+            quorum,
+        ]
+    }
+
+    /// The initial voters, given the id of each node's metadata directory.
+    pub(crate) fn voters(self, directory: impl Fn(NodeId) -> Uuid) -> VoterSet {
+        let voter = |id: NodeId| Voter {
+            key: ReplicaKey { id: BrokerId(id as i32), directory_id: directory(id) },
+            endpoints: vec![Endpoint {
+                listener: "CONTROLLER".to_owned(),
+                host: "localhost".to_owned(),
+                port: Address::controller(id).port(),
+            }],
+            kraft_versions: (0, 1),
+        };
+        VoterSet::new(self.controllers().take(self.initial_voters).map(voter))
+    }
+
+    /// The bootstrap snapshot. For a controller that joins later, `voters` is empty.
+    pub(crate) fn bootstrap(self, voters: &VoterSet, transaction_version: i16) -> Vec<u8> {
+        let mut levels = if self.is_3_9 { LEVELS_3_9.to_vec() } else { Vec::new() };
+        levels.push(("transaction.version", transaction_version));
+        startup::bootstrap((!self.is_static).then_some(voters), &levels)
+    }
+}
