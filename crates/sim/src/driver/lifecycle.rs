@@ -193,7 +193,7 @@ impl Simulation {
             (Phase::Leaving, stage) if stage != Stage::Leaving => {
                 process.phase = Phase::Resigned;
                 if !process.broker.quorum.is_alone() {
-                    process.broker.quorum.resign(&process.broker);
+                    process.broker.quorum.step_down();
                 }
                 self.run_soon(id, Task::ShutDown);
             }
