@@ -12,6 +12,8 @@ mod shard_log;
 pub(crate) mod share;
 mod share_persister;
 mod share_rpc;
+#[cfg(test)]
+mod tests;
 pub mod transaction;
 pub(crate) mod transaction_markers;
 pub(crate) mod transaction_rpc;

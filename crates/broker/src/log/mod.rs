@@ -16,6 +16,8 @@ mod open;
 mod recovery;
 mod retention;
 mod startup;
+#[cfg(test)]
+mod tests;
 pub mod topic_config;
 
 use std::path::PathBuf;

@@ -1,0 +1,172 @@
+//! The coordinator runtime without a broker, with one group shard on a real partition in memory.
+
+#[allow(clippy::duplicate_mod, reason = "the tests of each component include the fake")]
+#[path = "../../../replication/tests/fake/mod.rs"]
+mod fake;
+
+use std::sync::Arc;
+
+use fake::{Deps, LOCAL, image, only, topic};
+use ottla_coordinator::{Command, CommandContext, Response};
+use ottla_protocol::ids::Offset;
+use ottla_protocol::messages::offset_commit_request::{
+    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
+use ottla_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
+use ottla_protocol::messages::{OffsetCommitRequest, PartitionRecord, TopicRecord};
+use ottla_protocol::{ErrorCode, Uuid};
+use ottla_replication::partition::Partition;
+use ottla_runtime::wait::Promise;
+
+use super::group::OFFSETS_TOPIC;
+use super::runtime::{Submission, own_context};
+use super::{CoordinatorJob, Coordinators};
+
+const GROUP: &str = "billing";
+const FOLLOWER: i32 = 2;
+const ORDERS_ID: Uuid = Uuid([5; 16]);
+
+/// Coordinators on the leader of the only partition of `__consumer_offsets`, which has one follower.
+struct Fixture {
+    deps: Deps,
+    partition: Arc<Partition>,
+    coordinators: Coordinators,
+}
+
+impl Fixture {
+    fn unloaded() -> Self {
+        let topic_id = ORDERS_ID;
+        let orders = [
+            TopicRecord { name: "orders".into(), topic_id, ..Default::default() }.into(),
+            PartitionRecord { topic_id, partition_id: 0, ..Default::default() }.into(),
+        ];
+        let offsets = topic(OFFSETS_TOPIC, &[LOCAL, FOLLOWER], 0);
+        let deps = Deps::new(&[], image(offsets.into_iter().chain(orders)));
+        let partition = deps.create_partition();
+        let coordinators = Coordinators::new(
+            deps.runtime.clone(),
+            deps.cache.clone(),
+            deps.peers(),
+            deps.partitions.clone(),
+            Arc::default(),
+        );
+        Self { deps, partition, coordinators }
+    }
+
+    fn loaded() -> Self {
+        let fixture = Self::unloaded();
+        fixture.elect();
+        fixture.run_jobs();
+        fixture
+    }
+
+    /// Starts to load the shard, as after an election.
+    fn elect(&self) {
+        self.coordinators.on_leader_change(&self.partition, None);
+    }
+
+    fn run_jobs(&self) {
+        for job in self.deps.runtime.take_jobs() {
+            match job {
+                CoordinatorJob::LoadShard(partition) => self.coordinators.load(&partition),
+                CoordinatorJob::Committed(partition) => self.coordinators.on_committed(&partition),
+                _ => panic!("unexpected job"),
+            }
+        }
+    }
+
+    /// Advances the high watermark to `offset` through a fetch of the follower.
+    fn replicate_to(&self, offset: Offset) {
+        self.deps.follower_fetch(&self.partition, FOLLOWER, offset);
+        assert_eq!(self.partition.high_watermark(), offset);
+        self.run_jobs();
+    }
+
+    fn submit(&self, command: Command) -> Arc<Promise<Response>> {
+        let context = CommandContext { api_version: 9, ..own_context(&*self.deps.runtime) };
+        let submission = Submission { command, context, guard: None };
+        self.coordinators.groups().submit_as(&self.coordinators, 0, submission)
+    }
+
+    /// Commits an offset of `orders-0` from outside the group.
+    fn commit(&self, committed_offset: i64) -> Arc<Promise<Response>> {
+        let partitions =
+            vec![OffsetCommitRequestPartition { committed_offset, ..Default::default() }];
+        let topic = OffsetCommitRequestTopic {
+            name: "orders".into(),
+            topic_id: ORDERS_ID,
+            partitions,
+            ..Default::default()
+        };
+        self.submit(Command::OffsetCommit(OffsetCommitRequest {
+            group_id: GROUP.into(),
+            topics: vec![topic],
+            ..Default::default()
+        }))
+    }
+
+    fn fetch_offset(&self) -> i64 {
+        let group =
+            OffsetFetchRequestGroup { group_id: GROUP.into(), topics: None, ..Default::default() };
+        let response = self.submit(Command::OffsetFetch { group, require_stable: false }).peek();
+        let Some(Response::OffsetFetch(group)) = response else { panic!("got {response:?}") };
+        only(only(group.topics).partitions).committed_offset
+    }
+}
+
+/// Returns the error code of a commit, or `None` while it waits.
+fn outcome(commit: &Promise<Response>) -> Option<ErrorCode> {
+    let Response::OffsetCommit(response) = commit.peek()? else { panic!("expected OffsetCommit") };
+    Some(ErrorCode::from_code(only(only(response.topics).partitions).error_code).unwrap())
+}
+
+#[test]
+fn a_shard_rejects_commands_until_it_is_loaded() {
+    let fixture = Fixture::unloaded();
+    assert_eq!(outcome(&fixture.commit(42)), Some(ErrorCode::NotCoordinator));
+    fixture.elect();
+    assert_eq!(outcome(&fixture.commit(42)), Some(ErrorCode::CoordinatorLoadInProgress));
+    assert_eq!(fixture.partition.log_end_offset(), Offset(0));
+
+    fixture.run_jobs();
+    let commit = fixture.commit(42);
+    fixture.replicate_to(Offset(1));
+    assert_eq!(outcome(&commit), Some(ErrorCode::None));
+}
+
+#[test]
+fn an_offset_commit_responds_only_once_the_high_watermark_covers_it() {
+    let fixture = Fixture::loaded();
+    let commits = [fixture.commit(42), fixture.commit(43)];
+    let outcomes = || commits.each_ref().map(|commit| outcome(commit));
+    fixture.run_jobs();
+    assert_eq!(fixture.partition.log_end_offset(), Offset(2));
+    assert_eq!(outcomes(), [None, None]);
+
+    fixture.replicate_to(Offset(1));
+    assert_eq!(outcomes(), [Some(ErrorCode::None), None]);
+    fixture.replicate_to(Offset(2));
+    assert_eq!(outcome(&commits[1]), Some(ErrorCode::None));
+}
+
+#[test]
+fn unloading_fails_a_waiting_commit_with_not_coordinator() {
+    let fixture = Fixture::loaded();
+    let commit = fixture.commit(42);
+    assert_eq!(outcome(&commit), None);
+
+    fixture.coordinators.unload(&fixture.partition);
+    assert_eq!(outcome(&commit), Some(ErrorCode::NotCoordinator));
+}
+
+#[test]
+fn a_reload_replays_the_commit() {
+    let fixture = Fixture::loaded();
+    fixture.commit(42);
+    fixture.replicate_to(Offset(1));
+    fixture.coordinators.unload(&fixture.partition);
+
+    fixture.elect();
+    fixture.run_jobs();
+    assert_eq!(fixture.fetch_offset(), 42);
+}
