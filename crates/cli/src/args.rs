@@ -1,6 +1,6 @@
-//! The command line.
+//! The command-line definition of the native commands.
 
-mod advice;
+mod parse;
 #[cfg(test)]
 mod reference;
 
@@ -10,29 +10,29 @@ use clap::{Args as ClapArgs, Parser, Subcommand};
 use clap_complete::Shell;
 use ottla_server::Options;
 
+use crate::commands::Servers;
+use crate::commands::acl::AclArgs;
+use crate::commands::cluster::ClusterArgs;
+use crate::commands::config::ConfigArgs as ConfigurationArgs;
+use crate::commands::debug::DebugArgs;
+use crate::commands::doctor::{self, DoctorArgs};
+use crate::commands::group::GroupArgs;
+use crate::commands::log::LogArgs;
+use crate::commands::migrate::MigrateArgs;
+use crate::commands::quota::QuotaArgs;
+use crate::commands::secure;
+use crate::commands::storage::backup::{self, BackupArgs, RestoreArgs};
+use crate::commands::top::{self, TopArgs};
+use crate::commands::topic::TopicArgs;
+use crate::commands::txn::TxnArgs;
+use crate::commands::user::UserArgs;
 use crate::container;
 use crate::failure::Outcome;
-use crate::output::Format;
-use crate::secure;
-use crate::storage::backup::{self, BackupArgs, RestoreArgs};
-use crate::tool::Servers;
-use crate::tool::acl::AclArgs;
-use crate::tool::cluster::ClusterArgs;
-use crate::tool::config::ConfigArgs as ConfigurationArgs;
-use crate::tool::debug::DebugArgs;
-use crate::tool::doctor::{self, DoctorArgs};
-use crate::tool::group::GroupArgs;
-use crate::tool::log::LogArgs;
-use crate::tool::migrate::MigrateArgs;
-use crate::tool::quota::QuotaArgs;
-use crate::tool::top::{self, TopArgs};
-use crate::tool::topic::TopicArgs;
-use crate::tool::txn::TxnArgs;
-use crate::tool::user::UserArgs;
+use crate::io::output::Format;
 
-pub(crate) use advice::{parse, started_with};
+pub(crate) use parse::{parse, started_with};
 
-/// The help of the whole command, by what people come for. A test compares it with the commands.
+/// The top-level help, with commands grouped by task. A test checks that it matches the commands.
 const HELP: &str = "\
 A Kafka-compatible broker and its command-line tools in one binary.
 
@@ -325,11 +325,11 @@ pub(crate) struct HealthArgs {
 }
 
 impl StartArgs {
-    /// What to start with, after the directory of `--secure` is made.
+    /// Returns the start options, creating the `--secure` directory first if needed.
     pub(crate) fn prepare(self) -> Outcome<Options> {
         let Some(dir) = self.secure.clone() else { return Ok(self.options()) };
         let made = secure::prepare(&dir, self.port)?;
-        // What else is asked for wins over the directory's settings.
+        // Command-line overrides take precedence over the directory's settings.
         let asked = Self { port: None, ..self }.options();
         Ok(Options { overrides: asked.overrides, ..made })
     }
@@ -349,7 +349,7 @@ impl StartArgs {
 }
 
 impl ConfigArgs {
-    /// Whether the command line says which directories there are.
+    /// Whether the command line specifies log directories, directly or through a configuration file.
     pub(crate) fn names_directory(&self) -> bool {
         let keys = ["log.dirs", "log.dir"];
         self.config.is_some()
@@ -398,7 +398,7 @@ mod tests {
         }
         let words = HELP.split([' ', ',', '\n']);
         let named = words.filter(|word| word.starts_with("kafka-") && !word.ends_with("..."));
-        let tools = crate::kafka::TOOLS.iter().map(|(tool, ..)| *tool);
+        let tools = crate::kafka_tools::TOOLS.iter().map(|(tool, ..)| *tool);
         assert_eq!(named.collect::<Vec<_>>(), tools.collect::<Vec<_>>());
     }
 

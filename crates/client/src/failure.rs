@@ -1,4 +1,4 @@
-//! Why a command failed, as a sentence and an exit code.
+//! The client's error type, with messages that say what failed and what to do.
 
 use std::fmt;
 use std::io;
@@ -6,99 +6,90 @@ use std::io;
 use ottla_net::client::ClientError;
 use ottla_protocol::ErrorCode;
 
-use crate::tls;
+use crate::auth::tls;
+#[allow(deprecated, reason = "a released name")]
+pub use crate::compat::Refusal;
 
-/// The outcome of a command.
+/// The result of a client operation.
 pub type Outcome<T = ()> = Result<T, Failure>;
 
-/// Why a command failed. The exit codes are in docs/CLI.md and do not change.
+/// Why an operation failed.
 #[derive(Debug)]
 pub enum Failure {
-    /// A broker said no, a file is not what it should be, or a check found a problem. Exit code 1.
+    /// A general failure, such as an invalid file or a failed check.
     Failed(String),
-    /// What was asked for is contradictory or not understood. Exit code 2.
+    /// The arguments are invalid or contradict each other.
     Usage(String),
-    /// A server does not let this client in, or the two do not speak the same security protocol. Exit
-    /// code 1.
+    /// Authentication failed, or the client and the server use different security protocols.
     Access(String),
-    /// No broker could be reached, or none answered in time. Exit code 3.
+    /// No broker could be reached, or none responded in time.
     Unreachable(String),
-    /// The topic, group, broker or file that was named does not exist. Exit code 4.
+    /// The named topic, group, broker or file does not exist.
     NotFound(String),
-    /// A broker answered with an error code. Exit code 1, or 4 where the code says "not there".
-    Refused(Refusal),
-    /// Whoever read the output has seen enough. Exit code 0.
+    /// A broker responded with an error code.
+    Refused(ApiError),
+    /// The reader closed the output, as `head` does.
     OutputClosed,
-    /// A signal, by its number: 128 and the number.
+    /// A signal with this number interrupted the operation.
     Signal(u8),
 }
 
-/// An error code that a broker answered with.
+/// An error code from a response, with its context.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Refusal {
-    /// The request or the thing it is about.
+pub struct ApiError {
+    /// The request or resource that the error is about; it starts the message.
     pub what: String,
-    /// The code on the wire.
+    /// The error code's wire value.
     pub code: i16,
-    /// The broker's own words.
+    /// The error message from the response.
     pub message: Option<String>,
 }
 
 impl Failure {
-    /// The exit code.
-    pub fn exit_code(&self) -> u8 {
-        match self {
-            Self::Failed(_) | Self::Access(_) => 1,
-            Self::Usage(_) => 2,
-            Self::Unreachable(_) => 3,
-            Self::NotFound(_) => 4,
-            Self::Refused(refusal) => refusal.exit_code(),
-            Self::OutputClosed => 0,
-            Self::Signal(number) => 128 + number,
-        }
+    /// Whether the failure means that a resource does not exist.
+    pub fn is_not_found(&self) -> bool {
+        use ErrorCode::{
+            BrokerIdNotRegistered, GroupIdNotFound, ResourceNotFound, TransactionalIdNotFound,
+            UnknownTopicId, UnknownTopicOrPartition,
+        };
+        let codes = [
+            UnknownTopicOrPartition,
+            UnknownTopicId,
+            GroupIdNotFound,
+            TransactionalIdNotFound,
+            ResourceNotFound,
+            BrokerIdNotRegistered,
+        ];
+        matches!(self, Self::NotFound(_)) || self.code().is_some_and(|code| codes.contains(&code))
     }
 
-    /// The broker's error code, if that is what it is.
+    /// The error code, if this is an error response with a known code.
     pub fn code(&self) -> Option<ErrorCode> {
         match self {
-            Self::Refused(refusal) => refusal.known(),
+            Self::Refused(error) => error.error_code(),
             _ => None,
         }
     }
 }
 
-impl Refusal {
-    /// The code, if this release knows it.
-    pub fn known(&self) -> Option<ErrorCode> {
+impl ApiError {
+    /// The error code, if this release knows it.
+    pub fn error_code(&self) -> Option<ErrorCode> {
         ErrorCode::from_code(self.code)
     }
 
-    /// The broker's words, else what Kafka's clients say for the code.
-    pub fn words(&self) -> String {
-        match (&self.message, self.known()) {
+    /// The broker's error message or, without one, the name of the error code.
+    pub fn message_with_fallback(&self) -> String {
+        match (&self.message, self.error_code()) {
             (Some(message), _) if !message.is_empty() => message.clone(),
             (_, Some(code)) => code.name().to_owned(),
             (_, None) => format!("error {}", self.code),
         }
     }
 
-    fn exit_code(&self) -> u8 {
-        match self.known() {
-            Some(
-                ErrorCode::UnknownTopicOrPartition
-                | ErrorCode::UnknownTopicId
-                | ErrorCode::GroupIdNotFound
-                | ErrorCode::TransactionalIdNotFound
-                | ErrorCode::ResourceNotFound
-                | ErrorCode::BrokerIdNotRegistered,
-            ) => 4,
-            _ => 1,
-        }
-    }
-
-    /// What to do about it, where that is known.
+    /// The remedy to suggest for this error code, if there is one.
     fn advice(&self) -> Option<&'static str> {
-        Some(match self.known()? {
+        Some(match self.error_code()? {
             ErrorCode::UnknownTopicOrPartition => "run `ottla topic list` to see the topics",
             ErrorCode::GroupIdNotFound => "run `ottla group list` to see the groups",
             ErrorCode::TransactionalIdNotFound => "run `ottla txn list` to see the transactions",
@@ -125,7 +116,7 @@ impl Refusal {
     }
 }
 
-/// An error if `code` is one.
+/// Turns a nonzero error code into an error whose message starts with `what`.
 ///
 /// # Errors
 /// [`Failure::Refused`].
@@ -134,7 +125,7 @@ pub fn check(what: impl fmt::Display, code: i16, message: Option<&str>) -> Outco
         return Ok(());
     }
     let message = message.map(str::to_owned);
-    Err(Failure::Refused(Refusal { what: what.to_string(), code, message }))
+    Err(Failure::Refused(ApiError { what: what.to_string(), code, message }))
 }
 
 impl fmt::Display for Failure {
@@ -145,21 +136,21 @@ impl fmt::Display for Failure {
             | Self::Access(text)
             | Self::Unreachable(text)
             | Self::NotFound(text) => f.write_str(text),
-            Self::Refused(refusal) => refusal.fmt(f),
+            Self::Refused(error) => error.fmt(f),
             Self::OutputClosed => f.write_str("the output was closed"),
             Self::Signal(number) => write!(f, "interrupted by signal {number}"),
         }
     }
 }
 
-impl fmt::Display for Refusal {
+impl fmt::Display for ApiError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: ", self.what)?;
-        match (self.known(), &self.message) {
+        match (self.error_code(), &self.message) {
             (Some(code), Some(message)) if !message.is_empty() => {
                 write!(f, "{} ({})", message.trim_end_matches('.'), code.name())?;
             }
-            _ => f.write_str(&self.words())?,
+            _ => f.write_str(&self.message_with_fallback())?,
         }
         match self.advice() {
             Some(advice) => write!(f, "; {advice}"),
@@ -172,7 +163,7 @@ impl From<ClientError> for Failure {
     fn from(error: ClientError) -> Self {
         match &error {
             ClientError::FrameSize { address, size, .. } => match size_as_text(*size) {
-                // An alert, which is what a server says to a client that does not begin with TLS.
+                // A TLS alert: the server expected a handshake.
                 Some([0x15, 3, ..]) => Self::Access(format!(
                     "{address} requires TLS; set security.protocol=SSL, or SASL_SSL for SASL \
                      authentication, in the client configuration"
@@ -183,7 +174,7 @@ impl From<ClientError> for Failure {
                 _ => Self::Unreachable(error.to_string()),
             },
             ClientError::Connect { address, error: why }
-            | ClientError::Io { address, error: why } => match tls::problem(why) {
+            | ClientError::Io { address, error: why } => match tls::describe_error(why) {
                 Some(what) => Self::Access(format!("{address}: {what}")),
                 None => Self::Unreachable(error.to_string()),
             },
@@ -192,12 +183,12 @@ impl From<ClientError> for Failure {
     }
 }
 
-/// The first bytes of an answer that were taken for its size.
+/// The first four bytes of a response, which were misread as its size.
 fn size_as_text(size: i64) -> Option<[u8; 4]> {
     i32::try_from(size).ok().map(i32::to_be_bytes)
 }
 
-/// An error about a file.
+/// Converts an I/O error on a file; a missing file becomes [`Failure::NotFound`].
 pub fn file_error(path: &std::path::Path, error: &io::Error) -> Failure {
     let text = format!("{}: {error}", path.display());
     match error.kind() {
@@ -211,20 +202,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn exit_codes_are_what_the_documentation_says() {
-        let refused = |code: ErrorCode| check("x", code as i16, None).unwrap_err().exit_code();
-        assert_eq!(refused(ErrorCode::UnknownTopicOrPartition), 4);
-        assert_eq!(refused(ErrorCode::GroupIdNotFound), 4);
-        assert_eq!(refused(ErrorCode::InvalidConfig), 1);
-        assert_eq!(Failure::Usage(String::new()).exit_code(), 2);
-        assert_eq!(Failure::Unreachable(String::new()).exit_code(), 3);
-        assert_eq!(Failure::Signal(2).exit_code(), 130);
-        assert!(check("x", 0, Some("fine")).is_ok());
-        assert_eq!(Failure::Access(String::new()).exit_code(), 1);
-    }
-
-    #[test]
-    fn a_server_that_speaks_something_else_is_told_as_that() {
+    fn a_server_with_another_protocol_is_diagnosed() {
         let of = |bytes: [u8; 4]| {
             let (address, size) = ("h:1".to_owned(), i32::from_be_bytes(bytes).into());
             Failure::from(ClientError::FrameSize { address, size, max: 1 << 20 })
@@ -243,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_says_what_why_and_what_to_do() {
+    fn an_api_error_has_context_cause_and_advice() {
         let error = check("topic t", 3, None).unwrap_err();
         let want = "topic t: UNKNOWN_TOPIC_OR_PARTITION; run `ottla topic list` to see the topics";
         assert_eq!(error.to_string(), want);

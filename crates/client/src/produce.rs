@@ -1,4 +1,4 @@
-//! Produces records: partitions chosen as Java's producer does, batches, retries without duplicates.
+//! The producer: partitions records as Java's does, batches them, and retries without duplicates.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -11,45 +11,47 @@ use ottla_protocol::messages::produce_response::PartitionProduceResponse;
 use ottla_protocol::messages::{InitProducerIdRequest, ProduceRequest, ProduceResponse};
 use ottla_protocol::records::{BatchBuilder, BatchOptions, Compression, Record, sequence_plus};
 
-use crate::failure::{Failure, Outcome, Refusal, check};
+#[allow(deprecated, reason = "a released name")]
+pub use crate::compat::Produce;
+use crate::failure::{ApiError, Failure, Outcome, check};
 use crate::murmur2::partition_of;
-use crate::offsets::by_topic;
-use crate::{Cluster, RETRY_PAUSE, TopicPartition, is_passing, is_passing_code};
+use crate::partition::topic_entries;
+use crate::{Cluster, RETRY_PAUSE, TopicPartition, is_retriable, is_retriable_code};
 
-/// The last version that names topics instead of ids.
+/// The last version of Produce that names topics instead of using ids.
 const PRODUCE_MAX: i16 = 12;
-/// A batch is closed at this size before compression, as Kafka's `batch.size` closes one; below any
-/// broker's default `message.max.bytes` (1,048,588).
+/// The uncompressed size at which a batch is sent, like `batch.size`. It is below the broker's default
+/// `message.max.bytes` (1,048,588).
 const BATCH_BYTES: usize = 512 << 10;
-/// Batches of all partitions are sent at this size together.
+/// The total size of the open batches at which all are sent.
 const OPEN_BYTES: usize = 16 << 20;
 
-/// How to produce.
+/// The producer's settings.
 #[derive(Debug, Clone, Copy)]
-pub struct Produce {
-    /// The codec of the batches.
+pub struct ProducerConfig {
+    /// The compression codec of the batches.
     pub compression: Compression,
-    /// 0, 1 or -1 for all.
+    /// The required acknowledgements: 0, 1, or -1 for all in-sync replicas.
     pub acks: i16,
 }
 
-/// Collects records and sends them. With acks=all, and where the broker serves it, an idempotent
-/// producer: what is sent again after a lost answer is not there twice.
+/// Batches records and sends them. It is idempotent with `acks=all` if the broker supports that, so a retry
+/// after a lost response writes no duplicates.
 #[derive(Debug)]
 pub struct Producer {
-    how: Produce,
+    config: ProducerConfig,
     id: Option<(ProducerId, ProducerEpoch)>,
     sequences: BTreeMap<TopicPartition, i32>,
-    counts: BTreeMap<String, usize>,
-    /// The partition that records without a key go to, until it was sent a batch.
+    partition_counts: BTreeMap<String, usize>,
+    /// By topic, the sticky partition for records without a key. It advances at each flush.
     sticky: BTreeMap<String, usize>,
     open: BTreeMap<TopicPartition, BatchBuilder>,
     open_bytes: usize,
-    /// Records acknowledged so far (sent, with acks=0).
+    /// The number of records acknowledged so far or, with `acks=0`, sent.
     pub sent: u64,
 }
 
-/// A batch on its way.
+/// An encoded batch that is not yet acknowledged.
 #[derive(Debug)]
 struct Batch {
     bytes: bytes::Bytes,
@@ -57,18 +59,18 @@ struct Batch {
 }
 
 impl Producer {
-    /// A producer without records.
-    pub async fn new(cluster: &mut Cluster, how: Produce) -> Outcome<Self> {
-        let id = if how.acks == -1 && cluster.serves::<InitProducerIdRequest>().await {
+    /// Creates a producer, and obtains a producer id if it is idempotent.
+    pub async fn new(cluster: &mut Cluster, config: ProducerConfig) -> Outcome<Self> {
+        let id = if config.acks == -1 && cluster.supports::<InitProducerIdRequest>().await {
             Some(producer_id(cluster).await?)
         } else {
             None
         };
         Ok(Self {
-            how,
+            config,
             id,
             sequences: BTreeMap::new(),
-            counts: BTreeMap::new(),
+            partition_counts: BTreeMap::new(),
             sticky: BTreeMap::new(),
             open: BTreeMap::new(),
             open_bytes: 0,
@@ -76,14 +78,16 @@ impl Producer {
         })
     }
 
-    /// Adds a record; its offset is ignored. Sends when a batch is full.
-    pub async fn add(
+    /// Appends a record to its partition's batch, ignoring the record's offset. Flushes when a batch is full.
+    pub async fn append(
         &mut self,
         cluster: &mut Cluster,
-        (topic, partition): (&str, Option<i32>),
+        topic: &str,
+        partition: Option<i32>,
         mut record: Record<'_>,
     ) -> Outcome {
-        let partition = self.choose(cluster, topic, (partition, record.key.as_deref())).await?;
+        let partition =
+            self.choose_partition(cluster, topic, partition, record.key.as_deref()).await?;
         let target = TopicPartition::new(topic, partition);
         let options = self.options(&target);
         let builder = self.open.entry(target).or_insert_with(|| BatchBuilder::new(options));
@@ -98,25 +102,25 @@ impl Producer {
         Ok(())
     }
 
-    /// Sends everything that was added and waits until it is acknowledged.
+    /// Sends all open batches and waits for their acknowledgement.
     pub async fn flush(&mut self, cluster: &mut Cluster) -> Outcome {
-        let mut waiting = BTreeMap::new();
+        let mut pending = BTreeMap::new();
         self.open_bytes = 0;
         for (partition, builder) in std::mem::take(&mut self.open) {
             let count = builder.count();
             let bytes = self.close(&partition, builder)?;
-            waiting.insert(partition, Batch { bytes, count });
+            pending.insert(partition, Batch { bytes, count });
         }
         for (topic, at) in &mut self.sticky {
-            *at = (*at + 1) % self.counts.get(topic).copied().unwrap_or(1);
+            *at = (*at + 1) % self.partition_counts.get(topic).copied().unwrap_or(1);
         }
         let deadline = cluster.deadline();
-        while !waiting.is_empty() {
-            let problem = self.send(cluster, &mut waiting).await;
-            match problem {
+        while !pending.is_empty() {
+            let error = self.send(cluster, &mut pending).await;
+            match error {
                 Ok(None) => {}
                 Ok(Some(failure)) | Err(failure) => {
-                    if !is_passing(&failure) || Instant::now() >= deadline {
+                    if !is_retriable(&failure) || Instant::now() >= deadline {
                         return Err(failure);
                     }
                     tokio::time::sleep(RETRY_PAUSE).await;
@@ -126,18 +130,19 @@ impl Producer {
         Ok(())
     }
 
-    /// The partition of a record: the one it names, that of its key's hash, or any.
-    async fn choose(
+    /// Chooses a record's partition: the explicit one, else by the key's hash, else the sticky partition.
+    async fn choose_partition(
         &mut self,
         cluster: &mut Cluster,
         topic: &str,
-        (named, key): (Option<i32>, Option<&[u8]>),
+        named: Option<i32>,
+        key: Option<&[u8]>,
     ) -> Outcome<i32> {
-        let count = match self.counts.get(topic) {
+        let count = match self.partition_counts.get(topic) {
             Some(&count) => count,
             None => {
                 let count = cluster.topic(topic).await?.partitions.len();
-                self.counts.insert(topic.to_owned(), count);
+                self.partition_counts.insert(topic.to_owned(), count);
                 // Several short runs should not all write to the first partition.
                 let start = usize::from(std::process::id() as u16) % count.max(1);
                 self.sticky.insert(topic.to_owned(), start);
@@ -145,8 +150,8 @@ impl Producer {
             }
         };
         if let Some(named) = named {
-            let there = usize::try_from(named).is_ok_and(|index| index < count);
-            return there.then_some(named).ok_or_else(|| {
+            let exists = usize::try_from(named).is_ok_and(|index| index < count);
+            return exists.then_some(named).ok_or_else(|| {
                 Failure::NotFound(format!(
                     "topic {topic} has no partition {named}; its partition count is {count}"
                 ))
@@ -159,9 +164,10 @@ impl Producer {
         Ok(i32::try_from(index).unwrap_or(0))
     }
 
-    /// What a new batch of this partition is.
+    /// The options for the partition's next batch.
     fn options(&self, partition: &TopicPartition) -> BatchOptions {
-        let plain = BatchOptions { compression: self.how.compression, ..BatchOptions::default() };
+        let plain =
+            BatchOptions { compression: self.config.compression, ..BatchOptions::default() };
         match self.id {
             None => plain,
             Some((producer_id, producer_epoch)) => BatchOptions {
@@ -173,7 +179,7 @@ impl Producer {
         }
     }
 
-    /// Makes the batch; the next one of its partition goes on after its sequence numbers.
+    /// Encodes a batch and advances the partition's sequence number past it.
     fn close(
         &mut self,
         partition: &TopicPartition,
@@ -185,45 +191,45 @@ impl Producer {
         builder.build().map(Into::into).map_err(|error| Failure::Failed(error.to_string()))
     }
 
-    /// Sends what waits to its leaders once; what was acknowledged no longer waits. Returns the first
-    /// refusal.
+    /// Sends the pending batches to their leaders once, and removes the acknowledged ones. Returns the last
+    /// failure that the caller may retry.
     async fn send(
         &mut self,
         cluster: &mut Cluster,
-        waiting: &mut BTreeMap<TopicPartition, Batch>,
+        pending: &mut BTreeMap<TopicPartition, Batch>,
     ) -> Outcome<Option<Failure>> {
-        let partitions: Vec<_> = waiting.keys().cloned().collect();
-        let mut problem = None;
+        let partitions: Vec<_> = pending.keys().cloned().collect();
+        let mut error = None;
         for (leader, partitions) in cluster.leaders(&partitions).await? {
-            let batches = partitions.iter().filter_map(|p| Some((p, waiting.get(p)?)));
+            let batches = partitions.iter().filter_map(|p| Some((p, pending.get(p)?)));
             let request = self.request(cluster, batches);
-            if self.how.acks == 0 {
-                // Nothing is answered.
+            if self.config.acks == 0 {
+                // The broker sends no response with `acks=0`.
                 cluster.node(leader).await?.send(&request, PRODUCE_MAX).await?;
                 for partition in &partitions {
-                    self.sent += waiting.remove(partition).map_or(0, |batch| batch.count as u64);
+                    self.sent += pending.remove(partition).map_or(0, |batch| batch.count as u64);
                 }
                 continue;
             }
-            let answer = match cluster.broker(leader, &request, PRODUCE_MAX).await {
-                Ok(answer) => answer,
+            let response = match cluster.call_broker(leader, &request, PRODUCE_MAX).await {
+                Ok(response) => response,
                 Err(failure) => {
-                    problem = Some(failure);
+                    error = Some(failure);
                     continue;
                 }
             };
-            for (partition, part) in parts(&answer) {
-                match acknowledged(&partition, part) {
+            for (partition, part) in partition_responses(&response) {
+                match check_acknowledged(&partition, part) {
                     Ok(()) => {
-                        let done = waiting.remove(&partition);
+                        let done = pending.remove(&partition);
                         self.sent += done.map_or(0, |batch| batch.count as u64);
                     }
-                    Err(failure) if is_passing_code(part.error_code) => problem = Some(failure),
+                    Err(failure) if is_retriable_code(part.error_code) => error = Some(failure),
                     Err(failure) => return Err(failure),
                 }
             }
         }
-        Ok(problem)
+        Ok(error)
     }
 
     fn request<'a>(
@@ -231,22 +237,17 @@ impl Producer {
         cluster: &Cluster,
         batches: impl Iterator<Item = (&'a TopicPartition, &'a Batch)>,
     ) -> ProduceRequest {
-        let topics = by_topic(batches).into_iter().map(|(name, parts)| TopicProduceData {
-            name: name.into(),
-            partition_data: parts
-                .into_iter()
-                .map(|(index, batch)| PartitionProduceData {
-                    index,
-                    records: Some(Records::Bytes(batch.bytes.clone())),
-                    ..Default::default()
-                })
-                .collect(),
+        let partition = |index, batch: &Batch| PartitionProduceData {
+            index,
+            records: Some(Records::Bytes(batch.bytes.clone())),
             ..Default::default()
-        });
+        };
+        let topic =
+            |name, partition_data| TopicProduceData { name, partition_data, ..Default::default() };
         ProduceRequest {
-            acks: self.how.acks,
+            acks: self.config.acks,
             timeout_ms: cluster.timeout_ms(),
-            topic_data: topics.collect(),
+            topic_data: topic_entries(batches, partition, topic),
             ..Default::default()
         }
     }
@@ -259,19 +260,19 @@ async fn producer_id(cluster: &mut Cluster) -> Outcome<(ProducerId, ProducerEpoc
         ..Default::default()
     };
     let deadline = cluster.deadline();
-    let answer = crate::until(deadline, async || {
-        let answer = cluster.any(&request).await?;
-        check("InitProducerId", answer.error_code, None)?;
-        Ok(answer)
+    let response = crate::retry_until(deadline, async || {
+        let response = cluster.call_any(&request).await?;
+        check("InitProducerId", response.error_code, None)?;
+        Ok(response)
     });
-    let answer = answer.await?;
-    Ok((ProducerId(answer.producer_id), ProducerEpoch(answer.producer_epoch)))
+    let response = response.await?;
+    Ok((ProducerId(response.producer_id), ProducerEpoch(response.producer_epoch)))
 }
 
-fn parts(
-    answer: &ProduceResponse,
+fn partition_responses(
+    response: &ProduceResponse,
 ) -> impl Iterator<Item = (TopicPartition, &PartitionProduceResponse)> {
-    answer.responses.iter().flat_map(|topic| {
+    response.responses.iter().flat_map(|topic| {
         topic
             .partition_responses
             .iter()
@@ -279,8 +280,8 @@ fn parts(
     })
 }
 
-fn acknowledged(partition: &TopicPartition, part: &PartitionProduceResponse) -> Outcome {
-    // A batch that is there already: its first answer was lost.
+fn check_acknowledged(partition: &TopicPartition, part: &PartitionProduceResponse) -> Outcome {
+    // A duplicate sequence number means that the batch was written but its response was lost.
     let done = [ErrorCode::None, ErrorCode::DuplicateSequenceNumber];
     if ErrorCode::from_code(part.error_code).is_some_and(|code| done.contains(&code)) {
         return Ok(());
@@ -289,5 +290,5 @@ fn acknowledged(partition: &TopicPartition, part: &PartitionProduceResponse) -> 
     let detail = record.and_then(|error| error.batch_index_error_message.as_deref());
     let message = part.error_message.as_deref().or(detail).map(str::to_owned);
     let what = format!("failed to produce to {partition}");
-    Err(Failure::Refused(Refusal { what, code: part.error_code, message }))
+    Err(Failure::Refused(ApiError { what, code: part.error_code, message }))
 }

@@ -1,26 +1,33 @@
-//! Times and durations as people and Kafka's tools write them.
+//! Parses and formats times and durations, in the forms that users and Kafka's tools write.
 
 use std::fmt::Write as _;
 use std::time::Duration;
 
+use chrono::{DateTime, Datelike, NaiveDate, NaiveTime, Timelike};
 use regex::Regex;
 
+#[allow(deprecated, reason = "a released name")]
+pub use crate::compat::patience;
 pub use crate::now_millis;
 
 const DAY_MS: i64 = 86_400_000;
+/// The length of 400 years, after which the Gregorian calendar repeats.
+const CYCLE_MS: i64 = 146_097 * DAY_MS;
 
-/// A time as RFC 3339 in UTC, with milliseconds; `-` for none.
+/// Formats epoch milliseconds as RFC 3339 in UTC; `-` for a negative value.
 pub fn show_millis(millis: i64) -> String {
     if millis < 0 {
         return "-".to_owned();
     }
-    let (year, month, day) = civil(millis.div_euclid(DAY_MS));
-    let ms = millis.rem_euclid(DAY_MS);
-    let (h, m, s) = (ms / 3_600_000, ms / 60_000 % 60, ms / 1000 % 60);
-    format!("{year:04}-{month:02}-{day:02}T{h:02}:{m:02}:{s:02}.{:03}Z", ms % 1000)
+    // Timestamps may exceed chrono's range of years, so whole calendar cycles are counted separately.
+    let time = DateTime::from_timestamp_millis(millis % CYCLE_MS).unwrap_or_default();
+    let year = i64::from(time.year()) + millis / CYCLE_MS * 400;
+    let (month, day, h, m, s) =
+        (time.month(), time.day(), time.hour(), time.minute(), time.second());
+    format!("{year:04}-{month:02}-{day:02}T{h:02}:{m:02}:{s:02}.{:03}Z", millis % 1000)
 }
 
-/// A length of time in its two largest units, such as `1d 3h`.
+/// Formats a duration in its two largest units, such as `1d 3h`.
 pub fn show_duration(millis: i64) -> String {
     let units = [("d", DAY_MS), ("h", 3_600_000), ("m", 60_000), ("s", 1000), ("ms", 1)];
     let mut rest = millis.max(0);
@@ -41,8 +48,8 @@ pub fn show_duration(millis: i64) -> String {
     if text.is_empty() { "0s".to_owned() } else { text }
 }
 
-/// Reads a time: milliseconds since 1970, or ISO 8601 (`2026-01-31`, `2026-01-31T12:00`, with
-/// seconds, fractions, and `Z` or an offset; UTC without).
+/// Parses epoch milliseconds or an ISO 8601 time: `2026-01-31` or `2026-01-31T12:00`, optionally with
+/// seconds, a fraction, and `Z` or an offset. The default zone is UTC.
 pub fn parse_time(text: &str) -> Result<i64, String> {
     let wrong = || {
         format!(
@@ -51,7 +58,7 @@ pub fn parse_time(text: &str) -> Result<i64, String> {
         )
     };
     if let Some(millis) = number(text) {
-        // 20260131 is a date without its hyphens, and 1769860800 are seconds.
+        // Reject likely mistakes: 20260131 is a date without hyphens, and 1769860800 is in seconds.
         return match text.len() {
             2..=11 => Err(format!(
                 "{text} is not a plausible time in milliseconds; use the form \
@@ -61,20 +68,21 @@ pub fn parse_time(text: &str) -> Result<i64, String> {
         };
     }
     let (date, clock) = text.split_once(['T', ' ']).unwrap_or((text, ""));
-    let mut parts = date.split('-').map(|part| number(part).ok_or_else(wrong));
-    let mut next = || parts.next().unwrap_or_else(|| Err(wrong()));
-    let (year, month, day) = (next()?, next()?, next()?);
-    if parts.next().is_some() || !(1..=12).contains(&month) || !(1970..=9999).contains(&year) {
-        return Err(wrong());
-    }
-    let days = days(year, month, day);
-    if civil(days) != (year, month, day) {
-        return Err(wrong());
-    }
-    Ok(days * DAY_MS + parse_clock(clock).ok_or_else(wrong)?)
+    let millis = parse_date(date).zip(parse_clock(clock));
+    millis.map(|(midnight, clock)| midnight + clock).ok_or_else(wrong)
 }
 
-/// Milliseconds since midnight UTC of `HH:MM[:SS[.fff]][Z|±HH[:MM]]`, or of nothing.
+/// Parses `YYYY-MM-DD`, from 1970 to 9999, into the epoch milliseconds of its midnight in UTC.
+fn parse_date(text: &str) -> Option<i64> {
+    let parts = text.split('-').map(|part| u16::try_from(number(part)?).ok());
+    let [year @ 1970..=9999, month, day] = parts.collect::<Option<Vec<_>>>()?[..] else {
+        return None;
+    };
+    let date = NaiveDate::from_ymd_opt(year.into(), month.into(), day.into())?;
+    Some(date.and_time(NaiveTime::MIN).and_utc().timestamp_millis())
+}
+
+/// Parses `HH:MM[:SS[.fff]][Z|±HH[:MM]]` into milliseconds since midnight UTC. Empty text is midnight.
 fn parse_clock(text: &str) -> Option<i64> {
     if text.is_empty() {
         return Some(0);
@@ -109,17 +117,17 @@ fn parse_clock(text: &str) -> Option<i64> {
     Some(((h * 60 + m - offset) * 60 + s) * 1000 + ms)
 }
 
-/// A duration as ISO 8601 and `java.time.Duration` write it, `PT1H30M`; also weeks, which Java lacks.
+/// The syntax of ISO 8601 durations in `java.time.Duration`, such as `PT1H30M`, plus weeks, which Java lacks.
 const ISO_DURATION: &str = r"(?ix)^([-+]?)P (?:([-+]?\d+)W)? (?:([-+]?\d+)D)?
     (?:T (?:([-+]?\d+)H)? (?:([-+]?\d+)M)? (?:([-+]?\d+)(?:[.,](\d{0,9}))?S)? )?$";
 
-/// Milliseconds of the parts of [`ISO_DURATION`]: weeks, days, hours, minutes, seconds.
+/// The milliseconds in each unit of [`ISO_DURATION`]: weeks, days, hours, minutes, seconds.
 const PARTS_MS: [i64; 5] = [7 * DAY_MS, DAY_MS, 3_600_000, 60_000, 1000];
 
-/// Reads a duration of ISO 8601, as Kafka's tools take it: `P7D`, `PT1H30M`, `PT0.5S`, `-PT5M`.
+/// Parses an ISO 8601 duration into milliseconds, as Kafka's tools do: `P7D`, `PT1H30M`, `PT0.5S`, `-PT5M`.
 ///
 /// # Errors
-/// Names the text. Months and years are refused: their length is not fixed.
+/// The text is not such a duration. Months and years are rejected because their length varies.
 pub fn parse_iso_duration(text: &str) -> Result<i64, String> {
     iso_duration(text).ok_or_else(|| {
         let months = "; months and years have no fixed length: use days, and PT1M for a minute";
@@ -153,10 +161,10 @@ fn iso_duration(text: &str) -> Option<i64> {
     Some(if negative { -total } else { total })
 }
 
-/// Reads a duration: ISO 8601 (`P7D`, `PT1H30M`), or `7d`, `1h30m`, `90s`, `500ms`.
+/// Parses a duration into milliseconds: ISO 8601 (`P7D`, `PT1H30M`), or `7d`, `1h30m`, `90s`, `500ms`.
 ///
 /// # Errors
-/// Names the text.
+/// The text is in neither form.
 pub fn parse_duration(text: &str) -> Result<i64, String> {
     if text.starts_with(['P', 'p', '-', '+']) {
         return parse_iso_duration(text);
@@ -175,7 +183,7 @@ pub fn parse_duration(text: &str) -> Result<i64, String> {
             "w" | "W" => 7 * DAY_MS,
             "d" | "D" => DAY_MS,
             "h" | "H" => 3_600_000,
-            // Not "M", which is a month as well.
+            // "M" is excluded because it could mean months.
             "m" | "min" => 60_000,
             "s" | "S" => 1000,
             "ms" => 1,
@@ -188,8 +196,8 @@ pub fn parse_duration(text: &str) -> Result<i64, String> {
     if text.is_empty() { Err(wrong()) } else { Ok(total) }
 }
 
-/// Reads how long something may take, for an option.
-pub fn patience(text: &str) -> Result<Duration, String> {
+/// Parses the value of a timeout option; like [`parse_duration`], but rejects negative values.
+pub fn parse_timeout(text: &str) -> Result<Duration, String> {
     let millis = parse_duration(text)?;
     u64::try_from(millis).map(Duration::from_millis).map_err(|_| format!("{text} is in the past"))
 }
@@ -197,29 +205,6 @@ pub fn patience(text: &str) -> Result<Duration, String> {
 fn number(text: &str) -> Option<i64> {
     let digits = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
     if digits { text.parse().ok() } else { None }
-}
-
-/// Days since 1970-01-01 of a date (Howard Hinnant's algorithm, for years from 1970 on).
-const fn days(year: i64, month: i64, day: i64) -> i64 {
-    let year = if month <= 2 { year - 1 } else { year };
-    let era = year.div_euclid(400);
-    let of_era = year - era * 400;
-    let of_year = (153 * ((month + 9) % 12) + 2) / 5 + day - 1;
-    era * 146_097 + of_era * 365 + of_era / 4 - of_era / 100 + of_year - 719_468
-}
-
-/// The date of a day, the inverse of [`days`].
-const fn civil(days: i64) -> (i64, i64, i64) {
-    let days = days + 719_468;
-    let era = days.div_euclid(146_097);
-    let of_era = days - era * 146_097;
-    let year = (of_era - of_era / 1460 + of_era / 36_524 - of_era / 146_096) / 365;
-    let of_year = of_era - (365 * year + year / 4 - year / 100);
-    let shifted = (5 * of_year + 2) / 153;
-    let day = of_year - (153 * shifted + 2) / 5 + 1;
-    let month = if shifted < 10 { shifted + 3 } else { shifted - 9 };
-    let year = year + era * 400 + (month <= 2) as i64;
-    (year, month, day)
 }
 
 #[cfg(test)]
@@ -251,12 +236,13 @@ mod tests {
     }
 
     #[test]
-    fn what_is_shown_is_read_as_the_same() {
+    fn formatting_and_parsing_round_trip() {
         for millis in [0, 1_577_836_799_999, 1_582_979_640_123, 4_102_444_800_000] {
             assert_eq!(parse_time(&show_millis(millis)), Ok(millis));
         }
         assert_eq!(show_millis(1_582_979_640_123), "2020-02-29T12:34:00.123Z");
         assert_eq!(show_millis(-1), "-");
+        assert_eq!(show_millis(i64::MAX), "292278994-08-17T07:12:55.807Z");
     }
 
     #[test]
@@ -292,8 +278,8 @@ mod tests {
         ] {
             assert_eq!(parse_duration(text).ok(), want, "{text}");
         }
-        assert_eq!(patience("2m"), Ok(Duration::from_secs(120)));
-        assert!(patience("-PT2M").is_err());
+        assert_eq!(parse_timeout("2m"), Ok(Duration::from_secs(120)));
+        assert!(parse_timeout("-PT2M").is_err());
         assert!(parse_iso_duration("1h").is_err());
         assert!(parse_iso_duration("P1M").unwrap_err().contains("months"));
         assert_eq!(show_duration(26 * 3_600_000 + 5), "1d 2h");

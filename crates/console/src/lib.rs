@@ -1,25 +1,29 @@
-//! The console: the cluster as people see it, as JSON and as a page, on the admin listener.
+//! The web console: a JSON API and a browser page, both on the admin listener.
 //!
-//! - [`facts`]: what one node tells of itself; `cluster`: what all nodes tell, put together.
-//! - `visitor`: who looks, and how people log in; `sessions`: for how long; `audit`: what is reported of them.
-//! - `inside`: Kafka requests in the name of a visitor.
-//! - `views`: what the API answers, one file for each view. `page`: files for browsers, which use nothing but
-//!   the API.
+//! - `handlers` implement the API, and [`api`] defines its responses. `page` serves the browser's files,
+//!   which use only that API.
+//! - `auth` authenticates requests and logins, `sessions` holds the sessions, and `audit` reports logins and
+//!   changes.
+//! - `transport` sends Kafka requests as the authenticated user.
+//! - `reports` collects the data that only one node has; `cluster` gathers and caches it from all brokers.
+//! - `schemas` decodes records with a schema registry.
 //!
-//! What is absent: rights of its own. Whatever a person sees or changes is asked of brokers as that person, or
-//! checked by their access rules.
+//! The console has no permissions of its own. Every read and change is either a Kafka request in the user's
+//! name or checked against the brokers' ACLs.
 
+pub mod api;
 mod audit;
+mod auth;
 mod cluster;
-mod facts;
-mod inside;
+mod compat;
+mod error;
+mod handlers;
 mod page;
-mod problem;
+mod reports;
 mod schemas;
 mod sessions;
-mod strangers;
-mod views;
-mod visitor;
+mod transport;
+mod unsupported_peers;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -27,7 +31,7 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::body::{Body, Bytes, HttpBody, to_bytes};
-use axum::extract::{ConnectInfo, Request, State};
+use axum::extract::{ConnectInfo, State};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
@@ -37,29 +41,32 @@ use ottla_config::keys;
 use ottla_security::{Operation, Resource};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use crate::cluster::{Cluster, PAGE_TIME};
-use crate::problem::Problem;
+use crate::auth::{Authenticator, Caller};
+use crate::cluster::{Cluster, REQUEST_TIMEOUT};
+use crate::error::ApiError;
+use crate::handlers::Request;
 use crate::schemas::Registry;
-use crate::views::Asked;
-use crate::visitor::{Door, Visitor};
 
-pub use facts::{Host, Process, answer};
+#[allow(deprecated, reason = "a released path")]
+pub use compat::answer;
+pub use reports::{Host, Process, handle_query};
 
-/// Most bytes of a request: a record that somebody writes is the largest.
+/// The maximum size of a request body. A record to produce is the largest body.
 const BODY_BYTES_MAX: usize = 2 << 20;
-/// Bodies above this size, or of unknown size, take turns: [`LARGE_BODIES_MAX`] are in memory at most.
+/// A body above this size, or of unknown size, needs one of [`LARGE_BODIES_MAX`] permits, which bounds
+/// memory.
 const SMALL_BODY_BYTES: u64 = 64 << 10;
 const LARGE_BODIES_MAX: usize = 8;
 /// How long a client may take to send a body.
-const BODY_TIME: Duration = Duration::from_secs(10);
-/// Most requests that are handled at once. The others wait in their connections, and end with them.
+const BODY_TIMEOUT: Duration = Duration::from_secs(10);
+/// The most requests that are handled at once. The others wait, and are dropped if their connection closes.
 const REQUESTS_MAX: usize = 8;
 
 /// The console of one node.
 pub struct Console {
     cluster: Arc<Cluster>,
-    door: Door,
-    /// What knows the form of records.
+    authenticator: Authenticator,
+    /// The schema registry, if `ottla.schema.registry.url` is set.
     registry: Option<Registry>,
     large_bodies: Arc<Semaphore>,
     requests: Arc<Semaphore>,
@@ -68,8 +75,8 @@ pub struct Console {
 }
 
 impl Console {
-    /// A console. `listeners` are those where users can log in; `names` those by which this node is called,
-    /// besides its addresses; `port` is that of the page.
+    /// Creates a console. `listeners` are the listeners whose users can log in, `names` the host names of
+    /// this node that a Host header may have, and `port` is the port of the admin listener.
     #[must_use]
     pub fn new(
         broker: &Arc<Broker>,
@@ -77,14 +84,14 @@ impl Console {
         listeners: Vec<Arc<Listener>>,
         (names, port): (Vec<String>, u16),
     ) -> Arc<Self> {
-        let door = Door::new(broker, Arc::clone(&host), listeners, (names, port));
+        let authenticator = Authenticator::new(broker, Arc::clone(&host), listeners, names, port);
         let config = broker.config();
         let url = config.get(keys::OTTLA_SCHEMA_REGISTRY_URL).trim();
         let login = config.get(keys::OTTLA_SCHEMA_REGISTRY_LOGIN);
         let registry = (!url.is_empty()).then(|| Registry::new(url, login));
         Arc::new(Self {
             cluster: Cluster::new(broker, host),
-            door,
+            authenticator,
             registry,
             large_bodies: Arc::new(Semaphore::new(LARGE_BODIES_MAX)),
             requests: Arc::new(Semaphore::new(REQUESTS_MAX)),
@@ -92,23 +99,25 @@ impl Console {
         })
     }
 
-    /// What lets the holder change things, at a node without users.
+    /// The login token, if no listener of this node supports password authentication.
     #[must_use]
     pub fn token(&self) -> Option<&str> {
-        self.door.token()
+        self.authenticator.token()
     }
 
-    /// Whether the response to a request may name the users, addresses and topics of the node's troubles. A node
-    /// that authenticates clients or has an authorizer requires a session with Describe on the cluster.
+    /// Whether the response to a request may name the users, addresses and topics in the node's health
+    /// issues. A node that authenticates clients or has an authorizer requires a session with Describe on the
+    /// cluster.
     #[must_use]
-    pub fn may_see_troubles(&self, peer: SocketAddr, head: &Parts) -> bool {
-        let may_describe = |visitor: Visitor| {
-            self.cluster.broker.may(&visitor.person, Operation::Describe, Resource::Cluster)
+    pub fn may_see_health_issues(&self, peer: SocketAddr, head: &Parts) -> bool {
+        let may_describe = |caller: Caller| {
+            self.cluster.broker.may(&caller.identity, Operation::Describe, Resource::Cluster)
         };
-        !self.door.is_protected() || self.door.let_in(peer, head).is_ok_and(may_describe)
+        !self.authenticator.is_protected()
+            || self.authenticator.authenticate(peer, head).is_ok_and(may_describe)
     }
 
-    /// The API and the page. The peer's address is taken from [`ConnectInfo`].
+    /// The routes of the API and the page. The peer's address is taken from [`ConnectInfo`].
     pub fn routes(self: &Arc<Self>) -> Router {
         Router::new()
             .route("/api/v1/{*path}", any(serve))
@@ -117,14 +126,15 @@ impl Console {
     }
 }
 
-/// Reads a body within the limits of size and time. A large one comes with its share of the memory.
+/// Reads a body within the size and time limits. A large body comes with its permit, which the caller must
+/// hold for as long as the body is in memory.
 async fn read_body(
     console: &Console,
     body: Body,
-) -> Result<(Bytes, Option<OwnedSemaphorePermit>), Problem> {
+) -> Result<(Bytes, Option<OwnedSemaphorePermit>), ApiError> {
     let too_large = || {
-        let sentence = format!("the request body exceeds the limit of {BODY_BYTES_MAX} bytes");
-        Problem::new(StatusCode::PAYLOAD_TOO_LARGE, sentence)
+        let message = format!("the request body exceeds the limit of {BODY_BYTES_MAX} bytes");
+        ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, message)
     };
     let size = body.size_hint().upper();
     let read = async {
@@ -134,47 +144,48 @@ async fn read_body(
         };
         Ok((to_bytes(body, BODY_BYTES_MAX).await.map_err(|_| too_large())?, permit))
     };
-    tokio::time::timeout(BODY_TIME, read).await.unwrap_or_else(|_| {
-        let sentence = format!("the request body did not arrive within {} s", BODY_TIME.as_secs());
-        Err(Problem::new(StatusCode::REQUEST_TIMEOUT, sentence))
+    tokio::time::timeout(BODY_TIMEOUT, read).await.unwrap_or_else(|_| {
+        let message =
+            format!("the request body did not arrive within {} s", BODY_TIMEOUT.as_secs());
+        Err(ApiError::new(StatusCode::REQUEST_TIMEOUT, message))
     })
 }
 
 async fn serve(
     State(console): State<Arc<Console>>,
     ConnectInfo(peer): ConnectInfo<SocketAddr>,
-    request: Request,
+    request: axum::extract::Request,
 ) -> Response {
     let (head, body) = request.into_parts();
-    let (body, large) = match read_body(&console, body).await {
+    let (body, body_permit) = match read_body(&console, body).await {
         Ok(read) => read,
-        Err(problem) => return problem.into_response(),
+        Err(error) => return error.into_response(),
     };
-    let asked = Asked::new(peer, head, body);
-    let queue = if asked.is_login() { &console.logins } else { &console.requests };
-    let turn = Arc::clone(queue).acquire_owned().await;
-    // Looking at a large cluster takes a while, and health checks use this thread, too.
+    let request = Request::new(peer, head, body);
+    let queue = if request.is_login() { &console.logins } else { &console.requests };
+    let permit = Arc::clone(queue).acquire_owned().await;
+    // A request about a large cluster is slow, and must not block the thread that also serves health checks.
     let work = tokio::task::spawn_blocking(move || {
-        let _held = (turn, large);
+        let _permits = (permit, body_permit);
         let runtime = tokio::runtime::Handle::current();
-        runtime.block_on(tokio::time::timeout(PAGE_TIME, views::answer(&console, &asked)))
+        runtime.block_on(tokio::time::timeout(REQUEST_TIMEOUT, handlers::route(&console, &request)))
     });
-    let answer = match work.await {
-        Ok(Ok(answer)) => answer,
+    let result = match work.await {
+        Ok(Ok(result)) => result,
         Ok(Err(_)) => {
-            Err(Problem::new(StatusCode::GATEWAY_TIMEOUT, "the cluster did not respond in time"))
+            Err(ApiError::new(StatusCode::GATEWAY_TIMEOUT, "the cluster did not respond in time"))
         }
-        Err(_) => Err(Problem::new(StatusCode::INTERNAL_SERVER_ERROR, "internal error")),
+        Err(_) => Err(ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, "internal error")),
     };
-    match answer {
-        Ok(answer) => {
+    match result {
+        Ok(response) => {
             let mut headers = HeaderMap::new();
             headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
             headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
-            let cookie = answer.cookie.and_then(|cookie| HeaderValue::from_str(&cookie).ok());
+            let cookie = response.cookie.and_then(|cookie| HeaderValue::from_str(&cookie).ok());
             headers.extend(cookie.map(|cookie| (header::SET_COOKIE, cookie)));
-            (headers, format!("{}\n", answer.body)).into_response()
+            (headers, response.body + "\n").into_response()
         }
-        Err(problem) => problem.into_response(),
+        Err(error) => error.into_response(),
     }
 }

@@ -181,7 +181,7 @@ impl Env for RealEnv {
     }
 
     fn report(&self, broker: &Broker, request: &[u8]) -> Option<Bytes> {
-        ottla_console::answer(broker, &**self.host.get()?, request)
+        ottla_console::handle_query(broker, &**self.host.get()?, request)
     }
 
     fn limit_connections(&self, config: &BrokerConfig, rates: &IpRates) {

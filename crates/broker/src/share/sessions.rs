@@ -1,5 +1,5 @@
-//! Share sessions (KIP-932): which partitions a member reads on this broker. They end with the connection
-//! that began them, and never make room for others.
+//! Share sessions (KIP-932): the partitions that each member fetches from this broker. A session ends with
+//! the connection that opened it, and is never evicted.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -10,10 +10,10 @@ use indexmap::IndexSet;
 use ottla_protocol::{ErrorCode, Uuid};
 use parking_lot::Mutex;
 
-/// The epoch of a request that begins a session.
-pub(crate) const INITIAL: i32 = 0;
-/// The epoch of a request that ends one.
-pub(crate) const FINAL: i32 = -1;
+/// The session epoch of a request that opens a session.
+pub(crate) const INITIAL_EPOCH: i32 = 0;
+/// The session epoch of a request that closes a session.
+pub(crate) const FINAL_EPOCH: i32 = -1;
 
 /// A member of a share group.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -22,21 +22,26 @@ pub(crate) struct Member {
     pub(crate) id: ByteString,
 }
 
-/// What a member reads here.
+/// One member's share session.
 #[derive(Debug)]
 pub(crate) struct ShareSession {
-    /// By topic and index, in the order of the member.
+    /// The topic ids and partition indexes, in the order that the member added them.
     pub(crate) partitions: IndexSet<(Uuid, i32), crate::Hasher>,
     next_epoch: i32,
-    connection: SocketAddr,
 }
 
-/// All share sessions of a broker.
+struct Entry {
+    /// Outside the session's lock: a fetch holds that lock while it takes others, which precede the map's.
+    connection: SocketAddr,
+    session: Arc<Mutex<ShareSession>>,
+}
+
+/// The share sessions of this broker, by member.
 #[derive(Default)]
-pub(crate) struct ShareSessions(Mutex<BTreeMap<Member, Arc<Mutex<ShareSession>>>>);
+pub(crate) struct ShareSessions(Mutex<BTreeMap<Member, Entry>>);
 
 impl ShareSessions {
-    /// Begins a session, in the place of one that the member has.
+    /// Opens a session, replacing the member's existing one.
     ///
     /// # Errors
     /// SHARE_SESSION_LIMIT_REACHED.
@@ -50,13 +55,13 @@ impl ShareSessions {
         if sessions.len() >= sessions_max && !sessions.contains_key(&member) {
             return Err(ErrorCode::ShareSessionLimitReached);
         }
-        let session = ShareSession { partitions: IndexSet::default(), next_epoch: 1, connection };
+        let session = ShareSession { partitions: IndexSet::default(), next_epoch: 1 };
         let session = Arc::new(Mutex::new(session));
-        sessions.insert(member, Arc::clone(&session));
+        sessions.insert(member, Entry { connection, session: Arc::clone(&session) });
         Ok(session)
     }
 
-    /// The session of a request that goes on with one, its epoch advanced.
+    /// Returns the member's session and advances its epoch.
     ///
     /// # Errors
     /// SHARE_SESSION_NOT_FOUND, INVALID_SHARE_SESSION_EPOCH.
@@ -65,7 +70,7 @@ impl ShareSessions {
         member: &Member,
         epoch: i32,
     ) -> Result<Arc<Mutex<ShareSession>>, ErrorCode> {
-        let session = self.0.lock().get(member).cloned();
+        let session = self.0.lock().get(member).map(|entry| Arc::clone(&entry.session));
         let session = session.ok_or(ErrorCode::ShareSessionNotFound)?;
         {
             let mut session = session.lock();
@@ -77,12 +82,16 @@ impl ShareSessions {
         Ok(session)
     }
 
-    /// Ends a session.
+    /// Removes and returns the member's session.
     ///
     /// # Errors
     /// SHARE_SESSION_NOT_FOUND.
     pub(crate) fn end(&self, member: &Member) -> Result<Arc<Mutex<ShareSession>>, ErrorCode> {
-        self.0.lock().remove(member).ok_or(ErrorCode::ShareSessionNotFound)
+        self.0
+            .lock()
+            .remove(member)
+            .map(|entry| entry.session)
+            .ok_or(ErrorCode::ShareSessionNotFound)
     }
 
     /// Whether a member of the group has a session.
@@ -91,19 +100,37 @@ impl ShareSessions {
         self.0.lock().range(first..).next().is_some_and(|(member, _)| member.group == *group)
     }
 
-    /// Ends the sessions that a connection began.
-    pub(crate) fn remove_of(
+    /// Removes and returns the sessions that a connection opened.
+    pub(super) fn remove_by_connection(
         &self,
         connection: SocketAddr,
     ) -> Vec<(Member, Arc<Mutex<ShareSession>>)> {
-        let mut ended = Vec::new();
-        self.0.lock().retain(|member, session| {
-            let ends = session.lock().connection == connection;
-            if ends {
-                ended.push((member.clone(), Arc::clone(session)));
-            }
-            !ends
+        let mut sessions = self.0.lock();
+        let ended = sessions.extract_if(.., |_, entry| entry.connection == connection);
+        ended.map(|(member, entry)| (member, entry.session)).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn closing_a_connection_does_not_wait_for_the_session_of_another() {
+        let sessions = ShareSessions::default();
+        let address = |port| SocketAddr::from(([127, 0, 0, 1], port));
+        let member = |id: &str| Member { group: "g".into(), id: id.into() };
+        let busy = sessions.begin(member("busy"), address(1), 10).unwrap();
+        sessions.begin(member("closed"), address(2), 10).unwrap();
+        let (sender, receiver) = std::sync::mpsc::channel();
+        let ended = std::thread::scope(|scope| {
+            let _fetching = busy.lock();
+            scope.spawn(|| sender.send(sessions.remove_by_connection(address(2))));
+            receiver.recv_timeout(Duration::from_secs(10))
         });
-        ended
+        let ended: Vec<_> = ended.unwrap().into_iter().map(|(member, _)| member).collect();
+        assert_eq!(ended, [member("closed")]);
     }
 }

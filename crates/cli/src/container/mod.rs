@@ -1,14 +1,15 @@
-//! `ottla container`: a node in a container, configured by the variables that Kafka's images take.
+//! `ottla container`: runs a node in a container, configured by the environment variables of Kafka's images.
 //!
-//! `run` does everything in one process. The start scripts of Kafka's images do it in two steps, between
-//! which other people's scripts put theirs: `configure` writes [`PROPERTIES`], `launch` starts with that.
+//! `run` does everything in one process. The start scripts of Kafka's images use two steps, between which
+//! third-party scripts insert their own: `configure` writes [`PROPERTIES`], and `launch` starts from that
+//! file.
 
-mod complete;
+mod defaults;
 mod environment;
+mod host;
 mod quorum;
 mod ready;
 mod security;
-mod surroundings;
 mod topics;
 
 use std::collections::BTreeSet;
@@ -20,15 +21,15 @@ use ottla_client::providers::LocalHost;
 use ottla_config::{BrokerConfig, Warning, properties, providers, refuse_unsafe, settings_of_file};
 use ottla_server::{FirstVoters, Loaded};
 
-use self::complete::{NEVER_EMPTY, Place, Settings, complete};
+use self::defaults::{HostInfo, NEVER_EMPTY, Settings, complete};
 use self::environment::Environment;
 use self::security::Folders;
 use crate::failure::{Failure, Outcome, file_error};
 use crate::secrets;
 
-pub(crate) use self::ready::tell as tell_ready;
+pub(crate) use self::ready::print_ready_lines;
 
-/// Where Confluent's image keeps the configuration, and other people's scripts look for it.
+/// The configuration path in Confluent's image, which third-party scripts rely on.
 const PROPERTIES: &str = "/etc/kafka/kafka.properties";
 
 pub(crate) const EXAMPLES: &str = "Examples:
@@ -42,7 +43,7 @@ const SECRETS: &str = "Example:
 
 Existing files are not overwritten. See docker/compose.secure.yaml for an example of their use.";
 
-/// What is written last into a directory of secrets: with it the others are there, too.
+/// The file written last to a secrets directory; its presence marks the directory as complete.
 const PASSWORD: &str = "password";
 
 #[derive(Debug, Subcommand)]
@@ -50,7 +51,7 @@ pub(crate) enum Command {
     /// Start a broker configured from environment variables
     Run {
         /// Variables that override the environment
-        #[arg(value_name = "NAME=VALUE", value_parser = crate::tool::pair)]
+        #[arg(value_name = "NAME=VALUE", value_parser = crate::io::input::key_value)]
         variables: Vec<(String, String)>,
     },
     /// Write the configuration from the environment to /etc/kafka/kafka.properties
@@ -107,7 +108,8 @@ fn make_secrets(dir: &Path, hosts: &[String], servers: &str) -> Outcome {
         return Ok(());
     }
     std::fs::create_dir_all(dir).map_err(|error| file_error(dir, &error))?;
-    // There from the beginning on: what a run left that was broken off is made anew, anything else is somebody's own.
+    // This marker is created first. Files next to it are from an interrupted run and may be replaced; without
+    // it, they belong to the user.
     let unfinished = dir.join("password.new");
     let known = ["ca.pem", "server.pem"].map(|name| dir.join(name));
     let known = known.into_iter().find(|path| path.exists() && !unfinished.exists());
@@ -126,11 +128,11 @@ fn make_secrets(dir: &Path, hosts: &[String], servers: &str) -> Outcome {
     Ok(())
 }
 
-/// The configuration as a file's text: what a mounted file says, the variables over it, and defaults
-/// under both. Prints what is not used as it was set.
+/// Renders the properties file. Variables override the mounted file, which overrides the defaults. Prints a
+/// note for each value that was changed or ignored.
 fn configuration(environment: &Environment) -> Outcome<String> {
     let mut settings = Settings::new();
-    if let Some((path, bytes)) = surroundings::mounted_properties() {
+    if let Some((path, bytes)) = host::mounted_properties() {
         let (mounted, warning) = properties::decode(&bytes)
             .and_then(|decoded| settings_of_file(&decoded.text))
             .map_err(|error| Failure::Failed(format!("{path}: {error}")))?;
@@ -144,18 +146,15 @@ fn configuration(environment: &Environment) -> Outcome<String> {
     settings.extend(set.map(|(key, (value, _))| (key.clone(), value.clone())));
     resolve_addresses(&mut settings)?;
     quorum::complete(&mut settings, &quorum::first_voters(&environment.quorum)?)?;
-    let data_dir = surroundings::data_dir();
+    let data_dir = host::data_dir();
     let dirs = ["log.dirs", "log.dir"].map(|key| settings.get(key).cloned());
     let dirs = dirs.into_iter().flatten().find(|dirs| !dirs.trim().is_empty());
     let first = dirs.as_deref().and_then(|dirs| dirs.split(',').next()).unwrap_or(data_dir);
-    let place = Place {
-        data_dir,
-        node_id: surroundings::node_id(first.trim()),
-        is_here: &surroundings::is_here,
-    };
-    let (mut settings, notes) = complete(settings, &place);
+    let host_info =
+        HostInfo { data_dir, node_id: host::node_id(first.trim()), is_local: &host::is_local };
+    let (mut settings, notes) = complete(settings, &host_info);
     check_id(&settings)
-        .map_err(|sentence| Failure::Failed(with_variables(&sentence, environment)))?;
+        .map_err(|message| Failure::Failed(with_variables(&message, environment)))?;
     let unused = security::complete(&mut settings, &environment.security, &Folders::default())?;
     for note in environment.notes.iter().chain(&unused) {
         println!("ottla: {note}");
@@ -166,8 +165,8 @@ fn configuration(environment: &Environment) -> Outcome<String> {
     Ok(properties::render(settings.iter().map(|(key, value)| (key.as_str(), value.as_str()))))
 }
 
-/// Resolves the placeholders in the settings from which defaults are derived. All others stay placeholders until
-/// the node starts, so that no secret is written to the properties file.
+/// Resolves placeholders only in the settings that defaults depend on. The others are resolved when the node
+/// starts, so that no secret is written to the properties file.
 fn resolve_addresses(settings: &mut Settings) -> Outcome {
     for key in NEVER_EMPTY.into_iter().chain(["node.id", "broker.id"]) {
         let expanded = providers::expand(settings, key, &LocalHost)
@@ -179,7 +178,7 @@ fn resolve_addresses(settings: &mut Settings) -> Outcome {
     Ok(())
 }
 
-/// Reads a configuration; what cannot be used, or would be less safe here, names its variables.
+/// Loads the configuration. Errors about invalid or unsafe settings name the variables that set them.
 fn load(text: &str, environment: &Environment) -> Outcome<(BrokerConfig, Vec<Warning>)> {
     let (config, warnings) = BrokerConfig::load_with_providers(Some(text), &[], &LocalHost)
         .and_then(|(config, warnings)| refuse_unsafe(&config).map(|()| (config, warnings)))
@@ -187,7 +186,7 @@ fn load(text: &str, environment: &Environment) -> Outcome<(BrokerConfig, Vec<War
     Ok((config, warnings))
 }
 
-/// The id is in other settings, too: what is said of those would not help.
+/// Validates the node ID first, because errors about the settings derived from it would be confusing.
 fn check_id(settings: &Settings) -> Result<(), String> {
     let set = ["broker.id", "node.id"].map(|key| settings.get(key).map(|id| (key, id)));
     match set.into_iter().flatten().find(|(_, id)| id.trim().parse::<i32>().is_err()) {
@@ -201,9 +200,9 @@ fn check_id(settings: &Settings) -> Result<(), String> {
 
 fn launch(text: &str, environment: &Environment, started: Instant) -> Outcome {
     let (config, warnings) = load(text, environment)?;
-    let told = config.advertised_listeners();
-    let gateway = surroundings::gateway();
-    if let (Some(open), Some(_)) = (told.iter().find(|told| told.server.host.is_empty()), gateway) {
+    let advertised = config.advertised_listeners();
+    let gateway = host::gateway();
+    if let (Some(open), Some(_)) = (advertised.iter().find(|l| l.server.host.is_empty()), gateway) {
         println!(
             "ottla: advertising localhost:{0} to clients on the container's host; other \
              containers get the address that they connected to. If the host port is not {0}, or \
@@ -211,7 +210,7 @@ fn launch(text: &str, environment: &Environment, started: Instant) -> Outcome {
             open.server.port
         );
     }
-    let is_new = surroundings::node_id(config.metadata_log_dir()).is_none();
+    let is_new = host::node_id(config.metadata_log_dir()).is_none();
     let users = || security::first_users(&config, &environment.security);
     let credentials = if is_new { users()? } else { Vec::new() };
     let loaded = Loaded {
@@ -229,27 +228,26 @@ fn launch(text: &str, environment: &Environment, started: Instant) -> Outcome {
         ottla_server::format_for_start(&loaded, voters)
             .map_err(|error| Failure::Failed(with_variables(&error.to_string(), environment)))?;
     }
-    let told = ottla_server::run_loaded(&loaded, started, |node| {
+    let result = ottla_server::run_loaded(&loaded, started, |node| {
         topics::create(&environment.topics, node);
-        ready::tell(node);
+        print_ready_lines(node);
     });
-    told.map_err(|error| Failure::Failed(with_variables(&error.to_string(), environment)))
+    result.map_err(|error| Failure::Failed(with_variables(&error.to_string(), environment)))
 }
 
-/// A sentence about settings, with the variables that have them.
-fn with_variables(sentence: &str, environment: &Environment) -> String {
+/// Adds to a message the variables that set the settings it mentions.
+fn with_variables(message: &str, environment: &Environment) -> String {
     let is_part = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
-    let words: Vec<_> =
-        sentence.split(|c| !is_part(c)).map(|word| word.trim_matches('.')).collect();
-    // What is said of one listener is said of those that are set.
+    let words: Vec<_> = message.split(|c| !is_part(c)).map(|word| word.trim_matches('.')).collect();
+    // A message that mentions a "listener" refers to the `listeners` setting.
     let is_named =
         |key: &str| words.contains(&key) || (key == "listeners" && words.contains(&"listener"));
     let named = environment.settings.iter().filter(|(key, _)| is_named(key));
     let variables: BTreeSet<_> = named.map(|(_, (_, variable))| variable.as_str()).collect();
     let variables: Vec<_> = variables.into_iter().collect();
     match variables.is_empty() {
-        true => sentence.to_owned(),
-        false => format!("{sentence} (set by {})", variables.join(", ")),
+        true => message.to_owned(),
+        false => format!("{message} (set by {})", variables.join(", ")),
     }
 }
 
@@ -288,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn what_would_be_less_safe_if_ignored_refuses_the_start_and_names_the_variable() {
+    fn what_would_be_less_safe_if_ignored_rejects_the_start_and_names_the_variable() {
         for (name, value) in [
             ("KAFKA_AUTHORIZER_CLASS_NAME", "com.example.Authorizer"),
             ("KAFKA_CFG_PRINCIPAL_BUILDER_CLASS", "com.example.Principals"),
@@ -301,8 +299,8 @@ mod tests {
         }
         assert_eq!(refusal(&[("KAFKA_NUM_PARTITIONS", "3")]), None);
         let set = [("KAFKA_LISTENERS".to_owned(), "PLAINTEXT://:9092".to_owned())];
-        let told = with_variables("listener PLAINTEXT: no", &Environment::read(&set));
-        assert_eq!(told, "listener PLAINTEXT: no (set by KAFKA_LISTENERS)");
+        let result = with_variables("listener PLAINTEXT: no", &Environment::read(&set));
+        assert_eq!(result, "listener PLAINTEXT: no (set by KAFKA_LISTENERS)");
     }
 
     #[test]

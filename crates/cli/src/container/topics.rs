@@ -1,5 +1,4 @@
-//! Topics that the environment asks for: `name`, `name:partitions`, `name:partitions:replicas` or
-//! `name:partitions:replicas:policy`.
+//! Creates the topics in `KAFKA_CREATE_TOPICS`, each given as `name[:partitions[:replicas[:policy]]]`.
 
 use std::str::FromStr;
 use std::sync::Arc;
@@ -9,17 +8,17 @@ use ottla_config::SecurityProtocol;
 use ottla_protocol::ErrorCode;
 use ottla_server::Node;
 
+use crate::client::admin::topics::NewTopic;
 use crate::client::{Address, Connection};
 use crate::failure::{Failure, Outcome, check};
-use crate::tool::block_on;
-use crate::tool::topic::{NewTopic, creation};
+use crate::runtime::block_on;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
-/// Pause before a topic is asked for again that lacks brokers.
+/// The delay before retrying a topic creation that failed for lack of brokers.
 const PAUSE: Duration = Duration::from_millis(200);
 const EXPECTED: &str = "expected NAME[:PARTITIONS[:REPLICAS[:POLICY]]]";
 
-/// A topic as the variable writes it.
+/// One entry of `KAFKA_CREATE_TOPICS`.
 #[derive(Debug, PartialEq, Eq)]
 struct Wanted<'a> {
     name: &'a str,
@@ -28,7 +27,7 @@ struct Wanted<'a> {
     policy: Option<&'a str>,
 }
 
-/// Creates the topics that are not there. What cannot be created is told and keeps no node from serving.
+/// Creates the missing topics. Failures are reported and do not stop the node.
 pub(super) fn create(topics: &[String], node: &Node) {
     for text in topics {
         let created = parse(text).and_then(|wanted| {
@@ -54,7 +53,7 @@ fn number<T: FromStr>(part: Option<&str>) -> Result<Option<T>, String> {
     part.map(str::parse).transpose().map_err(|_| EXPECTED.to_owned())
 }
 
-/// Asks the node at its own address: the advertised one may be of the container's host.
+/// Connects to the node's local address, because the advertised one may belong to the container's host.
 async fn create_one(wanted: &Wanted<'_>, node: &Node) -> Outcome {
     let config = node.broker().config();
     let is_open = |name: &str| {
@@ -80,7 +79,7 @@ async fn create_one(wanted: &Wanted<'_>, node: &Node) -> Outcome {
     let new = NewTopic {
         name: wanted.name,
         partitions: wanted.partitions,
-        // A node by itself has room for one, whatever the variable was written for.
+        // A single node can hold only one replica, whatever the variable requests.
         replicas: if node.broker().quorum.is_alone() { Some(1) } else { wanted.replicas },
         configs: &configs,
         ..NewTopic::default()
@@ -88,11 +87,11 @@ async fn create_one(wanted: &Wanted<'_>, node: &Node) -> Outcome {
     let millis = i32::try_from(TIMEOUT.as_millis()).unwrap_or(i32::MAX);
     let deadline = Instant::now() + TIMEOUT;
     loop {
-        let answer = connection.call(&creation(&new, millis), i16::MAX).await?;
-        let Some(made) = answer.topics.first() else { return Ok(()) };
+        let response = connection.call(&new.request(millis), i16::MAX).await?;
+        let Some(made) = response.topics.first() else { return Ok(()) };
         match ErrorCode::from_code(made.error_code) {
             Some(ErrorCode::TopicAlreadyExists) => return Ok(()),
-            // The other nodes start at the same time as this one.
+            // The other brokers may still be starting.
             Some(ErrorCode::InvalidReplicationFactor) if Instant::now() < deadline => {
                 tokio::time::sleep(PAUSE).await;
             }

@@ -1,5 +1,5 @@
-//! Records in Avro, as JSON. The schema is read by a library, the records here: what anybody may write must not take
-//! more memory or depth than it is worth, and numbers of days are no dates to people.
+//! Decodes Avro records to JSON. A library parses the schema, but decoding is done here: records are
+//! untrusted, so memory and depth must be bounded, and logical types such as dates should be readable.
 
 use std::collections::BTreeMap;
 
@@ -12,10 +12,10 @@ use serde_json::Value;
 
 use super::json::{DEPTH_MAX, Text, too_deep};
 
-/// Most decimal places that are written out: the schema chooses their number.
+/// The largest scale of a decimal that is formatted. The schema sets the scale, so it needs a bound.
 const SCALE_MAX: usize = 1000;
 
-/// How records of one kind are written.
+/// A parsed schema, with the named types that it can reference.
 pub(super) struct Schema {
     schema: Avro,
     names: BTreeMap<String, Avro>,
@@ -24,7 +24,8 @@ pub(super) struct Schema {
 struct Reader<'a> {
     names: &'a BTreeMap<String, Avro>,
     rest: &'a [u8],
-    /// Every value adds to it, also one that takes no bytes in the record: its limit bounds the work.
+    /// The output. Every value adds to it, even one that takes no bytes in the record, so its size limit
+    /// bounds the work.
     out: Text,
     is_too_deep: bool,
 }
@@ -42,7 +43,7 @@ impl Schema {
         Ok(Self { schema, names })
     }
 
-    /// The record as JSON text.
+    /// Decodes a record to JSON text.
     pub(super) fn read(&self, record: &[u8]) -> Result<String, String> {
         let mut reader =
             Reader { names: &self.names, rest: record, out: Text::default(), is_too_deep: false };
@@ -124,17 +125,17 @@ impl Reader<'_> {
                     InnerDecimalSchema::Bytes => self.bytes()?,
                     InnerDecimalSchema::Fixed(fixed) => self.take(fixed.size)?,
                 };
-                number(digits, decimal.scale).into()
+                format_decimal(digits, decimal.scale).into()
             }
             Avro::Enum(symbols) => {
                 let at = usize::try_from(self.long()?).ok()?;
                 symbols.symbols.get(at)?.clone().into()
             }
-            _ => moment(schema, self.long()?)?.into(),
+            _ => iso_8601(schema, self.long()?)?.into(),
         })
     }
 
-    /// A number of variable length.
+    /// Reads a zigzag varint.
     fn long(&mut self) -> Option<i64> {
         let mut number = 0u64;
         for shift in (0..64).step_by(7) {
@@ -162,14 +163,14 @@ impl Reader<'_> {
         String::from_utf8(self.bytes()?.to_vec()).ok()
     }
 
-    /// Items in blocks, each after their number; the last one has none.
+    /// Reads the blocks of an array or map. Each starts with its item count, and a count of 0 ends them.
     fn blocks(&mut self, mut item: impl FnMut(&mut Self) -> Option<()>) -> Option<()> {
         loop {
             let mut count = self.long()?;
             if count == 0 {
                 return Some(());
             }
-            // Then the size of the block follows.
+            // A negative count is followed by the block's size in bytes.
             if count < 0 {
                 count = count.checked_neg()?;
                 self.long()?;
@@ -181,7 +182,8 @@ impl Reader<'_> {
     }
 }
 
-/// A small float has fewer digits than the same number in twice the bytes.
+/// Converts through the shortest decimal form, because a plain cast to `f64` would show 0.1 with excess
+/// digits.
 fn shortest(number: f32) -> Value {
     number.to_string().parse::<f64>().map_or(Value::Null, Value::from)
 }
@@ -198,8 +200,8 @@ fn uuid(bytes: &[u8]) -> String {
     parts.join("-")
 }
 
-/// A number of any size with decimal places; one of more than 16 bytes in base64.
-fn number(digits: &[u8], scale: usize) -> String {
+/// Formats a big-endian two's-complement decimal. Uses base64 beyond 16 bytes or [`SCALE_MAX`].
+fn format_decimal(digits: &[u8], scale: usize) -> String {
     if digits.len() > 16 || scale > SCALE_MAX {
         return STANDARD.encode(digits);
     }
@@ -213,8 +215,8 @@ fn number(digits: &[u8], scale: usize) -> String {
     if is_negative { format!("-{text}") } else { text }
 }
 
-/// A number that stands for a date or a time, as ISO 8601 has it.
-fn moment(schema: &Avro, count: i64) -> Option<String> {
+/// Formats a date, time or timestamp; `None` for another type or a value out of range.
+fn iso_8601(schema: &Avro, count: i64) -> Option<String> {
     let (per_second, zone) = match schema {
         Avro::Date => {
             let day = NaiveDate::default().checked_add_signed(TimeDelta::try_days(count)?)?;
@@ -230,10 +232,10 @@ fn moment(schema: &Avro, count: i64) -> Option<String> {
     };
     let nanos = count.rem_euclid(per_second) * (1_000_000_000 / per_second);
     let nanos = u32::try_from(nanos).ok()?;
-    let moment = DateTime::from_timestamp(count.div_euclid(per_second), nanos)?;
+    let time = DateTime::from_timestamp(count.div_euclid(per_second), nanos)?;
     let is_time = matches!(schema, Avro::TimeMillis | Avro::TimeMicros);
     let format = if is_time { "%H:%M:%S%.f" } else { "%Y-%m-%dT%H:%M:%S%.f" };
-    Some(format!("{}{zone}", moment.format(format)))
+    Some(format!("{}{zone}", time.format(format)))
 }
 
 #[cfg(test)]
@@ -268,7 +270,7 @@ mod tests {
     ];
 
     #[test]
-    fn a_record_is_shown_as_people_write_it() {
+    fn a_record_is_decoded_to_json_with_its_logical_types() {
         let record = &RECORD[..29];
         let value: Value = serde_json::from_str(&schema().read(record).unwrap()).unwrap();
         assert_eq!(
@@ -286,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_costs_no_more_than_it_is_worth() {
+    fn depth_and_output_size_are_bounded() {
         let nested = Schema::new(
             r#"{"type": "record", "name": "A", "fields": [{"name": "a", "type": ["null", "A"]}]}"#,
             &[],
@@ -307,20 +309,20 @@ mod tests {
     }
 
     #[test]
-    fn times_are_those_of_the_calendar() {
+    fn dates_and_times_are_formatted_as_iso_8601() {
         for (schema, count, want) in [
             (Avro::Date, -1, "1969-12-31"),
             (Avro::TimeMillis, 3_723_004, "01:02:03.004"),
             (Avro::TimestampMicros, -1, "1969-12-31T23:59:59.999999Z"),
             (Avro::LocalTimestampMillis, 1000, "1970-01-01T00:00:01"),
         ] {
-            assert_eq!(moment(&schema, count).as_deref(), Some(want));
+            assert_eq!(iso_8601(&schema, count).as_deref(), Some(want));
         }
-        assert_eq!(moment(&Avro::Date, i64::MAX), None);
+        assert_eq!(iso_8601(&Avro::Date, i64::MAX), None);
     }
 
     #[test]
-    fn decimals_have_their_point() {
+    fn decimals_are_formatted_with_their_scale() {
         for (digits, scale, want) in [
             (&[0x05][..], 0, "5"),
             (&[0x05], 2, "0.05"),
@@ -329,7 +331,7 @@ mod tests {
             (&[], 2, "0.00"),
             (&[1], usize::MAX, "AQ=="),
         ] {
-            assert_eq!(number(digits, scale), want);
+            assert_eq!(format_decimal(digits, scale), want);
         }
         assert_eq!(uuid(&[0x12; 16]), "12121212-1212-1212-1212-121212121212");
     }

@@ -1,4 +1,4 @@
-//! Records in Protobuf, as JSON.
+//! Decodes Protobuf records to JSON.
 
 use prost_reflect::{DescriptorPool, MessageDescriptor, SerializeOptions};
 use protox::Compiler;
@@ -7,15 +7,15 @@ use protox::file::{ChainFileResolver, File, FileResolver, GoogleFileResolver};
 use super::json::Text;
 use super::protobuf_limits::decode;
 
-/// The name of a schema among those it refers to.
-const OWN: &str = "schema.proto";
+/// The file name under which the schema is compiled, next to the files that it imports.
+const ROOT_FILE: &str = "schema.proto";
 
-/// How records of one kind are written: a file may have several.
+/// A compiled schema file, which may define several message types.
 pub(super) struct Schema {
     pool: DescriptorPool,
 }
 
-/// The files that a registry has.
+/// The names and sources of the files from the registry.
 struct Files(Vec<(String, String)>);
 
 impl FileResolver for Files {
@@ -28,17 +28,17 @@ impl FileResolver for Files {
 
 impl Schema {
     pub(super) fn new(schema: String, mut parts: Vec<(String, String)>) -> Result<Self, String> {
-        parts.push((OWN.to_owned(), schema));
+        parts.push((ROOT_FILE.to_owned(), schema));
         let mut files = ChainFileResolver::new();
         files.add(Files(parts));
         files.add(GoogleFileResolver::new());
         let mut compiler = Compiler::with_file_resolver(files);
         compiler.include_imports(true);
-        compiler.open_file(OWN).map_err(|error| error.to_string())?;
+        compiler.open_file(ROOT_FILE).map_err(|error| error.to_string())?;
         Ok(Self { pool: compiler.descriptor_pool() })
     }
 
-    /// The record as JSON text.
+    /// Decodes a record to JSON text.
     pub(super) fn read(&self, mut record: &[u8]) -> Result<String, String> {
         let message = self.message(&mut record);
         let message = message
@@ -51,27 +51,28 @@ impl Schema {
         text.finish(written.map_err(|error| error.to_string()))
     }
 
-    /// Which message it is comes first: its place in the file, and that of messages within messages.
+    /// Reads the message indexes that precede the data: the index of a message in the file, then those of
+    /// nested messages.
     fn message(&self, record: &mut &[u8]) -> Option<MessageDescriptor> {
-        let count = number(record)?;
-        let mut places = (0..count).map(|_| number(record)).collect::<Option<Vec<_>>>()?;
-        // The first message is told by a zero alone.
-        if places.is_empty() {
-            places.push(0);
+        let count = varint(record)?;
+        let mut indexes = (0..count).map(|_| varint(record)).collect::<Option<Vec<_>>>()?;
+        // An empty list is the short form of `[0]`, the first message.
+        if indexes.is_empty() {
+            indexes.push(0);
         }
-        let (first, inner) = places.split_first()?;
-        let file = self.pool.get_file_by_name(OWN)?;
+        let (first, inner) = indexes.split_first()?;
+        let file = self.pool.get_file_by_name(ROOT_FILE)?;
         let mut message = file.messages().nth(*first)?;
-        for place in inner {
-            let next = message.child_messages().nth(*place)?;
+        for index in inner {
+            let next = message.child_messages().nth(*index)?;
             message = next;
         }
         Some(message)
     }
 }
 
-/// A number of variable length, none below zero.
-fn number(rest: &mut &[u8]) -> Option<usize> {
+/// Reads a zigzag varint of up to three bytes; `None` if it is negative.
+fn varint(rest: &mut &[u8]) -> Option<usize> {
     let mut number = 0;
     for shift in [0, 7, 14] {
         let (byte, after) = rest.split_first()?;

@@ -5,9 +5,9 @@ use std::time::{Duration, SystemTime};
 
 use ottla_broker::TrafficClass;
 use ottla_broker::security::login_modules;
+use ottla_client::auth::kerberos::{self, Tickets};
+use ottla_client::auth::token::Provider;
 use ottla_client::java;
-use ottla_client::kerberos::{self, Tickets};
-use ottla_client::token::Provider;
 use ottla_config::{BrokerConfig, SecurityProtocol};
 use ottla_net::client::{Client, ClientError};
 use ottla_security::login::{LoginRequests, Next};
@@ -105,7 +105,7 @@ impl PeerSecurity {
         };
         let rejected = |error: ottla_security::login::LoginError| {
             match source {
-                CredentialSource::Kerberos(user) => user.refused(),
+                CredentialSource::Kerberos(user) => user.clear_tickets(),
                 CredentialSource::Provider(provider) => provider.rejected(),
                 CredentialSource::Static(_) => {}
             }

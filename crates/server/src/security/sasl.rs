@@ -5,7 +5,8 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, SystemTime};
 
 use ottla_broker::security::{Machine, Sasl, login_modules};
-use ottla_client::{http, java, kerberos};
+use ottla_client::auth::kerberos;
+use ottla_client::{http, java};
 use ottla_config::{BrokerConfig, ConfigError, SecurityProtocol, Source, keys};
 use ottla_security::jaas::{Module, Section};
 use ottla_security::kerberos::Keytab;

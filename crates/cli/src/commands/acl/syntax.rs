@@ -1,0 +1,295 @@
+//! Converts between ACLs and the `USER OPERATION TYPE NAME` syntax of `ottla acl`.
+
+use clap::Args as ClapArgs;
+use ottla_protocol::Uuid;
+use ottla_security::acl::{CLUSTER_NAME, EVERY_NAME};
+use ottla_security::{Acl, Operation, PatternType, Permission, ResourceType, is_valid_host};
+use serde_json::{Value, json};
+
+use crate::client::admin::acls::supported_operations;
+use crate::failure::{Failure, Outcome};
+
+/// The command-line names of resource types.
+const KINDS: [(&str, ResourceType); 6] = [
+    ("topic", ResourceType::Topic),
+    ("group", ResourceType::Group),
+    ("txn", ResourceType::TransactionalId),
+    ("cluster", ResourceType::Cluster),
+    ("token", ResourceType::DelegationToken),
+    ("user", ResourceType::User),
+];
+
+/// What a rule is about.
+#[derive(Debug, Clone, ClapArgs)]
+pub(super) struct ResourceArgs {
+    /// Resource type: topic, group, txn, cluster, token or user
+    #[arg(value_name = "TYPE", value_parser = kind)]
+    pub(super) kind: ResourceType,
+    /// Resource name; a trailing * matches a prefix
+    #[arg(value_name = "NAME")]
+    name: Option<String>,
+    /// Treat the name as a literal, even if it ends in *
+    #[arg(long)]
+    literal: bool,
+}
+
+/// The same where it may be left out.
+#[derive(Debug, Clone, ClapArgs)]
+pub(super) struct OptionalResourceArgs {
+    /// Resource type: topic, group, txn, cluster, token or user
+    #[arg(value_name = "TYPE", value_parser = kind)]
+    kind: Option<ResourceType>,
+    /// Resource name; a trailing * matches a prefix
+    #[arg(value_name = "NAME")]
+    name: Option<String>,
+    /// Treat the name as a literal, even if it ends in *
+    #[arg(long)]
+    literal: bool,
+}
+
+impl OptionalResourceArgs {
+    pub(super) fn known(&self) -> Option<ResourceArgs> {
+        let Self { kind, name, literal } = self.clone();
+        Some(ResourceArgs { kind: kind?, name, literal })
+    }
+}
+
+impl ResourceArgs {
+    pub(super) fn new(word: &str, name: Option<&str>) -> Outcome<Self> {
+        let kind = kind(word).map_err(Failure::Usage)?;
+        Ok(Self { kind, name: name.map(str::to_owned), literal: false })
+    }
+
+    pub(super) fn name(&self) -> Outcome<&str> {
+        match (self.kind, self.name.as_deref()) {
+            (ResourceType::Cluster, None | Some(CLUSTER_NAME)) => Ok(CLUSTER_NAME),
+            (ResourceType::Cluster, Some(name)) => {
+                Err(Failure::Usage(format!("the cluster resource takes no name; omit {name}")))
+            }
+            (_, Some(name)) if !name.is_empty() => Ok(name),
+            (kind, _) => {
+                let kind = word(kind);
+                Err(Failure::Usage(format!("missing {kind} name; use '*' to match all")))
+            }
+        }
+    }
+
+    /// The pattern type, and the resource name without a prefix's trailing `*`.
+    fn pattern(&self) -> Outcome<(PatternType, &str)> {
+        let name = self.name()?;
+        Ok(match name.strip_suffix('*').filter(|_| !self.literal && name != EVERY_NAME) {
+            Some(prefix) => (PatternType::Prefixed, prefix),
+            None => (PatternType::Literal, name),
+        })
+    }
+}
+
+fn kind(word: &str) -> Result<ResourceType, String> {
+    let known = KINDS.iter().find(|(known, _)| known.eq_ignore_ascii_case(word));
+    let found = known.map(|(_, kind)| *kind).or_else(|| ResourceType::from_name(word));
+    found.ok_or_else(|| "expected topic, group, txn, cluster, token or user".to_owned())
+}
+
+pub(super) fn word(kind: ResourceType) -> &'static str {
+    KINDS.iter().find(|(_, known)| *known == kind).map_or("resource", |(word, _)| word)
+}
+
+/// Expands `alice` to `User:alice`, unless the text already has a principal type.
+pub(super) fn principal(text: &str) -> Result<String, String> {
+    let is_type = |kind: &str| {
+        kind.starts_with(|first: char| first.is_ascii_uppercase())
+            && kind.chars().all(|letter| letter.is_ascii_alphabetic())
+    };
+    match text.split_once(':') {
+        Some((kind, name)) if is_type(kind) && !name.is_empty() => Ok(text.to_owned()),
+        _ if text.is_empty() => Err("expected a user name".to_owned()),
+        _ => Ok(ottla_security::principal::user(text)),
+    }
+}
+
+/// Strips the `User:` prefix from a principal.
+pub(super) fn user(principal: &str) -> &str {
+    principal.strip_prefix("User:").unwrap_or(principal)
+}
+
+/// Parses comma-separated operations, which must be valid for the resource type.
+pub(super) fn parse_operations(text: &str, kind: ResourceType) -> Outcome<Vec<Operation>> {
+    let known = |word: &str| {
+        let found = Operation::from_name(word.trim());
+        found
+            .filter(|one| *one == Operation::All || supported_operations(kind).contains(one))
+            .ok_or_else(|| {
+                let all: Vec<_> =
+                    supported_operations(kind).iter().map(|one| operation(one.code())).collect();
+                let all = all.join(", ");
+                Failure::Usage(format!(
+                    "invalid operation {word} for resource type {}; expected one of: all, {all}",
+                    self::word(kind)
+                ))
+            })
+    };
+    text.split(',').map(known).collect()
+}
+
+/// Builds one ACL per operation from the command-line arguments.
+pub(super) fn acls(
+    user: &str,
+    operations: &str,
+    subject: &ResourceArgs,
+    host: &str,
+    permission: Permission,
+) -> Outcome<Vec<Acl>> {
+    let (pattern, name) = subject.pattern()?;
+    let is_address = host == "*" || host.contains('/') || host.parse::<std::net::IpAddr>().is_ok();
+    if !is_valid_host(host) || !is_address {
+        return Err(Failure::Usage(format!(
+            "--host {host}: expected an IP address or a CIDR block such as 10.1.0.0/16; ACLs \
+             never match host names"
+        )));
+    }
+    let acl = |operation: Operation| Acl {
+        id: Uuid::ZERO,
+        resource_type: subject.kind.code(),
+        resource_name: name.to_owned(),
+        pattern_type: pattern.code(),
+        principal: user.to_owned(),
+        host: host.to_owned(),
+        operation: operation.code(),
+        permission: permission.code(),
+    };
+    Ok(parse_operations(operations, subject.kind)?.into_iter().map(acl).collect())
+}
+
+/// The command-line name of an operation code, such as `describe-configs`.
+pub(super) fn operation(code: i8) -> String {
+    match Operation::from_code(code) {
+        Some(operation) => operation.name().to_ascii_lowercase().replace('_', "-"),
+        None => code.to_string(),
+    }
+}
+
+/// The ACL's resource name, with a trailing `*` for a prefix; `None` for the cluster.
+pub(super) fn name(acl: &Acl) -> Option<String> {
+    let is_prefix = acl.pattern_type == PatternType::Prefixed.code();
+    let star = if is_prefix { "*" } else { "" };
+    let is_cluster = acl.resource_type == ResourceType::Cluster.code();
+    (!is_cluster).then(|| format!("{}{star}", acl.resource_name))
+}
+
+/// Formats an ACL as a sentence: `alice may read topic orders`.
+pub(super) fn describe_acl(acl: &Acl) -> String {
+    let who = if user(&acl.principal) == "*" { "everybody" } else { user(&acl.principal) };
+    let may = if acl.permission == Permission::Deny.code() { "may not" } else { "may" };
+    let kind = ResourceType::from_code(acl.resource_type).map_or("resource", word);
+    let kind = if kind == "cluster" { "the cluster" } else { kind };
+    let name = name(acl).map(|name| format!(" {name}")).unwrap_or_default();
+    let what = match Operation::from_code(acl.operation) {
+        Some(Operation::All) if may == "may" => "perform all operations on".to_owned(),
+        Some(Operation::All) => "perform any operation on".to_owned(),
+        _ => operation(acl.operation),
+    };
+    let from = match acl.host.as_str() {
+        "*" => String::new(),
+        host => format!(" from {host}"),
+    };
+    crate::client::text::escape(&format!("{who} {may} {what} {kind}{name}{from}")).into_owned()
+}
+
+/// A table row of ACLs that differ only in their operation.
+#[derive(Debug)]
+pub(super) struct AclRow<'a> {
+    acl: &'a Acl,
+    pub(super) operations: Vec<String>,
+}
+
+impl<'a> AclRow<'a> {
+    pub(super) fn of(acl: &'a Acl) -> Self {
+        Self { acl, operations: vec![operation(acl.operation)] }
+    }
+
+    pub(super) fn differs_only_in_operation(&self, acl: &Acl) -> bool {
+        *self.acl == Acl { id: self.acl.id, operation: self.acl.operation, ..acl.clone() }
+    }
+
+    pub(super) fn value(&self) -> Value {
+        let Self { acl, operations } = self;
+        let permission = Permission::from_code(acl.permission).map(Permission::name);
+        json!({
+            "user": user(&acl.principal),
+            "rule": permission.unwrap_or("UNKNOWN").to_ascii_lowercase(),
+            "operations": operations,
+            "kind": ResourceType::from_code(acl.resource_type).map_or("unknown", word),
+            "name": name(acl),
+            "host": acl.host,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn say(line: &str, host: &str, permission: Permission) -> Result<String, String> {
+        let mut words = line.split_whitespace();
+        let mut word = || words.next().unwrap_or_default();
+        let (user, operations, kind) = (principal(word())?, word(), word());
+        let name = Some(word()).filter(|name| !name.is_empty());
+        let subject = ResourceArgs::new(kind, name);
+        let found = subject.and_then(|subject| acls(&user, operations, &subject, host, permission));
+        let found = found.map_err(|failure| failure.to_string())?;
+        Ok(found
+            .iter()
+            .map(|acl| format!("{}: {acl}", describe_acl(acl)))
+            .collect::<Vec<_>>()
+            .join("; "))
+    }
+
+    #[test]
+    fn acls_are_parsed_and_described() {
+        let allow = |line| say(line, "*", Permission::Allow);
+        for (line, want) in [
+            (
+                "alice read topic orders",
+                "alice may read topic orders: ALLOW READ to User:alice from * on LITERAL TOPIC orders",
+            ),
+            (
+                "* alter-configs TOPIC a-*",
+                "everybody may alter-configs topic a-*: ALLOW ALTER_CONFIGS to User:* from * on \
+                 PREFIXED TOPIC a-",
+            ),
+            (
+                "Group:x all txn *",
+                "Group:x may perform all operations on txn *: ALLOW ALL to Group:x from * on LITERAL TRANSACTIONAL_ID *",
+            ),
+            (
+                "CN=a:b create cluster",
+                "CN=a:b may create the cluster: ALLOW CREATE to User:CN=a:b from * on LITERAL CLUSTER \
+                 kafka-cluster",
+            ),
+        ] {
+            assert_eq!(allow(line).as_deref(), Ok(want));
+        }
+        let denied = say("a read,write topic t", "10.0.0.0/8", Permission::Deny).unwrap();
+        assert!(
+            denied.starts_with("a may not read topic t from 10.0.0.0/8: DENY READ"),
+            "{denied}"
+        );
+        assert!(denied.contains("; a may not write topic t"), "{denied}");
+    }
+
+    #[test]
+    fn invalid_acls_are_rejected() {
+        for (line, host, want) in [
+            ("a read topic", "*", "missing topic name"),
+            ("a read cluster", "*", "type cluster; expected one of: all, create"),
+            ("a alter cluster x", "*", "takes no name"),
+            ("a fly topic t", "*", "invalid operation fly for resource type topic"),
+            ("a read topics t", "*", "topic, group"),
+            ("a read topic t", "localhost", "never match host names"),
+            ("a read topic t", "10.0.0.0/33", "CIDR"),
+        ] {
+            let error = say(line, host, Permission::Allow).unwrap_err();
+            assert!(error.contains(want), "{line}: {error}");
+        }
+    }
+}

@@ -1,0 +1,90 @@
+//! The default replication throttle: it rises while brokers respond quickly and halves when they slow down.
+
+use std::time::{Duration, Instant};
+
+use crate::client::admin::offsets::OffsetSpec;
+use crate::client::{Cluster, TopicPartition};
+use crate::failure::Outcome;
+
+/// The initial, minimum and maximum throttle rates, in bytes per second per broker.
+const INITIAL_RATE: i64 = 20 << 20;
+const MIN_RATE: i64 = 4 << 20;
+const MAX_RATE: i64 = 4 << 30;
+
+/// A probe is slow if it takes longer than `SLOW_FACTOR` times the baseline latency plus [`NOISE`].
+const SLOW_FACTOR: u32 = 3;
+const NOISE: Duration = Duration::from_millis(5);
+/// Each slower probe raises the baseline by 1/`AGING`, because the cluster's own load may have grown.
+const AGING: u32 = 32;
+
+/// Requests per latency measurement.
+const PROBES: usize = 5;
+
+/// A replication throttle that adapts to the brokers' latency.
+#[derive(Debug)]
+pub(super) struct AdaptiveThrottle {
+    pub(super) rate: i64,
+    baseline: Duration,
+}
+
+impl AdaptiveThrottle {
+    /// Measures the baseline latency of the partitions' leaders, before any data moves.
+    pub(super) async fn new(cluster: &mut Cluster, partitions: &[TopicPartition]) -> Outcome<Self> {
+        Ok(Self { rate: INITIAL_RATE, baseline: probe_latency(cluster, partitions).await? })
+    }
+
+    /// Measures the latency again, and returns the new rate if it changed.
+    pub(super) async fn next(
+        &mut self,
+        cluster: &mut Cluster,
+        partitions: &[TopicPartition],
+    ) -> Outcome<Option<i64>> {
+        let took = probe_latency(cluster, partitions).await?;
+        Ok(self.observe(took))
+    }
+
+    fn observe(&mut self, took: Duration) -> Option<i64> {
+        let is_slow = took > self.baseline * SLOW_FACTOR + NOISE;
+        self.baseline = took.min(self.baseline + self.baseline / AGING);
+        let next =
+            if is_slow { self.rate / 2 } else { self.rate / 4 * 5 }.clamp(MIN_RATE, MAX_RATE);
+        (std::mem::replace(&mut self.rate, next) != next).then_some(next)
+    }
+}
+
+/// The median latency of small requests, spread over the partitions. They compete with client requests for
+/// the same processors, locks and network.
+async fn probe_latency(cluster: &mut Cluster, partitions: &[TopicPartition]) -> Outcome<Duration> {
+    let mut times = Vec::with_capacity(PROBES);
+    for partition in partitions.iter().cycle().take(PROBES) {
+        let began = Instant::now();
+        cluster.list_offsets_at(std::slice::from_ref(partition), OffsetSpec::Latest).await?;
+        times.push(began.elapsed());
+    }
+    times.sort_unstable();
+    Ok(times.get(times.len() / 2).copied().unwrap_or_default())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn slow_responses_halve_the_rate_and_fast_ones_raise_it() {
+        let mut throttle =
+            AdaptiveThrottle { rate: INITIAL_RATE, baseline: Duration::from_millis(2) };
+        assert_eq!(throttle.observe(Duration::from_millis(3)), Some(INITIAL_RATE / 4 * 5));
+        assert_eq!(throttle.observe(Duration::from_millis(12)), Some(INITIAL_RATE / 8 * 5));
+        // A faster probe becomes the new baseline.
+        assert!(throttle.observe(Duration::from_millis(1)) > Some(INITIAL_RATE / 8 * 5));
+        for _ in 0..10 {
+            throttle.observe(Duration::from_millis(12));
+        }
+        assert_eq!((throttle.rate, throttle.observe(Duration::from_millis(12))), (MIN_RATE, None));
+        // Persistent slowness eventually becomes the baseline.
+        for _ in 0..100 {
+            throttle.observe(Duration::from_millis(12));
+        }
+        assert!(throttle.rate > INITIAL_RATE);
+    }
+}

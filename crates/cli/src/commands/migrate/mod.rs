@@ -1,0 +1,34 @@
+//! `ottla migrate`: moves a running cluster from Apache Kafka to Ottla, or back, with a rolling restart.
+
+mod check;
+mod node;
+
+use clap::{Args as ClapArgs, Subcommand};
+
+use super::Common;
+use crate::failure::Outcome;
+
+#[derive(Debug, ClapArgs)]
+pub(crate) struct MigrateArgs {
+    #[command(flatten)]
+    common: Common,
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Debug, Subcommand)]
+enum Command {
+    /// Check that the cluster can be migrated, and print the command for each node
+    #[command(after_help = check::EXAMPLES)]
+    Check,
+    /// Switch one node between Kafka and Ottla while the cluster stays available
+    #[command(after_help = node::EXAMPLES)]
+    Node(node::Args),
+}
+
+pub(crate) fn run(args: &MigrateArgs) -> Outcome {
+    match &args.command {
+        Command::Check => check::run(&args.common),
+        Command::Node(node) => node::run(node, &args.common),
+    }
+}

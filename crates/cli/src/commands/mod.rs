@@ -1,0 +1,128 @@
+//! The native commands, one module each, and their global options. Must not import `kafka_tools`.
+
+pub(crate) mod acl;
+mod admin_listener;
+pub(crate) mod cluster;
+pub(crate) mod config;
+pub(crate) mod debug;
+pub(crate) mod doctor;
+pub(crate) mod group;
+pub(crate) mod health;
+pub(crate) mod log;
+pub(crate) mod manual;
+pub(crate) mod migrate;
+pub(crate) mod quota;
+pub(crate) mod secure;
+pub(crate) mod storage;
+pub(crate) mod top;
+pub(crate) mod topic;
+pub(crate) mod txn;
+pub(crate) mod user;
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::Args as ClapArgs;
+use clap::builder::{OsStringValueParser, TypedValueParser};
+
+use crate::client::{Access, Cluster, Target};
+use crate::failure::{Failure, Outcome};
+use crate::io::output::{Format, Out};
+use crate::properties::Properties;
+use crate::runtime::with_connection;
+
+/// What every command for people takes.
+#[derive(Debug, Clone, ClapArgs)]
+pub(crate) struct Common {
+    #[command(flatten)]
+    servers: Servers,
+    /// Output format
+    #[arg(
+        short,
+        long,
+        global = true,
+        value_enum,
+        default_value_t,
+        value_name = "FORMAT",
+        help_heading = "Global options"
+    )]
+    pub(crate) output: Format,
+    /// Timeout for each operation in milliseconds, including retries
+    #[arg(
+        long,
+        global = true,
+        default_value_t = 30_000,
+        value_name = "MS",
+        help_heading = "Global options"
+    )]
+    pub(crate) timeout_ms: u64,
+}
+
+/// Which cluster, and how it lets this command in.
+#[derive(Debug, Clone, ClapArgs)]
+pub(crate) struct Servers {
+    /// Bootstrap servers [default: localhost:9092, or bootstrap.servers from --client-config]
+    #[arg(
+        short,
+        long,
+        global = true,
+        env = "OTTLA_BROKERS",
+        alias = "bootstrap-server",
+        value_name = "HOST:PORT,...",
+        help_heading = "Global options"
+    )]
+    brokers: Option<String>,
+    /// Client configuration file with authentication and TLS settings, in Java or librdkafka format
+    #[arg(
+        short = 'C',
+        long,
+        global = true,
+        env = "OTTLA_CLIENT_CONFIG",
+        alias = "command-config",
+        value_name = "FILE",
+        value_parser = OsStringValueParser::new().map(PathBuf::from),
+        help_heading = "Global options"
+    )]
+    client_config: Option<PathBuf>,
+}
+
+impl Common {
+    pub(crate) fn target(&self) -> Outcome<Target> {
+        self.servers.target(Duration::from_millis(self.timeout_ms))
+    }
+}
+
+impl Servers {
+    fn settings_path(&self) -> Option<&std::path::Path> {
+        self.client_config.as_deref().filter(|path| !path.as_os_str().is_empty())
+    }
+
+    pub(crate) fn target(&self, timeout: Duration) -> Outcome<Target> {
+        let path = self.settings_path();
+        let settings = path.map(Properties::read).transpose()?.unwrap_or_default().resolved()?;
+        let named = settings.first(&["bootstrap.servers", "metadata.broker.list"]);
+        let brokers = self.brokers.as_deref().or(named).unwrap_or("localhost:9092");
+        let target = Target::parse(brokers, timeout).map_err(Failure::Usage)?;
+        let access = Access::new(&settings).map_err(|error| match path {
+            Some(path) => Failure::Failed(format!("{}: {error}", path.display())),
+            None => Failure::Failed(error),
+        })?;
+        Ok(target.with_access(access))
+    }
+}
+
+/// Connects, runs `work`, and flushes its output, even after a failure.
+fn with_cluster(
+    common: &Common,
+    work: impl AsyncFnOnce(&mut Cluster, &mut Out) -> Outcome,
+) -> Outcome {
+    with_connection(common.target()?, Out::new(common.output), work)
+}
+
+/// Returns the first failure, and prints the others to standard error.
+pub(crate) fn first_failure(failures: Vec<Failure>) -> Outcome {
+    let mut failures = failures.into_iter();
+    let Some(first) = failures.next() else { return Ok(()) };
+    failures.for_each(|failure| crate::failure::print_error(format_args!("ottla: {failure}")));
+    Err(first)
+}

@@ -1,0 +1,128 @@
+//! `ottla storage`: formats, inspects, backs up and restores log directories.
+
+pub(crate) mod backup;
+mod capture;
+
+use std::path::{Path, PathBuf};
+
+use ottla_server::{Format, RealDisk};
+use ottla_storage::dirs::MetaProperties;
+use serde_json::json;
+
+use crate::args::{ConfigArgs, FormatArgs, StandaloneArgs, StorageArgs, StorageCommand};
+use crate::failed;
+use crate::failure::{Failure, Outcome};
+use crate::io::output::Out;
+use crate::scram::parse_add_scram;
+use crate::storage_format::{first_voters, levels};
+
+pub(crate) fn run(args: StorageArgs) -> Outcome {
+    let mut out = Out::new(args.output);
+    let done = match args.command {
+        StorageCommand::Format(args) => format(&args, &mut out),
+        StorageCommand::Info(args) => info(&args, &mut out),
+        StorageCommand::Standalone(args) => standalone(&args, &mut out),
+        StorageCommand::Backup(args) => backup::backup(&args, &mut out),
+        StorageCommand::Restore(args) => backup::restore(&args, &mut out),
+        StorageCommand::RandomUuid => {
+            let id = ottla_server::random_uuid().to_string();
+            out.report(&json!({"id": id}), || id.clone())
+        }
+    };
+    out.flush().and(done)
+}
+
+fn format(args: &FormatArgs, out: &mut Out) -> Outcome {
+    let levels =
+        levels(args.release_version.as_deref(), &args.features).map_err(Failure::Failed)?;
+    let voters = first_voters(
+        args.standalone,
+        args.no_initial_controllers,
+        args.initial_controllers.as_deref(),
+    )
+    .map_err(Failure::Usage)?;
+    let credentials = args.add_scram.iter().map(|text| parse_add_scram(text));
+    let credentials = credentials.collect::<Result<_, _>>().map_err(Failure::Usage)?;
+    let loaded = args.options().load().map_err(failed)?;
+    let mut what = Format {
+        cluster_id: args.cluster_id.clone(),
+        voters,
+        ignore_formatted: args.ignore_formatted,
+        levels,
+        credentials,
+        controller: None,
+    };
+    if let Some(warning) = what.join_existing_quorum(&loaded.config).map_err(failed)? {
+        eprintln!("ottla: {warning}");
+    }
+    let (cluster_id, done) =
+        ottla_server::format(&RealDisk::default(), &loaded.config, &what).map_err(failed)?;
+    let row = |path: &PathBuf, state: &str| json!({"directory": path.display().to_string(), "cluster": cluster_id.to_string(), "state": state});
+    let new = done.new.iter().map(|path| row(path, "formatted"));
+    let rows: Vec<_> = new.chain(done.old.iter().map(|path| row(path, "left"))).collect();
+    out.report(&rows.into(), || {
+        let new = done
+            .new
+            .iter()
+            .map(|path| format!("Formatted {} for cluster {cluster_id}.\n", path.display()));
+        let old =
+            done.old.iter().map(|path| format!("Skipped {}: already formatted.\n", path.display()));
+        new.chain(old).collect()
+    })
+}
+
+fn info(args: &ConfigArgs, out: &mut Out) -> Outcome {
+    let loaded = args.options().load().map_err(failed)?;
+    let (mut rows, mut text, mut problems) = (Vec::new(), String::new(), Vec::new());
+    for dir in loaded.config.log_dirs() {
+        match MetaProperties::read(&RealDisk::default(), Path::new(dir)) {
+            Ok(Some(meta)) => {
+                let id = meta.directory_id.map(|id| id.to_string());
+                text.push_str(&format!(
+                    "{dir}: node {}, cluster {}, directory id {}\n",
+                    meta.node_id,
+                    meta.cluster_id,
+                    id.as_deref().unwrap_or("none")
+                ));
+                rows.push(json!({
+                    "directory": dir,
+                    "node": meta.node_id.0,
+                    "cluster": meta.cluster_id,
+                    "directory_id": id,
+                }));
+            }
+            Ok(None) => problems.push(format!("{dir} is not formatted")),
+            Err(error) => problems.push(error.to_string()),
+        }
+    }
+    out.report(&rows.into(), || text)?;
+    if problems.is_empty() { Ok(()) } else { Err(Failure::Failed(problems.join("; "))) }
+}
+
+fn standalone(args: &StandaloneArgs, out: &mut Out) -> Outcome {
+    let loaded = args.config.options().load().map_err(failed)?;
+    let found = ottla_server::stand_alone(&loaded.config, args.execute).map_err(failed)?;
+    let voters: Vec<_> = found.voters.iter().map(|id| id.0).collect();
+    let summary = json!({
+        "node": found.node.0,
+        "voters": voters,
+        "log_end": found.log_end.0,
+        "epoch": found.epoch.0,
+        "executed": args.execute,
+    });
+    out.report(&summary, || {
+        let node = found.node;
+        let names: Vec<_> = voters.iter().map(ToString::to_string).collect();
+        let (names, end, epoch) = (names.join(", "), found.log_end, found.epoch);
+        match args.execute {
+            true => format!(
+                "Node {node} is now the only voter (previous voters: {names}). Start the node.\n"
+            ),
+            false => format!(
+                "Node {node}: voters {names}; the metadata log ends at offset {end}, epoch \
+                 {epoch}.\nNothing was changed: add --execute to make this node the only \
+                 voter.\n"
+            ),
+        }
+    })
+}

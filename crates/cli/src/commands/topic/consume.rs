@@ -1,0 +1,172 @@
+//! `ottla topic consume` and `ottla topic tail`.
+
+use ottla_protocol::records::{Record, TimestampType};
+
+use crate::client::admin::offsets::IsolationLevel;
+use crate::client::consume::{Next, Sink};
+use crate::client::{Cluster, TopicPartition};
+use crate::failure::Outcome;
+use crate::io::consume::{ReadOptions, Start, Stop, read_topics};
+use crate::io::output::{Format, Out};
+use crate::io::progress::Progress;
+use crate::io::record::{to_json, to_text};
+use crate::time::parse_time;
+
+pub(crate) const EXAMPLES: &str = "Examples:
+  ottla topic consume orders                      # all current records
+  ottla topic consume orders --from -10           # the last ten records of each partition
+  ottla topic consume orders --from 2026-01-31T12:00 -n 1
+  ottla topic consume orders -o json > orders.jsonl
+  ottla topic consume orders -g audit --follow    # continuously, in a consumer group
+
+With --group, the command joins the consumer group (classic protocol, range assignor) and starts at
+its committed offsets. It commits every five seconds and on exit, and then leaves the group.";
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Args {
+    /// Topic name
+    topic: String,
+    /// Start position: earliest, latest, an offset, -COUNT from the end, or a timestamp
+    #[arg(
+        short, long, value_name = "POSITION", default_value = "earliest", value_parser = start,
+        allow_hyphen_values = true
+    )]
+    from: Start,
+    /// Keep waiting for new records
+    #[arg(short = 'F', long)]
+    follow: bool,
+    /// Maximum number of records to print
+    #[arg(short = 'n', long, value_name = "COUNT")]
+    count: Option<u64>,
+    /// Partition to read; may be repeated; all by default
+    #[arg(short, long = "partition", value_name = "NUMBER")]
+    partitions: Vec<i32>,
+    /// Consume as a member of this consumer group
+    #[arg(short, long, conflicts_with = "partitions")]
+    group: Option<String>,
+    /// Skip records of open and aborted transactions
+    #[arg(long)]
+    read_committed: bool,
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct TailArgs {
+    /// Topic name
+    topic: String,
+    /// Number of recent records to print per partition
+    #[arg(short = 'n', long, value_name = "COUNT", default_value_t = 10)]
+    count: u32,
+    /// Partition to read; may be repeated; all by default
+    #[arg(short, long = "partition", value_name = "NUMBER")]
+    partitions: Vec<i32>,
+    /// Skip records of open and aborted transactions
+    #[arg(long)]
+    read_committed: bool,
+}
+
+pub(crate) async fn run(args: Args, cluster: &mut Cluster, out: &mut Out) -> Outcome {
+    let reading = ReadOptions {
+        topics: vec![args.topic],
+        partitions: args.partitions,
+        start: args.from,
+        stop: if args.follow { Stop::Never } else { Stop::AtEnds },
+        isolation: isolation(args.read_committed),
+        group: args.group,
+    };
+    read_topics(cluster, &reading, &mut Printer::new(out, args.count)).await
+}
+
+pub(crate) async fn tail(args: TailArgs, cluster: &mut Cluster, out: &mut Out) -> Outcome {
+    let reading = ReadOptions {
+        topics: vec![args.topic],
+        partitions: args.partitions,
+        start: Start::Last(args.count.into()),
+        stop: Stop::Never,
+        isolation: isolation(args.read_committed),
+        group: None,
+    };
+    read_topics(cluster, &reading, &mut Printer::new(out, None)).await
+}
+
+const fn isolation(read_committed: bool) -> IsolationLevel {
+    if read_committed { IsolationLevel::ReadCommitted } else { IsolationLevel::ReadUncommitted }
+}
+
+fn start(text: &str) -> Result<Start, String> {
+    match text {
+        "earliest" | "beginning" => return Ok(Start::Earliest),
+        "latest" | "end" => return Ok(Start::Latest),
+        _ => {}
+    }
+    if let Some(count) = text.strip_prefix('-').and_then(|count| count.parse().ok()) {
+        return Ok(Start::Last(count));
+    }
+    if let Ok(offset) = text.parse() {
+        return Ok(Start::Offset(offset));
+    }
+    parse_time(text).map(Start::Time).map_err(|_| {
+        format!(
+            "invalid position {text}; expected earliest, latest, an offset, -COUNT or a \
+             timestamp such as 2026-01-31T12:00"
+        )
+    })
+}
+
+struct Printer<'a> {
+    out: &'a mut Out,
+    left: Option<u64>,
+    progress: Progress,
+}
+
+impl<'a> Printer<'a> {
+    fn new(out: &'a mut Out, count: Option<u64>) -> Self {
+        Self { out, left: count, progress: Progress::of_count(0) }
+    }
+}
+
+impl Sink for Printer<'_> {
+    fn record(
+        &mut self,
+        partition: &TopicPartition,
+        record: &Record<'_>,
+        kind: TimestampType,
+    ) -> Outcome<Next> {
+        if self.left == Some(0) {
+            return Ok(Next::Enough);
+        }
+        match self.out.format {
+            Format::Table => self.out.line(&to_text(partition, record, kind))?,
+            Format::Json | Format::Yaml => self.out.item(&to_json(partition, record))?,
+        }
+        self.progress.add(1);
+        self.left = self.left.map(|left| left - 1);
+        Ok(if self.left == Some(0) { Next::Enough } else { Next::More })
+    }
+
+    fn flush(&mut self) -> Outcome {
+        self.out.flush()
+    }
+
+    fn expect(&mut self, records: u64) {
+        self.progress = Progress::of_count(self.left.unwrap_or(records).min(records));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_start_position_is_a_keyword_an_offset_a_count_or_a_time() {
+        for (text, want) in [
+            ("earliest", Some(Start::Earliest)),
+            ("latest", Some(Start::Latest)),
+            ("-10", Some(Start::Last(10))),
+            ("10", Some(Start::Offset(10))),
+            ("2020-01-01", Some(Start::Time(1_577_836_800_000))),
+            ("last", None),
+        ] {
+            assert_eq!(start(text).ok(), want, "{text}");
+        }
+    }
+}

@@ -1,0 +1,71 @@
+//! `ottla topic create`.
+
+use ottla_protocol::ErrorCode;
+use serde_json::json;
+
+use crate::client::Cluster;
+use crate::client::admin::topics::NewTopic;
+use crate::failure::{Outcome, check};
+use crate::io::input::key_value;
+use crate::io::output::Out;
+
+pub(crate) const EXAMPLES: &str = "Examples:
+  ottla topic create orders
+  ottla topic create orders -p 12 -c retention.ms=604800000 -c cleanup.policy=compact";
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Args {
+    /// Topic name: letters, digits, dots, underscores and hyphens
+    topic: String,
+    /// Number of partitions; the broker's num.partitions by default
+    #[arg(short, long, value_name = "COUNT")]
+    partitions: Option<i32>,
+    /// Replication factor; the broker's default.replication.factor by default
+    #[arg(short, long, value_name = "COUNT", alias = "replication-factor")]
+    replicas: Option<i16>,
+    /// Topic setting; may be repeated
+    #[arg(short, long = "config", value_name = "KEY=VALUE", value_parser = key_value)]
+    configs: Vec<(String, String)>,
+    /// Succeed if the topic already exists
+    #[arg(long)]
+    if_not_exists: bool,
+    /// Validate the request without creating the topic
+    #[arg(long)]
+    dry_run: bool,
+}
+
+pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Outcome {
+    let new = NewTopic {
+        name: &args.topic,
+        partitions: args.partitions,
+        replicas: args.replicas,
+        configs: &args.configs,
+        validate_only: args.dry_run,
+        ..NewTopic::default()
+    };
+    let made = cluster.create_topic(&new).await?;
+    let there = made.error_code == ErrorCode::TopicAlreadyExists as i16;
+    if !(there && args.if_not_exists) {
+        let what = format_args!("topic {}", args.topic);
+        check(what, made.error_code, made.error_message.as_deref())?;
+    }
+    let done = match (there, args.dry_run) {
+        (true, _) => "exists",
+        (false, true) => "would be created",
+        (false, false) => "created",
+    };
+    let value = json!({
+        "topic": args.topic,
+        "state": done,
+        "topic_id": made.topic_id.to_string(),
+        "partitions": made.num_partitions,
+        "replicas": made.replication_factor,
+    });
+    out.report(&value, || match there {
+        true => format!("Topic {} already exists.", args.topic),
+        false => format!(
+            "Topic {} {done}: {} partition(s), {} replica(s).",
+            args.topic, made.num_partitions, made.replication_factor
+        ),
+    })
+}

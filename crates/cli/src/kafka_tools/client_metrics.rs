@@ -1,0 +1,119 @@
+//! `kafka-client-metrics`.
+
+use super::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec};
+use super::{Exit, exit, parse, usage, validate, with_cluster};
+use crate::client::Cluster;
+use crate::client::admin::configs::{AlterConfigOp, ConfigEntry, ConfigResource, ConfigType};
+use crate::failure::{Failure, Outcome};
+use crate::io::output::Out;
+
+pub(super) const SPEC: Spec = Spec {
+    about: "Describes and changes which metrics clients send.",
+    flags: &[
+        ("alter", "Make or change a subscription"),
+        ("delete", "Delete a subscription"),
+        ("describe", "Print subscriptions with their settings"),
+        ("generate-name", "With --alter: make up a name"),
+        ("list", "Print the names of subscriptions"),
+    ],
+    values: &[
+        BOOTSTRAP_SERVER,
+        COMMAND_CONFIG,
+        ("interval", "How often metrics are sent, in milliseconds; empty for the default"),
+        ("match", "Which clients are meant: client_id=PATTERN,client_software_name=PATTERN"),
+        ("metrics", "Beginnings of the names of metrics: m1,m2"),
+        ("name", "The subscription's name"),
+    ],
+    optional: &[],
+};
+
+/// Option names and the settings that they change.
+const SETTINGS: [(&str, &str); 3] =
+    [("interval", "interval.ms"), ("match", "match"), ("metrics", "metrics")];
+
+pub(super) fn main(arguments: &[String]) -> Exit {
+    let options = parse(&SPEC, arguments)?;
+    let action = options
+        .action(&["alter", "delete", "describe", "list"])
+        .or_else(|error| usage(&SPEC, &error))?;
+    validate(&SPEC, options.missing(&["bootstrap-server"]))?;
+    let name = match name(&options, action) {
+        Ok(name) => name,
+        Err(failure) => return exit(Err(failure)),
+    };
+    exit(with_cluster(&options, async |cluster, out| match (action, name) {
+        ("list", _) => {
+            out.line(&cluster.list_config_resources(ConfigType::ClientMetrics).await?.join("\n"))
+        }
+        ("alter", Some(name)) => change(&options, name, cluster, out).await,
+        ("delete", Some(name)) => delete(name, cluster, out).await,
+        (_, name) => show(name, cluster, out).await,
+    }))
+}
+
+fn name(options: &Options, action: &str) -> Outcome<Option<String>> {
+    let wrong = |text: &str| Err(Failure::Usage(text.to_owned()));
+    match (options.value("name"), options.has("generate-name")) {
+        (Some(_), true) => wrong("One of --name or --generate-name must be specified, not both."),
+        (Some(name), false) => Ok(Some(name.to_owned())),
+        (None, true) if action == "alter" => Ok(Some(ottla_server::random_uuid().to_string())),
+        (None, _) if action == "alter" => {
+            wrong("One of --name or --generate-name must be specified with --alter.")
+        }
+        (None, _) if action == "delete" => {
+            wrong("A client metrics resource name must be specified with --delete.")
+        }
+        (None, _) => Ok(None),
+    }
+}
+
+async fn change(options: &Options, name: String, cluster: &mut Cluster, out: &mut Out) -> Outcome {
+    let changes = SETTINGS.iter().filter_map(|(option, key)| {
+        let key = (*key).to_owned();
+        Some(match options.value(option)? {
+            "" => AlterConfigOp::Delete(key),
+            value => AlterConfigOp::Set(key, value.to_owned()),
+        })
+    });
+    let resource = ConfigResource { kind: ConfigType::ClientMetrics, name };
+    cluster.incremental_alter_configs(&resource, &changes.collect::<Vec<_>>()).await?;
+    out.line(&format!("Altered client metrics config for {}.", resource.name))
+}
+
+async fn delete(name: String, cluster: &mut Cluster, out: &mut Out) -> Outcome {
+    let resource = ConfigResource { kind: ConfigType::ClientMetrics, name };
+    let set = set(cluster, &resource).await?;
+    let changes: Vec<_> = set.into_iter().map(|entry| AlterConfigOp::Delete(entry.name)).collect();
+    if !changes.is_empty() {
+        cluster.incremental_alter_configs(&resource, &changes).await?;
+    }
+    out.line(&format!("Deleted client metrics config for {}.", resource.name))
+}
+
+/// The subscription's explicit settings. A subscription exists as long as it has any.
+async fn set(cluster: &mut Cluster, resource: &ConfigResource) -> Outcome<Vec<ConfigEntry>> {
+    let described = cluster.describe_config(resource, false).await?;
+    let set = described.into_iter().filter(|entry| entry.is_set(ConfigType::ClientMetrics));
+    Ok(set.collect())
+}
+
+async fn show(name: Option<String>, cluster: &mut Cluster, out: &mut Out) -> Outcome {
+    let known = cluster.list_config_resources(ConfigType::ClientMetrics).await?;
+    let wanted = match name {
+        Some(name) if !known.contains(&name) => {
+            return out.line(&format!(
+                "The client metric resource {name} doesn't exist and doesn't have dynamic config."
+            ));
+        }
+        Some(name) => vec![name],
+        None => known,
+    };
+    for name in wanted {
+        out.line(&format!("Client metrics configs for {name} are:"))?;
+        let resource = ConfigResource { kind: ConfigType::ClientMetrics, name };
+        for entry in cluster.describe_config(&resource, false).await? {
+            out.line(&format!("  {}={}", entry.name, entry.value.unwrap_or_default()))?;
+        }
+    }
+    Ok(())
+}

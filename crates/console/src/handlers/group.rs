@@ -1,0 +1,146 @@
+//! `GET groups/{group}` and `POST groups/{group}/offsets`: a group's members and lag, and offset resets.
+
+use std::collections::BTreeMap;
+
+use ottla_client::admin::lag::PartitionLag;
+use ottla_client::admin::reset::{ResetTarget, TopicScope};
+use ottla_protocol::ids::Timestamp;
+use ottla_security::{Operation, Resource};
+use serde::Deserialize;
+
+use super::{Context, Handled, lag_causes};
+use crate::api::{GroupDetail, GroupPartition, Member, OffsetChange, OffsetReset};
+use crate::audit::Action;
+use crate::error::ApiError;
+use crate::reports::positions::{PartitionOffset, PartitionState};
+
+/// A group's position in one partition, with the state that the partition's leader reports.
+#[derive(Debug, Clone)]
+pub(super) struct Position {
+    pub(super) row: PartitionLag,
+    pub(super) state: Option<PartitionState>,
+}
+
+impl Position {
+    pub(super) fn lag(&self) -> i64 {
+        self.row.lag().unwrap_or(0).max(0)
+    }
+
+    /// The age of the oldest unconsumed record: 0 without lag, `None` if the leader reports no timestamp.
+    fn lag_seconds(&self, now: Timestamp) -> Option<i64> {
+        if self.lag() == 0 {
+            return Some(0);
+        }
+        Some((now.0 - self.state?.timestamp?).max(0) / 1000)
+    }
+}
+
+pub(super) async fn get(ctx: Context<'_>, id: &str) -> Handled<GroupDetail> {
+    let cluster = &ctx.console.cluster;
+    let mut kafka = ctx.kafka().await?;
+    let mut group = kafka.describe_any_group(id).await?;
+    if group.state == "Dead" && group.members.is_empty() {
+        return Err(ApiError::not_found(&format!("group {id}")));
+    }
+    // DescribeGroups returns assignments regardless of the ACLs of their topics.
+    for member in &mut group.members {
+        member.partitions.retain(|partition| ctx.may_describe_topic(&partition.topic));
+    }
+    let rows = kafka.describe_group_lag(&group).await?;
+    let target = |row: &PartitionLag| PartitionOffset {
+        topic: row.partition.topic.clone(),
+        partition: row.partition.partition,
+        offset: row.committed.as_ref().map_or(-1, |committed| committed.offset),
+    };
+    let targets: Vec<_> = rows.iter().map(target).collect();
+    let states = cluster.positions(&targets).await;
+    let partitions: Vec<_> =
+        rows.into_iter().zip(states).map(|(row, state)| Position { row, state }).collect();
+    let now = cluster.broker.env().now().wall;
+    let lag_causes = lag_causes::find(ctx, &mut kafka, &group, &partitions).await;
+    let mut lags: BTreeMap<&str, i64> = BTreeMap::new();
+    for entry in &partitions {
+        if let Some(member) = &entry.row.member {
+            *lags.entry(&member.id).or_default() += entry.lag();
+        }
+    }
+    let members = group.members.into_iter().map(|member| Member {
+        lag: lags.get(&*member.id).copied().unwrap_or(0),
+        id: member.id,
+        client_id: member.client_id,
+        host: member.host.trim_start_matches('/').to_owned(),
+        instance: member.instance,
+        partitions: member.partitions.len(),
+    });
+    let rows = partitions.iter().map(|entry @ Position { row, .. }| GroupPartition {
+        topic: row.partition.topic.clone(),
+        partition: row.partition.partition,
+        committed: row.committed.as_ref().map(|committed| committed.offset),
+        end: row.end,
+        lag: row.lag(),
+        lag_seconds: entry.lag_seconds(now),
+        member: row.member.as_ref().map(|member| member.id.clone()),
+    });
+    Ok(GroupDetail {
+        id: group.id,
+        kind: group.kind,
+        state: group.state,
+        assignor: group.assignor,
+        coordinator: group.coordinator,
+        lag: partitions.iter().map(Position::lag).sum(),
+        lag_seconds: partitions.iter().filter_map(|entry| entry.lag_seconds(now)).max(),
+        lag_causes,
+        members: members.collect(),
+        partitions: rows.collect(),
+        may_reset: ctx.may(Operation::Read, Resource::Group(id)),
+    })
+}
+
+/// The request body of an offset reset.
+#[derive(Deserialize)]
+struct Reset {
+    /// The target, in the syntax of `ottla group reset --to`.
+    to: String,
+    /// The topic to reset; by default, all that the group has offsets for.
+    #[serde(default)]
+    topic: Option<String>,
+    /// Whether to commit the new offsets. If false, the request is a dry run.
+    #[serde(default)]
+    apply: bool,
+}
+
+pub(super) async fn reset(ctx: Context<'_>, id: &str) -> Handled<OffsetReset> {
+    let reset: Reset = ctx.request.json()?;
+    if reset.to.starts_with("file") {
+        return Err(ApiError::bad_request("to reset offsets from a file, use `ottla group reset`"));
+    }
+    let to: ResetTarget = reset.to.parse().map_err(ApiError::bad_request)?;
+    let work = plan_and_apply(ctx, id, &reset, &to);
+    match reset.apply {
+        true => ctx.change(Action::ResetOffsets { group: id, to: &reset.to }, work).await,
+        false => work.await,
+    }
+}
+
+async fn plan_and_apply(
+    ctx: Context<'_>,
+    id: &str,
+    reset: &Reset,
+    to: &ResetTarget,
+) -> Handled<OffsetReset> {
+    let topic = reset.topic.clone().filter(|topic| !topic.is_empty());
+    let scopes: Vec<TopicScope> = topic.into_iter().map(TopicScope::whole_topic).collect();
+    let mut kafka = ctx.kafka().await?;
+    let changes = kafka.plan_offset_reset(id, &scopes, to, None).await?;
+    if reset.apply {
+        kafka.apply_offset_reset(id, &changes).await?;
+    }
+    let rows = changes.into_iter().map(|change| OffsetChange {
+        note: change.note(),
+        topic: change.partition.topic,
+        partition: change.partition.partition,
+        from: change.from,
+        to: change.to,
+    });
+    Ok(OffsetReset { applied: reset.apply, rows: rows.collect() })
+}

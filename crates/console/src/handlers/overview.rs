@@ -1,0 +1,55 @@
+//! `GET overview`: cluster health, totals, the busiest topics and the groups with the highest lag.
+
+use ottla_security::{Operation, Resource};
+
+use super::{Context, Handled, groups, health, nodes, topics};
+use crate::api::{Overview, Topic, Traffic};
+
+/// The most topics, and the most groups, that the overview lists.
+const LISTED_MAX: usize = 5;
+
+pub(super) async fn get(ctx: Context<'_>) -> Handled<Overview> {
+    let cluster = &ctx.console.cluster;
+    let image = cluster.broker.image();
+    let may_see_nodes = ctx.may(Operation::Describe, Resource::Cluster);
+    let samples = cluster.nodes().await;
+    let is_visible = |topic: &str| ctx.may_describe_topic(topic);
+    let (health_issues, nodes) = match may_see_nodes {
+        true => {
+            (health::find(&cluster.broker, &samples.latest, is_visible), nodes::rows(ctx, &samples))
+        }
+        false => Default::default(),
+    };
+    let mut topics = topics::visible(ctx).await;
+    let (topic_count, partitions) = (topics.len(), topics.iter().map(|t| t.partitions).sum());
+    let sum = |rate: fn(&Traffic) -> Option<f64>| {
+        topics.iter().filter_map(|topic| rate(&topic.traffic)).reduce(|sum, rate| sum + rate)
+    };
+    let traffic = Traffic {
+        records_in: sum(|traffic| traffic.records_in),
+        bytes_in: sum(|traffic| traffic.bytes_in),
+        bytes_out: sum(|traffic| traffic.bytes_out),
+    };
+    let bytes = |t: &Topic| t.traffic.bytes_in.unwrap_or(0.0) + t.traffic.bytes_out.unwrap_or(0.0);
+    topics.retain(|topic| bytes(topic) > 0.0);
+    topics.sort_by(|a, b| bytes(b).total_cmp(&bytes(a)));
+    let mut groups = groups::visible(ctx).await;
+    let group_count = groups.len();
+    groups.retain(|group| group.lag > 0);
+    groups.sort_by_key(|group| std::cmp::Reverse(group.lag));
+    Ok(Overview {
+        cluster: cluster.broker.cluster_id().to_owned(),
+        node: cluster.broker.node_id().0,
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        may_see_nodes,
+        health_issues,
+        nodes,
+        brokers: image.broker_count(),
+        topics: topic_count,
+        partitions,
+        groups: group_count,
+        traffic,
+        busiest: topics.into_iter().take(LISTED_MAX).collect(),
+        lagging_groups: groups.into_iter().take(LISTED_MAX).collect(),
+    })
+}

@@ -1,0 +1,85 @@
+//! The report of a node's health and resource usage.
+
+use ottla_broker::Broker;
+use serde::{Deserialize, Serialize};
+
+use super::Host;
+use crate::api::LogDir;
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct NodeReport {
+    pub(crate) version: String,
+    pub(crate) ready: bool,
+    #[serde(rename = "troubles")]
+    pub(crate) health_issues: Vec<HealthIssue>,
+    pub(crate) directories: Vec<LogDir>,
+    pub(crate) process: Process,
+    /// The days until each listener's certificate expires.
+    pub(crate) certificates: Vec<(String, i64)>,
+    pub(crate) connections: usize,
+    /// The number of requests since the process started.
+    pub(crate) requests: u64,
+}
+
+/// A current health issue of the node.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct HealthIssue {
+    pub(crate) cause: String,
+    #[serde(rename = "grave")]
+    pub(crate) critical: bool,
+    /// The start of the issue, in milliseconds since the Unix epoch.
+    pub(crate) since: i64,
+    pub(crate) count: u64,
+    #[serde(rename = "sentence")]
+    pub(crate) message: String,
+}
+
+/// The resource usage of a node's process.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Process {
+    /// The CPU time since the process started.
+    pub cpu_seconds: f64,
+    /// The resident set size.
+    pub resident_bytes: u64,
+    /// The size of the virtual address space.
+    pub virtual_bytes: u64,
+    /// The number of threads.
+    pub threads: u64,
+    /// The number of open file descriptors.
+    pub descriptors: u64,
+    /// The start time of the process, in milliseconds since the Unix epoch.
+    pub started: i64,
+}
+
+pub(crate) fn collect(broker: &Broker, host: &dyn Host) -> NodeReport {
+    let issues = broker.health_issues().into_iter().map(|issue| HealthIssue {
+        cause: issue.cause.name().to_owned(),
+        critical: issue.is_critical(),
+        since: issue.since.0,
+        count: issue.count,
+        message: issue.sentence,
+    });
+    let spaces = broker.disk_usage();
+    let directories = broker.directories().iter().map(|directory| {
+        let space = spaces.iter().find(|space| space.path == directory.path);
+        LogDir {
+            path: directory.path.display().to_string(),
+            free: space.map_or(0, |space| space.available),
+            size: space.map_or(0, |space| space.total),
+            offline: directory.offline().map(|reason| reason.to_string()),
+        }
+    });
+    NodeReport {
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        ready: host.is_ready(),
+        health_issues: issues.collect(),
+        directories: directories.collect(),
+        process: host.process(),
+        certificates: host.certificates(),
+        connections: broker.clients.len(),
+        requests: broker.metrics.requests().map(|(_, count)| count).sum(),
+    }
+}
