@@ -19,7 +19,7 @@ use ottla_replication::partition::Partition;
 use ottla_runtime::wait::Promise;
 
 use super::group::OFFSETS_TOPIC;
-use super::runtime::{Submission, own_context};
+use super::runtime::{Submission, internal_context};
 use super::{CoordinatorJob, Coordinators};
 
 const GROUP: &str = "billing";
@@ -83,7 +83,7 @@ impl Fixture {
     }
 
     fn submit(&self, command: Command) -> Arc<Promise<Response>> {
-        let context = CommandContext { api_version: 9, ..own_context(&*self.deps.runtime) };
+        let context = CommandContext { api_version: 9, ..internal_context(&*self.deps.runtime) };
         let submission = Submission { command, context, guard: None };
         self.coordinators.groups().submit_as(&self.coordinators, 0, submission)
     }

@@ -248,7 +248,7 @@ impl Deps {
         let (log_start, broker_epoch) = (Offset::ZERO, BROKER_EPOCH);
         let fetch = FollowerFetch { offset, log_start, broker_epoch, may_join: true };
         partition
-            .count_follower((BrokerId(follower), fetch), None, false, self.runtime.now())
+            .record_follower_fetch(BrokerId(follower), fetch, None, false, self.runtime.now())
             .unwrap();
     }
 }
