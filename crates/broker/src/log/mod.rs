@@ -15,6 +15,8 @@ mod open;
 mod recovery;
 mod retention;
 mod startup;
+#[cfg(test)]
+mod tests;
 pub mod topic_config;
 
 pub use disk_usage::DiskUsage;
