@@ -17,4 +17,5 @@ pub use client::{
 pub use controller::{CommandResult, ControllerChannel, ControllerClient, FORWARD_TIMEOUT};
 pub use envelope::ForwardedClient;
 pub use liveness::BrokerLiveness;
+pub use ottla_raft::Address;
 pub use probe::Probe;

@@ -20,11 +20,11 @@ use ottla_protocol::messages::register_broker_record::BrokerEndpoint;
 use ottla_protocol::messages::{PartitionRecord, RegisterBrokerRecord, TopicRecord};
 use ottla_protocol::records::{BatchBuilder, BatchOptions};
 use ottla_protocol::{MetadataRecord, Uuid};
-use ottla_raft::Address;
 use ottla_replication::partition::{
     AppendOutcome, Directory, NodeDirs, Partition, PartitionName, Purpose,
 };
 use ottla_replication::{FollowerFetch, Partitions};
+use ottla_rpc::Address;
 use ottla_rpc::{
     BrokerLiveness, CommandResult, ControllerClient, OnResponse, PeerClient, Route, Transport,
 };
