@@ -2,7 +2,10 @@
 
 use crate::broker::BrokerConfig;
 use crate::error::ConfigError;
-use crate::key::Key;
+use crate::group::{
+    CONSUMER, DELIVERY_COUNT_LIMIT, PARTITION_MAX_RECORD_LOCKS, RECORD_LOCK_DURATION, SHARE,
+    STREAMS,
+};
 use crate::keys;
 use crate::listener;
 use crate::value::{Value, split_pairs};
@@ -18,7 +21,7 @@ pub(crate) fn check(config: &BrokerConfig) -> Result<(), ConfigError> {
     check_groups(config)
 }
 
-fn fail<T>(sentence: String) -> Result<T, ConfigError> {
+fn fail(sentence: impl Into<String>) -> Result<(), ConfigError> {
     Err(ConfigError::conflict(sentence))
 }
 
@@ -35,8 +38,7 @@ fn check_roles(config: &BrokerConfig) -> Result<(), ConfigError> {
     if voters.is_empty() && config.bootstrap_servers().is_empty() {
         return fail(
             "neither controller.quorum.bootstrap.servers nor controller.quorum.voters is set, so \
-             the controllers cannot be found"
-                .to_owned(),
+             the controllers cannot be found",
         );
     }
     if voters.is_empty() {
@@ -56,13 +58,11 @@ fn check_roles(config: &BrokerConfig) -> Result<(), ConfigError> {
 fn check_directories(config: &BrokerConfig) -> Result<(), ConfigError> {
     let dirs = config.log_dirs();
     if dirs.is_empty() || dirs.iter().any(String::is_empty) {
-        return fail("log.dirs has an empty entry: set at least one log directory".to_owned());
+        return fail("log.dirs has an empty entry: set at least one log directory");
     }
     let cordoned = config.get(keys::CORDONED_LOG_DIRS);
     if cordoned.len() > 1 && cordoned.iter().any(|dir| dir == "*") {
-        return fail(
-            "cordoned.log.dirs contains both * and directories: use one or the other".to_owned(),
-        );
+        return fail("cordoned.log.dirs contains both * and directories: use one or the other");
     }
     let known = |dir: &String| dir == "*" || dirs.contains(dir);
     match cordoned.iter().find(|dir| !known(dir)) {
@@ -75,15 +75,14 @@ fn check_log(config: &BrokerConfig) -> Result<(), ConfigError> {
     let retention = config.log_retention_ms();
     if retention == 0 {
         return fail(
-            "log.retention.ms (or minutes, or hours) is 0: must be at least 1, or -1 for no limit"
-                .to_owned(),
+            "log.retention.ms (or minutes, or hours) is 0: must be at least 1, or -1 for no limit",
         );
     }
     if config.log_roll_ms() < 1 {
-        return fail("log.roll.ms: must be at least 1".to_owned());
+        return fail("log.roll.ms: must be at least 1");
     }
     if config.log_roll_jitter_ms() < 0 {
-        return fail("log.roll.jitter.ms: must be at least 0".to_owned());
+        return fail("log.roll.jitter.ms: must be at least 0");
     }
     let threads = i64::from(config.get(keys::LOG_CLEANER_THREADS));
     let buffer = config.get(keys::LOG_CLEANER_DEDUPE_BUFFER_SIZE);
@@ -119,8 +118,7 @@ fn check_network(config: &BrokerConfig) -> Result<(), ConfigError> {
     if config.get(keys::MAX_CONNECTIONS_PER_IP) == 0 && overrides.is_empty() {
         return fail(
             "max.connections.per.ip=0 rejects all connections: set exceptions in \
-             max.connections.per.ip.overrides"
-                .to_owned(),
+             max.connections.per.ip.overrides",
         );
     }
     for pair in split_pairs(overrides) {
@@ -194,114 +192,10 @@ fn check_replication(config: &BrokerConfig) -> Result<(), ConfigError> {
     Ok(())
 }
 
-/// `min <= value <= max`, by name and handle.
-type Bounds = [(&'static str, Key<i32>); 3];
-
-const GROUP_BOUNDS: [Bounds; 12] = [
-    [
-        ("group.consumer.min.session.timeout.ms", keys::GROUP_CONSUMER_MIN_SESSION_TIMEOUT_MS),
-        ("group.consumer.session.timeout.ms", keys::GROUP_CONSUMER_SESSION_TIMEOUT_MS),
-        ("group.consumer.max.session.timeout.ms", keys::GROUP_CONSUMER_MAX_SESSION_TIMEOUT_MS),
-    ],
-    [
-        (
-            "group.consumer.min.heartbeat.interval.ms",
-            keys::GROUP_CONSUMER_MIN_HEARTBEAT_INTERVAL_MS,
-        ),
-        ("group.consumer.heartbeat.interval.ms", keys::GROUP_CONSUMER_HEARTBEAT_INTERVAL_MS),
-        (
-            "group.consumer.max.heartbeat.interval.ms",
-            keys::GROUP_CONSUMER_MAX_HEARTBEAT_INTERVAL_MS,
-        ),
-    ],
-    [
-        (
-            "group.consumer.min.assignment.interval.ms",
-            keys::GROUP_CONSUMER_MIN_ASSIGNMENT_INTERVAL_MS,
-        ),
-        ("group.consumer.assignment.interval.ms", keys::GROUP_CONSUMER_ASSIGNMENT_INTERVAL_MS),
-        (
-            "group.consumer.max.assignment.interval.ms",
-            keys::GROUP_CONSUMER_MAX_ASSIGNMENT_INTERVAL_MS,
-        ),
-    ],
-    [
-        ("group.share.min.session.timeout.ms", keys::GROUP_SHARE_MIN_SESSION_TIMEOUT_MS),
-        ("group.share.session.timeout.ms", keys::GROUP_SHARE_SESSION_TIMEOUT_MS),
-        ("group.share.max.session.timeout.ms", keys::GROUP_SHARE_MAX_SESSION_TIMEOUT_MS),
-    ],
-    [
-        ("group.share.min.heartbeat.interval.ms", keys::GROUP_SHARE_MIN_HEARTBEAT_INTERVAL_MS),
-        ("group.share.heartbeat.interval.ms", keys::GROUP_SHARE_HEARTBEAT_INTERVAL_MS),
-        ("group.share.max.heartbeat.interval.ms", keys::GROUP_SHARE_MAX_HEARTBEAT_INTERVAL_MS),
-    ],
-    [
-        ("group.share.min.assignment.interval.ms", keys::GROUP_SHARE_MIN_ASSIGNMENT_INTERVAL_MS),
-        ("group.share.assignment.interval.ms", keys::GROUP_SHARE_ASSIGNMENT_INTERVAL_MS),
-        ("group.share.max.assignment.interval.ms", keys::GROUP_SHARE_MAX_ASSIGNMENT_INTERVAL_MS),
-    ],
-    [
-        ("group.share.min.record.lock.duration.ms", keys::GROUP_SHARE_MIN_RECORD_LOCK_DURATION_MS),
-        ("group.share.record.lock.duration.ms", keys::GROUP_SHARE_RECORD_LOCK_DURATION_MS),
-        ("group.share.max.record.lock.duration.ms", keys::GROUP_SHARE_MAX_RECORD_LOCK_DURATION_MS),
-    ],
-    [
-        ("group.share.min.delivery.count.limit", keys::GROUP_SHARE_MIN_DELIVERY_COUNT_LIMIT),
-        ("group.share.delivery.count.limit", keys::GROUP_SHARE_DELIVERY_COUNT_LIMIT),
-        ("group.share.max.delivery.count.limit", keys::GROUP_SHARE_MAX_DELIVERY_COUNT_LIMIT),
-    ],
-    [
-        (
-            "group.share.min.partition.max.record.locks",
-            keys::GROUP_SHARE_MIN_PARTITION_MAX_RECORD_LOCKS,
-        ),
-        ("group.share.partition.max.record.locks", keys::GROUP_SHARE_PARTITION_MAX_RECORD_LOCKS),
-        (
-            "group.share.max.partition.max.record.locks",
-            keys::GROUP_SHARE_MAX_PARTITION_MAX_RECORD_LOCKS,
-        ),
-    ],
-    [
-        ("group.streams.min.session.timeout.ms", keys::GROUP_STREAMS_MIN_SESSION_TIMEOUT_MS),
-        ("group.streams.session.timeout.ms", keys::GROUP_STREAMS_SESSION_TIMEOUT_MS),
-        ("group.streams.max.session.timeout.ms", keys::GROUP_STREAMS_MAX_SESSION_TIMEOUT_MS),
-    ],
-    [
-        ("group.streams.min.heartbeat.interval.ms", keys::GROUP_STREAMS_MIN_HEARTBEAT_INTERVAL_MS),
-        ("group.streams.heartbeat.interval.ms", keys::GROUP_STREAMS_HEARTBEAT_INTERVAL_MS),
-        ("group.streams.max.heartbeat.interval.ms", keys::GROUP_STREAMS_MAX_HEARTBEAT_INTERVAL_MS),
-    ],
-    [
-        (
-            "group.streams.min.assignment.interval.ms",
-            keys::GROUP_STREAMS_MIN_ASSIGNMENT_INTERVAL_MS,
-        ),
-        ("group.streams.assignment.interval.ms", keys::GROUP_STREAMS_ASSIGNMENT_INTERVAL_MS),
-        (
-            "group.streams.max.assignment.interval.ms",
-            keys::GROUP_STREAMS_MAX_ASSIGNMENT_INTERVAL_MS,
-        ),
-    ],
-];
-
-/// `lesser < greater`: a member has to be able to heartbeat before its session ends.
-const HEARTBEAT_BELOW_SESSION: [[(&str, Key<i32>); 2]; 3] = [
-    [
-        ("group.consumer.heartbeat.interval.ms", keys::GROUP_CONSUMER_HEARTBEAT_INTERVAL_MS),
-        ("group.consumer.session.timeout.ms", keys::GROUP_CONSUMER_SESSION_TIMEOUT_MS),
-    ],
-    [
-        ("group.share.heartbeat.interval.ms", keys::GROUP_SHARE_HEARTBEAT_INTERVAL_MS),
-        ("group.share.session.timeout.ms", keys::GROUP_SHARE_SESSION_TIMEOUT_MS),
-    ],
-    [
-        ("group.streams.heartbeat.interval.ms", keys::GROUP_STREAMS_HEARTBEAT_INTERVAL_MS),
-        ("group.streams.session.timeout.ms", keys::GROUP_STREAMS_SESSION_TIMEOUT_MS),
-    ],
-];
-
 fn check_groups(config: &BrokerConfig) -> Result<(), ConfigError> {
-    for [(min_name, min), (name, key), (max_name, max)] in GROUP_BOUNDS {
+    let share_limits = [RECORD_LOCK_DURATION, DELIVERY_COUNT_LIMIT, PARTITION_MAX_RECORD_LOCKS];
+    for (_, key, min, max) in [CONSUMER, SHARE, share_limits, STREAMS].into_iter().flatten() {
+        let (min_name, name, max_name) = (min.name(), key.name(), max.name());
         let (min, value, max) = (config.get(min), config.get(key), config.get(max));
         if min > max {
             return fail(format!("{min_name}={min} is greater than {max_name}={max}"));
@@ -312,7 +206,9 @@ fn check_groups(config: &BrokerConfig) -> Result<(), ConfigError> {
             ));
         }
     }
-    for [(heartbeat_name, heartbeat), (session_name, session)] in HEARTBEAT_BELOW_SESSION {
+    // A member must be able to heartbeat before its session ends.
+    for [(_, session, ..), (_, heartbeat, ..), _] in [CONSUMER, SHARE, STREAMS] {
+        let (heartbeat_name, session_name) = (heartbeat.name(), session.name());
         let (heartbeat, session) = (config.get(heartbeat), config.get(session));
         if heartbeat >= session {
             return fail(format!(

@@ -64,9 +64,9 @@ pub struct GroupConfig {
 }
 
 /// Group key, and the broker keys of its default, minimum and maximum.
-type Bounded = (&'static str, Key<i32>, Key<i32>, Key<i32>);
+pub(crate) type Bounded = (&'static str, Key<i32>, Key<i32>, Key<i32>);
 
-const CONSUMER: [Bounded; 3] = [
+pub(crate) const CONSUMER: [Bounded; 3] = [
     (
         "consumer.session.timeout.ms",
         keys::GROUP_CONSUMER_SESSION_TIMEOUT_MS,
@@ -86,7 +86,7 @@ const CONSUMER: [Bounded; 3] = [
         keys::GROUP_CONSUMER_MAX_ASSIGNMENT_INTERVAL_MS,
     ),
 ];
-const SHARE: [Bounded; 3] = [
+pub(crate) const SHARE: [Bounded; 3] = [
     (
         "share.session.timeout.ms",
         keys::GROUP_SHARE_SESSION_TIMEOUT_MS,
@@ -106,7 +106,7 @@ const SHARE: [Bounded; 3] = [
         keys::GROUP_SHARE_MAX_ASSIGNMENT_INTERVAL_MS,
     ),
 ];
-const STREAMS: [Bounded; 3] = [
+pub(crate) const STREAMS: [Bounded; 3] = [
     (
         "streams.session.timeout.ms",
         keys::GROUP_STREAMS_SESSION_TIMEOUT_MS,
@@ -126,19 +126,19 @@ const STREAMS: [Bounded; 3] = [
         keys::GROUP_STREAMS_MAX_ASSIGNMENT_INTERVAL_MS,
     ),
 ];
-const DELIVERY_COUNT_LIMIT: Bounded = (
+pub(crate) const DELIVERY_COUNT_LIMIT: Bounded = (
     "share.delivery.count.limit",
     keys::GROUP_SHARE_DELIVERY_COUNT_LIMIT,
     keys::GROUP_SHARE_MIN_DELIVERY_COUNT_LIMIT,
     keys::GROUP_SHARE_MAX_DELIVERY_COUNT_LIMIT,
 );
-const PARTITION_MAX_RECORD_LOCKS: Bounded = (
+pub(crate) const PARTITION_MAX_RECORD_LOCKS: Bounded = (
     "share.partition.max.record.locks",
     keys::GROUP_SHARE_PARTITION_MAX_RECORD_LOCKS,
     keys::GROUP_SHARE_MIN_PARTITION_MAX_RECORD_LOCKS,
     keys::GROUP_SHARE_MAX_PARTITION_MAX_RECORD_LOCKS,
 );
-const RECORD_LOCK_DURATION: Bounded = (
+pub(crate) const RECORD_LOCK_DURATION: Bounded = (
     "share.record.lock.duration.ms",
     keys::GROUP_SHARE_RECORD_LOCK_DURATION_MS,
     keys::GROUP_SHARE_MIN_RECORD_LOCK_DURATION_MS,

@@ -51,6 +51,11 @@ impl<T: KeyType> Key<T> {
     pub(crate) const fn index(self) -> usize {
         self.index
     }
+
+    /// The name of the row.
+    pub(crate) fn name(self) -> &'static str {
+        keys::Kind::Broker.keys().nth(self.index).map_or("", |row| row.name)
+    }
 }
 
 /// A Rust type that a key's value can be read as.
