@@ -305,10 +305,6 @@ impl KeyDef {
         self.update = UpdateMode::PerBroker;
         self
     }
-    pub(crate) const fn per_resource(mut self) -> Self {
-        self.update = UpdateMode::PerResource;
-        self
-    }
     pub(crate) const fn internal(mut self) -> Self {
         self.internal = true;
         self
@@ -333,4 +329,14 @@ impl KeyDef {
         self.support = Support::Refused;
         self
     }
+}
+
+/// Marks every row as a key of a topic, group, subscription or quota entity.
+pub(crate) const fn per_resource<const N: usize>(mut rows: [KeyDef; N]) -> [KeyDef; N] {
+    let mut rest = rows.as_mut_slice();
+    while let [row, more @ ..] = rest {
+        row.update = UpdateMode::PerResource;
+        rest = more;
+    }
+    rows
 }

@@ -1,7 +1,7 @@
 //! Client quotas: which keys an entity may have and which values (KIP-546, KIP-599, KIP-612).
 
 use crate::def::Default::Is;
-use crate::def::{KeyDef, Type, Valid};
+use crate::def::{KeyDef, Type, Valid, per_resource};
 use crate::error::AlterError;
 
 /// What a quota is for.
@@ -13,45 +13,40 @@ pub enum QuotaEntity {
     Ip,
 }
 
-const USER_OR_CLIENT: &[KeyDef] = &[
+const USER_OR_CLIENT: &[KeyDef] = &per_resource([
     KeyDef::long(
         "producer_byte_rate",
         Is("9223372036854775807"),
         "Bytes per second that a client can produce to each broker before it is throttled.",
     )
-    .per_resource()
     .read(),
     KeyDef::long(
         "consumer_byte_rate",
         Is("9223372036854775807"),
         "Bytes per second that a client can fetch from each broker before it is throttled.",
     )
-    .per_resource()
     .read(),
     KeyDef::double(
         "request_percentage",
         Is("2.147483647E9"),
         "Request handler time that a client can use on each broker, as a percentage of one thread.",
     )
-    .per_resource()
     .read(),
     KeyDef::double(
         "controller_mutation_rate",
         Is("2.147483647E9"),
         "Partitions per second that a client can create or delete.",
     )
-    .per_resource()
     .read(),
-];
+]);
 
-const IP: &[KeyDef] = &[KeyDef::int(
+const IP: &[KeyDef] = &per_resource([KeyDef::int(
     "connection_creation_rate",
     Is("2147483647"),
     "Connections per second that an IP address can open to each broker.",
 )
 .valid(Valid::AtLeast(0))
-.per_resource()
-.read()];
+.read()]);
 
 impl QuotaEntity {
     /// The rows of its quotas.

@@ -1,15 +1,14 @@
 //! Keys of a client metrics subscription (KIP-714).
 
 use crate::def::Default::Is;
-use crate::def::KeyDef;
+use crate::def::{KeyDef, per_resource};
 
-pub(super) const KEYS: &[KeyDef] = &[
+pub(super) const KEYS: &[KeyDef] = &per_resource([
     KeyDef::int(
         "interval.ms",
         Is("300000"),
         "Interval at which clients of this subscription push metrics, from 100 ms to one hour.",
     )
-    .per_resource()
     .read(),
     KeyDef::list(
         "match",
@@ -19,13 +18,11 @@ pub(super) const KEYS: &[KeyDef] = &[
          `client_software_name`, `client_software_version`, `client_source_address`, \
          `client_source_port`.",
     )
-    .per_resource()
     .read(),
     KeyDef::list(
         "metrics",
         Is(""),
         "Name prefixes of the metrics that clients push; `*` for all, empty for none.",
     )
-    .per_resource()
     .read(),
-];
+]);

@@ -1,17 +1,16 @@
 //! Keys of a group.
 
 use crate::def::Default::{Is, Null};
-use crate::def::KeyDef;
 use crate::def::Valid::{AtLeast, OffsetReset, OneOf};
+use crate::def::{KeyDef, per_resource};
 
-pub(super) const KEYS: &[KeyDef] = &[
+pub(super) const KEYS: &[KeyDef] = &per_resource([
     KeyDef::int(
         "consumer.assignment.interval.ms",
         Is("1000"),
         "Minimum interval between assignment updates of this consumer group.",
     )
     .valid(AtLeast(0))
-    .per_resource()
     .synonyms(&["group.consumer.assignment.interval.ms"])
     .read(),
     KeyDef::boolean(
@@ -19,7 +18,6 @@ pub(super) const KEYS: &[KeyDef] = &[
         Is("true"),
         "Whether the JVM broker computes this group's assignments on a background thread.",
     )
-    .per_resource()
     .internal()
     .synonyms(&["group.consumer.assignor.offload.enable"])
     .unused(),
@@ -29,7 +27,6 @@ pub(super) const KEYS: &[KeyDef] = &[
         "Heartbeat interval for members of this consumer group.",
     )
     .valid(AtLeast(1))
-    .per_resource()
     .synonyms(&["group.consumer.heartbeat.interval.ms"])
     .read(),
     KeyDef::int(
@@ -39,7 +36,6 @@ pub(super) const KEYS: &[KeyDef] = &[
          is removed.",
     )
     .valid(AtLeast(1))
-    .per_resource()
     .synonyms(&["group.consumer.session.timeout.ms"])
     .read(),
     KeyDef::boolean(
@@ -48,14 +44,12 @@ pub(super) const KEYS: &[KeyDef] = &[
         "Whether the dead letter topic receives the key and value of an undeliverable record, or \
          only headers that identify the original.",
     )
-    .per_resource()
     .read(),
     KeyDef::string(
         "errors.deadletterqueue.topic.name",
         Is(""),
         "Dead letter topic for the undeliverable records of this share group; empty for none.",
     )
-    .per_resource()
     .read(),
     KeyDef::int(
         "share.assignment.interval.ms",
@@ -63,7 +57,6 @@ pub(super) const KEYS: &[KeyDef] = &[
         "Minimum interval between assignment updates of this share group.",
     )
     .valid(AtLeast(0))
-    .per_resource()
     .synonyms(&["group.share.assignment.interval.ms"])
     .read(),
     KeyDef::boolean(
@@ -71,7 +64,6 @@ pub(super) const KEYS: &[KeyDef] = &[
         Is("true"),
         "Whether the JVM broker computes this group's assignments on a background thread.",
     )
-    .per_resource()
     .internal()
     .synonyms(&["group.share.assignor.offload.enable"])
     .unused(),
@@ -82,7 +74,6 @@ pub(super) const KEYS: &[KeyDef] = &[
          or a duration before now such as `by_duration:P1D`.",
     )
     .valid(OffsetReset)
-    .per_resource()
     .read(),
     KeyDef::int(
         "share.delivery.count.limit",
@@ -90,7 +81,6 @@ pub(super) const KEYS: &[KeyDef] = &[
         "Maximum number of delivery attempts for a record in this share group.",
     )
     .valid(AtLeast(2))
-    .per_resource()
     .synonyms(&["group.share.delivery.count.limit"])
     .read(),
     KeyDef::int(
@@ -99,7 +89,6 @@ pub(super) const KEYS: &[KeyDef] = &[
         "Heartbeat interval for members of this share group.",
     )
     .valid(AtLeast(1))
-    .per_resource()
     .synonyms(&["group.share.heartbeat.interval.ms"])
     .read(),
     KeyDef::string(
@@ -109,7 +98,6 @@ pub(super) const KEYS: &[KeyDef] = &[
          (`read_uncommitted`) or only committed records.",
     )
     .valid(OneOf(&["read_committed", "read_uncommitted"]))
-    .per_resource()
     .read(),
     KeyDef::int(
         "share.partition.max.record.locks",
@@ -117,7 +105,6 @@ pub(super) const KEYS: &[KeyDef] = &[
         "Maximum number of in-flight records per partition in this share group.",
     )
     .valid(AtLeast(100))
-    .per_resource()
     .synonyms(&["group.share.partition.max.record.locks"])
     .read(),
     KeyDef::int(
@@ -127,7 +114,6 @@ pub(super) const KEYS: &[KeyDef] = &[
          record can be redelivered.",
     )
     .valid(AtLeast(1000))
-    .per_resource()
     .synonyms(&["group.share.record.lock.duration.ms"])
     .read(),
     KeyDef::boolean(
@@ -135,7 +121,6 @@ pub(super) const KEYS: &[KeyDef] = &[
         Is("true"),
         "Whether members can renew the acquisition lock on a record.",
     )
-    .per_resource()
     .read(),
     KeyDef::int(
         "share.session.timeout.ms",
@@ -144,7 +129,6 @@ pub(super) const KEYS: &[KeyDef] = &[
          removed.",
     )
     .valid(AtLeast(1))
-    .per_resource()
     .synonyms(&["group.share.session.timeout.ms"])
     .read(),
     KeyDef::long(
@@ -153,7 +137,6 @@ pub(super) const KEYS: &[KeyDef] = &[
         "Maximum lag, in offsets, at which a replica of a task's state can take over the task.",
     )
     .valid(AtLeast(0))
-    .per_resource()
     .internal()
     .synonyms(&["group.streams.acceptable.recovery.lag"]),
     KeyDef::int(
@@ -162,7 +145,6 @@ pub(super) const KEYS: &[KeyDef] = &[
         "Minimum interval between assignment updates of this streams group.",
     )
     .valid(AtLeast(0))
-    .per_resource()
     .synonyms(&["group.streams.assignment.interval.ms"])
     .read(),
     KeyDef::string(
@@ -171,7 +153,6 @@ pub(super) const KEYS: &[KeyDef] = &[
         "Task assignor of this streams group. The default is the first of \
          `group.streams.assignors`.",
     )
-    .per_resource()
     .synonyms(&["group.streams.assignors"])
     .read(),
     KeyDef::boolean(
@@ -179,7 +160,6 @@ pub(super) const KEYS: &[KeyDef] = &[
         Is("true"),
         "Whether the JVM broker computes this group's assignments on a background thread.",
     )
-    .per_resource()
     .internal()
     .synonyms(&["group.streams.assignor.offload.enable"])
     .unused(),
@@ -189,7 +169,6 @@ pub(super) const KEYS: &[KeyDef] = &[
         "Heartbeat interval for members of this streams group.",
     )
     .valid(AtLeast(1))
-    .per_resource()
     .synonyms(&["group.streams.heartbeat.interval.ms"])
     .read(),
     KeyDef::int(
@@ -199,7 +178,6 @@ pub(super) const KEYS: &[KeyDef] = &[
          rebalance.",
     )
     .valid(AtLeast(0))
-    .per_resource()
     .synonyms(&["group.streams.initial.rebalance.delay.ms"])
     .read(),
     KeyDef::int(
@@ -208,7 +186,6 @@ pub(super) const KEYS: &[KeyDef] = &[
         "Number of standby replicas for each stateful task.",
     )
     .valid(AtLeast(0))
-    .per_resource()
     .synonyms(&["group.streams.num.standby.replicas"])
     .read(),
     KeyDef::int(
@@ -217,7 +194,6 @@ pub(super) const KEYS: &[KeyDef] = &[
         "Limit on concurrent warm-up replicas, which restore state before a task moves.",
     )
     .valid(AtLeast(0))
-    .per_resource()
     .internal()
     .synonyms(&["group.streams.num.warmup.replicas"]),
     KeyDef::list(
@@ -226,7 +202,6 @@ pub(super) const KEYS: &[KeyDef] = &[
         "Client tags across which standby replicas are distributed.",
     )
     .low()
-    .per_resource()
     .synonyms(&["group.streams.rack.aware.assignment.tags"]),
     KeyDef::int(
         "streams.session.timeout.ms",
@@ -235,7 +210,6 @@ pub(super) const KEYS: &[KeyDef] = &[
          removed.",
     )
     .valid(AtLeast(1))
-    .per_resource()
     .synonyms(&["group.streams.session.timeout.ms"])
     .read(),
     KeyDef::int(
@@ -244,7 +218,6 @@ pub(super) const KEYS: &[KeyDef] = &[
         "Interval at which members of this streams group report their task offsets.",
     )
     .valid(AtLeast(1))
-    .per_resource()
     .internal()
     .synonyms(&["group.streams.task.offset.interval.ms"]),
-];
+]);

@@ -1,10 +1,10 @@
 //! Keys of a topic.
 
 use crate::def::Default::{Is, Null};
-use crate::def::KeyDef;
 use crate::def::Valid::{AtLeast, Between, GzipLevel, ListOf, OneOf, Ratio, ThrottledReplicas};
+use crate::def::{KeyDef, per_resource};
 
-pub(super) const KEYS: &[KeyDef] = &[
+pub(super) const KEYS: &[KeyDef] = &per_resource([
     KeyDef::list(
         "cleanup.policy",
         Is("delete"),
@@ -12,7 +12,6 @@ pub(super) const KEYS: &[KeyDef] = &[
          latest record per key, both, or empty for no cleanup.",
     )
     .valid(ListOf(&["compact", "delete"]))
-    .per_resource()
     .synonyms(&["log.cleanup.policy"])
     .keeps("")
     .read(),
@@ -23,7 +22,6 @@ pub(super) const KEYS: &[KeyDef] = &[
          recompression.",
     )
     .valid(OneOf(&["uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"]))
-    .per_resource()
     .synonyms(&["compression.type"])
     .read(),
     KeyDef::int(
@@ -32,7 +30,6 @@ pub(super) const KEYS: &[KeyDef] = &[
         "Compression level when the broker compresses with gzip.",
     )
     .valid(GzipLevel)
-    .per_resource()
     .synonyms(&["compression.gzip.level"])
     .read(),
     KeyDef::int(
@@ -42,7 +39,6 @@ pub(super) const KEYS: &[KeyDef] = &[
          regardless of this value.",
     )
     .valid(Between(1, 17))
-    .per_resource()
     .synonyms(&["compression.lz4.level"]),
     KeyDef::int(
         "compression.zstd.level",
@@ -50,7 +46,6 @@ pub(super) const KEYS: &[KeyDef] = &[
         "Compression level when the broker compresses with zstd.",
     )
     .valid(Between(-131_072, 22))
-    .per_resource()
     .synonyms(&["compression.zstd.level"])
     .read(),
     KeyDef::long(
@@ -60,7 +55,6 @@ pub(super) const KEYS: &[KeyDef] = &[
          from the beginning must reach the end within this time to read all of them.",
     )
     .valid(AtLeast(0))
-    .per_resource()
     .synonyms(&["log.cleaner.delete.retention.ms"])
     .keeps("9223372036854775807")
     .read(),
@@ -69,7 +63,6 @@ pub(super) const KEYS: &[KeyDef] = &[
         Is("false"),
         "Whether share groups can use this topic as a dead letter topic.",
     )
-    .per_resource()
     .read(),
     KeyDef::long(
         "file.delete.delay.ms",
@@ -78,7 +71,6 @@ pub(super) const KEYS: &[KeyDef] = &[
          finish.",
     )
     .valid(AtLeast(0))
-    .per_resource()
     .synonyms(&["log.segment.delete.delay.ms"])
     .read(),
     KeyDef::long(
@@ -88,7 +80,6 @@ pub(super) const KEYS: &[KeyDef] = &[
          record durable.",
     )
     .valid(AtLeast(1))
-    .per_resource()
     .synonyms(&["log.flush.interval.messages"])
     .read(),
     KeyDef::long(
@@ -97,7 +88,6 @@ pub(super) const KEYS: &[KeyDef] = &[
         "Time after which unflushed records are flushed to disk.",
     )
     .valid(AtLeast(0))
-    .per_resource()
     .synonyms(&["log.flush.interval.ms", "log.flush.scheduler.interval.ms"])
     .read(),
     KeyDef::list(
@@ -107,7 +97,6 @@ pub(super) const KEYS: &[KeyDef] = &[
          pairs, or `*` for all.",
     )
     .valid(ThrottledReplicas)
-    .per_resource()
     .read(),
     KeyDef::list(
         "leader.replication.throttled.replicas",
@@ -116,11 +105,9 @@ pub(super) const KEYS: &[KeyDef] = &[
          or `*` for all.",
     )
     .valid(ThrottledReplicas)
-    .per_resource()
     .read(),
     KeyDef::int("index.interval.bytes", Is("4096"), "Bytes of records between index entries.")
         .valid(AtLeast(0))
-        .per_resource()
         .synonyms(&["log.index.interval.bytes"])
         .read(),
     KeyDef::int(
@@ -128,7 +115,6 @@ pub(super) const KEYS: &[KeyDef] = &[
         Null,
         "Overrides `segment.bytes` in tests that need segments below its minimum.",
     )
-    .per_resource()
     .internal()
     .read(),
     KeyDef::long(
@@ -138,7 +124,6 @@ pub(super) const KEYS: &[KeyDef] = &[
          `retention.bytes`.",
     )
     .valid(AtLeast(-2))
-    .per_resource()
     .synonyms(&["log.local.retention.bytes"])
     .unused(),
     KeyDef::long(
@@ -147,7 +132,6 @@ pub(super) const KEYS: &[KeyDef] = &[
         "Local retention time for segments that are in remote storage; -2 uses `retention.ms`.",
     )
     .valid(AtLeast(-2))
-    .per_resource()
     .synonyms(&["log.local.retention.ms"])
     .unused(),
     KeyDef::long(
@@ -157,7 +141,6 @@ pub(super) const KEYS: &[KeyDef] = &[
          cleanable ratio.",
     )
     .valid(AtLeast(1))
-    .per_resource()
     .synonyms(&["log.cleaner.max.compaction.lag.ms"])
     .keeps("9223372036854775807")
     .read(),
@@ -167,7 +150,6 @@ pub(super) const KEYS: &[KeyDef] = &[
         "Minimum time that a record remains uncompacted.",
     )
     .valid(AtLeast(0))
-    .per_resource()
     .synonyms(&["log.cleaner.min.compaction.lag.ms"])
     .keeps("9223372036854775807")
     .read(),
@@ -177,7 +159,6 @@ pub(super) const KEYS: &[KeyDef] = &[
         "Maximum decompressed size of a record batch that the broker has to read.",
     )
     .valid(Between(1, 2_147_483_639))
-    .per_resource()
     .synonyms(&["max.decompressed.message.bytes"])
     .read(),
     KeyDef::int(
@@ -186,7 +167,6 @@ pub(super) const KEYS: &[KeyDef] = &[
         "Maximum size of a record batch in this topic, after compression.",
     )
     .valid(AtLeast(0))
-    .per_resource()
     .synonyms(&["message.max.bytes"])
     .read(),
     KeyDef::long(
@@ -196,7 +176,6 @@ pub(super) const KEYS: &[KeyDef] = &[
          rejected. Applies to `CreateTime`.",
     )
     .valid(AtLeast(0))
-    .per_resource()
     .synonyms(&["log.message.timestamp.after.max.ms"])
     .read(),
     KeyDef::long(
@@ -206,7 +185,6 @@ pub(super) const KEYS: &[KeyDef] = &[
          rejected. Applies to `CreateTime`.",
     )
     .valid(AtLeast(0))
-    .per_resource()
     .synonyms(&["log.message.timestamp.before.max.ms"])
     .read(),
     KeyDef::string(
@@ -216,7 +194,6 @@ pub(super) const KEYS: &[KeyDef] = &[
          (`LogAppendTime`).",
     )
     .valid(OneOf(&["CreateTime", "LogAppendTime"]))
-    .per_resource()
     .synonyms(&["log.message.timestamp.type"])
     .read(),
     KeyDef::double(
@@ -225,7 +202,6 @@ pub(super) const KEYS: &[KeyDef] = &[
         "Minimum ratio of uncompacted to total bytes at which a partition is compacted.",
     )
     .valid(Ratio(0.0, 1.0))
-    .per_resource()
     .synonyms(&["log.cleaner.min.cleanable.ratio"])
     .keeps("1.0")
     .read(),
@@ -235,7 +211,6 @@ pub(super) const KEYS: &[KeyDef] = &[
         "Minimum number of in-sync replicas (ISR) for a write with acks=all to be accepted.",
     )
     .valid(AtLeast(1))
-    .per_resource()
     .synonyms(&["min.insync.replicas"])
     .read(),
     KeyDef::boolean(
@@ -243,7 +218,6 @@ pub(super) const KEYS: &[KeyDef] = &[
         Is("false"),
         "Whether the file of a new segment is preallocated to its full size.",
     )
-    .per_resource()
     .synonyms(&["log.preallocate"])
     .read(),
     KeyDef::long(
@@ -253,7 +227,6 @@ pub(super) const KEYS: &[KeyDef] = &[
          storage.",
     )
     .valid(AtLeast(-1))
-    .per_resource()
     .synonyms(&["log.remote.copy.lag.bytes"])
     .unused(),
     KeyDef::long(
@@ -262,7 +235,6 @@ pub(super) const KEYS: &[KeyDef] = &[
         "Minimum age of a segment before it is copied to remote storage.",
     )
     .valid(AtLeast(-1))
-    .per_resource()
     .synonyms(&["log.remote.copy.lag.ms"])
     .unused(),
     KeyDef::boolean(
@@ -270,28 +242,24 @@ pub(super) const KEYS: &[KeyDef] = &[
         Is("false"),
         "Whether copying to remote storage is disabled. Existing remote segments remain readable.",
     )
-    .per_resource()
     .unused(),
     KeyDef::boolean(
         "remote.log.delete.on.disable",
         Is("false"),
         "Whether disabling tiered storage deletes the remote segments.",
     )
-    .per_resource()
     .unused(),
     KeyDef::boolean(
         "remote.storage.enable",
         Is("false"),
         "Whether tiered storage is enabled for this topic. Not supported: enabling it is rejected.",
     )
-    .per_resource()
     .refused(),
     KeyDef::long(
         "retention.bytes",
         Is("-1"),
         "Retention size per partition: above it, the oldest segments are deleted; -1 for no limit.",
     )
-    .per_resource()
     .synonyms(&["log.retention.bytes"])
     .keeps("-1")
     .read(),
@@ -302,7 +270,6 @@ pub(super) const KEYS: &[KeyDef] = &[
          limit.",
     )
     .valid(AtLeast(-1))
-    .per_resource()
     .synonyms(&["log.retention.ms", "log.retention.minutes", "log.retention.hours"])
     .keeps("-1")
     .read(),
@@ -313,7 +280,6 @@ pub(super) const KEYS: &[KeyDef] = &[
          segments.",
     )
     .valid(AtLeast(1_048_576))
-    .per_resource()
     .synonyms(&["log.segment.bytes"])
     .read(),
     KeyDef::int(
@@ -322,7 +288,6 @@ pub(super) const KEYS: &[KeyDef] = &[
         "Maximum size of a segment's offset index or time index. A full index rolls the segment.",
     )
     .valid(AtLeast(4))
-    .per_resource()
     .synonyms(&["log.index.size.max.bytes"])
     .read(),
     KeyDef::long(
@@ -332,7 +297,6 @@ pub(super) const KEYS: &[KeyDef] = &[
          at once.",
     )
     .valid(AtLeast(0))
-    .per_resource()
     .synonyms(&["log.roll.jitter.ms", "log.roll.jitter.hours"])
     .read(),
     KeyDef::long(
@@ -341,7 +305,6 @@ pub(super) const KEYS: &[KeyDef] = &[
         "Age at which the active segment is rolled even if it is not full.",
     )
     .valid(AtLeast(1))
-    .per_resource()
     .synonyms(&["log.roll.ms", "log.roll.hours"])
     .keeps("9223372036854775807")
     .read(),
@@ -351,8 +314,7 @@ pub(super) const KEYS: &[KeyDef] = &[
         "Whether a replica outside the ISR can become leader as a last resort, which can lose \
          acknowledged records.",
     )
-    .per_resource()
     .synonyms(&["unclean.leader.election.enable"])
     .keeps("false")
     .read(),
-];
+]);
