@@ -12,7 +12,7 @@ use ottla_protocol::messages::{
 };
 use ottla_security::jaas::Section;
 
-use super::{Env, Run};
+use super::{Env, Run, append_item, count, invalid};
 use crate::command::ApiError;
 use crate::image::ConfigResource;
 use crate::image::convert::text;
@@ -31,33 +31,26 @@ impl Run for IncrementalAlterConfigsRequest {
         &self,
         env: &mut Env<'_, '_>,
     ) -> (Vec<VersionedRecord>, IncrementalAlterConfigsResponse) {
-        let keys: Vec<_> =
-            self.resources.iter().map(|r| (r.resource_type, &*r.resource_name)).collect();
-        let counts = count(&keys);
+        let counts = count(self.resources.iter().map(|r| (r.resource_type, &*r.resource_name)));
         let mut records = Vec::new();
         let mut responses = Vec::new();
-        for (wish, key) in self.resources.iter().zip(&keys) {
+        for wish in &self.resources {
+            let key = (wish.resource_type, &*wish.resource_name);
             let changes = || -> Result<Vec<Change<'_>>, ApiError> {
                 wish.configs
                     .iter()
                     .map(|c| change(&c.name, c.config_operation, c.value.as_deref()))
                     .collect()
             };
-            let altered = once(&counts, key).and_then(|()| alter(env, *key, &changes()?));
-            let mut response = alter_response::AlterConfigsResourceResponse {
-                error_message: None,
+            let altered = once(&counts, &key).and_then(|()| alter(env, key, &changes()?));
+            let (error_code, error_message) = append_item(&mut records, altered);
+            responses.push(alter_response::AlterConfigsResourceResponse {
+                error_code,
+                error_message,
                 resource_type: wish.resource_type,
                 resource_name: wish.resource_name.clone(),
                 ..Default::default()
-            };
-            match altered {
-                Ok(mut altered) => records.append(&mut altered),
-                Err(error) => {
-                    response.error_code = error.code.code();
-                    response.error_message = error.text();
-                }
-            }
-            responses.push(response);
+            });
         }
         if self.validate_only {
             records.clear();
@@ -70,29 +63,22 @@ impl Run for AlterConfigsRequest {
     type Response = AlterConfigsResponse;
 
     fn run(&self, env: &mut Env<'_, '_>) -> (Vec<VersionedRecord>, AlterConfigsResponse) {
-        let keys: Vec<_> =
-            self.resources.iter().map(|r| (r.resource_type, &*r.resource_name)).collect();
-        let counts = count(&keys);
+        let counts = count(self.resources.iter().map(|r| (r.resource_type, &*r.resource_name)));
         let mut records = Vec::new();
         let mut responses = Vec::new();
-        for (wish, key) in self.resources.iter().zip(&keys) {
+        for wish in &self.resources {
+            let key = (wish.resource_type, &*wish.resource_name);
             let settings: Vec<_> =
                 wish.configs.iter().map(|c| (&*c.name, c.value.as_deref())).collect();
-            let replaced = once(&counts, key).and_then(|()| replace(env, *key, &settings));
-            let mut response = replace_response::AlterConfigsResourceResponse {
-                error_message: None,
+            let replaced = once(&counts, &key).and_then(|()| replace(env, key, &settings));
+            let (error_code, error_message) = append_item(&mut records, replaced);
+            responses.push(replace_response::AlterConfigsResourceResponse {
+                error_code,
+                error_message,
                 resource_type: wish.resource_type,
                 resource_name: wish.resource_name.clone(),
                 ..Default::default()
-            };
-            match replaced {
-                Ok(mut replaced) => records.append(&mut replaced),
-                Err(error) => {
-                    response.error_code = error.code.code();
-                    response.error_message = error.text();
-                }
-            }
-            responses.push(response);
+            });
         }
         if self.validate_only {
             records.clear();
@@ -101,23 +87,11 @@ impl Run for AlterConfigsRequest {
     }
 }
 
-fn count<'a>(keys: &[(i8, &'a str)]) -> BTreeMap<(i8, &'a str), usize> {
-    let mut counts = BTreeMap::new();
-    for key in keys {
-        *counts.entry(*key).or_insert(0) += 1;
-    }
-    counts
-}
-
 fn once(counts: &BTreeMap<(i8, &str), usize>, key: &(i8, &str)) -> Result<(), ApiError> {
     if counts.get(key).is_some_and(|count| *count > 1) {
         return Err(invalid("the request contains the resource more than once"));
     }
     Ok(())
-}
-
-fn invalid(message: impl Into<String>) -> ApiError {
-    ApiError::new(ErrorCode::InvalidRequest, message)
 }
 
 fn change<'a>(
@@ -193,7 +167,7 @@ fn alter(
 fn check_login_modules(delta: &Delta) -> Result<(), ApiError> {
     for (key, value) in delta.iter().filter(|(key, _)| key.ends_with("sasl.jaas.config")) {
         if let Some(Err(error)) = value.as_deref().map(Section::parse) {
-            return Err(ApiError::new(ErrorCode::InvalidRequest, format!("{key}: {error}")));
+            return Err(invalid(format!("{key}: {error}")));
         }
     }
     Ok(())

@@ -2,12 +2,11 @@
 
 use std::net::IpAddr;
 
-use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::alter_client_quotas_request::EntryData;
 use ottla_protocol::messages::alter_client_quotas_response as response;
 use ottla_protocol::messages::{AlterClientQuotasRequest, AlterClientQuotasResponse};
 
-use super::{Env, Run};
+use super::{Env, Run, append_item, invalid};
 use crate::command::ApiError;
 use crate::image::QuotaEntity;
 use crate::record::VersionedRecord;
@@ -25,29 +24,19 @@ impl Run for AlterClientQuotasRequest {
                         (part.entity_type.clone(), part.entity_name.clone());
                     response::EntityData { entity_type, entity_name, ..Default::default() }
                 };
-            let mut answer = response::EntryData {
-                error_message: None,
+            let (error_code, error_message) = append_item(&mut records, alter(env, entry));
+            entries.push(response::EntryData {
+                error_code,
+                error_message,
                 entity: entry.entity.iter().map(part).collect(),
                 ..Default::default()
-            };
-            match alter(env, entry) {
-                Ok(mut altered) => records.append(&mut altered),
-                Err(error) => {
-                    answer.error_code = error.code.code();
-                    answer.error_message = error.text();
-                }
-            }
-            entries.push(answer);
+            });
         }
         if self.validate_only {
             records.clear();
         }
         (records, AlterClientQuotasResponse { entries, ..Default::default() })
     }
-}
-
-fn invalid(message: String) -> ApiError {
-    ApiError::new(ErrorCode::InvalidRequest, message)
 }
 
 fn alter(env: &Env<'_, '_>, entry: &EntryData) -> Result<Vec<VersionedRecord>, ApiError> {

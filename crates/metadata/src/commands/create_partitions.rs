@@ -7,7 +7,9 @@ use ottla_protocol::messages::create_partitions_response::CreatePartitionsTopicR
 use ottla_protocol::messages::{CreatePartitionsRequest, CreatePartitionsResponse};
 
 use super::create_topics::new_partition;
-use super::{Env, NEW_PARTITIONS_MAX, Run, check_assignment, check_room, count, first_of_each};
+use super::{
+    Env, NEW_PARTITIONS_MAX, Run, append_item, check_assignment, check_room, count, first_of_each,
+};
 use crate::command::ApiError;
 use crate::image::TopicImage;
 use crate::placement::place;
@@ -31,19 +33,13 @@ impl Run for CreatePartitionsRequest {
                 let left = NEW_PARTITIONS_MAX.saturating_sub(records.len());
                 add(env, topic, left)
             };
-            let mut result = CreatePartitionsTopicResult {
+            let (error_code, error_message) = append_item(&mut records, added);
+            results.push(CreatePartitionsTopicResult {
                 name: topic.name.clone(),
-                error_message: None,
+                error_code,
+                error_message,
                 ..Default::default()
-            };
-            match added {
-                Ok(mut added) => records.append(&mut added),
-                Err(error) => {
-                    result.error_code = error.code.code();
-                    result.error_message = error.text();
-                }
-            }
-            results.push(result);
+            });
         }
         if self.validate_only {
             records.clear();

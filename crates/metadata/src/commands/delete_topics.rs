@@ -7,7 +7,7 @@ use ottla_protocol::messages::delete_topics_response::DeletableTopicResult;
 use ottla_protocol::messages::{DeleteTopicsRequest, DeleteTopicsResponse, RemoveTopicRecord};
 use ottla_protocol::{ErrorCode, Uuid};
 
-use super::{Env, Run};
+use super::{Env, Run, invalid};
 use crate::command::ApiError;
 use crate::image::TopicImage;
 use crate::image::convert::text;
@@ -93,10 +93,6 @@ fn find<'a>(env: &Env<'a, '_>, state: &DeleteTopicState) -> Result<&'a TopicImag
             ApiError::new(ErrorCode::UnknownTopicId, format!("topic ID {id} does not exist"))
         }),
     }
-}
-
-fn invalid(message: &str) -> ApiError {
-    ApiError::new(ErrorCode::InvalidRequest, message)
 }
 
 fn failure(state: &DeleteTopicState, error: &ApiError) -> DeletableTopicResult {

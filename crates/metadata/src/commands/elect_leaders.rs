@@ -5,7 +5,7 @@ use ottla_protocol::ids::{BrokerId, PartitionIndex};
 use ottla_protocol::messages::elect_leaders_response::{PartitionResult, ReplicaElectionResult};
 use ottla_protocol::messages::{ElectLeadersRequest, ElectLeadersResponse};
 
-use super::{Env, Run, active};
+use super::{Env, Run, active, append_item};
 use crate::command::ApiError;
 use crate::election::{self, Election, PartitionChange};
 use crate::image::{PartitionImage, TopicImage};
@@ -84,15 +84,8 @@ fn partition_result(
     elected: Result<VersionedRecord, ApiError>,
     records: &mut Vec<VersionedRecord>,
 ) -> PartitionResult {
-    let mut result = PartitionResult { partition_id, error_message: None, ..Default::default() };
-    match elected {
-        Ok(record) => records.push(record),
-        Err(error) => {
-            result.error_code = error.code.code();
-            result.error_message = error.text();
-        }
-    }
-    result
+    let (error_code, error_message) = append_item(records, elected.map(|record| [record]));
+    PartitionResult { partition_id, error_code, error_message, ..Default::default() }
 }
 
 fn elect(

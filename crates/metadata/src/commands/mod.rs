@@ -23,6 +23,7 @@ mod update_features;
 
 use std::collections::BTreeMap;
 
+use bytestring::ByteString;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::BrokerId;
 
@@ -89,8 +90,26 @@ impl Env<'_, '_> {
     }
 }
 
+fn invalid(message: impl Into<String>) -> ApiError {
+    ApiError::new(ErrorCode::InvalidRequest, message)
+}
+
+/// Appends the records of one item of a request. Returns the item's error code and message.
+fn append_item(
+    records: &mut Vec<VersionedRecord>,
+    item: Result<impl IntoIterator<Item = VersionedRecord>, ApiError>,
+) -> (i16, Option<ByteString>) {
+    match item {
+        Ok(added) => {
+            records.extend(added);
+            (ErrorCode::None.code(), None)
+        }
+        Err(error) => (error.code.code(), error.text()),
+    }
+}
+
 /// How often each name is in a request; a name given twice is refused as a whole.
-fn count<'a>(names: impl Iterator<Item = &'a str>) -> BTreeMap<&'a str, usize> {
+fn count<K: Ord>(names: impl Iterator<Item = K>) -> BTreeMap<K, usize> {
     let mut counts = BTreeMap::new();
     for name in names {
         *counts.entry(name).or_insert(0) += 1;

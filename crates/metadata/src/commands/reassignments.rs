@@ -9,7 +9,7 @@ use ottla_protocol::messages::{
     ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse,
 };
 
-use super::{Env, Run, check_assignment, check_room};
+use super::{Env, Run, append_item, check_assignment, check_room};
 use crate::command::ApiError;
 use crate::election::{self, PartitionChange};
 use crate::image::convert::raw_ids;
@@ -37,19 +37,13 @@ impl Run for AlterPartitionReassignmentsRequest {
                     target,
                     self.allow_replication_factor_change,
                 );
-                let mut answer = alter_response::ReassignablePartitionResponse {
+                let (error_code, error_message) = append_item(&mut records, altered);
+                partitions.push(alter_response::ReassignablePartitionResponse {
                     partition_index: partition.partition_index,
-                    error_message: None,
+                    error_code,
+                    error_message,
                     ..Default::default()
-                };
-                match altered {
-                    Ok(record) => records.extend(record),
-                    Err(error) => {
-                        answer.error_code = error.code.code();
-                        answer.error_message = error.text();
-                    }
-                }
-                partitions.push(answer);
+                });
             }
             let name = wish.name.clone();
             responses.push(alter_response::ReassignableTopicResponse {

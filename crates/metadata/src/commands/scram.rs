@@ -12,7 +12,7 @@ use ottla_protocol::messages::{
 };
 use ottla_security::sasl::{Hash, ScramKeys};
 
-use super::{Env, Run};
+use super::{Env, Run, append_item};
 use crate::command::ApiError;
 use crate::image::ScramCredential;
 use crate::image::convert::text;
@@ -50,19 +50,13 @@ impl Run for AlterUserScramCredentialsRequest {
         let mut all = Vec::new();
         let mut results = Vec::new();
         for (user, altered) in users {
-            let mut result = AlterUserScramCredentialsResult {
+            let (error_code, error_message) = append_item(&mut all, altered);
+            results.push(AlterUserScramCredentialsResult {
                 user: text(user),
-                error_message: None,
+                error_code,
+                error_message,
                 ..Default::default()
-            };
-            match altered {
-                Ok(mut records) => all.append(&mut records),
-                Err(error) => {
-                    result.error_code = error.code.code();
-                    result.error_message = error.text();
-                }
-            }
-            results.push(result);
+            });
         }
         (all, AlterUserScramCredentialsResponse { results, ..Default::default() })
     }
