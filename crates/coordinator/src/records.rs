@@ -115,12 +115,12 @@ fn entry(kind: i16, key: Bytes, value: Option<&Bytes>) -> Result<Entry, DecodeEr
                 group: key.group,
                 topic: key.topic,
                 partition: key.partition,
-                value: value.map(read_value).transpose()?,
+                value: read_value(value)?,
             }
         }
         GroupMetadataKey::TYPE => {
             let key: GroupMetadataKey = decode_exact(key, 0)?;
-            Entry::Group { group: key.group, value: value.map(read_value).transpose()? }
+            Entry::Group { group: key.group, value: read_value(value)? }
         }
         _ => match consumer::change(kind, &key, value)? {
             Some((group, change)) => Entry::Consumer { group, change },
@@ -177,7 +177,7 @@ pub(crate) fn new_group(group: &ClassicGroup) -> LogRecord {
 
 /// Deletes a classic group.
 pub(crate) fn group_tombstone(group: &ByteString) -> LogRecord {
-    LogRecord { key: group_key(group), value: None }
+    tombstone(&GroupMetadataKey { group: group.clone() })
 }
 
 /// A committed offset.
@@ -233,11 +233,8 @@ pub(crate) fn tombstone(key: &impl codec::LogRecord) -> LogRecord {
 
 fn group_record(group: &ByteString, value: &GroupMetadataValue) -> LogRecord {
     let value = written(encode_value(value, GROUP_METADATA_VERSION));
-    LogRecord { key: group_key(group), value: Some(value) }
-}
-
-fn group_key(group: &ByteString) -> Bytes {
-    written(encode_key(&GroupMetadataKey { group: group.clone() }))
+    let key = written(encode_key(&GroupMetadataKey { group: group.clone() }));
+    LogRecord { key, value: Some(value) }
 }
 
 fn offset_key(group: &ByteString, topic: &ByteString, partition: i32) -> Bytes {
@@ -251,6 +248,9 @@ pub(crate) fn written(encoded: Result<Bytes, EncodeError>) -> Bytes {
     encoded.unwrap_or_default()
 }
 
-pub(crate) fn read_value<V: codec::LogRecord>(value: &Bytes) -> Result<V, DecodeError> {
-    decode_value(value.clone()).map(|(value, _)| value)
+/// Decodes the value of a record; `None` for a tombstone.
+pub(crate) fn read_value<V: codec::LogRecord>(
+    value: Option<&Bytes>,
+) -> Result<Option<V>, DecodeError> {
+    value.map(|value| Ok(decode_value(value.clone())?.0)).transpose()
 }

@@ -58,33 +58,29 @@ pub(crate) fn change(
     Ok(Some(match kind {
         ConsumerGroupMetadataKey::TYPE => {
             let key: ConsumerGroupMetadataKey = decode_exact(key, VERSION)?;
-            (key.group_id, Change::Group(value.map(read_value).transpose()?))
+            (key.group_id, Change::Group(read_value(value)?))
         }
         ConsumerGroupMemberMetadataKey::TYPE => {
             let key: ConsumerGroupMemberMetadataKey = decode_exact(key, VERSION)?;
-            let value = value.map(read_value).transpose()?.map(Box::new);
+            let value = read_value(value)?.map(Box::new);
             (key.group_id, Change::Member(key.member_id, value))
         }
         ConsumerGroupTargetAssignmentMetadataKey::TYPE => {
             let key: ConsumerGroupTargetAssignmentMetadataKey = decode_exact(key, VERSION)?;
-            (key.group_id, Change::Assignment(value.map(read_value).transpose()?))
+            (key.group_id, Change::Assignment(read_value(value)?))
         }
         ConsumerGroupTargetAssignmentMemberKey::TYPE => {
             let key: ConsumerGroupTargetAssignmentMemberKey = decode_exact(key, VERSION)?;
-            let value: Option<ConsumerGroupTargetAssignmentMemberValue> =
-                value.map(read_value).transpose()?;
-            (key.group_id, Change::Target(key.member_id, value.map(to_target)))
+            (key.group_id, Change::Target(key.member_id, read_value(value)?.map(to_target)))
         }
         ConsumerGroupCurrentMemberAssignmentKey::TYPE => {
             let key: ConsumerGroupCurrentMemberAssignmentKey = decode_exact(key, VERSION)?;
-            let value: Option<ConsumerGroupCurrentMemberAssignmentValue> =
-                value.map(read_value).transpose()?;
+            let value = read_value::<ConsumerGroupCurrentMemberAssignmentValue>(value)?;
             (key.group_id, Change::Current(key.member_id, value.map(|value| to_current(&value))))
         }
         ConsumerGroupRegularExpressionKey::TYPE => {
             let key: ConsumerGroupRegularExpressionKey = decode_exact(key, VERSION)?;
-            let value: Option<ConsumerGroupRegularExpressionValue> =
-                value.map(read_value).transpose()?;
+            let value = read_value::<ConsumerGroupRegularExpressionValue>(value)?;
             let topics = value.map(|mut value| {
                 value.topics.sort_unstable();
                 value.topics

@@ -36,7 +36,7 @@ use crate::command::{GroupAction, Output, Response};
 use crate::consumer::{MemberSpec, Partitions, metadata_hash, share_out};
 use crate::heartbeat::{FIRST_EPOCH, JOINING};
 use crate::machine::{CommandContext, LogRecord, Ticket, detach, detach_bytes};
-use crate::records::{read_value, record};
+use crate::records::{read_value, record, tombstone};
 use crate::shard::GroupShard;
 use crate::timers::{RETRY_MS, Timer};
 
@@ -138,27 +138,27 @@ pub(crate) fn share_group_change(
     Ok(Some(match kind {
         ShareGroupMetadataKey::TYPE => {
             let key: ShareGroupMetadataKey = decode_exact(key, VERSION)?;
-            (key.group_id, Change::Group(value.map(read_value).transpose()?))
+            (key.group_id, Change::Group(read_value(value)?))
         }
         ShareGroupMemberMetadataKey::TYPE => {
             let key: ShareGroupMemberMetadataKey = decode_exact(key, VERSION)?;
-            (key.group_id, Change::Member(key.member_id, value.map(read_value).transpose()?))
+            (key.group_id, Change::Member(key.member_id, read_value(value)?))
         }
         ShareGroupTargetAssignmentMetadataKey::TYPE => {
             let key: ShareGroupTargetAssignmentMetadataKey = decode_exact(key, VERSION)?;
-            (key.group_id, Change::Assignment(value.map(read_value).transpose()?))
+            (key.group_id, Change::Assignment(read_value(value)?))
         }
         ShareGroupTargetAssignmentMemberKey::TYPE => {
             let key: ShareGroupTargetAssignmentMemberKey = decode_exact(key, VERSION)?;
-            (key.group_id, Change::Target(key.member_id, value.map(read_value).transpose()?))
+            (key.group_id, Change::Target(key.member_id, read_value(value)?))
         }
         ShareGroupCurrentMemberAssignmentKey::TYPE => {
             let key: ShareGroupCurrentMemberAssignmentKey = decode_exact(key, VERSION)?;
-            (key.group_id, Change::Current(key.member_id, value.map(read_value).transpose()?))
+            (key.group_id, Change::Current(key.member_id, read_value(value)?))
         }
         ShareGroupStatePartitionMetadataKey::TYPE => {
             let key: ShareGroupStatePartitionMetadataKey = decode_exact(key, VERSION)?;
-            (key.group_id, Change::States(value.map(read_value).transpose()?))
+            (key.group_id, Change::States(read_value(value)?))
         }
         _ => return Ok(None),
     }))
@@ -259,13 +259,11 @@ impl Records<'_> {
 
     fn group_gone(&mut self) {
         let group_id = || self.group.clone();
-        type AssignmentValue = ShareGroupTargetAssignmentMetadataValue;
-        let key = ShareGroupTargetAssignmentMetadataKey { group_id: group_id() };
-        self.to.push(record(&key, None::<&AssignmentValue>));
-        let key = ShareGroupStatePartitionMetadataKey { group_id: group_id() };
-        self.to.push(record(&key, None::<&ShareGroupStatePartitionMetadataValue>));
-        let key = ShareGroupMetadataKey { group_id: group_id() };
-        self.to.push(record(&key, None::<&ShareGroupMetadataValue>));
+        self.to.extend([
+            tombstone(&ShareGroupTargetAssignmentMetadataKey { group_id: group_id() }),
+            tombstone(&ShareGroupStatePartitionMetadataKey { group_id: group_id() }),
+            tombstone(&ShareGroupMetadataKey { group_id: group_id() }),
+        ]);
     }
 }
 

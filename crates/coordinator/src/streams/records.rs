@@ -14,7 +14,7 @@ use ottla_protocol::messages::{
 
 use super::{Assignment, MemberAssignment, MemberState, Tasks};
 use crate::machine::{LogRecord, detach_bytes};
-use crate::records::{read_value, record};
+use crate::records::{read_value, record, tombstone};
 
 const VERSION: i16 = 0;
 
@@ -54,31 +54,27 @@ pub(crate) fn change(
     Ok(Some(match kind {
         StreamsGroupMetadataKey::TYPE => {
             let key: StreamsGroupMetadataKey = decode_exact(key, VERSION)?;
-            (key.group_id, Change::Group(value.map(read_value).transpose()?))
+            (key.group_id, Change::Group(read_value(value)?))
         }
         StreamsGroupTopologyKey::TYPE => {
             let key: StreamsGroupTopologyKey = decode_exact(key, VERSION)?;
-            (key.group_id, Change::Topology(value.map(read_value).transpose()?))
+            (key.group_id, Change::Topology(read_value(value)?))
         }
         StreamsGroupMemberMetadataKey::TYPE => {
             let key: StreamsGroupMemberMetadataKey = decode_exact(key, VERSION)?;
-            (key.group_id, Change::Member(key.member_id, value.map(read_value).transpose()?))
+            (key.group_id, Change::Member(key.member_id, read_value(value)?))
         }
         StreamsGroupTargetAssignmentMetadataKey::TYPE => {
             let key: StreamsGroupTargetAssignmentMetadataKey = decode_exact(key, VERSION)?;
-            (key.group_id, Change::Targets(value.map(read_value).transpose()?))
+            (key.group_id, Change::Targets(read_value(value)?))
         }
         StreamsGroupTargetAssignmentMemberKey::TYPE => {
             let key: StreamsGroupTargetAssignmentMemberKey = decode_exact(key, VERSION)?;
-            let value: Option<StreamsGroupTargetAssignmentMemberValue> =
-                value.map(read_value).transpose()?;
-            (key.group_id, Change::Target(key.member_id, value.map(to_target)))
+            (key.group_id, Change::Target(key.member_id, read_value(value)?.map(to_target)))
         }
         StreamsGroupCurrentMemberAssignmentKey::TYPE => {
             let key: StreamsGroupCurrentMemberAssignmentKey = decode_exact(key, VERSION)?;
-            let value: Option<StreamsGroupCurrentMemberAssignmentValue> =
-                value.map(read_value).transpose()?;
-            (key.group_id, Change::Current(key.member_id, value.map(to_current)))
+            (key.group_id, Change::Current(key.member_id, read_value(value)?.map(to_current)))
         }
         _ => return Ok(None),
     }))
@@ -174,7 +170,6 @@ pub(crate) fn current(
 
 /// A member that is no longer there.
 pub(crate) fn member_gone(group: &ByteString, id: &ByteString) -> [LogRecord; 3] {
-    type CurrentValue = StreamsGroupCurrentMemberAssignmentValue;
     let names = || (group.clone(), id.clone());
     let (group_id, member_id) = names();
     let current = StreamsGroupCurrentMemberAssignmentKey { group_id, member_id };
@@ -182,11 +177,7 @@ pub(crate) fn member_gone(group: &ByteString, id: &ByteString) -> [LogRecord; 3]
     let target = StreamsGroupTargetAssignmentMemberKey { group_id, member_id };
     let (group_id, member_id) = names();
     let member = StreamsGroupMemberMetadataKey { group_id, member_id };
-    [
-        record(&current, None::<&CurrentValue>),
-        record(&target, None::<&StreamsGroupTargetAssignmentMemberValue>),
-        record(&member, None::<&StreamsGroupMemberMetadataValue>),
-    ]
+    [tombstone(&current), tombstone(&target), tombstone(&member)]
 }
 
 /// A group without members that is no longer there.
@@ -194,11 +185,7 @@ pub(crate) fn group_gone(id: &ByteString) -> [LogRecord; 3] {
     let targets = StreamsGroupTargetAssignmentMetadataKey { group_id: id.clone() };
     let group = StreamsGroupMetadataKey { group_id: id.clone() };
     let topology = StreamsGroupTopologyKey { group_id: id.clone() };
-    [
-        record(&targets, None::<&StreamsGroupTargetAssignmentMetadataValue>),
-        record(&topology, None::<&StreamsGroupTopologyValue>),
-        record(&group, None::<&StreamsGroupMetadataValue>),
-    ]
+    [tombstone(&targets), tombstone(&topology), tombstone(&group)]
 }
 
 fn to_target(value: StreamsGroupTargetAssignmentMemberValue) -> Assignment {
