@@ -20,4 +20,18 @@ impl Rejection {
     pub(crate) fn no_group(id: &str) -> Self {
         Self(ErrorCode::GroupIdNotFound, format!("Group {id} not found."))
     }
+
+    pub(crate) fn no_member(group: &str, id: &str) -> Self {
+        Self(ErrorCode::UnknownMemberId, format!("Member {id} is not a member of group {group}."))
+    }
+
+    pub(crate) fn group_limit() -> Self {
+        let message = "The coordinator has reached its group limit.";
+        Self(ErrorCode::CoordinatorNotAvailable, message.to_owned())
+    }
+
+    pub(crate) fn group_full(size_max: usize) -> Self {
+        let message = format!("The group has reached its maximum size of {size_max} members.");
+        Self(ErrorCode::GroupMaxSizeReached, message)
+    }
 }

@@ -44,12 +44,6 @@ pub(super) struct Heartbeat<'a> {
     pub(super) classic: Option<ClassicMemberMetadata>,
 }
 
-impl Rejection {
-    fn no_member(group: &str, id: &str) -> Self {
-        Self(ErrorCode::UnknownMemberId, format!("Member {id} is not a member of group {group}."))
-    }
-}
-
 /// What a heartbeat makes of its group, before anything is stored.
 struct Plan<'a> {
     group: &'a ConsumerGroup,
@@ -307,10 +301,7 @@ impl GroupShard {
                     Rejection(ErrorCode::GroupIdNotFound, message)
                 })
             }
-            None if self.groups_count() >= self.config.groups_max => {
-                let message = "The coordinator has reached its group limit.".to_owned();
-                Err(Rejection(ErrorCode::CoordinatorNotAvailable, message))
-            }
+            None if self.groups_count() >= self.config.groups_max => Err(Rejection::group_limit()),
             None => Ok(ConsumerGroup::default()),
         }
     }
@@ -423,11 +414,7 @@ impl ConsumerGroup {
             Some((known, _)) if joins => Ok(Some(known)),
             Some((known, _)) => self.check_epoch(request, known).map(|()| Some(known)),
             None if !joins => Err(Rejection::no_member(&request.group_id, member_id)),
-            None if self.members.len() >= size_max => {
-                let message =
-                    format!("The group has reached its maximum size of {size_max} members.");
-                Err(Rejection(ErrorCode::GroupMaxSizeReached, message))
-            }
+            None if self.members.len() >= size_max => Err(Rejection::group_full(size_max)),
             None => Ok(None),
         }
     }

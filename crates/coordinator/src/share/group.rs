@@ -34,7 +34,7 @@ use ottla_protocol::{ErrorCode, Uuid};
 use super::state::ShareKey;
 use crate::command::{GroupAction, Output, Response};
 use crate::consumer::{MemberSpec, Partitions, metadata_hash, share_out};
-use crate::heartbeat::{FIRST_EPOCH, JOINING};
+use crate::heartbeat::{FIRST_EPOCH, JOINING, Rejection};
 use crate::machine::{CommandContext, LogRecord, Ticket, detach, detach_bytes};
 use crate::records::{read_value, record, tombstone};
 use crate::shard::GroupShard;
@@ -267,7 +267,7 @@ impl Records<'_> {
     }
 }
 
-fn refuse(error: ErrorCode, message: String) -> ShareGroupHeartbeatResponse {
+fn rejected(Rejection(error, message): Rejection) -> ShareGroupHeartbeatResponse {
     ShareGroupHeartbeatResponse {
         error_code: error.code(),
         error_message: Some(message).filter(|message| !message.is_empty()).map(Into::into),
@@ -275,8 +275,8 @@ fn refuse(error: ErrorCode, message: String) -> ShareGroupHeartbeatResponse {
     }
 }
 
-fn check(request: &Request) -> Result<(), ShareGroupHeartbeatResponse> {
-    let invalid = |message: &str| Err(refuse(ErrorCode::InvalidRequest, message.to_owned()));
+fn check(request: &Request) -> Result<(), Rejection> {
+    let invalid = |message: &str| Err(Rejection::invalid(message));
     let joins = request.member_epoch == JOINING;
     if request.group_id.is_empty() {
         invalid("GroupId can't be empty.")
@@ -390,7 +390,7 @@ impl GroupShard {
         let mut out = Output::default();
         let response = self.share_beat(request, ctx, &mut out).unwrap_or_else(|rejection| {
             out.records.clear();
-            rejection
+            rejected(rejection)
         });
         out.complete(ticket, Response::ShareGroupHeartbeat(response));
         out
@@ -401,28 +401,26 @@ impl GroupShard {
         request: &Request,
         ctx: &CommandContext,
         out: &mut Output,
-    ) -> Result<ShareGroupHeartbeatResponse, ShareGroupHeartbeatResponse> {
+    ) -> Result<ShareGroupHeartbeatResponse, Rejection> {
         check(request)?;
         let (group_id, member_id) = (&request.group_id, &request.member_id);
         let joins = request.member_epoch == JOINING;
         let fresh = ShareGroup::default();
         let no_group = || {
             let message = format!("Group {group_id} not found, or it is not a share group.");
-            refuse(ErrorCode::GroupIdNotFound, message)
+            Rejection(ErrorCode::GroupIdNotFound, message)
         };
         let group = match self.shares.get(group_id) {
             Some(group) => group,
             None if !joins || self.has_other_kind(group_id) => return Err(no_group()),
             None if self.groups_count() >= self.config.groups_max => {
-                let message = "The coordinator has reached its group limit.".to_owned();
-                return Err(refuse(ErrorCode::CoordinatorNotAvailable, message));
+                return Err(Rejection::group_limit());
             }
             None => &fresh,
         };
         let before = group.members.get(member_id);
         if before.is_none() && !joins {
-            let message = format!("Member {member_id} is not a member of group {group_id}.");
-            return Err(refuse(ErrorCode::UnknownMemberId, message));
+            return Err(Rejection::no_member(group_id, member_id));
         }
         let image = self.topics.image();
         if request.member_epoch == LEAVING {
@@ -438,7 +436,7 @@ impl GroupShard {
         if before.is_none() && group.members.len() >= self.config.share.size_max {
             let message =
                 format!("The group is full: the limit is {}.", self.config.share.size_max);
-            return Err(refuse(ErrorCode::GroupMaxSizeReached, message));
+            return Err(Rejection(ErrorCode::GroupMaxSizeReached, message));
         }
         let epochs = group.current.get(member_id).map_or(Epochs::default(), |one| one.epochs);
         if !joins && ![epochs.now, epochs.before].contains(&request.member_epoch) {
@@ -446,7 +444,7 @@ impl GroupShard {
                 "The member epoch {} does not match the current epoch {}. The member must rejoin.",
                 request.member_epoch, epochs.now
             );
-            return Err(refuse(ErrorCode::FencedMemberEpoch, message));
+            return Err(Rejection(ErrorCode::FencedMemberEpoch, message));
         }
         let times = self.config.share.of(&image, group_id);
         let changes = self.topics.changes();

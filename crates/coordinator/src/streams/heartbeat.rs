@@ -193,10 +193,7 @@ impl GroupShard {
                 Ok(())
             }
             Some(_) => Err(no_group()),
-            None if self.groups_count() >= self.config.groups_max => {
-                let message = "The coordinator has reached its group limit.".to_owned();
-                Err(Rejection(ErrorCode::CoordinatorNotAvailable, message))
-            }
+            None if self.groups_count() >= self.config.groups_max => Err(Rejection::group_limit()),
             None => Ok(()),
         }
     }
@@ -211,7 +208,7 @@ impl GroupShard {
         group.check_instance(request)?;
         let current =
             group.current.get(member_id).filter(|_| group.members.contains_key(member_id));
-        let current = current.ok_or_else(|| no_member(request))?;
+        let current = current.ok_or_else(|| Rejection::no_member(group_id, member_id))?;
         if request.member_epoch == AWAY {
             let away = MemberAssignment { epoch: AWAY, previous: current.epoch, ..current.clone() };
             records.push(records::current(group_id, member_id, &away));
@@ -352,12 +349,6 @@ fn check_tasks(request: &Request, topology: &StreamsGroupTopologyValue) -> Resul
     Ok(())
 }
 
-fn no_member(request: &Request) -> Rejection {
-    let (group, member) = (&request.group_id, &request.member_id);
-    let message = format!("Member {member} is not a member of group {group}.");
-    Rejection(ErrorCode::UnknownMemberId, message)
-}
-
 /// The member as it describes itself; what it leaves out is as before.
 fn described_by(
     request: &Request,
@@ -436,11 +427,9 @@ impl StreamsGroup {
         self.check_instance(request)?;
         let Some((known, _)) = self.members.get_key_value(&request.member_id) else {
             if !joins {
-                return Err(no_member(request));
+                return Err(Rejection::no_member(&request.group_id, &request.member_id));
             } else if self.members.len() >= size_max {
-                let message =
-                    format!("The group has reached its maximum size of {size_max} members.");
-                return Err(Rejection(ErrorCode::GroupMaxSizeReached, message));
+                return Err(Rejection::group_full(size_max));
             }
             return Ok(None);
         };
