@@ -48,31 +48,17 @@ impl GroupShard {
             group_type: ByteString::from_static(CLASSIC),
             ..Default::default()
         });
-        let consumers = self.consumers.iter().map(|(id, group)| ListedGroup {
+        let other = |id: &ByteString, kind, state| ListedGroup {
             group_id: id.clone(),
-            protocol_type: ByteString::from_static(CONSUMER),
-            group_state: ByteString::from_static(group.state()),
-            group_type: ByteString::from_static(CONSUMER),
+            protocol_type: ByteString::from_static(kind),
+            group_state: ByteString::from_static(state),
+            group_type: ByteString::from_static(kind),
             ..Default::default()
-        });
-        let streams = self.streams.iter().map(|(id, group)| ListedGroup {
-            group_id: id.clone(),
-            protocol_type: ByteString::from_static(STREAMS),
-            group_state: ByteString::from_static(group.state()),
-            group_type: ByteString::from_static(STREAMS),
-            ..Default::default()
-        });
-        let shares = self.shares.iter().map(|(id, group)| ListedGroup {
-            group_id: id.clone(),
-            protocol_type: ByteString::from_static(SHARE),
-            group_state: ByteString::from_static(group.state()),
-            group_type: ByteString::from_static(SHARE),
-            ..Default::default()
-        });
+        };
         classic
-            .chain(consumers)
-            .chain(shares)
-            .chain(streams)
+            .chain(self.consumers.iter().map(|(id, group)| other(id, CONSUMER, group.state())))
+            .chain(self.shares.iter().map(|(id, group)| other(id, SHARE, group.state())))
+            .chain(self.streams.iter().map(|(id, group)| other(id, STREAMS, group.state())))
             .filter(|g| listed(types, &g.group_type) && listed(states, &g.group_state))
             .collect()
     }
@@ -157,15 +143,19 @@ impl GroupShard {
         tombstones
     }
 
+    /// Whether a classic, consumer or streams group subscribes to `topic`.
+    pub(crate) fn is_subscribed_to(&self, id: &str, topic: &ByteString) -> bool {
+        self.groups.get(id).is_some_and(|group| group.is_subscribed_to(topic))
+            || self.consumers.get(id).is_some_and(|group| group.is_subscribed_to(topic))
+            || self.streams.get(id).is_some_and(|group| group.is_subscribed_to(topic))
+    }
+
     fn sweep_group(&self, id: &ByteString, now: Now, records: &mut Vec<LogRecord>) {
-        let (classic, consumers) = (self.groups.get(id), self.consumers.get(id));
-        let streams = self.streams.get(id);
+        let classic = self.groups.get(id);
         let mut all_expired = true;
         if let Some(offsets) = self.offsets.group(id) {
             for (topic, partitions) in &offsets.committed {
-                let subscribed = classic.is_some_and(|group| group.is_subscribed_to(topic))
-                    || consumers.is_some_and(|group| group.is_subscribed_to(topic))
-                    || streams.is_some_and(|group| group.is_subscribed_to(topic));
+                let subscribed = self.is_subscribed_to(id, topic);
                 for (partition, committed) in partitions {
                     // A transaction may have committed one after its topic was deleted.
                     let is_useless = self.topics.is_deleted(committed.topic_id)
@@ -181,8 +171,8 @@ impl GroupShard {
         }
         let is_unused = classic
             .is_none_or(|g| g.is(GroupState::Empty) && g.pending_joins.is_empty())
-            && consumers.is_none_or(ConsumerGroup::is_empty)
-            && streams.is_none_or(StreamsGroup::is_empty);
+            && self.consumers.get(id).is_none_or(ConsumerGroup::is_empty)
+            && self.streams.get(id).is_none_or(StreamsGroup::is_empty);
         if all_expired && is_unused {
             self.close_group(id, records);
         }

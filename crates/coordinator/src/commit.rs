@@ -206,12 +206,8 @@ impl GroupShard {
             Err(error) => response.error_code = error.code(),
             Ok(()) => {
                 let id = &request.group_id;
-                let (classic, consumers) = (self.groups.get(id), self.consumers.get(id));
-                let streams = self.streams.get(id);
                 for topic in &request.topics {
-                    let subscribed = classic.is_some_and(|g| g.is_subscribed_to(&topic.name))
-                        || consumers.is_some_and(|g| g.is_subscribed_to(&topic.name))
-                        || streams.is_some_and(|g| g.is_subscribed_to(&topic.name));
+                    let subscribed = self.is_subscribed_to(id, &topic.name);
                     let error = if subscribed {
                         ErrorCode::GroupSubscribedToTopic
                     } else {
