@@ -10,9 +10,9 @@ use ottla_protocol::messages::describe_groups_response::{DescribedGroup, Describ
 use ottla_protocol::messages::list_groups_response::ListedGroup;
 
 use crate::classic::{ClassicGroup, GroupState};
-use crate::command::{Output, Response};
+use crate::command::Output;
 use crate::consumer::{self, ConsumerGroup};
-use crate::machine::{LogRecord, Ticket};
+use crate::machine::LogRecord;
 use crate::offsets::{Committed, GroupOffsets};
 use crate::records;
 use crate::shard::GroupShard;
@@ -63,8 +63,11 @@ impl GroupShard {
             .collect()
     }
 
-    pub(crate) fn delete_groups(&self, ticket: Ticket, ids: &[ByteString]) -> Output {
-        let mut out = Output::default();
+    pub(crate) fn delete_groups(
+        &self,
+        ids: &[ByteString],
+        out: &mut Output,
+    ) -> Vec<DeletableGroupResult> {
         let mut results = Vec::with_capacity(ids.len());
         for id in ids {
             let has_members = match (self.groups.get(id), self.consumers.get(id)) {
@@ -79,14 +82,13 @@ impl GroupShard {
                 None => ErrorCode::GroupIdNotFound,
                 Some(true) => ErrorCode::NonEmptyGroup,
                 Some(false) => {
-                    self.delete_group(id, &mut out);
+                    self.delete_group(id, out);
                     ErrorCode::None
                 }
             };
             results.push(deletion(id, error.code()));
         }
-        out.complete(ticket, Response::DeleteGroups(results));
-        out
+        results
     }
 
     fn delete_group(&self, id: &ByteString, out: &mut Output) {

@@ -12,12 +12,13 @@ use ottla_protocol::messages::offset_fetch_response::{
     OffsetFetchResponseGroup, OffsetFetchResponsePartitions, OffsetFetchResponseTopics,
 };
 use ottla_protocol::messages::{
-    OffsetCommitRequest, OffsetDeleteRequest, OffsetDeleteResponse, TxnOffsetCommitRequest,
+    OffsetCommitRequest, OffsetCommitResponse, OffsetDeleteRequest, OffsetDeleteResponse,
+    TxnOffsetCommitRequest, TxnOffsetCommitResponse,
 };
 
 use crate::classic::{ClassicGroup, GroupState};
-use crate::command::{Output, Response};
-use crate::machine::{CommandContext, LogRecord, Ticket};
+use crate::command::Output;
+use crate::machine::{CommandContext, LogRecord};
 use crate::offsets::{Committed, OffsetKey, commit_response, txn_commit_response};
 use crate::records;
 use crate::shard::GroupShard;
@@ -46,11 +47,10 @@ struct PartitionCommit<'a> {
 impl GroupShard {
     pub(crate) fn offset_commit(
         &mut self,
-        ticket: Ticket,
         request: &OffsetCommitRequest,
         ctx: &CommandContext,
-    ) -> Output {
-        let mut out = Output::default();
+        out: &mut Output,
+    ) -> OffsetCommitResponse {
         let who = Committer {
             group: &request.group_id,
             member_id: &request.member_id,
@@ -59,9 +59,7 @@ impl GroupShard {
             transactional: false,
         };
         if let Err(error) = self.check_commit(&who, ctx.api_version) {
-            let response = commit_response(request, error.code());
-            out.complete(ticket, Response::OffsetCommit(response));
-            return out;
+            return commit_response(request, error.code());
         }
         self.renew_committer(&who, ctx.now);
         let mut response = commit_response(request, 0);
@@ -81,17 +79,15 @@ impl GroupShard {
                 }
             }
         }
-        out.complete(ticket, Response::OffsetCommit(response));
-        out
+        response
     }
 
     pub(crate) fn txn_offset_commit(
         &mut self,
-        ticket: Ticket,
         request: &TxnOffsetCommitRequest,
         ctx: &CommandContext,
-    ) -> Output {
-        let mut out = Output::default();
+        out: &mut Output,
+    ) -> TxnOffsetCommitResponse {
         let who = Committer {
             group: &request.group_id,
             member_id: &request.member_id,
@@ -100,9 +96,7 @@ impl GroupShard {
             transactional: true,
         };
         if let Err(error) = self.check_commit(&who, ctx.api_version) {
-            let response = txn_commit_response(request, error.code());
-            out.complete(ticket, Response::TxnOffsetCommit(response));
-            return out;
+            return txn_commit_response(request, error.code());
         }
         let mut response = txn_commit_response(request, 0);
         for (topic, answers) in request.topics.iter().zip(&mut response.topics) {
@@ -124,8 +118,7 @@ impl GroupShard {
             out.producer =
                 Some((ProducerId(request.producer_id), ProducerEpoch(request.producer_epoch)));
         }
-        out.complete(ticket, Response::TxnOffsetCommit(response));
-        out
+        response
     }
 
     /// Answers a fetch. The group need not exist: then nothing is committed.
@@ -199,40 +192,37 @@ impl GroupShard {
         OffsetFetchResponseGroup { group_id: group.group_id.clone(), topics, ..Default::default() }
     }
 
-    pub(crate) fn offset_delete(&self, ticket: Ticket, request: &OffsetDeleteRequest) -> Output {
-        let mut out = Output::default();
+    pub(crate) fn offset_delete(
+        &self,
+        request: &OffsetDeleteRequest,
+        out: &mut Output,
+    ) -> OffsetDeleteResponse {
         let mut response = OffsetDeleteResponse::default();
-        match self.check_delete_offsets(&request.group_id) {
-            Err(error) => response.error_code = error.code(),
-            Ok(()) => {
-                let id = &request.group_id;
-                for topic in &request.topics {
-                    let subscribed = self.is_subscribed_to(id, &topic.name);
-                    let error = if subscribed {
-                        ErrorCode::GroupSubscribedToTopic
-                    } else {
-                        ErrorCode::None
-                    };
-                    let mut answers = Vec::with_capacity(topic.partitions.len());
-                    for partition in &topic.partitions {
-                        let index = partition.partition_index;
-                        answers.push(OffsetDeleteResponsePartition {
-                            partition_index: index,
-                            error_code: error.code(),
-                        });
-                        if !subscribed && self.has_offset(id, &topic.name, index) {
-                            out.records.push(records::offset_tombstone(id, &topic.name, index));
-                        }
-                    }
-                    response.topics.push(OffsetDeleteResponseTopic {
-                        name: topic.name.clone(),
-                        partitions: answers,
-                    });
+        let id = &request.group_id;
+        if let Err(error) = self.check_delete_offsets(id) {
+            response.error_code = error.code();
+            return response;
+        }
+        for topic in &request.topics {
+            let subscribed = self.is_subscribed_to(id, &topic.name);
+            let error =
+                if subscribed { ErrorCode::GroupSubscribedToTopic } else { ErrorCode::None };
+            let mut answers = Vec::with_capacity(topic.partitions.len());
+            for partition in &topic.partitions {
+                let index = partition.partition_index;
+                answers.push(OffsetDeleteResponsePartition {
+                    partition_index: index,
+                    error_code: error.code(),
+                });
+                if !subscribed && self.has_offset(id, &topic.name, index) {
+                    out.records.push(records::offset_tombstone(id, &topic.name, index));
                 }
             }
+            response
+                .topics
+                .push(OffsetDeleteResponseTopic { name: topic.name.clone(), partitions: answers });
         }
-        out.complete(ticket, Response::OffsetDelete(response));
-        out
+        response
     }
 
     fn check_commit(&self, who: &Committer<'_>, api_version: i16) -> Result<(), ErrorCode> {

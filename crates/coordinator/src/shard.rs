@@ -120,76 +120,82 @@ impl Machine for GroupShard {
         }
     }
 
+    #[allow(clippy::too_many_lines, reason = "a table: a handler for each command")]
     fn handle(&mut self, ticket: Ticket, command: Command, ctx: &CommandContext) -> Output {
         let mut out = Output::default();
-        match command {
-            Command::JoinGroup(request) => self.join(ticket, &request, ctx, &mut out),
-            Command::SyncGroup(request) => self.sync(ticket, &request, ctx, &mut out),
+        let response = match command {
+            // These two may complete in a later step.
+            Command::JoinGroup(request) => {
+                self.join(ticket, &request, ctx, &mut out);
+                return out;
+            }
+            Command::SyncGroup(request) => {
+                self.sync(ticket, &request, ctx, &mut out);
+                return out;
+            }
             Command::Heartbeat(request) => {
                 let error_code = self.heartbeat(&request, ctx.now, &mut out).code();
-                let response = HeartbeatResponse { error_code, ..Default::default() };
-                out.complete(ticket, Response::Heartbeat(response));
+                Response::Heartbeat(HeartbeatResponse { error_code, ..Default::default() })
             }
             Command::LeaveGroup(request) => {
-                let response = self.leave(&request, ctx, &mut out);
-                out.complete(ticket, Response::LeaveGroup(response));
+                Response::LeaveGroup(self.leave(&request, ctx, &mut out))
             }
             Command::ConsumerGroupHeartbeat { request, filter } => {
-                return self.consumer_heartbeat(ticket, &request, &filter, ctx);
+                let response = self.consumer_heartbeat(&request, &filter, ctx, &mut out);
+                Response::ConsumerGroupHeartbeat(response)
             }
             Command::ShareGroupHeartbeat(request) => {
-                return self.share_heartbeat(ticket, &request, ctx);
+                Response::ShareGroupHeartbeat(self.share_heartbeat(&request, ctx, &mut out))
             }
             Command::StreamsGroupHeartbeat(request) => {
-                return self.streams_heartbeat(ticket, &request, ctx);
+                let (response, to_create) = self.streams_heartbeat(&request, ctx, &mut out);
+                Response::StreamsGroupHeartbeat(response, to_create)
             }
-            Command::DescribeStreamsGroups(ids) => {
-                let groups = ids.iter().map(|id| self.describe_streams_group(id)).collect();
-                out.complete(ticket, Response::DescribeStreamsGroups(groups));
-            }
+            Command::DescribeStreamsGroups(ids) => Response::DescribeStreamsGroups(
+                ids.iter().map(|id| self.describe_streams_group(id)).collect(),
+            ),
             Command::ShareBegun(key) => {
                 self.share_begun(&key, &mut out);
-                out.complete(ticket, Response::ShareBegun(ErrorCode::None));
+                Response::ShareBegun(ErrorCode::None)
             }
-            Command::DescribeShareGroups(ids) => {
-                let groups = ids.iter().map(|id| self.describe_share_group(id)).collect();
-                out.complete(ticket, Response::DescribeShareGroups(groups));
-            }
-            Command::LookAtShareGroup(id) => {
-                out.complete(ticket, Response::ShareGroup(self.look_at_share_group(&id)));
-            }
+            Command::DescribeShareGroups(ids) => Response::DescribeShareGroups(
+                ids.iter().map(|id| self.describe_share_group(id)).collect(),
+            ),
+            Command::LookAtShareGroup(id) => Response::ShareGroup(self.look_at_share_group(&id)),
             Command::UninitializeShareGroup(id) => {
-                let found = self.uninitialize_share_group(&id, ctx.now, &mut out);
-                out.complete(ticket, Response::ShareGroup(found));
+                Response::ShareGroup(self.uninitialize_share_group(&id, ctx.now, &mut out))
             }
             Command::ChangeShareGroup { group, begun, ended } => {
                 let changed = self.change_share_group(&group, &begun, &ended, &mut out);
-                out.complete(ticket, Response::ShareBegun(changed.err().unwrap_or_default()));
+                Response::ShareBegun(changed.err().unwrap_or_default())
             }
-            Command::OffsetCommit(request) => return self.offset_commit(ticket, &request, ctx),
+            Command::OffsetCommit(request) => {
+                Response::OffsetCommit(self.offset_commit(&request, ctx, &mut out))
+            }
             Command::TxnOffsetCommit(request) => {
-                return self.txn_offset_commit(ticket, &request, ctx);
+                Response::TxnOffsetCommit(self.txn_offset_commit(&request, ctx, &mut out))
             }
             Command::OffsetFetch { group, require_stable } => {
-                let response = self.offset_fetch(&group, require_stable);
-                out.complete(ticket, Response::OffsetFetch(response));
+                Response::OffsetFetch(self.offset_fetch(&group, require_stable))
             }
-            Command::OffsetDelete(request) => return self.offset_delete(ticket, &request),
+            Command::OffsetDelete(request) => {
+                Response::OffsetDelete(self.offset_delete(&request, &mut out))
+            }
             Command::DescribeGroups(ids) => {
-                let groups = ids.iter().map(|id| self.describe(id)).collect();
-                out.complete(ticket, Response::DescribeGroups(groups));
+                Response::DescribeGroups(ids.iter().map(|id| self.describe(id)).collect())
             }
-            Command::DescribeConsumerGroups(ids) => {
-                let groups = ids.iter().map(|id| self.describe_consumer_group(id)).collect();
-                out.complete(ticket, Response::DescribeConsumerGroups(groups));
-            }
+            Command::DescribeConsumerGroups(ids) => Response::DescribeConsumerGroups(
+                ids.iter().map(|id| self.describe_consumer_group(id)).collect(),
+            ),
             Command::ListGroups { states, types } => {
                 let groups = self.list(&states, &types);
-                let response = ListGroupsResponse { groups, ..Default::default() };
-                out.complete(ticket, Response::ListGroups(response));
+                Response::ListGroups(ListGroupsResponse { groups, ..Default::default() })
             }
-            Command::DeleteGroups(ids) => return self.delete_groups(ticket, &ids),
-        }
+            Command::DeleteGroups(ids) => {
+                Response::DeleteGroups(self.delete_groups(&ids, &mut out))
+            }
+        };
+        out.complete(ticket, response);
         out
     }
 

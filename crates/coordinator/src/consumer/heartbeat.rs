@@ -22,10 +22,10 @@ use super::{
     AWAY, Assigned, ConsumerGroup, Expressions, MemberAssignment, MemberState, Partitions, records,
 };
 use crate::classic::GroupState;
-use crate::command::{Output, Response};
+use crate::command::Output;
 use crate::config::{ConsumerConfig, Times};
 use crate::heartbeat::{JOINING, Rejection};
-use crate::machine::{CommandContext, LogRecord, Ticket, detach};
+use crate::machine::{CommandContext, LogRecord, detach};
 use crate::pattern::whole_match;
 use crate::shard::{GroupShard, abandon};
 use crate::timers::Timer;
@@ -92,19 +92,18 @@ pub(super) struct Step {
 impl GroupShard {
     pub(crate) fn consumer_heartbeat(
         &mut self,
-        ticket: Ticket,
         request: &Request,
         filter: &TopicFilter,
         ctx: &CommandContext,
-    ) -> Output {
-        let mut out = Output::default();
+        out: &mut Output,
+    ) -> ConsumerGroupHeartbeatResponse {
         let mut records = Vec::new();
-        let response = match self.beat(request, filter, ctx, &mut records) {
+        match self.beat(request, filter, ctx, &mut records) {
             Ok(step) => {
                 out.records = records;
                 self.after_visit(&request.group_id, &step, ctx.now);
                 // Who waits in a classic group that has just become another joins again.
-                self.with_group(&request.group_id, ctx.now, &mut out, |group, step| {
+                self.with_group(&request.group_id, ctx.now, out, |group, step| {
                     abandon(group, step, ErrorCode::RebalanceInProgress);
                 });
                 step.response
@@ -114,9 +113,7 @@ impl GroupShard {
                 error_message: Some(message.into()),
                 ..Default::default()
             },
-        };
-        out.complete(ticket, Response::ConsumerGroupHeartbeat(response));
-        out
+        }
     }
 
     /// The member is alive; it has to give partitions back in time, or need not any more.

@@ -32,10 +32,10 @@ use ottla_protocol::messages::{
 use ottla_protocol::{ErrorCode, Uuid};
 
 use super::state::ShareKey;
-use crate::command::{GroupAction, Output, Response};
+use crate::command::{GroupAction, Output};
 use crate::consumer::{MemberSpec, Partitions, metadata_hash, share_out};
 use crate::heartbeat::{FIRST_EPOCH, JOINING, Rejection};
-use crate::machine::{CommandContext, LogRecord, Ticket, detach, detach_bytes};
+use crate::machine::{CommandContext, LogRecord, detach, detach_bytes};
 use crate::records::{read_value, record, tombstone};
 use crate::shard::GroupShard;
 use crate::timers::{RETRY_MS, Timer};
@@ -383,17 +383,14 @@ impl ShareGroup {
 impl GroupShard {
     pub(crate) fn share_heartbeat(
         &mut self,
-        ticket: Ticket,
         request: &Request,
         ctx: &CommandContext,
-    ) -> Output {
-        let mut out = Output::default();
-        let response = self.share_beat(request, ctx, &mut out).unwrap_or_else(|rejection| {
+        out: &mut Output,
+    ) -> ShareGroupHeartbeatResponse {
+        self.share_beat(request, ctx, out).unwrap_or_else(|rejection| {
             out.records.clear();
             rejected(rejection)
-        });
-        out.complete(ticket, Response::ShareGroupHeartbeat(response));
-        out
+        })
     }
 
     fn share_beat(

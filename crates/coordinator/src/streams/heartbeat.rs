@@ -22,11 +22,11 @@ use super::assignor::{MemberSpec, assign};
 use super::topology::{self, ConfiguredTopology};
 use super::{AWAY, Assignment, MemberAssignment, MemberState, StreamsGroup, Tasks, records};
 use crate::classic::GroupState;
-use crate::command::{Output, Response};
+use crate::command::Output;
 use crate::config::StreamsSettings;
 use crate::consumer::metadata_hash;
 use crate::heartbeat::{JOINING, Rejection};
-use crate::machine::{CommandContext, LogRecord, Ticket, detach};
+use crate::machine::{CommandContext, LogRecord, detach};
 use crate::shard::GroupShard;
 use crate::timers::Timer;
 
@@ -55,15 +55,15 @@ struct Step {
 }
 
 impl GroupShard {
+    /// Returns the response, and the internal topics to create.
     pub(crate) fn streams_heartbeat(
         &mut self,
-        ticket: Ticket,
         request: &Request,
         ctx: &CommandContext,
-    ) -> Output {
-        let mut out = Output::default();
+        out: &mut Output,
+    ) -> (StreamsGroupHeartbeatResponse, Vec<CreatableTopic>) {
         let mut records = Vec::new();
-        let (response, to_create) = match self.streams_beat(request, ctx, &mut records) {
+        match self.streams_beat(request, ctx, &mut records) {
             Ok(step) => {
                 out.records = records;
                 self.after_streams_beat(request, &step, ctx.now);
@@ -78,9 +78,7 @@ impl GroupShard {
                 };
                 (response, Vec::new())
             }
-        };
-        out.complete(ticket, Response::StreamsGroupHeartbeat(response, to_create));
-        out
+        }
     }
 
     fn after_streams_beat(&mut self, request: &Request, step: &Step, now: Now) {
