@@ -12,7 +12,7 @@ use super::command::{
 };
 use super::shard::{Out, TransactionShard};
 use super::transition::{Add, End, Ended, Init, Initialised, KIP_890, Rejection, Transaction};
-use crate::machine::{CommandContext, Ticket};
+use crate::machine::CommandContext;
 
 /// The timeout of a transaction under two-phase commit (KIP-939): none.
 const NO_TIMEOUT_MS: i32 = i32::MAX;
@@ -26,13 +26,12 @@ const END_BUMPS_FROM: i16 = 5;
 impl TransactionShard {
     pub(super) fn init_producer_id(
         &mut self,
-        ticket: Ticket,
         ctx: &CommandContext,
         request: &InitProducerIdRequest,
         spare: Option<ProducerId>,
         out: &mut Out,
-    ) {
-        let response = match self.initialise(request, spare, ctx, out) {
+    ) -> TxnResponse {
+        match self.initialise(request, spare, ctx, out) {
             Ok(txn) => TxnResponse::InitProducerId(InitProducerIdResponse {
                 producer_id: txn.producer_id.0,
                 producer_epoch: txn.epoch.0,
@@ -43,8 +42,7 @@ impl TransactionShard {
                 let error = fenced_for_version(error, ctx, INIT_FENCED_FROM);
                 TxnResponse::InitProducerId(not_initialised(error))
             }
-        };
-        out.complete(ticket, response);
+        }
     }
 
     fn initialise(
@@ -157,13 +155,12 @@ impl TransactionShard {
 
     pub(super) fn end_txn(
         &mut self,
-        ticket: Ticket,
         ctx: &CommandContext,
         request: &EndTxnRequest,
         spare: Option<ProducerId>,
         out: &mut Out,
-    ) {
-        let response = match self.end(request, spare, ctx, out) {
+    ) -> TxnResponse {
+        match self.end(request, spare, ctx, out) {
             Ok((producer_id, epoch)) => TxnResponse::EndTxn(EndTxnResponse {
                 producer_id: producer_id.0,
                 producer_epoch: epoch.0,
@@ -173,8 +170,7 @@ impl TransactionShard {
             Err(Rejection::Error(error)) => {
                 TxnResponse::EndTxn(not_ended(fenced_for_version(error, ctx, END_FENCED_FROM)))
             }
-        };
-        out.complete(ticket, response);
+        }
     }
 
     /// Ends a transaction; gives the producer id and epoch of the next one.

@@ -101,13 +101,9 @@ impl Machine for TransactionShard {
         let mut out = self.step(ctx.now);
         let response = match command {
             TxnCommand::InitProducerId { request, spare } => {
-                self.init_producer_id(ticket, ctx, &request, spare, &mut out);
-                return out;
+                self.init_producer_id(ctx, &request, spare, &mut out)
             }
-            TxnCommand::EndTxn { request, spare } => {
-                self.end_txn(ticket, ctx, &request, spare, &mut out);
-                return out;
-            }
+            TxnCommand::EndTxn { request, spare } => self.end_txn(ctx, &request, spare, &mut out),
             TxnCommand::AddPartitions { add, batched } => {
                 TxnResponse::AddPartitions(self.add_partitions(&add, batched, ctx, &mut out))
             }
