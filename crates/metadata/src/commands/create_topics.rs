@@ -13,6 +13,7 @@ use ottla_protocol::{ErrorCode, Uuid};
 
 use super::{
     Env, NEW_PARTITIONS_MAX, Run, active, check_assignment, check_room, count, first_of_each,
+    invalid,
 };
 use crate::command::ApiError;
 use crate::image::{ConfigMap, ConfigResource, LeaderRecovery, PartitionImage};
@@ -32,7 +33,7 @@ impl Run for CreateTopicsRequest {
 
     fn run(&self, env: &mut Env<'_, '_>) -> (Vec<VersionedRecord>, CreateTopicsResponse) {
         let counts = count(self.topics.iter().map(|topic| &*topic.name));
-        let request_error = self.request_error(env);
+        let request_error = request_error(self, env);
         let broker = effective_broker(&env.config.broker, env.image, env.config.node_id);
         let mut records = Vec::new();
         let mut topics = Vec::new();
@@ -42,7 +43,7 @@ impl Run for CreateTopicsRequest {
             let twice = counts.get(&*topic.name).is_some_and(|count| *count > 1);
             let created = match &request_error {
                 Some(error) => Err(error.clone()),
-                None if twice => Err(duplicate()),
+                None if twice => Err(invalid("the request contains the topic more than once")),
                 None => check_name(env, &topic.name, &mut keys)
                     .and_then(|()| create(env, topic, &broker)),
             };
@@ -62,38 +63,28 @@ impl Run for CreateTopicsRequest {
     }
 }
 
-trait ValidateRequest {
-    fn request_error(&self, env: &Env<'_, '_>) -> Option<ApiError>;
-}
-
-impl ValidateRequest for CreateTopicsRequest {
-    /// The error that rejects every topic of the request, if any.
-    fn request_error(&self, env: &Env<'_, '_>) -> Option<ApiError> {
-        if self.timeout_ms <= 0 {
-            return Some(ApiError::code(ErrorCode::RequestTimedOut));
-        }
-        let total = self.topics.iter().fold(0usize, |total, topic| {
-            let wanted = match (topic.assignments.len(), topic.num_partitions) {
-                (0, -1) => env.config.default_partitions,
-                (0, partitions) => partitions,
-                (assigned, _) => i32::try_from(assigned).unwrap_or(i32::MAX),
-            };
-            total.saturating_add(usize::try_from(wanted).unwrap_or(0))
-        });
-        (total > NEW_PARTITIONS_MAX).then(|| {
-            ApiError::new(
-                ErrorCode::PolicyViolation,
-                format!(
-                    "the request creates {total} partitions; the limit per request is \
-                     {NEW_PARTITIONS_MAX}"
-                ),
-            )
-        })
+/// The error that rejects every topic of the request, if any.
+fn request_error(request: &CreateTopicsRequest, env: &Env<'_, '_>) -> Option<ApiError> {
+    if request.timeout_ms <= 0 {
+        return Some(ApiError::code(ErrorCode::RequestTimedOut));
     }
-}
-
-fn duplicate() -> ApiError {
-    ApiError::new(ErrorCode::InvalidRequest, "the request contains the topic more than once")
+    let total = request.topics.iter().fold(0usize, |total, topic| {
+        let wanted = match (topic.assignments.len(), topic.num_partitions) {
+            (0, -1) => env.config.default_partitions,
+            (0, partitions) => partitions,
+            (assigned, _) => i32::try_from(assigned).unwrap_or(i32::MAX),
+        };
+        total.saturating_add(usize::try_from(wanted).unwrap_or(0))
+    });
+    (total > NEW_PARTITIONS_MAX).then(|| {
+        ApiError::new(
+            ErrorCode::PolicyViolation,
+            format!(
+                "the request creates {total} partitions; the limit per request is \
+                     {NEW_PARTITIONS_MAX}"
+            ),
+        )
+    })
 }
 
 fn check_name(

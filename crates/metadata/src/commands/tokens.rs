@@ -78,18 +78,13 @@ impl Run for CreateDelegationTokenRequest {
         let most = settings.lifetime_max_ms;
         let lifetime = if self.max_lifetime_ms > 0 { self.max_lifetime_ms.min(most) } else { most };
         let max = settings.now_ms.saturating_add(lifetime);
-        let renewer = |renewer: &_| {
-            let ottla_protocol::messages::create_delegation_token_request::CreatableRenewers {
-                principal_type,
-                principal_name,
-                ..
-            } = renewer;
-            format!("{principal_type}:{principal_name}")
-        };
+        let renewers = self.renewers.iter();
         let token = DelegationToken {
             owner,
             requester,
-            renewers: self.renewers.iter().map(renewer).collect(),
+            renewers: renewers
+                .map(|r| format!("{}:{}", r.principal_type, r.principal_name))
+                .collect(),
             issued: settings.now_ms,
             max,
             expires: max.min(settings.now_ms.saturating_add(settings.expiry_ms)),
@@ -135,12 +130,10 @@ impl Run for RenewDelegationTokenRequest {
             token.expires = token.max.min(settings.now_ms.saturating_add(period));
             Ok((token.expires, VersionedRecord::v0(token.to_record(&id))))
         });
-        let (error, at, records) = told(renewed);
-        let (error_code, expiry_timestamp_ms) = (error.code(), at);
-        (
-            records,
-            RenewDelegationTokenResponse { error_code, expiry_timestamp_ms, ..Default::default() },
-        )
+        let (error_code, expiry_timestamp_ms, records) = told(renewed);
+        let response =
+            RenewDelegationTokenResponse { error_code, expiry_timestamp_ms, ..Default::default() };
+        (records, response)
     }
 }
 
@@ -157,21 +150,17 @@ impl Run for ExpireDelegationTokenRequest {
             token.expires = token.max.min(at);
             Ok((token.expires, VersionedRecord::v0(token.to_record(&id))))
         });
-        let (error, at, records) = told(expired);
-        let (error_code, expiry_timestamp_ms) = (error.code(), at);
-        (
-            records,
-            ExpireDelegationTokenResponse { error_code, expiry_timestamp_ms, ..Default::default() },
-        )
+        let (error_code, expiry_timestamp_ms, records) = told(expired);
+        let response =
+            ExpireDelegationTokenResponse { error_code, expiry_timestamp_ms, ..Default::default() };
+        (records, response)
     }
 }
 
-fn told(
-    changed: Result<(i64, VersionedRecord), ErrorCode>,
-) -> (ErrorCode, i64, Vec<VersionedRecord>) {
+fn told(changed: Result<(i64, VersionedRecord), ErrorCode>) -> (i16, i64, Vec<VersionedRecord>) {
     match changed {
-        Ok((at, record)) => (ErrorCode::None, at, vec![record]),
-        Err(error) => (error, -1, Vec::new()),
+        Ok((at, record)) => (ErrorCode::None.code(), at, vec![record]),
+        Err(error) => (error.code(), -1, Vec::new()),
     }
 }
 

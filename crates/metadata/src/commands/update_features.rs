@@ -7,7 +7,7 @@ use ottla_protocol::messages::update_features_request::FeatureUpdateKey;
 use ottla_protocol::messages::update_features_response::UpdatableFeatureResult;
 use ottla_protocol::messages::{FeatureLevelRecord, UpdateFeaturesRequest, UpdateFeaturesResponse};
 
-use super::{Env, Run};
+use super::{Env, Run, invalid};
 use crate::command::ApiError;
 use crate::features::{self, ELR_VERSION, KRAFT_VERSION, METADATA_VERSION, MetadataVersion};
 use crate::image::ConfigResource;
@@ -27,24 +27,16 @@ impl Run for UpdateFeaturesRequest {
     fn run(&self, env: &mut Env<'_, '_>) -> (Vec<VersionedRecord>, UpdateFeaturesResponse) {
         let mut names = BTreeSet::new();
         let mut records = Vec::new();
-        let mut refused = None;
-        for update in &self.feature_updates {
-            if !names.insert(&*update.feature) {
-                let message = format!(
-                    "the request contains the feature {:?} more than once",
-                    &*update.feature
-                );
-                refused = Some(ApiError::new(ErrorCode::InvalidRequest, message));
-                break;
+        let applied = self.feature_updates.iter().try_for_each(|update| {
+            let name = &*update.feature;
+            if !names.insert(name) {
+                return Err(invalid(format!(
+                    "the request contains the feature {name:?} more than once"
+                )));
             }
-            match apply(env, update) {
-                Ok(mut applied) => records.append(&mut applied),
-                Err(error) => {
-                    refused = Some(error);
-                    break;
-                }
-            }
-        }
+            apply(env, update).map(|applied| records.extend(applied))
+        });
+        let refused = applied.err();
         if self.validate_only || refused.is_some() {
             records.clear();
         }
