@@ -242,7 +242,7 @@ fn offset_key(group: &ByteString, topic: &ByteString, partition: i32) -> Bytes {
     written(encode_key(&key))
 }
 
-/// Every string came out of a request, so it fits into a record; see `MEMBER_ID_PREFIX_MAX`.
+/// Every string came out of a request or a record, so it fits into one; see `MEMBER_ID_PREFIX_MAX`.
 pub(crate) fn written(encoded: Result<Bytes, EncodeError>) -> Bytes {
     assert!(encoded.is_ok(), "a record that cannot be written: {encoded:?}");
     encoded.unwrap_or_default()

@@ -4,7 +4,7 @@
 
 use bytes::Bytes;
 use bytestring::ByteString;
-use ottla_protocol::codec::{EncodeError, LogRecord as _, decode_exact};
+use ottla_protocol::codec::{LogRecord as _, decode_exact};
 use ottla_protocol::ids::{Offset, ProducerEpoch, ProducerId, Timestamp};
 use ottla_protocol::log_record::{decode_value, encode_key, encode_value, key_type};
 use ottla_protocol::messages::transaction_log_value::PartitionsSchema;
@@ -14,7 +14,7 @@ use super::state::TransactionState;
 use super::transition::{Partitions, Transaction, insert};
 use crate::find::CoordinatorKind;
 use crate::machine::LogRecord;
-use crate::records::ReplayError;
+use crate::records::{ReplayError, written};
 
 const TOPIC: &str = CoordinatorKind::Transaction.topic();
 /// Has room for what KIP-890 needs.
@@ -120,10 +120,4 @@ fn read(value: &TransactionLogValue) -> Option<Transaction> {
 
 fn key(id: &ByteString) -> Bytes {
     written(encode_key(&TransactionLogKey { transactional_id: id.clone() }))
-}
-
-/// Every string came out of a request or a record, so it fits into a record.
-fn written(encoded: Result<Bytes, EncodeError>) -> Bytes {
-    assert!(encoded.is_ok(), "a record that cannot be written: {encoded:?}");
-    encoded.unwrap_or_default()
 }
