@@ -76,13 +76,11 @@ impl Image {
     pub fn apply(&mut self, record: &MetadataRecord) -> Result<(), ReplayError> {
         use MetadataRecord as R;
         match record {
-            R::Topic(_)
-            | R::RemoveTopic(_)
-            | R::Partition(_)
-            | R::PartitionChange(_)
-            | R::ClearElr(_) => {
-                self.apply_topic(record)?;
-            }
+            R::Topic(record) => self.topic_record(record)?,
+            R::RemoveTopic(record) => self.remove_topic_record(record.topic_id)?,
+            R::Partition(record) => self.partition_record(record)?,
+            R::PartitionChange(record) => self.partition_change_record(record)?,
+            R::ClearElr(record) => self.clear_elr_record(&record.topic_name),
             R::RegisterBroker(_)
             | R::UnregisterBroker(_)
             | R::FenceBroker(_)
@@ -115,26 +113,13 @@ impl Image {
         Ok(())
     }
 
-    fn apply_topic(&mut self, record: &MetadataRecord) -> Result<(), ReplayError> {
-        match record {
-            MetadataRecord::Topic(record) => self.topic_record(record),
-            MetadataRecord::RemoveTopic(record) => self.remove_topic_record(record.topic_id),
-            MetadataRecord::Partition(record) => {
-                let partition = Arc::new(PartitionImage::from_record(record)?);
-                let unknown = || ReplayError::UnknownTopic {
-                    record: "PartitionRecord",
-                    topic: record.topic_id,
-                };
-                let topic = self.topics.get_mut(&record.topic_id).ok_or_else(unknown)?;
-                Arc::make_mut(topic)
-                    .partitions
-                    .insert(PartitionIndex(record.partition_id), partition);
-                Ok(())
-            }
-            MetadataRecord::PartitionChange(record) => self.partition_change_record(record),
-            MetadataRecord::ClearElr(record) => self.clear_elr_record(&record.topic_name),
-            _ => Ok(()),
-        }
+    fn partition_record(&mut self, record: &m::PartitionRecord) -> Result<(), ReplayError> {
+        let partition = Arc::new(PartitionImage::from_record(record)?);
+        let unknown =
+            ReplayError::UnknownTopic { record: "PartitionRecord", topic: record.topic_id };
+        let topic = self.topics.get_mut(&record.topic_id).ok_or(unknown)?;
+        Arc::make_mut(topic).partitions.insert(PartitionIndex(record.partition_id), partition);
+        Ok(())
     }
 
     fn topic_record(&mut self, record: &m::TopicRecord) -> Result<(), ReplayError> {
@@ -185,7 +170,7 @@ impl Image {
     }
 
     /// An empty name means all topics. The partition epochs stay, as in Kafka.
-    fn clear_elr_record(&mut self, name: &str) -> Result<(), ReplayError> {
+    fn clear_elr_record(&mut self, name: &str) {
         let ids: Vec<Uuid> = match name {
             "" => self.topics.keys().copied().collect(),
             _ => self.topic_ids.get(name).copied().into_iter().collect(),
@@ -204,7 +189,6 @@ impl Image {
                 Arc::make_mut(topic).partitions.insert(index, Arc::new(partition));
             }
         }
-        Ok(())
     }
 
     fn apply_node(&mut self, record: &MetadataRecord) -> Result<(), ReplayError> {
