@@ -197,9 +197,8 @@ impl Fetcher {
     }
 
     fn end_delays(&mut self, now: Monotonic) {
-        while let Some(due) = self.delayed.first().copied().filter(|(until, _)| *until <= now) {
-            self.delayed.remove(&due);
-            let key = due.1;
+        while let Some(&(until, key)) = self.delayed.first().filter(|(until, _)| *until <= now) {
+            self.delayed.remove(&(until, key));
             if self.partitions.contains_key(&key) {
                 self.changed.insert(key);
             }

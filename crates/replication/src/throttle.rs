@@ -102,8 +102,7 @@ impl ReplicaManager {
 
     /// Whether a lagging replica may be throttled. ISR members never are, because producers wait for them.
     fn should_throttle(&self, image: &Image, key: PartitionKey) -> bool {
-        let topic = image.topic_by_id(key.topic_id);
-        let assigned = topic.and_then(|topic| topic.partition(key.index));
+        let assigned = image.partition(key.topic_id, key.index);
         let in_sync = assigned.is_some_and(|assigned| assigned.isr.contains(&self.cache.node_id()));
         let local = self.partitions.get(key.topic_id, key.index.0).filter(|_| !in_sync);
         local.is_some_and(|local| self.is_throttled(Side::Follower, &local))

@@ -2,14 +2,15 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
+use std::time::Duration;
 
 use arc_swap::{ArcSwap, Guard};
-use ottla_config::BrokerConfig;
+use ottla_config::{BrokerConfig, Key};
 use ottla_metadata::Image;
 use ottla_protocol::ids::BrokerId;
 use parking_lot::Mutex;
 
-use crate::wait::{WaitList, Waiter, Wakes};
+use crate::wait::{WaitList, Waiter, update_and_wake};
 
 /// The ids of a node and its cluster.
 #[derive(Debug, Clone)]
@@ -63,6 +64,11 @@ impl MetadataCache {
         self.config.load()
     }
 
+    /// Returns a setting in milliseconds as a duration; zero if it is negative.
+    pub fn duration(&self, key: Key<i32>) -> Duration {
+        Duration::from_millis(u64::try_from(self.config().get(key)).unwrap_or(0))
+    }
+
     /// Replaces the effective configuration.
     pub fn set_config(&self, config: BrokerConfig) {
         self.config.store(Arc::new(config));
@@ -76,9 +82,7 @@ impl MetadataCache {
     /// Publishes an image and wakes the requests that wait for one.
     pub fn set_image(&self, image: Arc<Image>) {
         self.image.store(image);
-        let mut wakes = Wakes::default();
-        self.image_waiters.lock().take_into(&mut wakes);
-        wakes.deliver();
+        update_and_wake(&self.image_waiters, WaitList::take_into);
     }
 
     /// Registers a waiter for the next image.

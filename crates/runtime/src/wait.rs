@@ -112,6 +112,14 @@ impl Wakes {
     }
 }
 
+/// Runs `change` under `lock`, and fires the waiters that it collected after the lock is released.
+pub fn update_and_wake<S, T>(lock: &Mutex<S>, change: impl FnOnce(&mut S, &mut Wakes) -> T) -> T {
+    let mut wakes = Wakes::default();
+    let result = change(&mut lock.lock(), &mut wakes);
+    wakes.deliver();
+    result
+}
+
 /// A one-shot result: one side completes it, and the first caller to take the value gets it.
 pub struct Promise<T> {
     state: Mutex<PromiseState<T>>,
@@ -128,13 +136,8 @@ struct PromiseState<T> {
 
 impl<T> Default for Promise<T> {
     fn default() -> Self {
-        Self {
-            state: Mutex::new(PromiseState {
-                value: None,
-                callback: None,
-                waiters: WaitList::default(),
-            }),
-        }
+        let state = PromiseState { value: None, callback: None, waiters: WaitList::default() };
+        Self { state: Mutex::new(state) }
     }
 }
 
@@ -155,16 +158,13 @@ impl<T> Promise<T> {
 
     /// Stores the value and wakes the waiters. The caller must hold none of the broker's locks.
     pub fn complete(&self, value: T) {
-        let mut wakes = Wakes::default();
-        {
-            let mut state = self.state.lock();
+        update_and_wake(&self.state, |state, wakes| {
             if let Some(callback) = state.callback.take() {
                 callback(&value);
             }
             state.value = Some(value);
-            state.waiters.take_into(&mut wakes);
-        }
-        wakes.deliver();
+            state.waiters.take_into(wakes);
+        });
     }
 
     /// Runs `callback` on the value before it can be taken: now if complete, otherwise on completion. The

@@ -6,7 +6,6 @@
 use std::borrow::Cow;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytestring::ByteString;
 use ottla_config::keys;
@@ -183,8 +182,8 @@ impl SharePartitionManager {
         match self.deps.logs.append_batch(validator, &partition, batch, PRODUCE_VERSION, None, now)
         {
             Ok(outcome) => {
-                let wait = i64::try_from(self.dead_letter_timeout().as_millis());
-                let deadline = now.monotonic.plus_millis(wait.unwrap_or(i64::MAX));
+                let timeout = self.deps.cache.duration(keys::REQUEST_TIMEOUT_MS);
+                let deadline = now.monotonic.plus(timeout);
                 let (epoch, end) = (outcome.epoch, outcome.appended.last_offset.plus(1));
                 work.appended = Some(Appended { partition, epoch, end, last, deadline });
                 self.deps.runtime.submit(work);
@@ -210,24 +209,19 @@ impl SharePartitionManager {
             partition_data: vec![data],
             ..Default::default()
         };
-        let timeout = self.dead_letter_timeout();
+        let timeout = self.deps.cache.duration(keys::REQUEST_TIMEOUT_MS);
         let request = ProduceRequest {
             acks: -1,
             timeout_ms: i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX),
             topic_data: vec![topic],
             ..Default::default()
         };
-        self.send_to_broker(
-            TrafficClass::DeadLetters,
-            target.leader,
-            PRODUCE_VERSION,
-            &request,
-            timeout,
-            move |shares, response| match produce_error(response) {
-                None => shares.dead_letters_written(work, last),
-                Some(reason) => shares.dead_letters_failed(work, &reason),
-            },
-        );
+        let on_response = move |shares: &Self, response| match produce_error(response) {
+            None => shares.dead_letters_written(work, last),
+            Some(reason) => shares.dead_letters_failed(work, &reason),
+        };
+        let (class, to) = (TrafficClass::DeadLetters, target.leader);
+        self.send_to_broker(class, to, PRODUCE_VERSION, &request, timeout, on_response);
     }
 
     /// Archives the records up to source offset `last`, which are now in the dead-letter topic, and
@@ -348,11 +342,8 @@ impl SharePartitionManager {
             ..Default::default()
         };
         let request = CreateTopicsRequest { topics: vec![topic], ..Default::default() };
-        drop(
-            self.deps
-                .controller
-                .send_command(self.deps.runtime.now(), Command::CreateTopics(request)),
-        );
+        let now = self.deps.runtime.now();
+        drop(self.deps.controller.send_command(now, Command::CreateTopics(request)));
     }
 
     /// Builds a batch for a prefix of `letters`. Returns it with the source offset of its last record.
@@ -393,11 +384,6 @@ impl SharePartitionManager {
             (bytes, until) = (bytes + size, offset);
         }
         Ok((batch.build().map_err(|error| error.to_string())?, until))
-    }
-
-    fn dead_letter_timeout(&self) -> Duration {
-        let millis = self.deps.cache.config().get(keys::REQUEST_TIMEOUT_MS);
-        Duration::from_millis(u64::try_from(millis).unwrap_or(0))
     }
 }
 
@@ -446,15 +432,7 @@ fn sources(partition: &Partition, first: i64, last: i64) -> Result<Sources, Stri
     if start > first {
         return Ok(empty(last.min(start - 1)));
     }
-    let read = Read {
-        offset: Offset(first),
-        leader_epoch: None,
-        isolation: Isolation::Uncommitted,
-        bytes_max: READ_BYTES,
-        at_least_one_batch: true,
-        waits: true,
-        leader_only: true,
-    };
+    let read = Read::blocking(Offset(first), Isolation::Uncommitted, READ_BYTES);
     let outcome = partition.read(&read).map_err(|error| error.to_string())?;
     let Some(slice) = outcome.slice else { return Ok(empty(last)) };
     let bytes = slice.read().map_err(|error| error.to_string())?;

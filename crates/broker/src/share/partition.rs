@@ -12,7 +12,7 @@ use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::{LeaderEpoch, Monotonic, Now, Offset, Timestamp};
 use ottla_protocol::records::{BATCH_HEADER_LEN, BatchHeader};
 use ottla_replication::partition::{Isolation, Partition, Read, ReadOutcome};
-use ottla_runtime::wait::{WaitList, Waiter, Wakes};
+use ottla_runtime::wait::{WaitList, Waiter, update_and_wake};
 use ottla_storage::{AbortedTxn, LogSlice, StorageError};
 use parking_lot::Mutex;
 
@@ -129,15 +129,11 @@ impl SharedPartition {
 
     /// Changes the state under its lock, then wakes the waiting fetches.
     fn update<R>(&self, change: impl FnOnce(&mut State) -> R) -> R {
-        let mut wakes = Wakes::default();
-        let result = {
-            let mut state = self.state.lock();
-            let result = change(&mut state);
-            state.waiting.take_into(&mut wakes);
+        update_and_wake(&self.state, |state, wakes| {
+            let result = change(state);
+            state.waiting.take_into(wakes);
             result
-        };
-        wakes.deliver();
-        result
+        })
     }
 
     /// Changes the delivery state if it is loaded, then wakes the waiting fetches.
@@ -195,9 +191,6 @@ impl SharedPartition {
     }
 
     /// Acquires records for a member. If there are none, `waiter` is woken when there may be some.
-    ///
-    /// # Errors
-    /// The error from reading the partition or loading the share state.
     pub(crate) fn acquire(
         self: &Arc<Self>,
         shares: &SharePartitionManager,
@@ -285,15 +278,7 @@ impl SharedPartition {
         bytes_max: u32,
         isolation: Isolation,
     ) -> Result<ReadOutcome, ErrorCode> {
-        let read = Read {
-            offset,
-            leader_epoch: None,
-            isolation,
-            bytes_max,
-            at_least_one_batch: true,
-            waits: false,
-            leader_only: true,
-        };
+        let read = Read { waits: false, ..Read::blocking(offset, isolation, bytes_max) };
         let outcome = self.partition.read(&read).map_err(|error| ErrorCode::from(&error))?;
         if let Some(cold) = outcome.cold.clone() {
             shares.deps.logs.load_cold(&self.partition, cold);

@@ -87,11 +87,8 @@ impl ShareSessions {
     /// # Errors
     /// SHARE_SESSION_NOT_FOUND.
     pub(crate) fn end(&self, member: &Member) -> Result<Arc<Mutex<ShareSession>>, ErrorCode> {
-        self.0
-            .lock()
-            .remove(member)
-            .map(|entry| entry.session)
-            .ok_or(ErrorCode::ShareSessionNotFound)
+        let entry = self.0.lock().remove(member);
+        entry.map(|entry| entry.session).ok_or(ErrorCode::ShareSessionNotFound)
     }
 
     /// Whether a member of the group has a session.

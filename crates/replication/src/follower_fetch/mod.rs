@@ -7,7 +7,6 @@ pub use truncation::FitReplica;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::sync::Arc;
-use std::time::Duration;
 
 use ottla_config::keys;
 use ottla_metadata::{Image, PartitionImage, TopicImage};
@@ -23,7 +22,7 @@ use ottla_rpc::{Sender, TrafficClass};
 use ottla_runtime::LogLimit;
 use parking_lot::Mutex;
 
-use crate::partition::{Directory, FollowerLog, LeaderOffsets, Partition, PartitionError};
+use crate::partition::{FollowerLog, LeaderOffsets, Partition, PartitionError};
 use crate::{
     FetchFound, FetchPlan, FetchWish, Fetcher, FollowerStep, PartitionKey, ReplicaJob,
     ReplicaManager,
@@ -203,24 +202,21 @@ impl ReplicaManager {
             leader_epoch: partition.leader_epoch,
             log_start: log.start,
         };
-        let backoff_ms = self.cache.config().get(keys::REPLICA_FETCH_BACKOFF_MS);
-        let backoff = Duration::from_millis(u64::try_from(backoff_ms).unwrap_or(0));
+        let backoff = self.cache.duration(keys::REPLICA_FETCH_BACKOFF_MS);
         let fetcher = state.by_leader.entry(leader).or_insert_with(|| Fetcher::new(backoff));
         fetcher.follow(key, position);
     }
 
     /// Stops fetching the replicas in offline log directories, so that their leaders drop them from the ISR.
     fn forget_offline(&self, state: &mut State) {
-        let is_failed = |directory: &Directory| directory.offline().is_some();
-        let failed =
-            self.logs.directories().iter().filter(|directory| is_failed(directory)).count();
+        let failed = self.logs.directories().iter().filter(|dir| dir.offline().is_some()).count();
         if failed == state.failed_directories {
             return;
         }
         state.failed_directories = failed;
         let is_lost = |key: &PartitionKey| {
             let local = self.partitions.get(key.topic_id, key.index.0);
-            local.is_none_or(|local| is_failed(&local.directory()))
+            local.is_none_or(|local| local.directory().offline().is_some())
         };
         let lost: Vec<_> = state.leaders.keys().copied().filter(is_lost).collect();
         lost.into_iter().for_each(|key| state.forget(key));
@@ -298,8 +294,7 @@ impl ReplicaManager {
         request: &R,
         then: impl FnOnce(&Self, Option<R::Response>) + Send + 'static,
     ) {
-        let timeout = self.cache.config().get(keys::REPLICA_SOCKET_TIMEOUT_MS);
-        let timeout = Duration::from_millis(u64::try_from(timeout).unwrap_or(0));
+        let timeout = self.cache.duration(keys::REPLICA_SOCKET_TIMEOUT_MS);
         self.send_to_broker(TrafficClass::Replicas, leader, version, request, timeout, then);
     }
 
@@ -431,15 +426,12 @@ impl ReplicaManager {
         let mut state = self.fetchers.state.lock();
         let Some(fetcher) = state.by_leader.get_mut(&from) else { return };
         fetcher.moved(key, log.end, log.last_epoch, log.start);
-        match result {
-            Ok(_) => {}
-            Err(error) => {
-                let backoff = self.cache.config().get(keys::REPLICA_FETCH_BACKOFF_MS);
-                let now = self.runtime.monotonic();
-                fetcher.delay(key, now.plus_millis(i64::from(backoff)));
-                if !matches!(error, PartitionError::NotLeader) {
-                    self.fetchers.log_failure(partition, from, &error, now);
-                }
+        if let Err(error) = result {
+            let backoff = self.cache.config().get(keys::REPLICA_FETCH_BACKOFF_MS);
+            let now = self.runtime.monotonic();
+            fetcher.delay(key, now.plus_millis(i64::from(backoff)));
+            if !matches!(error, PartitionError::NotLeader) {
+                self.fetchers.log_failure(partition, from, &error, now);
             }
         }
     }

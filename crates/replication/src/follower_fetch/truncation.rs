@@ -63,29 +63,16 @@ impl ReplicaManager {
         }
         let partition = Arc::clone(partition);
         let earliest = request(EARLIEST);
-        self.send_to_leader(
-            from,
-            LIST_OFFSETS_VERSION,
-            &request(LATEST),
-            move |manager, latest| {
-                let latest = offset(latest);
-                manager.send_to_leader(
-                    from,
-                    LIST_OFFSETS_VERSION,
-                    &earliest,
-                    move |manager, earliest| {
-                        let leader_range = offset(earliest).zip(latest);
-                        manager.runtime.submit(ReplicaJob::FitReplica(FitReplica {
-                            from,
-                            key,
-                            partition,
-                            epoch,
-                            leader_range,
-                        }));
-                    },
-                );
-            },
-        );
+        let on_latest = move |manager: &Self, latest| {
+            let latest = offset(latest);
+            let on_earliest = move |manager: &Self, earliest| {
+                let leader_range = offset(earliest).zip(latest);
+                let job = FitReplica { from, key, partition, epoch, leader_range };
+                manager.runtime.submit(ReplicaJob::FitReplica(job));
+            };
+            manager.send_to_leader(from, LIST_OFFSETS_VERSION, &earliest, on_earliest);
+        };
+        self.send_to_leader(from, LIST_OFFSETS_VERSION, &request(LATEST), on_latest);
     }
 
     /// Truncates a replica into its leader's offset range after OFFSET_OUT_OF_RANGE, and resumes fetching.
@@ -126,8 +113,7 @@ impl ReplicaManager {
             return;
         }
         let image = self.cache.image();
-        let topic = image.topic_by_id(key.topic_id);
-        let state = topic.and_then(|topic| topic.partition(key.index));
+        let state = image.partition(key.topic_id, key.index);
         let (first, last) = (log.end, end.0 - 1);
         // After an unclean election, the leader is `Recovering` until another replica is in sync with it.
         if state.is_some_and(|state| state.leader_recovery == LeaderRecovery::Recovering) {

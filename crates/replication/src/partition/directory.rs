@@ -177,12 +177,7 @@ impl Directory {
 
     /// Whether the directory is full or hung. Unlike being offline, this can end without a restart.
     pub fn is_stalled(&self) -> bool {
-        self.is_full() || self.is_hung.load(Ordering::Acquire)
-    }
-
-    /// Whether a write found no disk space and none has been freed since.
-    fn is_full(&self) -> bool {
-        self.is_full.load(Ordering::Acquire)
+        self.is_full.load(Ordering::Acquire) || self.is_hung.load(Ordering::Acquire)
     }
 
     /// Marks the directory as full or not. A change wakes the lifecycle and the replica fetchers.

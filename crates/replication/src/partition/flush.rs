@@ -2,7 +2,7 @@
 //! suspension while the log moves to another directory.
 
 use ottla_protocol::ids::{Now, Offset};
-use ottla_runtime::wait::Wakes;
+use ottla_runtime::wait::{Wakes, update_and_wake};
 use ottla_storage::{FlushWork, Flushed, SharedFlush, StorageError};
 
 use super::{Partition, State};
@@ -118,9 +118,7 @@ impl Partition {
     /// Takes the directory offline after a failed flush, as the data on disk is now unknown. Ignores the
     /// failure if the replica was removed meanwhile, because its files were renamed during the flush.
     pub fn flush_failed(&self, reason: &str) {
-        let mut wakes = Wakes::default();
-        {
-            let mut state = self.state.lock();
+        update_and_wake(&self.state, |state, wakes| {
             state.flush = Flush::Idle;
             if state.removed.is_some() {
                 return;
@@ -128,9 +126,8 @@ impl Partition {
             let directory = self.directory.load();
             directory.take_offline(&format!("failed to fsync {}: {reason}", self.name));
             state.log.go_offline();
-            state.take_waiters(&mut wakes);
-        }
-        wakes.deliver();
+            state.take_waiters(wakes);
+        });
     }
 
     /// Whether acknowledgements wait for fsync (`flush.messages=1`) and the log has unsynced records.

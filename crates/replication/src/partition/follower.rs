@@ -2,7 +2,7 @@
 
 use ottla_protocol::ids::{LeaderEpoch, Now, Offset, Timestamp};
 use ottla_protocol::records::batches;
-use ottla_runtime::wait::Wakes;
+use ottla_runtime::wait::update_and_wake;
 use ottla_storage::StorageError;
 
 use super::{Partition, PartitionError, State};
@@ -43,16 +43,11 @@ impl Partition {
         now: Now,
     ) -> Result<(FollowerLog, bool), PartitionError> {
         self.check_online()?;
-        let mut wakes = Wakes::default();
-        let done = {
-            let mut state = self.state.lock();
+        update_and_wake(&self.state, |state, wakes| {
             state.check_following(leader.leader_epoch)?;
             // Batches from a later leader epoch must be fetched again once this broker knows that epoch.
-            let is_later = |epoch| epoch > leader.leader_epoch;
-            if batches(records)
-                .flatten()
-                .any(|batch| is_later(batch.header().partition_leader_epoch))
-            {
+            let mut epochs = batches(records).flatten().map(|b| b.header().partition_leader_epoch);
+            if epochs.any(|epoch| epoch > leader.leader_epoch) {
                 return Err(PartitionError::NotLeader);
             }
             let mut flush = false;
@@ -60,7 +55,7 @@ impl Partition {
                 let appended = state.log.append_as_follower(records, now);
                 let appended = appended.map_err(|error| self.append_failed(error))?;
                 let rolled = appended.is_some_and(|appended| appended.rolled);
-                flush = self.after_append(&mut state, rolled, now);
+                flush = self.after_append(state, rolled, now);
             }
             if state.log.increase_log_start_offset(leader.log_start) {
                 self.directory.load().changed.everything();
@@ -70,19 +65,14 @@ impl Partition {
             if committed > state.high_watermark {
                 state.high_watermark = committed;
                 state.log.on_high_watermark(committed);
-                state.take_waiters(&mut wakes);
+                state.take_waiters(wakes);
                 self.directory.load().changed.high_watermark();
             }
-            (state.follower_log(), flush)
-        };
-        wakes.deliver();
-        Ok(done)
+            Ok((state.follower_log(), flush))
+        })
     }
 
     /// Truncates a diverged log, given the leader's end offset `end` of the diverging `epoch` (KIP-595).
-    ///
-    /// # Errors
-    /// As [`Partition::append_as_follower`].
     pub(crate) fn truncate_diverged(
         &self,
         epoch: LeaderEpoch,
@@ -102,9 +92,6 @@ impl Partition {
 
     /// Handles a fetch offset outside the leader's log, `start..end`: truncates to `end`, or empties the log
     /// and restarts it at `start`.
-    ///
-    /// # Errors
-    /// As [`Partition::append_as_follower`].
     pub(crate) fn truncate_to_range(
         &self,
         start: Offset,
@@ -116,8 +103,7 @@ impl Partition {
             if end < log_end {
                 state.log.truncate_to(end)?;
             } else if start > log_end {
-                let none = Timestamp::NONE;
-                state.log.truncate_fully_and_start_at(start, none)?;
+                state.log.truncate_fully_and_start_at(start, Timestamp::NONE)?;
             }
             Ok(state.follower_log())
         })

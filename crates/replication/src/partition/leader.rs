@@ -1,7 +1,7 @@
 //! A replica as leader: runs the follower tracking and the ISR rules of [`Leader`] under the partition lock.
 
 use ottla_protocol::ids::{BrokerId, LeaderEpoch, Monotonic, Now, Offset};
-use ottla_runtime::wait::Wakes;
+use ottla_runtime::wait::update_and_wake;
 
 use super::{Partition, PartitionError, State};
 use crate::{FollowerFetch, IsrWish, Leader};
@@ -21,9 +21,7 @@ impl Partition {
         now: Now,
     ) -> Result<bool, PartitionError> {
         self.check_online()?;
-        let mut wakes = Wakes::default();
-        let is_outside_isr = {
-            let mut state = self.state.lock();
+        update_and_wake(&self.state, |state, wakes| {
             state.check_leader(leader_epoch)?;
             let (end, min_isr) = (state.log.log_end_offset(), state.min_isr);
             state.latest_time = state.latest_time.max(now.monotonic);
@@ -39,13 +37,11 @@ impl Partition {
             let is_outside_isr = !leader.state().isr.contains(&from);
             if leader.log_start_of(from) != log_start {
                 // DeleteRecords waits for the low watermark.
-                state.commit_waiters.take_into(&mut wakes);
+                state.commit_waiters.take_into(wakes);
             }
-            state.advance_high_watermark(&mut wakes);
-            is_outside_isr
-        };
-        wakes.deliver();
-        Ok(is_outside_isr)
+            state.advance_high_watermark(wakes);
+            Ok(is_outside_isr)
+        })
     }
 
     /// Selects a consumer's preferred read replica; see [`Leader::closest`].
@@ -84,16 +80,13 @@ impl Partition {
 
     /// Drops the ISR proposal that is based on these epochs: the controller definitely rejected it.
     pub(crate) fn isr_rejected(&self, leader_epoch: LeaderEpoch, partition_epoch: i32) {
-        let mut wakes = Wakes::default();
-        {
-            let mut state = self.state.lock();
+        update_and_wake(&self.state, |state, wakes| {
             if let Some(leader) = state.proposing_leader(leader_epoch, partition_epoch) {
                 leader.refused();
                 leader.await_fetches();
-                state.advance_high_watermark(&mut wakes);
+                state.advance_high_watermark(wakes);
             }
-        }
-        wakes.deliver();
+        });
     }
 
     /// Returns the smallest log start offset of the live replicas. Wait for it with [`Partition::on_commit`].
@@ -119,17 +112,14 @@ impl Partition {
     /// Advances the high watermark past followers outside the ISR that stopped fetching just before they
     /// could join it. Returns whether this broker leads the partition and has followers.
     pub(crate) fn expire_followers(&self, now: Monotonic) -> bool {
-        let mut wakes = Wakes::default();
-        {
-            let mut state = self.state.lock();
+        update_and_wake(&self.state, |state, wakes| {
             if state.leader.is_none() {
                 return false;
             }
             state.latest_time = state.latest_time.max(now);
-            state.advance_high_watermark(&mut wakes);
-        }
-        wakes.deliver();
-        true
+            state.advance_high_watermark(wakes);
+            true
+        })
     }
 }
 

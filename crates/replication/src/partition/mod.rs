@@ -30,7 +30,7 @@ use ottla_protocol::Uuid;
 use ottla_protocol::ids::{LeaderEpoch, Monotonic, Now, Offset, PartitionIndex};
 use ottla_protocol::records::{Compression, TimestampType};
 use ottla_runtime::Counter;
-use ottla_runtime::wait::{WaitList, Waiter, Wakes};
+use ottla_runtime::wait::{WaitList, Waiter, Wakes, update_and_wake};
 use ottla_storage::{AppendError, Log, LogConfig, ProduceRules, StorageError};
 use parking_lot::Mutex;
 
@@ -183,12 +183,10 @@ impl Partition {
         update: impl FnOnce(&mut Log, Offsets) -> Result<T, StorageError>,
     ) -> Result<T, PartitionError> {
         self.check_online()?;
-        let mut wakes = Wakes::default();
-        let result = {
-            let mut state = self.state.lock();
+        let result = update_and_wake(&self.state, |state, wakes| {
             if let Some(reason) = state.removed {
                 // The log's path may belong to another replica by now.
-                return Err(reason.into());
+                return Err(PartitionError::from(reason));
             }
             let offsets = state.offsets();
             let result = update(&mut state.log, offsets);
@@ -197,10 +195,9 @@ impl Partition {
             if log_start != offsets.log_start {
                 self.directory.load().changed.everything();
             }
-            state.take_waiters(&mut wakes);
-            result
-        };
-        wakes.deliver();
+            state.take_waiters(wakes);
+            Ok(result)
+        })?;
         result.map_err(|error| self.storage_failed(&error))
     }
 
@@ -378,15 +375,12 @@ impl Partition {
 
     /// Marks the replica as permanently removed. All waiting and future requests fail.
     pub fn mark_removed(&self, reason: RemovalReason) {
-        let mut wakes = Wakes::default();
-        {
-            let mut state = self.state.lock();
+        update_and_wake(&self.state, |state, wakes| {
             state.removed = Some(reason);
             state.log.leave_directory();
             (state.is_leader, state.leader_epoch, state.leader) = (false, LeaderEpoch::NONE, None);
-            state.take_waiters(&mut wakes);
-        }
-        wakes.deliver();
+            state.take_waiters(wakes);
+        });
     }
 
     /// Returns the log's configuration.
@@ -406,9 +400,7 @@ impl Partition {
         directory: &Arc<Directory>,
         take_over: impl FnOnce(&mut Log, &Log) -> Result<bool, E>,
     ) -> Result<bool, E> {
-        let mut wakes = Wakes::default();
-        {
-            let mut state = self.state.lock();
+        update_and_wake(&self.state, |state, wakes| {
             if state.removed.is_some() || !take_over(copy, &state.log)? {
                 return Ok(false);
             }
@@ -420,10 +412,9 @@ impl Partition {
             state.log.on_high_watermark(high_watermark);
             self.directory.store(Arc::clone(directory));
             state.flush = Flush::Running;
-            state.take_waiters(&mut wakes);
-        }
-        wakes.deliver();
-        Ok(true)
+            state.take_waiters(wakes);
+            Ok(true)
+        })
     }
 
     fn check_online(&self) -> Result<(), PartitionError> {
@@ -446,20 +437,19 @@ impl Partition {
             self.directory.load().set_full(true);
         }
         match error {
-            StorageError::TooManyFiles { .. } => {
-                return PartitionError::TooManyFiles(error.to_string());
+            StorageError::TooManyFiles { .. } => PartitionError::TooManyFiles(error.to_string()),
+            _ if !error.is_fatal() => PartitionError::DiskFull(error.to_string()),
+            StorageError::Corrupt { .. } => {
+                // Fail only the requests for these records: the disk itself may be healthy.
+                tracing::error!(partition = %self.name, "{error}");
+                PartitionError::Damaged(error.to_string())
             }
-            error if !error.is_fatal() => return PartitionError::DiskFull(error.to_string()),
-            _ => {}
+            _ => {
+                let reason = format!("{}: {error}", self.name);
+                self.directory.load().take_offline(&reason);
+                PartitionError::Offline(reason)
+            }
         }
-        if let StorageError::Corrupt { .. } = error {
-            // Fail only the requests for these records: the disk itself may be healthy.
-            tracing::error!(partition = %self.name, "{error}");
-            return PartitionError::Damaged(error.to_string());
-        }
-        let reason = format!("{}: {error}", self.name);
-        self.directory.load().take_offline(&reason);
-        PartitionError::Offline(reason)
     }
 }
 

@@ -3,10 +3,10 @@
 use std::sync::atomic::Ordering;
 
 use ottla_protocol::ids::{LeaderEpoch, Offset};
-use ottla_runtime::wait::Wakes;
+use ottla_runtime::wait::update_and_wake;
 use ottla_storage::{AbortedTxn, ColdRead, Log, LogSlice, ReadError, StorageError};
 
-use super::{Offsets, Partition, PartitionError};
+use super::{Offsets, Partition, PartitionError, State};
 
 /// The isolation level, which sets the upper bound of a read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -36,6 +36,22 @@ pub struct Read {
     pub waits: bool,
     /// Whether the read fails on a follower.
     pub leader_only: bool,
+}
+
+impl Read {
+    /// Creates a blocking read of at least one batch from the leader, in any leader epoch.
+    #[must_use]
+    pub const fn blocking(offset: Offset, isolation: Isolation, bytes_max: u32) -> Self {
+        Self {
+            offset,
+            leader_epoch: None,
+            isolation,
+            bytes_max,
+            at_least_one_batch: true,
+            waits: true,
+            leader_only: true,
+        }
+    }
 }
 
 /// The result of a read from one partition.
@@ -119,9 +135,7 @@ impl Partition {
             let directory = self.directory.load();
             self.storage_failed(&StorageError::io("read", &directory.path, error));
         }
-        let mut wakes = Wakes::default();
-        self.state.lock().take_waiters(&mut wakes);
-        wakes.deliver();
+        update_and_wake(&self.state, State::take_waiters);
     }
 
     /// Returns the leader's offsets, after validating the client's `leader_epoch`.

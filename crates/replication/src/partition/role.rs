@@ -6,7 +6,7 @@ use ottla_config::keys;
 use ottla_metadata::PartitionImage;
 use ottla_protocol::ids::{Now, Offset};
 use ottla_runtime::MetadataCache;
-use ottla_runtime::wait::Wakes;
+use ottla_runtime::wait::update_and_wake;
 
 use super::Partition;
 use crate::{Leader, LeaderState};
@@ -40,9 +40,7 @@ impl Partition {
             isr: partition.isr.iter().copied().collect(),
             partition_epoch: partition.partition_epoch,
         };
-        let mut wakes = Wakes::default();
-        {
-            let mut state = self.state.lock();
+        update_and_wake(&self.state, |state, wakes| {
             state.latest_time = state.latest_time.max(now.monotonic);
             state.lag_max = Duration::from_millis(u64::try_from(lag_ms).unwrap_or(0));
             let (assigned, in_sync) = (replicas.replicas.len(), replicas.isr.len());
@@ -54,7 +52,7 @@ impl Partition {
                 if is_leader && state.log.log_end_offset() > Offset::ZERO {
                     state.log.assign_epoch_start(leader_epoch);
                 }
-                state.take_waiters(&mut wakes);
+                state.take_waiters(wakes);
             }
             let end = state.log.log_end_offset();
             match &mut state.leader {
@@ -62,9 +60,8 @@ impl Partition {
                 Some(leader) if !changed => leader.replace(replicas),
                 leader => *leader = Some(Leader::new(replicas, end, now.monotonic)),
             }
-            state.advance_high_watermark(&mut wakes);
-        }
-        wakes.deliver();
+            state.advance_high_watermark(wakes);
+        });
     }
 
     /// Restores the checkpointed high watermark of a newly opened log. Later records may be unreplicated.
