@@ -149,9 +149,6 @@ pub fn broker_address(cache: &MetadataCache, id: BrokerId) -> Option<Address> {
 }
 
 /// Encodes a request with its size prefix. As in Kafka, the client id is the node id.
-///
-/// # Errors
-/// The request uses a field that `version` lacks.
 pub(crate) fn encode<R: Request>(
     node: BrokerId,
     version: i16,

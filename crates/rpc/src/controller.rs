@@ -71,19 +71,14 @@ impl RequestClass {
     }
 }
 
-/// A request for the active controller.
-struct ControllerRequest {
+/// A request without a response yet, and its retry state.
+struct Pending {
     class: RequestClass,
     /// The encoded request, with its size prefix.
     frame: Bytes,
     /// When the request fails with REQUEST_TIMED_OUT.
     deadline: Monotonic,
     handler: ResponseHandler,
-}
-
-/// A request without a response yet, and its retry state.
-struct Pending {
-    request: ControllerRequest,
     /// The destination of the attempt in flight; `None` while waiting for a retry.
     sent_to: Option<Address>,
     /// The number of attempts so far.
@@ -143,13 +138,21 @@ impl ControllerChannel {
             ApiKey::AddRaftVoter | ApiKey::RemoveRaftVoter => RequestClass::VoterChange,
             _ => RequestClass::Forwarded,
         };
-        self.enqueue(ControllerRequest { class, frame, deadline, handler: Box::new(handler) });
+        self.enqueue(class, frame, deadline, Box::new(handler));
         promise
     }
 
     /// Registers a request as pending and makes its first attempt.
-    fn enqueue(&self, request: ControllerRequest) {
-        let pending = Pending { request, sent_to: None, attempt: 0, retry_at: Monotonic(0) };
+    fn enqueue(
+        &self,
+        class: RequestClass,
+        frame: Bytes,
+        deadline: Monotonic,
+        handler: ResponseHandler,
+    ) {
+        let retry_at = Monotonic(0);
+        let pending =
+            Pending { class, frame, deadline, handler, sent_to: None, attempt: 0, retry_at };
         let id = {
             let mut requests = self.requests.lock();
             requests.last_id += 1;
@@ -165,11 +168,11 @@ impl ControllerChannel {
         let now = self.runtime.monotonic();
         let mut requests = self.requests.lock();
         let Some(pending) = requests.by_id.get_mut(&id) else { return };
-        if now >= pending.request.deadline {
+        if now >= pending.deadline {
             let pending = requests.by_id.remove(&id);
             drop(requests);
-            if let Some(Pending { mut request, .. }) = pending {
-                (request.handler)(Err(ErrorCode::RequestTimedOut));
+            if let Some(mut pending) = pending {
+                (pending.handler)(Err(ErrorCode::RequestTimedOut));
             }
             return;
         }
@@ -180,13 +183,10 @@ impl ControllerChannel {
         };
         pending.attempt += 1;
         let socket_timeout = millis(self.cache.config().get(keys::CONTROLLER_SOCKET_TIMEOUT_MS));
-        let (attempt, timeout) =
-            (pending.attempt, pending.request.deadline.since(now).min(socket_timeout));
-        let route = Route {
-            class: TrafficClass::Controller,
-            channel: Channel(pending.request.class as u8),
-        };
-        let frame = pending.request.frame.clone();
+        let (attempt, timeout) = (pending.attempt, pending.deadline.since(now).min(socket_timeout));
+        let route =
+            Route { class: TrafficClass::Controller, channel: Channel(pending.class as u8) };
+        let frame = pending.frame.clone();
         drop(requests);
         let then = move |this: &Self, response| this.on_response(id, attempt, response);
         self.transport.send(route, address, frame, timeout, Box::new(then));
@@ -195,7 +195,7 @@ impl ControllerChannel {
     fn on_response(&self, id: u64, attempt: u32, response: Result<Bytes, CallError>) {
         let Some(mut pending) = self.requests.lock().by_id.remove(&id) else { return };
         let is_final = match response {
-            Ok(response) => (pending.request.handler)(Ok(response)),
+            Ok(response) => (pending.handler)(Ok(response)),
             Err(error) => {
                 tracing::debug!("no response from the controller: {error}");
                 false
@@ -225,12 +225,8 @@ impl ControllerChannel {
         };
         let due: Vec<_> = {
             let requests = self.requests.lock();
-            requests
-                .by_id
-                .iter()
-                .filter(|(_, pending)| is_due(pending))
-                .map(|(id, _)| *id)
-                .collect()
+            let due = requests.by_id.iter().filter(|(_, pending)| is_due(pending));
+            due.map(|(id, _)| *id).collect()
         };
         for id in due {
             self.send(id);
@@ -269,12 +265,7 @@ impl ControllerChannel {
         };
         let class = RequestClass::of(command);
         let deadline = now.monotonic.plus(class.timeout(&self.cache.config()));
-        self.enqueue(ControllerRequest {
-            class,
-            frame: encoded.frame,
-            deadline,
-            handler: Box::new(handler),
-        });
+        self.enqueue(class, encoded.frame, deadline, Box::new(handler));
         promise
     }
 }

@@ -11,7 +11,7 @@ use ottla_protocol::ids::{BrokerId, Monotonic};
 use ottla_runtime::{MetadataCache, Scheduler};
 use parking_lot::Mutex;
 
-use crate::probe::Probes;
+use crate::probe::Target;
 use crate::{CallError, Probe, Transport};
 
 /// How long clients wait for a leader change after this node's connection to the leader broke. After that
@@ -28,7 +28,8 @@ pub struct BrokerLiveness {
     connections: Mutex<BTreeMap<BrokerId, u32>>,
     /// When requests to each broker began to fail with connection errors. Bounded by the known brokers.
     failed_since: Mutex<BTreeMap<BrokerId, Monotonic>>,
-    pub(crate) probes: Probes,
+    /// The probes of all other unfenced brokers.
+    pub(crate) probes: Mutex<BTreeMap<BrokerId, Target>>,
 }
 
 impl BrokerLiveness {
@@ -42,15 +43,10 @@ impl BrokerLiveness {
         Self { runtime, transport, cache, connections, failed_since, probes }
     }
 
-    /// Sends the probes that are due. Returns the time of the next one.
-    pub fn tick(&self, now: Monotonic) -> Monotonic {
-        self.probes.tick(self, now)
-    }
-
     /// Probes every broker. A newly active controller calls this, as it has had no heartbeats yet.
     pub fn probe_all(&self) {
         for broker in self.cache.image().brokers() {
-            self.probes.suspect(self, broker.id);
+            self.suspect(broker.id);
         }
     }
 
@@ -65,7 +61,7 @@ impl BrokerLiveness {
             {
                 failed_since.insert(id, self.runtime.monotonic());
                 // Standby controllers probe too: a container's address may be gone after the election.
-                self.probes.suspect(self, id);
+                self.suspect(id);
             }
             Err(_) => {}
         }
@@ -94,7 +90,7 @@ impl BrokerLiveness {
         }
         connections.remove(&id);
         drop(connections);
-        self.probes.suspect(self, id);
+        self.suspect(id);
     }
 
     /// Whether a broker has a heartbeat connection to this node.

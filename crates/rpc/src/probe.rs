@@ -12,10 +12,9 @@ use ottla_metadata::BrokerRegistration;
 use ottla_protocol::ids::{BrokerId, Monotonic};
 use ottla_protocol::messages::ApiVersionsRequest;
 use ottla_raft::Address;
-use parking_lot::Mutex;
 
 use crate::client::encode;
-use crate::{BrokerLiveness, CallError, TrafficClass};
+use crate::{BrokerLiveness, CallError, OnResponse, TrafficClass};
 
 /// The timeout of one probe.
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -32,11 +31,7 @@ const BACKOFF_MAX: Duration = Duration::from_mins(1);
 /// How long a refused connection counts as proof. It must outlast a controller election.
 const PROOF_VALID: Duration = Duration::from_secs(2);
 
-/// The probes of all other unfenced brokers.
-#[derive(Default)]
-pub(crate) struct Probes(Mutex<BTreeMap<BrokerId, Target>>);
-
-struct Target {
+pub(crate) struct Target {
     epoch: i64,
     is_suspected: bool,
     listeners: BTreeMap<Address, Endpoint>,
@@ -61,38 +56,37 @@ pub struct Probe {
     pub epoch: i64,
 }
 
-impl Probes {
+impl BrokerLiveness {
     /// Starts to probe a broker whose connection broke, or that a new controller has not heard from.
-    pub(crate) fn suspect(&self, liveness: &BrokerLiveness, id: BrokerId) {
-        let now = liveness.runtime.monotonic();
-        let mut targets = self.0.lock();
+    pub(crate) fn suspect(&self, id: BrokerId) {
+        let now = self.runtime.monotonic();
+        let mut targets = self.probes.lock();
         let Some(target) = targets.get_mut(&id) else { return };
         target.is_suspected = true;
         for endpoint in target.listeners.values_mut().filter(|endpoint| endpoint.was_reached) {
             (endpoint.probes, endpoint.next_at) = (0, now);
         }
-        liveness.runtime.schedule_control(now);
+        self.runtime.schedule_control(now);
     }
 
     /// Sends the probes that are due and submits a job for each dead broker. Returns the next deadline.
-    pub(crate) fn tick(&self, liveness: &BrokerLiveness, now: Monotonic) -> Monotonic {
-        let (image, config) = (liveness.cache.image(), liveness.cache.config());
+    pub fn tick(&self, now: Monotonic) -> Monotonic {
+        let (image, config) = (self.cache.image(), self.cache.config());
         if !config.is_controller() {
             return Monotonic::NEVER;
         }
         let (mut due, mut next) = (Vec::new(), Monotonic::NEVER);
-        let mut targets = self.0.lock();
+        let mut targets = self.probes.lock();
         targets.retain(|id, target| {
             image.broker(*id).is_some_and(|broker| broker.epoch == target.epoch && !broker.fenced)
         });
-        for broker in
-            image.brokers().filter(|broker| !broker.fenced && broker.id != liveness.cache.node_id())
-        {
+        let node_id = self.cache.node_id();
+        for broker in image.brokers().filter(|broker| !broker.fenced && broker.id != node_id) {
             let target = targets.entry(broker.id).or_insert_with(|| Target::new(broker, &config));
             let probe = Probe { id: broker.id, epoch: broker.epoch };
             if target.is_suspected && target.is_dead(now) {
                 target.is_suspected = false;
-                liveness.runtime.submit(probe);
+                self.runtime.submit(probe);
             }
             for (address, endpoint) in target.pending_listeners() {
                 if endpoint.next_at <= now {
@@ -104,12 +98,12 @@ impl Probes {
             }
         }
         drop(targets);
-        due.into_iter().for_each(|(probe, address)| probe.send(liveness, address));
+        due.into_iter().for_each(|(probe, address)| probe.send(self, address));
         next
     }
 
     fn complete(&self, probe: Probe, address: &Address, error: Option<&CallError>, now: Monotonic) {
-        let mut targets = self.0.lock();
+        let mut targets = self.probes.lock();
         let target = targets.get_mut(&probe.id).filter(|target| target.epoch == probe.epoch);
         let Some(endpoint) = target.and_then(|target| target.listeners.get_mut(address)) else {
             return;
@@ -162,16 +156,12 @@ impl Probe {
     fn send(self, liveness: &BrokerLiveness, address: Address) {
         let frame =
             encode(liveness.cache.node_id(), 0, &ApiVersionsRequest::default()).unwrap_or_default();
-        liveness.transport.send(
-            TrafficClass::Probe.into(),
-            address.clone(),
-            frame,
-            TIMEOUT,
-            Box::new(move |liveness, result| {
-                let now = liveness.runtime.monotonic();
-                liveness.probes.complete(self, &address, result.as_ref().err(), now);
-                liveness.runtime.schedule_control(now);
-            }),
-        );
+        let to = address.clone();
+        let then: OnResponse<BrokerLiveness> = Box::new(move |liveness, result| {
+            let now = liveness.runtime.monotonic();
+            liveness.complete(self, &address, result.as_ref().err(), now);
+            liveness.runtime.schedule_control(now);
+        });
+        liveness.transport.send(TrafficClass::Probe.into(), to, frame, TIMEOUT, then);
     }
 }
