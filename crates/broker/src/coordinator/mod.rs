@@ -23,7 +23,7 @@ use std::sync::Arc;
 
 use ottla_coordinator::ShareKey;
 use ottla_metadata::{Difference, Image};
-use ottla_protocol::ids::{LeaderEpoch, Monotonic, Now, PartitionIndex};
+use ottla_protocol::ids::{LeaderEpoch, Monotonic, Now};
 use ottla_replication::Partitions;
 use ottla_replication::partition::Partition;
 use ottla_rpc::{PeerClient, Sender};
@@ -115,10 +115,8 @@ impl Coordinators {
 
     /// Runs the shards' timers that are due. Returns the time of the next one.
     pub(crate) fn tick(&self, now: Now) -> Monotonic {
-        self.all()
-            .iter()
-            .map(|(_, shards)| shards.tick(self, now))
-            .fold(Monotonic::NEVER, Monotonic::min)
+        let deadlines = self.all().map(|(_, shards)| shards.tick(self, now));
+        deadlines.into_iter().fold(Monotonic::NEVER, Monotonic::min)
     }
 
     /// Passes a new metadata image to the shards. They must see it before the request handlers do.
@@ -161,11 +159,9 @@ impl Coordinators {
         let image = self.cache.image();
         for (name, shards) in self.all() {
             let Some(topic) = image.topic(name) else { continue };
-            let led_partition = |(index, _): (PartitionIndex, _)| {
-                let partition = self.partitions.get(topic.id, index.0);
-                partition.filter(|partition| partition.is_leader())
-            };
-            let partitions: Vec<_> = topic.partitions().filter_map(led_partition).collect();
+            let local =
+                topic.partitions().filter_map(|(index, _)| self.partitions.get(topic.id, index.0));
+            let partitions: Vec<_> = local.filter(|partition| partition.is_leader()).collect();
             // Register all shards before loading any, so that one log line reports them all.
             partitions.iter().for_each(|partition| shards.begin_load(partition));
             for partition in partitions {

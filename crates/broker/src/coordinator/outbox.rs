@@ -182,12 +182,8 @@ impl<B: Batch> Destination<B> {
             self.queues.iter().filter(|(target, _)| self.may_send(target)).collect();
         ready.sort_by_key(|(_, queue)| queue.front().map(|queued| queued.sequence));
         let isr = &ready.first()?.0.isr;
-        let mut targets: Vec<Target> = ready
-            .iter()
-            .map(|(target, _)| *target)
-            .filter(|target| target.isr == *isr)
-            .cloned()
-            .collect();
+        let same_isr = ready.iter().filter(|(target, _)| target.isr == *isr);
+        let mut targets: Vec<Target> = same_isr.map(|(target, _)| (*target).clone()).collect();
         let (mut batch, mut count) = (B::default(), 0);
         targets.retain(|target| {
             let Some(queue) = self.queues.get_mut(target) else { return false };

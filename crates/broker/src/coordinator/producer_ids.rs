@@ -6,7 +6,7 @@ use ottla_metadata::Response;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::ProducerId;
 use ottla_rpc::CommandResult;
-use ottla_runtime::wait::{Promise, WaitList, Waiter, Wakes};
+use ottla_runtime::wait::{Promise, WaitList, Waiter, Wakes, update_and_wake};
 use parking_lot::Mutex;
 
 /// This broker's current block of producer ids.
@@ -27,24 +27,17 @@ struct State {
 impl ProducerIds {
     /// Returns the next producer id, or `None` while a new block is being requested; `waiter` is woken when
     /// it arrives. `request_block` sends AllocateProducerIds to the controller.
-    ///
-    /// # Errors
-    /// The error in the controller's response.
     pub(crate) fn next(
         &self,
         waiter: &Arc<Waiter>,
         request_block: impl FnOnce() -> Arc<Promise<CommandResult>>,
     ) -> Result<Option<ProducerId>, ErrorCode> {
-        let mut wakes = Wakes::default();
-        let result = {
-            let mut state = self.state.lock();
+        update_and_wake(&self.state, |state, wakes| {
             if state.next == state.end && state.in_flight.is_none() {
                 state.in_flight = Some(request_block());
             }
-            state.poll(waiter, &mut wakes)
-        };
-        wakes.deliver();
-        result
+            state.poll(waiter, wakes)
+        })
     }
 }
 

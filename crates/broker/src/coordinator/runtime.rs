@@ -253,12 +253,11 @@ impl<M: Coordinator> AnyShards for Shards<M> {
 
 impl<M: Coordinator> Shards<M> {
     pub(super) fn new(image: &Arc<Image>) -> Self {
-        let image = RwLock::new(Arc::clone(image));
         Self {
             shards: RwLock::default(),
             loads: Mutex::default(),
             log_limit: LogLimit::default(),
-            image,
+            image: RwLock::new(Arc::clone(image)),
         }
     }
 
@@ -287,11 +286,8 @@ impl<M: Coordinator> Shards<M> {
                 *state = State::Unloaded(ErrorCode::NotCoordinator);
                 drop(state);
                 if let Err(error) = replayed {
-                    coordinators.health.on_coordinator_load_failure(
-                        partition,
-                        &error.to_string(),
-                        now,
-                    );
+                    let reason = error.to_string();
+                    coordinators.health.on_coordinator_load_failure(partition, &reason, now);
                 }
                 return 0;
             }
@@ -373,9 +369,8 @@ impl<M: Coordinator> Shards<M> {
         let early = output.completions.pop_if(|(completed, _)| is_early && *completed == ticket);
         let mut effects = active.apply_output(&shard.partition, output, guard, context.now);
         if let Some((_, response)) = early {
-            effects
-                .responses
-                .extend(active.promises.remove(&ticket).map(|promise| (promise, response)));
+            let promise = active.promises.remove(&ticket);
+            effects.responses.extend(promise.map(|promise| (promise, response)));
         }
         let deadline = active.deadline();
         drop(state);
@@ -383,6 +378,17 @@ impl<M: Coordinator> Shards<M> {
         let new_deadline = if deadline < before { deadline } else { Monotonic::NEVER };
         shard.apply_effects(coordinators, effects, new_deadline);
         promise
+    }
+
+    /// Like [`Self::submit_as`], for a command that comes from this broker rather than a client.
+    pub(super) fn submit_internal(
+        &self,
+        coordinators: &Coordinators,
+        index: i32,
+        command: M::Command,
+    ) -> Arc<Promise<M::Response>> {
+        let context = internal_context(&*coordinators.runtime);
+        self.submit_as(coordinators, index, Submission { command, context, guard: None })
     }
 
     /// Runs a step that has no response, if the shard is active.
@@ -447,11 +453,8 @@ impl<M: Coordinator> Shard<M> {
             coordinators.runtime.submit(CoordinatorJob::Flush(Arc::clone(&self.partition)));
         }
         if let Some(error) = &effects.append_error {
-            coordinators.health.on_partition_error(
-                &self.partition,
-                error,
-                coordinators.runtime.now(),
-            );
+            let now = coordinators.runtime.now();
+            coordinators.health.on_partition_error(&self.partition, error, now);
         }
         if deadline != Monotonic::NEVER {
             coordinators.runtime.schedule(deadline);
@@ -547,13 +550,11 @@ impl<M: Machine> Active<M> {
             return Vec::new();
         }
         self.uncommitted.retain(|u| !u.completions.is_empty() || !u.actions.is_empty());
-        expired
-            .into_iter()
-            .filter_map(|(ticket, mut response)| {
-                M::fail_uncommitted(&mut response, ErrorCode::RequestTimedOut);
-                Some((self.promises.remove(&ticket)?, response))
-            })
-            .collect()
+        let completions = expired.into_iter().filter_map(|(ticket, mut response)| {
+            M::fail_uncommitted(&mut response, ErrorCode::RequestTimedOut);
+            Some((self.promises.remove(&ticket)?, response))
+        });
+        completions.collect()
     }
 
     /// Appends and replays the output's records. Returns the effects that are already committed.
@@ -581,13 +582,10 @@ impl<M: Machine> Active<M> {
                 }
                 Err(error) => {
                     // A fault of this broker is reported once as a health issue, so it is not a warning here.
-                    match error.is_ours() {
-                        true => {
-                            tracing::debug!(partition = %partition.name, "failed to append coordinator records: {error}")
-                        }
-                        false => {
-                            tracing::warn!(partition = %partition.name, "failed to append coordinator records: {error}")
-                        }
+                    if error.is_ours() {
+                        tracing::debug!(partition = %partition.name, "failed to append coordinator records: {error}");
+                    } else {
+                        tracing::warn!(partition = %partition.name, "failed to append coordinator records: {error}");
                     }
                     output = self.machine.append_failed(output, ErrorCode::from(&error), now);
                     appended = output.records.is_empty();
@@ -602,10 +600,7 @@ impl<M: Machine> Active<M> {
             let deadline = timeout.map_or(Monotonic::NEVER, |ms| now.monotonic.plus_millis(ms));
             self.uncommitted.push_back(Uncommitted { end, deadline, completions, actions });
         }
-        let mut effects = self.release(partition.high_watermark());
-        effects.flush = flush;
-        effects.append_error = append_error;
-        effects
+        Effects { flush, append_error, ..self.release(partition.high_watermark()) }
     }
 
     fn replay(&mut self, partition: &Partition, output: &Output<M>, base: Offset) {

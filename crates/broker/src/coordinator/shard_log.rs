@@ -94,15 +94,7 @@ pub(super) fn replay<M: Machine>(
     let offsets = partition.offsets(None)?;
     let (mut offset, mut count) = (offsets.log_start, 0);
     while offset < offsets.log_end {
-        let read = Read {
-            offset,
-            leader_epoch: None,
-            isolation: Isolation::Replica,
-            bytes_max,
-            at_least_one_batch: true,
-            waits: true,
-            leader_only: true,
-        };
+        let read = Read::blocking(offset, Isolation::Replica, bytes_max);
         let Some(slice) = partition.read(&read)?.slice else { break };
         let bytes = slice.read()?;
         let before = offset;
@@ -139,9 +131,8 @@ fn replay_batch<M: Machine>(batch: &BatchView<'_>, machine: &mut M) -> Result<u6
         }
         let key = Bytes::copy_from_slice(&key);
         let value = record.value.map(|value| Bytes::copy_from_slice(&value));
-        machine
-            .replay(&LogRecord { key, value }, record.offset, producer)
-            .map_err(|error| corrupt(error.to_string()))?;
+        let replayed = machine.replay(&LogRecord { key, value }, record.offset, producer);
+        replayed.map_err(|error| corrupt(error.to_string()))?;
         count += 1;
     }
     Ok(count)

@@ -15,7 +15,7 @@ use ottla_protocol::ids::Offset;
 use ottla_protocol::records::Compression;
 
 use crate::coordinator::group::OFFSETS_TOPIC;
-use crate::coordinator::runtime::{Coordinator, Shards, Submission, internal_context};
+use crate::coordinator::runtime::{Coordinator, Shards};
 use crate::coordinator::shard_log::LogSettings;
 use crate::coordinator::{CoordinatorJob, Coordinators};
 
@@ -43,11 +43,8 @@ impl Coordinator for ShareStateShard {
         }
     }
 
-    fn run_action(
-        coordinators: &Coordinators,
-        index: i32,
-        ShareStateAction::Trim(offset): ShareStateAction,
-    ) {
+    fn run_action(coordinators: &Coordinators, index: i32, action: ShareStateAction) {
+        let ShareStateAction::Trim(offset) = action;
         coordinators.trim_share_states(index, offset);
     }
 }
@@ -78,9 +75,7 @@ impl Coordinators {
     /// Reports to the group coordinator that a share partition's state is initialized.
     pub(crate) fn share_state_initialized(&self, key: ShareKey) {
         let Some(index) = group_shard_of(&self.cache.image(), &key) else { return };
-        let (command, context) = (Command::ShareBegun(key), internal_context(&*self.runtime));
-        let submission = Submission { command, context, guard: None };
-        drop(self.groups.submit_as(self, index, submission));
+        drop(self.groups.submit_internal(self, index, Command::ShareBegun(key)));
     }
 
     /// Reports to the group coordinator that a share partition's state epoch is newer than the group's.
@@ -103,8 +98,7 @@ impl Coordinators {
     /// The timeout of a share state request: short enough that a retry can reach the new coordinator after a
     /// failover.
     pub(super) fn share_timeout(&self) -> Duration {
-        let millis = self.cache.config().get(keys::SHARE_COORDINATOR_WRITE_TIMEOUT_MS);
-        Duration::from_millis(u64::try_from(millis).unwrap_or(0)) + Duration::from_secs(1)
+        self.cache.duration(keys::SHARE_COORDINATOR_WRITE_TIMEOUT_MS) + Duration::from_secs(1)
     }
 }
 

@@ -16,7 +16,6 @@ use ottla_runtime::{LogLimit, Runtime};
 use parking_lot::Mutex;
 
 use crate::coordinator::outbox::Target;
-use crate::coordinator::runtime::{Submission, internal_context};
 use crate::coordinator::share::{SHARE_STATE_TOPIC, shard_of};
 use crate::coordinator::{Coordinators, share_rpc};
 use crate::observability::health::quoted;
@@ -122,10 +121,9 @@ impl Persister {
         }
         let sequence = self.sequence.fetch_add(1, Ordering::Relaxed);
         let callbacks = vec![on_response];
-        waiting.insert(
-            sequence,
-            Operation { sequence, command, deadline, backoff_ms: BACKOFF_MS, callbacks },
-        );
+        let operation =
+            Operation { sequence, command, deadline, backoff_ms: BACKOFF_MS, callbacks };
+        waiting.insert(sequence, operation);
         drop(queues);
         self.send_waiting(coordinators, &key);
     }
@@ -139,15 +137,10 @@ impl Persister {
                 None => self.finish(&*coordinators.runtime, operation, &unavailable()),
                 // A local shard preserves the order itself, so the next command need not wait.
                 Some(target) if target.leader == coordinators.cache.node_id() => {
-                    let submission = Submission {
-                        command,
-                        context: internal_context(&*coordinators.runtime),
-                        guard: None,
-                    };
-                    let (index, runtime) =
-                        (target.partition.partition, Arc::clone(&coordinators.runtime));
+                    let index = target.partition.partition;
+                    let runtime = Arc::clone(&coordinators.runtime);
                     let promise =
-                        coordinators.share_states.submit_as(coordinators, index, submission);
+                        coordinators.share_states.submit_internal(coordinators, index, command);
                     promise.on_complete(move |state| this.finish(&*runtime, operation, state));
                 }
                 Some(target) => {

@@ -28,10 +28,8 @@ pub(super) fn send(
     command: ShareStateCommand,
     on_response: OnResponse,
 ) {
-    coordinators
-        .outboxes
-        .share_states
-        .send(coordinators, [(target, ShareItem { command, on_response })]);
+    let item = ShareItem { command, on_response };
+    coordinators.outboxes.share_states.send(coordinators, [(target, item)]);
 }
 
 pub(super) struct ShareItem {

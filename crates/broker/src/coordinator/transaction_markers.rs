@@ -23,7 +23,6 @@ use parking_lot::Mutex;
 
 use crate::coordinator::group::OFFSETS_TOPIC;
 use crate::coordinator::outbox::Target;
-use crate::coordinator::runtime::{Submission, internal_context};
 use crate::coordinator::{CoordinatorJob, Coordinators, transaction_rpc};
 use crate::observability::health::quoted;
 
@@ -101,10 +100,9 @@ impl Coordinators {
     #[must_use]
     pub(crate) fn transactional_ids(&self) -> BTreeMap<&'static str, usize> {
         let mut all = BTreeMap::new();
-        for shard in self.transactions.look(TransactionShard::ids_by_state) {
-            for (state, count) in shard {
-                *all.entry(state).or_default() += count;
-            }
+        let shards = self.transactions.look(TransactionShard::ids_by_state);
+        for (state, count) in shards.into_iter().flatten() {
+            *all.entry(state).or_default() += count;
         }
         all
     }
@@ -131,36 +129,26 @@ impl Coordinators {
                 remote.push(target);
                 continue;
             }
-            let partition = match self.marker_target(&image, topic_partition) {
-                Ok(Some(partition)) => partition,
-                Ok(None) => {
-                    results.push((topic_partition.clone(), MarkerOutcome::Deleted));
-                    continue;
-                }
-                Err(error) => {
-                    results.push((topic_partition.clone(), MarkerOutcome::Failed(error)));
-                    continue;
-                }
+            let outcome = match self.marker_target(&image, topic_partition) {
+                Ok(None) => MarkerOutcome::Deleted,
+                Err(error) => MarkerOutcome::Failed(error),
+                Ok(Some(partition)) => match self.append_marker(&partition, &marker, bumped) {
+                    Ok(None) => MarkerOutcome::Written,
+                    Err(error) => MarkerOutcome::Failed(ErrorCode::from(&error)),
+                    Ok(Some(appended)) => {
+                        let origin = MarkerOrigin {
+                            shard,
+                            id: markers.id,
+                            transactional_id: markers.transactional_id.clone(),
+                            topic_partition: topic_partition.clone(),
+                        };
+                        let waiter = self.marker_waiter();
+                        uncommitted.push(UncommittedMarker { appended, waiter, origin });
+                        continue;
+                    }
+                },
             };
-            match self.append_marker(&partition, &marker, bumped) {
-                Ok(None) => results.push((topic_partition.clone(), MarkerOutcome::Written)),
-                Ok(Some(appended)) => uncommitted.push(UncommittedMarker {
-                    appended,
-                    waiter: self.marker_waiter(),
-                    origin: MarkerOrigin {
-                        shard,
-                        id: markers.id,
-                        transactional_id: markers.transactional_id.clone(),
-                        topic_partition: topic_partition.clone(),
-                    },
-                }),
-                Err(error) => {
-                    results.push((
-                        topic_partition.clone(),
-                        MarkerOutcome::Failed(ErrorCode::from(&error)),
-                    ));
-                }
-            }
+            results.push((topic_partition.clone(), outcome));
         }
         if !results.is_empty() {
             let (id, transactional_id) = (markers.id, markers.transactional_id.clone());
@@ -191,9 +179,6 @@ impl Coordinators {
 
     /// Appends a marker to a local partition, and applies it to the group shard for `__consumer_offsets`.
     /// Returns `None` if the marker is already committed.
-    ///
-    /// # Errors
-    /// As [`Partition::check_in_sync`] and [`Partition::append_marker`].
     pub(crate) fn append_marker(
         &self,
         partition: &Arc<Partition>,
@@ -264,13 +249,8 @@ impl Coordinators {
                 );
             }
         }
-        let submission = Submission {
-            command: TxnCommand::MarkerResults(results),
-            context: internal_context(&*self.runtime),
-            guard: None,
-        };
         // The response is not needed: if the shard has moved, the new coordinator rewrites the markers.
-        drop(self.transactions.submit_as(self, shard, submission));
+        drop(self.transactions.submit_internal(self, shard, TxnCommand::MarkerResults(results)));
     }
 
     fn marker_waiter(&self) -> Arc<Waiter> {

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytestring::ByteString;
 use ottla_config::keys;
@@ -10,15 +9,10 @@ use ottla_coordinator::{
     AddPartitions, MarkerOutcome, MarkerResults, Markers, TopicPartition, TxnCommand, TxnResponse,
 };
 use ottla_protocol::ErrorCode;
-use ottla_protocol::messages::add_partitions_to_txn_request::{
-    AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction,
-};
-use ottla_protocol::messages::write_txn_markers_request::{
-    WritableTxnMarker, WritableTxnMarkerTopic,
-};
 use ottla_protocol::messages::{
     AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, WriteTxnMarkersRequest,
-    WriteTxnMarkersResponse,
+    WriteTxnMarkersResponse, add_partitions_to_txn_request as add,
+    write_txn_markers_request as write,
 };
 use ottla_rpc::Sender;
 use ottla_runtime::wait::Promise;
@@ -71,18 +65,18 @@ pub(super) struct MarkerItem {
 }
 
 impl MarkerItem {
-    fn encode(&self) -> WritableTxnMarker {
+    fn encode(&self) -> write::WritableTxnMarker {
         let topics = by_topic(&self.partitions).into_iter().map(|(name, partition_indexes)| {
-            WritableTxnMarkerTopic { name, partition_indexes, ..WritableTxnMarkerTopic::default() }
+            write::WritableTxnMarkerTopic { name, partition_indexes, ..Default::default() }
         });
-        WritableTxnMarker {
+        write::WritableTxnMarker {
             producer_id: self.markers.producer_id.0,
             producer_epoch: self.markers.producer_epoch.0,
             transaction_result: self.markers.commit,
             topics: topics.collect(),
             coordinator_epoch: self.markers.coordinator_epoch().0,
             transaction_version: i8::try_from(self.markers.transaction_version).unwrap_or(0),
-            ..WritableTxnMarker::default()
+            ..Default::default()
         }
     }
 
@@ -132,24 +126,14 @@ impl Batch for MarkerBatch {
         let markers = self.0.values().map(MarkerItem::encode).collect();
         let request = WriteTxnMarkersRequest { markers, ..Default::default() };
         // Version 2 carries the transaction version, with which the leader rejects late markers (KIP-1228).
-        let version = coordinators
-            .cache
-            .image()
-            .metadata_version()
-            .request_version::<WriteTxnMarkersRequest>();
-        coordinators.send_to_broker(
-            slot.route(),
-            slot.to,
-            version,
-            &request,
-            request_timeout(coordinators),
-            move |coordinators, response| {
-                slot.release::<Self>(coordinators, response.is_some());
-                self.0
-                    .into_values()
-                    .for_each(|item| item.complete(coordinators, response.as_ref()));
-            },
-        );
+        let metadata_version = coordinators.cache.image().metadata_version();
+        let version = metadata_version.request_version::<WriteTxnMarkersRequest>();
+        let timeout = coordinators.cache.duration(keys::REQUEST_TIMEOUT_MS);
+        let on_response = move |coordinators: &Coordinators, response: Option<_>| {
+            slot.release::<Self>(coordinators, response.is_some());
+            self.0.into_values().for_each(|item| item.complete(coordinators, response.as_ref()));
+        };
+        coordinators.send_to_broker(slot.route(), slot.to, version, &request, timeout, on_response);
     }
 
     fn fail(coordinators: &Coordinators, item: MarkerItem) {
@@ -165,17 +149,17 @@ pub(super) struct VerificationItem {
 }
 
 impl VerificationItem {
-    fn encode(&self) -> AddPartitionsToTxnTransaction {
+    fn encode(&self) -> add::AddPartitionsToTxnTransaction {
         let topics = by_topic(&self.add.partitions).into_iter().map(|(name, partitions)| {
-            AddPartitionsToTxnTopic { name, partitions, ..AddPartitionsToTxnTopic::default() }
+            add::AddPartitionsToTxnTopic { name, partitions, ..Default::default() }
         });
-        AddPartitionsToTxnTransaction {
+        add::AddPartitionsToTxnTransaction {
             transactional_id: self.add.transactional_id.clone(),
             producer_id: self.add.producer_id.0,
             producer_epoch: self.add.producer_epoch.0,
             verify_only: self.verify_only,
             topics: topics.collect(),
-            ..AddPartitionsToTxnTransaction::default()
+            ..Default::default()
         }
     }
 
@@ -218,27 +202,18 @@ impl Batch for VerificationBatch {
     fn send(self, coordinators: &Coordinators, slot: Slot) {
         let transactions = self.0.values().map(VerificationItem::encode).collect();
         let request = AddPartitionsToTxnRequest { transactions, ..Default::default() };
-        coordinators.send_to_broker(
-            slot.route(),
-            slot.to,
-            ADD_PARTITIONS_VERSION,
-            &request,
-            request_timeout(coordinators),
-            move |coordinators, response| {
-                slot.release::<Self>(coordinators, response.is_some());
-                self.0.into_values().for_each(|item| item.complete(response.as_ref()));
-            },
-        );
+        let version = ADD_PARTITIONS_VERSION;
+        let timeout = coordinators.cache.duration(keys::REQUEST_TIMEOUT_MS);
+        let on_response = move |coordinators: &Coordinators, response: Option<_>| {
+            slot.release::<Self>(coordinators, response.is_some());
+            self.0.into_values().for_each(|item| item.complete(response.as_ref()));
+        };
+        coordinators.send_to_broker(slot.route(), slot.to, version, &request, timeout, on_response);
     }
 
     fn fail(_: &Coordinators, item: VerificationItem) {
         item.complete(None);
     }
-}
-
-fn request_timeout(coordinators: &Coordinators) -> Duration {
-    let millis = coordinators.cache.config().get(keys::REQUEST_TIMEOUT_MS);
-    Duration::from_millis(u64::try_from(millis).unwrap_or(0))
 }
 
 fn by_topic(partitions: &[TopicPartition]) -> BTreeMap<ByteString, Vec<i32>> {

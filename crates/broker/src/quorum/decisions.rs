@@ -59,11 +59,8 @@ impl Decision {
                 let known = image.broker(BrokerId(request.broker_id));
                 let is_clean =
                     known.is_some_and(|known| known.epoch == request.previous_broker_epoch);
-                format!(
-                    "broker {} registered after {} shutdown",
-                    request.broker_id,
-                    if is_clean { "a clean" } else { "an unclean" }
-                )
+                let kind = if is_clean { "a clean" } else { "an unclean" };
+                format!("broker {} registered after {kind} shutdown", request.broker_id)
             }
             Command::UnregisterBroker(request) => {
                 format!("broker {} was unregistered", request.broker_id)
@@ -106,10 +103,8 @@ impl DecisionLog {
         for record in records {
             match record {
                 MetadataRecord::BrokerRegistrationChange(change) if change.fenced != 0 => {
-                    broker(
-                        change.broker_id,
-                        if change.fenced > 0 { "fencing" } else { "unfencing" },
-                    );
+                    let action = if change.fenced > 0 { "fencing" } else { "unfencing" };
+                    broker(change.broker_id, action);
                 }
                 MetadataRecord::RegisterBroker(new)
                     if new.fenced && before.is_alive(BrokerId(new.broker_id)) =>
@@ -121,13 +116,9 @@ impl DecisionLog {
                         && let Some(old) = topic.partition(PartitionIndex(change.partition_id))
                         && let Ok(new) = old.changed_by(change)
                     {
+                        let (name, index) = (&topic.name, change.partition_id);
                         let line = || {
-                            format!(
-                                "partition {}-{}: {}: {reason}",
-                                topic.name,
-                                change.partition_id,
-                                describe(old, &new)
-                            )
+                            format!("partition {name}-{index}: {}: {reason}", describe(old, &new))
                         };
                         self.log_partition(old, &new, line, now);
                     }

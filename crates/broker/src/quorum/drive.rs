@@ -309,8 +309,7 @@ impl MetadataQuorum {
         let (image, kraft_version, voters) = {
             let mut state = self.state.lock();
             if !state.controller.can_snapshot() {
-                let now = self.runtime.now();
-                let _later = state.raft.step(Input::SnapshotFailed, now);
+                let _later = state.raft.step(Input::SnapshotFailed, self.runtime.now());
                 return;
             }
             let voters = state.raft.committed_voters();

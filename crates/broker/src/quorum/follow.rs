@@ -13,9 +13,10 @@ use ottla_protocol::ids::{BrokerId, LeaderEpoch, Now, Offset};
 use ottla_protocol::messages::fetch_request::{FetchPartition, FetchTopic, ReplicaState};
 use ottla_protocol::messages::fetch_response::PartitionData;
 use ottla_protocol::messages::{
-    FetchRequest, FetchResponse, FetchSnapshotRequest, fetch_snapshot_request as snapshot_request,
+    FetchRequest, FetchResponse, FetchSnapshotRequest, FetchSnapshotResponse,
+    fetch_snapshot_request as snapshot_request,
 };
-use ottla_protocol::{ErrorCode, Uuid};
+use ottla_protocol::{ErrorCode, Records, Uuid};
 use ottla_raft::{Address, FetchFailure, FetchOrder, FetchPlace, Fetched, Follow, SnapshotKey};
 use ottla_rpc::{CallError, Sender, TrafficClass};
 
@@ -77,23 +78,17 @@ impl MetadataQuorum {
         let timeout = timeout.max(self.request_timeout());
         let latest = self.cache.image().metadata_version().request_version::<FetchRequest>();
         let version = if is_voter { latest } else { OBSERVER_VERSION };
-        self.send_request(
-            TrafficClass::Metadata,
-            to,
-            version,
-            &request,
-            timeout,
-            move |quorum, result| {
-                let result = match result {
-                    Ok(response) => Reply::Fetch(Box::new(response)),
-                    Err(CallError::Refused(_) | CallError::Disconnected(_)) => {
-                        Reply::Failed(FetchFailure::Disconnected)
-                    }
-                    Err(CallError::NoAnswer(_)) => Reply::Failed(FetchFailure::Other),
-                };
-                quorum.runtime.submit(QuorumJob::FollowMetadata(Followed { number, result }));
-            },
-        );
+        let on_response = move |quorum: &Self, result| {
+            let result = match result {
+                Ok(response) => Reply::Fetch(Box::new(response)),
+                Err(CallError::Refused(_) | CallError::Disconnected(_)) => {
+                    Reply::Failed(FetchFailure::Disconnected)
+                }
+                Err(CallError::NoAnswer(_)) => Reply::Failed(FetchFailure::Other),
+            };
+            quorum.runtime.submit(QuorumJob::FollowMetadata(Followed { number, result }));
+        };
+        self.send_request(TrafficClass::Metadata, to, version, &request, timeout, on_response);
     }
 
     /// Runs [`QuorumJob::FollowMetadata`].
@@ -168,11 +163,9 @@ impl MetadataQuorum {
                     return Ok(());
                 };
                 drop(state);
+                let (Address { host, port }, end) = (&from, id.end);
                 tracing::info!(
-                    "loading the metadata snapshot up to offset {} from {}:{}",
-                    id.end,
-                    from.host,
-                    from.port
+                    "loading the metadata snapshot up to offset {end} from {host}:{port}"
                 );
                 fetch_snapshot(self, Download { number, from, epoch, id, bytes: Vec::new() });
                 Ok(())
@@ -340,10 +333,7 @@ fn parse_fetch_response(response: &FetchResponse) -> (Fetched, Bytes) {
     } else {
         FetchPlace::Here
     };
-    let records = match &data.records {
-        Some(ottla_protocol::Records::Bytes(bytes)) => bytes.clone(),
-        _ => Bytes::new(),
-    };
+    let records = data.records.as_ref().and_then(Records::as_bytes).cloned().unwrap_or_default();
     let fetched = Fetched {
         error: ErrorCode::from_code(code).unwrap_or(ErrorCode::UnknownServerError),
         leader,
@@ -356,7 +346,7 @@ fn parse_fetch_response(response: &FetchResponse) -> (Fetched, Bytes) {
 }
 
 /// Requests the next chunk of a snapshot.
-fn fetch_snapshot(quorum: &MetadataQuorum, mut download: Download) {
+fn fetch_snapshot(quorum: &MetadataQuorum, download: Download) {
     let partition = snapshot_request::PartitionSnapshot {
         partition: 0,
         current_leader_epoch: download.epoch.0,
@@ -381,43 +371,37 @@ fn fetch_snapshot(quorum: &MetadataQuorum, mut download: Download) {
         ..FetchSnapshotRequest::default()
     };
     let version = *FetchSnapshotRequest::VERSIONS.end();
-    quorum.send_request(
-        TrafficClass::Metadata,
-        download.from.clone(),
-        version,
-        &request,
-        quorum.request_timeout().max(TIMEOUT_MARGIN),
-        move |quorum, result| {
-            let (number, id) = (download.number, download.id);
-            let failed = |reason: &str| {
-                tracing::warn!("failed to load the metadata snapshot: {reason}");
-                let result = Reply::Failed(FetchFailure::Other);
-                quorum.runtime.submit(QuorumJob::FollowMetadata(Followed { number, result }));
-            };
-            let Ok(response) = result else { return failed("no response from the leader") };
-            let chunk = response.topics.first().and_then(|topic| topic.partitions.first());
-            let Some(chunk) =
-                chunk.filter(|chunk| chunk.error_code == 0 && response.error_code == 0)
-            else {
-                return failed("the leader rejected the request");
-            };
-            let ottla_protocol::Records::Bytes(bytes) = &chunk.unaligned_records else {
-                return failed("the response contains no data");
-            };
-            if chunk.size > SNAPSHOT_BYTES_MAX || bytes.is_empty() {
-                return failed(&format!(
-                    "the snapshot is too large or the response is empty (size {} bytes, received \
-                     {})",
-                    chunk.size,
-                    bytes.len()
-                ));
-            }
-            download.bytes.extend_from_slice(bytes);
-            let result = match (download.bytes.len() as i64) < chunk.size {
-                true => Reply::SnapshotChunk(Box::new(download)),
-                false => Reply::Snapshot(id, download.bytes.into()),
-            };
-            quorum.runtime.submit(QuorumJob::FollowMetadata(Followed { number, result }));
-        },
-    );
+    let (number, to) = (download.number, download.from.clone());
+    let timeout = quorum.request_timeout().max(TIMEOUT_MARGIN);
+    let on_response = move |quorum: &MetadataQuorum, response: Result<_, _>| {
+        let result = download.append(response.ok()).unwrap_or_else(|reason| {
+            tracing::warn!("failed to load the metadata snapshot: {reason}");
+            Reply::Failed(FetchFailure::Other)
+        });
+        quorum.runtime.submit(QuorumJob::FollowMetadata(Followed { number, result }));
+    };
+    quorum.send_request(TrafficClass::Metadata, to, version, &request, timeout, on_response);
+}
+
+impl Download {
+    /// Appends the chunk in a FetchSnapshot response, or returns the reason why it is unusable.
+    fn append(mut self, response: Option<FetchSnapshotResponse>) -> Result<Reply, String> {
+        let response = response.ok_or("no response from the leader")?;
+        let chunk = response.topics.first().and_then(|topic| topic.partitions.first());
+        let chunk = chunk.filter(|chunk| chunk.error_code == 0 && response.error_code == 0);
+        let chunk = chunk.ok_or("the leader rejected the request")?;
+        let bytes = chunk.unaligned_records.as_bytes().ok_or("the response contains no data")?;
+        let (size, received) = (chunk.size, bytes.len());
+        if size > SNAPSHOT_BYTES_MAX || received == 0 {
+            return Err(format!(
+                "the snapshot is too large or the response is empty (size {size} bytes, received \
+                 {received})"
+            ));
+        }
+        self.bytes.extend_from_slice(bytes);
+        Ok(match (self.bytes.len() as i64) < size {
+            true => Reply::SnapshotChunk(Box::new(self)),
+            false => Reply::Snapshot(self.id, self.bytes.into()),
+        })
+    }
 }

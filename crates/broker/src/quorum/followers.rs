@@ -89,8 +89,8 @@ impl MetadataQuorum {
         let state = self.state.lock();
         let (leader, epoch) = state.raft.leader();
         let voter = leader.and_then(|id| state.raft.voters().voters().get(id));
-        let endpoints = voter.map(|voter| voter.endpoints.iter()).into_iter().flatten();
-        let endpoint = endpoints.into_iter().find(|endpoint| endpoint.listener == listener);
+        let endpoint =
+            voter.and_then(|voter| voter.endpoints.iter().find(|e| e.listener == listener));
         QuorumLeader { id: leader.unwrap_or(BrokerId::NONE), epoch, endpoint: endpoint.cloned() }
     }
 
@@ -228,16 +228,15 @@ impl MetadataQuorum {
         })?;
         self.execute(state, Vec::new(), now, todo).map_err(Err)?;
         let mut state = self.state.lock();
-        let response = (Arc::clone(promise), Response::Done);
         match until {
             Until::Written => {
-                state.committed.responses.push((response.0, Ok(response.1)));
+                state.committed.responses.push((Arc::clone(promise), Ok(Response::Done)));
                 state.publish_soon(todo);
             }
             Until::Committed => {
                 let at = state.controller.speculative().provenance();
-                let (appended, responses) = (now.monotonic, vec![response]);
-                state.pending.push_back(PendingBatch { at, appended, responses });
+                let responses = vec![(Arc::clone(promise), Response::Done)];
+                state.pending.push_back(PendingBatch { at, appended: now.monotonic, responses });
             }
         }
         state.delayed_fetches.take_into(&mut todo.wakes);

@@ -1,7 +1,7 @@
 //! Recovers the quorum from its snapshot and log, and elects this node if it is the only voter.
 
 use std::collections::VecDeque;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,6 +18,7 @@ use ottla_replication::partition::Directory;
 use ottla_rpc::{BrokerLiveness, ControllerChannel, PeerClient, Transport};
 use ottla_runtime::wait::WaitList;
 use ottla_runtime::{MetadataCache, Scheduler};
+use ottla_storage::dirs::files;
 use ottla_storage::{Disk, Log, LogConfig, LogDisk, OpenFiles, OpenLog};
 use parking_lot::Mutex;
 
@@ -31,6 +32,9 @@ use crate::observability::health::HealthIssues;
 
 /// The limit on metadata that is appended but not yet flushed.
 const UNFLUSHED_BYTES_MAX: u64 = 64 << 20;
+
+/// The file that holds this node's epoch and vote.
+const QUORUM_STATE: &str = "quorum-state";
 
 /// The size of one read during replay.
 const READ_BYTES: u32 = 1 << 20;
@@ -66,9 +70,6 @@ pub(crate) struct QuorumDeps {
 impl MetadataQuorum {
     /// Recovers the metadata partition. A sole voter leads on return, with its whole log committed and its
     /// controller ready to write. Other nodes learn the high watermark from the leader.
-    ///
-    /// # Errors
-    /// See [`QuorumError`].
     pub(crate) fn recover(
         open: OpenQuorum,
         deps: QuorumDeps,
@@ -347,18 +348,11 @@ fn quorum_config(
     }
 }
 
-fn quorum_state_path(dir: &Path) -> PathBuf {
-    dir.join("quorum-state")
-}
-
 fn read_quorum_state(disk: &dyn Disk, dir: &Path) -> Result<QuorumState, QuorumError> {
-    let path = quorum_state_path(dir);
-    let text = ottla_storage::dirs::files::read_text(disk, &path)?;
-    match text {
-        None => Ok(QuorumState::default()),
-        Some(text) => QuorumState::parse(&text)
-            .map_err(|error| QuorumError::QuorumState { path, reason: error.to_string() }),
-    }
+    let path = dir.join(QUORUM_STATE);
+    let Some(text) = files::read_text(disk, &path)? else { return Ok(QuorumState::default()) };
+    QuorumState::parse(&text)
+        .map_err(|error| QuorumError::QuorumState { path, reason: error.to_string() })
 }
 
 pub(super) fn write_quorum_state(
@@ -366,6 +360,5 @@ pub(super) fn write_quorum_state(
     dir: &Path,
     text: &str,
 ) -> Result<(), QuorumError> {
-    let path = quorum_state_path(dir);
-    Ok(ottla_storage::dirs::files::replace(disk, &path, text.as_bytes())?)
+    Ok(files::replace(disk, &dir.join(QUORUM_STATE), text.as_bytes())?)
 }

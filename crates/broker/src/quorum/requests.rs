@@ -131,23 +131,18 @@ impl MetadataQuorum {
     fn send_pre_vote(&self, sent: Arc<Sent>, request: &VoteRequest, epoch: LeaderEpoch) {
         let has_pre_votes = self.cache.image().metadata_version().has_pre_votes();
         let (to, version) = (sent.address.clone(), *VoteRequest::VERSIONS.end());
-        self.send_request(
-            TrafficClass::Quorum,
-            to,
-            version,
-            request,
-            self.request_timeout(),
-            move |quorum, response| {
-                let parsed = match response {
-                    Ok(response) => parse_vote(&response),
-                    Err(CallError::Disconnected(_)) if !has_pre_votes && quorum.lacks_leader() => {
-                        Some(Said { granted: true, ..voter_response(-1, epoch.0) })
-                    }
-                    Err(_) => None,
-                };
-                quorum.on_voter_response(&sent, parsed);
-            },
-        );
+        let on_response = move |quorum: &Self, response| {
+            let parsed = match response {
+                Ok(response) => parse_vote(&response),
+                Err(CallError::Disconnected(_)) if !has_pre_votes && quorum.lacks_leader() => {
+                    Some(Said { granted: true, ..voter_response(-1, epoch.0) })
+                }
+                Err(_) => None,
+            };
+            quorum.on_voter_response(&sent, parsed);
+        };
+        let timeout = self.request_timeout();
+        self.send_request(TrafficClass::Quorum, to, version, request, timeout, on_response);
     }
 
     fn on_voter_response(&self, sent: &Sent, response: Option<Said>) {
@@ -156,8 +151,7 @@ impl MetadataQuorum {
     }
 
     pub(super) fn request_timeout(&self) -> Duration {
-        let timeout = self.cache.config().get(keys::CONTROLLER_QUORUM_REQUEST_TIMEOUT_MS);
-        Duration::from_millis(u64::try_from(timeout).unwrap_or(0))
+        self.cache.duration(keys::CONTROLLER_QUORUM_REQUEST_TIMEOUT_MS)
     }
 
     /// Sends a request to a voter and submits its response or failure to Raft.
@@ -168,14 +162,11 @@ impl MetadataQuorum {
         parse: impl FnOnce(R::Response) -> Option<Said> + Send + 'static,
     ) {
         let version = self.cache.image().metadata_version().request_version::<R>();
-        self.send_request(
-            TrafficClass::Quorum,
-            sent.address.clone(),
-            version,
-            request,
-            self.request_timeout(),
-            move |quorum, response| quorum.on_voter_response(&sent, response.ok().and_then(parse)),
-        );
+        let (to, timeout) = (sent.address.clone(), self.request_timeout());
+        let on_response = move |quorum: &Self, response: Result<_, _>| {
+            quorum.on_voter_response(&sent, response.ok().and_then(parse));
+        };
+        self.send_request(TrafficClass::Quorum, to, version, request, timeout, on_response);
     }
 }
 

@@ -1,8 +1,7 @@
 //! Reads, writes and deletes the metadata snapshot files (KIP-630).
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use bytes::Bytes;
 use ottla_metadata::batch::{BatchPlace, decode_batch, encode_batches};
 use ottla_metadata::snapshot::{image_records, read_image};
 use ottla_metadata::{Image, Provenance};
@@ -107,7 +106,7 @@ pub(super) fn store(
     bytes: &[u8],
 ) -> Result<(), QuorumError> {
     let path = dir.join(file_name(id));
-    let part: PathBuf = dir.join(format!("{}.part", file_name(id)));
+    let part = dir.join(format!("{}.part", file_name(id)));
     let failed = |error| QuorumError::io("write", &part, error);
     if disk.exists(&part).map_err(failed)? {
         disk.remove_file(&part).map_err(failed)?;
@@ -158,11 +157,11 @@ pub(super) fn remove_older(
     Ok(())
 }
 
-fn read_file(disk: &dyn Disk, path: &Path) -> std::io::Result<Bytes> {
+fn read_file(disk: &dyn Disk, path: &Path) -> std::io::Result<Vec<u8>> {
     let file = disk.open(path, OpenMode::Read)?;
     let len = usize::try_from(file.len()?).map_err(std::io::Error::other)?;
     let mut bytes = vec![0; len];
     let read = file.read_at(&mut bytes, 0)?;
     bytes.truncate(read);
-    Ok(bytes.into())
+    Ok(bytes)
 }
