@@ -24,7 +24,7 @@ pub(crate) enum Failure {
 /// The decompressed bytes that a request or burst may validate on its network thread (tens of milliseconds).
 const INLINE_INFLATED_BYTES_MAX: u64 = 64 << 20;
 
-/// Validates the batches of one request or burst.
+/// The budget for validating the batches of one request or burst.
 ///
 /// A megabyte of zstd can decompress to gigabytes. Once the batches exceed [`INLINE_INFLATED_BYTES_MAX`],
 /// other threads take over this thread's connections. The result is the same either way, and so is the order
@@ -32,32 +32,6 @@ const INLINE_INFLATED_BYTES_MAX: u64 = 64 << 20;
 #[derive(Default)]
 pub(crate) struct BatchValidator {
     inflated_bytes: u64,
-}
-
-impl BatchValidator {
-    fn validate<'a>(
-        &mut self,
-        runtime: &dyn Runtime,
-        bytes: &'a [u8],
-        rules: &ProduceRules,
-        now: Now,
-    ) -> Result<ValidatedBatch<'a>, ProduceError> {
-        let rules = &within_memory(rules, runtime);
-        let remaining = INLINE_INFLATED_BYTES_MAX.saturating_sub(self.inflated_bytes);
-        if remaining > 0 {
-            let inflated_bytes_max = rules.inflated_bytes_max.min(remaining);
-            let result = validate(bytes, &ProduceRules { inflated_bytes_max, ..*rules }, now);
-            // The decompressed size of a rejected batch is unknown, so it uses up the remaining budget.
-            self.inflated_bytes +=
-                result.as_ref().map_or(remaining, ValidatedBatch::inflated_bytes);
-            if !matches!(result, Err(ProduceError::Records(RecordError::InflatedTooLarge { .. }))) {
-                return result;
-            }
-        }
-        let mut result = Err(ProduceError::NoBatch);
-        runtime.run_blocking(&mut || result = validate(bytes, rules, now));
-        result
-    }
 }
 
 /// Caps the default decompression limit by the node's memory: the cleaner and ListOffsets read whole records.
@@ -80,7 +54,21 @@ impl LogManager {
         rules: &ProduceRules,
         now: Now,
     ) -> Result<ValidatedBatch<'a>, ProduceError> {
-        validator.validate(&*self.runtime, bytes, rules, now)
+        let rules = &within_memory(rules, &*self.runtime);
+        let remaining = INLINE_INFLATED_BYTES_MAX.saturating_sub(validator.inflated_bytes);
+        if remaining > 0 {
+            let inflated_bytes_max = rules.inflated_bytes_max.min(remaining);
+            let result = validate(bytes, &ProduceRules { inflated_bytes_max, ..*rules }, now);
+            // The decompressed size of a rejected batch is unknown, so it uses up the remaining budget.
+            validator.inflated_bytes +=
+                result.as_ref().map_or(remaining, ValidatedBatch::inflated_bytes);
+            if !matches!(result, Err(ProduceError::Records(RecordError::InflatedTooLarge { .. }))) {
+                return result;
+            }
+        }
+        let mut result = Err(ProduceError::NoBatch);
+        self.runtime.run_blocking(&mut || result = validate(bytes, rules, now));
+        result
     }
 
     /// Validates and appends a batch, under the rules of Produce version `version`.
@@ -94,8 +82,7 @@ impl LogManager {
         now: Now,
     ) -> Result<AppendOutcome, Failure> {
         let rules = partition.produce_rules(version);
-        let batch =
-            validator.validate(&*self.runtime, bytes, &rules, now).map_err(Failure::Invalid)?;
+        let batch = self.validate(validator, bytes, &rules, now).map_err(Failure::Invalid)?;
         let outcome = partition.append(&batch, guard, now).map_err(Failure::Rejected)?;
         self.after_append(partition, bytes.len(), &outcome);
         Ok(outcome)

@@ -12,53 +12,45 @@ use ottla_protocol::messages::assign_replicas_to_dirs_request::{
     DirectoryData, PartitionData, TopicData,
 };
 use ottla_replication::partition::{Directory, is_directory_id};
-use parking_lot::Mutex;
 
 use super::LogManager;
 
 /// The backoff after a failed AssignReplicasToDirs request, in milliseconds.
 const RETRY_BACKOFF_MS: i64 = 500;
 
-/// Sends AssignReplicasToDirs until it succeeds: without the assignment, the controller cannot tell which
-/// leaderships to move when a directory fails.
-#[derive(Default)]
-pub(super) struct Assignments {
-    retry: Arc<Mutex<Option<Retry>>>,
-}
-
 /// The topics of failed requests, and the time to retry them.
-struct Retry {
+pub(super) struct Retry {
     at: Monotonic,
     topics: BTreeSet<Uuid>,
 }
 
-impl Assignments {
-    fn send(&self, logs: &LogManager, request: AssignReplicasToDirsRequest) {
+impl LogManager {
+    fn send_assignments(&self, request: AssignReplicasToDirsRequest) {
         let topics = request.directories.iter().flat_map(|directory| &directory.topics);
         let topics: Vec<_> = topics.map(|topic| topic.topic_id).collect();
-        let (retry, runtime) = (Arc::clone(&self.retry), Arc::clone(&logs.runtime));
-        logs.controller.send_command(runtime.now(), Command::AssignReplicasToDirs(request)).on_complete(move |result| {
+        let (retry, runtime) = (Arc::clone(&self.assignment_retry), Arc::clone(&self.runtime));
+        let command = Command::AssignReplicasToDirs(request);
+        self.controller.send_command(runtime.now(), command).on_complete(move |result| {
             // A partition-level error is not retried: the partition was deleted or reassigned.
-            if !matches!(result, Ok(Response::AssignReplicasToDirs(response)) if response.error_code == 0) {
+            if !matches!(result, Ok(Response::AssignReplicasToDirs(r)) if r.error_code == 0) {
                 let at = runtime.monotonic().plus_millis(RETRY_BACKOFF_MS);
-                retry.lock().get_or_insert(Retry { at, topics: BTreeSet::new() }).topics.extend(topics);
+                let first = Retry { at, topics: BTreeSet::new() };
+                retry.lock().get_or_insert(first).topics.extend(topics);
                 runtime.schedule(at);
             }
         });
     }
 
-    /// Retries failed requests with the replicas' current directories. Returns the time of the next retry.
-    pub(super) fn tick(&self, logs: &LogManager, now: Monotonic) -> Monotonic {
-        let due = self.retry.lock().take_if(|retry| retry.at <= now);
+    /// Retries failed assignments with the replicas' current directories. Returns the time of the next retry.
+    pub(crate) fn tick(&self, now: Monotonic) -> Monotonic {
+        let due = self.assignment_retry.lock().take_if(|retry| retry.at <= now);
         if let Some(Retry { topics, .. }) = due {
-            let image = logs.cache.image();
-            logs.assign_directories(&image, topics.iter().filter_map(|id| image.topic_by_id(*id)));
+            let image = self.cache.image();
+            self.assign_directories(&image, topics.iter().filter_map(|id| image.topic_by_id(*id)));
         }
-        self.retry.lock().as_ref().map_or(Monotonic::NEVER, |retry| retry.at)
+        self.assignment_retry.lock().as_ref().map_or(Monotonic::NEVER, |retry| retry.at)
     }
-}
 
-impl LogManager {
     /// Sends AssignReplicasToDirs for the replicas of these topics whose directory differs from the metadata.
     pub(crate) fn assign_directories<'a>(
         &self,
@@ -86,7 +78,7 @@ impl LogManager {
             directories: directories.map(directory).collect(),
             ..AssignReplicasToDirsRequest::default()
         };
-        self.assignments.send(self, request);
+        self.send_assignments(request);
     }
 
     /// Returns a topic's local replicas whose directory differs from the metadata, grouped by directory.
@@ -115,11 +107,8 @@ impl LogManager {
     pub(crate) fn unreported_cordoned_dirs(&self, image: &Image) -> Option<Vec<Uuid>> {
         let reported =
             image.broker(self.cache.node_id())?.cordoned_dirs.as_deref().unwrap_or_default();
-        let cordoned = self
-            .directories
-            .iter()
-            .filter(|dir| dir.holds_replicas() && is_directory_id(dir.id) && self.is_cordoned(dir));
-        let mut ids: Vec<_> = cordoned.map(|directory| directory.id).collect();
+        let dirs = self.directories.iter().filter(|d| d.holds_replicas() && is_directory_id(d.id));
+        let mut ids: Vec<_> = dirs.filter(|dir| self.is_cordoned(dir)).map(|dir| dir.id).collect();
         ids.sort_unstable();
         (ids != reported && image.metadata_version().has_cordoned_dirs()).then_some(ids)
     }

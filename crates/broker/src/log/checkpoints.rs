@@ -17,8 +17,7 @@ const CLOSE_TIMEOUT_MS: i64 = 4000;
 impl LogManager {
     /// Writes `replication-offset-checkpoint` in every directory where a high watermark changed.
     pub(crate) fn checkpoint_high_watermarks(&self) {
-        let has_changed = |directory: &Directory| directory.changed.take_high_watermarks();
-        for directory in self.directories.iter().filter(|directory| has_changed(directory)) {
+        for directory in self.directories.iter().filter(|dir| dir.changed.take_high_watermarks()) {
             let _writing = directory.checkpoints.lock();
             let name = checkpoint::HIGH_WATERMARK;
             if self.write_checkpoint(directory, name, |p| Some(p.high_watermark())).is_none() {
@@ -96,8 +95,12 @@ impl LogManager {
         let entries: Vec<_> = entries.chain(retained).collect();
         match checkpoint::write(self.disk(), &directory.path, name, entries) {
             Ok(()) => Some(offsets),
+            Err(error) if error.is_temporary() => {
+                tracing::warn!("failed to write a checkpoint: {error}");
+                None
+            }
             Err(error) => {
-                checkpoint_failed(directory, &error);
+                directory.take_offline(&error.to_string());
                 None
             }
         }
@@ -109,9 +112,8 @@ impl LogManager {
         let postponed = self.postponed.names(&self.cache.image());
         for directory in &self.directories {
             let is_local = |(topic, index): &(Arc<str>, PartitionIndex)| {
-                self.disk()
-                    .exists(&directory.path.join(log_dir_name(topic, *index)))
-                    .unwrap_or(true)
+                let path = directory.path.join(log_dir_name(topic, *index));
+                self.disk().exists(&path).unwrap_or(true)
             };
             if postponed.iter().any(is_local) {
                 // A postponed log was never recovered, so the next start must recover this directory.
@@ -145,8 +147,7 @@ impl LogManager {
     ) -> Result<(), StorageError> {
         let (mut open, mut flushes) = (Vec::new(), Vec::new());
         for partition in partitions {
-            let closed = partition.shared_close();
-            if let Some(flush) = closed? {
+            if let Some(flush) = partition.shared_close()? {
                 open.push((partition, flush.covers));
                 flushes.push(flush);
             }
@@ -189,18 +190,8 @@ impl LogManager {
         }
         let clean = CleanShutdown { broker_epoch: Some(self.cache.epoch()) };
         for (path, error) in dirs.close(clean) {
-            tracing::warn!(
-                "failed to write the clean shutdown marker in {}: {error}",
-                path.display()
-            );
+            let path = path.display();
+            tracing::warn!("failed to write the clean shutdown marker in {path}: {error}");
         }
-    }
-}
-
-fn checkpoint_failed(directory: &Arc<Directory>, error: &ottla_storage::dirs::DirsError) {
-    if error.is_temporary() {
-        tracing::warn!("failed to write a checkpoint: {error}");
-    } else {
-        directory.take_offline(&error.to_string());
     }
 }

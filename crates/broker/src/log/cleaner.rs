@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ottla_config::{BrokerConfig, TopicConfig, keys};
-use ottla_protocol::ids::{Now, Offset};
+use ottla_protocol::ids::Now;
 use ottla_replication::partition::{Partition, PartitionError, PartitionId};
 use ottla_runtime::MemoryPlan;
 use ottla_storage::{
@@ -79,12 +79,7 @@ impl LogManager {
             }
             self.clean_next_chunk(&mut state)
         };
-        if wait_ms <= 0 {
-            self.runtime.submit(LogJob::Clean);
-        } else {
-            let at = self.runtime.now().monotonic.plus_millis(wait_ms);
-            self.runtime.submit_at(at, LogJob::Clean);
-        }
+        self.submit_step(wait_ms, LogJob::Clean);
     }
 
     /// Starts or continues a compaction. Returns the delay before the next step, in milliseconds.
@@ -105,10 +100,9 @@ impl LogManager {
         let Some(mut current) = state.current.take() else { return backoff_ms };
         let bytes_per_second = config.get(keys::LOG_CLEANER_IO_MAX_BYTES_PER_SECOND).max(1.0);
         let budget = (bytes_per_second / STEPS_PER_SECOND).clamp(STEP_BYTES_MIN, STEP_BYTES_MAX);
-        let io_bytes = |work: &mut CleanWork| work.take_moved_bytes() as f64;
         match self.step(&mut current, budget as u64, now) {
             Ok(Cleaning::Working | Cleaning::Ready) => {
-                let due_ms = io_bytes(&mut current.work) / bytes_per_second * 1000.0;
+                let due_ms = current.work.take_moved_bytes() as f64 / bytes_per_second * 1000.0;
                 state.current = Some(current);
                 due_ms as i64 - self.elapsed_ms(now)
             }
@@ -143,24 +137,21 @@ impl LogManager {
     ) -> Result<Cleaning, AbortReason> {
         let Compaction { partition, work } = current;
         // Stop reading a log that has changed or been deleted.
-        if work.is_stale() || partition.with_replica(|_, _| ()).is_err() {
+        let is_stale =
+            |work: &CleanWork| work.is_stale() || partition.with_replica(|_, _| ()).is_err();
+        let failed = |error: PartitionError| {
+            tracing::warn!(partition = %partition.name, "failed to compact the log: {error}");
+            AbortReason::Interrupted
+        };
+        if is_stale(work) {
             return Err(AbortReason::Interrupted);
         }
-        let status = match work.step(budget) {
-            Ok(status) => status,
-            Err(_) if work.is_stale() || partition.with_replica(|_, _| ()).is_err() => {
-                return Err(AbortReason::Interrupted);
-            }
-            Err(CleanError::Changed) => return Err(AbortReason::Interrupted),
-            Err(error @ CleanError::Unreadable { .. }) => {
-                return Err(AbortReason::Uncleanable(error.to_string()));
-            }
-            Err(CleanError::Storage(error)) => {
-                let error = partition.storage_failed(&error);
-                tracing::warn!(partition = %partition.name, "failed to compact the log: {error}");
-                return Err(AbortReason::Interrupted);
-            }
-        };
+        let status = work.step(budget).map_err(|error| match error {
+            _ if is_stale(work) => AbortReason::Interrupted,
+            CleanError::Changed => AbortReason::Interrupted,
+            CleanError::Unreadable { .. } => AbortReason::Uncleanable(error.to_string()),
+            CleanError::Storage(error) => failed(partition.storage_failed(&error)),
+        })?;
         if status == Cleaning::Ready {
             match install(partition, work, now) {
                 Ok(Some(replaced)) => {
@@ -169,10 +160,7 @@ impl LogManager {
                 Ok(None) | Err(PartitionError::NotLeader | PartitionError::Deleted) => {
                     return Err(AbortReason::Interrupted);
                 }
-                Err(error) => {
-                    tracing::warn!(partition = %partition.name, "failed to compact the log: {error}");
-                    return Err(AbortReason::Interrupted);
-                }
+                Err(error) => return Err(failed(error)),
             }
         }
         Ok(status)
@@ -207,13 +195,12 @@ impl LogManager {
         let mut best: Option<(Arc<Partition>, CleanRules, Cleanable)> = None;
         for partition in all {
             let topic = partition.topic_config();
-            let is_excluded =
-                |id: PartitionId| state.uncleanable.contains(&id) || self.moves.has(id);
-            if !topic.compact || is_excluded(id(&partition)) {
+            let id = id(&partition);
+            if !topic.compact || state.uncleanable.contains(&id) || self.moves.has(id) {
                 continue;
             }
             let rules = rules(&topic, config, self.runtime.memory());
-            let progress = state.progress.get(&id(&partition)).copied();
+            let progress = state.progress.get(&id).copied();
             let found = partition.with_replica(|log, offsets| {
                 log.cleanable(&rules, progress, offsets.high_watermark, now)
             });
@@ -272,9 +259,7 @@ impl LogManager {
     }
 
     fn checkpoint_progress(&self, state: &State) {
-        let first_dirty = |partition: &Partition| -> Option<Offset> {
-            Some(state.progress.get(&id(partition))?.first_dirty)
-        };
+        let first_dirty = |log: &Partition| Some(state.progress.get(&id(log))?.first_dirty);
         for directory in &self.directories {
             let _written = self.write_checkpoint(directory, checkpoint::CLEANER, first_dirty);
         }

@@ -4,10 +4,9 @@ use std::path::PathBuf;
 
 use ottla_protocol::ids::Now;
 use ottla_replication::partition::Directory;
-use parking_lot::Mutex;
 
 use super::LogManager;
-use crate::observability::health::{Cause, HEALTH_CHECK_INTERVAL_MS, HealthIssue};
+use crate::observability::health::{Cause, HEALTH_CHECK_INTERVAL_MS};
 
 /// Disk space is low below both this percentage and [`LOW_BYTES`]. The issue resolves one percentage point
 /// higher, or at [`LOW_BYTES`].
@@ -31,15 +30,11 @@ pub struct DiskUsage {
     pub total: u64,
 }
 
-/// The result of the last [`LogManager::check_disk_usage`].
-#[derive(Debug, Default)]
-pub(super) struct LastUsage(Mutex<Vec<DiskUsage>>);
-
 impl LogManager {
     /// Returns the disk usage of the online log directories, as of the last health check.
     #[must_use]
     pub(crate) fn disk_usage(&self) -> Vec<DiskUsage> {
-        self.last_usage.0.lock().clone()
+        self.last_usage.lock().clone()
     }
 
     /// Measures the free space of the online directories and updates their health issues. May block.
@@ -52,13 +47,14 @@ impl LogManager {
         }
         self.health.resolve(now, |issue| match issue.cause {
             Cause::DiskFull => {
-                let space = usages.iter().find(|space| is_for_path(issue, &space.path));
+                let space =
+                    usages.iter().find(|space| issue.subject == space.path.display().to_string());
                 let is_full = space.is_some_and(|space| space.available < FULL_BYTES);
                 !is_full && issue.is_quiet(HEALTH_CHECK_INTERVAL_MS, now)
             }
             _ => false,
         });
-        *self.last_usage.0.lock() = usages;
+        *self.last_usage.lock() = usages;
     }
 
     /// Raises a health issue for each offline directory.
@@ -99,12 +95,8 @@ impl LogManager {
                 )
             });
         } else if !is_below(LOW_PERCENT + 1) {
-            let is_disk_low = |issue: &HealthIssue| issue.cause == Cause::DiskLow;
-            self.health.resolve(now, |issue| is_disk_low(issue) && issue.subject == path);
+            self.health
+                .resolve(now, |issue| issue.cause == Cause::DiskLow && issue.subject == path);
         }
     }
-}
-
-fn is_for_path(issue: &HealthIssue, path: &std::path::Path) -> bool {
-    issue.subject == path.display().to_string()
 }

@@ -2,7 +2,7 @@
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 
 use ottla_config::keys;
 use ottla_protocol::ids::{Monotonic, Now};
@@ -16,12 +16,6 @@ const CHECKPOINT_INTERVAL_MS: i64 = 5000;
 
 /// The interval between checks for logs whose `flush.ms` has expired, in milliseconds.
 pub const FLUSH_CHECK_MS: i64 = 1000;
-
-#[derive(Default)]
-pub(super) struct Flusher {
-    /// The monotonic time of the last recovery point checkpoint, in microseconds.
-    last_checkpoint: AtomicU64,
-}
 
 impl LogManager {
     /// Runs a requested flush, and further ones while acknowledgements wait for them (group commit).
@@ -64,11 +58,9 @@ impl LogManager {
         let now = self.runtime.now();
         let mut flushed = false;
         for directory in self.directories.iter().filter(|d| d.offline().is_none()) {
-            let listed = directory.take_unsynced();
-            let all: Vec<_> = listed
-                .into_iter()
-                .filter_map(|(id, index)| self.partitions.get(id, index.0))
-                .collect();
+            let listed = directory.take_unsynced().into_iter();
+            let all: Vec<_> =
+                listed.filter_map(|(id, index)| self.partitions.get(id, index.0)).collect();
             if self.submit_due_flushes(&all, now) {
                 self.flush_together(directory, &all);
                 flushed = true;
@@ -77,9 +69,9 @@ impl LogManager {
                 partition.directory().add_unsynced(id(partition));
             });
         }
-        let last = Monotonic(self.flusher.last_checkpoint.load(Ordering::Relaxed));
+        let last = Monotonic(self.last_checkpoint.load(Ordering::Relaxed));
         if flushed || now.monotonic >= last.plus_millis(CHECKPOINT_INTERVAL_MS) {
-            self.flusher.last_checkpoint.store(now.monotonic.0, Ordering::Relaxed);
+            self.last_checkpoint.store(now.monotonic.0, Ordering::Relaxed);
             self.checkpoint_recovery_points();
         }
         // Pause for three times as long as this pass took, to limit the load on a busy disk.
@@ -128,8 +120,7 @@ impl LogManager {
         if started.is_empty() {
             return;
         }
-        let result = SharedFlush::run(self.disk(), &directory.path, &flushes);
-        match result {
+        match SharedFlush::run(self.disk(), &directory.path, &flushes) {
             Ok(true) => {
                 for (partition, covers) in started {
                     if partition.flushed(Ok(covers), self.runtime.now()) {
@@ -153,9 +144,8 @@ impl LogManager {
     pub(super) fn sync_recovered(&self) {
         for directory in self.directories.iter().filter(|d| d.offline().is_none()) {
             let recovered = std::mem::take(&mut *self.recovered.lock());
-            let (local, others) = recovered
-                .into_iter()
-                .partition(|partition| partition.directory().id == directory.id);
+            let (local, others) =
+                recovered.into_iter().partition(|log| log.directory().id == directory.id);
             *self.recovered.lock() = others;
             self.flush_together(directory, &local);
             let is_unsynced = |log: &Arc<Partition>| log.recovery_point() < log.log_end_offset();

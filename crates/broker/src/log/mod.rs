@@ -27,10 +27,10 @@ pub use startup::OpenTask;
 
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use ottla_metadata::{Image, TopicImage};
-use ottla_protocol::ids::{Monotonic, Now};
+use ottla_protocol::ids::Now;
 use ottla_replication::partition::{Directory, Partition, PartitionId};
 use ottla_replication::{LocalLogs, Partitions};
 use ottla_rpc::ControllerClient;
@@ -39,10 +39,7 @@ use ottla_storage::dirs::{DirsError, LogDirs};
 use ottla_storage::{ColdRead, DeleteWork, Disk, LogDisk, OpenFiles};
 use parking_lot::Mutex;
 
-use self::assignments::Assignments;
 use self::cleaner::Cleaner;
-use self::disk_usage::LastUsage;
-use self::flusher::Flusher;
 use self::moves::{FutureReplica, Moves};
 use self::open::Postponed;
 use self::recovery::RecoveryState;
@@ -107,11 +104,15 @@ pub(crate) struct LogManager {
     /// Set once startup has opened its logs. Logs opened later are not covered by the last clean shutdown.
     is_serving: AtomicBool,
     postponed: Postponed,
-    assignments: Assignments,
+    /// The failed AssignReplicasToDirs requests. They are retried until they succeed: without the assignment,
+    /// the controller cannot tell which leaderships to move when a directory fails.
+    assignment_retry: Arc<Mutex<Option<assignments::Retry>>>,
     cleaner: Cleaner,
-    flusher: Flusher,
+    /// The monotonic time of the flusher's last recovery point checkpoint, in microseconds.
+    last_checkpoint: AtomicU64,
     moves: Moves,
-    last_usage: LastUsage,
+    /// The result of the last [`LogManager::check_disk_usage`].
+    last_usage: Mutex<Vec<DiskUsage>>,
 }
 
 impl LogManager {
@@ -124,23 +125,14 @@ impl LogManager {
         directories: Vec<Arc<Directory>>,
         known_topics: KnownTopics,
     ) -> Result<Self, DirsError> {
-        let LogManagerDeps {
-            runtime,
-            cache,
-            controller,
-            partitions,
-            flush_listener,
-            health,
-            metrics,
-        } = deps;
         Ok(Self {
-            runtime,
-            cache,
-            controller,
-            partitions,
-            flush_listener,
-            health,
-            metrics,
+            runtime: deps.runtime,
+            cache: deps.cache,
+            controller: deps.controller,
+            partitions: deps.partitions,
+            flush_listener: deps.flush_listener,
+            health: deps.health,
+            metrics: deps.metrics,
             recovery: recovery::read_all(&*disk, &dirs, &directories)?,
             log_disk: LogDisk::new(Arc::clone(&disk), open_files),
             disk,
@@ -151,11 +143,11 @@ impl LogManager {
             recovered: Mutex::default(),
             is_serving: AtomicBool::new(false),
             postponed: Postponed::default(),
-            assignments: Assignments::default(),
+            assignment_retry: Arc::default(),
             cleaner: Cleaner::default(),
-            flusher: Flusher::default(),
+            last_checkpoint: AtomicU64::new(0),
             moves: Moves::default(),
-            last_usage: LastUsage::default(),
+            last_usage: Mutex::default(),
         })
     }
 
@@ -203,9 +195,13 @@ impl LogManager {
         }
     }
 
-    /// Retries failed directory assignments. Returns the time of the next retry.
-    pub(crate) fn tick(&self, now: Monotonic) -> Monotonic {
-        self.assignments.tick(self, now)
+    /// Submits the next step of the cleaner or of the replica moves, after `wait_ms` if that is positive.
+    fn submit_step(&self, wait_ms: i64, job: LogJob) {
+        if wait_ms <= 0 {
+            self.runtime.submit(job);
+        } else {
+            self.runtime.submit_at(self.runtime.now().monotonic.plus_millis(wait_ms), job);
+        }
     }
 
     /// Stops the background work, closes every log and writes the checkpoints.

@@ -87,6 +87,13 @@ struct FutureLog {
     requested_at: Option<Monotonic>,
 }
 
+impl FutureLog {
+    fn new(target: &Arc<Directory>, dir_name: String, end_max: Option<Offset>) -> Self {
+        let target = Arc::clone(target);
+        Self { target, dir_name, log: None, end_max, unsynced: 0, requested_at: None }
+    }
+}
+
 /// A future log as DescribeLogDirs reports it.
 pub(crate) struct FutureReplica {
     pub(crate) partition: Arc<Partition>,
@@ -269,14 +276,7 @@ impl LogManager {
 
     fn resume_move(&self, partition: &Arc<Partition>, target: &Arc<Directory>, dir_name: &str) {
         tracing::info!(partition = %partition.name, to = %target.path.display(), "resuming the replica move");
-        let future = FutureLog {
-            target: Arc::clone(target),
-            dir_name: dir_name.to_owned(),
-            log: None,
-            end_max: Some(partition.log_end_offset()),
-            unsynced: 0,
-            requested_at: None,
-        };
+        let future = FutureLog::new(target, dir_name.to_owned(), Some(partition.log_end_offset()));
         self.begin_move(partition, target, Some(future));
     }
 
@@ -299,11 +299,7 @@ impl LogManager {
                 0
             }
         };
-        if wait_ms <= 0 {
-            self.runtime.submit(LogJob::Move);
-        } else {
-            self.runtime.submit_at(self.runtime.now().monotonic.plus_millis(wait_ms), LogJob::Move);
-        }
+        self.submit_step(wait_ms, LogJob::Move);
     }
 
     fn step_move(
@@ -326,7 +322,11 @@ impl LogManager {
         }
         let future = match future {
             Some(future) => future,
-            None => future.insert(self.new_future(partition, target)),
+            None => {
+                let (name, id) = (&partition.name, self.runtime.random_uuid());
+                let dir_name = dirs::future_dir_name(&name.topic, name.index, id);
+                future.insert(FutureLog::new(target, dir_name, None))
+            }
         };
         self.open_future(partition, future)?;
         match self.copy_chunk(partition, future) {
@@ -344,23 +344,8 @@ impl LogManager {
             self.request_assignment(partition, future);
             return Ok(Step::Continue(POLL_INTERVAL_MS));
         }
-        if self.switch(partition, future)? {
-            Ok(Step::Done)
-        } else {
-            Ok(Step::Continue(POLL_INTERVAL_MS))
-        }
-    }
-
-    fn new_future(&self, partition: &Partition, target: &Arc<Directory>) -> FutureLog {
-        let name = &partition.name;
-        FutureLog {
-            target: Arc::clone(target),
-            dir_name: dirs::future_dir_name(&name.topic, name.index, self.runtime.random_uuid()),
-            log: None,
-            end_max: None,
-            unsynced: 0,
-            requested_at: None,
-        }
+        let is_switched = self.switch(partition, future)?;
+        Ok(if is_switched { Step::Done } else { Step::Continue(POLL_INTERVAL_MS) })
     }
 
     /// Opens or creates the future log, unless it is open.
@@ -381,10 +366,13 @@ impl LogManager {
             now: self.runtime.now(),
         };
         let config = partition.log_config();
-        let disk = self.log_disk.clone();
         // Recovered records need no sync here: the whole future log is synced before the switch.
-        let (mut log, _) = Log::open(disk, path.clone(), config, options)
-            .map_err(|error| self.future_failed(&future.target, error))?;
+        let opened = Log::open(self.log_disk.clone(), path.clone(), config, options);
+        let (mut log, _) = opened.inspect_err(|error| {
+            if error.is_fatal() {
+                future.target.take_offline(&error.to_string());
+            }
+        })?;
         if let Some(end) = future.end_max {
             log.truncate_to(end)?;
         }
@@ -505,10 +493,8 @@ impl LogManager {
         }
         let from = dirs::log_dir_name(&name.topic, name.index);
         if let Err(error) = self.mark_deleted(&old, &from, &name.topic, name.index) {
-            old.cleanup_failed(
-                &format!("failed to delete the old log of {name} after its move"),
-                &error,
-            );
+            let what = format!("failed to delete the old log of {name} after its move");
+            old.cleanup_failed(&what, &error);
         }
         tracing::info!(
             partition = %name, from = %old.path.display(), to = %target.path.display(),
@@ -613,13 +599,6 @@ impl LogManager {
         }
         self.moves.put(id(partition), None, Some(target));
         self.report_directory(partition, None);
-    }
-
-    fn future_failed(&self, target: &Directory, error: StorageError) -> MoveError {
-        if error.is_fatal() {
-            target.take_offline(&error.to_string());
-        }
-        error.into()
     }
 }
 

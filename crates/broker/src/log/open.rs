@@ -69,9 +69,8 @@ impl LogManager {
         let ids: BTreeSet<Uuid> = postponed.lock().iter().map(|(id, _)| *id).collect();
         ids.iter().filter_map(|id| image.topic_by_id(*id)).for_each(reopen);
         postponed.lock().retain(|&(id, index)| {
-            image
-                .partition(id, index)
-                .is_some_and(|state| state.replicas.contains(&self.cache.node_id()))
+            let state = image.partition(id, index);
+            state.is_some_and(|state| state.replicas.contains(&self.cache.node_id()))
                 && self.partitions.get(id, index.0).is_none()
         });
         ids
@@ -175,12 +174,8 @@ impl LogManager {
             let from = dirs::log_dir_name(&topic.name, index);
             self.mark_deleted(directory, &from, &topic.name, index)?;
         } else if is_stray {
-            self.try_mark_stray(
-                directory,
-                &topic.name,
-                index,
-                "has no topic id and will be replicated again",
-            )?;
+            let reason = "has no topic id and will be replicated again";
+            self.try_mark_stray(directory, &topic.name, index, reason)?;
         }
         Ok(found == Some(topic.id))
     }
@@ -268,18 +263,10 @@ impl LogManager {
             }
             return Some(found);
         }
-        let least_loaded = || {
-            let load = |directory: &Directory| {
-                (
-                    self.is_cordoned(directory),
-                    directory.is_stalled(),
-                    self.partitions.count_in(directory.id),
-                )
-            };
-            online
-                .filter(|(directory, _)| directory.accepts_replicas())
-                .min_by_key(|(directory, _)| load(directory))
+        let load = |(dir, _): &(&Arc<Directory>, _)| {
+            (self.is_cordoned(dir), dir.is_stalled(), self.partitions.count_in(dir.id))
         };
+        let least_loaded = || online.filter(|(dir, _)| dir.accepts_replicas()).min_by_key(load);
         candidates.first().copied().or(assigned_dir).or_else(least_loaded)
     }
 
@@ -300,10 +287,8 @@ impl LogManager {
         why: &str,
     ) {
         if let Err(error) = self.try_mark_stray(directory, topic, index, why) {
-            directory.cleanup_failed(
-                &format!("failed to rename the stray log of {topic}-{index}"),
-                &error,
-            );
+            let what = format!("failed to rename the stray log of {topic}-{index}");
+            directory.cleanup_failed(&what, &error);
         }
     }
 
