@@ -308,7 +308,7 @@ impl Broker {
                 self.logs.check_disk_usage();
                 let now = self.env().now();
                 self.check_health(now);
-                self.observability.audit_log.log_suppressed(now);
+                self.audit_log.log_suppressed(now);
             }
             Job::Clean => self.logs.run_cleaner(),
             Job::Move => self.logs.run_moves(),
@@ -321,6 +321,7 @@ impl Broker {
     /// Handles an expired timer, and reschedules it if it is periodic.
     pub(super) fn run_due(&self, due: Due, now: Now) {
         let config = self.config();
+        let set_timer = |ms, due| self.runtime.timers.add(now.monotonic.plus_millis(ms), due);
         let (next_due, interval_ms, job) = match due {
             Due::Job(job) => return self.env().submit(job),
             Due::Retention => {
@@ -341,21 +342,14 @@ impl Broker {
             }
             // The job sets the next timer itself.
             Due::FlushAged if self.logs.has_unsynced() => return self.env().submit(Job::FlushAged),
-            Due::FlushAged => {
-                return self
-                    .runtime
-                    .timers
-                    .add(now.monotonic.plus_millis(FLUSH_CHECK_MS), Due::FlushAged);
-            }
+            Due::FlushAged => return set_timer(FLUSH_CHECK_MS, Due::FlushAged),
             Due::Watch => (Due::Watch, HEALTH_CHECK_INTERVAL_MS, Job::Watch),
             Due::Laggards => {
                 self.replicas.maybe_shrink_isr(now);
-                let next_due = now.monotonic.plus_millis(self.replicas.isr_check_interval_ms());
-                self.runtime.timers.add(next_due, Due::Laggards);
-                return;
+                return set_timer(self.replicas.isr_check_interval_ms(), Due::Laggards);
             }
         };
-        self.runtime.timers.add(now.monotonic.plus_millis(interval_ms.max(1)), next_due);
+        set_timer(interval_ms.max(1), next_due);
         self.env().submit(job);
     }
 }

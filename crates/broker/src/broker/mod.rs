@@ -23,19 +23,18 @@ use crate::broker::adapter::EnvAdapter;
 use crate::broker::env::Env;
 use crate::broker::jobs::{Due, Job};
 use crate::broker::replica_publisher::ReplicaPublisher;
+use crate::clients::Clients;
 use crate::clients::admission::Admission;
 use crate::clients::auto_topics::AutoTopics;
 use crate::clients::fetch_sessions::FetchSessions;
 use crate::clients::librdkafka::{DisconnectedProducers, FencedBrokers};
 use crate::clients::quotas::Quotas;
 use crate::clients::telemetry::Telemetry;
-use crate::clients::{ClientState, Clients};
 use crate::coordinator::group::Groups;
 use crate::coordinator::transaction::Transactions;
 use crate::coordinator::{Coordinators, internal_topics};
 use crate::lifecycle::NodeLifecycle;
 use crate::log::LogManager;
-use crate::observability::Observability;
 use crate::observability::audit::AuditLog;
 use crate::observability::health::HealthIssues;
 use crate::observability::loggers::Loggers;
@@ -48,7 +47,9 @@ use crate::share::SharePartitionManager;
 pub struct Broker {
     runtime: Arc<EnvAdapter>,
     cache: Arc<MetadataCache>,
-    observability: Observability,
+    health: Arc<HealthIssues>,
+    audit_log: Arc<AuditLog>,
+    loggers: Loggers,
     liveness: Arc<BrokerLiveness>,
     logs: Arc<LogManager>,
     replicas: Arc<ReplicaManager>,
@@ -56,7 +57,11 @@ pub struct Broker {
     shares: SharePartitionManager,
     lifecycle: Arc<NodeLifecycle>,
     publisher: ReplicaPublisher,
-    client_state: ClientState,
+    security: Security,
+    admission: Arc<Admission>,
+    auto_topics: Arc<AutoTopics>,
+    fenced: FencedBrokers,
+    disconnected: DisconnectedProducers,
     /// The metadata quorum and the controller.
     pub quorum: Arc<MetadataQuorum>,
     /// The local replicas.
@@ -108,37 +113,31 @@ pub struct Components<'a> {
 impl Broker {
     #[inline]
     pub(crate) fn components(&self) -> Components<'_> {
-        let Observability { health, audit_log, loggers } = &self.observability;
-        let ClientState { security, admission, auto_topics, fenced, disconnected } =
-            &self.client_state;
-        let Self { runtime, cache, metrics, liveness, quorum, partitions, logs, replicas, .. } =
-            self;
-        let Self { coordinators, shares, lifecycle, quotas, telemetry, sessions, .. } = self;
         Components {
             env: self.env(),
-            runtime,
-            cache,
-            health,
-            audit_log,
-            loggers,
-            metrics,
-            liveness,
-            quorum,
-            partitions,
-            logs,
-            replicas,
-            coordinators,
-            shares,
-            lifecycle,
-            security,
-            admission,
-            auto_topics,
-            fenced,
-            disconnected,
-            quotas,
+            runtime: &self.runtime,
+            cache: &self.cache,
+            health: &self.health,
+            audit_log: &self.audit_log,
+            loggers: &self.loggers,
+            metrics: &self.metrics,
+            liveness: &self.liveness,
+            quorum: &self.quorum,
+            partitions: &self.partitions,
+            logs: &self.logs,
+            replicas: &self.replicas,
+            coordinators: &self.coordinators,
+            shares: &self.shares,
+            lifecycle: &self.lifecycle,
+            security: &self.security,
+            admission: &self.admission,
+            auto_topics: &self.auto_topics,
+            fenced: &self.fenced,
+            disconnected: &self.disconnected,
+            quotas: &self.quotas,
             clients: &self.clients,
-            telemetry,
-            sessions,
+            telemetry: &self.telemetry,
+            sessions: &self.sessions,
         }
     }
 
@@ -161,10 +160,8 @@ impl Broker {
     /// Ticks the part of the control plane that sends heartbeats, watches the disks and probes brokers.
     pub fn tick_lifecycle(&self) -> Monotonic {
         let now = self.env().now();
-        self.lifecycle
-            .tick(now)
-            .min(self.quorum.channel().tick(now))
-            .min(self.liveness.tick(now.monotonic))
+        let next = self.lifecycle.tick(now).min(self.quorum.channel().tick(now));
+        next.min(self.liveness.tick(now.monotonic))
     }
 
     /// Ticks the data plane: periodic jobs, coordinators and replication.
@@ -182,10 +179,9 @@ impl Broker {
 
     /// Updates the health issues that need no disk access.
     fn check_health(&self, now: Now) {
-        let health = &self.observability.health;
-        self.quotas.report_throttled(health, now);
+        self.quotas.report_throttled(&self.health, now);
         self.logs.report_offline_directories(now);
-        internal_topics::check_health(&self.cache, health, self.quorum.is_alone(), now);
+        internal_topics::check_health(&self.cache, &self.health, self.quorum.is_alone(), now);
     }
 
     /// Fails pending requests, resigns the leaderships, closes the logs and marks the shutdown as clean.

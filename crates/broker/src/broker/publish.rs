@@ -42,7 +42,7 @@ impl Broker {
             self.publisher.apply_delta(&before, &image, &delta);
             *applied = Arc::clone(&image);
         }
-        self.client_state.fenced.update(&before, &image, self.env().monotonic());
+        self.fenced.update(&before, &image, self.env().monotonic());
         self.cache.set_image(Arc::clone(&image));
         if delta.broker_configs && self.logs.unreported_cordoned_dirs(&image).is_some() {
             self.lifecycle.heartbeat_soon();
@@ -68,7 +68,7 @@ impl Broker {
         let config = dynamic_config::with_dynamic(self.cache.static_config(), image);
         let level = config.get(keys::OTTLA_LOG_LEVEL);
         if level != self.config().get(keys::OTTLA_LOG_LEVEL) {
-            self.env().set_log_levels(&self.observability.loggers.change(&[], level));
+            self.env().set_log_levels(&self.loggers.change(&[], level));
         }
         self.cache.set_config(config);
         self.limit_connections();
@@ -84,10 +84,8 @@ impl Broker {
 fn adds_replica(broker: BrokerId, before: &Image, image: &Image, delta: &Difference) -> bool {
     delta.topics.iter().filter_map(|id| image.topic_by_id(*id)).any(|topic| {
         topic.partitions().any(|(index, new)| {
-            new.replicas.contains(&broker)
-                && before
-                    .partition(topic.id, index)
-                    .is_none_or(|old| !old.replicas.contains(&broker))
+            let old = before.partition(topic.id, index);
+            new.replicas.contains(&broker) && old.is_none_or(|old| !old.replicas.contains(&broker))
         })
     })
 }

@@ -25,16 +25,15 @@ use crate::broker::adapter::EnvAdapter;
 use crate::broker::env::Env;
 use crate::broker::jobs::{Due, Job};
 use crate::broker::replica_publisher::ReplicaPublisher;
+use crate::clients::Clients;
 use crate::clients::admission::Admission;
 use crate::clients::fetch_sessions::FetchSessions;
 use crate::clients::librdkafka::{DisconnectedProducers, FencedBrokers};
 use crate::clients::quotas::Quotas;
 use crate::clients::telemetry::Telemetry;
-use crate::clients::{ClientState, Clients};
 use crate::coordinator::Coordinators;
 use crate::lifecycle::NodeLifecycle;
 use crate::log::{FLUSH_CHECK_MS, LogManager, LogManagerDeps, OpenTask};
-use crate::observability::Observability;
 use crate::observability::health::HealthIssues;
 use crate::observability::loggers::Loggers;
 use crate::observability::metrics::Metrics;
@@ -95,10 +94,8 @@ impl Broker {
             }
             return Ok((broker, Vec::new()));
         }
-        broker
-            .lifecycle
-            .register_locally(&|| broker.commit_and_publish())
-            .map_err(StartError::Refused)?;
+        let commit = || broker.commit_and_publish();
+        broker.lifecycle.register_locally(&commit).map_err(StartError::Refused)?;
         let tasks = broker.take_over_metadata();
         Ok((broker, tasks))
     }
@@ -172,13 +169,8 @@ impl Broker {
             health: health.clone(),
             metrics: metrics.clone(),
         });
-        let client_state = ClientState {
-            security: Security::new(&config, &*runtime)?,
-            admission: Admission::new(runtime.memory()),
-            auto_topics: Arc::default(),
-            fenced: FencedBrokers::default(),
-            disconnected: DisconnectedProducers::default(),
-        };
+        let security = Security::new(&config, &*runtime)?;
+        let admission = Admission::new(runtime.memory());
         let lifecycle = NodeLifecycle::new(
             runtime.clone(),
             cache.clone(),
@@ -209,11 +201,9 @@ impl Broker {
             sessions: fetch_sessions(&config, runtime.memory()),
             clients: Clients::default(),
             telemetry: Telemetry::default(),
-            observability: Observability {
-                health,
-                audit_log: Arc::default(),
-                loggers: Loggers::default(),
-            },
+            health,
+            audit_log: Arc::default(),
+            loggers: Loggers::default(),
             runtime,
             cache,
             liveness,
@@ -225,7 +215,11 @@ impl Broker {
             shares,
             lifecycle,
             publisher,
-            client_state,
+            security,
+            admission,
+            auto_topics: Arc::default(),
+            fenced: FencedBrokers::default(),
+            disconnected: DisconnectedProducers::default(),
             metrics,
         })
     }
@@ -265,19 +259,16 @@ impl Broker {
         self.logs.finish_opening(&applied)?;
         self.publisher.activate();
         // Unfencing gives this broker its leaderships, which the coordinators need.
-        self.lifecycle
-            .unfence_locally(&|| self.commit_and_publish())
-            .map_err(StartError::Refused)?;
+        let commit = || self.commit_and_publish();
+        self.lifecycle.unfence_locally(&commit).map_err(StartError::Refused)?;
         self.lifecycle.join();
         let now = self.env().now();
         let config = self.config();
         let initial = config.get(keys::LOG_INITIAL_TASK_DELAY_MS);
+        let expiration_check = config.get(keys::PRODUCER_ID_EXPIRATION_CHECK_INTERVAL_MS);
         for (due, after_ms) in [
             (Due::Retention, initial),
-            (
-                Due::ExpireProducers,
-                i64::from(config.get(keys::PRODUCER_ID_EXPIRATION_CHECK_INTERVAL_MS)),
-            ),
+            (Due::ExpireProducers, i64::from(expiration_check)),
             (Due::HighWatermarks, initial),
             (Due::RecoveryPoints, initial),
             (Due::FlushAged, FLUSH_CHECK_MS),

@@ -89,13 +89,6 @@ pub struct Session {
     last_used: Monotonic,
 }
 
-impl Session {
-    /// Advances the epoch, wrapping to 1 because 0 and -1 are reserved.
-    fn advance(&mut self) {
-        self.next_epoch = if self.next_epoch == i32::MAX { 1 } else { self.next_epoch + 1 };
-    }
-}
-
 /// The broker's fetch session cache.
 pub struct FetchSessions {
     slots: usize,
@@ -204,7 +197,8 @@ impl FetchSessions {
             if session.by_id != by_id {
                 return Err(ErrorCode::FetchSessionTopicIdError);
             }
-            session.advance();
+            // The epoch wraps to 1, because 0 and -1 are reserved.
+            session.next_epoch = if epoch == i32::MAX { 1 } else { epoch + 1 };
             session.last_used = now;
         }
         Ok(session)
@@ -212,11 +206,8 @@ impl FetchSessions {
 }
 
 fn evict_idle(sessions: &mut BTreeMap<i32, Arc<Mutex<Session>>>, now: Monotonic) -> bool {
-    let idle = sessions
-        .iter()
-        .map(|(&id, session)| (session.lock().last_used, id))
-        .min()
-        .filter(|(last_used, _)| now.since(*last_used) >= IDLE_EVICTION);
+    let oldest = sessions.iter().map(|(&id, session)| (session.lock().last_used, id)).min();
+    let idle = oldest.filter(|(last_used, _)| now.since(*last_used) >= IDLE_EVICTION);
     idle.is_some_and(|(_, id)| sessions.remove(&id).is_some())
 }
 

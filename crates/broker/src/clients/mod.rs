@@ -20,19 +20,3 @@ pub use connections::{Client, Clients, ConnectionStats};
 #[doc(hidden)]
 #[allow(deprecated, reason = "a released name")]
 pub use crate::compat::renamed::Trail;
-
-use std::sync::Arc;
-
-use self::admission::Admission;
-use self::auto_topics::AutoTopics;
-use self::librdkafka::{DisconnectedProducers, FencedBrokers};
-use crate::security::Security;
-
-/// The state that the requests of all clients share, apart from quotas, fetch sessions and telemetry.
-pub(crate) struct ClientState {
-    pub(crate) security: Security,
-    pub(crate) admission: Arc<Admission>,
-    pub(crate) auto_topics: Arc<AutoTopics>,
-    pub(crate) fenced: FencedBrokers,
-    pub(crate) disconnected: DisconnectedProducers,
-}

@@ -35,11 +35,8 @@ impl ControllerRegistration {
     /// Registers unless the metadata has this process's incarnation id. Returns the time of the next tick.
     pub(super) fn tick(&self, node: &NodeLifecycle, now: Now) -> Monotonic {
         let image = node.cache.image();
-        let registered = image.controller(node.cache.node_id());
-        if image.features().next().is_none()
-            || registered
-                .is_some_and(|registered| registered.incarnation == self.request.incarnation_id)
-        {
+        let incarnation = image.controller(node.cache.node_id()).map(|known| known.incarnation);
+        if image.features().next().is_none() || incarnation == Some(self.request.incarnation_id) {
             // No timer is needed: publishing the next image triggers a tick.
             return Monotonic::NEVER;
         }

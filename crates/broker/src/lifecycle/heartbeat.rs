@@ -14,7 +14,7 @@ use ottla_replication::LocalLogs;
 use ottla_replication::partition::is_directory_id;
 use ottla_rpc::{CommandResult, ControllerClient};
 use ottla_runtime::Runtime;
-use ottla_runtime::wait::{Promise, WaitList, Waiter, Wake, Wakes};
+use ottla_runtime::wait::{Promise, WaitList, Waiter, Wake, update_and_wake};
 use parking_lot::Mutex;
 
 use super::NodeLifecycle;
@@ -108,9 +108,7 @@ impl BrokerLifecycle {
 
     /// Advances through as many stages as possible. Returns the time of the next tick.
     pub(super) fn tick(&self, node: &NodeLifecycle, now: Now) -> Monotonic {
-        let mut wakes = Wakes::default();
-        let next = {
-            let mut state = self.state.lock();
+        update_and_wake(&self.state, |state, wakes| {
             if matches!(state.stage, Stage::Joining | Stage::Serving) {
                 // Heartbeat at once to a new controller: it probes the brokers that it has not heard from.
                 let epoch = node.quorum.leader_address().map(|(_, epoch)| epoch);
@@ -122,24 +120,11 @@ impl BrokerLifecycle {
                 state.stage = next;
                 state.in_flight = None;
                 state.next_at = now.monotonic;
-                state.stage_waiters.take_into(&mut wakes);
+                state.stage_waiters.take_into(wakes);
             }
             let next = if state.in_flight.is_some() { Monotonic::NEVER } else { state.next_at };
             if state.stage == Stage::Leaving { next.min(state.deadline) } else { next }
-        };
-        wakes.deliver();
-        next
-    }
-
-    /// Sends the next heartbeat at the next tick.
-    pub(super) fn heartbeat_soon(&self, node: &NodeLifecycle) {
-        self.state.lock().is_urgent = true;
-        node.runtime.schedule_control(node.runtime.monotonic());
-    }
-
-    /// Whether disk failures have withdrawn the broker. Its metadata may be stale, so it serves no clients.
-    pub(super) fn is_withdrawn(&self) -> bool {
-        self.is_withdrawn.load(Ordering::Relaxed)
+        })
     }
 
     fn transition_to(&self, node: &NodeLifecycle, stage: Stage, deadline: Monotonic) {
@@ -327,6 +312,19 @@ impl NodeLifecycle {
         if let Some(broker) = &self.broker {
             broker.state.lock().stage_waiters.register(waiter);
         }
+    }
+
+    /// Sends the next heartbeat without waiting for its interval.
+    pub(crate) fn heartbeat_soon(&self) {
+        if let Some(broker) = &self.broker {
+            broker.state.lock().is_urgent = true;
+            self.runtime.schedule_control(self.runtime.monotonic());
+        }
+    }
+
+    /// Whether disk failures have withdrawn the broker. Its metadata may be stale, so it serves no clients.
+    pub(crate) fn is_withdrawn(&self) -> bool {
+        self.broker.as_ref().is_some_and(|broker| broker.is_withdrawn.load(Ordering::Relaxed))
     }
 
     /// Starts the heartbeats that request unfencing. Call it once the logs are open.

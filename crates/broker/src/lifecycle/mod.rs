@@ -87,16 +87,4 @@ impl NodeLifecycle {
         let controller = self.controller.as_ref();
         broker.min(controller.map_or(Monotonic::NEVER, |controller| controller.tick(self, now)))
     }
-
-    /// Sends the next heartbeat without waiting for its interval.
-    pub(crate) fn heartbeat_soon(&self) {
-        if let Some(broker) = &self.broker {
-            broker.heartbeat_soon(self);
-        }
-    }
-
-    /// Whether the broker has requested fencing because of its disks. Its metadata may then be stale.
-    pub(crate) fn is_withdrawn(&self) -> bool {
-        self.broker.as_ref().is_some_and(BrokerLifecycle::is_withdrawn)
-    }
 }

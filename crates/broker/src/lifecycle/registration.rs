@@ -28,11 +28,8 @@ impl NodeLifecycle {
             max_supported_version: feature.max,
             ..Feature::default()
         });
-        let online = self
-            .logs
-            .directories()
-            .iter()
-            .filter(|dir| dir.holds_replicas() && dir.offline().is_none());
+        let directories = self.logs.directories().iter();
+        let online = directories.filter(|dir| dir.holds_replicas() && dir.offline().is_none());
         let mut log_dirs: Vec<_> = online.map(|directory| directory.id).collect();
         log_dirs.sort_unstable();
         BrokerRegistrationRequest {

@@ -19,9 +19,8 @@ impl NodeLifecycle {
         let registration =
             self.controller.as_ref().and_then(|controller| controller.send(self, now));
         if let Some(broker) = &self.broker {
-            let Response::BrokerRegistration(response) =
-                self.run_command(Command::BrokerRegistration(broker.registration()), commit)?
-            else {
+            let command = Command::BrokerRegistration(broker.registration());
+            let Response::BrokerRegistration(response) = self.run_command(command, commit)? else {
                 return Err(ErrorCode::UnknownServerError);
             };
             check_error_code(response.error_code)?;
@@ -43,9 +42,8 @@ impl NodeLifecycle {
         if !self.quorum.is_alone() || self.cache.epoch() < 0 {
             return Ok(());
         }
-        let result = match self
-            .run_command(Command::BrokerHeartbeat(self.heartbeat_request(false)), commit)
-        {
+        let heartbeat = Command::BrokerHeartbeat(self.heartbeat_request(false));
+        let result = match self.run_command(heartbeat, commit) {
             Ok(Response::BrokerHeartbeat(response)) => check_error_code(response.error_code),
             other => other.and(Err(ErrorCode::UnknownServerError)),
         };

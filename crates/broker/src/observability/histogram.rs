@@ -47,9 +47,7 @@ impl Histogram {
     /// Returns a snapshot of the current counts.
     #[must_use]
     pub fn read(&self) -> Times {
-        let buckets = std::array::from_fn(|index| {
-            self.buckets.get(index).map_or(0, |bucket| bucket.load(Ordering::Relaxed))
-        });
+        let buckets = self.buckets.each_ref().map(|bucket| bucket.load(Ordering::Relaxed));
         Times { buckets, sum_us: self.sum_us.load(Ordering::Relaxed) }
     }
 }

@@ -4,7 +4,6 @@ pub use ottla_replication::partition::Traffic;
 pub use ottla_runtime::Counter;
 
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicU64, Ordering};
 
 use ottla_protocol::ApiKey;
 
@@ -14,10 +13,11 @@ use super::histogram::{Histogram, Times};
 const API_KEYS_MAX: usize = 128;
 
 /// The broker's request, traffic and replication metrics.
+#[derive(Default)]
 pub struct Metrics {
-    requests: [AtomicU64; API_KEYS_MAX],
+    requests: ByApi<Counter>,
     /// Latencies by API key, allocated on first use. Fetch uses `fetches` instead.
-    latencies: [OnceLock<Box<Latency>>; API_KEYS_MAX],
+    latencies: ByApi<OnceLock<Box<Latency>>>,
     /// The Fetch latencies of consumers and of followers, which dashboards show separately.
     fetches: [OnceLock<Box<Latency>>; 2],
     /// Records appended for producers.
@@ -69,26 +69,18 @@ impl Latencies {
     }
 }
 
-impl Default for Metrics {
+/// One value per API key.
+struct ByApi<T>([T; API_KEYS_MAX]);
+
+impl<T: Default> Default for ByApi<T> {
     fn default() -> Self {
-        Self {
-            requests: [const { AtomicU64::new(0) }; API_KEYS_MAX],
-            latencies: [const { OnceLock::new() }; API_KEYS_MAX],
-            fetches: [const { OnceLock::new() }; 2],
-            messages_in: Counter::default(),
-            bytes_in: Counter::default(),
-            bytes_out: Counter::default(),
-            replication_bytes_out: Counter::default(),
-            failed_produce: Counter::default(),
-            failed_fetch: Counter::default(),
-            failed_verification: Counter::default(),
-            acknowledged: Default::default(),
-            dead_letter_batches: Default::default(),
-            isr_shrinks: Counter::default(),
-            isr_expands: Counter::default(),
-            leader_elections: Counter::default(),
-            unclean_elections: Counter::default(),
-        }
+        Self(std::array::from_fn(|_| T::default()))
+    }
+}
+
+impl<T> ByApi<T> {
+    fn get(&self, key: ApiKey) -> Option<&T> {
+        self.0.get(usize::try_from(key.key()).ok()?)
     }
 }
 
@@ -102,8 +94,8 @@ impl Metrics {
     }
 
     pub(crate) fn count_request(&self, key: ApiKey) {
-        if let Some(counter) = self.counter(key) {
-            counter.fetch_add(1, Ordering::Relaxed);
+        if let Some(counter) = self.requests.get(key) {
+            counter.add(1);
         }
     }
 
@@ -111,7 +103,7 @@ impl Metrics {
     pub(crate) fn record_latency(&self, key: ApiKey, follower: bool, total_us: u64, local_us: u64) {
         let slot = match key {
             ApiKey::Fetch => self.fetches.get(usize::from(follower)),
-            key => self.latencies.get(usize::try_from(key.key()).unwrap_or(API_KEYS_MAX)),
+            key => self.latencies.get(key),
         };
         if let Some(slot) = slot {
             slot.get_or_init(Box::default).record(total_us, local_us);
@@ -124,9 +116,7 @@ impl Metrics {
         &self,
         apis: impl Iterator<Item = (ApiKey, &'static str)>,
     ) -> Vec<(&'static str, Latencies)> {
-        let read = |(key, name): (ApiKey, _)| {
-            Some((name, self.latencies.get(usize::try_from(key.key()).ok()?)?.get()?.read()))
-        };
+        let read = |(key, name)| Some((name, self.latencies.get(key)?.get()?.read()));
         let mut all: Vec<_> = apis.filter_map(read).collect();
         let fetches = ["FetchConsumer", "FetchFollower"].into_iter().zip(&self.fetches);
         let fetches = fetches.filter_map(|(name, slot)| Some((name, slot.get()?.read())));
@@ -139,11 +129,7 @@ impl Metrics {
 
     /// Returns how many requests of an API have started.
     pub(crate) fn request_count(&self, key: ApiKey) -> u64 {
-        self.counter(key).map_or(0, |counter| counter.load(Ordering::Relaxed))
-    }
-
-    fn counter(&self, key: ApiKey) -> Option<&AtomicU64> {
-        self.requests.get(usize::try_from(key.key()).ok()?)
+        self.requests.get(key).map_or(0, Counter::get)
     }
 }
 

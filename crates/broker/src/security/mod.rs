@@ -53,10 +53,9 @@ impl Security {
             config.text("allow.everyone.if.no.acl.found").map(str::trim) == Some("true");
         let authorizer =
             has_authorizer.then(|| Authorizer::new(super_users, allow_all)).transpose()?;
-        let authorizer = authorizer.map(Arc::new);
         let decoy: Vec<u8> = (0..4).flat_map(|_| env.random().to_be_bytes()).collect();
         Ok(Self {
-            authorizer,
+            authorizer: authorizer.map(Arc::new),
             has_acls: AtomicBool::new(false),
             decoy: decoy.into(),
             token_secret: config.text("delegation.token.secret.key").map(Secret::from),

@@ -361,12 +361,8 @@ fn validator(settings: &Settings<'_>) -> Result<(Validator, Option<String>), Sas
             Validator { unsecured, audience: None, issuer: None, user_claim, skew_ms: 0 };
         return Ok((validator, None));
     }
-    let url = url.ok_or_else(|| {
-        missing(
-            "sasl.oauthbearer.jwks.endpoint.url",
-            "tokens cannot be validated without signing keys",
-        )
-    })?;
+    let why = "tokens cannot be validated without signing keys";
+    let url = url.ok_or_else(|| missing("sasl.oauthbearer.jwks.endpoint.url", why))?;
     let is_true = |key: &str| get(key).is_some_and(|value| value.eq_ignore_ascii_case("true"));
     let audience = get("sasl.oauthbearer.expected.audience");
     if audience.is_none() && !is_true("sasl.oauthbearer.allow.unverified.audience") {

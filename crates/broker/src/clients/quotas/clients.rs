@@ -105,8 +105,7 @@ impl Meters {
             return;
         }
         let mut used: Vec<Monotonic> = self.meters.values().map(|meter| meter.last_used).collect();
-        let (_, oldest, _) = used.select_nth_unstable(ENTITIES_MAX / 4);
-        let oldest = *oldest;
+        let (_, &mut oldest, _) = used.select_nth_unstable(ENTITIES_MAX / 4);
         self.meters.retain(|_, meter| meter.last_used > oldest);
     }
 }

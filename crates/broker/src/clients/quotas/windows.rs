@@ -75,9 +75,7 @@ impl Windows {
 
     /// Returns the rate per second.
     pub(super) fn rate(&mut self, now: Monotonic, span: Span) -> f64 {
-        self.expire(now, span);
-        let total: f64 = self.windows.iter().map(|window| window.total).sum();
-        total / self.seconds(now, span)
+        self.total(now, span) / self.seconds(now, span)
     }
 
     /// Returns the sum of all windows.

@@ -168,8 +168,7 @@ impl Clients {
         }
         let mut last_seen: Vec<Monotonic> =
             self.clients.values().map(|client| client.last_seen).collect();
-        let (_, oldest, _) = last_seen.select_nth_unstable(CLIENTS_MAX / 4);
-        let oldest = *oldest;
+        let (_, &mut oldest, _) = last_seen.select_nth_unstable(CLIENTS_MAX / 4);
         self.clients.retain(|_, client| client.last_seen > oldest);
         self.count();
     }
@@ -227,13 +226,10 @@ impl Client {
         error
     }
 
-    fn interval(&self) -> Duration {
-        Duration::from_millis(u64::try_from(self.subscription.interval_ms).unwrap_or(0))
-    }
-
     fn is_due(&self, now: Monotonic) -> bool {
         let last = self.last_subscribe.max(self.last_push);
-        last.is_none_or(|last| now.since(last) >= self.interval())
+        let interval_ms = u64::try_from(self.subscription.interval_ms).unwrap_or(0);
+        last.is_none_or(|last| now.since(last) >= Duration::from_millis(interval_ms))
     }
 
     fn is_expired(&self, now: Monotonic) -> bool {

@@ -114,17 +114,13 @@ fn read_attribute(bytes: &[u8]) -> Result<Option<(&str, String)>, OtlpError> {
             (1, Value::Bytes(bytes)) => key = text(bytes)?,
             (2, Value::Bytes(any)) => {
                 for field in Fields(any) {
-                    match field? {
-                        (1, Value::Bytes(bytes)) => value = Some(text(bytes)?.to_owned()),
-                        (2, Value::Varint(flag)) => value = Some((flag != 0).to_string()),
-                        (3, Value::Varint(number)) => {
-                            value = Some(number.cast_signed().to_string());
-                        }
-                        (4, Value::Fixed64(bits)) => {
-                            value = Some(f64::from_bits(bits).to_string());
-                        }
-                        _ => {}
-                    }
+                    value = Some(match field? {
+                        (1, Value::Bytes(bytes)) => text(bytes)?.to_owned(),
+                        (2, Value::Varint(flag)) => (flag != 0).to_string(),
+                        (3, Value::Varint(number)) => number.cast_signed().to_string(),
+                        (4, Value::Fixed64(bits)) => f64::from_bits(bits).to_string(),
+                        _ => continue,
+                    });
                 }
             }
             _ => {}
@@ -207,11 +203,7 @@ impl<'a> Iterator for Fields<'a> {
         if self.0.is_empty() {
             return None;
         }
-        let field = self.field();
-        if field.is_err() {
-            self.0 = &[];
-        }
-        Some(field)
+        Some(self.field().inspect_err(|_| self.0 = &[]))
     }
 }
 

@@ -168,10 +168,8 @@ impl AuditContext {
                 0 => String::new(),
                 _ => format!(" ({earlier} more commits since the last report)"),
             };
-            self.report(
-                (GROUP, group),
-                format_args!("offsets of group {name} committed without group membership{more}"),
-            );
+            let line = format!("offsets of group {name} committed without group membership{more}");
+            self.report((GROUP, group), line);
         }
     }
 }

@@ -45,31 +45,26 @@ pub(super) fn error_codes(response: &Response) -> ErrorCodes {
         Response::DeleteTopics(r) => {
             let keys = r.responses.iter().flat_map(|topic| {
                 let name = topic.name.as_ref().map(ToString::to_string);
-                name.into_iter()
-                    .chain([topic.topic_id.to_string()])
-                    .map(|key| (key, topic.error_code))
+                let keys = name.into_iter().chain([topic.topic_id.to_string()]);
+                keys.map(|key| (key, topic.error_code))
             });
             keys.collect()
         }
         Response::CreatePartitions(r) => {
             r.results.iter().map(|t| (t.name.to_string(), t.error_code)).collect()
         }
-        Response::IncrementalAlterConfigs(r) => r
-            .responses
-            .iter()
-            .map(|r| (resource_key(r.resource_type, &r.resource_name), r.error_code))
-            .collect(),
-        Response::AlterConfigs(r) => r
-            .responses
-            .iter()
-            .map(|r| (resource_key(r.resource_type, &r.resource_name), r.error_code))
-            .collect(),
+        Response::IncrementalAlterConfigs(r) => {
+            let parts = r.responses.iter();
+            parts.map(|r| (resource_key(r.resource_type, &r.resource_name), r.error_code)).collect()
+        }
+        Response::AlterConfigs(r) => {
+            let parts = r.responses.iter();
+            parts.map(|r| (resource_key(r.resource_type, &r.resource_name), r.error_code)).collect()
+        }
         Response::AlterClientQuotas(r) => {
             let parts = r.entries.iter().map(|entry| {
-                let entity = entry
-                    .entity
-                    .iter()
-                    .map(|part| (&*part.entity_type, part.entity_name.as_deref()));
+                let parts = entry.entity.iter();
+                let entity = parts.map(|part| (&*part.entity_type, part.entity_name.as_deref()));
                 (entity_key(entity), entry.error_code)
             });
             parts.collect()
@@ -82,10 +77,8 @@ pub(super) fn error_codes(response: &Response) -> ErrorCodes {
         }
         Response::AlterPartitionReassignments(r) if r.error_code == 0 => {
             let parts = r.responses.iter().flat_map(|topic| {
-                topic
-                    .partitions
-                    .iter()
-                    .map(|p| (format!("{} {}", p.partition_index, topic.name), p.error_code))
+                let partitions = topic.partitions.iter();
+                partitions.map(|p| (format!("{} {}", p.partition_index, topic.name), p.error_code))
             });
             parts.collect()
         }
@@ -168,10 +161,8 @@ fn elections(response: &ElectLeadersResponse, audit_context: &AuditContext) {
     for topic in &response.replica_election_results {
         let elected = topic.partition_result.iter().filter(|result| result.error_code == 0).count();
         if elected > 0 {
-            let line = format!(
-                "leaders of {elected} partitions of topic {} elected",
-                quoted(&topic.topic)
-            );
+            let name = quoted(&topic.topic);
+            let line = format!("leaders of {elected} partitions of topic {name} elected");
             audit_context.report((TOPIC, &topic.topic), line);
         }
     }

@@ -107,12 +107,9 @@ impl HealthIssues {
         let new_message = current.upsert(cause, subject, count, now, message);
         self.update_causes(&current);
         drop(current);
-        if let Some(message) = new_message {
-            match cause {
-                // Taking the directory offline has already logged it.
-                Cause::DirectoryOffline => {}
-                cause => tracing::warn!(trouble = cause.name(), "{message}"),
-            }
+        // Taking a directory offline has already logged it.
+        if let Some(message) = new_message.filter(|_| cause != Cause::DirectoryOffline) {
+            tracing::warn!(trouble = cause.name(), "{message}");
         }
     }
 
@@ -141,14 +138,9 @@ impl HealthIssues {
         drop(current);
         for issue in resolved {
             let minutes = now.wall.0.saturating_sub(issue.since.0) / 60_000;
-            let (cause, subject, count) = (issue.cause.name(), issue.subject, issue.count);
-            tracing::info!(
-                trouble = cause,
-                count,
-                minutes,
-                "health issue resolved: {}",
-                printable(&subject)
-            );
+            let (cause, count) = (issue.cause.name(), issue.count);
+            let subject = printable(&issue.subject);
+            tracing::info!(trouble = cause, count, minutes, "health issue resolved: {subject}");
         }
     }
 
