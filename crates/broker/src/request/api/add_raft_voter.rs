@@ -1,16 +1,12 @@
 //! AddRaftVoter (KIP-853): promotes an observing controller to a voter.
 
-use std::sync::Arc;
-
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::{BrokerId, Monotonic};
 use ottla_protocol::messages::add_raft_voter_request::Listener;
 use ottla_protocol::messages::{AddRaftVoterRequest, AddRaftVoterResponse};
 use ottla_raft::{Endpoint, KRAFT_VERSIONS, ReplicaKey, Voter, VoterChange};
-use ottla_rpc::CommandResult;
-use ottla_runtime::wait::Promise;
 
-use super::{Handler, Operation, Reply, Rule, Wait, raft};
+use super::{Handler, Operation, Reply, Rule, Wait, raft, wait_until};
 use crate::observability::audit::CONTROLLER;
 use crate::quorum::Until;
 use crate::request::context::Context;
@@ -41,11 +37,7 @@ impl Handler for AddRaftVoter {
         };
         let until = if request.ack_when_committed { Until::Committed } else { Until::Written };
         let deadline = ctx.deadline(request.timeout_ms);
-        let mut wait = PendingVoter { voter, deadline, until, in_flight: None };
-        match wait.poll(ctx, request.timeout_ms <= 0) {
-            Some(response) => Reply::Now(response),
-            None => Reply::wait(wait),
-        }
+        Reply::now_or_wait(ctx, add_voter(voter, until, deadline), request.timeout_ms <= 0)
     }
 }
 
@@ -71,26 +63,19 @@ fn validate(
     None
 }
 
-/// A request that waits for the new voter to catch up with the committed log, then for the voter change.
-struct PendingVoter {
-    voter: Voter,
-    deadline: Monotonic,
-    until: Until,
-    in_flight: Option<Arc<Promise<CommandResult>>>,
-}
-
-impl Wait<AddRaftVoterResponse> for PendingVoter {
-    fn poll(&mut self, ctx: &Context<'_>, expired: bool) -> Option<AddRaftVoterResponse> {
-        let (quorum, id) = (ctx.quorum, self.voter.key.id);
-        if self.in_flight.is_none() {
+/// Waits for the new voter to catch up with the committed log, then for the voter change.
+fn add_voter(voter: Voter, until: Until, deadline: Monotonic) -> impl Wait<AddRaftVoterResponse> {
+    let mut in_flight = None;
+    wait_until(deadline, move |ctx, expired| {
+        let (quorum, id) = (ctx.quorum, voter.key.id);
+        if in_flight.is_none() {
             quorum.on_observer(ctx.waiter);
-            if quorum.is_caught_up(self.voter.key, ctx.now) {
-                let change = VoterChange::Add(self.voter.clone());
-                self.in_flight = Some(quorum.change_voters(change, self.until));
+            if quorum.is_caught_up(voter.key, ctx.now) {
+                let change = VoterChange::Add(voter.clone());
+                in_flight = Some(quorum.change_voters(change, until));
             }
         }
-        let result = self.in_flight.as_ref().and_then(|in_flight| in_flight.take(ctx.waiter));
-        match result {
+        match in_flight.as_ref().and_then(|in_flight| in_flight.take(ctx.waiter)) {
             Some(Ok(_)) => {
                 ctx.audit_context()
                     .report((CONTROLLER, &id.to_string()), format_args!("voter {id} added"));
@@ -107,11 +92,7 @@ impl Wait<AddRaftVoterResponse> for PendingVoter {
                 error_response(ErrorCode::RequestTimedOut, message)
             }),
         }
-    }
-
-    fn deadline(&self) -> Monotonic {
-        self.deadline
-    }
+    })
 }
 
 fn error_response(error: ErrorCode, message: String) -> AddRaftVoterResponse {

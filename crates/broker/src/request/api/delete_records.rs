@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytestring::ByteString;
 use ottla_metadata::names::is_internal_topic;
 use ottla_protocol::ErrorCode;
-use ottla_protocol::ids::{Monotonic, Offset};
+use ottla_protocol::ids::Offset;
 use ottla_protocol::messages::delete_records_response::{
     DeleteRecordsPartitionResult, DeleteRecordsTopicResult,
 };
@@ -13,7 +13,7 @@ use ottla_protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse};
 use ottla_replication::partition::Partition;
 use ottla_security::Resource;
 
-use super::{Handler, Operation, Reply, Rule, Wait};
+use super::{Handler, Operation, Reply, Rule, wait_until};
 use crate::observability::audit::TOPIC;
 use crate::observability::health::quoted;
 use crate::request::context::Context;
@@ -42,15 +42,11 @@ impl Handler for DeleteRecords {
             // Delete the segments below the new log start offsets now, not at the next retention check.
             ctx.logs.request_retention();
         }
-        Reply::wait(Replicating { topics, deadline: ctx.deadline(request.timeout_ms) })
+        // Wait for the low watermarks: a lagging follower that became leader would serve the deleted
+        // records again.
+        let deadline = ctx.deadline(request.timeout_ms);
+        Reply::wait(wait_until(deadline, move |ctx, expired| poll(ctx, &topics, expired)))
     }
-}
-
-/// A request that waits for the low watermarks: a lagging follower that became leader would serve the deleted
-/// records again.
-struct Replicating {
-    topics: Vec<TopicDeletions>,
-    deadline: Monotonic,
 }
 
 struct TopicDeletions {
@@ -80,34 +76,33 @@ impl Deletion {
     }
 }
 
-impl Wait<DeleteRecordsResponse> for Replicating {
-    fn poll(&mut self, ctx: &Context<'_>, expired: bool) -> Option<DeleteRecordsResponse> {
-        ctx.cache.on_image(ctx.waiter);
-        let result = |(index, deletion): &(i32, Result<Deletion, ErrorCode>)| {
-            let (low_watermark, error) = match deletion {
-                Ok(deletion) => deletion.progress(ctx),
-                Err(error) => (Offset::NONE, *error),
-            };
-            (expired || error != ErrorCode::RequestTimedOut).then(|| DeleteRecordsPartitionResult {
-                partition_index: *index,
-                low_watermark: low_watermark.0,
-                error_code: error.code(),
-                ..DeleteRecordsPartitionResult::default()
-            })
+/// Returns the response once every deletion is replicated or has failed.
+fn poll(
+    ctx: &Context<'_>,
+    topics: &[TopicDeletions],
+    expired: bool,
+) -> Option<DeleteRecordsResponse> {
+    ctx.cache.on_image(ctx.waiter);
+    let result = |(index, deletion): &(i32, Result<Deletion, ErrorCode>)| {
+        let (low_watermark, error) = match deletion {
+            Ok(deletion) => deletion.progress(ctx),
+            Err(error) => (Offset::NONE, *error),
         };
-        let topics = self.topics.iter().map(|topic| {
-            Some(DeleteRecordsTopicResult {
-                partitions: topic.partitions.iter().map(result).collect::<Option<_>>()?,
-                name: topic.name.clone(),
-                ..DeleteRecordsTopicResult::default()
-            })
-        });
-        Some(DeleteRecordsResponse { topics: topics.collect::<Option<_>>()?, ..Default::default() })
-    }
-
-    fn deadline(&self) -> Monotonic {
-        self.deadline
-    }
+        (expired || error != ErrorCode::RequestTimedOut).then(|| DeleteRecordsPartitionResult {
+            partition_index: *index,
+            low_watermark: low_watermark.0,
+            error_code: error.code(),
+            ..DeleteRecordsPartitionResult::default()
+        })
+    };
+    let topics = topics.iter().map(|topic| {
+        Some(DeleteRecordsTopicResult {
+            partitions: topic.partitions.iter().map(result).collect::<Option<_>>()?,
+            name: topic.name.clone(),
+            ..DeleteRecordsTopicResult::default()
+        })
+    });
+    Some(DeleteRecordsResponse { topics: topics.collect::<Option<_>>()?, ..Default::default() })
 }
 
 /// Advances the leader's log start offset.

@@ -14,7 +14,7 @@ use ottla_protocol::ids::Monotonic;
 use ottla_protocol::messages::{DefaultPrincipalData, EnvelopeRequest, EnvelopeResponse};
 use ottla_runtime::wait::Promise;
 
-use super::{ErasedReply, ErasedWait, Handler, Operation, Reply, Rule, Throttle, Wait};
+use super::{ErasedReply, ErasedWait, Handler, Operation, Reply, Rule, Throttle, Wait, wait_until};
 use crate::broker::jobs::Job;
 use crate::clients::ConnectionInfo;
 use crate::clients::listener::ListenerKind;
@@ -42,7 +42,15 @@ impl Handler for Envelope {
             let (promise, deadline) = (Promise::new(), ctx.deadline(QUERY_TIMEOUT_MS));
             let query = Bytes::copy_from_slice(query);
             ctx.env.submit(Job::Report(query, Arc::clone(&promise)));
-            return Reply::wait(ReportWait { promise, deadline });
+            return Reply::wait(wait_until(deadline, move |ctx, expired| {
+                match promise.take(ctx.waiter) {
+                    Some(Some(report)) => {
+                        Some(EnvelopeResponse { response_data: Some(report), ..Default::default() })
+                    }
+                    Some(None) => Some(error_response(ErrorCode::UnsupportedVersion)),
+                    None => expired.then(|| error_response(ErrorCode::RequestTimedOut)),
+                }
+            }));
         }
         match unwrap_request(ctx, request) {
             // The forwarding broker rediscovers the active controller only on an Envelope-level error.
@@ -62,28 +70,6 @@ fn error_response(error: ErrorCode) -> EnvelopeResponse {
 /// Whether the Envelope comes from another broker's console, which is the case on a broker listener.
 fn is_from_console(ctx: &Context<'_>) -> bool {
     ctx.connection.listener.kind == ListenerKind::Broker
-}
-
-/// Waits for the report that a console query requested.
-struct ReportWait {
-    promise: Arc<Promise<Option<Bytes>>>,
-    deadline: Monotonic,
-}
-
-impl Wait<EnvelopeResponse> for ReportWait {
-    fn poll(&mut self, ctx: &Context<'_>, expired: bool) -> Option<EnvelopeResponse> {
-        match self.promise.take(ctx.waiter) {
-            Some(Some(report)) => {
-                Some(EnvelopeResponse { response_data: Some(report), ..Default::default() })
-            }
-            Some(None) => Some(error_response(ErrorCode::UnsupportedVersion)),
-            None => expired.then(|| error_response(ErrorCode::RequestTimedOut)),
-        }
-    }
-
-    fn deadline(&self) -> Monotonic {
-        self.deadline
-    }
 }
 
 /// The embedded request, with the connection details of the original client.

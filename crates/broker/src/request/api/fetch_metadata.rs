@@ -1,7 +1,7 @@
 //! Fetch on a controller listener (KIP-595, 630): replicates the metadata log to another node.
 
 use ottla_config::keys;
-use ottla_protocol::ids::{BrokerId, LeaderEpoch, Monotonic, Offset};
+use ottla_protocol::ids::{BrokerId, LeaderEpoch, Offset};
 use ottla_protocol::messages::fetch_request::FetchPartition;
 use ottla_protocol::messages::fetch_response::{
     EpochEndOffset, FetchableTopicResponse, LeaderIdAndEpoch, NodeEndpoint, PartitionData,
@@ -11,7 +11,7 @@ use ottla_protocol::messages::{FetchRequest, FetchResponse};
 use ottla_protocol::{ErrorCode, Records, Uuid};
 use ottla_raft::{FetchPlace, ReplicaKey};
 
-use super::{Reply, Wait, raft};
+use super::{Reply, raft, wait_until};
 use crate::quorum::{LogFetch, LogFound, LogRead};
 use crate::request::context::Context;
 
@@ -45,25 +45,30 @@ pub(super) fn handle(ctx: &Context<'_>, request: &FetchRequest) -> Reply<FetchRe
     }
     let bytes_max =
         request.max_bytes.min(ctx.cache.config().get(keys::CONTROLLER_QUORUM_FETCH_MAX_BYTES));
-    let wait = MetadataWait {
-        fetch: LogFetch {
-            replica: ReplicaKey {
-                id: BrokerId(replica_id),
-                directory_id: partition.replica_directory_id,
-            },
-            leader_epoch: LeaderEpoch(partition.current_leader_epoch),
-            offset: Offset(partition.fetch_offset),
-            last_epoch: LeaderEpoch(partition.last_fetched_epoch),
-            bytes_max: u32::try_from(bytes_max).unwrap_or(0),
+    let fetch = LogFetch {
+        replica: ReplicaKey {
+            id: BrokerId(replica_id),
+            directory_id: partition.replica_directory_id,
         },
-        known_high_watermark: partition.high_watermark,
-        deadline: ctx.deadline(request.max_wait_ms),
+        leader_epoch: LeaderEpoch(partition.current_leader_epoch),
+        offset: Offset(partition.fetch_offset),
+        last_epoch: LeaderEpoch(partition.last_fetched_epoch),
+        bytes_max: u32::try_from(bytes_max).unwrap_or(0),
     };
-    let read = ctx.quorum.read_log(&wait.fetch, ctx.now, None);
-    match wait.ready(&read) || request.max_wait_ms == 0 {
-        true => Reply::Now(build_response(ctx, read)),
-        false => Reply::wait(wait),
+    // A high watermark above the one that the follower knows also completes the fetch (KIP-1166).
+    let known_high_watermark = partition.high_watermark;
+    let is_ready = move |read: &LogRead| {
+        let is_empty = matches!(read.found, Ok(LogFound::Records(None)));
+        !is_empty || known_high_watermark < read.high_watermark.0
+    };
+    let read = ctx.quorum.read_log(&fetch, ctx.now, None);
+    if is_ready(&read) || request.max_wait_ms == 0 {
+        return Reply::Now(build_response(ctx, read));
     }
+    Reply::wait(wait_until(ctx.deadline(request.max_wait_ms), move |ctx, expired| {
+        let read = ctx.quorum.read_log(&fetch, ctx.now, Some(ctx.waiter));
+        (expired || is_ready(&read)).then(|| build_response(ctx, read))
+    }))
 }
 
 /// The request's partition, if it names the metadata log and nothing else.
@@ -75,31 +80,6 @@ fn metadata_partition<'a>(
     let [partition] = topic.partitions.as_slice() else { return None };
     let named = ctx.version() >= BY_ID && topic.topic_id == METADATA_TOPIC_ID;
     (named && partition.partition == 0).then_some(partition)
-}
-
-struct MetadataWait {
-    fetch: LogFetch,
-    /// The high watermark that the follower already knows (KIP-1166).
-    known_high_watermark: i64,
-    deadline: Monotonic,
-}
-
-impl MetadataWait {
-    fn ready(&self, read: &LogRead) -> bool {
-        let is_empty = matches!(read.found, Ok(LogFound::Records(None)));
-        !is_empty || self.known_high_watermark < read.high_watermark.0
-    }
-}
-
-impl Wait<FetchResponse> for MetadataWait {
-    fn poll(&mut self, ctx: &Context<'_>, expired: bool) -> Option<FetchResponse> {
-        let read = ctx.quorum.read_log(&self.fetch, ctx.now, Some(ctx.waiter));
-        (expired || self.ready(&read)).then(|| build_response(ctx, read))
-    }
-
-    fn deadline(&self) -> Monotonic {
-        self.deadline
-    }
 }
 
 fn build_response(ctx: &Context<'_>, read: LogRead) -> FetchResponse {

@@ -1,14 +1,9 @@
 //! Sends a metadata change to the controller and waits for its commit.
 
-use std::sync::Arc;
-
 use ottla_metadata::{Command, Response};
 use ottla_protocol::ErrorCode;
-use ottla_protocol::ids::Monotonic;
-use ottla_rpc::CommandResult;
-use ottla_runtime::wait::Promise;
 
-use super::{Reply, Wait};
+use super::{Reply, wait_until};
 use crate::request::context::Context;
 
 /// The commit timeout for requests without a timeout field.
@@ -41,34 +36,15 @@ where
     R: Send + 'static,
 {
     let promise = ctx.command(command.into());
-    let deadline = ctx.deadline(timeout_ms);
-    let mut wait = Forward { promise, deadline, finish: Some(Box::new(finish)) };
-    match wait.poll(ctx, false) {
-        Some(response) => Reply::Now(response),
-        None => Reply::wait(wait),
-    }
-}
-
-type Finish<Q, R> = Box<dyn FnOnce(Result<Q, ErrorCode>) -> R + Send>;
-
-struct Forward<Q, R> {
-    promise: Arc<Promise<CommandResult>>,
-    deadline: Monotonic,
-    finish: Option<Finish<Q, R>>,
-}
-
-impl<Q: TryFrom<Response>, R: Send> Wait<R> for Forward<Q, R> {
-    fn poll(&mut self, ctx: &Context<'_>, expired: bool) -> Option<R> {
-        let result = match self.promise.take(ctx.waiter) {
+    let mut finish = Some(finish);
+    let wait = wait_until(ctx.deadline(timeout_ms), move |ctx, expired| {
+        let result = match promise.take(ctx.waiter) {
             Some(Ok(response)) => Q::try_from(response).map_err(|_| ErrorCode::UnknownServerError),
             Some(Err(error)) => Err(error),
             None if expired => Err(ErrorCode::RequestTimedOut),
             None => return None,
         };
-        self.finish.take().map(|finish| finish(result))
-    }
-
-    fn deadline(&self) -> Monotonic {
-        self.deadline
-    }
+        finish.take().map(|finish| finish(result))
+    });
+    Reply::now_or_wait(ctx, wait, false)
 }

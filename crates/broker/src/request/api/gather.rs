@@ -5,7 +5,7 @@ use std::sync::Arc;
 use ottla_protocol::ids::Monotonic;
 use ottla_runtime::wait::Promise;
 
-use super::{Reply, Wait};
+use super::{Reply, Wait, wait_until};
 use crate::request::context::Context;
 
 /// Waits for all promises, then passes their results to `finish` in the same order.
@@ -23,39 +23,22 @@ pub(super) fn gather_with<A: Send + 'static, R: Send + 'static>(
     promises: Vec<Arc<Promise<A>>>,
     finish: impl FnOnce(&Context<'_>, Vec<A>) -> R + Send + 'static,
 ) -> Reply<R> {
-    let slots = promises.into_iter().map(|promise| (promise, None)).collect();
-    let mut gather = Gather { slots, finish: Some(Box::new(finish)) };
-    match gather.poll(ctx, false) {
-        Some(response) => Reply::Now(response),
-        None => Reply::wait(gather),
-    }
-}
-
-type Finish<A, R> = Box<dyn FnOnce(&Context<'_>, Vec<A>) -> R + Send>;
-
-struct Gather<A, R> {
-    slots: Vec<(Arc<Promise<A>>, Option<A>)>,
-    finish: Option<Finish<A, R>>,
-}
-
-impl<A: Send, R: Send> Wait<R> for Gather<A, R> {
-    fn poll(&mut self, ctx: &Context<'_>, _expired: bool) -> Option<R> {
-        for (promise, result) in &mut self.slots {
+    let mut slots: Vec<_> = promises.into_iter().map(|promise| (promise, None)).collect();
+    let mut finish = Some(finish);
+    // The coordinator completes every command, and applies its own timeouts.
+    let wait = wait_until(Monotonic::NEVER, move |ctx, _expired| {
+        for (promise, result) in &mut slots {
             if result.is_none() {
                 *result = promise.take(ctx.waiter);
             }
         }
-        if self.slots.iter().any(|(_, result)| result.is_none()) {
+        if slots.iter().any(|(_, result)| result.is_none()) {
             return None;
         }
-        let results = self.slots.drain(..).filter_map(|(_, result)| result).collect();
-        self.finish.take().map(|finish| finish(ctx, results))
-    }
-
-    fn deadline(&self) -> Monotonic {
-        // The coordinator completes every command, and applies its own timeouts.
-        Monotonic::NEVER
-    }
+        let results = slots.drain(..).filter_map(|(_, result)| result).collect();
+        finish.take().map(|finish| finish(ctx, results))
+    });
+    Reply::now_or_wait(ctx, wait, false)
 }
 
 /// Like [`gather_with`], but `next` returns a reply that may wait again.

@@ -3,12 +3,11 @@
 
 use ottla_coordinator::{TxnCommand, TxnResponse};
 use ottla_protocol::ErrorCode;
-use ottla_protocol::ids::Monotonic;
 use ottla_protocol::messages::{InitProducerIdRequest, InitProducerIdResponse};
 use ottla_security::{Resource, ResourceType};
 
 use super::transaction::{self, PRODUCER_ID_WAIT_MS};
-use super::{Handler, Operation, Reply, Rule, Wait};
+use super::{Handler, Operation, Reply, Rule, wait_until};
 use crate::request::context::Context;
 
 pub(super) struct InitProducerId;
@@ -43,36 +42,19 @@ fn idempotent(ctx: &Context<'_>) -> Reply<InitProducerIdResponse> {
     {
         return Reply::Now(error_response(error));
     }
-    let mut wait = ProducerIdWait { deadline: ctx.deadline(PRODUCER_ID_WAIT_MS) };
-    match wait.poll(ctx, false) {
-        Some(response) => Reply::Now(response),
-        None => Reply::wait(wait),
-    }
+    let deadline = ctx.deadline(PRODUCER_ID_WAIT_MS);
+    let wait = wait_until(deadline, |ctx, expired| match ctx.next_producer_id() {
+        Ok(Some(id)) => Some(InitProducerIdResponse {
+            producer_id: id.0,
+            producer_epoch: 0,
+            ..InitProducerIdResponse::default()
+        }),
+        Ok(None) if !expired => None,
+        Ok(None) | Err(_) => Some(error_response(ErrorCode::CoordinatorLoadInProgress)),
+    });
+    Reply::now_or_wait(ctx, wait, false)
 }
 
 fn error_response(error: ErrorCode) -> InitProducerIdResponse {
     InitProducerIdResponse { error_code: error.code(), producer_epoch: -1, ..Default::default() }
-}
-
-struct ProducerIdWait {
-    deadline: Monotonic,
-}
-
-impl Wait<InitProducerIdResponse> for ProducerIdWait {
-    fn poll(&mut self, ctx: &Context<'_>, expired: bool) -> Option<InitProducerIdResponse> {
-        match ctx.next_producer_id() {
-            Ok(Some(id)) => Some(InitProducerIdResponse {
-                producer_id: id.0,
-                producer_epoch: 0,
-                ..InitProducerIdResponse::default()
-            }),
-            Ok(None) if expired => Some(error_response(ErrorCode::CoordinatorLoadInProgress)),
-            Ok(None) => None,
-            Err(_) => Some(error_response(ErrorCode::CoordinatorLoadInProgress)),
-        }
-    }
-
-    fn deadline(&self) -> Monotonic {
-        self.deadline
-    }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytestring::ByteString;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::{LeaderEpoch, Monotonic, Offset, Timestamp};
-use ottla_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use ottla_protocol::messages::list_offsets_request::ListOffsetsPartition;
 use ottla_protocol::messages::list_offsets_response::{
     ListOffsetsPartitionResponse, ListOffsetsTopicResponse,
 };
@@ -15,7 +15,7 @@ use ottla_replication::partition::Partition;
 use ottla_security::Resource;
 use ottla_storage::{FoundTimestamp, StorageError};
 
-use super::{Handler, Operation, Reply, Rule, Wait};
+use super::{Handler, Operation, Reply, Rule, wait_until};
 use crate::request::context::Context;
 
 /// The special timestamps, with the version that introduced each.
@@ -56,10 +56,17 @@ impl Handler for ListOffsets {
 
     fn handle(ctx: &Context<'_>, request: ListOffsetsRequest) -> Reply<ListOffsetsResponse> {
         let mut lookup = Lookup { request, cold_loads: 0 };
-        match lookup.try_respond(ctx) {
-            Some(response) => Reply::Now(response),
-            None => Reply::wait(lookup),
+        if let Some(response) = lookup.try_respond(ctx) {
+            return Reply::Now(response);
         }
+        Reply::wait(wait_until(Monotonic::NEVER, move |ctx, _expired| {
+            for (name, index) in requested_partitions(&lookup.request) {
+                if let Ok(partition) = ctx.partition(name, index) {
+                    partition.on_commit(ctx.waiter);
+                }
+            }
+            lookup.try_respond(ctx)
+        }))
     }
 }
 
@@ -67,21 +74,6 @@ impl Handler for ListOffsets {
 struct Lookup {
     request: ListOffsetsRequest,
     cold_loads: u32,
-}
-
-impl Wait<ListOffsetsResponse> for Lookup {
-    fn poll(&mut self, ctx: &Context<'_>, _expired: bool) -> Option<ListOffsetsResponse> {
-        for (name, index) in requested_partitions(&self.request) {
-            if let Ok(partition) = ctx.partition(name, index) {
-                partition.on_commit(ctx.waiter);
-            }
-        }
-        self.try_respond(ctx)
-    }
-
-    fn deadline(&self) -> Monotonic {
-        Monotonic::NEVER
-    }
 }
 
 impl Lookup {
@@ -132,13 +124,8 @@ impl Lookup {
 }
 
 fn requested_partitions(request: &ListOffsetsRequest) -> impl Iterator<Item = (&ByteString, i32)> {
-    let partitions = |topic: &ListOffsetsTopic| {
-        topic.partitions.iter().map(|p| p.partition_index).collect::<Vec<_>>()
-    };
-    request
-        .topics
-        .iter()
-        .flat_map(move |topic| partitions(topic).into_iter().map(move |index| (&topic.name, index)))
+    let topics = request.topics.iter();
+    topics.flat_map(|topic| topic.partitions.iter().map(|p| (&topic.name, p.partition_index)))
 }
 
 fn triple(found: FoundTimestamp) -> Found {

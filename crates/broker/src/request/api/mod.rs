@@ -172,6 +172,14 @@ impl<R> Reply<R> {
     pub fn wait(wait: impl Wait<R> + 'static) -> Self {
         Self::Wait(Box::new(wait))
     }
+
+    /// Polls `wait` once, and parks the request unless that completes it.
+    fn now_or_wait(ctx: &Context<'_>, mut wait: impl Wait<R> + 'static, expired: bool) -> Self {
+        match wait.poll(ctx, expired) {
+            Some(response) => Self::Now(response),
+            None => Self::wait(wait),
+        }
+    }
 }
 
 /// A parked request, like a delayed operation in Kafka's purgatory.
@@ -192,6 +200,29 @@ pub trait Wait<R>: Send {
     /// Converts the response from [`Wait::poll`] into a reply. By default it is sent.
     fn reply(&self, response: R) -> Reply<R> {
         Reply::Now(response)
+    }
+}
+
+/// Returns a [`Wait`] with a fixed deadline, whose [`Wait::poll`] is the closure.
+fn wait_until<R>(
+    deadline: Monotonic,
+    poll: impl FnMut(&Context<'_>, bool) -> Option<R> + Send,
+) -> impl Wait<R> {
+    PollFn { deadline, poll }
+}
+
+struct PollFn<F> {
+    deadline: Monotonic,
+    poll: F,
+}
+
+impl<R, F: FnMut(&Context<'_>, bool) -> Option<R> + Send> Wait<R> for PollFn<F> {
+    fn poll(&mut self, ctx: &Context<'_>, expired: bool) -> Option<R> {
+        (self.poll)(ctx, expired)
+    }
+
+    fn deadline(&self) -> Monotonic {
+        self.deadline
     }
 }
 

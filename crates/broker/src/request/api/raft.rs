@@ -4,11 +4,10 @@ use std::sync::Arc;
 
 use bytestring::ByteString;
 use ottla_protocol::ErrorCode;
-use ottla_protocol::ids::Monotonic;
 use ottla_raft::Refusal;
 use ottla_runtime::wait::Promise;
 
-use super::{Reply, Wait, forward};
+use super::{Reply, forward, wait_until};
 use crate::quorum::QuorumLeader;
 use crate::request::context::Context;
 
@@ -32,40 +31,14 @@ pub(super) fn checked(checked: Option<Result<(), Refusal>>) -> ErrorCode {
 }
 
 /// Waits for the quorum's result and passes it to `finish`, or `None` after a timeout.
-pub(super) fn when_decided<T, R, F>(
+pub(super) fn when_decided<T: Send + 'static, R: 'static>(
     ctx: &Context<'_>,
     promise: Arc<Promise<T>>,
-    finish: F,
-) -> Reply<R>
-where
-    T: Send + 'static,
-    R: Send + 'static,
-    F: Fn(&Context<'_>, Option<T>) -> R + Send + 'static,
-{
-    let mut wait = Decision { promise, deadline: ctx.deadline(forward::TIMEOUT_MS), finish };
-    match wait.poll(ctx, false) {
-        Some(response) => Reply::Now(response),
-        None => Reply::wait(wait),
-    }
-}
-
-struct Decision<T, F> {
-    promise: Arc<Promise<T>>,
-    deadline: Monotonic,
-    finish: F,
-}
-
-impl<T, R, F> Wait<R> for Decision<T, F>
-where
-    T: Send,
-    F: Fn(&Context<'_>, Option<T>) -> R + Send,
-{
-    fn poll(&mut self, ctx: &Context<'_>, expired: bool) -> Option<R> {
-        let result = self.promise.take(ctx.waiter);
-        (result.is_some() || expired).then(|| (self.finish)(ctx, result))
-    }
-
-    fn deadline(&self) -> Monotonic {
-        self.deadline
-    }
+    finish: impl Fn(&Context<'_>, Option<T>) -> R + Send + 'static,
+) -> Reply<R> {
+    let wait = wait_until(ctx.deadline(forward::TIMEOUT_MS), move |ctx, expired| {
+        let result = promise.take(ctx.waiter);
+        (result.is_some() || expired).then(|| finish(ctx, result))
+    });
+    Reply::now_or_wait(ctx, wait, false)
 }

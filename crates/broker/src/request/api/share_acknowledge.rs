@@ -29,10 +29,7 @@ impl Handler for ShareAcknowledge {
                 error_code: error.code(),
                 ..Default::default()
             }),
-            Ok(mut wait) => match wait.poll(ctx, false) {
-                Some(response) => Reply::Now(response),
-                None => Reply::wait(wait),
-            },
+            Ok(wait) => Reply::now_or_wait(ctx, wait, false),
         }
     }
 }

@@ -49,10 +49,10 @@ impl Handler for ShareFetch {
             Err(error) => {
                 Reply::Now(ShareFetchResponse { error_code: error.code(), ..Default::default() })
             }
-            Ok(mut wait) => match wait.poll(ctx, wait.deadline <= ctx.now.monotonic) {
-                Some(response) => Reply::Now(response),
-                None => Reply::wait(wait),
-            },
+            Ok(wait) => {
+                let expired = wait.deadline <= ctx.now.monotonic;
+                Reply::now_or_wait(ctx, wait, expired)
+            }
         }
     }
 }

@@ -93,11 +93,8 @@ pub(super) fn call_with_producer_id<R: Send + 'static>(
 ) -> Reply<R> {
     let step = Step::InFlight(submit_authorized(ctx, &transactional_id, command(None)));
     let command = Box::new(command);
-    let mut wait = ProducerIdCall { transactional_id, command, extract, step };
-    match wait.poll(ctx, false) {
-        Some(response) => Reply::Now(response),
-        None => Reply::wait(wait),
-    }
+    let wait = ProducerIdCall { transactional_id, command, extract, step };
+    Reply::now_or_wait(ctx, wait, false)
 }
 
 struct ProducerIdCall<R> {

@@ -62,11 +62,8 @@ impl Handler for TxnOffsetCommit {
             return Reply::Now(TxnOffsetCommitResponse { topics: rejected, ..Default::default() });
         }
         let step = begin(ctx, &request);
-        let mut wait = Commit { request, rejected, step };
-        match wait.poll(ctx, false) {
-            Some(response) => Reply::Now(response),
-            None => Reply::wait(wait),
-        }
+        let wait = Commit { request, rejected, step };
+        Reply::now_or_wait(ctx, wait, false)
     }
 }
 

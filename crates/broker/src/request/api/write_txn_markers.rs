@@ -70,10 +70,7 @@ impl Handler for WriteTxnMarkers {
                 wait.response.markers.push(result);
             }
         }
-        match wait.poll(ctx, false) {
-            Some(response) => Reply::Now(response),
-            None => Reply::wait(wait),
-        }
+        Reply::now_or_wait(ctx, wait, false)
     }
 }
 
