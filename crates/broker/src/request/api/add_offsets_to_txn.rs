@@ -1,12 +1,11 @@
 //! AddOffsetsToTxn (KIP-98): adds a group's `__consumer_offsets` partition to a transaction.
 
 use ottla_coordinator::{AddPartitions, TopicPartition, TxnCommand, TxnResponse};
-use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::{ProducerEpoch, ProducerId};
 use ottla_protocol::messages::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
 use ottla_security::Resource;
 
-use super::{Handler, Operation, Reply, Rule, group, transaction};
+use super::{Handler, Operation, Reply, Rule, error_response, group, transaction};
 use crate::coordinator::group::OFFSETS_TOPIC;
 use crate::request::context::Context;
 
@@ -48,8 +47,4 @@ impl Handler for AddOffsetsToTxn {
             _ => None,
         })
     }
-}
-
-fn error_response(error: ErrorCode) -> AddOffsetsToTxnResponse {
-    AddOffsetsToTxnResponse { error_code: error.code(), ..Default::default() }
 }

@@ -17,7 +17,7 @@ use ottla_protocol::messages::{AddPartitionsToTxnRequest, AddPartitionsToTxnResp
 use ottla_runtime::wait::Promise;
 use ottla_security::Resource;
 
-use super::{Handler, Operation, Reply, Rule, gather, transaction};
+use super::{Handler, Operation, Reply, Rule, error_response, gather, transaction};
 use crate::request::context::Context;
 
 /// The first version that only brokers send, with several transactions per request.
@@ -37,8 +37,7 @@ impl Handler for AddPartitionsToTxn {
     ) -> Reply<AddPartitionsToTxnResponse> {
         let batched = ctx.version() >= BATCHED_FROM;
         if batched && let Err(error) = ctx.check(Operation::ClusterAction, Resource::Cluster) {
-            let error_code = error.code();
-            return Reply::Now(AddPartitionsToTxnResponse { error_code, ..Default::default() });
+            return Reply::Now(error_response(error));
         }
         let transactions = if batched {
             request.transactions

@@ -6,7 +6,7 @@ use ottla_protocol::messages::add_raft_voter_request::Listener;
 use ottla_protocol::messages::{AddRaftVoterRequest, AddRaftVoterResponse};
 use ottla_raft::{Endpoint, KRAFT_VERSIONS, ReplicaKey, Voter, VoterChange};
 
-use super::{Handler, Operation, Reply, Rule, Wait, raft, wait_until};
+use super::{Handler, Operation, Reply, Rule, Wait, error_with_message, raft, wait_until};
 use crate::observability::audit::CONTROLLER;
 use crate::quorum::Until;
 use crate::request::context::Context;
@@ -96,9 +96,5 @@ fn add_voter(voter: Voter, until: Until, deadline: Monotonic) -> impl Wait<AddRa
 }
 
 fn error_response(error: ErrorCode, message: String) -> AddRaftVoterResponse {
-    AddRaftVoterResponse {
-        error_code: error.code(),
-        error_message: Some(message.into()),
-        ..AddRaftVoterResponse::default()
-    }
+    error_with_message(error, Some(&message))
 }

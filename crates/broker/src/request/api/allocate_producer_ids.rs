@@ -2,7 +2,7 @@
 
 use ottla_protocol::messages::{AllocateProducerIdsRequest, AllocateProducerIdsResponse};
 
-use super::{Handler, Operation, Reply, Rule, forward};
+use super::{Handler, Operation, Reply, Rule, error_response, forward};
 use crate::request::context::Context;
 
 /// The AllocateProducerIds API.
@@ -17,9 +17,6 @@ impl Handler for AllocateProducerIds {
         ctx: &Context<'_>,
         request: AllocateProducerIdsRequest,
     ) -> Reply<AllocateProducerIdsResponse> {
-        forward::forward(ctx, request, forward::TIMEOUT_MS, |error| AllocateProducerIdsResponse {
-            error_code: error.code(),
-            ..AllocateProducerIdsResponse::default()
-        })
+        forward::forward(ctx, request, forward::TIMEOUT_MS, error_response)
     }
 }

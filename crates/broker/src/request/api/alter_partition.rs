@@ -2,7 +2,7 @@
 
 use ottla_protocol::messages::{AlterPartitionRequest, AlterPartitionResponse};
 
-use super::{Handler, Operation, Reply, Rule, forward};
+use super::{Handler, Operation, Reply, Rule, error_response, forward};
 use crate::request::context::Context;
 
 /// The AlterPartition API.
@@ -14,9 +14,6 @@ impl Handler for AlterPartition {
     const RULE: Rule = Rule::Cluster(Operation::ClusterAction);
 
     fn handle(ctx: &Context<'_>, request: AlterPartitionRequest) -> Reply<AlterPartitionResponse> {
-        forward::forward(ctx, request, forward::TIMEOUT_MS, |error| AlterPartitionResponse {
-            error_code: error.code(),
-            ..AlterPartitionResponse::default()
-        })
+        forward::forward(ctx, request, forward::TIMEOUT_MS, error_response)
     }
 }

@@ -6,7 +6,7 @@ use ottla_protocol::messages::api_versions_response::{
 use ottla_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
 use ottla_protocol::{ApiKey, ErrorCode};
 
-use super::{Handler, Reply, Row, Rule, TABLE};
+use super::{Handler, Reply, Row, Rule, TABLE, error_response};
 use crate::request::context::Context;
 
 /// The ApiVersions API.
@@ -19,10 +19,7 @@ impl Handler for ApiVersions {
 
     fn handle(ctx: &Context<'_>, request: ApiVersionsRequest) -> Reply<ApiVersionsResponse> {
         if let Err(error) = check(ctx, &request) {
-            return Reply::Now(ApiVersionsResponse {
-                error_code: error.code(),
-                ..Default::default()
-            });
+            return Reply::Now(error_response(error));
         }
         if ctx.version() >= 3 {
             let (name, version) = (&request.client_software_name, &request.client_software_version);

@@ -2,7 +2,7 @@
 
 use ottla_protocol::messages::{AssignReplicasToDirsRequest, AssignReplicasToDirsResponse};
 
-use super::{Handler, Operation, Reply, Rule, forward};
+use super::{Handler, Operation, Reply, Rule, error_response, forward};
 use crate::request::context::Context;
 
 /// The AssignReplicasToDirs API.
@@ -17,9 +17,6 @@ impl Handler for AssignReplicasToDirs {
         ctx: &Context<'_>,
         request: AssignReplicasToDirsRequest,
     ) -> Reply<AssignReplicasToDirsResponse> {
-        forward::forward(ctx, request, forward::TIMEOUT_MS, |error| AssignReplicasToDirsResponse {
-            error_code: error.code(),
-            ..AssignReplicasToDirsResponse::default()
-        })
+        forward::forward(ctx, request, forward::TIMEOUT_MS, error_response)
     }
 }

@@ -7,7 +7,7 @@ use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
 use ottla_security::Resource;
 
-use super::{Handler, Operation, Reply, Rule, group};
+use super::{Handler, Operation, Reply, Rule, error_with_message, group};
 use crate::request::context::Context;
 
 /// The client-side workaround for a disabled consumer protocol.
@@ -25,6 +25,7 @@ impl Handler for ConsumerGroupHeartbeat {
         ctx: &Context<'_>,
         request: ConsumerGroupHeartbeatRequest,
     ) -> Reply<ConsumerGroupHeartbeatResponse> {
+        let reject = |error, reason: Option<&str>| Reply::Now(error_with_message(error, reason));
         if let Some(reason) = disabled_reason(ctx) {
             ctx.health.on_disabled_group_protocol(ctx, &request.group_id, &reason);
             return reject(ErrorCode::UnsupportedVersion, Some(&reason));
@@ -62,12 +63,4 @@ fn disabled_reason(ctx: &Context<'_>) -> Option<String> {
     } else {
         None
     }
-}
-
-fn reject(error: ErrorCode, reason: Option<&str>) -> Reply<ConsumerGroupHeartbeatResponse> {
-    Reply::Now(ConsumerGroupHeartbeatResponse {
-        error_code: error.code(),
-        error_message: reason.map(Into::into),
-        ..ConsumerGroupHeartbeatResponse::default()
-    })
 }

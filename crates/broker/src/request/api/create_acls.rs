@@ -17,17 +17,13 @@ impl Handler for CreateAcls {
     const RULE: Rule = Rule::Cluster(Operation::Alter);
 
     fn handle(ctx: &Context<'_>, request: CreateAclsRequest) -> Reply<CreateAclsResponse> {
-        if !ctx.security.has_authorizer() {
-            return Reply::Now(error_response(
-                &request,
-                ErrorCode::SecurityDisabled,
-                acls::NO_AUTHORIZER,
-            ));
-        }
         let count = request.creations.len();
-        forward::forward(ctx, request, forward::TIMEOUT_MS, move |error| CreateAclsResponse {
-            results: vec![result(error, ""); count],
-            ..CreateAclsResponse::default()
+        let reject = |error, message| Reply::Now(error_response(count, error, message));
+        if !ctx.security.has_authorizer() {
+            return reject(ErrorCode::SecurityDisabled, acls::NO_AUTHORIZER);
+        }
+        forward::forward(ctx, request, forward::TIMEOUT_MS, move |error| {
+            error_response(count, error, "")
         })
     }
 
@@ -36,24 +32,16 @@ impl Handler for CreateAcls {
         request: &CreateAclsRequest,
         error: ErrorCode,
     ) -> Option<CreateAclsResponse> {
-        Some(error_response(request, error, NOT_AUTHORIZED))
+        Some(error_response(request.creations.len(), error, NOT_AUTHORIZED))
     }
 }
 
 /// Builds a response with the same error for every ACL.
-fn error_response(
-    request: &CreateAclsRequest,
-    error: ErrorCode,
-    message: &'static str,
-) -> CreateAclsResponse {
-    let results = vec![result(error, message); request.creations.len()];
-    CreateAclsResponse { results, ..CreateAclsResponse::default() }
-}
-
-fn result(error: ErrorCode, message: &'static str) -> AclCreationResult {
-    AclCreationResult {
+fn error_response(count: usize, error: ErrorCode, message: &'static str) -> CreateAclsResponse {
+    let result = AclCreationResult {
         error_code: error.code(),
         error_message: Some(message.into()),
         ..AclCreationResult::default()
-    }
+    };
+    CreateAclsResponse { results: vec![result; count], ..CreateAclsResponse::default() }
 }

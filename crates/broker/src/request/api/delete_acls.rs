@@ -17,28 +17,20 @@ impl Handler for DeleteAcls {
     const RULE: Rule = Rule::Cluster(Operation::Alter);
 
     fn handle(ctx: &Context<'_>, request: DeleteAclsRequest) -> Reply<DeleteAclsResponse> {
+        let count = request.filters.len();
+        let reject = |error, message| Reply::Now(error_response(count, error, message));
         if !ctx.security.has_authorizer() {
-            return Reply::Now(error_response(
-                &request,
-                ErrorCode::SecurityDisabled,
-                acls::NO_AUTHORIZER,
-            ));
+            return reject(ErrorCode::SecurityDisabled, acls::NO_AUTHORIZER);
         }
         let is_unknown = request.filters.iter().any(|filter| {
             let types = [filter.resource_type_filter, filter.pattern_type_filter];
             types.contains(&0) || filter.operation == 0 || filter.permission_type == 0
         });
         if is_unknown {
-            return Reply::Now(error_response(
-                &request,
-                ErrorCode::InvalidRequest,
-                acls::UNKNOWN_IN_FILTER,
-            ));
+            return reject(ErrorCode::InvalidRequest, acls::UNKNOWN_IN_FILTER);
         }
-        let count = request.filters.len();
-        forward::forward(ctx, request, forward::TIMEOUT_MS, move |error| DeleteAclsResponse {
-            filter_results: vec![result(error, ""); count],
-            ..DeleteAclsResponse::default()
+        forward::forward(ctx, request, forward::TIMEOUT_MS, move |error| {
+            error_response(count, error, "")
         })
     }
 
@@ -47,24 +39,16 @@ impl Handler for DeleteAcls {
         request: &DeleteAclsRequest,
         error: ErrorCode,
     ) -> Option<DeleteAclsResponse> {
-        Some(error_response(request, error, NOT_AUTHORIZED))
+        Some(error_response(request.filters.len(), error, NOT_AUTHORIZED))
     }
 }
 
 /// Builds a response with the same error for every filter.
-fn error_response(
-    request: &DeleteAclsRequest,
-    error: ErrorCode,
-    message: &'static str,
-) -> DeleteAclsResponse {
-    let filter_results = vec![result(error, message); request.filters.len()];
-    DeleteAclsResponse { filter_results, ..DeleteAclsResponse::default() }
-}
-
-fn result(error: ErrorCode, message: &'static str) -> DeleteAclsFilterResult {
-    DeleteAclsFilterResult {
+fn error_response(count: usize, error: ErrorCode, message: &'static str) -> DeleteAclsResponse {
+    let result = DeleteAclsFilterResult {
         error_code: error.code(),
         error_message: Some(message.into()),
         ..DeleteAclsFilterResult::default()
-    }
+    };
+    DeleteAclsResponse { filter_results: vec![result; count], ..DeleteAclsResponse::default() }
 }

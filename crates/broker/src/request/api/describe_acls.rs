@@ -7,7 +7,7 @@ use ottla_protocol::messages::describe_acls_response::{AclDescription, DescribeA
 use ottla_protocol::messages::{DescribeAclsRequest, DescribeAclsResponse};
 use ottla_security::{Acl, Filter};
 
-use super::{Handler, Operation, Reply, Rule, acls};
+use super::{Handler, Operation, Reply, Rule, acls, error_with_message};
 use crate::clients::listener::ListenerKind;
 use crate::request::context::Context;
 use crate::security::NOT_AUTHORIZED;
@@ -25,8 +25,9 @@ impl Handler for DescribeAcls {
     }
 
     fn handle(ctx: &Context<'_>, request: DescribeAclsRequest) -> Reply<DescribeAclsResponse> {
+        let reject = |error, message| Reply::Now(error_with_message(error, Some(message)));
         if !ctx.security.has_authorizer() {
-            return Reply::Now(failed(ErrorCode::SecurityDisabled, acls::NO_AUTHORIZER));
+            return reject(ErrorCode::SecurityDisabled, acls::NO_AUTHORIZER);
         }
         let filter = Filter {
             resource_type: request.resource_type_filter,
@@ -38,7 +39,7 @@ impl Handler for DescribeAcls {
             permission: request.permission_type,
         };
         if !filter.is_known() {
-            return Reply::Now(failed(ErrorCode::InvalidRequest, acls::UNKNOWN_IN_FILTER));
+            return reject(ErrorCode::InvalidRequest, acls::UNKNOWN_IN_FILTER);
         }
         let mut resources: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for acl in ctx.image.rules().iter().filter(|acl| filter.has(acl)) {
@@ -67,15 +68,7 @@ impl Handler for DescribeAcls {
         error: ErrorCode,
     ) -> Option<DescribeAclsResponse> {
         let is_controller = ctx.connection.listener.kind == ListenerKind::Controller;
-        Some(failed(error, if is_controller { "" } else { NOT_AUTHORIZED }))
-    }
-}
-
-fn failed(error: ErrorCode, message: &'static str) -> DescribeAclsResponse {
-    DescribeAclsResponse {
-        error_code: error.code(),
-        error_message: Some(message.into()),
-        ..DescribeAclsResponse::default()
+        Some(error_with_message(error, Some(if is_controller { "" } else { NOT_AUTHORIZED })))
     }
 }
 

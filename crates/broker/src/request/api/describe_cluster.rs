@@ -6,7 +6,7 @@ use ottla_protocol::messages::describe_cluster_response::DescribeClusterBroker;
 use ottla_protocol::messages::{DescribeClusterRequest, DescribeClusterResponse};
 use ottla_security::Resource;
 
-use super::{Handler, Operation, Reply, Rule, operations};
+use super::{Handler, Operation, Reply, Rule, error_with_message, operations};
 use crate::clients::listener::ListenerKind;
 use crate::request::context::{BrokerEndpoint, Context};
 use crate::security::NOT_AUTHORIZED;
@@ -36,20 +36,12 @@ impl Handler for DescribeCluster {
         };
         let is_controller = listener_type == CONTROLLERS;
         if is_controller && let Err(error) = ctx.check(Operation::Alter, Resource::Cluster) {
-            return Reply::Now(DescribeClusterResponse {
-                error_code: error.code(),
-                error_message: Some(NOT_AUTHORIZED.into()),
-                ..DescribeClusterResponse::default()
-            });
+            return Reply::Now(error_with_message(error, Some(NOT_AUTHORIZED)));
         }
         if let Some((error, message)) =
             validate_endpoint_type(ctx, request.endpoint_type, listener_type)
         {
-            return Reply::Now(DescribeClusterResponse {
-                error_code: error.code(),
-                error_message: Some(message.into()),
-                ..DescribeClusterResponse::default()
-            });
+            return Reply::Now(error_with_message(error, Some(message)));
         }
         // A broker reports itself as the controller, since it forwards. A controller reports the active one.
         let (controller, nodes) = match ctx.connection.listener.kind {

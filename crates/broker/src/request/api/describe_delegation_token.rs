@@ -9,7 +9,7 @@ use ottla_protocol::messages::describe_delegation_token_response::{
 use ottla_protocol::messages::{DescribeDelegationTokenRequest, DescribeDelegationTokenResponse};
 use ottla_security::{Resource, principal};
 
-use super::{Handler, Operation, Reply, Rule, delegation_token};
+use super::{Handler, Operation, Reply, Rule, delegation_token, error_response};
 use crate::request::context::Context;
 
 /// The DescribeDelegationToken API.
@@ -28,10 +28,7 @@ impl Handler for DescribeDelegationToken {
         ctx: &Context<'_>,
         request: DescribeDelegationTokenRequest,
     ) -> Reply<DescribeDelegationTokenResponse> {
-        let failed = |error: ErrorCode| {
-            let error_code = error.code();
-            Reply::Now(DescribeDelegationTokenResponse { error_code, ..Default::default() })
-        };
+        let failed = |error| Reply::Now(error_response(error));
         if !delegation_token::is_allowed(ctx) {
             return failed(ErrorCode::DelegationTokenRequestNotAllowed);
         }

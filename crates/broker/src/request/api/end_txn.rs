@@ -4,7 +4,7 @@ use ottla_coordinator::{TxnCommand, TxnResponse};
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::{EndTxnRequest, EndTxnResponse};
 
-use super::{Handler, Operation, Reply, Rule, transaction};
+use super::{Handler, Operation, Reply, Rule, error_response, transaction};
 use crate::request::context::Context;
 
 pub(super) struct EndTxn;
@@ -19,10 +19,7 @@ impl Handler for EndTxn {
         let command = move |spare| TxnCommand::EndTxn { request: request.clone(), spare };
         transaction::call_with_producer_id(ctx, id, command, |response| match response {
             TxnResponse::EndTxn(response) => response,
-            _ => EndTxnResponse {
-                error_code: ErrorCode::UnknownServerError.code(),
-                ..EndTxnResponse::default()
-            },
+            _ => error_response(ErrorCode::UnknownServerError),
         })
     }
 }

@@ -14,7 +14,10 @@ use ottla_protocol::ids::Monotonic;
 use ottla_protocol::messages::{DefaultPrincipalData, EnvelopeRequest, EnvelopeResponse};
 use ottla_runtime::wait::Promise;
 
-use super::{ErasedReply, ErasedWait, Handler, Operation, Reply, Rule, Throttle, Wait, wait_until};
+use super::{
+    ErasedReply, ErasedWait, Handler, Operation, Reply, Rule, Throttle, Wait, error_response,
+    wait_until,
+};
 use crate::broker::jobs::Job;
 use crate::clients::ConnectionInfo;
 use crate::clients::listener::ListenerKind;
@@ -61,10 +64,6 @@ impl Handler for Envelope {
             Err(error) => Reply::Now(error_response(error)),
         }
     }
-}
-
-fn error_response(error: ErrorCode) -> EnvelopeResponse {
-    EnvelopeResponse { error_code: error.code(), ..EnvelopeResponse::default() }
 }
 
 /// Whether the Envelope comes from another broker's console, which is the case on a broker listener.

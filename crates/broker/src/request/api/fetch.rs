@@ -22,7 +22,7 @@ use ottla_replication::{FollowerFetch, STALLED_FETCH_BYTES, Side};
 use ottla_security::Resource;
 use parking_lot::Mutex;
 
-use super::{Handler, Operation, Reply, Rule, Wait, fetch_metadata};
+use super::{Handler, Operation, Reply, Rule, Wait, error_response, fetch_metadata};
 use crate::broker::jobs::Job;
 use crate::clients::fetch_sessions::{
     FINAL_EPOCH, FetchKey, FetchWant, INITIAL_EPOCH, Session, SessionPartition, Told,
@@ -129,10 +129,6 @@ fn rack(ctx: &Context<'_>, request: &FetchRequest) -> Option<ByteString> {
     let is_other_rack = config.get(keys::BROKER_RACK) != Some(&*request.rack_id);
     (is_other_rack && selector.ends_with("RackAwareReplicaSelector"))
         .then(|| ByteString::from(request.rack_id.to_string()))
-}
-
-fn error_response(error: ErrorCode) -> FetchResponse {
-    FetchResponse { error_code: error.code(), ..FetchResponse::default() }
 }
 
 /// How a request uses its fetch session.

@@ -11,7 +11,7 @@ use ottla_protocol::messages::{FetchRequest, FetchResponse};
 use ottla_protocol::{ErrorCode, Records, Uuid};
 use ottla_raft::{FetchPlace, ReplicaKey};
 
-use super::{Reply, raft, wait_until};
+use super::{Reply, error_response, raft, wait_until};
 use crate::quorum::{LogFetch, LogFound, LogRead};
 use crate::request::context::Context;
 
@@ -24,9 +24,7 @@ const METADATA_TOPIC_ID: Uuid = Uuid::ONE;
 /// Handles a fetch of the metadata log. If there is nothing new, it waits for up to `max_wait_ms`.
 pub(super) fn handle(ctx: &Context<'_>, request: &FetchRequest) -> Reply<FetchResponse> {
     ctx.exempt();
-    let reject = |error: ErrorCode| {
-        Reply::Now(FetchResponse { error_code: error.code(), ..FetchResponse::default() })
-    };
+    let reject = |error| Reply::Now(error_response(error));
     if !raft::is_this_cluster(ctx, request.cluster_id.as_ref()) {
         return reject(ErrorCode::InconsistentClusterId);
     }

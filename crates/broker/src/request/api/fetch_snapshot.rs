@@ -11,7 +11,7 @@ use ottla_protocol::messages::{
 use ottla_protocol::{ErrorCode, Records};
 use ottla_raft::{ReplicaKey, SnapshotKey};
 
-use super::{Handler, Operation, Reply, Rule, raft};
+use super::{Handler, Operation, Reply, Rule, error_response, raft};
 use crate::quorum::SnapshotPiece;
 use crate::request::context::Context;
 
@@ -23,9 +23,7 @@ impl Handler for FetchSnapshot {
     const RULE: Rule = Rule::Cluster(Operation::ClusterAction);
 
     fn handle(ctx: &Context<'_>, request: FetchSnapshotRequest) -> Reply<FetchSnapshotResponse> {
-        let reject = |error: ErrorCode| {
-            Reply::Now(FetchSnapshotResponse { error_code: error.code(), ..Default::default() })
-        };
+        let reject = |error| Reply::Now(error_response(error));
         if !raft::is_this_cluster(ctx, request.cluster_id.as_ref()) {
             return reject(ErrorCode::InconsistentClusterId);
         }

@@ -1,12 +1,12 @@
 //! GetTelemetrySubscriptions (KIP-714): returns which metrics a client should push, and how often.
 
 use ottla_config::keys;
+use ottla_protocol::Uuid;
 use ottla_protocol::messages::{
     GetTelemetrySubscriptionsRequest, GetTelemetrySubscriptionsResponse,
 };
-use ottla_protocol::{ErrorCode, Uuid};
 
-use super::{Handler, Reply, Rule};
+use super::{Handler, Reply, Rule, error_response};
 use crate::request::context::Context;
 
 /// The accepted compression codecs, in order of preference: zstd, lz4, gzip, snappy.
@@ -44,8 +44,4 @@ impl Handler for GetTelemetrySubscriptions {
             Err(error) => error_response(error),
         })
     }
-}
-
-fn error_response(error: ErrorCode) -> GetTelemetrySubscriptionsResponse {
-    GetTelemetrySubscriptionsResponse { error_code: error.code(), ..Default::default() }
 }

@@ -7,7 +7,7 @@ use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::list_config_resources_response::ConfigResource;
 use ottla_protocol::messages::{ListConfigResourcesRequest, ListConfigResourcesResponse};
 
-use super::{Handler, Operation, Reply, Rule};
+use super::{Handler, Operation, Reply, Rule, error_response};
 use crate::request::context::Context;
 
 /// The resource type of a broker's loggers.
@@ -38,8 +38,7 @@ impl Handler for ListConfigResources {
             (_, types) => types,
         };
         if types.iter().any(|kind| !ALL.contains(kind)) {
-            let error_code = ErrorCode::UnsupportedVersion.code();
-            return Reply::Now(ListConfigResourcesResponse { error_code, ..Default::default() });
+            return Reply::Now(error_response(ErrorCode::UnsupportedVersion));
         }
         let mut names = BTreeSet::new();
         for kind in types {

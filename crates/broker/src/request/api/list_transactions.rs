@@ -5,7 +5,7 @@ use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::{ListTransactionsRequest, ListTransactionsResponse};
 use ottla_security::Resource;
 
-use super::{Handler, Operation, Reply, Rule, gather};
+use super::{Handler, Operation, Reply, Rule, error_response, gather};
 use crate::request::context::Context;
 
 pub(super) struct ListTransactions;
@@ -52,8 +52,4 @@ impl Handler for ListTransactions {
             merged
         })
     }
-}
-
-fn error_response(error: ErrorCode) -> ListTransactionsResponse {
-    ListTransactionsResponse { error_code: error.code(), ..Default::default() }
 }

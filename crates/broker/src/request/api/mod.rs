@@ -578,6 +578,19 @@ fn handle<H: Handler>(ctx: &Context<'_>, request: H::Request) -> ErasedReply {
     }
 }
 
+/// Builds a response with only a top-level error code, and a null message if the API has that field.
+fn error_response<R: Message>(error: ErrorCode) -> R {
+    error_with_message(error, None)
+}
+
+/// Builds a response with only a top-level error code and message.
+fn error_with_message<R: Message>(error: ErrorCode, message: Option<&str>) -> R {
+    let mut response = R::default();
+    let has_error_code = response.fail(error.code(), message);
+    debug_assert!(has_error_code, "{} has no top-level error code", R::NAME);
+    response
+}
+
 fn encode_error<R: Message>(ctx: &Context<'_>, error: ErrorCode) -> Option<Response> {
     let mut response = R::default();
     response.fail(error.code(), Some(NOT_AUTHORIZED)).then(|| encode(ctx, &response).ok())?

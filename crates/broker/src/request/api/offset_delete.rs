@@ -10,7 +10,7 @@ use ottla_protocol::messages::{OffsetDeleteRequest, OffsetDeleteResponse};
 use ottla_security::Resource;
 
 use super::offset_commit::readable;
-use super::{Handler, Operation, Reply, Rule, group};
+use super::{Handler, Operation, Reply, Rule, error_response, group};
 use crate::observability::audit::GROUP;
 use crate::observability::health::quoted;
 use crate::request::context::Context;
@@ -24,8 +24,7 @@ impl Handler for OffsetDelete {
 
     fn handle(ctx: &Context<'_>, mut request: OffsetDeleteRequest) -> Reply<OffsetDeleteResponse> {
         if let Err(error) = ctx.check(Operation::Delete, Resource::Group(&request.group_id)) {
-            let error_code = error.code();
-            return Reply::Now(OffsetDeleteResponse { error_code, ..Default::default() });
+            return Reply::Now(error_response(error));
         }
         let mut rejected = Vec::new();
         for topic in &mut request.topics {

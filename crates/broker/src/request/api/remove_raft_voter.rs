@@ -5,7 +5,7 @@ use ottla_protocol::ids::BrokerId;
 use ottla_protocol::messages::{RemoveRaftVoterRequest, RemoveRaftVoterResponse};
 use ottla_raft::{ReplicaKey, VoterChange};
 
-use super::{Handler, Operation, Reply, Rule, raft};
+use super::{Handler, Operation, Reply, Rule, error_with_message, raft};
 use crate::observability::audit::CONTROLLER;
 use crate::quorum::Until;
 use crate::request::context::Context;
@@ -48,9 +48,5 @@ impl Handler for RemoveRaftVoter {
 }
 
 fn error_response(error: ErrorCode, message: String) -> RemoveRaftVoterResponse {
-    RemoveRaftVoterResponse {
-        error_code: error.code(),
-        error_message: Some(message.into()),
-        ..RemoveRaftVoterResponse::default()
-    }
+    error_with_message(error, Some(&message))
 }

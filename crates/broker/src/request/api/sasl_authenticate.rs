@@ -3,7 +3,7 @@
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::{SaslAuthenticateRequest, SaslAuthenticateResponse};
 
-use super::{Handler, Reply, Rule};
+use super::{Handler, Reply, Rule, error_with_message};
 use crate::request::context::Context;
 
 pub(super) struct SaslAuthenticate;
@@ -15,10 +15,6 @@ impl Handler for SaslAuthenticate {
 
     fn handle(_: &Context<'_>, _: SaslAuthenticateRequest) -> Reply<SaslAuthenticateResponse> {
         let message = "this listener does not use SASL; the connection needs no authentication";
-        Reply::Now(SaslAuthenticateResponse {
-            error_code: ErrorCode::IllegalSaslState.code(),
-            error_message: Some(message.into()),
-            ..SaslAuthenticateResponse::default()
-        })
+        Reply::Now(error_with_message(ErrorCode::IllegalSaslState, Some(message)))
     }
 }

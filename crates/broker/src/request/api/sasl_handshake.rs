@@ -3,7 +3,7 @@
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::{SaslHandshakeRequest, SaslHandshakeResponse};
 
-use super::{Handler, Reply, Rule};
+use super::{Handler, Reply, Rule, error_response};
 use crate::request::context::Context;
 
 pub(super) struct SaslHandshake;
@@ -14,9 +14,6 @@ impl Handler for SaslHandshake {
     const RULE: Rule = Rule::Open;
 
     fn handle(_: &Context<'_>, _: SaslHandshakeRequest) -> Reply<SaslHandshakeResponse> {
-        Reply::Now(SaslHandshakeResponse {
-            error_code: ErrorCode::IllegalSaslState.code(),
-            ..SaslHandshakeResponse::default()
-        })
+        Reply::Now(error_response(ErrorCode::IllegalSaslState))
     }
 }

@@ -9,7 +9,7 @@ use ottla_protocol::messages::share_acknowledge_response::{
 use ottla_protocol::messages::{ShareAcknowledgeRequest, ShareAcknowledgeResponse};
 
 use super::share::{Acknowledgements, member};
-use super::{Handler, Operation, Reply, Rule, Wait};
+use super::{Handler, Operation, Reply, Rule, Wait, error_response};
 use crate::request::context::Context;
 use crate::share::{FINAL_EPOCH, INITIAL_EPOCH, settings};
 
@@ -25,10 +25,7 @@ impl Handler for ShareAcknowledge {
         request: ShareAcknowledgeRequest,
     ) -> Reply<ShareAcknowledgeResponse> {
         match begin(ctx, request) {
-            Err(error) => Reply::Now(ShareAcknowledgeResponse {
-                error_code: error.code(),
-                ..Default::default()
-            }),
+            Err(error) => Reply::Now(error_response(error)),
             Ok(wait) => Reply::now_or_wait(ctx, wait, false),
         }
     }

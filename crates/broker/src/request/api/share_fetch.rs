@@ -14,7 +14,7 @@ use ottla_protocol::{ErrorCode, Records};
 use ottla_security::Resource;
 
 use super::share::{Acknowledgements, PartitionId, member};
-use super::{Handler, Operation, Reply, Rule, Wait};
+use super::{Handler, Operation, Reply, Rule, Wait, error_response};
 use crate::request::context::Context;
 use crate::share::{
     AcquireRequest, AcquiredBatches, FINAL_EPOCH, INITIAL_EPOCH, Member, ShareSession,
@@ -46,9 +46,7 @@ impl Handler for ShareFetch {
 
     fn handle(ctx: &Context<'_>, request: ShareFetchRequest) -> Reply<ShareFetchResponse> {
         match begin(ctx, request) {
-            Err(error) => {
-                Reply::Now(ShareFetchResponse { error_code: error.code(), ..Default::default() })
-            }
+            Err(error) => Reply::Now(error_response(error)),
             Ok(wait) => {
                 let expired = wait.deadline <= ctx.now.monotonic;
                 Reply::now_or_wait(ctx, wait, expired)

@@ -6,7 +6,7 @@ use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::{ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse};
 use ottla_security::Resource;
 
-use super::{Handler, Operation, Reply, Rule, group};
+use super::{Handler, Operation, Reply, Rule, error_response, group};
 use crate::coordinator::share::SHARE_STATE_TOPIC;
 use crate::request::context::Context;
 
@@ -45,6 +45,5 @@ impl Handler for ShareGroupHeartbeat {
 }
 
 fn reject(error: ErrorCode) -> Reply<ShareGroupHeartbeatResponse> {
-    let error_code = error.code();
-    Reply::Now(ShareGroupHeartbeatResponse { error_code, ..Default::default() })
+    Reply::Now(error_response(error))
 }

@@ -9,6 +9,7 @@ use ottla_coordinator::{
     Command, Response, ShareGroupState, ShareKey, ShareState, ShareStateAsk, ShareStateCommand,
 };
 use ottla_protocol::ErrorCode;
+use ottla_protocol::codec::Message;
 use ottla_protocol::messages::describe_share_group_offsets_request::{
     DescribeShareGroupOffsetsRequestGroup, DescribeShareGroupOffsetsRequestTopic,
 };
@@ -22,7 +23,7 @@ use ottla_runtime::wait::Promise;
 use ottla_security::Resource;
 
 use super::gather::{gather, gather_then};
-use super::{Handler, Operation, Reply, Rule, group};
+use super::{Handler, Operation, Reply, Rule, error_with_message, group};
 use crate::coordinator::share::SHARE_STATE_TOPIC;
 use crate::observability::audit::GROUP;
 use crate::observability::health::quoted;
@@ -76,7 +77,12 @@ fn audit(ctx: &Context<'_>, group: &str, partitions: usize, what: &str) {
     }
 }
 
-fn error_message(error: ErrorCode) -> Option<ByteString> {
+fn error_response<R: Message>(error: ErrorCode) -> R {
+    error_with_message(error, error_message(error).as_deref())
+}
+
+/// Returns the error's text; `None` on success.
+pub(super) fn error_message(error: ErrorCode) -> Option<ByteString> {
     (error != ErrorCode::None).then(|| error.to_string().into())
 }
 
@@ -242,7 +248,7 @@ impl Handler for AlterShareGroupOffsets {
         request: AlterShareGroupOffsetsRequest,
     ) -> Reply<AlterShareGroupOffsetsResponse> {
         if let Err(error) = ctx.check(Operation::Read, Resource::Group(&request.group_id)) {
-            return Reply::Now(alter_error(error));
+            return Reply::Now(error_response(error));
         }
         if ctx.image.topic(SHARE_STATE_TOPIC).is_none() {
             ctx.create_automatically(vec![SHARE_STATE_TOPIC.into()]);
@@ -250,19 +256,15 @@ impl Handler for AlterShareGroupOffsets {
         let lookups = vec![get_group(ctx, &request.group_id)];
         gather_then(ctx, lookups, move |ctx, responses| {
             match group_state(responses.into_iter().next()) {
-                Ok(group) if !group.is_empty => Reply::Now(alter_error(ErrorCode::NonEmptyGroup)),
-                Err(error) if error != ErrorCode::GroupIdNotFound => Reply::Now(alter_error(error)),
+                Ok(group) if !group.is_empty => {
+                    Reply::Now(error_response(ErrorCode::NonEmptyGroup))
+                }
+                Err(error) if error != ErrorCode::GroupIdNotFound => {
+                    Reply::Now(error_response(error))
+                }
                 known => alter(ctx, request, known.map_or(1, |group| group.epoch)),
             }
         })
-    }
-}
-
-fn alter_error(error: ErrorCode) -> AlterShareGroupOffsetsResponse {
-    AlterShareGroupOffsetsResponse {
-        error_code: error.code(),
-        error_message: error_message(error),
-        ..Default::default()
     }
 }
 
@@ -310,7 +312,7 @@ fn alter(
     gather_then(ctx, promises, move |ctx, states| {
         // Clients retry only top-level errors.
         if let Some(unready) = states.iter().find(|state| is_coordinator_unready(state.error)) {
-            return Reply::Now(alter_error(unready.error));
+            return Reply::Now(error_response(unready.error));
         }
         let mut response = AlterShareGroupOffsetsResponse::default();
         let (mut begun, mut positions) = (Vec::new(), BTreeMap::new());
@@ -340,8 +342,8 @@ fn alter(
         let changed = vec![group::submit(ctx, &group, command)];
         gather(ctx, changed, move |responses| match responses.into_iter().next() {
             Some(Response::ShareBegun(ErrorCode::None)) => response,
-            Some(Response::ShareBegun(error)) => alter_error(error),
-            _ => alter_error(ErrorCode::UnknownServerError),
+            Some(Response::ShareBegun(error)) => error_response(error),
+            _ => error_response(ErrorCode::UnknownServerError),
         })
     })
 }
@@ -358,24 +360,18 @@ impl Handler for DeleteShareGroupOffsets {
         request: DeleteShareGroupOffsetsRequest,
     ) -> Reply<DeleteShareGroupOffsetsResponse> {
         if let Err(error) = ctx.check(Operation::Delete, Resource::Group(&request.group_id)) {
-            return Reply::Now(delete_error(error));
+            return Reply::Now(error_response(error));
         }
         let lookups = vec![get_group(ctx, &request.group_id)];
         gather_then(ctx, lookups, move |ctx, responses| {
             match group_state(responses.into_iter().next()) {
-                Ok(group) if !group.is_empty => Reply::Now(delete_error(ErrorCode::NonEmptyGroup)),
+                Ok(group) if !group.is_empty => {
+                    Reply::Now(error_response(ErrorCode::NonEmptyGroup))
+                }
                 Ok(group) => delete(ctx, request, &group),
-                Err(error) => Reply::Now(delete_error(error)),
+                Err(error) => Reply::Now(error_response(error)),
             }
         })
-    }
-}
-
-fn delete_error(error: ErrorCode) -> DeleteShareGroupOffsetsResponse {
-    DeleteShareGroupOffsetsResponse {
-        error_code: error.code(),
-        error_message: error_message(error),
-        ..Default::default()
     }
 }
 
@@ -420,7 +416,7 @@ fn delete(
                 _ => ErrorCode::UnknownServerError,
             };
             if failed.values().any(|error| is_coordinator_unready(*error)) {
-                return delete_error(ErrorCode::CoordinatorNotAvailable);
+                return error_response(ErrorCode::CoordinatorNotAvailable);
             }
             let topics = topics.into_iter().map(|(topic_name, topic_id, rejected)| {
                 let error = rejected.or(failed.get(&topic_id).copied()).unwrap_or(error);

@@ -13,6 +13,7 @@ use ottla_protocol::{ErrorCode, Uuid};
 use ottla_runtime::wait::Promise;
 use ottla_security::Resource;
 
+use super::share_group_offsets::error_message;
 use super::{Handler, Operation, Reply, Rule};
 use crate::coordinator::share::shard_of;
 use crate::request::context::Context;
@@ -75,10 +76,6 @@ fn immediate_response<R>(reply: Reply<R>) -> Option<R> {
     }
 }
 
-fn message(state: &ShareState) -> Option<ByteString> {
-    (state.error != ErrorCode::None).then(|| state.error.to_string().into())
-}
-
 pub(super) struct InitializeShareGroupState;
 
 impl Handler for InitializeShareGroupState {
@@ -111,7 +108,7 @@ impl Handler for InitializeShareGroupState {
                 let partitions = partitions.iter().map(|(partition, state)| PartitionResult {
                     partition: *partition,
                     error_code: state.error.code(),
-                    error_message: message(state),
+                    error_message: error_message(state.error),
                     ..Default::default()
                 });
                 let partitions = partitions.collect();
@@ -153,7 +150,7 @@ impl Handler for ReadShareGroupState {
                 let partitions = partitions.iter().map(|(partition, state)| r::PartitionResult {
                     partition: *partition,
                     error_code: state.error.code(),
-                    error_message: message(state),
+                    error_message: error_message(state.error),
                     state_epoch: state.state_epoch,
                     start_offset: state.start_offset,
                     state_batches: state
@@ -221,7 +218,7 @@ impl Handler for WriteShareGroupState {
                 let partitions = partitions.iter().map(|(partition, state)| PartitionResult {
                     partition: *partition,
                     error_code: state.error.code(),
-                    error_message: message(state),
+                    error_message: error_message(state.error),
                     ..Default::default()
                 });
                 let partitions = partitions.collect();
@@ -261,7 +258,7 @@ impl Handler for DeleteShareGroupState {
                 let partitions = partitions.iter().map(|(partition, state)| PartitionResult {
                     partition: *partition,
                     error_code: state.error.code(),
-                    error_message: message(state),
+                    error_message: error_message(state.error),
                     ..Default::default()
                 });
                 let partitions = partitions.collect();
@@ -302,7 +299,7 @@ impl Handler for ReadShareGroupStateSummary {
                 let partitions = partitions.iter().map(|(partition, state)| PartitionResult {
                     partition: *partition,
                     error_code: state.error.code(),
-                    error_message: message(state),
+                    error_message: error_message(state.error),
                     state_epoch: state.state_epoch,
                     leader_epoch: state.leader_epoch,
                     start_offset: state.start_offset,

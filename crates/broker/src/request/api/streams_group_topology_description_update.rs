@@ -7,7 +7,7 @@ use ottla_protocol::messages::{
 };
 use ottla_security::Resource;
 
-use super::{Handler, Operation, Reply, Rule};
+use super::{Handler, Operation, Reply, Rule, error_with_message};
 use crate::request::context::Context;
 
 pub(super) struct StreamsGroupTopologyDescriptionUpdate;
@@ -21,18 +21,10 @@ impl Handler for StreamsGroupTopologyDescriptionUpdate {
         ctx: &Context<'_>,
         request: StreamsGroupTopologyDescriptionUpdateRequest,
     ) -> Reply<StreamsGroupTopologyDescriptionUpdateResponse> {
-        let (error, message) = match ctx.check(Operation::Read, Resource::Group(&request.group_id))
-        {
-            Ok(()) => {
-                let message = "No plugin is available to store topology descriptions.";
-                (ErrorCode::UnsupportedVersion, Some(message.into()))
-            }
-            Err(error) => (error, None),
-        };
-        Reply::Now(StreamsGroupTopologyDescriptionUpdateResponse {
-            error_code: error.code(),
-            error_message: message,
-            ..Default::default()
+        let message = "No plugin is available to store topology descriptions.";
+        Reply::Now(match ctx.check(Operation::Read, Resource::Group(&request.group_id)) {
+            Ok(()) => error_with_message(ErrorCode::UnsupportedVersion, Some(message)),
+            Err(error) => error_with_message(error, None),
         })
     }
 }

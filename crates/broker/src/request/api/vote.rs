@@ -6,7 +6,7 @@ use ottla_protocol::messages::vote_response::{NodeEndpoint, PartitionData, Topic
 use ottla_protocol::messages::{VoteRequest, VoteResponse, vote_request as request};
 use ottla_raft::{ReplicaKey, VoteAnswer};
 
-use super::{Handler, Operation, Reply, Rule, raft};
+use super::{Handler, Operation, Reply, Rule, error_response, raft};
 use crate::request::context::Context;
 
 pub(super) struct Vote;
@@ -17,9 +17,7 @@ impl Handler for Vote {
     const RULE: Rule = Rule::Cluster(Operation::ClusterAction);
 
     fn handle(ctx: &Context<'_>, request: VoteRequest) -> Reply<VoteResponse> {
-        let reject = |error: ErrorCode| {
-            Reply::Now(VoteResponse { error_code: error.code(), ..VoteResponse::default() })
-        };
+        let reject = |error| Reply::Now(error_response(error));
         if !raft::is_this_cluster(ctx, request.cluster_id.as_ref()) {
             return reject(ErrorCode::InconsistentClusterId);
         }
@@ -30,10 +28,7 @@ impl Handler for Vote {
         let promise = ctx.quorum.vote(vote);
         raft::when_decided(ctx, promise, |ctx, result| match result {
             Some(result) => response(ctx, &result),
-            None => VoteResponse {
-                error_code: ErrorCode::RequestTimedOut.code(),
-                ..VoteResponse::default()
-            },
+            None => error_response(ErrorCode::RequestTimedOut),
         })
     }
 }
