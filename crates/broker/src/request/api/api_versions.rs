@@ -100,16 +100,12 @@ fn response(ctx: &Context<'_>) -> ApiVersionsResponse {
         .filter(|row| row.is_advertised_on(kind) && (telemetry || !is_telemetry(row.key)));
     // Forwarded APIs advertise only the versions that every controller supports.
     let level = ctx.image.metadata_version();
-    let is_forwarded = |row: &Row| row.forwarded && !ctx.quorum.is_alone();
-    let api_version = |row: &Row| match is_forwarded(row) {
-        true => {
-            let versions = api(row);
-            ApiVersion {
-                max_version: level.known_version(row.key, versions.max_version),
-                ..versions
-            }
+    let api_version = |row: &Row| {
+        let mut versions = api(row);
+        if row.forwarded && !ctx.quorum.is_alone() {
+            versions.max_version = level.known_version(row.key, versions.max_version);
         }
-        false => api(row),
+        versions
     };
     ApiVersionsResponse {
         api_keys: rows.map(api_version).collect(),

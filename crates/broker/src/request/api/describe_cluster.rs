@@ -6,7 +6,7 @@ use ottla_protocol::messages::describe_cluster_response::DescribeClusterBroker;
 use ottla_protocol::messages::{DescribeClusterRequest, DescribeClusterResponse};
 use ottla_security::Resource;
 
-use super::{Handler, Operation, Reply, Rule, error_with_message, operations};
+use super::{Handler, Operation, Reply, Rule, error_with_message, operations, raft};
 use crate::clients::listener::ListenerKind;
 use crate::request::context::{BrokerEndpoint, Context};
 use crate::security::NOT_AUTHORIZED;
@@ -44,14 +44,9 @@ impl Handler for DescribeCluster {
             return Reply::Now(error_with_message(error, Some(message)));
         }
         // A broker reports itself as the controller, since it forwards. A controller reports the active one.
-        let (controller, nodes) = match ctx.connection.listener.kind {
-            ListenerKind::Broker => {
-                (ctx.cache.node_id(), brokers(ctx, request.include_fenced_brokers))
-            }
-            ListenerKind::Controller => {
-                let leader = ctx.quorum.leader(&ctx.connection.listener.name);
-                (leader.id, controllers(ctx))
-            }
+        let (controller, nodes) = match is_controller {
+            true => (raft::leader(ctx).id, controllers(ctx)),
+            false => (ctx.cache.node_id(), brokers(ctx, request.include_fenced_brokers)),
         };
         let mut response = DescribeClusterResponse {
             endpoint_type: listener_type,

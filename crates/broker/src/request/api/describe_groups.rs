@@ -46,7 +46,8 @@ impl Handler for DescribeGroups {
     }
 }
 
-/// Submits a command for the distinct authorized groups. The others get GROUP_AUTHORIZATION_FAILED.
+/// Submits one command per shard for the distinct authorized groups. The others get
+/// GROUP_AUTHORIZATION_FAILED. Without `__consumer_offsets`, every group gets an error.
 pub(super) fn submit_allowed(
     ctx: &Context<'_>,
     mut groups: Vec<ByteString>,
@@ -56,27 +57,18 @@ pub(super) fn submit_allowed(
     super::dedup_by_key(&mut groups, ByteString::clone);
     let is_authorized = |group: &ByteString| ctx.authorize(operation, Resource::Group(group));
     let (allowed, denied): (Vec<_>, Vec<_>) = groups.into_iter().partition(is_authorized);
-    let mut promises = submit_each(ctx, allowed, command);
-    if !denied.is_empty() {
-        let error = ErrorCode::GroupAuthorizationFailed;
-        promises.push(Promise::completed(command(denied).refuse(error)));
-    }
-    promises
-}
-
-/// Submits one command per coordinator shard. Without `__consumer_offsets`, every group gets an error.
-fn submit_each(
-    ctx: &Context<'_>,
-    groups: Vec<ByteString>,
-    command: fn(Vec<ByteString>) -> Command,
-) -> Vec<Arc<Promise<Response>>> {
     let mut by_shard: BTreeMap<_, Vec<_>> = BTreeMap::new();
-    for group in groups {
+    for group in allowed {
         by_shard.entry(group::shard_of(ctx, &group)).or_default().push(group);
     }
     let submit = |(shard, groups)| match shard {
         Ok(index) => ctx.coordinators.groups().submit(ctx, index, command(groups)),
         Err(error) => Promise::completed(command(groups).refuse(error)),
     };
-    by_shard.into_iter().map(submit).collect()
+    let mut promises: Vec<_> = by_shard.into_iter().map(submit).collect();
+    if !denied.is_empty() {
+        let error = ErrorCode::GroupAuthorizationFailed;
+        promises.push(Promise::completed(command(denied).refuse(error)));
+    }
+    promises
 }

@@ -42,22 +42,18 @@ impl Handler for FindCoordinator {
         ctx: &Context<'_>,
         request: FindCoordinatorRequest,
     ) -> Reply<FindCoordinatorResponse> {
-        let keys =
-            if ctx.version() >= BATCHED { request.coordinator_keys } else { vec![request.key] };
-        let found: Vec<_> = keys.into_iter().map(|key| find(ctx, request.key_type, key)).collect();
         if ctx.version() >= BATCHED {
-            let response = FindCoordinatorResponse { coordinators: found, ..Default::default() };
-            return Reply::Now(response);
+            let keys = request.coordinator_keys.into_iter();
+            let coordinators = keys.map(|key| find(ctx, request.key_type, key)).collect();
+            return Reply::Now(FindCoordinatorResponse { coordinators, ..Default::default() });
         }
-        let Some(first) = found.into_iter().next() else {
-            return Reply::Now(FindCoordinatorResponse::default());
-        };
+        let found = find(ctx, request.key_type, request.key);
         Reply::Now(FindCoordinatorResponse {
-            error_code: first.error_code,
-            error_message: Some(legacy_message(&first)),
-            node_id: first.node_id,
-            host: first.host,
-            port: first.port,
+            error_code: found.error_code,
+            error_message: Some(legacy_message(&found)),
+            node_id: found.node_id,
+            host: found.host,
+            port: found.port,
             ..FindCoordinatorResponse::default()
         })
     }

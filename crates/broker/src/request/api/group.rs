@@ -28,10 +28,7 @@ pub(super) fn submit(
     group_id: &str,
     command: Command,
 ) -> Arc<Promise<Response>> {
-    match shard_of(ctx, group_id) {
-        Ok(index) => ctx.coordinators.groups().submit(ctx, index, command),
-        Err(error) => Promise::completed(command.refuse(error)),
-    }
+    submit_guarded(ctx, group_id, command, None)
 }
 
 /// Like [`submit`], for a command that writes records in a client's transaction.

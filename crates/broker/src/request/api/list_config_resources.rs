@@ -7,11 +7,9 @@ use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::list_config_resources_response::ConfigResource;
 use ottla_protocol::messages::{ListConfigResourcesRequest, ListConfigResourcesResponse};
 
+use super::config_resource::BROKER_LOGGER;
 use super::{Handler, Operation, Reply, Rule, error_response};
 use crate::request::context::Context;
-
-/// The resource type of a broker's loggers.
-const BROKER_LOGGER: i8 = 8;
 
 /// All resource types, in numeric order.
 const ALL: [i8; 5] =

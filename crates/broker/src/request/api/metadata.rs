@@ -183,22 +183,21 @@ fn describe_requested(
         } else {
             let name = topic.name.clone().unwrap_or_default();
             let checked = ctx.check(Operation::Describe, Resource::Topic(&name));
+            let reject = |error| failed(Some(name.clone()), Uuid::ZERO, error);
             match ctx.image.topic(&name) {
-                _ if checked.is_err() => {
-                    failed(Some(name), Uuid::ZERO, ErrorCode::TopicAuthorizationFailed)
-                }
+                _ if checked.is_err() => reject(ErrorCode::TopicAuthorizationFailed),
                 Some(found) => describe(ctx, found, operations),
                 None if validate_topic_name(&name).is_err() => {
-                    failed(Some(name), Uuid::ZERO, ErrorCode::InvalidTopicException)
+                    reject(ErrorCode::InvalidTopicException)
                 }
                 None if create && !may_create(ctx, &name) => {
-                    failed(Some(name), Uuid::ZERO, ErrorCode::TopicAuthorizationFailed)
+                    reject(ErrorCode::TopicAuthorizationFailed)
                 }
                 None => {
                     if create {
                         missing.push(name.clone());
                     }
-                    failed(Some(name), Uuid::ZERO, ErrorCode::UnknownTopicOrPartition)
+                    reject(ErrorCode::UnknownTopicOrPartition)
                 }
             }
         };

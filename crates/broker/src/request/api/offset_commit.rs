@@ -1,8 +1,5 @@
 //! OffsetCommit (KIP-98, 345, 848, 1241): commits a group's offsets.
 
-use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
-
 use bytestring::ByteString;
 use ottla_coordinator::{Command, Response};
 use ottla_metadata::TopicImage;
@@ -13,7 +10,6 @@ use ottla_protocol::messages::offset_commit_response::{
 };
 use ottla_protocol::messages::{OffsetCommitRequest, OffsetCommitResponse};
 use ottla_protocol::{ErrorCode, Uuid};
-use ottla_runtime::wait::Promise;
 use ottla_security::Resource;
 
 use super::{Handler, Operation, Reply, Rule, group};
@@ -31,23 +27,18 @@ impl Handler for OffsetCommit {
 
     fn handle(ctx: &Context<'_>, mut request: OffsetCommitRequest) -> Reply<OffsetCommitResponse> {
         if let Err(error) = ctx.check(Operation::Read, Resource::Group(&request.group_id)) {
-            let rejected = Command::OffsetCommit(request).refuse(error);
-            return group::gather(ctx, vec![Promise::completed(rejected)], |responses| {
-                match responses.into_iter().next() {
-                    Some(Response::OffsetCommit(response)) => response,
-                    _ => OffsetCommitResponse::default(),
-                }
+            let response = Command::OffsetCommit(request).refuse(error);
+            return Reply::Now(match response.for_version(ctx.version()) {
+                Response::OffsetCommit(response) => response,
+                _ => OffsetCommitResponse::default(),
             });
         }
-        let mut results = TopicResults { by_id: ctx.version() >= BY_ID, ..TopicResults::default() };
-        for topic in &mut request.topics {
-            if let Some(missing) = take_unknown(ctx, topic) {
-                results.add(missing);
-            }
-        }
+        let by_id = ctx.version() >= BY_ID;
+        let mut rejected: Vec<_> =
+            request.topics.iter_mut().filter_map(|topic| take_unknown(ctx, topic)).collect();
         request.topics.retain(|topic| !topic.partitions.is_empty());
-        if request.topics.is_empty() && !results.topics.is_empty() {
-            let topics = results.topics;
+        if request.topics.is_empty() && !rejected.is_empty() {
+            let topics = merge_topics(rejected, by_id);
             return Reply::Now(OffsetCommitResponse { topics, ..Default::default() });
         }
         let group_id = request.group_id.clone();
@@ -65,43 +56,26 @@ impl Handler for OffsetCommit {
             {
                 audit_context.report_offsets(&group_id);
             }
-            if !results.topics.is_empty() {
-                response.topics.drain(..).for_each(|topic| results.add(topic));
-                response.topics = results.topics;
+            if !rejected.is_empty() {
+                rejected.append(&mut response.topics);
+                response.topics = merge_topics(rejected, by_id);
             }
             response
         })
     }
 }
 
-/// Merges the results into one entry per topic, with the rejected partitions first.
-#[derive(Default)]
-struct TopicResults {
+/// Merges the results into one entry per topic, identified by id or by name.
+fn merge_topics(
+    mut topics: Vec<OffsetCommitResponseTopic>,
     by_id: bool,
-    topics: Vec<OffsetCommitResponseTopic>,
-    /// Each topic's index in `topics`, by id or by name.
-    positions: BTreeMap<(Uuid, ByteString), usize>,
-}
-
-impl TopicResults {
-    fn add(&mut self, topic: OffsetCommitResponseTopic) {
-        let key = if self.by_id {
-            (topic.topic_id, ByteString::new())
-        } else {
-            (Uuid::ZERO, topic.name.clone())
-        };
-        match self.positions.entry(key) {
-            Entry::Vacant(entry) => {
-                entry.insert(self.topics.len());
-                self.topics.push(topic);
-            }
-            Entry::Occupied(entry) => {
-                if let Some(first) = self.topics.get_mut(*entry.get()) {
-                    first.partitions.extend(topic.partitions);
-                }
-            }
-        }
-    }
+) -> Vec<OffsetCommitResponseTopic> {
+    let key = |topic: &OffsetCommitResponseTopic| match by_id {
+        true => (topic.topic_id, ByteString::new()),
+        false => (Uuid::ZERO, topic.name.clone()),
+    };
+    super::merge_by_key(&mut topics, key, |first, topic| first.partitions.extend(topic.partitions));
+    topics
 }
 
 /// Resolves a topic and checks Read on it. The error applies to a missing or denied topic, or to a missing

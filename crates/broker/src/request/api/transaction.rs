@@ -36,7 +36,7 @@ pub(super) fn submit(
 ) -> Arc<Promise<TxnResponse>> {
     match shard_of(ctx, transactional_id) {
         Ok(index) => ctx.coordinators.transactions().submit(ctx, index, command),
-        Err(_) => Promise::completed(command.refuse(ErrorCode::NotCoordinator)),
+        Err(error) => Promise::completed(command.refuse(error)),
     }
 }
 

@@ -28,10 +28,8 @@ impl Handler for UpdateRaftVoter {
         }
         let promise = ctx.quorum.change_voters(change(&request), Until::Committed);
         raft::when_decided(ctx, promise, |ctx, result| {
-            let error = result.map_or(ErrorCode::RequestTimedOut, |result| {
-                result.err().unwrap_or(ErrorCode::None)
-            });
-            build_response(ctx, error)
+            let result = result.unwrap_or(Err(ErrorCode::RequestTimedOut));
+            build_response(ctx, result.err().unwrap_or(ErrorCode::None))
         })
     }
 }
