@@ -9,7 +9,6 @@ use super::{Handler, Operation, Reply, Rule, error_response, group, transaction}
 use crate::coordinator::group::OFFSETS_TOPIC;
 use crate::request::context::Context;
 
-/// The AddOffsetsToTxn API.
 pub(super) struct AddOffsetsToTxn;
 
 impl Handler for AddOffsetsToTxn {

@@ -23,7 +23,6 @@ use crate::request::context::Context;
 /// The first version that only brokers send, with several transactions per request.
 const BATCHED_FROM: i16 = 4;
 
-/// The AddPartitionsToTxn API.
 pub(super) struct AddPartitionsToTxn;
 
 impl Handler for AddPartitionsToTxn {

@@ -11,7 +11,6 @@ use crate::observability::audit::CONTROLLER;
 use crate::quorum::Until;
 use crate::request::context::Context;
 
-/// The AddRaftVoter API.
 pub(super) struct AddRaftVoter;
 
 impl Handler for AddRaftVoter {

@@ -5,7 +5,6 @@ use ottla_protocol::messages::{AllocateProducerIdsRequest, AllocateProducerIdsRe
 use super::{Handler, Operation, Reply, Rule, error_response, forward};
 use crate::request::context::Context;
 
-/// The AllocateProducerIds API.
 pub(super) struct AllocateProducerIds;
 
 impl Handler for AllocateProducerIds {

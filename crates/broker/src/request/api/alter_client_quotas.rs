@@ -9,7 +9,6 @@ use super::{Handler, Operation, Reply, Rule, forward};
 use crate::request::context::Context;
 use crate::security::NOT_AUTHORIZED;
 
-/// The AlterClientQuotas API.
 pub(super) struct AlterClientQuotas;
 
 impl Handler for AlterClientQuotas {

@@ -7,7 +7,6 @@ use ottla_protocol::messages::{AlterConfigsRequest, AlterConfigsResponse};
 use super::{Handler, Operation, Reply, Rule, config_resource};
 use crate::request::context::Context;
 
-/// The AlterConfigs API.
 pub(super) struct AlterConfigs;
 
 impl Handler for AlterConfigs {

@@ -5,7 +5,6 @@ use ottla_protocol::messages::{AlterPartitionRequest, AlterPartitionResponse};
 use super::{Handler, Operation, Reply, Rule, error_response, forward};
 use crate::request::context::Context;
 
-/// The AlterPartition API.
 pub(super) struct AlterPartition;
 
 impl Handler for AlterPartition {

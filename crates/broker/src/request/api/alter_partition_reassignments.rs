@@ -14,7 +14,6 @@ use super::{Handler, Operation, Reply, Rule, forward};
 use crate::request::context::Context;
 use crate::security::NOT_AUTHORIZED;
 
-/// The AlterPartitionReassignments API.
 pub(super) struct AlterPartitionReassignments;
 
 impl Handler for AlterPartitionReassignments {

@@ -17,7 +17,6 @@ use super::{Handler, Operation, Reply, Rule};
 use crate::observability::audit::TOPIC;
 use crate::request::context::Context;
 
-/// The AlterReplicaLogDirs API.
 pub(super) struct AlterReplicaLogDirs;
 
 impl Handler for AlterReplicaLogDirs {

@@ -13,7 +13,6 @@ use super::{Handler, Operation, Reply, Rule, forward};
 use crate::request::context::Context;
 use crate::security::NOT_AUTHORIZED;
 
-/// The AlterUserScramCredentials API.
 pub(super) struct AlterUserScramCredentials;
 
 impl Handler for AlterUserScramCredentials {

@@ -9,7 +9,6 @@ use ottla_protocol::{ApiKey, ErrorCode};
 use super::{Handler, Reply, Row, Rule, TABLE, error_response};
 use crate::request::context::Context;
 
-/// The ApiVersions API.
 pub(super) struct ApiVersions;
 
 impl Handler for ApiVersions {

@@ -5,7 +5,6 @@ use ottla_protocol::messages::{AssignReplicasToDirsRequest, AssignReplicasToDirs
 use super::{Handler, Operation, Reply, Rule, error_response, forward};
 use crate::request::context::Context;
 
-/// The AssignReplicasToDirs API.
 pub(super) struct AssignReplicasToDirs;
 
 impl Handler for AssignReplicasToDirs {

@@ -13,7 +13,6 @@ use ottla_raft::{Address, Claim, ReplicaKey};
 use super::{Handler, Operation, Reply, Rule, raft};
 use crate::request::context::Context;
 
-/// The BeginQuorumEpoch API.
 pub(super) struct BeginQuorumEpoch;
 
 impl Handler for BeginQuorumEpoch {

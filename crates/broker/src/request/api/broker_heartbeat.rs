@@ -7,7 +7,6 @@ use super::{Handler, Operation, Reply, Rule, forward};
 use crate::clients::listener::ListenerKind;
 use crate::request::context::Context;
 
-/// The BrokerHeartbeat API.
 pub(super) struct BrokerHeartbeat;
 
 impl Handler for BrokerHeartbeat {

@@ -5,7 +5,6 @@ use ottla_protocol::messages::{BrokerRegistrationRequest, BrokerRegistrationResp
 use super::{Handler, Operation, Reply, Rule, forward};
 use crate::request::context::Context;
 
-/// The BrokerRegistration API.
 pub(super) struct BrokerRegistration;
 
 impl Handler for BrokerRegistration {

@@ -10,17 +10,13 @@ use super::describe_groups::submit_allowed;
 use super::{Handler, Operation, Reply, Rule, group};
 use crate::request::context::Context;
 
-/// The ConsumerGroupDescribe API.
 pub(super) struct ConsumerGroupDescribe;
 
 impl Handler for ConsumerGroupDescribe {
     type Request = ConsumerGroupDescribeRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=1;
     const RULE: Rule = Rule::Group(Operation::Describe);
-
-    fn cost(_: &Context<'_>, _: &ConsumerGroupDescribeRequest) -> usize {
-        super::limits::UNKNOWN_COST
-    }
+    const COST: usize = super::limits::UNKNOWN_COST;
 
     fn handle(
         ctx: &Context<'_>,

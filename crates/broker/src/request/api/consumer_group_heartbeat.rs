@@ -13,7 +13,6 @@ use crate::request::context::Context;
 /// The client-side workaround for a disabled consumer protocol.
 const ADVICE: &str = "set group.protocol=classic in the consumer";
 
-/// The ConsumerGroupHeartbeat API.
 pub(super) struct ConsumerGroupHeartbeat;
 
 impl Handler for ConsumerGroupHeartbeat {

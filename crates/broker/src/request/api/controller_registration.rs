@@ -5,7 +5,6 @@ use ottla_protocol::messages::{ControllerRegistrationRequest, ControllerRegistra
 use super::{Handler, Operation, Reply, Rule, forward};
 use crate::request::context::Context;
 
-/// The ControllerRegistration API.
 pub(super) struct ControllerRegistration;
 
 impl Handler for ControllerRegistration {

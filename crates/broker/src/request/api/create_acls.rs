@@ -8,7 +8,6 @@ use super::{Handler, Operation, Reply, Rule, acls, forward};
 use crate::request::context::Context;
 use crate::security::NOT_AUTHORIZED;
 
-/// The CreateAcls API.
 pub(super) struct CreateAcls;
 
 impl Handler for CreateAcls {

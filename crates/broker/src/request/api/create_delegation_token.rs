@@ -7,7 +7,6 @@ use ottla_security::{Resource, principal};
 use super::{Handler, Operation, Reply, Rule, delegation_token, forward};
 use crate::request::context::Context;
 
-/// The CreateDelegationToken API.
 pub(super) struct CreateDelegationToken;
 
 impl Handler for CreateDelegationToken {

@@ -9,7 +9,6 @@ use ottla_security::Resource;
 use super::{Handler, Operation, Reply, Rule, forward};
 use crate::request::context::Context;
 
-/// The CreatePartitions API.
 pub(super) struct CreatePartitions;
 
 impl Handler for CreatePartitions {

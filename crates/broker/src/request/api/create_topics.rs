@@ -12,7 +12,6 @@ use super::{Handler, Operation, Reply, Rule, forward};
 use crate::request::context::Context;
 use crate::security::NOT_AUTHORIZED;
 
-/// The CreateTopics API.
 pub(super) struct CreateTopics;
 
 impl Handler for CreateTopics {

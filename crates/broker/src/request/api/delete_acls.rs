@@ -8,7 +8,6 @@ use super::{Handler, Operation, Reply, Rule, acls, forward};
 use crate::request::context::Context;
 use crate::security::NOT_AUTHORIZED;
 
-/// The DeleteAcls API.
 pub(super) struct DeleteAcls;
 
 impl Handler for DeleteAcls {

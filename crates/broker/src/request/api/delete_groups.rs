@@ -19,7 +19,6 @@ use crate::observability::audit::GROUP;
 use crate::observability::health::quoted;
 use crate::request::context::Context;
 
-/// The DeleteGroups API.
 pub(super) struct DeleteGroups;
 
 /// The groups that cannot be deleted, each with its error.

@@ -21,7 +21,6 @@ use crate::request::context::Context;
 /// The request offset that means the high watermark.
 const TO_HIGH_WATERMARK: i64 = -1;
 
-/// The DeleteRecords API.
 pub(super) struct DeleteRecords;
 
 impl Handler for DeleteRecords {

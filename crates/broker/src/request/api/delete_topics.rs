@@ -11,7 +11,6 @@ use super::{Handler, Operation, Reply, Rule, forward};
 use crate::request::context::Context;
 use crate::security::NOT_AUTHORIZED;
 
-/// The DeleteTopics API.
 pub(super) struct DeleteTopics;
 
 impl Handler for DeleteTopics {

@@ -12,17 +12,13 @@ use crate::clients::listener::ListenerKind;
 use crate::request::context::Context;
 use crate::security::NOT_AUTHORIZED;
 
-/// The DescribeAcls API.
 pub(super) struct DescribeAcls;
 
 impl Handler for DescribeAcls {
     type Request = DescribeAclsRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 1..=3;
     const RULE: Rule = Rule::Cluster(Operation::Describe);
-
-    fn cost(_: &Context<'_>, _: &DescribeAclsRequest) -> usize {
-        super::limits::UNKNOWN_COST
-    }
+    const COST: usize = super::limits::UNKNOWN_COST;
 
     fn handle(ctx: &Context<'_>, request: DescribeAclsRequest) -> Reply<DescribeAclsResponse> {
         let reject = |error, message| Reply::Now(error_with_message(error, Some(message)));

@@ -11,17 +11,13 @@ use ottla_protocol::messages::{DescribeClientQuotasRequest, DescribeClientQuotas
 use super::{Handler, Operation, Reply, Rule};
 use crate::request::context::Context;
 
-/// The DescribeClientQuotas API.
 pub(super) struct DescribeClientQuotas;
 
 impl Handler for DescribeClientQuotas {
     type Request = DescribeClientQuotasRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=1;
     const RULE: Rule = Rule::Cluster(Operation::DescribeConfigs);
-
-    fn cost(_: &Context<'_>, _: &DescribeClientQuotasRequest) -> usize {
-        super::limits::UNKNOWN_COST
-    }
+    const COST: usize = super::limits::UNKNOWN_COST;
 
     fn refused(
         _: &Context<'_>,

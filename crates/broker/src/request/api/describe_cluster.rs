@@ -18,7 +18,6 @@ const CONTROLLERS: i8 = 2;
 /// The first version with the `EndpointType` field (KIP-919).
 const ENDPOINT_TYPE_FROM: i16 = 1;
 
-/// The DescribeCluster API.
 pub(super) struct DescribeCluster;
 
 impl Handler for DescribeCluster {

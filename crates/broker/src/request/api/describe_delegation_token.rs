@@ -12,17 +12,13 @@ use ottla_security::{Resource, principal};
 use super::{Handler, Operation, Reply, Rule, delegation_token, error_response};
 use crate::request::context::Context;
 
-/// The DescribeDelegationToken API.
 pub(super) struct DescribeDelegationToken;
 
 impl Handler for DescribeDelegationToken {
     type Request = DescribeDelegationTokenRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 1..=3;
     const RULE: Rule = Rule::Open;
-
-    fn cost(_: &Context<'_>, _: &DescribeDelegationTokenRequest) -> usize {
-        super::limits::UNKNOWN_COST
-    }
+    const COST: usize = super::limits::UNKNOWN_COST;
 
     fn handle(
         ctx: &Context<'_>,

@@ -13,17 +13,13 @@ use ottla_security::Resource;
 use super::{Handler, Operation, Reply, Rule, group};
 use crate::request::context::Context;
 
-/// The DescribeGroups API.
 pub(super) struct DescribeGroups;
 
 impl Handler for DescribeGroups {
     type Request = DescribeGroupsRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=6;
     const RULE: Rule = Rule::Group(Operation::Describe);
-
-    fn cost(_: &Context<'_>, _: &DescribeGroupsRequest) -> usize {
-        super::limits::UNKNOWN_COST
-    }
+    const COST: usize = super::limits::UNKNOWN_COST;
 
     fn handle(ctx: &Context<'_>, request: DescribeGroupsRequest) -> Reply<DescribeGroupsResponse> {
         let operations = request.include_authorized_operations;

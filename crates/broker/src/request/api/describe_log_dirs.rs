@@ -14,7 +14,6 @@ use ottla_replication::partition::{Directory, Partition};
 use super::{Handler, Operation, Reply, Rule};
 use crate::request::context::Context;
 
-/// The DescribeLogDirs API.
 pub(super) struct DescribeLogDirs;
 
 type Topics = BTreeMap<ByteString, Vec<DescribeLogDirsPartition>>;
@@ -23,10 +22,7 @@ impl Handler for DescribeLogDirs {
     type Request = DescribeLogDirsRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 1..=5;
     const RULE: Rule = Rule::Cluster(Operation::Describe);
-
-    fn cost(_: &Context<'_>, _: &DescribeLogDirsRequest) -> usize {
-        super::limits::UNKNOWN_COST
-    }
+    const COST: usize = super::limits::UNKNOWN_COST;
 
     fn handle(
         ctx: &Context<'_>,

@@ -11,17 +11,13 @@ use super::{Handler, Operation, Reply, Rule};
 use crate::request::context::Context;
 use crate::security::NOT_AUTHORIZED;
 
-/// The DescribeProducers API.
 pub(super) struct DescribeProducers;
 
 impl Handler for DescribeProducers {
     type Request = DescribeProducersRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=0;
     const RULE: Rule = Rule::EachTopic(Operation::Read);
-
-    fn cost(_: &Context<'_>, _: &DescribeProducersRequest) -> usize {
-        super::limits::UNKNOWN_COST
-    }
+    const COST: usize = super::limits::UNKNOWN_COST;
 
     fn handle(
         ctx: &Context<'_>,

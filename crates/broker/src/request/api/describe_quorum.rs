@@ -15,7 +15,6 @@ use crate::request::context::Context;
 /// The first version with directory ids and listeners (KIP-853).
 const DIRECTORIES_FROM: i16 = 2;
 
-/// The DescribeQuorum API.
 pub(super) struct DescribeQuorum;
 
 impl Handler for DescribeQuorum {

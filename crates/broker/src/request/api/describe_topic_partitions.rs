@@ -18,7 +18,6 @@ use super::metadata::{ids, leader_error, offline};
 use super::{Handler, Operation, Reply, Rule, operations};
 use crate::request::context::Context;
 
-/// The DescribeTopicPartitions API.
 pub(super) struct DescribeTopicPartitions;
 
 impl Handler for DescribeTopicPartitions {

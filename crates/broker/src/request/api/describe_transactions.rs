@@ -10,17 +10,13 @@ use ottla_security::Resource;
 use super::{Handler, Operation, Reply, Rule, gather, transaction};
 use crate::request::context::Context;
 
-/// The DescribeTransactions API.
 pub(super) struct DescribeTransactions;
 
 impl Handler for DescribeTransactions {
     type Request = DescribeTransactionsRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=0;
     const RULE: Rule = Rule::TransactionalId(Operation::Describe);
-
-    fn cost(_: &Context<'_>, _: &DescribeTransactionsRequest) -> usize {
-        super::limits::UNKNOWN_COST
-    }
+    const COST: usize = super::limits::UNKNOWN_COST;
 
     fn handle(
         ctx: &Context<'_>,

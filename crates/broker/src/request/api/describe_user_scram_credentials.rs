@@ -15,17 +15,13 @@ use ottla_protocol::messages::{
 use super::{Handler, Operation, Reply, Rule};
 use crate::request::context::Context;
 
-/// The DescribeUserScramCredentials API.
 pub(super) struct DescribeUserScramCredentials;
 
 impl Handler for DescribeUserScramCredentials {
     type Request = DescribeUserScramCredentialsRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=0;
     const RULE: Rule = Rule::Cluster(Operation::Describe);
-
-    fn cost(_: &Context<'_>, _: &DescribeUserScramCredentialsRequest) -> usize {
-        super::limits::UNKNOWN_COST
-    }
+    const COST: usize = super::limits::UNKNOWN_COST;
 
     fn refused(
         _: &Context<'_>,

@@ -12,7 +12,6 @@ use super::begin_quorum_epoch::quorum_epoch_helpers;
 use super::{Handler, Operation, Reply, Rule, raft};
 use crate::request::context::Context;
 
-/// The EndQuorumEpoch API.
 pub(super) struct EndQuorumEpoch;
 
 impl Handler for EndQuorumEpoch {

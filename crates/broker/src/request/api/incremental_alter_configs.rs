@@ -16,7 +16,6 @@ use crate::observability::audit::BROKER;
 use crate::observability::loggers;
 use crate::request::context::Context;
 
-/// The IncrementalAlterConfigs API.
 pub(super) struct IncrementalAlterConfigs;
 
 impl Handler for IncrementalAlterConfigs {

@@ -21,10 +21,7 @@ impl Handler for ListConfigResources {
     type Request = ListConfigResourcesRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=1;
     const RULE: Rule = Rule::Cluster(Operation::DescribeConfigs);
-
-    fn cost(_: &Context<'_>, _: &ListConfigResourcesRequest) -> usize {
-        super::limits::UNKNOWN_COST
-    }
+    const COST: usize = super::limits::UNKNOWN_COST;
 
     fn handle(
         ctx: &Context<'_>,

@@ -14,10 +14,7 @@ impl Handler for ListGroups {
     type Request = ListGroupsRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=5;
     const RULE: Rule = Rule::FilterEach(Operation::Describe);
-
-    fn cost(_: &Context<'_>, _: &ListGroupsRequest) -> usize {
-        super::limits::UNKNOWN_COST
-    }
+    const COST: usize = super::limits::UNKNOWN_COST;
 
     fn handle(ctx: &Context<'_>, request: ListGroupsRequest) -> Reply<ListGroupsResponse> {
         let shards = ctx.coordinators.groups().indexes();

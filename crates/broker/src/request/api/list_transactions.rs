@@ -15,10 +15,7 @@ impl Handler for ListTransactions {
     // v1 filters by duration (KIP-994), v2 by a pattern (KIP-1152).
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=2;
     const RULE: Rule = Rule::FilterEach(Operation::Describe);
-
-    fn cost(_: &Context<'_>, _: &ListTransactionsRequest) -> usize {
-        super::limits::UNKNOWN_COST
-    }
+    const COST: usize = super::limits::UNKNOWN_COST;
 
     fn handle(
         ctx: &Context<'_>,

@@ -129,6 +129,8 @@ pub trait Handler: 'static {
     const VERSIONS: RangeInclusive<i16>;
     /// The authorization rule.
     const RULE: Rule;
+    /// The default for [`Handler::cost`], for APIs whose estimate does not depend on the request.
+    const COST: usize = 0;
 
     /// Handles a request, or parks it. Must not block. [`Rule::Cluster`] and [`Rule::ClusterEither`] are
     /// checked before this call; the handler must enforce every other rule itself.
@@ -137,7 +139,7 @@ pub trait Handler: 'static {
     /// Estimates the items in the response, for APIs where they can far exceed those of the request. An
     /// expensive request waits for admission and runs off the network threads.
     fn cost(_ctx: &Context<'_>, _request: &Self::Request) -> usize {
-        0
+        Self::COST
     }
 
     /// Builds the response to a request that the cluster rule denies; `None` closes the connection. APIs

@@ -14,10 +14,7 @@ impl Handler for ShareGroupDescribe {
     type Request = ShareGroupDescribeRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 1..=1;
     const RULE: Rule = Rule::Group(Operation::Describe);
-
-    fn cost(_: &Context<'_>, _: &ShareGroupDescribeRequest) -> usize {
-        super::limits::UNKNOWN_COST
-    }
+    const COST: usize = super::limits::UNKNOWN_COST;
 
     fn handle(
         ctx: &Context<'_>,

@@ -100,10 +100,7 @@ impl Handler for DescribeShareGroupOffsets {
     type Request = DescribeShareGroupOffsetsRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=1;
     const RULE: Rule = Rule::Group(Operation::Describe);
-
-    fn cost(_: &Context<'_>, _: &DescribeShareGroupOffsetsRequest) -> usize {
-        super::limits::UNKNOWN_COST
-    }
+    const COST: usize = super::limits::UNKNOWN_COST;
 
     fn handle(
         ctx: &Context<'_>,

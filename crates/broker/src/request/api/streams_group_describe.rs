@@ -19,10 +19,7 @@ impl Handler for StreamsGroupDescribe {
     type Request = StreamsGroupDescribeRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=1;
     const RULE: Rule = Rule::Group(Operation::Describe);
-
-    fn cost(_: &Context<'_>, _: &StreamsGroupDescribeRequest) -> usize {
-        super::limits::UNKNOWN_COST
-    }
+    const COST: usize = super::limits::UNKNOWN_COST;
 
     fn handle(
         ctx: &Context<'_>,
