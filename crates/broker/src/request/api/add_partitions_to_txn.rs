@@ -17,13 +17,12 @@ use ottla_protocol::messages::{AddPartitionsToTxnRequest, AddPartitionsToTxnResp
 use ottla_runtime::wait::Promise;
 use ottla_security::Resource;
 
-use super::{Handler, Operation, Reply, Rule, gather, transaction};
+use super::{Handler, Operation, Reply, Rule, error_response, gather, transaction};
 use crate::request::context::Context;
 
 /// The first version that only brokers send, with several transactions per request.
 const BATCHED_FROM: i16 = 4;
 
-/// The AddPartitionsToTxn API.
 pub(super) struct AddPartitionsToTxn;
 
 impl Handler for AddPartitionsToTxn {
@@ -37,8 +36,7 @@ impl Handler for AddPartitionsToTxn {
     ) -> Reply<AddPartitionsToTxnResponse> {
         let batched = ctx.version() >= BATCHED_FROM;
         if batched && let Err(error) = ctx.check(Operation::ClusterAction, Resource::Cluster) {
-            let error_code = error.code();
-            return Reply::Now(AddPartitionsToTxnResponse { error_code, ..Default::default() });
+            return Reply::Now(error_response(error));
         }
         let transactions = if batched {
             request.transactions

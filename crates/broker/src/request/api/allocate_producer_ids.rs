@@ -2,10 +2,9 @@
 
 use ottla_protocol::messages::{AllocateProducerIdsRequest, AllocateProducerIdsResponse};
 
-use super::{Handler, Operation, Reply, Rule, forward};
+use super::{Handler, Operation, Reply, Rule, error_response, forward};
 use crate::request::context::Context;
 
-/// The AllocateProducerIds API.
 pub(super) struct AllocateProducerIds;
 
 impl Handler for AllocateProducerIds {
@@ -17,9 +16,6 @@ impl Handler for AllocateProducerIds {
         ctx: &Context<'_>,
         request: AllocateProducerIdsRequest,
     ) -> Reply<AllocateProducerIdsResponse> {
-        forward::forward(ctx, request, forward::TIMEOUT_MS, |error| AllocateProducerIdsResponse {
-            error_code: error.code(),
-            ..AllocateProducerIdsResponse::default()
-        })
+        forward::forward(ctx, request, forward::TIMEOUT_MS, error_response)
     }
 }

@@ -2,10 +2,9 @@
 
 use ottla_protocol::messages::{AlterPartitionRequest, AlterPartitionResponse};
 
-use super::{Handler, Operation, Reply, Rule, forward};
+use super::{Handler, Operation, Reply, Rule, error_response, forward};
 use crate::request::context::Context;
 
-/// The AlterPartition API.
 pub(super) struct AlterPartition;
 
 impl Handler for AlterPartition {
@@ -14,9 +13,6 @@ impl Handler for AlterPartition {
     const RULE: Rule = Rule::Cluster(Operation::ClusterAction);
 
     fn handle(ctx: &Context<'_>, request: AlterPartitionRequest) -> Reply<AlterPartitionResponse> {
-        forward::forward(ctx, request, forward::TIMEOUT_MS, |error| AlterPartitionResponse {
-            error_code: error.code(),
-            ..AlterPartitionResponse::default()
-        })
+        forward::forward(ctx, request, forward::TIMEOUT_MS, error_response)
     }
 }

@@ -6,10 +6,9 @@ use ottla_protocol::messages::api_versions_response::{
 use ottla_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
 use ottla_protocol::{ApiKey, ErrorCode};
 
-use super::{Handler, Reply, Row, Rule, TABLE};
+use super::{Handler, Reply, Row, Rule, TABLE, error_response};
 use crate::request::context::Context;
 
-/// The ApiVersions API.
 pub(super) struct ApiVersions;
 
 impl Handler for ApiVersions {
@@ -19,10 +18,7 @@ impl Handler for ApiVersions {
 
     fn handle(ctx: &Context<'_>, request: ApiVersionsRequest) -> Reply<ApiVersionsResponse> {
         if let Err(error) = check(ctx, &request) {
-            return Reply::Now(ApiVersionsResponse {
-                error_code: error.code(),
-                ..Default::default()
-            });
+            return Reply::Now(error_response(error));
         }
         if ctx.version() >= 3 {
             let (name, version) = (&request.client_software_name, &request.client_software_version);
@@ -103,16 +99,12 @@ fn response(ctx: &Context<'_>) -> ApiVersionsResponse {
         .filter(|row| row.is_advertised_on(kind) && (telemetry || !is_telemetry(row.key)));
     // Forwarded APIs advertise only the versions that every controller supports.
     let level = ctx.image.metadata_version();
-    let is_forwarded = |row: &Row| row.forwarded && !ctx.quorum.is_alone();
-    let api_version = |row: &Row| match is_forwarded(row) {
-        true => {
-            let versions = api(row);
-            ApiVersion {
-                max_version: level.known_version(row.key, versions.max_version),
-                ..versions
-            }
+    let api_version = |row: &Row| {
+        let mut versions = api(row);
+        if row.forwarded && !ctx.quorum.is_alone() {
+            versions.max_version = level.known_version(row.key, versions.max_version);
         }
-        false => api(row),
+        versions
     };
     ApiVersionsResponse {
         api_keys: rows.map(api_version).collect(),

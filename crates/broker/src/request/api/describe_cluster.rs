@@ -6,7 +6,7 @@ use ottla_protocol::messages::describe_cluster_response::DescribeClusterBroker;
 use ottla_protocol::messages::{DescribeClusterRequest, DescribeClusterResponse};
 use ottla_security::Resource;
 
-use super::{Handler, Operation, Reply, Rule, operations};
+use super::{Handler, Operation, Reply, Rule, error_with_message, operations, raft};
 use crate::clients::listener::ListenerKind;
 use crate::request::context::{BrokerEndpoint, Context};
 use crate::security::NOT_AUTHORIZED;
@@ -18,7 +18,6 @@ const CONTROLLERS: i8 = 2;
 /// The first version with the `EndpointType` field (KIP-919).
 const ENDPOINT_TYPE_FROM: i16 = 1;
 
-/// The DescribeCluster API.
 pub(super) struct DescribeCluster;
 
 impl Handler for DescribeCluster {
@@ -36,30 +35,17 @@ impl Handler for DescribeCluster {
         };
         let is_controller = listener_type == CONTROLLERS;
         if is_controller && let Err(error) = ctx.check(Operation::Alter, Resource::Cluster) {
-            return Reply::Now(DescribeClusterResponse {
-                error_code: error.code(),
-                error_message: Some(NOT_AUTHORIZED.into()),
-                ..DescribeClusterResponse::default()
-            });
+            return Reply::Now(error_with_message(error, Some(NOT_AUTHORIZED)));
         }
         if let Some((error, message)) =
             validate_endpoint_type(ctx, request.endpoint_type, listener_type)
         {
-            return Reply::Now(DescribeClusterResponse {
-                error_code: error.code(),
-                error_message: Some(message.into()),
-                ..DescribeClusterResponse::default()
-            });
+            return Reply::Now(error_with_message(error, Some(message)));
         }
         // A broker reports itself as the controller, since it forwards. A controller reports the active one.
-        let (controller, nodes) = match ctx.connection.listener.kind {
-            ListenerKind::Broker => {
-                (ctx.cache.node_id(), brokers(ctx, request.include_fenced_brokers))
-            }
-            ListenerKind::Controller => {
-                let leader = ctx.quorum.leader(&ctx.connection.listener.name);
-                (leader.id, controllers(ctx))
-            }
+        let (controller, nodes) = match is_controller {
+            true => (raft::leader(ctx).id, controllers(ctx)),
+            false => (ctx.cache.node_id(), brokers(ctx, request.include_fenced_brokers)),
         };
         let mut response = DescribeClusterResponse {
             endpoint_type: listener_type,

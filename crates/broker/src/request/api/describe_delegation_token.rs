@@ -9,29 +9,22 @@ use ottla_protocol::messages::describe_delegation_token_response::{
 use ottla_protocol::messages::{DescribeDelegationTokenRequest, DescribeDelegationTokenResponse};
 use ottla_security::{Resource, principal};
 
-use super::{Handler, Operation, Reply, Rule, delegation_token};
+use super::{Handler, Operation, Reply, Rule, delegation_token, error_response};
 use crate::request::context::Context;
 
-/// The DescribeDelegationToken API.
 pub(super) struct DescribeDelegationToken;
 
 impl Handler for DescribeDelegationToken {
     type Request = DescribeDelegationTokenRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 1..=3;
     const RULE: Rule = Rule::Open;
-
-    fn cost(_: &Context<'_>, _: &DescribeDelegationTokenRequest) -> usize {
-        super::limits::UNKNOWN_COST
-    }
+    const COST: usize = super::limits::UNKNOWN_COST;
 
     fn handle(
         ctx: &Context<'_>,
         request: DescribeDelegationTokenRequest,
     ) -> Reply<DescribeDelegationTokenResponse> {
-        let failed = |error: ErrorCode| {
-            let error_code = error.code();
-            Reply::Now(DescribeDelegationTokenResponse { error_code, ..Default::default() })
-        };
+        let failed = |error| Reply::Now(error_response(error));
         if !delegation_token::is_allowed(ctx) {
             return failed(ErrorCode::DelegationTokenRequestNotAllowed);
         }

@@ -7,11 +7,9 @@ use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::list_config_resources_response::ConfigResource;
 use ottla_protocol::messages::{ListConfigResourcesRequest, ListConfigResourcesResponse};
 
-use super::{Handler, Operation, Reply, Rule};
+use super::config_resource::BROKER_LOGGER;
+use super::{Handler, Operation, Reply, Rule, error_response};
 use crate::request::context::Context;
-
-/// The resource type of a broker's loggers.
-const BROKER_LOGGER: i8 = 8;
 
 /// All resource types, in numeric order.
 const ALL: [i8; 5] =
@@ -23,10 +21,7 @@ impl Handler for ListConfigResources {
     type Request = ListConfigResourcesRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=1;
     const RULE: Rule = Rule::Cluster(Operation::DescribeConfigs);
-
-    fn cost(_: &Context<'_>, _: &ListConfigResourcesRequest) -> usize {
-        super::limits::UNKNOWN_COST
-    }
+    const COST: usize = super::limits::UNKNOWN_COST;
 
     fn handle(
         ctx: &Context<'_>,
@@ -38,8 +33,7 @@ impl Handler for ListConfigResources {
             (_, types) => types,
         };
         if types.iter().any(|kind| !ALL.contains(kind)) {
-            let error_code = ErrorCode::UnsupportedVersion.code();
-            return Reply::Now(ListConfigResourcesResponse { error_code, ..Default::default() });
+            return Reply::Now(error_response(ErrorCode::UnsupportedVersion));
         }
         let mut names = BTreeSet::new();
         for kind in types {

@@ -5,7 +5,7 @@ use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::{ListTransactionsRequest, ListTransactionsResponse};
 use ottla_security::Resource;
 
-use super::{Handler, Operation, Reply, Rule, gather};
+use super::{Handler, Operation, Reply, Rule, error_response, gather};
 use crate::request::context::Context;
 
 pub(super) struct ListTransactions;
@@ -15,10 +15,7 @@ impl Handler for ListTransactions {
     // v1 filters by duration (KIP-994), v2 by a pattern (KIP-1152).
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=2;
     const RULE: Rule = Rule::FilterEach(Operation::Describe);
-
-    fn cost(_: &Context<'_>, _: &ListTransactionsRequest) -> usize {
-        super::limits::UNKNOWN_COST
-    }
+    const COST: usize = super::limits::UNKNOWN_COST;
 
     fn handle(
         ctx: &Context<'_>,
@@ -52,8 +49,4 @@ impl Handler for ListTransactions {
             merged
         })
     }
-}
-
-fn error_response(error: ErrorCode) -> ListTransactionsResponse {
-    ListTransactionsResponse { error_code: error.code(), ..Default::default() }
 }

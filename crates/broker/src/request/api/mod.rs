@@ -129,6 +129,8 @@ pub trait Handler: 'static {
     const VERSIONS: RangeInclusive<i16>;
     /// The authorization rule.
     const RULE: Rule;
+    /// The default for [`Handler::cost`], for APIs whose estimate does not depend on the request.
+    const COST: usize = 0;
 
     /// Handles a request, or parks it. Must not block. [`Rule::Cluster`] and [`Rule::ClusterEither`] are
     /// checked before this call; the handler must enforce every other rule itself.
@@ -137,7 +139,7 @@ pub trait Handler: 'static {
     /// Estimates the items in the response, for APIs where they can far exceed those of the request. An
     /// expensive request waits for admission and runs off the network threads.
     fn cost(_ctx: &Context<'_>, _request: &Self::Request) -> usize {
-        0
+        Self::COST
     }
 
     /// Builds the response to a request that the cluster rule denies; `None` closes the connection. APIs
@@ -172,6 +174,14 @@ impl<R> Reply<R> {
     pub fn wait(wait: impl Wait<R> + 'static) -> Self {
         Self::Wait(Box::new(wait))
     }
+
+    /// Polls `wait` once, and parks the request unless that completes it.
+    fn now_or_wait(ctx: &Context<'_>, mut wait: impl Wait<R> + 'static, expired: bool) -> Self {
+        match wait.poll(ctx, expired) {
+            Some(response) => Self::Now(response),
+            None => Self::wait(wait),
+        }
+    }
 }
 
 /// A parked request, like a delayed operation in Kafka's purgatory.
@@ -192,6 +202,29 @@ pub trait Wait<R>: Send {
     /// Converts the response from [`Wait::poll`] into a reply. By default it is sent.
     fn reply(&self, response: R) -> Reply<R> {
         Reply::Now(response)
+    }
+}
+
+/// Returns a [`Wait`] with a fixed deadline, whose [`Wait::poll`] is the closure.
+fn wait_until<R>(
+    deadline: Monotonic,
+    poll: impl FnMut(&Context<'_>, bool) -> Option<R> + Send,
+) -> impl Wait<R> {
+    PollFn { deadline, poll }
+}
+
+struct PollFn<F> {
+    deadline: Monotonic,
+    poll: F,
+}
+
+impl<R, F: FnMut(&Context<'_>, bool) -> Option<R> + Send> Wait<R> for PollFn<F> {
+    fn poll(&mut self, ctx: &Context<'_>, expired: bool) -> Option<R> {
+        (self.poll)(ctx, expired)
+    }
+
+    fn deadline(&self) -> Monotonic {
+        self.deadline
     }
 }
 
@@ -545,6 +578,19 @@ fn handle<H: Handler>(ctx: &Context<'_>, request: H::Request) -> ErasedReply {
         Reply::Close(reason) => ErasedReply::Close(reason),
         Reply::Wait(wait) => ErasedReply::Wait(Box::new(Erased(wait))),
     }
+}
+
+/// Builds a response with only a top-level error code, and a null message if the API has that field.
+fn error_response<R: Message>(error: ErrorCode) -> R {
+    error_with_message(error, None)
+}
+
+/// Builds a response with only a top-level error code and message.
+fn error_with_message<R: Message>(error: ErrorCode, message: Option<&str>) -> R {
+    let mut response = R::default();
+    let has_error_code = response.fail(error.code(), message);
+    debug_assert!(has_error_code, "{} has no top-level error code", R::NAME);
+    response
 }
 
 fn encode_error<R: Message>(ctx: &Context<'_>, error: ErrorCode) -> Option<Response> {

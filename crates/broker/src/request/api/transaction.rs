@@ -36,7 +36,7 @@ pub(super) fn submit(
 ) -> Arc<Promise<TxnResponse>> {
     match shard_of(ctx, transactional_id) {
         Ok(index) => ctx.coordinators.transactions().submit(ctx, index, command),
-        Err(_) => Promise::completed(command.refuse(ErrorCode::NotCoordinator)),
+        Err(error) => Promise::completed(command.refuse(error)),
     }
 }
 
@@ -93,11 +93,8 @@ pub(super) fn call_with_producer_id<R: Send + 'static>(
 ) -> Reply<R> {
     let step = Step::InFlight(submit_authorized(ctx, &transactional_id, command(None)));
     let command = Box::new(command);
-    let mut wait = ProducerIdCall { transactional_id, command, extract, step };
-    match wait.poll(ctx, false) {
-        Some(response) => Reply::Now(response),
-        None => Reply::wait(wait),
-    }
+    let wait = ProducerIdCall { transactional_id, command, extract, step };
+    Reply::now_or_wait(ctx, wait, false)
 }
 
 struct ProducerIdCall<R> {
