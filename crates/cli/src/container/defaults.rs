@@ -125,7 +125,7 @@ impl<'a> Endpoint<'a> {
     }
 
     /// Whether the host is a wildcard address, which cannot be advertised.
-    fn is_everywhere(&self) -> bool {
+    fn is_wildcard(&self) -> bool {
         ["", "0.0.0.0", "[::]", "::"].contains(&self.host)
     }
 }
@@ -187,9 +187,8 @@ impl Draft {
             taken.into_iter().find(|value| !value.is_empty())
         };
         let (host, port) = (take(&["host.name", "host"]), take(&["port"]));
-        let told = take(&["advertised.host.name", "advertised.host"]);
-        let told_port = take(&["advertised.port"]);
-        let advertised = match (told, told_port) {
+        let advertised_host = take(&["advertised.host.name", "advertised.host"]);
+        let advertised = match (advertised_host, take(&["advertised.port"])) {
             (None, None) => None,
             (host, port) => Some((host.unwrap_or_default(), port)),
         };
@@ -201,10 +200,10 @@ impl Draft {
     fn listeners(&mut self, old: &OldAddress) {
         let mut listeners = self.list("listeners");
         if listeners.is_empty() {
-            let told = self.list("advertised.listeners");
-            let bound = told.iter().map(|told| Endpoint::parse(told));
+            let advertised = self.list("advertised.listeners");
+            let endpoints = advertised.iter().map(|text| Endpoint::parse(text));
             listeners =
-                bound.map(|told| format!("{}://0.0.0.0:{}", told.name, told.port)).collect();
+                endpoints.map(|one| format!("{}://0.0.0.0:{}", one.name, one.port)).collect();
         }
         if listeners.is_empty() {
             let port = old.port.clone().unwrap_or_else(|| CLIENT_PORT.to_string());
@@ -237,33 +236,31 @@ impl Draft {
     /// Completes `advertised.listeners`. A wildcard listener gets an empty host by default, which advertises
     /// to each client the address that it connected to.
     fn advertised(&mut self, old: &OldAddress) {
-        let told = self.list("advertised.listeners");
-        if !told.is_empty() {
+        let advertised = self.list("advertised.listeners");
+        if !advertised.is_empty() {
             // Keep the first host: `hostname -i` prints one address per network of the container.
-            let one = |told: &String| {
-                let Endpoint { name, host, port } = Endpoint::parse(told);
+            let one = |text: &String| {
+                let Endpoint { name, host, port } = Endpoint::parse(text);
                 let host = host.split_whitespace().next().unwrap_or_default();
                 format!("{name}://{host}:{port}")
             };
-            return self
-                .set("advertised.listeners", told.iter().map(one).collect::<Vec<_>>().join(","));
+            let advertised: Vec<_> = advertised.iter().map(one).collect();
+            return self.set("advertised.listeners", advertised.join(","));
         }
         let controllers = self.list("controller.listener.names");
         let mut old = old.advertised.as_ref();
-        let mut told = Vec::new();
+        let mut advertised = Vec::new();
         for text in self.list("listeners").iter().filter(|text| !is_of(&controllers, text)) {
             let Endpoint { name, host, port } = Endpoint::parse(text);
-            let host = if Endpoint::parse(text).is_everywhere() { "" } else { host };
+            let host = if Endpoint::parse(text).is_wildcard() { "" } else { host };
             // The legacy settings describe only one listener.
             let (host, port) = match old.take() {
-                Some((old_host, old_port)) => {
-                    (old_host.as_str(), old_port.as_deref().unwrap_or(port))
-                }
+                Some((host, old_port)) => (host.as_str(), old_port.as_deref().unwrap_or(port)),
                 None => (host, port),
             };
-            told.push(format!("{name}://{host}:{port}"));
+            advertised.push(format!("{name}://{host}:{port}"));
         }
-        self.set("advertised.listeners", told.join(","));
+        self.set("advertised.listeners", advertised.join(","));
     }
 
     /// Maps an unmapped controller listener to PLAINTEXT. If another listener uses TLS or SASL, this happens
@@ -290,23 +287,16 @@ impl Draft {
 
     /// Defaults the inter-broker listener to `PLAINTEXT`, as Kafka does, or else to the first listener.
     fn inter_broker(&mut self) {
-        if ["inter.broker.listener.name", "security.inter.broker.protocol"]
-            .iter()
-            .any(|key| self.settings.contains_key(*key))
-        {
+        let keys = ["inter.broker.listener.name", "security.inter.broker.protocol"];
+        if keys.iter().any(|key| self.settings.contains_key(*key)) {
             return;
         }
         let controllers = self.list("controller.listener.names");
-        let told = self.list("advertised.listeners");
-        let told: Vec<_> = told.iter().filter(|text| !is_of(&controllers, text)).collect();
-        let is_plaintext = |text: &&&String| Endpoint::parse(text).is("PLAINTEXT");
-        let name = told
-            .iter()
-            .find(is_plaintext)
-            .or(told.first())
-            .map(|text| Endpoint::parse(text).name.to_owned());
-        if let Some(name) = name {
-            self.set("inter.broker.listener.name", name);
+        let advertised = self.list("advertised.listeners");
+        let brokers = advertised.iter().filter(|text| !is_of(&controllers, text));
+        let brokers: Vec<_> = brokers.map(|text| Endpoint::parse(text)).collect();
+        if let Some(listener) = brokers.iter().find(|one| one.is("PLAINTEXT")).or(brokers.first()) {
+            self.set("inter.broker.listener.name", listener.name);
         }
     }
 

@@ -72,7 +72,7 @@ impl Environment {
     /// Classifies the variables. `KAFKA_CFG_` overrides `KAFKA_`, and later variables override earlier ones.
     pub(super) fn read(variables: &[(String, String)]) -> Self {
         let mut read = Self::default();
-        let mut idle: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
+        let mut ignored: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
         let mut separator = ",";
         let mut topics = "";
         let is_cfg = |name: &str| name.starts_with("KAFKA_CFG_");
@@ -81,9 +81,7 @@ impl Environment {
             match name.as_str() {
                 "KAFKA_CREATE_TOPICS" => topics = value,
                 "KAFKA_CREATE_TOPICS_SEPARATOR" if !value.is_empty() => separator = value,
-                "KAFKA_LOG4J_ROOT_LOGLEVEL" => {
-                    read.set("ottla.log.level", &level(value), name);
-                }
+                "KAFKA_LOG4J_ROOT_LOGLEVEL" => read.set("ottla.log.level", &level(value), name),
                 // The server reads these properties from the environment itself.
                 "KAFKA_OPTS" if PROPERTIES.iter().any(|name| value.contains(name)) => {}
                 _ if is_any(&super::quorum::VARIABLES, name) => {
@@ -95,21 +93,17 @@ impl Environment {
                 _ if !name.starts_with("KAFKA_")
                     || is_any(&OF_IMAGES, name)
                     || is_any(&CLUSTER_IDS, name) => {}
-                _ if is_injected(name, value) => {
-                    let why = "are set by Kubernetes for Services with a matching name";
-                    idle.entry(why).or_default().insert(name);
-                }
-                _ => match without_effect(name) {
+                _ => match ignore_reason(name, value) {
                     Some(why) => {
-                        idle.entry(why).or_default().insert(name);
+                        ignored.entry(why).or_default().insert(name);
                     }
-                    None => read.setting(name, value, &mut idle),
+                    None if key_of(name).is_empty() => {}
+                    None => read.set(&key_of(name), value, name),
                 },
             }
         }
         let find = |wanted: &&str| {
-            let set =
-                variables.iter().rev().find(|(name, id)| name == wanted && !id.trim().is_empty());
+            let set = variables.iter().rfind(|(name, id)| name == wanted && !id.trim().is_empty());
             set.map(|(_, id)| id.trim().to_owned())
         };
         read.cluster_id = CLUSTER_IDS.iter().find_map(find);
@@ -119,26 +113,8 @@ impl Environment {
             let names: Vec<_> = names.into_iter().collect();
             format!("{}: ignored; these variables {why}", names.join(", "))
         };
-        read.notes = idle.into_iter().map(note).collect();
+        read.notes = ignored.into_iter().map(note).collect();
         read
-    }
-
-    fn setting<'a>(
-        &mut self,
-        name: &'a str,
-        value: &str,
-        idle: &mut BTreeMap<&str, BTreeSet<&'a str>>,
-    ) {
-        let key = key_of(name);
-        if key.starts_with("zookeeper.") {
-            let why = "configure ZooKeeper, which Ottla does not use";
-            idle.entry(why).or_default().insert(name);
-        } else if is_key(&key) {
-            self.set(&key, value, name);
-        } else if !key.is_empty() {
-            let why = "do not match any Kafka 4.4 broker setting";
-            idle.entry(why).or_default().insert(name);
-        }
     }
 
     fn set(&mut self, key: &str, value: &str, variable: &str) {
@@ -188,19 +164,25 @@ fn is_injected(name: &str, value: &str) -> bool {
         || name.contains("_SERVICE_PORT_");
     let is_url = ["tcp://", "udp://", "sctp://"].iter().any(|scheme| value.starts_with(scheme));
     let words: Vec<_> = name.split('_').collect();
-    let of_port = words.windows(3).any(|three| match three {
-        [port, number, protocol] => {
-            *port == "PORT"
-                && number.parse::<u16>().is_ok()
-                && ["TCP", "UDP", "SCTP"].contains(protocol)
-        }
-        _ => false,
-    });
+    let is_port = |number: &str| number.parse::<u16>().is_ok();
+    let of_port = words
+        .windows(3)
+        .any(|three| matches!(three, ["PORT", number, "TCP" | "UDP" | "SCTP"] if is_port(number)));
     of_service || is_url || of_port
 }
 
-fn without_effect(name: &str) -> Option<&'static str> {
-    WITHOUT_EFFECT.iter().find(|(_, names)| is_any(names, name)).map(|(why, _)| *why)
+/// Why a `KAFKA_*` variable has no effect; `None` if it names a setting or its key is empty.
+fn ignore_reason(name: &str, value: &str) -> Option<&'static str> {
+    let key = key_of(name);
+    if is_injected(name, value) {
+        Some("are set by Kubernetes for Services with a matching name")
+    } else if let Some((why, _)) = WITHOUT_EFFECT.iter().find(|(_, names)| is_any(names, name)) {
+        Some(why)
+    } else if key.starts_with("zookeeper.") {
+        Some("configure ZooKeeper, which Ottla does not use")
+    } else {
+        (!is_key(&key) && !key.is_empty()).then_some("do not match any Kafka 4.4 broker setting")
+    }
 }
 
 #[cfg(test)]

@@ -150,8 +150,8 @@ fn configuration(environment: &Environment) -> Outcome<String> {
     let dirs = ["log.dirs", "log.dir"].map(|key| settings.get(key).cloned());
     let dirs = dirs.into_iter().flatten().find(|dirs| !dirs.trim().is_empty());
     let first = dirs.as_deref().and_then(|dirs| dirs.split(',').next()).unwrap_or(data_dir);
-    let host_info =
-        HostInfo { data_dir, node_id: host::node_id(first.trim()), is_local: &host::is_local };
+    let node_id = host::node_id(first.trim());
+    let host_info = HostInfo { data_dir, node_id, is_local: &host::is_local };
     let (mut settings, notes) = complete(settings, &host_info);
     check_id(&settings)
         .map_err(|message| Failure::Failed(with_variables(&message, environment)))?;
@@ -169,8 +169,7 @@ fn configuration(environment: &Environment) -> Outcome<String> {
 /// starts, so that no secret is written to the properties file.
 fn resolve_addresses(settings: &mut Settings) -> Outcome {
     for key in NEVER_EMPTY.into_iter().chain(["node.id", "broker.id"]) {
-        let expanded = providers::expand(settings, key, &LocalHost)
-            .map_err(|error| Failure::Failed(error.to_string()))?;
+        let expanded = providers::expand(settings, key, &LocalHost).map_err(crate::failed)?;
         if let Some(value) = settings.get_mut(key) {
             *value = expanded.text;
         }
@@ -180,10 +179,9 @@ fn resolve_addresses(settings: &mut Settings) -> Outcome {
 
 /// Loads the configuration. Errors about invalid or unsafe settings name the variables that set them.
 fn load(text: &str, environment: &Environment) -> Outcome<(BrokerConfig, Vec<Warning>)> {
-    let (config, warnings) = BrokerConfig::load_with_providers(Some(text), &[], &LocalHost)
+    BrokerConfig::load_with_providers(Some(text), &[], &LocalHost)
         .and_then(|(config, warnings)| refuse_unsafe(&config).map(|()| (config, warnings)))
-        .map_err(|error| Failure::Failed(with_variables(&error.to_string(), environment)))?;
-    Ok((config, warnings))
+        .map_err(|error| Failure::Failed(with_variables(&error.to_string(), environment)))
 }
 
 /// Validates the node ID first, because errors about the settings derived from it would be confusing.

@@ -103,7 +103,7 @@ pub(super) fn complete(
     use SecurityProtocol::{SaslPlaintext, SaslSsl, Ssl};
     let listeners = protocols(settings);
     let has = |wanted: [_; 2]| listeners.iter().any(|(_, protocol)| wanted.contains(protocol));
-    let (has_tls, has_log_in) = (has([Ssl, SaslSsl]), has([SaslPlaintext, SaslSsl]));
+    let (has_tls, has_sasl) = (has([Ssl, SaslSsl]), has([SaslPlaintext, SaslSsl]));
     if has_tls {
         if let Some(auth) = variables.get("KAFKA_TLS_CLIENT_AUTH")? {
             settings.entry("ssl.client.auth".to_owned()).or_insert(auth);
@@ -118,15 +118,15 @@ pub(super) fn complete(
             }
         }
     }
-    if has_log_in && let Some(users) = Users::read(variables)? {
-        let asked = |protocol| [SaslPlaintext, SaslSsl].contains(protocol);
-        let names = listeners.iter().filter(|(_, protocol)| asked(protocol));
+    if has_sasl && let Some(users) = Users::read(variables)? {
+        let is_sasl = |protocol| [SaslPlaintext, SaslSsl].contains(protocol);
+        let names = listeners.iter().filter(|(_, protocol)| is_sasl(protocol));
         modules(settings, &users, names.map(|(name, _)| name.as_str()));
     }
-    let is_idle = |name: &&str| !(if is_any(&TLS, name) { has_tls } else { has_log_in });
-    let idle: Vec<_> = variables.0.keys().map(String::as_str).filter(is_idle).collect();
+    let is_unused = |name: &&str| !(if is_any(&TLS, name) { has_tls } else { has_sasl });
+    let unused: Vec<_> = variables.0.keys().map(String::as_str).filter(is_unused).collect();
     let why = "ignored; these variables apply to TLS or SASL listeners, and none is configured";
-    Ok((!idle.is_empty()).then(|| format!("{}: {why}", idle.join(", "))))
+    Ok((!unused.is_empty()).then(|| format!("{}: {why}", unused.join(", "))))
 }
 
 /// The initial SCRAM credentials of a new cluster.
@@ -222,9 +222,8 @@ fn modules<'a>(settings: &mut Settings, users: &Users, listeners: impl Iterator<
         let (own, mechanisms) = if controllers.iter().any(|controller| is(controller)) {
             let own = users.controller.as_ref();
             let mechanism = mechanism(settings, "controller", &enabled);
-            settings
-                .entry(format!("{prefix}.sasl.enabled.mechanisms"))
-                .or_insert_with(|| mechanism.clone());
+            let key = format!("{prefix}.sasl.enabled.mechanisms");
+            settings.entry(key).or_insert_with(|| mechanism.clone());
             (own, vec![mechanism])
         } else if is(&between) {
             mechanism(settings, "inter.broker", &enabled);

@@ -31,8 +31,7 @@ struct Wanted<'a> {
 pub(super) fn create(topics: &[String], node: &Node) {
     for text in topics {
         let created = parse(text).and_then(|wanted| {
-            let created = block_on(create_one(&wanted, node)).and_then(|created| created);
-            created.map_err(|failure| failure.to_string())
+            block_on(create_one(&wanted, node)).flatten().map_err(|failure| failure.to_string())
         });
         if let Err(error) = created {
             println!("ottla: failed to create {text} from KAFKA_CREATE_TOPICS: {error}");
@@ -68,10 +67,7 @@ async fn create_one(wanted: &Wanted<'_>, node: &Node) -> Outcome {
              an authorized user";
         return Err(Failure::Access(text.to_owned()));
     };
-    let host = match at.ip() {
-        ip if ip.is_unspecified() => "localhost".to_owned(),
-        ip => ip.to_string(),
-    };
+    let host = if at.ip().is_unspecified() { "localhost".to_owned() } else { at.ip().to_string() };
     let address = Address { host, port: at.port() };
     let mut connection = Connection::open(&address, TIMEOUT, &Arc::default()).await?;
     let policy = wanted.policy.map(|policy| ("cleanup.policy".to_owned(), policy.to_owned()));
