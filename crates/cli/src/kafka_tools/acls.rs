@@ -9,9 +9,10 @@ use ottla_security::{ANY, Acl, Filter, MATCH, Operation, PatternType, Permission
 
 use super::error::{message_of, with_class};
 use super::options::{BOOTSTRAP_CONTROLLER, BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec};
-use super::{Exit, parse, usage, validate, with_cluster};
+use super::{Exit, invalid, join_with, parse, usage, validate, with_cluster};
 use crate::client::Cluster;
 use crate::client::admin::acls::{ANY_FILTER, supported_operations};
+use crate::failed;
 use crate::failure::{Failure, Outcome};
 use crate::io::output::Out;
 
@@ -91,8 +92,7 @@ fn usage_error(options: &Options) -> Option<String> {
         return Some(text.to_owned());
     }
     if options.action(&["list", "add", "remove"]).is_err() {
-        let text = "Command must include exactly one action: --list, --add, --remove. ";
-        return Some(text.to_owned());
+        return Some("Command must include exactly one action: --list, --add, --remove. ".into());
     }
     if let Some(conflict) = options.conflict(CONFLICTS) {
         return Some(conflict);
@@ -139,7 +139,7 @@ fn run(options: &Options) -> Outcome {
         });
     }
     if PatternType::from_code(pattern).is_none() {
-        return Err(Failure::Usage(format!(
+        return Err(invalid(format!(
             "A '--resource-pattern-type' value of '{}' is not valid when adding acls.",
             pattern_name(pattern)
         )));
@@ -147,7 +147,7 @@ fn run(options: &Options) -> Outcome {
     if rules.values().any(BTreeSet::is_empty) {
         let text = "You must specify one of: --allow-principal, --deny-principal when trying to add \
                     ACLs.";
-        return Err(Failure::Usage(text.to_owned()));
+        return Err(invalid(text));
     }
     with_cluster(options, async |cluster, out| add(cluster, rules, out).await)
 }
@@ -155,12 +155,8 @@ fn run(options: &Options) -> Outcome {
 /// Creates the ACLs that do not exist yet, with one request per resource.
 async fn add(cluster: &mut Cluster, rules: Acls, out: &mut Out) -> Outcome {
     for (resource, entries) in rules {
-        let known: BTreeSet<_> = cluster
-            .describe_acls(&resource_filter(&resource))
-            .await?
-            .iter()
-            .filter_map(entry)
-            .collect();
+        let described = cluster.describe_acls(&resource_filter(&resource)).await?;
+        let known: BTreeSet<_> = described.iter().filter_map(entry).collect();
         for one in entries.intersection(&known) {
             let (resource, entry) = (show_resource(&resource), show_entry(one));
             out.line(&format!("Acl (pattern={resource}, entry={entry}) already exists."))?;
@@ -169,9 +165,7 @@ async fn add(cluster: &mut Cluster, rules: Acls, out: &mut Out) -> Outcome {
         if new.is_empty() {
             continue;
         }
-        let lines: Vec<_> = new.iter().map(|entry| format!("\t{}", show_entry(entry))).collect();
-        let resource_text = show_resource(&resource);
-        let lines = lines.join("\n");
+        let (resource_text, lines) = (show_resource(&resource), show_entries(new.iter().copied()));
         out.line(&format!("Adding ACLs for resource `{resource_text}`: \n {lines}\n"))?;
         let acls: Vec<_> = new.into_iter().map(|entry| acl(&resource, entry)).collect();
         cluster.create_acls(&acls).await?;
@@ -209,9 +203,9 @@ fn list(found: &Acls, principals: &[String], out: &mut Out) -> Outcome {
 fn print(found: &Acls, principal: Option<&String>, out: &mut Out) -> Outcome {
     for (resource, entries) in found {
         let wanted = entries.iter().filter(|entry| principal.is_none_or(|one| *one == entry.0));
-        let lines: Vec<_> = wanted.map(|entry| format!("\t{}", show_entry(entry))).collect();
+        let lines = show_entries(wanted);
         if !lines.is_empty() {
-            let (resource, lines) = (show_resource(resource), lines.join("\n"));
+            let resource = show_resource(resource);
             out.line(&format!("Current ACLs for resource `{resource}`:\n{lines}\n"))?;
         }
     }
@@ -225,8 +219,7 @@ fn question(resource: &Resource, entries: &BTreeSet<Entry>) -> String {
             "Are you sure you want to delete all ACLs for resource filter `{resource}`? (y/n)"
         );
     }
-    let lines: Vec<_> = entries.iter().map(|entry| format!("\t{}", show_entry(entry))).collect();
-    let lines = lines.join("\n");
+    let lines = show_entries(entries);
     format!(
         "Are you sure you want to remove ACLs: \n {lines}\n from resource filter `{resource}`? (y/n)"
     )
@@ -238,12 +231,9 @@ fn confirm(question: &str) -> Outcome<bool> {
     let _ = std::io::stdout().flush();
     let mut response = String::new();
     match std::io::stdin().read_line(&mut response) {
-        Ok(0) => {
-            let text = "nobody answers, and nothing is removed: add --force";
-            Err(Failure::Failed(text.to_owned()))
-        }
+        Ok(0) => Err(failed("nobody answers, and nothing is removed: add --force")),
         Ok(_) => Ok(response.trim().eq_ignore_ascii_case("y")),
-        Err(error) => Err(Failure::Failed(format!("standard input: {error}"))),
+        Err(error) => Err(failed(format!("standard input: {error}"))),
     }
 }
 
@@ -254,7 +244,7 @@ fn rules(options: &Options, pattern: i8) -> Outcome<Acls> {
     if resources.is_empty() {
         let text = "You must provide at least one resource: --topic <topic> or --cluster or --group \
                     <group> or --delegation-token <Delegation Token ID>";
-        return Err(Failure::Usage(text.to_owned()));
+        return Err(invalid(text));
     }
     let mut rules = Acls::new();
     let mut add = |kind: ResourceType, operations: &[Operation]| {
@@ -297,8 +287,7 @@ fn checked(kind: ResourceType, names: &[&str]) -> Outcome<Vec<Operation>> {
     };
     names.iter().map(known).collect::<Option<_>>().ok_or_else(|| {
         let all = [Operation::All].iter().chain(supported_operations(kind)).map(|one| one.name());
-        let all: Vec<_> = all.collect();
-        Failure::Usage(format!("ResourceType {kind} only supports operations [{}]", all.join(", ")))
+        invalid(format!("ResourceType {kind} only supports operations [{}]", join_with(all, ", ")))
     })
 }
 
@@ -326,8 +315,7 @@ fn entries(options: &Options, operations: &[Operation]) -> Outcome<BTreeSet<Entr
 }
 
 fn principals(options: &Options, name: &str) -> Outcome<Vec<String>> {
-    let found = options.principals(name).map_err(Failure::Failed)?;
-    Ok(found.into_iter().map(|(kind, name)| format!("{kind}:{name}")).collect())
+    Ok(options.principals(name)?.into_iter().map(|(kind, name)| format!("{kind}:{name}")).collect())
 }
 
 fn resources(options: &Options, pattern: i8) -> Vec<Resource> {
@@ -384,8 +372,8 @@ fn acl((kind, name, pattern): &Resource, entry: &Entry) -> Acl {
 }
 
 fn entry(acl: &Acl) -> Option<Entry> {
-    let (operation, permission) =
-        (Operation::from_code(acl.operation)?, Permission::from_code(acl.permission)?);
+    let operation = Operation::from_code(acl.operation)?;
+    let permission = Permission::from_code(acl.permission)?;
     Some((acl.principal.clone(), acl.host.clone(), operation, permission))
 }
 
@@ -395,7 +383,7 @@ fn pattern_type(options: &Options) -> Outcome<i8> {
         "ANY" => Ok(ANY),
         "MATCH" => Ok(MATCH),
         name => PatternType::from_name(name).map(PatternType::code).ok_or_else(|| {
-            Failure::Usage(format!(
+            invalid(format!(
                 "Cannot parse argument '{name}' of option resource-pattern-type: \
                  ANY|MATCH|LITERAL|PREFIXED"
             ))
@@ -415,6 +403,11 @@ fn show_resource((kind, name, pattern): &Resource) -> String {
     let kind = ResourceType::from_code(*kind).map_or("UNKNOWN", ResourceType::name);
     let pattern = pattern_name(*pattern);
     format!("ResourcePattern(resourceType={kind}, name={name}, patternType={pattern})")
+}
+
+/// Formats one indented line per entry.
+fn show_entries<'a>(entries: impl IntoIterator<Item = &'a Entry>) -> String {
+    join_with(entries.into_iter().map(|entry| format!("\t{}", show_entry(entry))), "\n")
 }
 
 fn show_entry((principal, host, operation, permission): &Entry) -> String {

@@ -28,8 +28,7 @@ pub(super) fn main(arguments: &[String]) -> Exit {
                 broker.node_id,
                 broker.rack.as_deref().unwrap_or("null")
             ))?;
-            let lines = lines(connection);
-            out.line(&lines.join(",\n"))?;
+            out.line(&lines(connection).join(",\n"))?;
             out.line(")")?;
         }
         Ok(())
@@ -49,10 +48,8 @@ fn lines(connection: &Connection) -> Vec<String> {
             }
         }
     });
-    let unknown = connection
-        .versions
-        .iter()
-        .filter(|(key, _)| ApiKey::from_key(**key).is_none_or(|key| !key.on_broker()));
+    let is_unknown = |key| ApiKey::from_key(key).is_none_or(|key| !key.on_broker());
+    let unknown = connection.versions.iter().filter(|(key, _)| is_unknown(**key));
     let unknown = unknown.map(|(key, (low, high))| {
         let name = ApiKey::from_key(*key).map_or("UNKNOWN", ApiKey::name);
         format!("\t{name}({key}): {}", range(*low, *high))

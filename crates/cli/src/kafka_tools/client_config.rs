@@ -27,6 +27,14 @@ impl Options {
         let all = all.resolved()?;
         Ok(self.client.get_or_init(|| all))
     }
+
+    /// The properties in the file that the option `file` names, overridden by the options `pairs`.
+    pub(super) fn properties(&self, file: &str, pairs: &[&str]) -> Outcome<Properties> {
+        let file = self.value(file).map(|path| Properties::read(Path::new(path)));
+        let mut all = file.transpose()?.unwrap_or_default();
+        all.extend(self.pairs(pairs));
+        Ok(all)
+    }
 }
 
 /// Parses the producer's `acks`, which is `all` by default.

@@ -1,10 +1,10 @@
 //! `kafka-client-metrics`.
 
 use super::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec};
-use super::{Exit, exit, parse, usage, validate, with_cluster};
+use super::{Exit, exit, invalid, parse, usage, validate, with_cluster};
 use crate::client::Cluster;
-use crate::client::admin::configs::{AlterConfigOp, ConfigEntry, ConfigResource, ConfigType};
-use crate::failure::{Failure, Outcome};
+use crate::client::admin::configs::{AlterConfigOp, ConfigResource, ConfigType};
+use crate::failure::Outcome;
 use crate::io::output::Out;
 
 pub(super) const SPEC: Spec = Spec {
@@ -33,35 +33,36 @@ const SETTINGS: [(&str, &str); 3] =
 
 pub(super) fn main(arguments: &[String]) -> Exit {
     let options = parse(&SPEC, arguments)?;
-    let action = options
-        .action(&["alter", "delete", "describe", "list"])
-        .or_else(|error| usage(&SPEC, &error))?;
+    let actions = ["alter", "delete", "describe", "list"];
+    let action = options.action(&actions).or_else(|error| usage(&SPEC, &error))?;
     validate(&SPEC, options.missing(&["bootstrap-server"]))?;
-    let name = match name(&options, action) {
-        Ok(name) => name,
-        Err(failure) => return exit(Err(failure)),
-    };
-    exit(with_cluster(&options, async |cluster, out| match (action, name) {
+    exit(run(&options, action))
+}
+
+fn run(options: &Options, action: &str) -> Outcome {
+    let name = name(options, action)?;
+    with_cluster(options, async |cluster, out| match (action, name) {
         ("list", _) => {
             out.line(&cluster.list_config_resources(ConfigType::ClientMetrics).await?.join("\n"))
         }
-        ("alter", Some(name)) => change(&options, name, cluster, out).await,
+        ("alter", Some(name)) => change(options, name, cluster, out).await,
         ("delete", Some(name)) => delete(name, cluster, out).await,
         (_, name) => show(name, cluster, out).await,
-    }))
+    })
 }
 
 fn name(options: &Options, action: &str) -> Outcome<Option<String>> {
-    let wrong = |text: &str| Err(Failure::Usage(text.to_owned()));
     match (options.value("name"), options.has("generate-name")) {
-        (Some(_), true) => wrong("One of --name or --generate-name must be specified, not both."),
+        (Some(_), true) => {
+            Err(invalid("One of --name or --generate-name must be specified, not both."))
+        }
         (Some(name), false) => Ok(Some(name.to_owned())),
         (None, true) if action == "alter" => Ok(Some(ottla_server::random_uuid().to_string())),
         (None, _) if action == "alter" => {
-            wrong("One of --name or --generate-name must be specified with --alter.")
+            Err(invalid("One of --name or --generate-name must be specified with --alter."))
         }
         (None, _) if action == "delete" => {
-            wrong("A client metrics resource name must be specified with --delete.")
+            Err(invalid("A client metrics resource name must be specified with --delete."))
         }
         (None, _) => Ok(None),
     }
@@ -82,19 +83,14 @@ async fn change(options: &Options, name: String, cluster: &mut Cluster, out: &mu
 
 async fn delete(name: String, cluster: &mut Cluster, out: &mut Out) -> Outcome {
     let resource = ConfigResource { kind: ConfigType::ClientMetrics, name };
-    let set = set(cluster, &resource).await?;
-    let changes: Vec<_> = set.into_iter().map(|entry| AlterConfigOp::Delete(entry.name)).collect();
+    // A subscription exists as long as it has explicit settings.
+    let described = cluster.describe_config(&resource, false).await?;
+    let set = described.into_iter().filter(|entry| entry.is_set(ConfigType::ClientMetrics));
+    let changes: Vec<_> = set.map(|entry| AlterConfigOp::Delete(entry.name)).collect();
     if !changes.is_empty() {
         cluster.incremental_alter_configs(&resource, &changes).await?;
     }
     out.line(&format!("Deleted client metrics config for {}.", resource.name))
-}
-
-/// The subscription's explicit settings. A subscription exists as long as it has any.
-async fn set(cluster: &mut Cluster, resource: &ConfigResource) -> Outcome<Vec<ConfigEntry>> {
-    let described = cluster.describe_config(resource, false).await?;
-    let set = described.into_iter().filter(|entry| entry.is_set(ConfigType::ClientMetrics));
-    Ok(set.collect())
 }
 
 async fn show(name: Option<String>, cluster: &mut Cluster, out: &mut Out) -> Outcome {

@@ -27,7 +27,7 @@ pub(super) fn main(arguments: &[String]) -> Exit {
     }
     match command.as_str() {
         "cluster-id" => cluster_id(&options),
-        "unregister" => match options.number::<i32>("id") {
+        "unregister" => match options.parse_number("id") {
             Ok(Some(id)) => unregister(&options, id),
             Ok(None) => wrong("argument --id/-i is required"),
             Err(error) => wrong(&error),
@@ -71,12 +71,9 @@ fn list_endpoints(options: &Options) -> Exit {
     };
     exit(with_cluster(options, async |cluster, out| {
         let response = cluster.describe_cluster(kind, fenced).await?;
-        let width = |texts: &mut dyn Iterator<Item = usize>, least: usize| {
-            texts.max().unwrap_or(0).max(least)
-        };
-        let host = width(&mut response.brokers.iter().map(|b| b.host.len()), 9);
-        let rack = |rack: Option<&str>| rack.map_or_else(|| "null".to_owned(), str::to_owned);
-        let racks = width(&mut response.brokers.iter().map(|b| rack(b.rack.as_deref()).len()), 10);
+        let host = response.brokers.iter().map(|b| b.host.len()).fold(9, usize::max);
+        let racks = response.brokers.iter().filter_map(|b| b.rack.as_deref());
+        let racks = racks.map(str::len).fold(10, usize::max);
         let mut line = |cells: [&str; 6]| {
             let [id, name, port, rack, state, kind] = cells;
             out.line(&format!(
@@ -87,8 +84,8 @@ fn list_endpoints(options: &Options) -> Exit {
         for broker in &response.brokers {
             let state = if broker.is_fenced { "fenced" } else { "unfenced" };
             let (id, port) = (broker.broker_id.to_string(), broker.port.to_string());
-            let rack = rack(broker.rack.as_deref());
-            line([&id, &broker.host, &port, &rack, state, name])?;
+            let rack = broker.rack.as_deref().unwrap_or("null");
+            line([&id, &broker.host, &port, rack, state, name])?;
         }
         Ok(())
     }))

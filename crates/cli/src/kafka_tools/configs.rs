@@ -6,7 +6,7 @@ use std::path::Path;
 
 pub(super) use self::entity::Entity;
 use super::options::{BOOTSTRAP_CONTROLLER, BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec};
-use super::{Exit, error, exit, parse, quotas, scram, usage, with_cluster};
+use super::{Exit, error, exit, invalid, join_with, parse, quotas, scram, usage, with_cluster};
 use crate::client::Cluster;
 use crate::client::admin::configs::{AlterConfigOp, ConfigEntry, ConfigResource, ConfigType};
 use crate::failure::{Failure, Outcome};
@@ -64,40 +64,30 @@ const EXPECTED: &str = "Invalid entity config: all configs to be added must be i
 pub(super) fn main(arguments: &[String]) -> Exit {
     let options = parse(&SPEC, arguments)?;
     let action = options.action(&["describe", "alter"]).or_else(|error| usage(&SPEC, &error))?;
-    let entities = match checked(&options, action) {
-        Ok(entities) => entities,
-        Err(error) => {
-            eprintln!("{error}");
-            return Err(1);
-        }
-    };
+    let entities = checked(&options, action).map_err(|error| {
+        eprintln!("{error}");
+        1
+    })?;
     let done = with_cluster(&options, async |cluster, out| {
         let quota = entities.iter().any(|e| ["users", "clients", "ips"].contains(&e.kind));
+        let first = || {
+            entities.first().ok_or_else(|| invalid("At least one entity type must be specified"))
+        };
         match (action, quota) {
-            ("describe", true) => quotas::describe(&entities, cluster, out).await,
-            ("describe", false) => {
-                let entity = entities.first().ok_or_else(none)?;
-                show(entity, options.has("all"), cluster, out).await
-            }
+            ("describe", true) => return quotas::describe(&entities, cluster, out).await,
+            ("describe", false) => return show(first()?, options.has("all"), cluster, out).await,
             (_, true) => {
-                quotas::alter(&entities, added(&options)?, removed(&options), cluster).await?;
-                out.line(&done_line(&entities))
+                quotas::alter(&entities, added(&options)?, removed(&options), cluster).await?
             }
-            (_, false) => {
-                change(entities.first().ok_or_else(none)?, &options, cluster).await?;
-                out.line(&done_line(&entities))
-            }
+            (_, false) => change(first()?, &options, cluster).await?,
         }
+        out.line(&done_line(&entities))
     });
     if done.is_err() {
         let words = scram::without_passwords(&arguments.join(" "));
         eprintln!("Error while executing config command with args '{words}'");
     }
     exit(done.map_err(wrapped))
-}
-
-fn none() -> Failure {
-    Failure::Usage("At least one entity type must be specified".to_owned())
 }
 
 /// Wraps a broker error in `ExecutionException`, as Java's futures do.
@@ -112,23 +102,16 @@ fn wrapped(failure: Failure) -> Failure {
 }
 
 fn checked(options: &Options, action: &str) -> Result<Vec<Entity>, String> {
-    match (options.has("bootstrap-server"), options.has("bootstrap-controller")) {
-        (false, false) => {
-            return Err(
-                "Either --bootstrap-server or --bootstrap-controller must be specified.".into()
-            );
-        }
-        (true, true) => {
-            return Err(
-                "Only one of --bootstrap-server or --bootstrap-controller can be specified".into(),
-            );
-        }
-        _ => {}
+    if options.has("bootstrap-server") == options.has("bootstrap-controller") {
+        let text = match options.has("bootstrap-server") {
+            true => "Only one of --bootstrap-server or --bootstrap-controller can be specified",
+            false => "Either --bootstrap-server or --bootstrap-controller must be specified.",
+        };
+        return Err(text.to_owned());
     }
     let changes = ["add-config", "add-config-file", "delete-config"];
     let conflicts = [("describe", &["add-config", "delete-config"][..])];
-    let wrong = options.conflict(&conflicts).or_else(|| options.repeated(LISTS));
-    if let Some(error) = wrong {
+    if let Some(error) = options.conflict(&conflicts).or_else(|| options.repeated(LISTS)) {
         return Err(error);
     }
     let entities = entities(options, action)?;
@@ -154,7 +137,7 @@ fn added(options: &Options) -> Outcome<Vec<(String, String)>> {
     let mut last: Vec<(String, String)> = Vec::new();
     for (key, value) in pairs {
         if !key.chars().all(valid) {
-            return Err(Failure::Usage(format!("Invalid character found for config key: {key}")));
+            return Err(invalid(format!("Invalid character found for config key: {key}")));
         }
         last.retain(|(known, _)| *known != key);
         last.push((key, value));
@@ -226,9 +209,8 @@ async fn change(entity: &Entity, options: &Options, cluster: &mut Cluster) -> Ou
     let unset = removed(options).into_iter().map(AlterConfigOp::Delete);
     let changes: Vec<_> = set.chain(unset).collect();
     let name = entity.name.clone().unwrap_or_default();
-    cluster
-        .incremental_alter_configs(&ConfigResource { kind: kind_of(entity), name }, &changes)
-        .await
+    let resource = ConfigResource { kind: kind_of(entity), name };
+    cluster.incremental_alter_configs(&resource, &changes).await
 }
 
 async fn show(entity: &Entity, all: bool, cluster: &mut Cluster, out: &mut Out) -> Outcome {
@@ -290,20 +272,12 @@ fn dynamic(kind: ConfigType, name: &str, entry: &ConfigEntry) -> bool {
 
 fn line(entry: &ConfigEntry) -> String {
     let value = |value: &Option<String>| value.clone().unwrap_or_else(|| "null".to_owned());
-    let synonyms: Vec<_> = entry
-        .synonyms
-        .iter()
-        .map(|(source, name, text)| {
-            format!("{}:{name}={}", ConfigEntry::source_name(*source), value(text))
-        })
-        .collect();
-    format!(
-        "  {}={} sensitive={} synonyms={{{}}}",
-        entry.name,
-        value(&entry.value),
-        entry.sensitive,
-        synonyms.join(", ")
-    )
+    let synonyms = entry.synonyms.iter().map(|(source, name, text)| {
+        format!("{}:{name}={}", ConfigEntry::source_name(*source), value(text))
+    });
+    let synonyms = join_with(synonyms, ", ");
+    let ConfigEntry { name, sensitive, .. } = entry;
+    format!("  {name}={} sensitive={sensitive} synonyms={{{synonyms}}}", value(&entry.value))
 }
 
 #[cfg(test)]

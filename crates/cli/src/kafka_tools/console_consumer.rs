@@ -74,7 +74,7 @@ fn run(options: &Options) -> Outcome {
     let reading = reading(options, options.client()?).map_err(Failure::Usage)?;
     let formatter = Formatter::new(options)?;
     // -1 means no limit; other negative numbers mean zero.
-    let left = options.number::<i32>("max-messages").map_err(Failure::Usage)?;
+    let left = options.number::<i32>("max-messages")?;
     let left = left.filter(|left| *left != -1).map(|left| u64::try_from(left).unwrap_or(0));
     with_cluster(options, async |cluster, out| {
         let reading = ReadOptions { topics: topics(options, cluster).await?, ..reading };
@@ -94,8 +94,8 @@ fn usage_error(options: &Options) -> Option<String> {
         let text = "Exactly one of the following arguments is required: [topic], [include]";
         return Some(text.to_owned());
     }
-    if !options.has("bootstrap-server") {
-        return Some("Missing required argument \"[bootstrap-server]\"".to_owned());
+    if let Some(error) = options.missing(&["bootstrap-server"]) {
+        return Some(error);
     }
     if options.has("partition") && !options.has("topic") {
         return Some("The topic is required when partition is specified.".to_owned());
@@ -113,8 +113,8 @@ fn usage_error(options: &Options) -> Option<String> {
     let known = formatter.ends_with("DefaultMessageFormatter");
     (!known).then(|| {
         format!(
-            "--formatter {formatter}: only the default is there; of internal \
-                              topics `ottla log dump` shows the records"
+            "--formatter {formatter}: only the default is there; of internal topics \
+             `ottla log dump` shows the records"
         )
     })
 }
@@ -133,12 +133,12 @@ fn reading(options: &Options, client: &Properties) -> Result<ReadOptions, String
     let isolation = options.value("isolation-level").or_else(|| client.get("isolation.level"));
     let isolation = client_config::isolation_level(isolation)?;
     let group = group(options, client)?;
-    let partition = options.number("partition")?;
+    let partition = options.parse_number("partition")?;
     if group.is_some() && partition.is_some() {
         return Err("Options group and partition cannot be specified together.".to_owned());
     }
     // A negative timeout means no timeout.
-    let idle = options.number::<i64>("timeout-ms")?.and_then(|millis| u64::try_from(millis).ok());
+    let idle = options.parse_number::<i64>("timeout-ms")?.and_then(|ms| u64::try_from(ms).ok());
     Ok(ReadOptions {
         topics: Vec::new(),
         partitions: partition.into_iter().collect(),
@@ -185,15 +185,12 @@ fn start(options: &Options, client: &Properties) -> Result<Start, String> {
         None | Some("latest") => Ok(Start::Latest),
         Some(other) => {
             let duration = other.strip_prefix("by_duration:").map(parse_iso_duration);
-            let wrong = || {
+            let length = duration.and_then(Result::ok).ok_or_else(|| {
                 format!(
                     "auto.offset.reset={other}: earliest, latest or by_duration:PT1H is expected"
                 )
-            };
-            duration
-                .and_then(Result::ok)
-                .map(|length| Start::Time(now_millis() - length))
-                .ok_or_else(wrong)
+            })?;
+            Ok(Start::Time(now_millis() - length))
         }
     }
 }

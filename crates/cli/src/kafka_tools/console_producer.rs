@@ -2,7 +2,6 @@
 
 use std::borrow::Cow;
 use std::io::{IsTerminal, Write};
-use std::path::Path;
 
 use ottla_protocol::ids::{Offset, Timestamp};
 use ottla_protocol::records::{Compression, Record, RecordHeader};
@@ -14,7 +13,6 @@ use crate::client::produce::{Producer, ProducerConfig};
 use crate::failure::{Failure, Outcome};
 use crate::io::input::{Lines, find_bytes};
 use crate::pattern::Separator;
-use crate::properties::Properties;
 use crate::time::now_millis;
 
 pub(super) const SPEC: Spec = Spec {
@@ -80,7 +78,7 @@ fn wrong_value(options: &Options) -> Option<String> {
         "socket-buffer-size",
         "timeout",
     ];
-    let number = numbers.iter().find_map(|name| options.number::<i64>(name).err());
+    let number = numbers.iter().find_map(|name| options.parse_number::<i64>(name).err());
     options.repeated(&properties).or(number)
 }
 
@@ -101,9 +99,7 @@ fn run(options: &Options) -> Outcome {
 fn producer_config(options: &Options) -> Outcome<ProducerConfig> {
     let client = options.client()?;
     let codec = match options.has("compression-codec") {
-        true => {
-            options.value("compression-codec").filter(|codec| !codec.is_empty()).unwrap_or("gzip")
-        }
+        true => options.value("compression-codec").filter(|c| !c.is_empty()).unwrap_or("gzip"),
         false => client.get("compression.type").unwrap_or("none"),
     };
     let compression = Compression::ALL.into_iter().find(|known| known.name() == codec);
@@ -128,9 +124,7 @@ struct Reader {
 
 impl Reader {
     fn new(options: &Options) -> Outcome<Self> {
-        let file = options.value("reader-config").map(|path| Properties::read(Path::new(path)));
-        let mut pairs = file.transpose()?.unwrap_or_default();
-        pairs.extend(options.pairs(&["property", "reader-property"]));
+        let pairs = options.properties("reader-config", &["property", "reader-property"])?;
         let get = |name: &str, default: &str| pairs.get(name).unwrap_or(default).to_owned();
         let yes = |name: &str| get(name, "false").trim().eq_ignore_ascii_case("true");
         let separators = [
@@ -171,9 +165,7 @@ impl Reader {
             true => self.part(&mut rest, "key separator", &self.key_separator, number)?,
             false => None,
         };
-        let marked = |bytes: &[u8]| {
-            self.null_marker.as_ref().is_some_and(|marker| marker.as_bytes() == bytes)
-        };
+        let marked = |bytes: &[u8]| self.null_marker.as_deref().map(str::as_bytes) == Some(bytes);
         let owned = |bytes: &[u8]| (!marked(bytes)).then(|| Cow::Owned(bytes.to_vec()));
         Ok(Record {
             offset: Offset::ZERO,

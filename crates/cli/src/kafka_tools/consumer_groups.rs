@@ -2,14 +2,17 @@
 
 mod describe;
 
+use std::collections::BTreeSet;
+use std::fmt::Display;
 use std::path::PathBuf;
 
 use ottla_protocol::ErrorCode;
 
 use super::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec};
-use super::{Exit, error, parse, usage, validate, with_cluster};
+use super::{Exit, error, join_with, parse, usage, validate, with_cluster};
 use crate::client::Cluster;
 use crate::client::admin::reset::{OffsetReset, ResetTarget, TopicScope};
+use crate::failed;
 use crate::failure::{Failure, Outcome, check};
 use crate::io::offsets_file::{file_of, offsets_of};
 use crate::io::output::Out;
@@ -87,7 +90,7 @@ pub(super) fn main(arguments: &[String]) -> Exit {
 /// Validates option values as Kafka's tool does.
 fn wrong_value(options: &Options) -> Option<String> {
     let numbers = ["timeout", "to-offset", "shift-by"];
-    let number = numbers.iter().find_map(|name| options.number::<i64>(name).err());
+    let number = numbers.iter().find_map(|name| options.parse_number::<i64>(name).err());
     options.repeated(&["group", "topic"]).or(number)
 }
 
@@ -102,41 +105,36 @@ fn run(options: &Options, action: &str) -> Outcome {
 }
 
 fn missing(options: &Options, action: &str) -> Option<String> {
-    if !options.has("bootstrap-server") {
-        return Some("Missing required argument \"[bootstrap-server]\"".to_owned());
-    }
-    if let Some(error) = unavailable(options, action) {
-        return Some(error);
+    let error = options.missing(&["bootstrap-server"]).or_else(|| unavailable(options, action));
+    if error.is_some() {
+        return error;
     }
     let some_group = options.has("group") || options.has("all-groups");
-    let missing = match action {
+    let conflicts = [("group", &["all-groups", "list"][..]), ("topic", &["list", "describe"])];
+    let views = ["members", "offsets", "state"].iter().filter(|name| options.has(name)).count();
+    let text = match action {
         "describe" | "delete" | "reset-offsets" if !some_group => {
-            Some(format!("Option [{action}] takes one of these options: [group], [all-groups]"))
+            &format!("Option [{action}] takes one of these options: [group], [all-groups]")
         }
         "delete-offsets" if !options.has("group") || !options.has("topic") => {
-            Some("Option [delete-offsets] takes the following options: [topic], [group]".into())
+            "Option [delete-offsets] takes the following options: [topic], [group]"
         }
-        "describe"
-            if ["members", "offsets", "state"].iter().filter(|n| options.has(n)).count() > 1 =>
-        {
-            let text = "Option [describe] takes at most one of these options: [members], [offsets], [state]";
-            Some(text.to_owned())
+        "describe" if views > 1 => {
+            "Option [describe] takes at most one of these options: [members], [offsets], [state]"
         }
         "describe" if options.value("state").is_some() => {
-            Some("Option [describe] does not take a value for [state]".to_owned())
+            "Option [describe] does not take a value for [state]"
         }
         "delete" if options.has("topic") => {
-            let text = "The consumer does not support topic-specific offset deletion from a consumer group.";
-            Some(text.to_owned())
+            "The consumer does not support topic-specific offset deletion from a consumer group."
         }
         "reset-offsets" if options.has("execute") && options.has("dry-run") => {
-            Some("Option [reset-offsets] only accepts one of [execute], [dry-run]".to_owned())
+            "Option [reset-offsets] only accepts one of [execute], [dry-run]"
         }
-        "reset-offsets" => reset_conflict(options),
-        _ => None,
+        "reset-offsets" => return reset_conflict(options).or_else(|| options.conflict(&conflicts)),
+        _ => return options.conflict(&conflicts),
     };
-    let conflicts = [("group", &["all-groups", "list"][..]), ("topic", &["list", "describe"])];
-    missing.or_else(|| options.conflict(&conflicts))
+    Some(text.to_owned())
 }
 
 /// Rejects options that do not apply to the action.
@@ -184,13 +182,9 @@ async fn groups(options: &Options, cluster: &mut Cluster) -> Outcome<Vec<String>
         let all = cluster.list_groups().await?;
         return Ok(all.iter().map(|group| group.group_id.to_string()).collect());
     }
-    let mut names: Vec<String> = Vec::new();
-    for name in options.values("group") {
-        if !names.iter().any(|known| known == name) {
-            names.push(name.to_owned());
-        }
-    }
-    Ok(names)
+    let mut seen = BTreeSet::new();
+    let names = options.values("group").into_iter().filter(|name| seen.insert(*name));
+    Ok(names.map(str::to_owned).collect())
 }
 
 async fn list(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Outcome {
@@ -217,17 +211,10 @@ async fn list(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Outcom
     }
     let width = found.iter().map(|group| group.group_id.len()).max().unwrap_or(0).max(15) + 10;
     let mut line = |group: &str, kind: &str, state: &str| {
-        let mut line = format!("{group:<width$} ");
-        if with_type {
-            line.push_str(&format!("{kind:<20}"));
-        }
-        if with_type && with_state {
-            line.push(' ');
-        }
-        if with_state {
-            line.push_str(&format!("{state:<20}"));
-        }
-        out.line(&line)
+        let columns = [(with_type, kind), (with_state, state)];
+        let cells =
+            columns.iter().filter(|(shown, _)| *shown).map(|(_, cell)| format!("{cell:<20}"));
+        out.line(&format!("{group:<width$} {}", join_with(cells, " ")))
     };
     line("GROUP", "TYPE", "STATE")?;
     found.iter().try_for_each(|group| {
@@ -264,29 +251,29 @@ fn capitalize(word: &str) -> String {
 }
 
 async fn delete(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Outcome {
-    let mut good = Vec::new();
-    let mut bad = Vec::new();
+    let mut deleted = Vec::new();
+    let mut errors = Vec::new();
     for group in groups(options, cluster).await? {
         match cluster.delete_group(&group).await {
-            Ok(()) => good.push(format!("'{group}'")),
-            Err(failure @ Failure::Refused(_)) => bad.push(format!(
+            Ok(()) => deleted.push(format!("'{group}'")),
+            Err(failure @ Failure::Refused(_)) => errors.push(format!(
                 "* Group '{group}' could not be deleted due to: {}",
                 error::with_class(&failure)
             )),
             Err(failure) => return Err(failure),
         }
     }
-    let good = good.join(", ");
-    if bad.is_empty() {
+    let deleted = deleted.join(", ");
+    if errors.is_empty() {
         return out
-            .line(&format!("Deletion of requested consumer groups ({good}) was successful."));
+            .line(&format!("Deletion of requested consumer groups ({deleted}) was successful."));
     }
     out.line("\nError: Deletion of some consumer groups failed:")?;
-    bad.iter().try_for_each(|line| out.line(line))?;
-    if good.is_empty() {
+    errors.iter().try_for_each(|line| out.line(line))?;
+    if deleted.is_empty() {
         return Ok(());
     }
-    out.line(&format!("\nThese consumer groups were deleted successfully: {good}"))
+    out.line(&format!("\nThese consumer groups were deleted successfully: {deleted}"))
 }
 
 fn scopes(options: &Options) -> Outcome<Vec<TopicScope>> {
@@ -324,9 +311,8 @@ async fn delete_offsets(options: &Options, cluster: &mut Cluster, out: &mut Out)
             let done: Vec<_> =
                 other?.into_iter().map(|(part, code)| (part, status(code))).collect();
             if done.iter().any(|(_, status)| status != "Successful") {
-                response = "\nError: Encountered some partition level error, see the follow-up \
-                          details."
-                    .to_owned();
+                let text = "Encountered some partition level error, see the follow-up details.";
+                response = format!("\nError: {text}");
             }
             done
         }
@@ -356,8 +342,7 @@ async fn reset(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Outco
     let several = names.len() > 1 || options.has("all-groups");
     let file = file_of(&to)?;
     if several && file.as_ref().is_some_and(|file| !file.names_groups()) {
-        let text = "the file names no groups: it fits one --group, not several";
-        return Err(Failure::Failed(text.to_owned()));
+        return Err(failed("the file names no groups: it fits one --group, not several"));
     }
     let mut all = Vec::new();
     for name in &names {
@@ -432,22 +417,18 @@ fn warn_about_adjustments(moves: &[OffsetReset], out: &mut Out) -> Outcome {
 fn table(all: &[(String, OffsetReset)], names: &[String], out: &mut Out) -> Outcome {
     let groups = names.iter().map(String::len).max().unwrap_or(0).max(15);
     let topics = all.iter().map(|(_, one)| one.partition.topic.len()).max().unwrap_or(0).max(15);
-    out.line(&format!(
-        "\n{:<groups$} {:<topics$} {:<10} {}",
-        "GROUP", "TOPIC", "PARTITION", "NEW-OFFSET"
-    ))?;
-    for (group, one) in all {
-        out.line(&format!(
-            "{group:<groups$} {:<topics$} {:<10} {}",
-            one.partition.topic, one.partition.partition, one.to
-        ))?;
-    }
-    Ok(())
+    let line = |group: &str, topic: &str, partition: &dyn Display, offset: &dyn Display| {
+        format!("{group:<groups$} {topic:<topics$} {partition:<10} {offset}")
+    };
+    out.line(&format!("\n{}", line("GROUP", "TOPIC", &"PARTITION", &"NEW-OFFSET")))?;
+    all.iter().try_for_each(|(group, one)| {
+        out.line(&line(group, &one.partition.topic, &one.partition.partition, &one.to))
+    })
 }
 
 fn reset_target(options: &Options) -> Outcome<ResetTarget> {
     let number = |name| {
-        let number = options.number::<i64>(name).map_err(Failure::Failed)?;
+        let number = options.parse_number::<i64>(name).map_err(Failure::Failed)?;
         number.ok_or_else(|| Failure::Usage(format!("Option {name} requires an argument")))
     };
     let text = |name| options.value(name).unwrap_or_default();
@@ -458,9 +439,9 @@ fn reset_target(options: &Options) -> Outcome<ResetTarget> {
         "to-current" => Ok(ResetTarget::Current),
         "to-offset" => number(option).map(ResetTarget::Offset),
         "shift-by" => number(option).map(ResetTarget::Shift),
-        "to-datetime" => parse_time(text(option)).map(ResetTarget::Time).map_err(Failure::Failed),
+        "to-datetime" => parse_time(text(option)).map(ResetTarget::Time).map_err(failed),
         "by-duration" => {
-            parse_iso_duration(text(option)).map(ResetTarget::Duration).map_err(Failure::Failed)
+            parse_iso_duration(text(option)).map(ResetTarget::Duration).map_err(failed)
         }
         _ => Ok(ResetTarget::File(PathBuf::from(text("from-file")))),
     }

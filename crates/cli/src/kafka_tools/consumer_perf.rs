@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use ottla_protocol::records::{Record, TimestampType};
 
 use super::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec};
-use super::{Exit, TIMEOUT, client_config, exit, parse, usage, with_cluster_timeout};
+use super::{Exit, TIMEOUT, client_config, exit, invalid, parse, usage, with_cluster_timeout};
 use crate::client::consume::{Next, Sink};
 use crate::client::{Cluster, TopicPartition};
 use crate::failure::{Failure, Outcome};
@@ -60,10 +60,9 @@ pub(super) fn main(arguments: &[String]) -> Exit {
 }
 
 fn plan<'a>(options: &Options) -> Outcome<(ReadOptions, Meter<'a>)> {
-    let wrong = |text: &str| Err(Failure::Usage(text.to_owned()));
-    let number = |name: &str| options.number::<u64>(name).map_err(Failure::Usage);
-    if !options.has("bootstrap-server") {
-        return wrong("Missing required argument \"[bootstrap-server]\"");
+    let wrong = |text: &str| Err(invalid(text));
+    if let Some(error) = options.missing(&["bootstrap-server"]) {
+        return wrong(&error);
     }
     if options.has("messages") == options.has("num-records") {
         return wrong(
@@ -83,13 +82,13 @@ fn plan<'a>(options: &Options) -> Outcome<(ReadOptions, Meter<'a>)> {
         topics: Vec::new(),
         partitions: Vec::new(),
         start: if options.has("from-latest") { Start::Latest } else { Start::Earliest },
-        stop: Stop::Idle(Duration::from_millis(number("timeout")?.unwrap_or(10_000))),
+        stop: Stop::Idle(Duration::from_millis(options.number("timeout")?.unwrap_or(10_000))),
         isolation,
         group: options.value("group").or(client.get("group.id")).map(str::to_owned),
     };
-    let wanted = number("num-records")?.or(number("messages")?).unwrap_or(0);
-    let interval = Duration::from_millis(number("reporting-interval")?.unwrap_or(5000).max(1));
-    let detailed = options.has("show-detailed-stats").then_some(interval);
+    let wanted = options.number("num-records")?.or(options.number("messages")?).unwrap_or(0);
+    let interval = options.number("reporting-interval")?.unwrap_or(5000).max(1);
+    let detailed = options.has("show-detailed-stats").then_some(Duration::from_millis(interval));
     Ok((reading, Meter::new(wanted, detailed)))
 }
 
@@ -187,9 +186,8 @@ impl Sink for Meter<'_> {
         _: TimestampType,
     ) -> Outcome<Next> {
         let first = *self.first.get_or_insert_with(Instant::now);
-        let size =
-            |bytes: &Option<std::borrow::Cow<'_, [u8]>>| bytes.as_ref().map_or(0, |b| b.len());
-        let bytes = (size(&record.key) + size(&record.value)) as u64;
+        let size = |bytes: Option<&[u8]>| bytes.map_or(0, <[u8]>::len);
+        let bytes = (size(record.key.as_deref()) + size(record.value.as_deref())) as u64;
         for count in [&mut self.all, &mut self.window] {
             count.records += 1;
             count.bytes += bytes;

@@ -6,9 +6,9 @@ use bytes::Bytes;
 use ottla_protocol::messages::describe_delegation_token_response::DescribedDelegationToken;
 
 use super::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec};
-use super::{Exit, error, parse, usage, with_cluster};
+use super::{Exit, error, exit_with, invalid, parse, usage, with_cluster};
 use crate::client::Cluster;
-use crate::failure::{Failure, Outcome};
+use crate::failure::Outcome;
 use crate::io::output::Out;
 use crate::time::show_millis;
 
@@ -67,13 +67,7 @@ pub(super) fn main(arguments: &[String]) -> Exit {
         "expire" => expire(&options, cluster, out).await,
         _ => describe(&options, cluster, out).await,
     });
-    match done {
-        Ok(()) | Err(Failure::OutputClosed) => Ok(()),
-        Err(failure) => {
-            eprintln!("{}", error::with_class(&failure));
-            Err(1)
-        }
-    }
+    exit_with(done, |failure| eprintln!("{}", error::with_class(failure)))
 }
 
 fn action(options: &Options) -> Result<&'static str, String> {
@@ -92,13 +86,9 @@ fn show(principals: &[(String, String)]) -> String {
     format!("[{}]", all.join(", "))
 }
 
-fn millis(options: &Options, name: &str) -> Outcome<i64> {
-    Ok(options.number(name).map_err(Failure::Usage)?.unwrap_or(-1))
-}
-
 fn hmac(options: &Options) -> Outcome<Bytes> {
     let text = options.value("hmac").unwrap_or_default();
-    let wrong = |_| Failure::Usage("--hmac is not in base64: copy it whole".to_owned());
+    let wrong = |_| invalid("--hmac is not in base64: copy it whole");
     Ok(STANDARD.decode(text).map_err(wrong)?.into())
 }
 
@@ -108,9 +98,9 @@ fn minute(millis: i64) -> String {
 }
 
 async fn create(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Outcome {
-    let renewers = options.principals("renewer-principal").map_err(Failure::Failed)?;
-    let owner = options.principals("owner-principal").map_err(Failure::Failed)?.into_iter().next();
-    let max_lifetime_ms = millis(options, "max-life-time-period")?;
+    let renewers = options.principals("renewer-principal")?;
+    let owner = options.principals("owner-principal")?.into_iter().next();
+    let max_lifetime_ms = options.number("max-life-time-period")?.unwrap_or(-1);
     out.line(&format!(
         "Calling create token operation with renewers :{} , max-life-time-period :{max_lifetime_ms}",
         show(&renewers)
@@ -124,15 +114,12 @@ async fn create(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Outc
         name => format!("{}:{name}", made.token_requester_principal_type),
     };
     let times = [made.issue_timestamp_ms, made.expiry_timestamp_ms, made.max_timestamp_ms];
-    row(
-        [&made.token_id, &STANDARD.encode(&made.hmac), &owner, &requester, &show(&renewers)],
-        times,
-        out,
-    )
+    let hmac = STANDARD.encode(&made.hmac);
+    row([&made.token_id, &hmac, &owner, &requester, &show(&renewers)], times, out)
 }
 
 async fn renew(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Outcome {
-    let renew_period_ms = millis(options, "renew-time-period")?;
+    let renew_period_ms = options.number("renew-time-period")?.unwrap_or(-1);
     out.line(&format!(
         "Calling renew token operation with hmac :[hidden] , renew-time-period :{renew_period_ms}"
     ))?;
@@ -141,7 +128,7 @@ async fn renew(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Outco
 }
 
 async fn expire(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Outcome {
-    let expiry_time_period_ms = millis(options, "expiry-time-period")?;
+    let expiry_time_period_ms = options.number("expiry-time-period")?.unwrap_or(-1);
     out.line(&format!(
         "Calling expire token operation with hmac :[hidden] , expire-time-period :{expiry_time_period_ms}"
     ))?;
@@ -151,7 +138,7 @@ async fn expire(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Outc
 }
 
 async fn describe(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Outcome {
-    let owners = options.principals("owner-principal").map_err(Failure::Failed)?;
+    let owners = options.principals("owner-principal")?;
     out.line(&match owners.as_slice() {
         [] => "Calling describe token operation for current user.".to_owned(),
         owners => format!("Calling describe token operation for owners: {}", show(owners)),

@@ -5,10 +5,11 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 
 use super::error::with_class;
-use super::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Spec};
+use super::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec};
 use super::{Exit, exit, parse, validate, with_cluster};
 use crate::client::TopicPartition;
-use crate::failure::{Failure, Outcome};
+use crate::failed;
+use crate::failure::Outcome;
 
 pub(super) const SPEC: Spec = Spec {
     about: "Deletes the records of partitions that lie before an offset.",
@@ -29,64 +30,60 @@ pub(super) const SPEC: Spec = Spec {
 pub(super) fn main(arguments: &[String]) -> Exit {
     let options = parse(&SPEC, arguments)?;
     validate(&SPEC, options.missing(&["bootstrap-server", "offset-json-file"]))?;
+    exit(run(&options))
+}
+
+fn run(options: &Options) -> Outcome {
     let path = options.value("offset-json-file").unwrap_or_default();
-    let offsets = match std::fs::read(path) {
-        Ok(bytes) => wanted(&bytes),
-        Err(error) => Err(Failure::Failed(format!("Unable to read file {path}: {error}"))),
-    };
-    exit(offsets.and_then(|offsets| {
-        with_cluster(&options, async |cluster, out| {
-            out.line("Executing records delete operation")?;
-            let done = cluster.delete_records(&offsets).await?;
-            out.line("Records delete operation completed:")?;
-            for (partition, result) in done {
-                out.line(&match result {
-                    Ok(low) => format!("partition: {partition}\tlow_watermark: {low}"),
-                    Err(error) => format!("partition: {partition}\terror: {}", with_class(&error)),
-                })?;
-            }
-            Ok(())
-        })
-    }))
+    let bytes = std::fs::read(path)
+        .map_err(|error| failed(format!("Unable to read file {path}: {error}")))?;
+    let offsets = wanted(&bytes)?;
+    with_cluster(options, async |cluster, out| {
+        out.line("Executing records delete operation")?;
+        let done = cluster.delete_records(&offsets).await?;
+        out.line("Records delete operation completed:")?;
+        for (partition, result) in done {
+            out.line(&match result {
+                Ok(low) => format!("partition: {partition}\tlow_watermark: {low}"),
+                Err(error) => format!("partition: {partition}\terror: {}", with_class(&error)),
+            })?;
+        }
+        Ok(())
+    })
 }
 
 /// Parses the partitions and offsets in the JSON file.
 fn wanted(bytes: &[u8]) -> Outcome<BTreeMap<TopicPartition, i64>> {
-    let wrong = |text: &str| Failure::Failed(text.to_owned());
-    let value: Value = serde_json::from_slice(bytes).map_err(|error| {
-        Failure::Failed(format!("The input string is not a valid JSON: {error}"))
-    })?;
-    match value.get("version") {
-        None => {}
-        Some(version) if version.as_i64() == Some(1) => {}
-        Some(other) => return Err(wrong(&format!("Not supported version field value {other}"))),
+    let value: Value = serde_json::from_slice(bytes)
+        .map_err(|error| failed(format!("The input string is not a valid JSON: {error}")))?;
+    if let Some(version) = value.get("version").filter(|version| version.as_i64() != Some(1)) {
+        return Err(failed(format!("Not supported version field value {version}")));
     }
-    let items = value.get("partitions").ok_or_else(|| wrong("Missing partitions field"))?;
-    let items = items.as_array().ok_or_else(|| wrong("The partitions field is no array"))?;
+    let items = value.get("partitions").ok_or_else(|| failed("Missing partitions field"))?;
+    let items = items.as_array().ok_or_else(|| failed("The partitions field is no array"))?;
     let mut offsets = BTreeMap::new();
     let mut twice = Vec::new();
     for item in items {
         let field = |name: &str| {
-            item.get(name).ok_or_else(|| wrong(&format!("No such field exists: `{name}`")))
+            item.get(name).ok_or_else(|| failed(format!("No such field exists: `{name}`")))
         };
         let number = |name: &str| {
             let value = field(name)?;
-            value.as_i64().ok_or_else(|| wrong(&format!("`{name}` is no whole number: {value}")))
+            value.as_i64().ok_or_else(|| failed(format!("`{name}` is no whole number: {value}")))
         };
         let topic = field("topic")?;
-        let topic = topic.as_str().ok_or_else(|| wrong(&format!("`topic` is no text: {topic}")))?;
+        let topic = topic.as_str().ok_or_else(|| failed(format!("`topic` is no text: {topic}")))?;
         let index = number("partition")?;
         let index = i32::try_from(index)
-            .map_err(|_| wrong(&format!("`partition` is no partition's number: {index}")))?;
+            .map_err(|_| failed(format!("`partition` is no partition's number: {index}")))?;
         let partition = TopicPartition::new(topic, index);
         if offsets.insert(partition.clone(), number("offset")?).is_some() {
             twice.push(partition.to_string());
         }
     }
     if !twice.is_empty() {
-        let twice = twice.join(",");
-        let text = format!("Offset json file contains duplicate topic partitions: {twice}");
-        return Err(Failure::Failed(text));
+        let text = "Offset json file contains duplicate topic partitions";
+        return Err(failed(format!("{text}: {}", twice.join(","))));
     }
     Ok(offsets)
 }

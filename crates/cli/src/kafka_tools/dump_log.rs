@@ -13,7 +13,8 @@ use self::decode::Decoder;
 use super::options::{Options, Spec};
 use super::{Exit, exit, parse, usage};
 use crate::client::consume::LIMITS;
-use crate::failure::{Failure, Outcome};
+use crate::failed;
+use crate::failure::Outcome;
 use crate::io::output::Out;
 use crate::logdump::segment::Entries;
 
@@ -64,11 +65,11 @@ pub(super) fn main(arguments: &[String]) -> Exit {
     };
     let config = dump_config(&options).or_else(|error| usage(&SPEC, &error))?;
     let mut out = Out::for_kafka_tool();
-    let done =
-        files.split(',').map(str::trim).filter(|path| !path.is_empty()).try_for_each(|path| {
-            out.line(&format!("Dumping {path}"))?;
-            dump(Path::new(path), &options, &config, &mut out)
-        });
+    let mut paths = files.split(',').map(str::trim).filter(|path| !path.is_empty());
+    let done = paths.try_for_each(|path| {
+        out.line(&format!("Dumping {path}"))?;
+        dump(Path::new(path), &options, &config, &mut out)
+    });
     exit(out.flush().and(done))
 }
 
@@ -90,7 +91,7 @@ fn dump_config(options: &Options) -> Result<DumpConfig, String> {
         records: contents || options.has("deep-iteration"),
         contents,
         metadata: !options.has("skip-record-metadata"),
-        max_bytes: options.number("max-bytes")?.unwrap_or(i32::MAX as u64),
+        max_bytes: options.parse_number("max-bytes")?.unwrap_or(i32::MAX as u64),
     })
 }
 
@@ -99,8 +100,7 @@ fn dump(path: &Path, options: &Options, config: &DumpConfig, out: &mut Out) -> O
     let (base, suffix) = name.split_once('.').unwrap_or((name, ""));
     let first = || {
         base.parse::<i64>().map_err(|_| {
-            let text = format!("{}: the name is no offset, as a log's file has it", path.display());
-            Failure::Failed(text)
+            failed(format!("{}: the name is no offset, as a log's file has it", path.display()))
         })
     };
     match suffix {
@@ -153,7 +153,7 @@ fn segment(path: &Path, config: &DumpConfig, out: &mut Out) -> Outcome {
             continue;
         }
         let broken = |why: &dyn std::fmt::Display| {
-            Failure::Failed(format!("{}: at position {position}: {why}", path.display()))
+            failed(format!("{}: at position {position}: {why}", path.display()))
         };
         for record in records(&batch, &LIMITS).map_err(|error| broken(&error))? {
             let record = record.map_err(|error| broken(&error))?;
@@ -184,10 +184,13 @@ fn print_gaps(path: &Path, gaps: &[(i64, i64)], out: &mut Out) -> Outcome {
     Ok(())
 }
 
+/// Formats a number like Java's `OptionalLong`.
+fn optional_long(number: Option<impl std::fmt::Display>) -> String {
+    number.map_or("OptionalLong.empty".to_owned(), |number| format!("OptionalLong[{number}]"))
+}
+
 fn batch_line(position: u64, header: &BatchHeader, valid: bool) -> String {
-    let horizon = header.delete_horizon();
-    let horizon =
-        horizon.map_or("OptionalLong.empty".to_owned(), |time| format!("OptionalLong[{time}]"));
+    let horizon = optional_long(header.delete_horizon());
     let codec =
         header.compression().map_or_else(|error| error.to_string(), |c| c.name().to_owned());
     format!(

@@ -51,25 +51,23 @@ fn message(error: &ApiError) -> String {
     if let Some(message) = error.message.as_deref().filter(|message| !message.is_empty()) {
         return message.to_owned();
     }
-    match error.error_code() {
+    let text = match error.error_code() {
         Some(ErrorCode::UnknownTopicOrPartition) => {
-            "This server does not host this topic-partition.".to_owned()
+            "This server does not host this topic-partition."
         }
         Some(ErrorCode::OffsetOutOfRange) => {
             "The requested offset is not within the range of offsets maintained by the server."
-                .to_owned()
         }
-        Some(ErrorCode::GroupIdNotFound) => "The group id does not exist.".to_owned(),
-        Some(ErrorCode::NonEmptyGroup) => "The group is not empty.".to_owned(),
-        Some(ErrorCode::TopicAlreadyExists) => "Topic with this name already exists.".to_owned(),
-        Some(ErrorCode::UnknownMemberId) => {
-            "The coordinator is not aware of this member.".to_owned()
-        }
+        Some(ErrorCode::GroupIdNotFound) => "The group id does not exist.",
+        Some(ErrorCode::NonEmptyGroup) => "The group is not empty.",
+        Some(ErrorCode::TopicAlreadyExists) => "Topic with this name already exists.",
+        Some(ErrorCode::UnknownMemberId) => "The coordinator is not aware of this member.",
         Some(ErrorCode::GroupSubscribedToTopic) => {
-            "The consumer group is actively subscribed to the topic.".to_owned()
+            "The consumer group is actively subscribed to the topic."
         }
-        _ => error.message_with_fallback(),
-    }
+        _ => return error.message_with_fallback(),
+    };
+    text.to_owned()
 }
 
 #[cfg(test)]

@@ -9,9 +9,10 @@ use super::error::message_of;
 use super::options::{
     BOOTSTRAP_CONTROLLER, BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec, long_names,
 };
-use super::{Exit, exit, parse, with_cluster};
+use super::{Exit, exit, invalid, join_with, parse, with_cluster};
 use crate::client::admin::cluster::UpgradeType;
-use crate::failure::{Failure, Outcome};
+use crate::failed;
+use crate::failure::Outcome;
 use crate::io::output::Out;
 use crate::storage_format::level_of;
 
@@ -45,8 +46,7 @@ enum Change {
 pub(super) fn main(arguments: &[String]) -> Exit {
     let options = parse(&SPEC, &long_names(arguments, &[("-h", "--help")]))?;
     let wrong = |text: &str| {
-        let text = format!("Command line error: {text}. Type --help for help.");
-        exit(Err(Failure::Usage(text)))
+        exit(Err(invalid(format!("Command line error: {text}. Type --help for help."))))
     };
     let Some(command) = options.words.first() else { return wrong("too few arguments") };
     let needs_cluster = !["version-mapping", "feature-dependencies"].contains(&command.as_str());
@@ -65,7 +65,7 @@ pub(super) fn main(arguments: &[String]) -> Exit {
 }
 
 fn describe(options: &Options) -> Outcome {
-    let node = options.number::<i32>("node-id").map_err(Failure::Usage)?;
+    let node = options.number::<i32>("node-id")?;
     with_cluster(options, async |cluster, out| {
         out.text(&levels(&cluster.describe_features(node).await?))
     })
@@ -77,38 +77,33 @@ fn levels(response: &ApiVersionsResponse) -> String {
         response.finalized_features.iter().map(|f| (&*f.name, f.max_version_level)).collect();
     let epoch = response.finalized_features_epoch;
     let epoch = if epoch < 0 { "-".to_owned() } else { epoch.to_string() };
-    let mut lines: Vec<_> = response
-        .supported_features
-        .iter()
-        .map(|feature| {
-            let name = &*feature.name;
-            let level = |level: i16| match name {
-                METADATA_VERSION => MetadataVersion(level).name().to_owned(),
-                _ => level.to_string(),
-            };
-            format!(
-                "Feature: {name:<42}SupportedMinVersion: {:<17}SupportedMaxVersion: \
-                 {:<17}FinalizedVersionLevel: {:<17}Epoch: {epoch}\n",
-                level(feature.min_version),
-                level(feature.max_version),
-                level(finalized.get(name).copied().unwrap_or(0)),
-            )
-        })
-        .collect();
+    let lines = response.supported_features.iter().map(|feature| {
+        let name = &*feature.name;
+        let level = |level: i16| match name {
+            METADATA_VERSION => MetadataVersion(level).name().to_owned(),
+            _ => level.to_string(),
+        };
+        format!(
+            "Feature: {name:<42}SupportedMinVersion: {:<17}SupportedMaxVersion: \
+             {:<17}FinalizedVersionLevel: {:<17}Epoch: {epoch}\n",
+            level(feature.min_version),
+            level(feature.max_version),
+            level(finalized.get(name).copied().unwrap_or(0)),
+        )
+    });
+    let mut lines: Vec<_> = lines.collect();
     lines.sort_unstable();
     lines.concat()
 }
 
 /// The features to change with their new levels.
 fn wanted(options: &Options, change: Change) -> Outcome<BTreeMap<String, i16>> {
-    let wrong = |text: String| Failure::Usage(text);
     let version =
-        |name: &str| MetadataVersion::from_name(name).ok_or_else(|| wrong(unknown_version(name)));
+        |name: &str| MetadataVersion::from_name(name).ok_or_else(|| invalid(unknown_version(name)));
     let mut levels = BTreeMap::new();
     if let Some(release) = options.value("release-version") {
         if options.has("metadata") || options.has("feature") {
-            let text = "Can not specify `release-version` with other feature flags.";
-            return Err(wrong(text.to_owned()));
+            return Err(invalid("Can not specify `release-version` with other feature flags."));
         }
         let version = version(release)?;
         levels.insert(METADATA_VERSION.to_owned(), version.0);
@@ -124,20 +119,19 @@ fn wanted(options: &Options, change: Change) -> Outcome<BTreeMap<String, i16>> {
             _ => pair(text)?,
         };
         if levels.insert(name.trim().to_owned(), level).is_some() {
-            return Err(wrong(format!("Feature {name} was specified more than once.")));
+            return Err(invalid(format!("Feature {name} was specified more than once.")));
         }
     }
     if levels.is_empty() {
         let verb = format!("{change:?}").to_lowercase();
-        return Err(wrong(format!("You must specify at least one feature to {verb}")));
+        return Err(invalid(format!("You must specify at least one feature to {verb}")));
     }
     Ok(levels)
 }
 
 /// Parses `feature=level`.
 fn pair(text: &str) -> Outcome<(&str, i16)> {
-    let wrong =
-        |why: &str| Failure::Usage(format!("Can't parse feature=level string {text}: {why}"));
+    let wrong = |why: &str| invalid(format!("Can't parse feature=level string {text}: {why}"));
     let (name, level) = text.split_once('=').ok_or_else(|| wrong("equals sign not found."))?;
     let level = level.trim().parse().map_err(|_| wrong("the level is no number."))?;
     Ok((name.trim(), level))
@@ -145,11 +139,8 @@ fn pair(text: &str) -> Outcome<(&str, i16)> {
 
 fn unknown_version(name: &str) -> String {
     let known = (MetadataVersion::MINIMUM.0..=MetadataVersion::LATEST.0).map(MetadataVersion);
-    let known: Vec<_> = known.map(MetadataVersion::name).collect();
-    format!(
-        "Unknown metadata.version '{name}'. Supported metadata.version are: {}",
-        known.join(", ")
-    )
+    let known = join_with(known.map(MetadataVersion::name), ", ");
+    format!("Unknown metadata.version '{name}'. Supported metadata.version are: {known}")
 }
 
 fn update(options: &Options, change: Change) -> Outcome {
@@ -165,18 +156,15 @@ fn update(options: &Options, change: Change) -> Outcome {
     };
     with_cluster(options, async |cluster, out| {
         let results = cluster.update_features(&levels, upgrade_type, dry).await?;
-        let mut failed = 0;
+        let mut failures = 0;
         for ((name, level), result) in levels.iter().zip(results) {
             let why = result.as_ref().err().map(message_of);
-            failed += usize::from(why.is_some());
+            failures += usize::from(why.is_some());
             out.line(&outcome(name, *level, change, dry, why.as_deref()))?;
         }
-        match failed {
+        match failures {
             0 => Ok(()),
-            _ => Err(Failure::Failed(format!(
-                "{failed} out of {} operation(s) failed.",
-                levels.len()
-            ))),
+            _ => Err(failed(format!("{failures} out of {} operation(s) failed.", levels.len()))),
         }
     })
 }
@@ -201,14 +189,14 @@ fn dependencies(options: &Options) -> Outcome {
     let mut out = Out::for_kafka_tool();
     let features_given = options.values("feature");
     if features_given.is_empty() {
-        return Err(Failure::Usage("argument --feature is required".to_owned()));
+        return Err(invalid("argument --feature is required"));
     }
     for text in features_given {
         let (name, level) = pair(text)?;
         let feature = features::find(name);
-        let feature = feature.ok_or_else(|| Failure::Usage(format!("Unknown feature: {name}")))?;
+        let feature = feature.ok_or_else(|| invalid(format!("Unknown feature: {name}")))?;
         if level != 0 && !(feature.min..=feature.max).contains(&level) {
-            return Err(Failure::Usage(format!("No feature:{name} with feature level {level}")));
+            return Err(invalid(format!("No feature:{name} with feature level {level}")));
         }
         let release = |version: MetadataVersion| format!("{} ({})", version.0, version.name());
         let shown = match name {

@@ -1,13 +1,11 @@
 //! Formats records as Kafka's `DefaultMessageFormatter` does.
 
-use std::path::Path;
-
 use ottla_protocol::records::{Record, TimestampType};
 
 use super::options::Options;
 use crate::client::TopicPartition;
+use crate::failed;
 use crate::failure::{Failure, Outcome};
-use crate::properties::Properties;
 
 /// Formats records for the console consumer, like Kafka's `DefaultMessageFormatter`.
 #[derive(Debug)]
@@ -43,41 +41,34 @@ impl Deserializer {
     /// Selects a deserializer by its Java class name.
     fn of(class: &str) -> Outcome<Self> {
         let name = class.strip_prefix("org.apache.kafka.common.serialization.").unwrap_or(class);
-        Ok(match name {
-            "StringDeserializer" | "ByteArrayDeserializer" => Self::Bytes,
-            "ShortDeserializer" => Self::Short,
-            "IntegerDeserializer" => Self::Integer,
-            "LongDeserializer" => Self::Long,
-            _ => {
-                return Err(Failure::Usage(format!(
-                    "{class} is not there: String, ByteArray, Short, Integer and LongDeserializer are"
-                )));
-            }
-        })
+        match name {
+            "StringDeserializer" | "ByteArrayDeserializer" => Ok(Self::Bytes),
+            "ShortDeserializer" => Ok(Self::Short),
+            "IntegerDeserializer" => Ok(Self::Integer),
+            "LongDeserializer" => Ok(Self::Long),
+            _ => Err(Failure::Usage(format!(
+                "{class} is not there: String, ByteArray, Short, Integer and LongDeserializer are"
+            ))),
+        }
     }
 
     fn text(self, bytes: &[u8]) -> Outcome<Vec<u8>> {
         let number = match self {
             Self::Bytes => return Ok(bytes.to_vec()),
-            Self::Short => bytes.try_into().ok().map(|bytes| i64::from(i16::from_be_bytes(bytes))),
-            Self::Integer => {
-                bytes.try_into().ok().map(|bytes| i64::from(i32::from_be_bytes(bytes)))
-            }
+            Self::Short => bytes.try_into().ok().map(i16::from_be_bytes).map(i64::from),
+            Self::Integer => bytes.try_into().ok().map(i32::from_be_bytes).map(i64::from),
             Self::Long => bytes.try_into().ok().map(i64::from_be_bytes),
         };
-        let wrong = || {
-            let count = bytes.len();
-            Failure::Failed(format!("{count} bytes are no number for {self:?}Deserializer"))
-        };
+        let count = bytes.len();
+        let wrong = || failed(format!("{count} bytes are no number for {self:?}Deserializer"));
         Ok(number.ok_or_else(wrong)?.to_string().into_bytes())
     }
 }
 
 impl Formatter {
     pub(super) fn new(options: &Options) -> Outcome<Self> {
-        let file = options.value("formatter-config").map(|path| Properties::read(Path::new(path)));
-        let mut pairs = file.transpose()?.unwrap_or_default();
-        pairs.extend(options.pairs(&["property", "formatter-property"]));
+        let mut pairs =
+            options.properties("formatter-config", &["property", "formatter-property"])?;
         for name in ["key-deserializer", "value-deserializer"] {
             let class = options.value(name).map(str::to_owned);
             pairs.extend(class.map(|class| (name.replace('-', "."), class)));

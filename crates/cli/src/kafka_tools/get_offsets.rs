@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::error::with_class;
 use super::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec};
-use super::{Exit, parse, validate, with_cluster};
+use super::{Exit, exit_with, invalid, parse, validate, with_cluster};
 use crate::client::admin::offsets::{IsolationLevel, OffsetSpec};
 use crate::client::{Cluster, TopicPartition};
 use crate::failure::{Failure, Outcome, check};
@@ -51,13 +51,7 @@ pub(super) fn main(arguments: &[String]) -> Exit {
         let rules = Rules::new(&options)?;
         with_cluster(&options, async |cluster, out| print(cluster, at, &rules, out).await)
     });
-    match done {
-        Ok(()) | Err(Failure::OutputClosed) => Ok(()),
-        Err(failure) => {
-            eprintln!("Error occurred: {}", with_class(&failure));
-            Err(1)
-        }
-    }
+    exit_with(done, |failure| eprintln!("Error occurred: {}", with_class(failure)))
 }
 
 fn time(options: &Options) -> Outcome<OffsetSpec> {
@@ -65,7 +59,7 @@ fn time(options: &Options) -> Outcome<OffsetSpec> {
     let named = NAMED.iter().find(|(name, _)| *name == text).map(|(_, number)| *number);
     let number = named.or_else(|| text.parse().ok()).ok_or_else(|| {
         let names = NAMED.map(|(name, number)| format!("{number} or {name}")).join(" / ");
-        Failure::Usage(format!(
+        invalid(format!(
             "Malformed time argument {text}. Please use {names}, or a specified long format timestamp"
         ))
     })?;
@@ -95,7 +89,7 @@ impl Rules {
         if let Some(list) = options.value("topic-partitions") {
             if options.has("topic") || options.has("partitions") {
                 let text = "--topic-partitions cannot be used with --topic or --partitions";
-                return Err(Failure::Usage(text.to_owned()));
+                return Err(invalid(text));
             }
             let rules = list.split(',').map(Rule::new).collect::<Outcome<_>>()?;
             return Ok(Self { rules, internal });
@@ -105,7 +99,7 @@ impl Rules {
             Some(list) => {
                 let numbers = list.split(',').map(|text| text.trim().parse());
                 Partitions::Only(numbers.collect::<Result<_, _>>().map_err(|_| {
-                    Failure::Usage(format!(
+                    invalid(format!(
                         "--partitions expects a comma separated list of numeric partition ids, but \
                          received: {list}"
                     ))
@@ -144,7 +138,7 @@ impl Rule {
             None => part.parse().map(|one: i32| (one, one.saturating_add(1))),
         };
         let (from, to) =
-            range.map_err(|_| Failure::Usage(format!("Invalid rule specification: {text}")))?;
+            range.map_err(|_| invalid(format!("Invalid rule specification: {text}")))?;
         Ok(Self { topic: pattern(topic)?, partitions: Partitions::Range(from, to) })
     }
 }

@@ -3,8 +3,8 @@
 use ottla_protocol::messages::list_groups_response::ListedGroup;
 
 use super::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec};
-use super::{Exit, exit, parse, validate, with_cluster};
-use crate::failure::{Failure, Outcome};
+use super::{Exit, exit, invalid, parse, validate, with_cluster};
+use crate::failure::Outcome;
 
 pub(super) const SPEC: Spec = Spec {
     about: "Lists groups of all types.",
@@ -34,8 +34,8 @@ pub(super) fn main(arguments: &[String]) -> Exit {
 }
 
 fn usage_error(options: &Options) -> Option<String> {
-    if !options.has("bootstrap-server") {
-        return Some("Missing required argument \"[bootstrap-server]\"".to_owned());
+    if let Some(error) = options.missing(&["bootstrap-server"]) {
+        return Some(error);
     }
     if !options.has("list") {
         return Some("Command must include exactly one action: --list.".to_owned());
@@ -46,7 +46,7 @@ fn usage_error(options: &Options) -> Option<String> {
 fn list(options: &Options) -> Outcome {
     let kind = options.value("group-type").map(str::to_lowercase);
     if kind.as_ref().is_some_and(|kind| !TYPES.contains(&kind.as_str())) {
-        return Err(Failure::Usage("--group-type must be a valid group type.".to_owned()));
+        return Err(invalid("--group-type must be a valid group type."));
     }
     with_cluster(options, async |cluster, out| {
         let mut groups = cluster.list_groups().await?;
@@ -57,10 +57,8 @@ fn list(options: &Options) -> Outcome {
             let (kind, protocol) = (type_of(group), &*group.protocol_type);
             let kind = kind.get(..1).unwrap_or_default().to_uppercase()
                 + kind.get(1..).unwrap_or_default();
-            out.line(&format!(
-                "{:<longest$} {kind:<WIDTH$} {protocol:<WIDTH$} ",
-                &*group.group_id
-            ))?;
+            let id = &*group.group_id;
+            out.line(&format!("{id:<longest$} {kind:<WIDTH$} {protocol:<WIDTH$} "))?;
         }
         Ok(())
     })

@@ -5,10 +5,10 @@ use serde_json::Value;
 
 use super::error::with_class;
 use super::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec};
-use super::{Exit, exit, parse, usage, with_cluster};
+use super::{Exit, exit, invalid, parse, usage, with_cluster};
 use crate::client::TopicPartition;
 use crate::client::admin::partitions::ElectionType;
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome, file_error};
 
 pub(super) const SPEC: Spec = Spec {
     about: "Elects leaders of partitions anew.",
@@ -42,28 +42,25 @@ pub(super) fn main(arguments: &[String]) -> Exit {
 
 /// The selected partitions; `None` means all.
 fn partitions(options: &Options) -> Outcome<Option<Vec<TopicPartition>>> {
-    let wrong = |text: &str| Failure::Usage(text.to_owned());
     let selectors = ["topic", "all-topic-partitions", "path-to-json-file"];
     if selectors.iter().filter(|name| options.has(name)).count() != 1 {
         let selectors = selectors.join(", ");
-        return Err(wrong(&format!(
+        return Err(invalid(format!(
             "One and only one of the following options is required: {selectors}"
         )));
     }
     if let Some(path) = options.value("path-to-json-file") {
-        let bytes = std::fs::read(path)
-            .map_err(|error| crate::failure::file_error(path.as_ref(), &error))?;
+        let bytes = std::fs::read(path).map_err(|error| file_error(path.as_ref(), &error))?;
         return listed(&bytes).map(Some);
     }
     let Some(topic) = options.value("topic") else { return Ok(None) };
-    let partition = options.number("partition").map_err(Failure::Usage)?;
-    let partition = partition.ok_or_else(|| wrong("Missing required option(s): partition"))?;
-    Ok(Some(vec![TopicPartition::new(topic, partition)]))
+    let missing = || invalid("Missing required option(s): partition");
+    Ok(Some(vec![TopicPartition::new(topic, options.number("partition")?.ok_or_else(missing)?)]))
 }
 
 /// Parses the partitions in the JSON file.
 fn listed(bytes: &[u8]) -> Outcome<Vec<TopicPartition>> {
-    let wrong = |text: String| Failure::Usage(format!("Replica election data is wrong: {text}"));
+    let wrong = |text: String| invalid(format!("Replica election data is wrong: {text}"));
     let value: Value = serde_json::from_slice(bytes).map_err(|error| wrong(error.to_string()))?;
     let items = value.get("partitions").and_then(Value::as_array);
     let items = items.ok_or_else(|| wrong("a list of partitions is missing".to_owned()))?;
@@ -75,16 +72,13 @@ fn listed(bytes: &[u8]) -> Outcome<Vec<TopicPartition>> {
 }
 
 fn elect(options: &Options) -> Outcome {
-    let name = options
-        .value("election-type")
-        .ok_or_else(|| Failure::Usage("Missing required option(s): election-type".to_owned()))?;
-    let name = name.to_uppercase();
+    let missing = || invalid("Missing required option(s): election-type");
+    let name = options.value("election-type").ok_or_else(missing)?.to_uppercase();
     let kind = match name.as_str() {
         "PREFERRED" => ElectionType::Preferred,
         "UNCLEAN" => ElectionType::Unclean,
         _ => {
-            let text = format!("Cannot parse argument '{name}' of option election-type");
-            return Err(Failure::Usage(text));
+            return Err(invalid(format!("Cannot parse argument '{name}' of option election-type")));
         }
     };
     let partitions = partitions(options)?;

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::error::with_class;
 use super::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec};
-use super::{Exit, exit, join, parse, validate, with_cluster};
+use super::{Exit, exit, invalid, join, parse, validate, with_cluster};
 use crate::client::Cluster;
 use crate::client::admin::log_dirs::logs_in;
 use crate::failure::{Failure, Outcome, check};
@@ -36,8 +36,7 @@ pub(super) fn main(arguments: &[String]) -> Exit {
             let dirs: Vec<_> = response.results.iter().map(|dir| row(dir, &topics)).collect();
             rows.push(json!({"broker": broker, "logDirs": dirs}));
         }
-        let names: Vec<_> = brokers.iter().map(ToString::to_string).collect();
-        let names = names.join(",");
+        let names = join(&brokers);
         out.line(&format!("Received log directory information from brokers {names}"))?;
         out.line(&json!({"brokers": rows, "version": 1}).to_string())
     }))
@@ -51,7 +50,7 @@ fn list<'a>(options: &'a Options, name: &str) -> Vec<&'a str> {
 /// The brokers in `--broker-list`, or all brokers.
 fn brokers(options: &Options, cluster: &Cluster) -> Outcome<Vec<i32>> {
     let named = list(options, "broker-list").into_iter().map(|text| {
-        text.parse::<i32>().map_err(|_| Failure::Usage(format!("For input string: \"{text}\"")))
+        text.parse::<i32>().map_err(|_| invalid(format!("For input string: \"{text}\"")))
     });
     let named = named.collect::<Outcome<Vec<_>>>()?;
     let mut missing = named.iter().filter(|id| !cluster.nodes.contains_key(id)).peekable();

@@ -88,13 +88,11 @@ pub(crate) const TOOLS: &[Tool] = &[
 /// `kafka-*` names, for which clap would give a confusing error.
 pub(crate) fn run(arguments: &[String]) -> Option<u8> {
     let (name, rest) = called(arguments)?;
-    match TOOLS.iter().find(|(tool, ..)| *tool == name) {
-        Some((_, _, run)) => Some(run(rest).err().unwrap_or(0)),
-        None => {
-            print_tool_error(unknown(name));
-            Some(UNKNOWN_TOOL)
-        }
-    }
+    let Some((_, _, run)) = TOOLS.iter().find(|(tool, ..)| *tool == name) else {
+        print_tool_error(unknown(name));
+        return Some(UNKNOWN_TOOL);
+    };
+    Some(run(rest).err().unwrap_or(0))
 }
 
 /// The tool's name, from the program name or the first argument, and the tool's arguments.
@@ -171,7 +169,16 @@ const KAFKA_VERSION: &str = "4.4.0";
 
 /// Formats items as a comma-separated list without spaces, as Kafka's tools do.
 fn join<T: ToString>(all: impl IntoIterator<Item = T>) -> String {
-    all.into_iter().map(|one| one.to_string()).collect::<Vec<_>>().join(",")
+    join_with(all, ",")
+}
+
+fn join_with<T: ToString>(all: impl IntoIterator<Item = T>, separator: &str) -> String {
+    all.into_iter().map(|one| one.to_string()).collect::<Vec<_>>().join(separator)
+}
+
+/// A failure caused by an invalid argument.
+fn invalid(text: impl Into<String>) -> Failure {
+    Failure::Usage(text.into())
 }
 
 /// Prints a usage error and the help, and exits with 1 as Kafka's tools do.
@@ -188,10 +195,17 @@ fn validate(spec: &options::Spec, error: Option<String>) -> Exit {
 /// Prints any failure to standard error, and converts it to an exit code.
 fn exit(done: Outcome) -> Exit {
     match done {
-        Ok(()) | Err(Failure::OutputClosed) => Ok(()),
         Err(failure @ Failure::Signal(_)) => Err(exit_code(&failure)),
+        done => exit_with(done, |failure| print_tool_error(error::with_class(failure))),
+    }
+}
+
+/// Prints any failure with `print`, and converts it to exit code 1.
+fn exit_with(done: Outcome, print: impl FnOnce(&Failure)) -> Exit {
+    match done {
+        Ok(()) | Err(Failure::OutputClosed) => Ok(()),
         Err(failure) => {
-            print_tool_error(error::with_class(&failure));
+            print(&failure);
             Err(1)
         }
     }

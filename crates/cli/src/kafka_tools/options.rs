@@ -1,7 +1,10 @@
 //! Parses options as Kafka's tools do: `--name value`, `--name=value`, and unambiguous prefixes of names.
 
 use std::cell::OnceCell;
+use std::str::FromStr;
 
+use super::join_with;
+use crate::failure::{Failure, Outcome};
 use crate::properties::Properties;
 
 /// Whether an option takes a value.
@@ -93,14 +96,13 @@ impl Spec {
             };
             help_entry(option, words)
         };
-        let lines: Vec<_> = options.into_iter().map(line).collect();
-        format!("{}\nOptions, as in Apache Kafka:\n{}", self.about, lines.join("\n"))
+        let lines = join_with(options.into_iter().map(line), "\n");
+        format!("{}\nOptions, as in Apache Kafka:\n{lines}", self.about)
     }
 }
 
 /// Formats an option with its description beside it, or below it if the option is too long.
-fn help_entry(option: String, words: &str) -> String {
-    let mut text = option;
+fn help_entry(mut text: String, words: &str) -> String {
     if text.len() + 2 > HELP_COLUMN {
         text.push('\n');
     }
@@ -177,6 +179,11 @@ impl Options {
         self.values(name).last().copied()
     }
 
+    /// Like [`Self::value`], but fails in argparse4j's wording if the option is absent.
+    pub(super) fn required(&self, name: &str) -> Outcome<&str> {
+        self.value(name).ok_or_else(|| Failure::Usage(format!("argument --{name} is required")))
+    }
+
     /// All values of an option, in command-line order.
     pub(super) fn values(&self, name: &str) -> Vec<&str> {
         let of_name = self.given.iter().filter(|(given, _)| *given == name);
@@ -191,14 +198,16 @@ impl Options {
     /// Parses the `name=value` arguments of these options.
     pub(super) fn pairs(&self, names: &[&str]) -> Vec<(String, String)> {
         let values = names.iter().flat_map(|name| self.values(name));
-        let pair = |text: &str| match text.split_once('=') {
-            Some((key, value)) => (key.to_owned(), value.to_owned()),
-            None => (text.to_owned(), String::new()),
-        };
-        values.map(pair).collect()
+        let pairs = values.map(|text| text.split_once('=').unwrap_or((text, "")));
+        pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
     }
 
-    pub(super) fn number<T: std::str::FromStr>(&self, name: &str) -> Result<Option<T>, String> {
+    /// Like [`Self::parse_number`], with the error as a usage failure.
+    pub(super) fn number<T: FromStr>(&self, name: &str) -> Outcome<Option<T>> {
+        self.parse_number(name).map_err(Failure::Usage)
+    }
+
+    pub(super) fn parse_number<T: FromStr>(&self, name: &str) -> Result<Option<T>, String> {
         let parse = |text: &str| {
             text.parse().map_err(|_| format!("Cannot parse argument '{text}' of option {name}"))
         };
@@ -206,12 +215,12 @@ impl Options {
     }
 
     /// Parses an option's principals, such as `User:alice`, into type and name.
-    pub(super) fn principals(&self, name: &str) -> Result<Vec<(String, String)>, String> {
+    pub(super) fn principals(&self, name: &str) -> Outcome<Vec<(String, String)>> {
         let split = |text: &str| match text.trim().split_once(':') {
             Some((kind, name)) if !kind.is_empty() => Ok((kind.to_owned(), name.to_owned())),
-            _ => Err(format!(
+            _ => Err(Failure::Failed(format!(
                 "expected a string in format principalType:principalName but got {text}"
-            )),
+            ))),
         };
         self.values(name).into_iter().map(split).collect()
     }
@@ -246,8 +255,7 @@ impl Options {
         match (given.next(), given.next()) {
             (Some(action), None) => Ok(action),
             _ => {
-                let list: Vec<_> = actions.iter().map(|action| format!("--{action}")).collect();
-                let list = list.join(", ");
+                let list = join_with(actions.iter().map(|action| format!("--{action}")), ", ");
                 Err(format!("Command must include exactly one action: {list}"))
             }
         }

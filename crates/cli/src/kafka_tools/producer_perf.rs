@@ -10,7 +10,7 @@ use ottla_protocol::records::{Compression, Record};
 
 use self::meter::Meter;
 use super::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec, long_names};
-use super::{Exit, TIMEOUT, client_config, exit, parse, target, usage};
+use super::{Exit, TIMEOUT, client_config, exit, invalid, parse, target, usage};
 use crate::client::produce::{Producer, ProducerConfig};
 use crate::client::{Cluster, Target};
 use crate::failure::{Failure, Outcome};
@@ -93,94 +93,71 @@ struct Plan {
 
 impl Plan {
     fn new(options: &Options) -> Outcome<Self> {
-        let wrong = |text: &str| Failure::Usage(text.to_owned());
         for name in ["transactional-id", "transaction-duration-ms"] {
             if options.has(name) {
-                return Err(wrong(&format!("--{name}: transactions are not there yet")));
+                return Err(invalid(format!("--{name}: transactions are not there yet")));
             }
         }
-        let required = |name: &str| {
-            options.value(name).ok_or_else(|| wrong(&format!("argument --{name} is required")))
-        };
-        let number = |name: &str, default: u64| {
-            options
-                .number::<u64>(name)
-                .map(|number| number.unwrap_or(default))
-                .map_err(Failure::Usage)
-        };
-        let topic = required("topic")?.to_owned();
-        required("num-records")?;
-        let records = number("num-records", 0)?;
+        let topic = options.required("topic")?.to_owned();
+        options.required("num-records")?;
+        let records = options.number("num-records")?.unwrap_or(0);
         if records == 0 {
-            return Err(wrong("--num-records should be greater than zero."));
+            return Err(invalid("--num-records should be greater than zero."));
         }
-        let warmup = number("warmup-records", 0)?;
+        let warmup = options.number("warmup-records")?.unwrap_or(0);
         if warmup >= records {
-            return Err(wrong(
+            return Err(invalid(
                 "The value for --warmup-records must be strictly fewer than --num-records.",
             ));
         }
-        let throughput = required("throughput")?;
+        let throughput = options.required("throughput")?;
         let throughput: f64 = throughput
             .parse()
-            .map_err(|_| wrong(&format!("argument --throughput: '{throughput}' is no number")))?;
-        let settings = Settings::new(options)?;
-        let interval = number("reporting-interval", 5000)?.max(1);
+            .map_err(|_| invalid(format!("argument --throughput: '{throughput}' is no number")))?;
+        let settings = settings(options)?;
+        let interval = options.number("reporting-interval")?.unwrap_or(5000).max(1);
+        let servers = options.value("bootstrap-server").or(settings.get("bootstrap.servers"));
+        let no_servers =
+            || invalid("At least one of --bootstrap-server or bootstrap.servers is required");
         Ok(Self {
-            target: settings.target(options)?,
+            target: target(servers.ok_or_else(no_servers)?, TIMEOUT, &settings)?,
             topic,
-            producer_config: settings.producer_config()?,
+            producer_config: producer_config(&settings)?,
             records,
             warmup,
             throughput: (throughput > 0.0).then_some(throughput),
             interval: Duration::from_millis(interval),
             payload: payload(options)?,
             keys: keys(options)?,
-            seed: number("random-seed", 0)?,
+            seed: options.number("random-seed")?.unwrap_or(0),
         })
     }
 }
 
 /// The Java producer settings that this tool honours.
-struct Settings(Properties);
-
-impl Settings {
-    fn new(options: &Options) -> Outcome<Self> {
-        let mut properties = options.client()?.clone();
-        // Several properties may follow one option, so they arrive as positional arguments.
-        for word in &options.words {
-            let (key, value) = word
-                .split_once('=')
-                .ok_or_else(|| Failure::Usage(format!("unrecognized arguments: '{word}'")))?;
-            properties.extend([(key.to_owned(), value.to_owned())]);
-        }
-        Ok(Self(properties))
+fn settings(options: &Options) -> Outcome<Properties> {
+    let mut properties = options.client()?.clone();
+    // Several properties may follow one option, so they arrive as positional arguments.
+    for word in &options.words {
+        let unrecognized = || invalid(format!("unrecognized arguments: '{word}'"));
+        let (key, value) = word.split_once('=').ok_or_else(unrecognized)?;
+        properties.extend([(key.to_owned(), value.to_owned())]);
     }
+    Ok(properties)
+}
 
-    fn target(&self, options: &Options) -> Outcome<Target> {
-        let servers = options.value("bootstrap-server").or(self.0.get("bootstrap.servers"));
-        let servers = servers.ok_or_else(|| {
-            Failure::Usage(
-                "At least one of --bootstrap-server or bootstrap.servers is required".to_owned(),
-            )
-        })?;
-        target(servers, TIMEOUT, &self.0)
-    }
-
-    fn producer_config(&self) -> Outcome<ProducerConfig> {
-        let codec = self.0.get("compression.type").unwrap_or("none");
-        let compression = Compression::ALL.into_iter().find(|known| known.name() == codec);
-        let compression = compression
-            .ok_or_else(|| Failure::Usage(format!("Unknown compression name: {codec}")))?;
-        Ok(ProducerConfig { compression, acks: client_config::acks(self.0.get("acks"))? })
-    }
+fn producer_config(settings: &Properties) -> Outcome<ProducerConfig> {
+    let codec = settings.get("compression.type").unwrap_or("none");
+    let compression = Compression::ALL.into_iter().find(|known| known.name() == codec);
+    let compression =
+        compression.ok_or_else(|| invalid(format!("Unknown compression name: {codec}")))?;
+    Ok(ProducerConfig { compression, acks: client_config::acks(settings.get("acks"))? })
 }
 
 fn payload(options: &Options) -> Outcome<Payload> {
-    let wrong = |text: &str| Failure::Usage(text.to_owned());
-    let size = options.number::<usize>("record-size").map_err(Failure::Usage)?;
+    let size = options.number::<usize>("record-size")?;
     match (size, options.value("payload-file"), options.has("payload-monotonic")) {
-        (Some(0), None, false) => Err(wrong("--record-size should be greater than zero.")),
+        (Some(0), None, false) => Err(invalid("--record-size should be greater than zero.")),
         (Some(size), None, false) => Ok(Payload::Random(size)),
         (None, None, true) => Ok(Payload::Counting),
         (None, Some(path), false) => {
@@ -191,30 +168,29 @@ fn payload(options: &Options) -> Outcome<Payload> {
             let values = text.split(&delimiter).filter(|value| !value.is_empty());
             let values: Vec<_> = values.map(|value| value.as_bytes().to_vec()).collect();
             match values.is_empty() {
-                true => Err(wrong(&format!("{path} holds no value"))),
+                true => Err(invalid(format!("{path} holds no value"))),
                 false => Ok(Payload::OneOf(values)),
             }
         }
-        (None, None, false) => Err(wrong(
+        (None, None, false) => Err(invalid(
             "one of the arguments --record-size --payload-file --payload-monotonic is required",
         )),
-        _ => Err(wrong(
+        _ => Err(invalid(
             "only one of --record-size, --payload-file and --payload-monotonic can be used",
         )),
     }
 }
 
 fn keys(options: &Options) -> Outcome<Keys> {
-    let range = options.number::<u64>("record-key-range").map_err(Failure::Usage)?;
+    let range = options.number::<u64>("record-key-range")?;
     match (options.value("key-distribution").unwrap_or("none"), range) {
         ("none", _) => Ok(Keys::None),
         ("range", Some(range)) if range > 0 => Ok(Keys::Sequential(range)),
         ("random", Some(range)) if range > 0 => Ok(Keys::Random(range)),
         ("range" | "random", _) => {
-            let text = "--record-key-range must be greater than zero with --key-distribution";
-            Err(Failure::Usage(text.to_owned()))
+            Err(invalid("--record-key-range must be greater than zero with --key-distribution"))
         }
-        (other, _) => Err(Failure::Usage(format!(
+        (other, _) => Err(invalid(format!(
             "argument --key-distribution: invalid choice: '{other}' (choose from none, range, random)"
         ))),
     }
@@ -273,7 +249,7 @@ async fn run(plan: &Plan, cluster: &mut Cluster, out: &mut Out) -> Outcome {
             }
             Payload::Counting => Cow::Owned(number.to_string().into_bytes()),
         };
-        meter.adds(value.len());
+        meter.appended(value.len());
         let record = Record {
             offset: Offset::ZERO,
             timestamp: Timestamp(now_millis()),

@@ -1,6 +1,6 @@
 //! `kafka-metadata-quorum`.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use ottla_protocol::Uuid;
 use ottla_protocol::messages::add_raft_voter_request::Listener;
@@ -12,7 +12,7 @@ use super::options::{
     BOOTSTRAP_CONTROLLER, BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec, long_names,
 };
 use super::table::tabs;
-use super::{Exit, exit, parse, usage, with_cluster};
+use super::{Exit, exit, invalid, join_with, parse, usage, with_cluster};
 use crate::client::Address;
 use crate::failure::{Failure, Outcome};
 use crate::io::output::Out;
@@ -63,24 +63,23 @@ pub(super) fn main(arguments: &[String]) -> Exit {
 
 fn describe(options: &Options) -> Outcome {
     let (status, replication) = (options.has("status"), options.has("replication"));
-    let wrong = |text: &str| Err(Failure::Usage(text.to_owned()));
-    if status && replication {
-        return wrong(
-            "Only one of --status or --replication should be specified with describe sub-command",
-        );
-    }
-    if !status && !replication {
-        return wrong(
-            "One of --status or --replication must be specified with describe sub-command",
-        );
+    if status == replication {
+        return Err(invalid(match status {
+            true => {
+                "Only one of --status or --replication should be specified with describe \
+                 sub-command"
+            }
+            false => "One of --status or --replication must be specified with describe sub-command",
+        }));
     }
     if status && options.has("human-readable") {
-        return wrong("The option --human-readable is only supported along with --replication");
+        let text = "The option --human-readable is only supported along with --replication";
+        return Err(invalid(text));
     }
     with_cluster(options, async |cluster, out| {
-        let (part, nodes) = cluster.describe_metadata_quorum().await?.ok_or_else(|| {
-            Failure::Failed("the broker tells nothing about __cluster_metadata".to_owned())
-        })?;
+        let quorum = cluster.describe_metadata_quorum().await?;
+        let (part, nodes) = quorum
+            .ok_or_else(|| crate::failed("the broker tells nothing about __cluster_metadata"))?;
         if replication {
             return out.text(&replicas(&part, options.has("human-readable")));
         }
@@ -103,8 +102,7 @@ fn print_status(id: &str, part: &PartitionData, nodes: &[Node], out: &mut Out) -
         _ => (-1, -1),
     };
     let list = |replicas: &[ReplicaState]| {
-        let one = |replica| member(replica, nodes);
-        format!("[{}]", replicas.iter().map(one).collect::<Vec<_>>().join(", "))
+        format!("[{}]", join_with(replicas.iter().map(|replica| member(replica, nodes)), ", "))
     };
     for (name, value) in [
         ("ClusterId", id.to_owned()),
@@ -150,7 +148,7 @@ fn replicas(part: &PartitionData, ago: bool) -> String {
     let is_leader = |replica: &&ReplicaState| replica.replica_id == part.leader_id;
     let leader = part.current_voters.iter().filter(is_leader);
     let followers = part.current_voters.iter().filter(|replica| !is_leader(replica));
-    let end = leader.clone().map(|leader| leader.log_end_offset).next().unwrap_or(0);
+    let end = leader.clone().next().map_or(0, |leader| leader.log_end_offset);
     let all = leader.map(|replica| (replica, "Leader"));
     let all = all.chain(followers.map(|replica| (replica, "Follower")));
     let all = all.chain(part.observers.iter().map(|replica| (replica, "Observer")));
@@ -187,23 +185,20 @@ fn add(options: &Options) -> Outcome {
     let Some(path) = options.value("command-config") else {
         let text = "You must supply the configuration file of the controller you are adding when \
                     using add-controller.";
-        return Err(Failure::Usage(text.to_owned()));
+        return Err(invalid(text));
     };
-    let new = controller(Path::new(path))?;
-    let endpoints = new.listeners.iter().map(|listener| {
+    let Controller { id, directory, listeners } = controller(Path::new(path))?;
+    let endpoints = listeners.iter().map(|listener| {
         let host = listener.host.to_string();
         format!("{}://{}", &*listener.name, Address { host, port: listener.port })
     });
-    let endpoints = endpoints.collect::<Vec<_>>().join(", ");
-    let what = format!(
-        "controller {} with directory id {} and endpoints: {endpoints}",
-        new.id, new.directory
-    );
+    let endpoints = join_with(endpoints, ", ");
+    let what = format!("controller {id} with directory id {directory} and endpoints: {endpoints}");
     if options.has("dry-run") {
         return print(&format!("DRY RUN of adding {what}"));
     }
     with_cluster(options, async |cluster, out| {
-        cluster.add_raft_voter(new.id, new.directory, new.listeners).await?;
+        cluster.add_raft_voter(id, directory, listeners).await?;
         out.line(&format!("Added {what}"))
     })
 }
@@ -219,27 +214,20 @@ fn controller(path: &Path) -> Outcome<Controller> {
     }
     let metadata = config.text("metadata.log.dir").filter(|dir| !dir.is_empty());
     let dir = metadata.or(config.log_dirs().first().map(String::as_str)).unwrap_or_default();
-    let dir = PathBuf::from(dir);
-    let meta = MetaProperties::read(&RealDisk::default(), &dir).map_err(crate::failed)?;
+    let meta = MetaProperties::read(&RealDisk::default(), Path::new(dir)).map_err(crate::failed)?;
     let directory = meta
         .and_then(|meta| meta.directory_id)
-        .ok_or_else(|| failed(format!("{} has no directory id: format it first", dir.display())))?;
+        .ok_or_else(|| failed(format!("{dir} has no directory id: format it first")))?;
     let names: Vec<_> = text("controller.listener.names").split(',').map(str::trim).collect();
-    let advertised = text("advertised.listeners").split(',');
-    let all = advertised
-        .chain(text("listeners").split(','))
-        .filter_map(|one| one.trim().split_once("://"));
+    let all = text("advertised.listeners").split(',').chain(text("listeners").split(','));
+    let all = all.filter_map(|one| one.trim().split_once("://"));
     let mut listeners: Vec<Listener> = Vec::new();
     for (name, address) in all.filter(|(name, _)| names.contains(name)) {
         if listeners.iter().any(|known| &*known.name == name) {
             continue;
         }
-        let address = if address.starts_with(':') {
-            format!("localhost{address}")
-        } else {
-            address.to_owned()
-        };
-        let address: Address = address.parse().map_err(failed)?;
+        let default_host = if address.starts_with(':') { "localhost" } else { "" };
+        let address: Address = format!("{default_host}{address}").parse().map_err(failed)?;
         listeners.push(Listener {
             name: name.into(),
             host: address.host.as_str().into(),
@@ -251,20 +239,17 @@ fn controller(path: &Path) -> Outcome<Controller> {
 }
 
 fn remove(options: &Options) -> Outcome {
-    let required = |name: &str| {
-        options.value(name).ok_or_else(|| Failure::Usage(format!("argument --{name} is required")))
-    };
-    let directory = required("controller-directory-id")?;
-    let id = required("controller-id")?;
+    let directory = options.required("controller-directory-id")?;
+    let id = options.required("controller-id")?;
     let id: i32 = id.parse().map_err(|_| {
-        Failure::Usage(format!("argument --controller-id/-i: could not convert '{id}' to Integer"))
+        invalid(format!("argument --controller-id/-i: could not convert '{id}' to Integer"))
     })?;
     if id < 0 {
-        return Err(Failure::Usage(format!("Invalid negative --controller-id: {id}")));
+        return Err(invalid(format!("Invalid negative --controller-id: {id}")));
     }
-    let directory: Uuid = directory.parse().map_err(|error| {
-        Failure::Usage(format!("Failed to parse --controller-directory-id: {error}"))
-    })?;
+    let directory: Uuid = directory
+        .parse()
+        .map_err(|error| invalid(format!("Failed to parse --controller-directory-id: {error}")))?;
     let what = format!("KRaft controller {id} with directory id {directory}");
     if options.has("dry-run") {
         return print(&format!("DRY RUN of removing {what}"));

@@ -2,9 +2,10 @@
 
 use super::configs::Entity;
 use super::scram::{self, is_mechanism};
+use super::{invalid, join_with};
 use crate::client::Cluster;
-use crate::client::admin::quotas::{Component, Quotas};
-use crate::failure::{Failure, Outcome};
+use crate::client::admin::quotas::Quotas;
+use crate::failure::Outcome;
 use crate::io::output::Out;
 
 /// The entity type's name in the protocol.
@@ -16,34 +17,28 @@ fn entity_type(entity: &Entity) -> &'static str {
     }
 }
 
+/// The entity's name, unless it is the default entity.
+fn explicit_name(entity: &Entity) -> Option<String> {
+    entity.name.clone().filter(|name| !name.is_empty())
+}
+
 pub(super) async fn describe(entities: &[Entity], cluster: &mut Cluster, out: &mut Out) -> Outcome {
-    let name = |entity: &Entity| {
-        let name = entity.name.as_ref()?;
-        Some((!name.is_empty()).then(|| name.clone()))
-    };
+    let name = |entity: &Entity| entity.name.is_some().then(|| explicit_name(entity));
     let filter: Vec<_> =
         entities.iter().map(|entity| (entity_type(entity), name(entity))).collect();
     for quotas in cluster.describe_client_quotas(&filter, true).await? {
-        let values: Vec<_> =
-            quotas.values.iter().map(|(key, value)| format!("{key}={value:?}")).collect();
-        out.line(&format!(
-            "Quota configs for {} are {}",
-            describe_entity(&quotas),
-            values.join(", ")
-        ))?;
+        let values = quotas.values.iter().map(|(key, value)| format!("{key}={value:?}"));
+        let values = join_with(values, ", ");
+        out.line(&format!("Quota configs for {} are {values}", describe_entity(&quotas)))?;
     }
-    match entities {
-        [entity] if entity.kind == "users" => {
-            let user = entity.name.as_deref();
-            for (name, credentials) in scram::describe(cluster, user).await? {
-                out.line(&format!(
-                    "SCRAM credential configs for user-principal '{name}' are {credentials}"
-                ))?;
-            }
-            Ok(())
+    if let [Entity { kind: "users", name: user }] = entities {
+        for (name, credentials) in scram::describe(cluster, user.as_deref()).await? {
+            out.line(&format!(
+                "SCRAM credential configs for user-principal '{name}' are {credentials}"
+            ))?;
         }
-        _ => Ok(()),
     }
+    Ok(())
 }
 
 /// Formats the entity that the quotas belong to.
@@ -63,23 +58,20 @@ fn describe_entity(quotas: &Quotas) -> String {
 
 /// Whether `key` is a valid quota for these entity types.
 fn has_quota(entities: &[Entity], key: &str) -> bool {
-    let of_ips = key == "connection_creation_rate";
+    if entities.iter().any(|entity| entity.kind == "ips") {
+        return key == "connection_creation_rate";
+    }
     let of_clients = [
         "producer_byte_rate",
         "consumer_byte_rate",
         "request_percentage",
         "controller_mutation_rate",
     ];
-    if entities.iter().any(|entity| entity.kind == "ips") {
-        of_ips
-    } else {
-        of_clients.contains(&key)
-    }
+    of_clients.contains(&key)
 }
 
 /// Rejects keys that are invalid for the entities or that cannot be changed together.
 fn check_names(entities: &[Entity], keys: &[&str]) -> Outcome {
-    let reject = |text: String| Err(Failure::Usage(text));
     let any = |kind: &str| entities.iter().any(|entity| entity.kind == kind);
     let (allowed, kind) = match (any("ips"), any("clients")) {
         (true, _) => ("connection quota", "ips"),
@@ -90,22 +82,22 @@ fn check_names(entities: &[Entity], keys: &[&str]) -> Outcome {
     let unknown = keys.iter().filter(|key| !has_quota(entities, key) && !scram(key));
     let unknown: Vec<_> = unknown.copied().collect();
     if !unknown.is_empty() {
-        return reject(format!(
+        return Err(invalid(format!(
             "Only {allowed} configs can be added for '{kind}' using --bootstrap-server. Unexpected config \
              names: {}",
             unknown.join(", ")
-        ));
+        )));
     }
     let count = keys.iter().filter(scram).count();
     if count > 0 && entities.iter().any(|entity| entity.name.as_deref() == Some("")) {
         let text = "The use of --entity-default or --user-defaults is not allowed with User SCRAM \
                     Credentials using --bootstrap-server.";
-        return reject(text.to_owned());
+        return Err(invalid(text));
     }
     if count > 0 && count < keys.len() {
         let text = "Cannot alter both quota and SCRAM credential configs simultaneously for 'users' using \
                     --bootstrap-server.";
-        return reject(text.to_owned());
+        return Err(invalid(text));
     }
     Ok(())
 }
@@ -115,15 +107,14 @@ async fn check_set(entities: &[Entity], removed: &[String], cluster: &mut Cluste
     if removed.is_empty() {
         return Ok(());
     }
-    let name = |entity: &Entity| Some(entity.name.clone().filter(|name| !name.is_empty()));
     let filter: Vec<_> =
-        entities.iter().map(|entity| (entity_type(entity), name(entity))).collect();
+        entities.iter().map(|e| (entity_type(e), Some(explicit_name(e)))).collect();
     let found = cluster.describe_client_quotas(&filter, true).await?;
     let set = |key: &String| found.iter().any(|quotas| quotas.values.iter().any(|(k, _)| k == key));
     let missing: Vec<_> = removed.iter().filter(|key| !set(key)).map(String::as_str).collect();
     match missing.is_empty() {
         true => Ok(()),
-        false => Err(Failure::Usage(format!("Invalid config(s): {}", missing.join(",")))),
+        false => Err(invalid(format!("Invalid config(s): {}", missing.join(",")))),
     }
 }
 
@@ -147,7 +138,7 @@ pub(super) async fn alter(
     let mut changes = Vec::new();
     for (key, value) in quotas {
         let number = value.parse().map_err(|_| {
-            Failure::Usage(format!("Cannot parse quota configuration value for {key}: {value}"))
+            invalid(format!("Cannot parse quota configuration value for {key}: {value}"))
         })?;
         changes.push((key, Some(number)));
     }
@@ -155,9 +146,6 @@ pub(super) async fn alter(
     if changes.is_empty() {
         return Ok(());
     }
-    let component = |entity: &Entity| -> Component {
-        (entity_type(entity), entity.name.clone().filter(|name| !name.is_empty()))
-    };
-    let entity: Vec<_> = entities.iter().map(component).collect();
+    let entity: Vec<_> = entities.iter().map(|e| (entity_type(e), explicit_name(e))).collect();
     cluster.alter_client_quotas(&entity, &changes).await
 }

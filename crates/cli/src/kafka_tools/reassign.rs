@@ -9,12 +9,13 @@ use std::time::Duration;
 use self::cluster::{assign, assigned, move_replicas};
 use self::plan::{Directories, Plan, render, repeated};
 use super::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec};
-use super::{Exit, TIMEOUT, exit, join, parse, usage, with_cluster_timeout};
+use super::{Exit, TIMEOUT, exit, join, join_with, parse, usage, with_cluster_timeout};
 use crate::client::admin::configs::{AlterConfigOp, ConfigResource};
 use crate::client::admin::log_dirs::{Replica, ReplicaLogDirs};
 use crate::client::admin::reassignments::{Assignment, PartitionReassignment};
 use crate::client::admin::throttles::LOG_DIR_RATE_KEY;
 use crate::client::{Cluster, TopicPartition};
+use crate::failed;
 use crate::failure::{Failure, Outcome, file_error};
 use crate::io::output::Out;
 
@@ -112,22 +113,17 @@ pub(super) fn main(arguments: &[String]) -> Exit {
 /// The selected action. Fails if a required option is missing or an unrelated one is given.
 fn action(options: &Options) -> Result<&'static str, String> {
     let action = options.action(&ACTIONS.map(|(name, ..)| name))?;
-    match (options.has("bootstrap-server"), options.has("bootstrap-controller")) {
-        (false, false) => {
-            return Err(
-                "Please specify either --bootstrap-server or --bootstrap-controller".to_owned()
-            );
-        }
-        (true, true) => {
-            return Err("Please don't specify both --bootstrap-server and --bootstrap-controller"
-                .to_owned());
-        }
-        _ => {}
+    if options.has("bootstrap-server") == options.has("bootstrap-controller") {
+        let text = match options.has("bootstrap-server") {
+            true => "Please don't specify both --bootstrap-server and --bootstrap-controller",
+            false => "Please specify either --bootstrap-server or --bootstrap-controller",
+        };
+        return Err(text.to_owned());
     }
     let (_, needed, taken) =
         ACTIONS.iter().find(|(name, ..)| *name == action).copied().unwrap_or_default();
-    if let Some(missing) = needed.iter().find(|name| !options.has(name)) {
-        return Err(format!("Missing required argument \"[{missing}]\""));
+    if let Some(error) = options.missing(needed) {
+        return Err(error);
     }
     let known = |name: &str| {
         [action, "bootstrap-server", "command-config"].contains(&name)
@@ -180,15 +176,13 @@ fn not_found(topics: &[String], found: &Assignment) -> Outcome {
 async fn generate(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Outcome {
     let list = options.value("broker-list").unwrap_or_default();
     let id = |text: &str| {
-        text.trim()
-            .parse::<i32>()
-            .map_err(|_| Failure::Failed(format!("For input string: \"{text}\"")))
+        text.trim().parse::<i32>().map_err(|_| failed(format!("For input string: \"{text}\"")))
     };
     let ids = list.split(',').map(id).collect::<Outcome<Vec<_>>>()?;
     let twice = repeated(&ids);
     if !twice.is_empty() {
         let twice = join(twice);
-        return Err(Failure::Failed(format!("Broker list contains duplicate entries: {twice}")));
+        return Err(failed(format!("Broker list contains duplicate entries: {twice}")));
     }
     let topics = plan::topics(&read(options, "topics-to-move-json-file")?)?;
     let brokers = cluster.metadata(Some(&[])).await?.brokers;
@@ -198,10 +192,9 @@ async fn generate(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Ou
     let brokers: Vec<_> = brokers.map(|broker| (broker.node_id, rack(&broker.rack))).collect();
     let racks = brokers.iter().filter(|(_, rack)| rack.is_some()).count();
     if racks != 0 && racks != brokers.len() {
-        return Err(Failure::Failed(
+        return Err(failed(
             "Not all brokers have rack information. Add --disable-rack-aware in command line to make \
-             replica assignment without rack information."
-                .to_owned(),
+             replica assignment without rack information.",
         ));
     }
     let current = assigned(cluster, &topics).await?;
@@ -214,26 +207,24 @@ async fn generate(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Ou
 }
 
 async fn execute(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Outcome {
-    let number = |name: &str| options.number::<i64>(name).map_err(Failure::Usage);
     let rate = |rate: Option<i64>| rate.filter(|rate| *rate >= 0);
-    let throttle = rate(number("throttle")?);
-    let directory_throttle = rate(number("replica-alter-log-dirs-throttle")?);
+    let throttle = rate(options.number("throttle")?);
+    let directory_throttle = rate(options.number("replica-alter-log-dirs-throttle")?);
     let plan = plan(options)?;
     let wanted = plan.checked()?;
     let moving = cluster.list_partition_reassignments().await?;
     if !options.has("additional") && !moving.is_empty() {
-        return Err(Failure::Failed(
+        return Err(failed(
             "Cannot execute because there is an existing partition assignment.  Use --additional to \
              override this and create a new partition assignment in addition to the existing one. The \
              --additional flag can also be used to change the throttle by resubmitting the current \
-             reassignment."
-                .to_owned(),
+             reassignment.",
         ));
     }
     let topics = topics_of(&wanted);
     let mut current = assigned(cluster, &topics).await?;
     if let Some(id) = wanted.values().flatten().find(|id| !cluster.nodes.contains_key(id)) {
-        return Err(Failure::Failed(format!("Unknown broker id {id}")));
+        return Err(failed(format!("Unknown broker id {id}")));
     }
     not_found(&topics, &current)?;
     current.retain(|partition, _| wanted.contains_key(partition));
@@ -266,10 +257,9 @@ async fn execute(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Out
     }
     let targets = wanted.iter().map(|(partition, ids)| (partition.clone(), Some(ids.clone())));
     let may_change_factor = !options.has("disallow-replication-factor-change");
-    let failed = assign(cluster, &targets.collect(), may_change_factor).await?;
-    if !failed.is_empty() {
-        let failed = failed.join("\n");
-        return Err(Failure::Failed(format!("Error reassigning partition(s):\n{failed}")));
+    let errors = assign(cluster, &targets.collect(), may_change_factor).await?;
+    if !errors.is_empty() {
+        return Err(failed(format!("Error reassigning partition(s):\n{}", errors.join("\n"))));
     }
     let s = if wanted.len() == 1 { "" } else { "s" };
     let names = join(wanted.keys());
@@ -279,8 +269,7 @@ async fn execute(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Out
 
 /// How long a log directory move waits for the replica to exist.
 fn move_timeout(options: &Options) -> Outcome<Duration> {
-    let millis = options.number::<u64>("timeout").map_err(Failure::Usage)?;
-    Ok(Duration::from_millis(millis.unwrap_or(MOVE_MS)))
+    Ok(Duration::from_millis(options.number("timeout")?.unwrap_or(MOVE_MS)))
 }
 
 /// Removes the throttles from the running brokers and from `topics`. One failure does not stop the rest.
@@ -306,16 +295,11 @@ async fn verify(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Outc
         out.line(&state(partition, ids, now, moving.contains_key(partition)))?;
     }
     let found = cluster.describe_replica_log_dirs(plan.directories.keys().cloned()).await?;
-    let lines = plan
-        .directories
-        .iter()
-        .map(|(replica, want)| log_dir_status(replica, want, found.get(replica)));
-    out.line(&lines.collect::<Vec<_>>().join("\n"))?;
-    let is_moving = |(replica, _): (&Replica, &String)| {
-        found.get(replica).is_some_and(|dirs| dirs.future.is_some())
-    };
+    let status = |(replica, want): (_, &String)| log_dir_status(replica, want, found.get(replica));
+    out.line(&join_with(plan.directories.iter().map(status), "\n"))?;
+    let is_moving = |replica| found.get(replica).is_some_and(|dirs| dirs.future.is_some());
     if moving.is_empty()
-        && !plan.directories.iter().any(is_moving)
+        && !plan.directories.keys().any(is_moving)
         && !options.has("preserve-throttles")
     {
         clear_throttles(cluster, &topics, out).await?;
@@ -367,19 +351,16 @@ async fn cancel(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Outc
     let plan = plan(options)?;
     let wanted = plan.assignment();
     let moving = cluster.list_partition_reassignments().await?;
-    let back: BTreeMap<_, _> = wanted
-        .keys()
-        .filter(|one| moving.contains_key(one))
-        .map(|one| (one.clone(), None))
-        .collect();
+    let active = wanted.keys().filter(|one| moving.contains_key(one));
+    let back: BTreeMap<_, _> = active.map(|one| (one.clone(), None)).collect();
     if back.is_empty() {
         out.line("None of the specified partition reassignments are active.")?;
     } else {
-        let failed = assign(cluster, &back, true).await?;
-        if !failed.is_empty() {
-            let (s, failed) = (if failed.len() == 1 { "" } else { "s" }, failed.join("\n"));
-            return Err(Failure::Failed(format!(
-                "Error cancelling partition reassignment{s} for:\n{failed}"
+        let errors = assign(cluster, &back, true).await?;
+        if !errors.is_empty() {
+            let (s, errors) = (if errors.len() == 1 { "" } else { "s" }, errors.join("\n"));
+            return Err(failed(format!(
+                "Error cancelling partition reassignment{s} for:\n{errors}"
             )));
         }
         let s = if back.len() == 1 { "" } else { "s" };

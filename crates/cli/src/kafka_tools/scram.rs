@@ -4,6 +4,7 @@ use ottla_protocol::messages::DescribeUserScramCredentialsRequest;
 use ottla_protocol::messages::alter_user_scram_credentials_request::ScramCredentialUpsertion;
 use ottla_security::Secret;
 
+use super::join_with;
 use crate::client::Cluster;
 use crate::client::admin::users::Credential;
 use crate::failure::{Failure, Outcome};
@@ -27,10 +28,8 @@ pub(super) async fn describe(
         format!("{}=iterations={}", credential.name(), credential.iterations)
     };
     let found = cluster.describe_user_scram_credentials(name).await?;
-    let found = found.into_iter().map(|(user, credentials)| {
-        (user, credentials.iter().map(words).collect::<Vec<_>>().join(", "))
-    });
-    Ok(found.collect())
+    let show = |credentials: &[Credential]| join_with(credentials.iter().map(words), ", ");
+    Ok(found.into_iter().map(|(user, credentials)| (user, show(&credentials))).collect())
 }
 
 /// Sets and removes credentials of a user.

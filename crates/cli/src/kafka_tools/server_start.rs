@@ -72,15 +72,9 @@ fn configuration(file: &str, options: &Options) -> Result<Configuration, String>
         let (key, value) = ottla_config::parse_override(text).map_err(|error| error.to_string())?;
         Ok((key.to_owned(), value.to_owned()))
     };
-    Ok(Configuration {
-        config: Some(PathBuf::from(file)),
-        overrides: options
-            .values("override")
-            .into_iter()
-            .map(pair)
-            .collect::<Result<_, String>>()?,
-        ..Configuration::default()
-    })
+    let overrides =
+        options.values("override").into_iter().map(pair).collect::<Result<_, String>>()?;
+    Ok(Configuration { config: Some(PathBuf::from(file)), overrides, ..Configuration::default() })
 }
 
 /// Starts this program again as a background process.

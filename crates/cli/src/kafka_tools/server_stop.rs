@@ -16,6 +16,7 @@ use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 
 use super::options::{Options, Spec};
 use super::{Exit, exit, parse};
+use crate::failed;
 use crate::failure::{Failure, Outcome};
 
 pub(super) const SPEC: Spec = Spec {
@@ -113,11 +114,10 @@ fn roles(list: &str) -> Vec<String> {
 /// Finds the broker processes of this executable and this user.
 fn brokers() -> Outcome<Vec<Broker>> {
     let entries = std::fs::read_dir("/proc")
-        .map_err(|error| Failure::Failed(format!("cannot list processes: /proc: {error}")))?;
+        .map_err(|error| failed(format!("cannot list processes: /proc: {error}")))?;
     let pids = entries.flatten().filter_map(|entry| entry.file_name().to_str()?.parse().ok());
-    let this = Identity::of("self").ok_or_else(|| {
-        Failure::Failed("cannot read what this process is: /proc/self".to_owned())
-    })?;
+    let this = Identity::of("self")
+        .ok_or_else(|| failed("cannot read what this process is: /proc/self"))?;
     let own = i32::try_from(std::process::id()).unwrap_or(0);
     Ok(pids.filter(|pid| *pid != own).filter_map(|pid| broker(pid, &this)).collect())
 }

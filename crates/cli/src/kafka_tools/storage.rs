@@ -98,7 +98,7 @@ fn configuration(options: &Options) -> Configuration {
 fn info(options: &Options) -> Exit {
     let loaded = match configuration(options).load() {
         Ok(loaded) => loaded,
-        Err(error) => return exit(Err(Failure::Failed(error.to_string()))),
+        Err(error) => return exit(Err(crate::failed(error))),
     };
     let (mut found, mut problems, mut meta) = (Vec::new(), Vec::new(), None);
     for dir in loaded.config.log_dirs() {

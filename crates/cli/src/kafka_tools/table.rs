@@ -11,11 +11,8 @@ pub(super) fn tabs(header: &[&str], rows: &[Vec<String>]) -> String {
         let cells = cells.zip(&widths).map(|(cell, width)| format!("{cell:<width$}\t"));
         cells.collect::<String>() + "\n"
     };
-    let mut text = line(&mut header.iter().copied());
-    for row in rows {
-        text.push_str(&line(&mut row.iter().map(String::as_str)));
-    }
-    text
+    let body = rows.iter().map(|row| line(&mut row.iter().map(String::as_str)));
+    line(&mut header.iter().copied()) + &body.collect::<String>()
 }
 
 #[cfg(test)]

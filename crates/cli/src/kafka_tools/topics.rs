@@ -9,11 +9,12 @@ use ottla_protocol::messages::metadata_response::{
 use ottla_protocol::{ErrorCode, Uuid};
 
 use super::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec};
-use super::{Exit, error, join, parse, usage, validate, with_cluster};
+use super::{Exit, error, exit_with, invalid, join, parse, usage, validate, with_cluster};
 use crate::client::admin::configs::ConfigResource;
 use crate::client::admin::partitions::Elr;
 use crate::client::admin::topics::NewTopic;
 use crate::client::{Cluster, TopicPartition};
+use crate::failed;
 use crate::failure::{Failure, Outcome, check};
 use crate::io::output::Out;
 use crate::pattern::Pattern;
@@ -109,14 +110,10 @@ pub(super) fn main(arguments: &[String]) -> Exit {
         Some(error) => Err(Failure::Usage(error)),
         None => with_cluster(&options, work),
     };
-    match done {
-        Ok(()) | Err(Failure::OutputClosed) => Ok(()),
-        Err(failure) => {
-            println!("Error while executing topic command : {}", error::message_of(&failure));
-            eprintln!("ERROR {}", error::with_class(&failure));
-            Err(1)
-        }
-    }
+    exit_with(done, |failure| {
+        println!("Error while executing topic command : {}", error::message_of(failure));
+        eprintln!("ERROR {}", error::with_class(failure));
+    })
 }
 
 fn missing(options: &Options, action: &str) -> Option<String> {
@@ -140,20 +137,19 @@ fn missing(options: &Options, action: &str) -> Option<String> {
 
 /// The topics that `--topic` and `--topic-id` choose.
 async fn chosen(options: &Options, cluster: &mut Cluster) -> Outcome<Vec<MetadataResponseTopic>> {
-    let illegal = |text: String| Failure::Failed(text);
     if let Some(text) = options.value("topic-id") {
-        let id = Uuid::from_str(text).map_err(|error| illegal(error.to_string()))?;
+        let id = Uuid::from_str(text).map_err(failed)?;
         let found = cluster.metadata_by_id(id).await?.topics;
         let found: Vec<_> = found.into_iter().filter(|topic| topic.error_code == 0).collect();
         if found.is_empty() && !options.has("if-exists") {
-            return Err(illegal(format!("TopicId '{text}' does not exist as expected")));
+            return Err(failed(format!("TopicId '{text}' does not exist as expected")));
         }
         return Ok(found);
     }
     let found = matching(options, cluster).await?;
     match options.value("topic") {
         Some(list) if found.is_empty() && !list.is_empty() && !options.has("if-exists") => {
-            Err(illegal(format!("Topic '{list}' does not exist as expected")))
+            Err(failed(format!("Topic '{list}' does not exist as expected")))
         }
         _ => Ok(found),
     }
@@ -188,21 +184,18 @@ async fn create(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Outc
     let configs = configs(options)?;
     // Kafka's tool validates setting names before it contacts a broker.
     if let Some((unknown, _)) = configs.iter().find(|(key, _)| Kind::Topic.find(key).is_none()) {
-        return Err(Failure::Failed(format!("Unknown topic config name: {unknown}")));
+        return Err(failed(format!("Unknown topic config name: {unknown}")));
     }
     if name.contains(['.', '_']) {
         out.line(COLLISION)?;
     }
-    let number = |name| options.number::<i32>(name).map_err(Failure::Usage);
-    let replicas = number("replication-factor")?;
-    let wrong = replicas.is_some_and(|count| !(1..=i32::from(i16::MAX)).contains(&count));
-    if wrong {
-        let text = "The replication factor must be between 1 and 32767 inclusive";
-        return Err(Failure::Usage(text.to_owned()));
+    let replicas = options.number::<i32>("replication-factor")?;
+    if replicas.is_some_and(|count| !(1..=i32::from(i16::MAX)).contains(&count)) {
+        return Err(invalid("The replication factor must be between 1 and 32767 inclusive"));
     }
-    let partitions = number("partitions")?;
+    let partitions = options.number::<i32>("partitions")?;
     if partitions.is_some_and(|count| count < 1) {
-        return Err(Failure::Usage("The partitions must be greater than 0".to_owned()));
+        return Err(invalid("The partitions must be greater than 0"));
     }
     let new = NewTopic {
         name,
@@ -232,7 +225,7 @@ fn configs(options: &Options) -> Outcome<Vec<(String, String)>> {
         let [key, value] = *parts else {
             let text = "requirement failed: Invalid topic config: all configs to be added must be in the \
                         format \"key=val\".";
-            return Err(Failure::Usage(text.to_owned()));
+            return Err(invalid(text));
         };
         last.retain(|(known, _)| known != key);
         last.push((key.to_owned(), value.to_owned()));
@@ -245,25 +238,20 @@ fn assignment(options: &Options) -> Outcome<Vec<Vec<i32>>> {
     let Some(text) = options.value("replica-assignment").filter(|text| !text.is_empty()) else {
         return Ok(Vec::new());
     };
-    let wrong = |text: String| Failure::Usage(text);
-    let partition = |part: &str| -> Outcome<Vec<i32>> {
-        let id = |id: &str| {
-            let expected = || wrong(format!("{text}: a list such as 1:2,2:3 is expected"));
-            id.trim().parse().map_err(|_| expected())
-        };
-        part.split(':').map(id).collect()
-    };
+    let expected = || invalid(format!("{text}: a list such as 1:2,2:3 is expected"));
+    let id = |id: &str| id.trim().parse().map_err(|_| expected());
+    let partition = |part: &str| part.split(':').map(id).collect::<Outcome<Vec<i32>>>();
     let all: Vec<_> = text.split(',').map(partition).collect::<Outcome<_>>()?;
     for (index, brokers) in all.iter().enumerate() {
         let twice =
             brokers.iter().enumerate().find(|(at, id)| brokers.iter().take(*at).any(|b| b == *id));
         if let Some((_, id)) = twice {
-            return Err(wrong(format!(
+            return Err(invalid(format!(
                 "Partition replica lists may not contain duplicate entries: {id}"
             )));
         }
         if all.first().is_some_and(|first| first.len() != brokers.len()) {
-            return Err(wrong(format!(
+            return Err(invalid(format!(
                 "Partition {index} has different replication factor: {brokers:?}"
             )));
         }
@@ -272,7 +260,7 @@ fn assignment(options: &Options) -> Outcome<Vec<Vec<i32>>> {
 }
 
 async fn alter(options: &Options, cluster: &mut Cluster) -> Outcome {
-    let count = options.number("partitions").map_err(Failure::Usage)?.unwrap_or(0);
+    let count = options.number("partitions")?.unwrap_or(0);
     let assignment = assignment(options)?;
     for topic in chosen(options, cluster).await? {
         let name = topic.name.as_deref().unwrap_or_default();
@@ -293,36 +281,25 @@ async fn delete(options: &Options, cluster: &mut Cluster) -> Outcome {
     cluster.delete_topics(&names).await?.into_iter().try_for_each(|(_, done)| done)
 }
 
-/// Which partitions `--describe` shows.
-struct Filter {
-    under_replicated: bool,
-    unavailable: bool,
-    under_min_isr: bool,
-    at_min_isr: bool,
-}
+/// The partition filters of `--describe`.
+const FILTERS: [&str; 4] = [
+    "under-replicated-partitions",
+    "unavailable-partitions",
+    "under-min-isr-partitions",
+    "at-min-isr-partitions",
+];
 
-impl Filter {
-    const fn any(&self) -> bool {
-        self.under_replicated || self.unavailable || self.under_min_isr || self.at_min_isr
-    }
-
-    fn fits(&self, part: &MetadataResponsePartition, min_isr: usize) -> bool {
-        let isr = part.isr_nodes.len();
-        !self.any()
-            || (self.under_replicated && isr < part.replica_nodes.len())
-            || (self.unavailable && part.leader_id < 0)
-            || (self.under_min_isr && isr < min_isr)
-            || (self.at_min_isr && isr == min_isr)
-    }
+/// Whether the partition matches any of the [`FILTERS`] that are given.
+fn matches_filter(options: &Options, part: &MetadataResponsePartition, min_isr: usize) -> bool {
+    let isr = part.isr_nodes.len();
+    (options.has("under-replicated-partitions") && isr < part.replica_nodes.len())
+        || (options.has("unavailable-partitions") && part.leader_id < 0)
+        || (options.has("under-min-isr-partitions") && isr < min_isr)
+        || (options.has("at-min-isr-partitions") && isr == min_isr)
 }
 
 async fn describe_topics(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Outcome {
-    let filter = Filter {
-        under_replicated: options.has("under-replicated-partitions"),
-        unavailable: options.has("unavailable-partitions"),
-        under_min_isr: options.has("under-min-isr-partitions"),
-        at_min_isr: options.has("at-min-isr-partitions"),
-    };
+    let filtered = FILTERS.iter().any(|name| options.has(name));
     let topics = chosen(options, cluster).await?;
     let names = crate::client::topic_names(&topics);
     let elr = if names.is_empty() { None } else { cluster.describe_elr(&names).await? };
@@ -331,26 +308,24 @@ async fn describe_topics(options: &Options, cluster: &mut Cluster, out: &mut Out
         let configs = cluster.describe_config(&ConfigResource::topic(name), false).await?;
         let min_isr = configs.iter().find(|entry| entry.name == "min.insync.replicas");
         let min_isr = min_isr.and_then(|entry| entry.value.as_ref()?.parse().ok()).unwrap_or(1);
-        let own: Vec<_> = configs
-            .iter()
-            .filter(|entry| !entry.is_default())
-            .map(|entry| format!("{}={}", entry.name, entry.value.as_deref().unwrap_or("null")))
-            .collect();
+        let own = configs.iter().filter(|entry| !entry.is_default());
+        let own = join(own.map(|e| format!("{}={}", e.name, e.value.as_deref().unwrap_or("null"))));
         let overrides = options.has("topics-with-overrides");
-        let hidden = filter.any() || (overrides && own.is_empty());
+        let hidden = filtered || (overrides && own.is_empty());
         if !hidden {
             out.line(&format!(
-                "Topic: {name}\tTopicId: {}\tPartitionCount: {}\tReplicationFactor: {}\tConfigs: {}",
+                "Topic: {name}\tTopicId: {}\tPartitionCount: {}\tReplicationFactor: {}\t\
+                 Configs: {own}",
                 topic.topic_id,
                 topic.partitions.len(),
                 topic.partitions.first().map_or(0, |part| part.replica_nodes.len()),
-                own.join(",")
             ))?;
         }
         if overrides {
             continue;
         }
-        for part in topic.partitions.iter().filter(|part| filter.fits(part, min_isr)) {
+        let is_shown = |part: &&_| !filtered || matches_filter(options, part, min_isr);
+        for part in topic.partitions.iter().filter(is_shown) {
             out.line(&partition_line(name, part, elr.as_ref()))?;
         }
     }

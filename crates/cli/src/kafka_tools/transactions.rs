@@ -3,7 +3,7 @@
 use super::error::message_of;
 use super::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec, long_names};
 use super::table::tabs;
-use super::{Exit, exit, parse, usage, with_cluster};
+use super::{Exit, exit, invalid, join, parse, usage, with_cluster};
 use crate::client::admin::transactions::ActiveProducer;
 use crate::client::{Cluster, Coordinator, TopicPartition};
 use crate::failure::{Failure, Outcome};
@@ -47,7 +47,7 @@ pub(super) fn main(arguments: &[String]) -> Exit {
         return wrong("argument --bootstrap-server is required");
     }
     let Some(command) = options.words.first() else { return wrong("too few arguments") };
-    let done = with_cluster(&options, async |cluster, out| match command.as_str() {
+    exit(with_cluster(&options, async |cluster, out| match command.as_str() {
         "list" => list(&options, cluster, out).await,
         "describe" => describe(&options, cluster, out).await,
         "describe-producers" => producers(&options, cluster, out).await,
@@ -56,32 +56,24 @@ pub(super) fn main(arguments: &[String]) -> Exit {
         "forceTerminateTransaction" => {
             cluster.force_terminate_transaction(required(&options, "transactionalId")?).await
         }
-        other => {
-            Err(Failure::Usage(format!("kafka-transactions.sh: error: invalid choice: '{other}'")))
-        }
-    });
-    exit(done)
+        other => Err(invalid(format!("kafka-transactions.sh: error: invalid choice: '{other}'"))),
+    }))
 }
 
 fn required<'a>(options: &'a Options, name: &str) -> Outcome<&'a str> {
     let missing =
-        || Failure::Usage(format!("kafka-transactions.sh: error: argument --{name} is required"));
+        || invalid(format!("kafka-transactions.sh: error: argument --{name} is required"));
     options.value(name).ok_or_else(missing)
-}
-
-fn number(options: &Options, name: &str) -> Outcome<Option<i64>> {
-    options.number(name).map_err(Failure::Usage)
 }
 
 fn partition(options: &Options) -> Outcome<TopicPartition> {
     let topic = required(options, "topic")?;
     required(options, "partition")?;
-    let index = options.number("partition").map_err(Failure::Usage)?;
-    Ok(TopicPartition::new(topic, index.unwrap_or(0)))
+    Ok(TopicPartition::new(topic, options.number("partition")?.unwrap_or(0)))
 }
 
 async fn list(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Outcome {
-    let longer = number(options, "duration-filter")?.filter(|millis| *millis >= 0);
+    let longer = options.number::<i64>("duration-filter")?.filter(|millis| *millis >= 0);
     let pattern = options.value("transactional-id-pattern").filter(|text| !text.is_empty());
     let pattern = pattern.map(Pattern::new).transpose()?;
     let mut rows = Vec::new();
@@ -142,29 +134,26 @@ async fn describe(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Ou
         found.transaction_timeout_ms.to_string(),
         time(start),
         time(now_millis() - start),
-        partitions.collect::<Vec<_>>().join(","),
+        join(partitions),
     ];
     out.text(&tabs(&header, &[row]))
 }
 
 async fn producers(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Outcome {
     let partition = partition(options)?;
-    let broker = options.number::<i32>("broker-id").map_err(Failure::Usage)?;
-    let rows = cluster
-        .describe_producers(std::slice::from_ref(&partition), broker, false)
-        .await?
-        .into_iter()
-        .map(|found| {
-            let open = found.producer.current_txn_start_offset;
-            vec![
-                found.producer.producer_id.to_string(),
-                found.producer.producer_epoch.to_string(),
-                found.producer.coordinator_epoch.to_string(),
-                found.producer.last_sequence.to_string(),
-                found.producer.last_timestamp.to_string(),
-                if open < 0 { "None".to_owned() } else { open.to_string() },
-            ]
-        });
+    let broker = options.number::<i32>("broker-id")?;
+    let producers = cluster.describe_producers(&[partition], broker, false).await?;
+    let rows = producers.into_iter().map(|found| {
+        let open = found.producer.current_txn_start_offset;
+        vec![
+            found.producer.producer_id.to_string(),
+            found.producer.producer_epoch.to_string(),
+            found.producer.coordinator_epoch.to_string(),
+            found.producer.last_sequence.to_string(),
+            found.producer.last_timestamp.to_string(),
+            if open < 0 { "None".to_owned() } else { open.to_string() },
+        ]
+    });
     let header = [
         "ProducerId",
         "ProducerEpoch",
@@ -178,9 +167,8 @@ async fn producers(options: &Options, cluster: &mut Cluster, out: &mut Out) -> O
 
 async fn abort(options: &Options, cluster: &mut Cluster) -> Outcome {
     let partition = partition(options)?;
-    let Some(start) = number(options, "start-offset")? else {
-        let text = "The transaction to abort must be identified with --start-offset";
-        return Err(Failure::Usage(text.to_owned()));
+    let Some(start) = options.number::<i64>("start-offset")? else {
+        return Err(invalid("The transaction to abort must be identified with --start-offset"));
     };
     let open = cluster.describe_producers(std::slice::from_ref(&partition), None, true).await?;
     let found = open.iter().find(|found| found.producer.current_txn_start_offset == start);
@@ -193,24 +181,22 @@ async fn abort(options: &Options, cluster: &mut Cluster) -> Outcome {
 }
 
 async fn hanging(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Outcome {
-    let broker = options.number::<i32>("broker-id").map_err(Failure::Usage)?;
+    let broker = options.number::<i32>("broker-id")?;
     let topic = options.value("topic");
     if topic.is_none() && options.has("partition") {
-        let text = "The --partition argument requires --topic to be provided";
-        return Err(Failure::Usage(text.to_owned()));
+        return Err(invalid("The --partition argument requires --topic to be provided"));
     }
     if broker.is_none() && topic.is_none() {
-        return Err(Failure::Usage(
+        return Err(invalid(
             "The `find-hanging` command requires either --topic or --broker-id to limit the scope of \
-             the search"
-                .to_owned(),
+             the search",
         ));
     }
     let topics = match topic {
         Some(topic) => cluster.topics(&[topic.to_owned()]).await?,
         None => cluster.all_topics().await?,
     };
-    let only = options.number::<i32>("partition").map_err(Failure::Usage)?;
+    let only = options.number::<i32>("partition")?;
     let mut partitions = Vec::new();
     for topic in &topics {
         let name = topic.name.as_deref().unwrap_or_default();
@@ -220,22 +206,22 @@ async fn hanging(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Out
         });
         partitions.extend(here.map(|part| TopicPartition::new(name, part.partition_index)));
     }
-    let minutes = number(options, "max-transaction-timeout")?.unwrap_or(15);
+    let minutes = options.number::<i64>("max-transaction-timeout")?.unwrap_or(15);
     let open = cluster.describe_producers(&partitions, broker, true).await?;
     let age = |found: &ActiveProducer| (now_millis() - found.producer.last_timestamp) / 60_000;
-    let rows =
-        open.iter().filter(|found| found.is_hanging() && age(found) >= minutes).map(|found| {
-            vec![
-                found.partition.topic.clone(),
-                found.partition.partition.to_string(),
-                found.producer.producer_id.to_string(),
-                found.producer.producer_epoch.to_string(),
-                found.producer.coordinator_epoch.to_string(),
-                found.producer.current_txn_start_offset.to_string(),
-                found.producer.last_timestamp.to_string(),
-                age(found).to_string(),
-            ]
-        });
+    let hanging = open.iter().filter(|found| found.is_hanging() && age(found) >= minutes);
+    let rows = hanging.map(|found| {
+        vec![
+            found.partition.topic.clone(),
+            found.partition.partition.to_string(),
+            found.producer.producer_id.to_string(),
+            found.producer.producer_epoch.to_string(),
+            found.producer.coordinator_epoch.to_string(),
+            found.producer.current_txn_start_offset.to_string(),
+            found.producer.last_timestamp.to_string(),
+            age(found).to_string(),
+        ]
+    });
     let header = [
         "Topic",
         "Partition",

@@ -52,11 +52,9 @@ pub(super) fn entities(options: &Options, action: &str) -> Result<Vec<Entity>, S
         return Err("Only 'users' and 'clients' entity types may be specified together".to_owned());
     }
     if mixed {
-        return Err(
-            "--entity-{type,name,default} should not be used in conjunction with specific \
-                    entity flags"
-                .to_owned(),
-        );
+        let text = "--entity-{type,name,default} should not be used in conjunction with specific \
+                    entity flags";
+        return Err(text.to_owned());
     }
     check_names(&found, action)?;
     Ok(found)
@@ -71,18 +69,17 @@ fn typed(options: &Options) -> Result<Vec<Entity>, String> {
     });
     let names = names.map(Some).chain(std::iter::repeat(None));
     let types = options.values("entity-type").into_iter().zip(names);
-    types
-        .map(|(value, name)| {
-            let kind = TYPES.iter().find(|kind| **kind == value).ok_or_else(|| {
-                format!(
-                    "Invalid entity type {value}, the entity type must be one of {} with a \
-                     --bootstrap-server or --bootstrap-controller argument",
-                    TYPES.join(", ")
-                )
-            })?;
-            Ok(Entity { kind, name })
-        })
-        .collect()
+    let entity = |(value, name): (&str, _)| {
+        let kind = TYPES.iter().find(|kind| **kind == value).ok_or_else(|| {
+            format!(
+                "Invalid entity type {value}, the entity type must be one of {} with a \
+                 --bootstrap-server or --bootstrap-controller argument",
+                TYPES.join(", ")
+            )
+        })?;
+        Ok(Entity { kind, name })
+    };
+    types.map(entity).collect()
 }
 
 /// Checks that the entities have the names or defaults that their types and the action require.
@@ -106,11 +103,9 @@ fn check_names(entities: &[Entity], action: &str) -> Result<(), String> {
                 return Err(format!("An entity name must be specified with --describe of {kind}"));
             }
             ("alter", None) if with_default => {
-                return Err(
-                    "An entity-name or default entity must be specified with --alter of users, \
-                            clients, brokers or ips"
-                        .to_owned(),
-                );
+                let text = "An entity-name or default entity must be specified with --alter of \
+                            users, clients, brokers or ips";
+                return Err(text.to_owned());
             }
             ("alter", None | Some("")) if !with_default => {
                 return Err(format!("An entity name must be specified with --alter of {kind}"));

@@ -43,27 +43,25 @@ pub(super) async fn run(options: &Options, cluster: &mut Cluster, out: &mut Out)
     Ok(())
 }
 
-fn width<'a>(texts: impl Iterator<Item = &'a str>) -> usize {
-    texts.map(str::len).max().unwrap_or(0).max(WIDTH)
+fn width(texts: impl IntoIterator<Item: AsRef<str>>) -> usize {
+    texts.into_iter().map(|text| text.as_ref().len()).max().unwrap_or(0).max(WIDTH)
+}
+
+fn or_missing(value: Option<impl ToString>) -> String {
+    value.map_or_else(|| MISSING.to_owned(), |value| value.to_string())
 }
 
 fn offsets(group: &Group, rows: &[PartitionLag], verbose: bool, out: &mut Out) -> Outcome {
     if rows.is_empty() {
         return Ok(());
     }
-    let member = |row: &PartitionLag, text: fn(&GroupMember) -> String| {
-        row.member.as_ref().map_or_else(|| MISSING.to_owned(), text)
+    let member = |row: &PartitionLag, text: fn(&GroupMember) -> &str| {
+        or_missing(row.member.as_ref().map(text))
     };
-    let number = |number: Option<i64>| number.map_or_else(|| MISSING.to_owned(), |n| n.to_string());
-    let consumers: Vec<_> = rows.iter().map(|row| member(row, |m| m.id.clone())).collect();
-    let hosts: Vec<_> = rows.iter().map(|row| member(row, |m| m.host.clone())).collect();
-    let widths = (
-        width(std::iter::once(group.id.as_str())),
-        width(rows.iter().map(|row| row.partition.topic.as_str())),
-        width(consumers.iter().map(String::as_str)),
-        width(hosts.iter().map(String::as_str)),
-    );
-    let (g, t, c, h) = widths;
+    let consumers: Vec<_> = rows.iter().map(|row| member(row, |m| &m.id)).collect();
+    let hosts: Vec<_> = rows.iter().map(|row| member(row, |m| &m.host)).collect();
+    let (g, t) = (group.id.len().max(WIDTH), width(rows.iter().map(|row| &row.partition.topic)));
+    let (c, h) = (width(&consumers), width(&hosts));
     out.line("")?;
     let mut line = |cells: [&str; 10]| {
         let [name, topic, part, epoch, current, end, lag, consumer, host, client] = cells;
@@ -94,13 +92,13 @@ fn offsets(group: &Group, rows: &[PartitionLag], verbose: bool, out: &mut Out) -
             &group.id,
             &row.partition.topic,
             &row.partition.partition.to_string(),
-            &number(epoch.map(i64::from)),
-            &number(row.committed.as_ref().map(|committed| committed.offset)),
-            &number(row.end),
-            &number(row.lag()),
+            &or_missing(epoch),
+            &or_missing(row.committed.as_ref().map(|committed| committed.offset)),
+            &or_missing(row.end),
+            &or_missing(row.lag()),
             consumer,
             host,
-            &member(row, |m| m.client_id.clone()),
+            &member(row, |m| &m.client_id),
         ])?;
     }
     Ok(())
@@ -114,11 +112,9 @@ fn members(group: &Group, verbose: bool, out: &mut Out) -> Outcome {
     let (g, c) = (width(names), column(|m| &m.id));
     let (h, l) = (column(|m| &m.host), column(|m| &m.client_id));
     let now: Vec<_> = group.members.iter().map(|member| assignment(&member.partitions)).collect();
-    let target = |member: &GroupMember| {
-        member.target.as_deref().map_or_else(|| MISSING.to_owned(), assignment)
-    };
+    let target = |member: &GroupMember| or_missing(member.target.as_deref().map(assignment));
     let targets: Vec<_> = group.members.iter().map(target).collect();
-    let wide = |texts: &[String]| width(texts.iter().map(String::as_str)).max(ASSIGNMENT_WIDTH);
+    let wide = |texts: &[String]| width(texts).max(ASSIGNMENT_WIDTH);
     let (n, t) = (wide(&now), wide(&targets));
     let i = column(|m| m.instance.as_deref().unwrap_or_default()).max(17);
     out.line("")?;
@@ -147,7 +143,7 @@ fn members(group: &Group, verbose: bool, out: &mut Out) -> Outcome {
         "TARGET-ASSIGNMENT",
     ])?;
     for (member, (now, target)) in group.members.iter().zip(now.iter().zip(&targets)) {
-        let epoch = member.epoch.map_or_else(|| MISSING.to_owned(), |epoch| epoch.to_string());
+        let epoch = or_missing(member.epoch);
         line([
             &group.id,
             &member.id,
@@ -166,16 +162,12 @@ fn members(group: &Group, verbose: bool, out: &mut Out) -> Outcome {
 
 /// Formats partitions as `topic:0,1;other:2`.
 fn assignment(partitions: &[crate::client::TopicPartition]) -> String {
-    if partitions.is_empty() {
-        MISSING.to_owned()
-    } else {
-        partition_lists(partitions, ",").join(";")
-    }
+    or_missing((!partitions.is_empty()).then(|| partition_lists(partitions, ",").join(";")))
 }
 
 fn state(group: &Group, address: &str, verbose: bool, out: &mut Out) -> Outcome {
     let coordinator = format!("{address}  ({})", group.coordinator);
-    let (g, c) = (width(std::iter::once(group.id.as_str())), coordinator.len().max(25));
+    let (g, c) = (group.id.len().max(WIDTH), coordinator.len().max(25));
     out.line("")?;
     let mut line = |cells: [&str; 7]| {
         let [name, coordinator, assignor, state, epoch, target, count] = cells;
@@ -195,15 +187,8 @@ fn state(group: &Group, address: &str, verbose: bool, out: &mut Out) -> Outcome 
         "#MEMBERS",
     ])?;
     let assignor = if group.assignor.is_empty() { MISSING } else { &group.assignor };
-    let epoch = |epoch: Option<i32>| epoch.map_or_else(|| MISSING.to_owned(), |e| e.to_string());
-    let (epochs, count) = (group.epochs.unzip(), group.members.len().to_string());
-    line([
-        &group.id,
-        &coordinator,
-        assignor,
-        &group.state,
-        &epoch(epochs.0),
-        &epoch(epochs.1),
-        &count,
-    ])
+    let (epoch, target) = group.epochs.unzip();
+    let (epoch, target) = (or_missing(epoch), or_missing(target));
+    let count = group.members.len().to_string();
+    line([&group.id, &coordinator, assignor, &group.state, &epoch, &target, &count])
 }

@@ -8,8 +8,7 @@ use serde_json::{Value, json};
 
 use super::super::options::Options;
 use crate::failure::{Failure, Outcome};
-use crate::logdump::Decode;
-use crate::logdump::decode;
+use crate::logdump::{Decode, decode};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Decoder {
@@ -88,11 +87,10 @@ fn coordinator(kind: Decode, record: &Record<'_>) -> Outcome<String> {
         return Ok(format!(" key: {key} payload: <DELETE>"));
     };
     let mut data = value.get("data").cloned().unwrap_or(value);
-    if let Some(status) = data.get_mut("transactionStatus") {
-        let state = status.as_u64().and_then(|number| STATES.get(usize::try_from(number).ok()?));
-        if let Some(state) = state {
-            *status = (*state).into();
-        }
+    if let Some(status) = data.get_mut("transactionStatus")
+        && let Some(state) = status.as_u64().and_then(|at| STATES.get(usize::try_from(at).ok()?))
+    {
+        *status = (*state).into();
     }
     let value = json!({"version": number(&bytes).to_string(), "data": data});
     Ok(format!(" key: {key} payload: {value}"))

@@ -73,10 +73,9 @@ pub(super) fn times(path: &Path, base: i64, options: &Options, out: &mut Out) ->
     let mut wrong = Vec::new();
     for (time, offset) in entries {
         // An index entry holds the largest timestamp up to its offset.
-        match times.range(..=offset.0).map(|(_, time)| *time).max() {
-            Some(latest) if latest == time.0 => {}
-            latest => wrong
-                .push(format!("Index timestamp: {time}, log timestamp: {}", latest.unwrap_or(-1))),
+        let latest = times.range(..=offset.0).map(|(_, time)| *time).max();
+        if latest != Some(time.0) {
+            wrong.push(format!("Index timestamp: {time}, log timestamp: {}", latest.unwrap_or(-1)));
         }
         if !options.has("verify-index-only") {
             out.line(&format!("timestamp: {time} offset: {offset}"))?;
@@ -108,9 +107,7 @@ pub(super) fn transactions(path: &Path, out: &mut Out) -> Outcome {
 pub(super) fn producers(path: &Path, out: &mut Out) -> Outcome {
     let states = producer_snapshot(&read(path)?).map_err(|error| broken(path, error))?;
     states.iter().try_for_each(|state| {
-        let open = state.txn_first_offset;
-        let open =
-            open.map_or("OptionalLong.empty".to_owned(), |first| format!("OptionalLong[{first}]"));
+        let open = super::optional_long(state.txn_first_offset);
         let mut line = format!(
             "producerId: {} producerEpoch: {} coordinatorEpoch: {} currentTxnFirstOffset: {open} \
              lastTimestamp: {} ",

@@ -83,7 +83,7 @@ pub(super) struct Meter {
     window: Count,
     steady: Option<Count>,
     /// Whether the end of the warm-up has been reported.
-    told: bool,
+    steady_reported: bool,
     warmup: u64,
     records: u64,
     interval: Duration,
@@ -98,7 +98,7 @@ impl Meter {
             all: Count::new(plan.records),
             window: Count::new(u64::MAX),
             steady: None,
-            told: false,
+            steady_reported: false,
             warmup: plan.warmup,
             records: plan.records,
             interval: plan.interval,
@@ -106,7 +106,7 @@ impl Meter {
         }
     }
 
-    pub(super) fn adds(&mut self, bytes: usize) {
+    pub(super) fn appended(&mut self, bytes: usize) {
         self.open.push_back((Instant::now(), bytes));
     }
 
@@ -125,7 +125,7 @@ impl Meter {
             }
         }
         if self.window.since.elapsed() >= self.interval && self.window.records > 0 {
-            if self.steady.is_some() && !std::mem::replace(&mut self.told, true) {
+            if self.steady.is_some() && !std::mem::replace(&mut self.steady_reported, true) {
                 out.line("In steady state.")?;
             }
             let (rate, mebibytes, average, longest) = self.window.rates();
@@ -148,10 +148,7 @@ impl Meter {
 
     pub(super) fn finish(mut self, out: &mut Out) -> Outcome {
         out.line(&self.all.summary(""))?;
-        match self.steady {
-            Some(mut steady) => out.line(&steady.summary("steady state ")),
-            None => Ok(()),
-        }
+        self.steady.map_or(Ok(()), |mut steady| out.line(&steady.summary("steady state ")))
     }
 }
 

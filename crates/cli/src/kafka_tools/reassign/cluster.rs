@@ -74,16 +74,17 @@ pub(super) async fn move_replicas(
             ))?;
         }
         wanted = waiting;
-        if !wanted.is_empty() && Instant::now() >= end {
+        if wanted.is_empty() {
+            break;
+        }
+        if Instant::now() >= end {
             let s = if wanted.len() == 1 { "" } else { "s" };
             return Err(Failure::Failed(format!(
                 "Timed out before log directory move{s} could be started for: {}",
                 join(wanted.keys())
             )));
         }
-        if !wanted.is_empty() {
-            tokio::time::sleep(PAUSE).await;
-        }
+        tokio::time::sleep(PAUSE).await;
     }
     Ok(())
 }

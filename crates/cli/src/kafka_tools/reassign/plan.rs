@@ -7,8 +7,9 @@ use serde_json::{Value, json};
 use crate::client::TopicPartition;
 use crate::client::admin::log_dirs::Replica;
 use crate::client::admin::reassignments::Assignment;
+use crate::failed;
 use crate::failure::{Failure, Outcome};
-use crate::kafka_tools::join;
+use crate::kafka_tools::{join, join_with};
 
 /// The `log_dirs` value that lets the broker choose the directory.
 const ANY: &str = "any";
@@ -36,7 +37,7 @@ impl Plan {
                 None => vec![ANY.to_owned(); replicas.len()],
             };
             if replicas.len() != directories.len() {
-                return Err(Failure::Failed(format!(
+                return Err(failed(format!(
                     "Size of replicas list {replicas:?} is different from size of log dirs list \
                      {directories:?} for partition {partition}"
                 )));
@@ -57,33 +58,30 @@ impl Plan {
 
     /// The assignment. Fails on empty lists and on duplicate partitions or replicas.
     pub(super) fn checked(&self) -> Outcome<Assignment> {
-        let fail = |text: String| Err(Failure::Failed(text));
         if self.listed.is_empty() {
-            return fail("Partition reassignment list cannot be empty".to_owned());
+            return Err(failed("Partition reassignment list cannot be empty"));
         }
         if self.listed.iter().any(|(_, replicas)| replicas.is_empty()) {
-            return fail("Partition replica list cannot be empty".to_owned());
+            return Err(failed("Partition replica list cannot be empty"));
         }
         let twice = repeated(self.listed.iter().map(|(partition, _)| partition));
         if !twice.is_empty() {
             let twice = join(&twice);
-            return fail(format!(
+            return Err(failed(format!(
                 "Partition reassignment contains duplicate topic partitions: {twice}"
-            ));
+            )));
         }
         let twice = self.listed.iter().map(|(partition, ids)| (partition, repeated(ids)));
         let twice = twice.filter(|(_, ids)| !ids.is_empty());
-        let twice: Vec<_> = twice
-            .map(|(partition, ids)| {
-                format!("{partition} contains multiple entries for {}", join(&ids))
-            })
-            .collect();
+        let twice = twice.map(|(partition, ids)| {
+            format!("{partition} contains multiple entries for {}", join(&ids))
+        });
+        let twice = join_with(twice, ". ");
         match twice.is_empty() {
             true => Ok(self.assignment()),
-            false => fail(format!(
-                "Partition replica lists may not contain duplicate entries: {}",
-                twice.join(". ")
-            )),
+            false => Err(failed(format!(
+                "Partition replica lists may not contain duplicate entries: {twice}"
+            ))),
         }
     }
 }
@@ -93,37 +91,33 @@ pub(super) fn topics(bytes: &[u8]) -> Outcome<Vec<String>> {
     let topics: Vec<_> =
         items(bytes, "topics")?.iter().map(|item| text(item, "topic")).collect::<Outcome<_>>()?;
     let twice = repeated(&topics);
-    match twice.is_empty() {
-        true => Ok(topics),
-        false => Err(Failure::Failed(format!(
-            "List of topics to reassign contains duplicate entries: {}",
-            join(&twice)
-        ))),
+    if !twice.is_empty() {
+        let text = "List of topics to reassign contains duplicate entries";
+        return Err(failed(format!("{text}: {}", join(twice))));
     }
+    Ok(topics)
 }
 
 /// Parses a version 1 JSON file, and returns its array `name`.
 fn items(bytes: &[u8], name: &str) -> Outcome<Vec<Value>> {
-    let file: Value = serde_json::from_slice(bytes)
-        .map_err(|error| Failure::Failed(format!("no JSON: {error}")))?;
+    let file: Value = serde_json::from_slice(bytes).map_err(|e| failed(format!("no JSON: {e}")))?;
     let version = file.get("version").unwrap_or(&Value::Null);
     if !version.is_null() && version.as_i64() != Some(1) {
-        return Err(Failure::Failed(format!("Not supported version field value {version}")));
+        return Err(failed(format!("Not supported version field value {version}")));
     }
     match file.get(name) {
         None => Ok(Vec::new()),
         Some(Value::Array(items)) => Ok(items.clone()),
-        Some(other) => Err(Failure::Failed(format!("{name}: a list is expected, not {other}"))),
+        Some(other) => Err(failed(format!("{name}: a list is expected, not {other}"))),
     }
 }
 
 fn field<'a>(item: &'a Value, name: &str) -> Outcome<&'a Value> {
-    let missing = || Failure::Failed(format!("No such field exists: `{name}` in {item}"));
-    item.get(name).ok_or_else(missing)
+    item.get(name).ok_or_else(|| failed(format!("No such field exists: `{name}` in {item}")))
 }
 
 fn wrong(name: &str, value: &Value) -> Failure {
-    Failure::Failed(format!("{name}: {value} is not what is expected"))
+    failed(format!("{name}: {value} is not what is expected"))
 }
 
 fn text(item: &Value, name: &str) -> Outcome<String> {
@@ -144,15 +138,7 @@ fn id(value: &Value) -> Option<i32> {
 /// The items that occur more than once.
 pub(super) fn repeated<T: Ord>(all: impl IntoIterator<Item = T>) -> BTreeSet<T> {
     let mut seen = BTreeSet::new();
-    let mut twice = BTreeSet::new();
-    for one in all {
-        if seen.contains(&one) {
-            twice.insert(one);
-        } else {
-            seen.insert(one);
-        }
-    }
-    twice
+    all.into_iter().filter_map(|one| seen.replace(one)).collect()
 }
 
 /// Renders an assignment in the format of `--reassignment-json-file`.
@@ -180,7 +166,7 @@ pub(super) fn spread(
     let ring = ring(brokers);
     let replicas_of = |(partition, replicas): (&TopicPartition, &Vec<i32>)| {
         if replicas.len() > ring.len() {
-            return Err(Failure::Failed(format!(
+            return Err(failed(format!(
                 "The target replication factor of {} cannot be reached because only {} broker(s) are \
                  registered.",
                 replicas.len(),
