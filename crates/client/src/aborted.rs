@@ -26,11 +26,7 @@ impl Aborted {
     pub(super) fn skips(&mut self, batch: &BatchView<'_>, limits: &WalkLimits) -> bool {
         let header = batch.header();
         let producer = header.producer_id.0;
-        while let Some(&(first, id)) = self.ahead.last() {
-            if first > header.last_offset().0 {
-                break;
-            }
-            self.ahead.pop();
+        while let Some((_, id)) = self.ahead.pop_if(|(first, _)| *first <= header.last_offset().0) {
             self.open.insert(id);
         }
         if header.is_control() {

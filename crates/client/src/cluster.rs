@@ -1,6 +1,6 @@
 //! The connections to a cluster: bootstrap, metadata, coordinator discovery and request routing.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -57,11 +57,6 @@ impl Target {
     pub fn with_access(self, access: Access) -> Self {
         Self { access: Arc::new(access), ..self }
     }
-
-    fn list(&self) -> String {
-        let list: Vec<_> = self.brokers.iter().map(ToString::to_string).collect();
-        list.join(",")
-    }
 }
 
 /// A client of one cluster. It opens connections on demand, and caches broker addresses and coordinators.
@@ -102,12 +97,9 @@ impl Cluster {
                         true => cluster.find_active_controller().await,
                         false => cluster.metadata(Some(&[])).await.map(drop),
                     };
-                    return match discovered {
-                        Ok(()) => Ok(cluster),
-                        Err(failure) => Err(sasl::diagnose_missing_sasl(address, &target)
-                            .await
-                            .unwrap_or(failure)),
-                    };
+                    let Err(failure) = discovered else { return Ok(cluster) };
+                    let diagnosis = sasl::diagnose_missing_sasl(address, &target).await;
+                    return Err(diagnosis.unwrap_or(failure));
                 }
                 // The other servers would reject the same credentials.
                 Err(failure @ Failure::Access(_)) => return Err(failure),
@@ -117,7 +109,7 @@ impl Cluster {
                 },
             }
         }
-        let list = target.list();
+        let list = target.brokers.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
         Err(Failure::Unreachable(format!(
             "failed to connect to {list}: {}; check that the broker is running at this address, \
              or run `ottla doctor -b {}`",
@@ -162,10 +154,7 @@ impl Cluster {
 
     /// Returns the connection to a broker, opening it if necessary.
     pub async fn node(&mut self, id: i32) -> Outcome<&mut Connection> {
-        let address = match self.nodes.get(&id) {
-            Some(address) => address.clone(),
-            None => return Err(self.broker_not_found(id)),
-        };
+        let address = self.nodes.get(&id).ok_or_else(|| self.broker_not_found(id))?.clone();
         self.connection(&address).await.map_err(|failure| match failure {
             Failure::Unreachable(why) => Failure::Unreachable(format!(
                 "failed to connect to broker {id} at its advertised address {address}: {why}; run \
@@ -177,11 +166,8 @@ impl Cluster {
 
     /// The error for a broker id that is not in the metadata.
     pub fn broker_not_found(&self, id: i32) -> Failure {
-        let known: Vec<_> = self.nodes.keys().map(ToString::to_string).collect();
-        Failure::NotFound(format!(
-            "broker {id} does not exist; known brokers: {}",
-            known.join(", ")
-        ))
+        let known = self.nodes.keys().map(ToString::to_string).collect::<Vec<_>>().join(", ");
+        Failure::NotFound(format!("broker {id} does not exist; known brokers: {known}"))
     }
 
     /// Sends a request that any broker can serve.
@@ -195,8 +181,7 @@ impl Cluster {
         request: &R,
         max: i16,
     ) -> Outcome<R::Response> {
-        let bootstrap = self.bootstrap.clone();
-        self.call_address(&bootstrap, request, max).await
+        self.call_address(&self.bootstrap.clone(), request, max).await
     }
 
     /// Sends a request to the node that the metadata names as the controller; in KRaft, a broker that
@@ -223,14 +208,12 @@ impl Cluster {
 
     /// Whether the bootstrap broker supports the API of `R`.
     pub async fn supports<R: Request>(&mut self) -> bool {
-        let bootstrap = self.bootstrap.clone();
-        self.connection(&bootstrap).await.is_ok_and(|connection| connection.supports::<R>())
+        self.connection_version::<R>().await.is_ok()
     }
 
     /// The version of `R` that is negotiated with the bootstrap broker.
     pub async fn connection_version<R: Request>(&mut self) -> Outcome<i16> {
-        let bootstrap = self.bootstrap.clone();
-        self.connection(&bootstrap).await?.version::<R>(i16::MAX)
+        self.connection(&self.bootstrap.clone()).await?.version::<R>(i16::MAX)
     }
 
     /// Sends a request. If a reused connection fails, reconnects once: brokers close idle connections.
@@ -242,16 +225,13 @@ impl Cluster {
     ) -> Outcome<R::Response> {
         let reused = self.connections.contains_key(address);
         let first = self.connection(address).await?.call(request, max).await;
-        match first {
-            Err(Failure::Unreachable(_)) => {
-                self.connections.remove(address);
-                if !reused {
-                    return first;
-                }
-                self.connection(address).await?.call(request, max).await
+        if matches!(first, Err(Failure::Unreachable(_))) {
+            self.connections.remove(address);
+            if reused {
+                return self.connection(address).await?.call(request, max).await;
             }
-            response => response,
         }
+        first
     }
 
     /// The addresses for a later bootstrap: the current bootstrap broker, the other brokers, and the
@@ -356,10 +336,7 @@ impl Cluster {
                 }
                 check(format_args!("topic {name}"), topic.error_code, None)?;
             }
-            let position = |topic: &MetadataResponseTopic| {
-                names.iter().position(|name| topic.name.as_deref() == Some(name))
-            };
-            found.sort_by_key(position);
+            found.sort_by_key(|t| names.iter().position(|name| t.name.as_deref() == Some(name)));
             return Ok(found);
         }
     }
@@ -397,10 +374,8 @@ impl Cluster {
         &mut self,
         partitions: &[TopicPartition],
     ) -> Outcome<BTreeMap<i32, Vec<TopicPartition>>> {
-        let mut names: Vec<String> = partitions.iter().map(|p| p.topic.clone()).collect();
-        names.sort_unstable();
-        names.dedup();
-        let topics = self.topics(&names).await?;
+        let names: BTreeSet<_> = partitions.iter().map(|p| p.topic.clone()).collect();
+        let topics = self.topics(&Vec::from_iter(names)).await?;
         let mut by_leader: BTreeMap<i32, Vec<TopicPartition>> = BTreeMap::new();
         for wanted in partitions {
             let topic = topics.iter().find(|t| t.name.as_deref() == Some(&wanted.topic));
@@ -436,19 +411,15 @@ impl Cluster {
             return Ok(id);
         }
         let deadline = self.deadline();
-        let request = FindCoordinatorRequest {
-            key: key.into(),
-            key_type: kind as i8,
-            ..FindCoordinatorRequest::default()
-        };
+        let request =
+            FindCoordinatorRequest { key: key.into(), key_type: kind as i8, ..Default::default() };
         loop {
             let response = self.call_any_max(&request, FIND_COORDINATOR_MAX).await?;
             let what = format!("failed to find the coordinator of {key}");
             match check(what, response.error_code, response.error_message.as_deref()) {
                 Ok(()) => {
-                    if let Some((id, address)) =
-                        node_address(response.node_id, &response.host, response.port)
-                    {
+                    let node = node_address(response.node_id, &response.host, response.port);
+                    if let Some((id, address)) = node {
                         self.nodes.entry(id).or_insert(address);
                     }
                     self.coordinators.insert((kind, key.to_owned()), response.node_id);
@@ -483,8 +454,7 @@ impl Cluster {
             let response = self.call_broker(id, request, max).await;
             let should_retry = match &response {
                 Ok(response) => is_retriable_code(error_code(response)),
-                Err(Failure::Unreachable(_)) => true,
-                Err(_) => false,
+                Err(failure) => matches!(failure, Failure::Unreachable(_)),
             };
             if !should_retry || Instant::now() >= deadline {
                 return response;

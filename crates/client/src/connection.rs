@@ -15,7 +15,7 @@ use ottla_protocol::{ApiKey, ByteString};
 
 use crate::auth::access::Access;
 use crate::auth::sasl::authenticate;
-use crate::failure::{Failure, Outcome, check};
+use crate::failure::{Failure, Outcome, check, failed};
 use crate::transport::Link;
 
 /// The port of an address that has none.
@@ -126,9 +126,7 @@ impl Connection {
     /// Sends a frame, re-authenticating first if that is due and nothing is in flight. A broker closes the
     /// connection at the first request after the session expires.
     async fn send_frame(&mut self, frame: &[u8]) -> Outcome {
-        let is_due = self
-            .reauthenticate_at
-            .is_some_and(|reauthenticate_at| Instant::now() >= reauthenticate_at);
+        let is_due = self.reauthenticate_at.is_some_and(|at| Instant::now() >= at);
         if is_due && self.in_flight_count == 0 {
             self.authenticate().await?;
         }
@@ -207,8 +205,8 @@ impl Connection {
         let version = self.version::<R>(max)?;
         let id = self.next_id;
         self.next_id = self.next_id.wrapping_add(1);
-        let encoded = encode_request(version, id, Some(&self.client_id), request)
-            .map_err(|error| Failure::Failed(error.to_string()))?;
+        let encoded =
+            encode_request(version, id, Some(&self.client_id), request).map_err(failed)?;
         let frame = encoded.bytes.get(4..).unwrap_or_default();
         Ok((InFlight { version, id }, encoded.bytes.slice_ref(frame)))
     }

@@ -105,20 +105,19 @@ impl Fetcher {
     ) -> Outcome<Next> {
         match self.fetch(cluster, wait).await {
             Ok(responses) => self.deliver(cluster, responses, sink).await,
-            Err(failure) if is_retriable(&failure) => {
-                self.record_failure(cluster, failure)?;
-                tokio::time::sleep(RETRY_PAUSE).await;
-                Ok(Next::More)
-            }
+            Err(failure) if is_retriable(&failure) => self.back_off(cluster, failure).await,
             Err(failure) => Err(failure),
         }
     }
 
-    /// Records a retriable failure, and returns it once failures have lasted for the whole timeout.
-    fn record_failure(&mut self, cluster: &Cluster, failure: Failure) -> Outcome {
+    /// Pauses after a retriable failure, or returns it once failures have lasted for the whole timeout.
+    async fn back_off(&mut self, cluster: &mut Cluster, failure: Failure) -> Outcome<Next> {
         self.leaders.clear();
-        let since = *self.failing_since.get_or_insert_with(Instant::now);
-        if since.elapsed() < cluster.target.timeout { Ok(()) } else { Err(failure) }
+        if self.failing_since.get_or_insert_with(Instant::now).elapsed() >= cluster.target.timeout {
+            return Err(failure);
+        }
+        tokio::time::sleep(RETRY_PAUSE).await;
+        Ok(Next::More)
     }
 
     async fn fetch(
@@ -188,9 +187,8 @@ impl Fetcher {
             for topic in response.responses {
                 for part in topic.partitions {
                     let partition = TopicPartition::new(&*topic.topic, part.partition_index);
-                    if self.deliver_partition(cluster, &partition, part, sink).await?
-                        == Next::Enough
-                    {
+                    let next = self.deliver_partition(cluster, &partition, part, sink).await?;
+                    if next == Next::Enough {
                         return Ok(Next::Enough);
                     }
                 }
@@ -224,14 +222,11 @@ impl Fetcher {
                 Ok(Next::More)
             }
             code => {
-                let failure =
-                    check(format_args!("failed to fetch from {partition}"), part.error_code, None);
+                let what = format!("failed to fetch from {partition}");
                 let is_unknown = code == Some(ErrorCode::UnknownTopicOrPartition);
-                match failure {
+                match check(what, part.error_code, None) {
                     Err(failure) if is_unknown || is_retriable_code(part.error_code) => {
-                        self.record_failure(cluster, failure)?;
-                        tokio::time::sleep(RETRY_PAUSE).await;
-                        Ok(Next::More)
+                        self.back_off(cluster, failure).await
                     }
                     other => other.map(|()| Next::More),
                 }

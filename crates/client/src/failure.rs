@@ -48,17 +48,13 @@ pub struct ApiError {
 impl Failure {
     /// Whether the failure means that a resource does not exist.
     pub fn is_not_found(&self) -> bool {
-        use ErrorCode::{
-            BrokerIdNotRegistered, GroupIdNotFound, ResourceNotFound, TransactionalIdNotFound,
-            UnknownTopicId, UnknownTopicOrPartition,
-        };
         let codes = [
-            UnknownTopicOrPartition,
-            UnknownTopicId,
-            GroupIdNotFound,
-            TransactionalIdNotFound,
-            ResourceNotFound,
-            BrokerIdNotRegistered,
+            ErrorCode::UnknownTopicOrPartition,
+            ErrorCode::UnknownTopicId,
+            ErrorCode::GroupIdNotFound,
+            ErrorCode::TransactionalIdNotFound,
+            ErrorCode::ResourceNotFound,
+            ErrorCode::BrokerIdNotRegistered,
         ];
         matches!(self, Self::NotFound(_)) || self.code().is_some_and(|code| codes.contains(&code))
     }
@@ -152,10 +148,7 @@ impl fmt::Display for ApiError {
             }
             _ => f.write_str(&self.message_with_fallback())?,
         }
-        match self.advice() {
-            Some(advice) => write!(f, "; {advice}"),
-            None => Ok(()),
-        }
+        self.advice().map_or(Ok(()), |advice| write!(f, "; {advice}"))
     }
 }
 
@@ -186,6 +179,11 @@ impl From<ClientError> for Failure {
 /// The first four bytes of a response, which were misread as its size.
 fn size_as_text(size: i64) -> Option<[u8; 4]> {
     i32::try_from(size).ok().map(i32::to_be_bytes)
+}
+
+/// Converts any error to a [`Failure::Failed`] with its message.
+pub fn failed(error: impl fmt::Display) -> Failure {
+    Failure::Failed(error.to_string())
 }
 
 /// Converts an I/O error on a file; a missing file becomes [`Failure::NotFound`].

@@ -42,12 +42,10 @@ pub fn get(
 /// `@` is removed.
 #[must_use]
 pub fn without_credentials(url: &str) -> String {
-    match url.rsplit_once('@') {
-        Some((before, after)) => match before.split_once("://") {
-            Some((scheme, _)) => format!("{scheme}://{after}"),
-            None => after.to_owned(),
-        },
-        None => url.to_owned(),
+    let Some((before, after)) = url.rsplit_once('@') else { return url.to_owned() };
+    match before.split_once("://") {
+        Some((scheme, _)) => format!("{scheme}://{after}"),
+        None => after.to_owned(),
     }
 }
 

@@ -52,10 +52,9 @@ fn base64(bytes: impl AsRef<[u8]>) -> String {
 
 /// Returns 24 cryptographically random bytes in hexadecimal, for nonces.
 pub(crate) fn random_text() -> Result<String, String> {
-    let chance: Result<rand::Random<[u8; 24]>, _> = rand::generate(&rand::SystemRandom::new());
-    let chance =
-        chance.map_err(|_| "failed to get random bytes from the operating system".to_owned())?;
-    Ok(chance.expose().iter().map(|byte| format!("{byte:02x}")).collect())
+    let bytes: rand::Random<[u8; 24]> = rand::generate(&rand::SystemRandom::new())
+        .map_err(|_| "failed to get random bytes from the operating system")?;
+    Ok(bytes.expose().iter().map(|byte| format!("{byte:02x}")).collect())
 }
 
 /// The current time in milliseconds since the Unix epoch.

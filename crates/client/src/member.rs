@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 use ottla_protocol::codec::{Message, Request, decode_prefix, encode_to_bytes};
 use ottla_protocol::messages::consumer_protocol_assignment::TopicPartition as AssignedTopic;
 use ottla_protocol::messages::join_group_request::JoinGroupRequestProtocol;
@@ -17,7 +17,7 @@ use ottla_protocol::{ByteString, ErrorCode};
 
 #[allow(deprecated, reason = "a released name")]
 pub use crate::compat::read_blob;
-use crate::failure::{Failure, Outcome, check};
+use crate::failure::{Failure, Outcome, check, failed};
 use crate::partition::{expand, index_entries};
 use crate::{Cluster, Connection, Coordinator, RETRY_PAUSE, TopicPartition, is_retriable_code};
 
@@ -137,17 +137,14 @@ impl Member {
     /// code requires.
     fn should_rejoin(&mut self, code: i16, assigned_id: &ByteString) -> bool {
         match ErrorCode::from_code(code) {
-            Some(ErrorCode::MemberIdRequired) => {
-                self.id = assigned_id.clone();
-                true
-            }
+            Some(ErrorCode::MemberIdRequired) => self.id = assigned_id.clone(),
             Some(ErrorCode::UnknownMemberId | ErrorCode::IllegalGeneration) => {
-                self.id = ByteString::new();
-                true
+                self.id = ByteString::new()
             }
-            Some(ErrorCode::RebalanceInProgress) => true,
-            _ => false,
+            Some(ErrorCode::RebalanceInProgress) => {}
+            _ => return false,
         }
+        true
     }
 
     /// Computes the range assignment for all members, as the group leader.
@@ -169,21 +166,13 @@ impl Member {
             counts.insert(name, topic.partitions.len());
         }
         let assigned = range(&subscribers, &counts);
-        let of = |member: &str| {
-            let own = assigned.get(member).map_or(&[][..], Vec::as_slice);
+        let members = joined.members.iter().map(|member| {
+            let own = assigned.get(&*member.member_id).map_or(&[][..], Vec::as_slice);
             let assigned_partitions =
                 index_entries(own, |topic, partitions| AssignedTopic { topic, partitions });
-            encode_embedded(&ConsumerProtocolAssignment {
-                assigned_partitions,
-                ..Default::default()
-            })
-        };
-        let members = joined.members.iter().map(|member| {
-            Ok(SyncGroupRequestAssignment {
-                member_id: member.member_id.clone(),
-                assignment: of(&member.member_id)?,
-                ..Default::default()
-            })
+            let own = ConsumerProtocolAssignment { assigned_partitions, ..Default::default() };
+            let (member_id, assignment) = (member.member_id.clone(), encode_embedded(&own)?);
+            Ok(SyncGroupRequestAssignment { member_id, assignment, ..Default::default() })
         });
         members.collect()
     }
@@ -236,17 +225,14 @@ impl Member {
         request: &R,
         max: i16,
     ) -> Outcome<R::Response> {
-        if self.connection.is_none() {
-            let id = cluster.coordinator(Coordinator::Group, &self.group).await?;
-            let address = match cluster.nodes.get(&id) {
-                Some(address) => address.clone(),
-                None => return Err(cluster.broker_not_found(id)),
-            };
-            self.connection =
-                Some(Connection::open(&address, REBALANCE_TIMEOUT, &cluster.target.access).await?);
-        }
-        let Some(connection) = &mut self.connection else {
-            return Err(Failure::Unreachable("no connection to the group coordinator".into()));
+        let connection = match &mut self.connection {
+            Some(connection) => connection,
+            closed => {
+                let id = cluster.coordinator(Coordinator::Group, &self.group).await?;
+                let address = cluster.nodes.get(&id).ok_or_else(|| cluster.broker_not_found(id))?;
+                let access = &cluster.target.access;
+                closed.insert(Connection::open(address, REBALANCE_TIMEOUT, access).await?)
+            }
         };
         let response = connection.call(request, max).await;
         if response.is_err() {
@@ -259,12 +245,8 @@ impl Member {
 
 /// Encodes a consumer protocol subscription or assignment: its version, then the message.
 fn encode_embedded<M: Message>(message: &M) -> Outcome<Bytes> {
-    let body = encode_to_bytes(message, EMBEDDED_VERSION)
-        .map_err(|error| Failure::Failed(error.to_string()))?;
-    let mut bytes = BytesMut::with_capacity(2 + body.len());
-    bytes.put_i16(EMBEDDED_VERSION);
-    bytes.put_slice(&body);
-    Ok(bytes.freeze())
+    let body = encode_to_bytes(message, EMBEDDED_VERSION).map_err(failed)?;
+    Ok([&EMBEDDED_VERSION.to_be_bytes()[..], &body].concat().into())
 }
 
 /// Decodes a consumer protocol subscription or assignment of any version; later versions only append fields.
@@ -272,9 +254,7 @@ pub fn decode_embedded<M: Message>(bytes: &Bytes) -> Outcome<M> {
     let wrong = |why: &dyn std::fmt::Display| {
         Failure::Failed(format!("failed to decode a member's {}: {why}", M::NAME))
     };
-    let Some((version, _)) = bytes.split_first_chunk() else {
-        return Err(wrong(&"it is empty"));
-    };
+    let version = bytes.first_chunk().ok_or_else(|| wrong(&"it is empty"))?;
     let version = i16::from_be_bytes(*version).clamp(*M::VERSIONS.start(), *M::VERSIONS.end());
     decode_prefix(bytes.slice(2..), version).map_err(|error| wrong(&error))
 }

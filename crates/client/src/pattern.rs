@@ -5,7 +5,7 @@ use std::fmt;
 
 use fancy_regex::{Regex, RegexBuilder};
 
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome, failed};
 
 /// The backtracking limit per name, for patterns with look-around or back-references.
 const STEPS_MAX: usize = 1_000_000;
@@ -76,7 +76,7 @@ impl Separator {
         let mut parts = Vec::new();
         let mut from = 0;
         for found in self.0.find_iter(text) {
-            let found = found.map_err(|error| Failure::Failed(error.to_string()))?;
+            let found = found.map_err(failed)?;
             // An empty match at either end separates nothing.
             if found.end() > 0 && found.start() < text.len() {
                 parts.extend(text.get(from..found.start()));

@@ -13,7 +13,7 @@ use ottla_protocol::records::{BatchBuilder, BatchOptions, Compression, Record, s
 
 #[allow(deprecated, reason = "a released name")]
 pub use crate::compat::Produce;
-use crate::failure::{ApiError, Failure, Outcome, check};
+use crate::failure::{Failure, Outcome, check, failed};
 use crate::murmur2::partition_of;
 use crate::partition::topic_entries;
 use crate::{Cluster, RETRY_PAUSE, TopicPartition, is_retriable, is_retriable_code};
@@ -93,7 +93,7 @@ impl Producer {
         let builder = self.open.entry(target).or_insert_with(|| BatchBuilder::new(options));
         let before = builder.uncompressed_size();
         record.offset = builder.next_offset();
-        builder.append_record(&record).map_err(|error| Failure::Failed(error.to_string()))?;
+        builder.append_record(&record).map_err(failed)?;
         let size = builder.uncompressed_size();
         self.open_bytes += size - before;
         if size >= BATCH_BYTES || self.open_bytes >= OPEN_BYTES {
@@ -108,7 +108,9 @@ impl Producer {
         self.open_bytes = 0;
         for (partition, builder) in std::mem::take(&mut self.open) {
             let count = builder.count();
-            let bytes = self.close(&partition, builder)?;
+            let sequence = self.sequences.entry(partition.clone()).or_insert(0);
+            *sequence = sequence_plus(*sequence, i32::try_from(count).unwrap_or(i32::MAX));
+            let bytes = builder.build().map_err(failed)?.into();
             pending.insert(partition, Batch { bytes, count });
         }
         for (topic, at) in &mut self.sticky {
@@ -116,15 +118,11 @@ impl Producer {
         }
         let deadline = cluster.deadline();
         while !pending.is_empty() {
-            let error = self.send(cluster, &mut pending).await;
-            match error {
-                Ok(None) => {}
-                Ok(Some(failure)) | Err(failure) => {
-                    if !is_retriable(&failure) || Instant::now() >= deadline {
-                        return Err(failure);
-                    }
+            match self.send(cluster, &mut pending).await {
+                Err(failure) if is_retriable(&failure) && Instant::now() < deadline => {
                     tokio::time::sleep(RETRY_PAUSE).await;
                 }
+                result => result?,
             }
         }
         Ok(())
@@ -179,25 +177,13 @@ impl Producer {
         }
     }
 
-    /// Encodes a batch and advances the partition's sequence number past it.
-    fn close(
-        &mut self,
-        partition: &TopicPartition,
-        builder: BatchBuilder,
-    ) -> Outcome<bytes::Bytes> {
-        let count = i32::try_from(builder.count()).unwrap_or(i32::MAX);
-        let sequence = self.sequences.entry(partition.clone()).or_insert(0);
-        *sequence = sequence_plus(*sequence, count);
-        builder.build().map(Into::into).map_err(|error| Failure::Failed(error.to_string()))
-    }
-
-    /// Sends the pending batches to their leaders once, and removes the acknowledged ones. Returns the last
-    /// failure that the caller may retry.
+    /// Sends the pending batches to their leaders once, and removes the acknowledged ones. After a failure
+    /// that the caller may retry, continues with the other batches and returns the last such failure.
     async fn send(
         &mut self,
         cluster: &mut Cluster,
         pending: &mut BTreeMap<TopicPartition, Batch>,
-    ) -> Outcome<Option<Failure>> {
+    ) -> Outcome {
         let partitions: Vec<_> = pending.keys().cloned().collect();
         let mut error = None;
         for (leader, partitions) in cluster.leaders(&partitions).await? {
@@ -229,7 +215,7 @@ impl Producer {
                 }
             }
         }
-        Ok(error)
+        error.map_or(Ok(()), Err)
     }
 
     fn request<'a>(
@@ -259,11 +245,9 @@ async fn producer_id(cluster: &mut Cluster) -> Outcome<(ProducerId, ProducerEpoc
         transaction_timeout_ms: i32::MAX,
         ..Default::default()
     };
-    let deadline = cluster.deadline();
-    let response = crate::retry_until(deadline, async || {
+    let response = crate::retry_until(cluster.deadline(), async || {
         let response = cluster.call_any(&request).await?;
-        check("InitProducerId", response.error_code, None)?;
-        Ok(response)
+        check("InitProducerId", response.error_code, None).map(|()| response)
     });
     let response = response.await?;
     Ok((ProducerId(response.producer_id), ProducerEpoch(response.producer_epoch)))
@@ -273,22 +257,18 @@ fn partition_responses(
     response: &ProduceResponse,
 ) -> impl Iterator<Item = (TopicPartition, &PartitionProduceResponse)> {
     response.responses.iter().flat_map(|topic| {
-        topic
-            .partition_responses
-            .iter()
-            .map(|part| (TopicPartition::new(&*topic.name, part.index), part))
+        let parts = topic.partition_responses.iter();
+        parts.map(|part| (TopicPartition::new(&*topic.name, part.index), part))
     })
 }
 
 fn check_acknowledged(partition: &TopicPartition, part: &PartitionProduceResponse) -> Outcome {
     // A duplicate sequence number means that the batch was written but its response was lost.
-    let done = [ErrorCode::None, ErrorCode::DuplicateSequenceNumber];
-    if ErrorCode::from_code(part.error_code).is_some_and(|code| done.contains(&code)) {
+    if part.error_code == ErrorCode::DuplicateSequenceNumber.code() {
         return Ok(());
     }
     let record = part.record_errors.first();
     let detail = record.and_then(|error| error.batch_index_error_message.as_deref());
-    let message = part.error_message.as_deref().or(detail).map(str::to_owned);
-    let what = format!("failed to produce to {partition}");
-    Err(Failure::Refused(ApiError { what, code: part.error_code, message }))
+    let message = part.error_message.as_deref().or(detail);
+    check(format_args!("failed to produce to {partition}"), part.error_code, message)
 }

@@ -6,7 +6,7 @@ use std::path::Path;
 use ottla_config::properties::Property;
 use ottla_config::{ConfigError, Settings, properties, providers};
 
-use crate::failure::{Failure, Outcome, file_error};
+use crate::failure::{Failure, Outcome, failed, file_error};
 use crate::providers::LocalHost;
 
 /// A setting that only librdkafka has. Its value is read literally, because librdkafka has no backslash
@@ -42,7 +42,7 @@ impl Properties {
             Ok((key, expanded.text))
         };
         let pairs: Result<_, ConfigError> = self.0.into_iter().map(resolve).collect();
-        pairs.map(Self).map_err(|error| Failure::Failed(error.to_string()))
+        pairs.map(Self).map_err(failed)
     }
 
     /// The value of a key.

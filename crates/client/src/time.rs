@@ -1,6 +1,5 @@
 //! Parses and formats times and durations, in the forms that users and Kafka's tools write.
 
-use std::fmt::Write as _;
 use std::time::Duration;
 
 use chrono::{DateTime, Datelike, NaiveDate, NaiveTime, Timelike};
@@ -31,21 +30,17 @@ pub fn show_millis(millis: i64) -> String {
 pub fn show_duration(millis: i64) -> String {
     let units = [("d", DAY_MS), ("h", 3_600_000), ("m", 60_000), ("s", 1000), ("ms", 1)];
     let mut rest = millis.max(0);
-    let mut text = String::new();
-    let mut parts = 0;
+    let mut parts = Vec::new();
     for (name, size) in units {
         let count = rest / size;
         rest %= size;
-        if count > 0 && parts < 2 && !(name == "ms" && parts > 0) {
-            let space = if parts == 0 { "" } else { " " };
-            // Writing to a string does not fail.
-            let _ = write!(text, "{space}{count}{name}");
-            parts += 1;
-        } else if parts > 0 {
+        if count > 0 && parts.len() < 2 && (name != "ms" || parts.is_empty()) {
+            parts.push(format!("{count}{name}"));
+        } else if !parts.is_empty() {
             break;
         }
     }
-    if text.is_empty() { "0s".to_owned() } else { text }
+    if parts.is_empty() { "0s".to_owned() } else { parts.join(" ") }
 }
 
 /// Parses epoch milliseconds or an ISO 8601 time: `2026-01-31` or `2026-01-31T12:00`, optionally with
@@ -87,10 +82,7 @@ fn parse_clock(text: &str) -> Option<i64> {
     if text.is_empty() {
         return Some(0);
     }
-    let (clock, offset) = match text.find(['Z', '+', '-']) {
-        Some(at) => text.split_at(at),
-        None => (text, "Z"),
-    };
+    let (clock, offset) = text.find(['Z', '+', '-']).map_or((text, "Z"), |at| text.split_at(at));
     let (clock, fraction) = clock.split_once('.').unwrap_or((clock, "0"));
     let mut parts = clock.split(':').map(number);
     let (h, m, s) = (parts.next()??, parts.next()??, parts.next().unwrap_or(Some(0))?);
@@ -140,8 +132,7 @@ pub fn parse_iso_duration(text: &str) -> Result<i64, String> {
 
 fn iso_duration(text: &str) -> Option<i64> {
     // A T has to be followed by a time, and a P by anything.
-    let last = text.bytes().last()?;
-    if last.eq_ignore_ascii_case(&b'T') || last.eq_ignore_ascii_case(&b'P') {
+    if text.ends_with(['T', 't', 'P', 'p']) {
         return None;
     }
     let found = Regex::new(ISO_DURATION).ok()?.captures(text)?;

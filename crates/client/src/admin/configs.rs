@@ -268,12 +268,8 @@ impl Cluster {
                 AlterConfigOp::Set(name, value) => (0, name, Some(value.as_str().into())),
                 AlterConfigOp::Delete(name) => (1, name, None),
             };
-            AlterableConfig {
-                name: name.as_str().into(),
-                config_operation,
-                value,
-                ..Default::default()
-            }
+            let name = name.as_str().into();
+            AlterableConfig { name, config_operation, value, ..Default::default() }
         };
         let request = IncrementalAlterConfigsRequest {
             resources: vec![AlterConfigsResource {

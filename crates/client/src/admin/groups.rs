@@ -89,9 +89,8 @@ impl Cluster {
 
     /// Lists the groups of all coordinators, sorted by id.
     pub async fn list_groups(&mut self) -> Outcome<Vec<ListedGroup>> {
-        let ids: Vec<i32> = self.nodes.keys().copied().collect();
         let (request, mut groups) = (ListGroupsRequest::default(), Vec::new());
-        for id in ids {
+        for id in self.nodes.clone().into_keys() {
             let response = crate::retry_until(self.deadline(), async || {
                 let response = self.call_broker(id, &request, i16::MAX).await?;
                 let what = format_args!("failed to list the groups of broker {id}");
@@ -255,9 +254,8 @@ impl Cluster {
             let mut parts = response.topics.iter().flat_map(|topic| &topic.partitions);
             parts.find(|part| part.error_code != 0).map_or(0, |part| part.error_code)
         };
-        let response = self
-            .call_coordinator(Coordinator::Group, group, &request, OFFSET_COMMIT_MAX, first)
-            .await?;
+        let (kind, max) = (Coordinator::Group, OFFSET_COMMIT_MAX);
+        let response = self.call_coordinator(kind, group, &request, max, first).await?;
         for topic in &response.topics {
             for part in &topic.partitions {
                 let what = format_args!(

@@ -26,10 +26,7 @@ pub struct PartitionLag {
 impl PartitionLag {
     /// The consumer lag in records; `None` if the committed or the end offset is unknown.
     pub fn lag(&self) -> Option<i64> {
-        if self.told_lag.is_some() {
-            return self.told_lag;
-        }
-        Some(self.end? - self.committed.as_ref()?.offset)
+        self.told_lag.or_else(|| Some(self.end? - self.committed.as_ref()?.offset))
     }
 }
 
@@ -46,12 +43,11 @@ impl Cluster {
             told_lag: None,
         };
         for (partition, committed) in committed {
-            let row = rows.entry(partition.clone()).or_insert_with(|| empty(&partition));
-            row.committed = Some(committed);
+            rows.entry(partition).or_insert_with_key(empty).committed = Some(committed);
         }
         if group.kind == "share" {
             for (partition, shared) in self.list_share_group_offsets(&group.id).await? {
-                let row = rows.entry(partition.clone()).or_insert_with(|| empty(&partition));
+                let row = rows.entry(partition).or_insert_with_key(empty);
                 let (offset, metadata) = (shared.start, String::new());
                 row.committed = Some(CommittedOffset { offset, leader_epoch: None, metadata });
                 row.told_lag = shared.lag;
@@ -59,7 +55,7 @@ impl Cluster {
         }
         for member in &group.members {
             for partition in &member.partitions {
-                let row = rows.entry(partition.clone()).or_insert_with(|| empty(partition));
+                let row = rows.entry(partition.clone()).or_insert_with_key(empty);
                 row.member = Some(member.clone());
             }
         }

@@ -6,7 +6,7 @@ use std::time::Instant;
 use ottla_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use ottla_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
 
-use crate::failure::{ApiError, Failure, Outcome};
+use crate::failure::{Outcome, check};
 use crate::partition::topic_entries;
 use crate::{Cluster, RETRY_PAUSE, TopicPartition, is_retriable, is_retriable_code};
 
@@ -45,8 +45,8 @@ pub enum IsolationLevel {
     ReadCommitted = 1,
 }
 
-/// A partition with its offset or its error code.
-type PartitionResult = (TopicPartition, Result<Option<i64>, i16>);
+/// A partition, its error code, and its offset if it has one.
+type PartitionResult = (TopicPartition, i16, Option<i64>);
 
 impl Cluster {
     /// Looks up offsets, retrying leaderless partitions up to the deadline. An offset is `None` if no record
@@ -57,13 +57,10 @@ impl Cluster {
         isolation: IsolationLevel,
     ) -> Outcome<BTreeMap<TopicPartition, Option<i64>>> {
         let (found, errors) = self.list_offsets_partial(wanted, isolation).await?;
-        match errors.into_iter().next() {
-            None => Ok(found),
-            Some((partition, code)) => {
-                let what = format!("failed to list the offsets of {partition}");
-                Err(Failure::Refused(ApiError { what, code, message: None }))
-            }
+        for (partition, code) in errors {
+            check(format_args!("failed to list the offsets of {partition}"), code, None)?;
         }
+        Ok(found)
     }
 
     /// Like [`Self::list_offsets`], but returns the error codes of failed partitions beside the offsets.
@@ -85,24 +82,20 @@ impl Cluster {
                     errors.extend(partitions.into_iter().map(|p| (p, NO_LEADER)));
                     continue;
                 }
-                match self.call_broker(leader, &request, i16::MAX).await {
-                    Ok(response) => {
-                        for (partition, offset) in partition_results(&response) {
-                            match offset {
-                                Ok(offset) => {
-                                    pending.remove(&partition);
-                                    found.insert(partition, offset);
-                                }
-                                Err(code) => {
-                                    errors.insert(partition, code);
-                                }
-                            }
-                        }
-                    }
+                let response = match self.call_broker(leader, &request, i16::MAX).await {
                     Err(failure) if is_retriable(&failure) && Instant::now() < deadline => {
                         errors.extend(partitions.into_iter().map(|p| (p, NO_LEADER)));
+                        continue;
                     }
-                    Err(failure) => return Err(failure),
+                    response => response?,
+                };
+                for (partition, code, offset) in partition_results(&response) {
+                    if code == 0 {
+                        pending.remove(&partition);
+                        found.insert(partition, offset);
+                    } else {
+                        errors.insert(partition, code);
+                    }
                 }
             }
             let should_retry = errors.values().any(|code| is_retriable_code(*code));
@@ -137,8 +130,8 @@ impl Cluster {
             ..build_request(wanted, IsolationLevel::default())
         };
         let response = self.call_broker(broker, &request, i16::MAX).await?;
-        let found = partition_results(&response).into_iter();
-        Ok(found.filter_map(|(partition, end)| Some((partition, end.ok()??))).collect())
+        let found = partition_results(&response).filter(|(_, code, _)| *code == 0);
+        Ok(found.filter_map(|(partition, _, end)| Some((partition, end?))).collect())
     }
 }
 
@@ -160,16 +153,11 @@ fn build_request<'a>(
     }
 }
 
-fn partition_results(response: &ListOffsetsResponse) -> Vec<PartitionResult> {
-    let parts = response.topics.iter().flat_map(|topic| {
+fn partition_results(response: &ListOffsetsResponse) -> impl Iterator<Item = PartitionResult> {
+    response.topics.iter().flat_map(|topic| {
         topic.partitions.iter().map(|part| {
             let partition = TopicPartition::new(&*topic.name, part.partition_index);
-            let offset = match part.error_code {
-                0 => Ok((part.offset >= 0).then_some(part.offset)),
-                code => Err(code),
-            };
-            (partition, offset)
+            (partition, part.error_code, (part.offset >= 0).then_some(part.offset))
         })
-    });
-    parts.collect()
+    })
 }

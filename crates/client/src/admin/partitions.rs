@@ -55,11 +55,8 @@ impl Cluster {
             ..Default::default()
         };
         for result in self.call_controller(&request, i16::MAX).await?.results {
-            check(
-                format_args!("topic {topic}"),
-                result.error_code,
-                result.error_message.as_deref(),
-            )?;
+            let message = result.error_message.as_deref();
+            check(format_args!("topic {topic}"), result.error_code, message)?;
         }
         Ok(())
     }
@@ -151,9 +148,8 @@ impl Cluster {
             };
             let topic =
                 |name, partitions| DeleteRecordsTopic { name, partitions, ..Default::default() };
-            let topics = topic_entries(offsets, partition, topic);
             let request = DeleteRecordsRequest {
-                topics,
+                topics: topic_entries(offsets, partition, topic),
                 timeout_ms: self.timeout_ms(),
                 ..Default::default()
             };

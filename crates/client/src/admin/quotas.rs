@@ -2,9 +2,7 @@
 
 use ottla_protocol::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
 use ottla_protocol::messages::describe_client_quotas_request::ComponentData;
-use ottla_protocol::messages::{
-    AlterClientQuotasRequest, DescribeClientQuotasRequest, describe_client_quotas_response,
-};
+use ottla_protocol::messages::{AlterClientQuotasRequest, DescribeClientQuotasRequest};
 
 use crate::Cluster;
 use crate::failure::{Outcome, check};
@@ -52,14 +50,13 @@ impl Cluster {
         let response = self.call_any(&request).await?;
         check("DescribeClientQuotas", response.error_code, response.error_message.as_deref())?;
         let entries = response.entries.unwrap_or_default().into_iter().map(|entry| {
-            let part = |part: &describe_client_quotas_response::EntityData| {
-                let name = part.entity_name.as_ref().map(ToString::to_string);
-                (part.entity_type.to_string(), name)
-            };
+            let entity = entry.entity.iter().map(|part| {
+                (part.entity_type.to_string(), part.entity_name.as_deref().map(str::to_owned))
+            });
             let mut values: Vec<_> =
                 entry.values.iter().map(|value| (value.key.to_string(), value.value)).collect();
             values.sort_by(|a, b| a.0.cmp(&b.0));
-            Quotas { entity: entry.entity.iter().map(part).collect(), values }
+            Quotas { entity: entity.collect(), values }
         });
         let mut all: Vec<_> = entries.collect();
         all.sort_by(|a, b| a.entity.cmp(&b.entity));
@@ -92,8 +89,7 @@ impl Cluster {
             validate_only: false,
             ..Default::default()
         };
-        let response = self.call_controller(&request, i16::MAX).await?;
-        for entry in &response.entries {
+        for entry in self.call_controller(&request, i16::MAX).await?.entries {
             check("client quotas", entry.error_code, entry.error_message.as_deref())?;
         }
         Ok(())

@@ -47,11 +47,10 @@ impl Cluster {
         let message = response.error_message.as_deref();
         check("ListPartitionReassignments", response.error_code, message)?;
         let partitions = response.topics.into_iter().flat_map(|topic| {
-            let name = topic.name.to_string();
             topic.partitions.into_iter().map(move |part| {
                 let (adding, removing) = (part.adding_replicas, part.removing_replicas);
                 let one = PartitionReassignment { replicas: part.replicas, adding, removing };
-                (TopicPartition::new(name.clone(), part.partition_index), one)
+                (TopicPartition::new(&*topic.name, part.partition_index), one)
             })
         });
         Ok(partitions.collect())

@@ -6,6 +6,7 @@ use std::str::FromStr;
 
 use crate::admin::offsets::OffsetSpec;
 use crate::failure::{Failure, Outcome};
+use crate::partition::expand;
 use crate::time::{now_millis, parse_duration, parse_time};
 use crate::{Cluster, TopicPartition};
 
@@ -98,7 +99,7 @@ impl FromStr for TopicScope {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let Some((topic, list)) = text.split_once(':') else {
-            return Ok(Self { topic: text.to_owned(), partitions: Vec::new() });
+            return Ok(Self::whole_topic(text.to_owned()));
         };
         let partitions: Result<_, _> = list.split(',').map(|part| part.trim().parse()).collect();
         let partitions = partitions.map_err(|_| {
@@ -156,10 +157,9 @@ impl Cluster {
                 ResetTarget::Current => from.unwrap_or(end),
                 ResetTarget::Offset(offset) => *offset,
                 ResetTarget::Time(_) | ResetTarget::Duration(_) => of(&found).unwrap_or(end),
-                ResetTarget::Shift(by) => match from {
-                    Some(from) => from.saturating_add(*by),
-                    None => return Err(nothing_to_shift(group, &partition)),
-                },
+                ResetTarget::Shift(by) => {
+                    from.ok_or_else(|| nothing_to_shift(group, &partition))?.saturating_add(*by)
+                }
                 ResetTarget::File(_) => from_file.and_then(of).unwrap_or(end),
             };
             resets.push(OffsetReset {
@@ -197,8 +197,7 @@ impl Cluster {
             if scope.partitions.is_empty() {
                 all.extend(self.partitions_of(std::slice::from_ref(&scope.topic)).await?);
             } else {
-                let some = scope.partitions.iter();
-                all.extend(some.map(|index| TopicPartition::new(&scope.topic, *index)));
+                all.extend(expand(&scope.topic, &scope.partitions));
             }
         }
         Ok(all)

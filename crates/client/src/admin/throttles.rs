@@ -95,11 +95,8 @@ impl ThrottledReplicas {
             throttled.add(partition, &sources, targets);
         }
         for (partition, targets) in wanted.iter().filter(|(one, _)| !ongoing.contains_key(one)) {
-            throttled.add(
-                partition,
-                current.get(partition).map_or(&[][..], Vec::as_slice),
-                targets,
-            );
+            let sources = current.get(partition).map_or(&[][..], Vec::as_slice);
+            throttled.add(partition, sources, targets);
         }
         throttled
     }

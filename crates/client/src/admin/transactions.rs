@@ -1,6 +1,6 @@
 //! Transactions and active producers, including finding and aborting hanging transactions (KIP-664).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::describe_producers_request::TopicRequest;
@@ -56,14 +56,13 @@ impl Cluster {
         state: Option<String>,
         producers: Vec<i64>,
     ) -> Outcome<Vec<(i32, ListedTransaction)>> {
-        let ids: Vec<i32> = self.nodes.keys().copied().collect();
         let request = ListTransactionsRequest {
             state_filters: state.iter().map(|state| state.as_str().into()).collect(),
             producer_id_filters: producers,
             ..Default::default()
         };
         let mut all = Vec::new();
-        for id in ids {
+        for id in self.nodes.clone().into_keys() {
             let response = crate::retry_until(self.deadline(), async || {
                 let response = self.call_broker(id, &request, i16::MAX).await?;
                 let what = format_args!("failed to list the transactions of broker {id}");
@@ -121,8 +120,7 @@ impl Cluster {
             };
             let topics = index_entries(&partitions, topic);
             let request = DescribeProducersRequest { topics, ..Default::default() };
-            let response = self.call_broker(broker, &request, i16::MAX).await?;
-            for topic in response.topics {
+            for topic in self.call_broker(broker, &request, i16::MAX).await?.topics {
                 for part in topic.partitions {
                     let partition = TopicPartition::new(&*topic.name, part.partition_index);
                     let what = format_args!("failed to describe the producers of {partition}");
@@ -147,15 +145,13 @@ impl Cluster {
     /// Adds the coordinator's state to each producer that has an open transaction.
     async fn resolve_transactions(&mut self, found: &mut [ActiveProducer]) -> Outcome {
         let open = |found: &ActiveProducer| found.producer.current_txn_start_offset >= 0;
-        let mut ids: Vec<i64> =
+        let ids: BTreeSet<i64> =
             found.iter().filter(|f| open(f)).map(|f| f.producer.producer_id).collect();
-        ids.sort_unstable();
-        ids.dedup();
         if ids.is_empty() {
             return Ok(());
         }
         let mut transactions = BTreeMap::new();
-        for (_, listed) in self.list_transactions(None, ids).await? {
+        for (_, listed) in self.list_transactions(None, Vec::from_iter(ids)).await? {
             match self.describe_transaction(&listed.transactional_id).await {
                 Ok(state) => {
                     transactions.insert(listed.producer_id, state);
@@ -192,8 +188,7 @@ impl Cluster {
             }],
             ..Default::default()
         };
-        let leaders = self.leaders(std::slice::from_ref(partition)).await?;
-        for leader in leaders.into_keys() {
+        for leader in self.leaders(std::slice::from_ref(partition)).await?.into_keys() {
             let response = self.call_broker(leader, &request, i16::MAX).await?;
             let topics = response.markers.iter().flat_map(|marker| &marker.topics);
             for part in topics.flat_map(|topic| &topic.partitions) {

@@ -88,8 +88,7 @@ impl Access {
 
 impl Login {
     fn new(settings: &Properties) -> Result<Self, String> {
-        let names: Vec<_> = Mechanism::ALL.iter().map(|mechanism| mechanism.name()).collect();
-        let names = names.join(", ");
+        let names = Mechanism::ALL.map(Mechanism::name).join(", ");
         let name = settings.first(&["sasl.mechanism", "sasl.mechanisms"]).ok_or_else(|| {
             format!("sasl.mechanism is missing; set it to the server's mechanism, one of {names}")
         })?;
@@ -104,18 +103,13 @@ impl Login {
     }
 
     /// Returns current credentials for the server at `host`, fetching a token or ticket if necessary.
-    ///
-    /// # Errors
-    /// [`Failure::Access`]: there is no token or ticket.
     pub(crate) async fn credentials(&self, host: &str) -> Outcome<Credentials> {
-        let token = match &self.source {
-            Source::Static(credentials) => return Ok(credentials.clone()),
-            Source::Provider(provider) => provider.token().await,
-            Source::Kerberos(user) => {
-                return user.credentials(host).await.map_err(Failure::Access);
-            }
+        let credentials = match &self.source {
+            Source::Static(credentials) => Ok(credentials.clone()),
+            Source::Provider(provider) => provider.token().await.map(Credentials::Bearer),
+            Source::Kerberos(user) => user.credentials(host).await,
         };
-        token.map(Credentials::Bearer).map_err(Failure::Access)
+        credentials.map_err(Failure::Access)
     }
 
     /// Records that a server rejected the credentials, so that the token or ticket is renewed.
@@ -163,17 +157,16 @@ fn password(mechanism: Mechanism, settings: &Properties) -> Result<Credentials, 
 }
 
 fn bearer(settings: &Properties) -> Result<Source, String> {
+    let module = module(Mechanism::OauthBearer, settings)?;
     if let Some(url) = settings.first(&["sasl.oauthbearer.token.endpoint.url"]) {
-        let module = module(Mechanism::OauthBearer, settings)?;
         return Provider::new(url, settings, module.as_ref()).map(Source::Provider);
     }
-    if let Some(module) = module(Mechanism::OauthBearer, settings)? {
+    if let Some(module) = module {
         let credentials = Credentials::from_module(Mechanism::OauthBearer, &module);
         return credentials.map(Source::Static).map_err(|_| NO_TOKEN.to_owned());
     }
     let unsecured = settings.first(&["sasl.oauthbearer.config"]).and_then(|config| {
-        let mut words = config.split_whitespace();
-        words.find_map(|word| word.strip_prefix("principal="))
+        config.split_whitespace().find_map(|word| word.strip_prefix("principal="))
     });
     let user = unsecured.ok_or(NO_TOKEN)?;
     Ok(Source::Static(Credentials::Unsecured(user.to_owned())))

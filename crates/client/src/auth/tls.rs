@@ -19,10 +19,7 @@ const PEM_SETTINGS: [(&str, &str, &str); 3] = [
     ("ssl.key.pem", "ssl.key.location", "ssl.keystore.key"),
 ];
 
-/// Builds the TLS configuration: the trusted CAs and the client certificate.
-///
-/// # Errors
-/// A message that names the invalid setting or file, and the remedy.
+/// Builds the TLS configuration: the trusted CAs and the client certificate. Errors name the remedy.
 pub(crate) fn config(settings: &Properties) -> Result<Arc<ClientConfig>, String> {
     let verifies = settings.first(&["enable.ssl.certificate.verification"]);
     if verifies.is_some_and(|text| text.eq_ignore_ascii_case("false")) {
