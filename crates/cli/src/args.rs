@@ -6,28 +6,18 @@ mod reference;
 
 use std::path::PathBuf;
 
-use clap::{Args as ClapArgs, Parser, Subcommand};
+use clap::{Parser, Subcommand};
 use clap_complete::Shell;
+use ottla_config::BrokerConfig;
 use ottla_server::Options;
 
-use crate::commands::Servers;
-use crate::commands::acl::AclArgs;
-use crate::commands::cluster::ClusterArgs;
-use crate::commands::config::ConfigArgs as ConfigurationArgs;
-use crate::commands::debug::DebugArgs;
-use crate::commands::doctor::{self, DoctorArgs};
-use crate::commands::group::GroupArgs;
-use crate::commands::log::LogArgs;
-use crate::commands::migrate::MigrateArgs;
-use crate::commands::quota::QuotaArgs;
-use crate::commands::secure;
-use crate::commands::storage::backup::{self, BackupArgs, RestoreArgs};
-use crate::commands::top::{self, TopArgs};
-use crate::commands::topic::TopicArgs;
-use crate::commands::txn::TxnArgs;
-use crate::commands::user::UserArgs;
+use crate::commands::storage::backup;
+use crate::commands::{
+    Servers, acl, cluster, config, debug, doctor, group, log, migrate, quota, secure, top, topic,
+    txn, user,
+};
 use crate::container;
-use crate::failure::Outcome;
+use crate::failure::{Outcome, failed};
 use crate::io::output::Format;
 
 pub(crate) use parse::{parse, started_with};
@@ -104,7 +94,6 @@ pub(crate) enum Command {
     #[command(subcommand, arg_required_else_help = true, after_help = container::EXAMPLES)]
     Container(container::Command),
     /// Format, inspect, back up and restore log directories
-    #[command(subcommand_required = true, arg_required_else_help = true)]
     Storage(StorageArgs),
     /// Check that a broker responds to ApiVersions and Metadata requests
     ///
@@ -113,43 +102,33 @@ pub(crate) enum Command {
     Health(HealthArgs),
     /// Diagnose connectivity, disk and resource limit problems
     #[command(after_help = doctor::EXAMPLES)]
-    Doctor(DoctorArgs),
+    Doctor(doctor::DoctorArgs),
     /// Monitor nodes, the busiest topics and clients, and consumer lag
     #[command(after_help = top::EXAMPLES)]
-    Top(TopArgs),
+    Top(top::TopArgs),
     /// Manage, back up and restore topics; produce and consume records
-    #[command(subcommand_required = true, arg_required_else_help = true)]
-    Topic(TopicArgs),
+    Topic(topic::TopicArgs),
     /// Manage consumer groups, show consumer lag and reset offsets
-    #[command(visible_aliases = ["share-group", "streams-group"], subcommand_required = true, arg_required_else_help = true)]
-    Group(GroupArgs),
+    #[command(visible_aliases = ["share-group", "streams-group"])]
+    Group(group::GroupArgs),
     /// Manage the configuration of topics, brokers, groups and client metrics
-    #[command(subcommand_required = true, arg_required_else_help = true)]
-    Config(ConfigurationArgs),
+    Config(config::ConfigArgs),
     /// Manage quotas for users, client IDs and IP addresses
-    #[command(subcommand_required = true, arg_required_else_help = true)]
-    Quota(QuotaArgs),
+    Quota(quota::QuotaArgs),
     /// Manage SCRAM users
-    #[command(subcommand_required = true, arg_required_else_help = true)]
-    User(UserArgs),
+    User(user::UserArgs),
     /// Manage ACLs and explain authorization decisions
-    #[command(subcommand_required = true, arg_required_else_help = true)]
-    Acl(AclArgs),
+    Acl(acl::AclArgs),
     /// Inspect transactions and abort hanging ones
-    #[command(subcommand_required = true, arg_required_else_help = true)]
-    Txn(TxnArgs),
+    Txn(txn::TxnArgs),
     /// Check cluster health, balance replicas and decommission brokers
-    #[command(subcommand_required = true, arg_required_else_help = true)]
-    Cluster(ClusterArgs),
+    Cluster(cluster::ClusterArgs),
     /// Migrate from Apache Kafka to Ottla, or back, one node at a time
-    #[command(subcommand_required = true, arg_required_else_help = true)]
-    Migrate(MigrateArgs),
+    Migrate(migrate::MigrateArgs),
     /// Collect state, configuration, metrics and logs for troubleshooting
-    #[command(subcommand_required = true, arg_required_else_help = true)]
-    Debug(DebugArgs),
+    Debug(debug::DebugArgs),
     /// Inspect the files in a log directory
-    #[command(subcommand_required = true, arg_required_else_help = true)]
-    Log(LogArgs),
+    Log(log::LogArgs),
     /// Print a shell completion script
     #[command(after_help = COMPLETION_EXAMPLES)]
     Completions {
@@ -205,7 +184,7 @@ Examples:
   ottla storage standalone --config server.properties --execute";
 
 /// Where the configuration comes from.
-#[derive(Debug, ClapArgs)]
+#[derive(Debug, clap::Args)]
 pub(crate) struct ConfigArgs {
     /// Configuration file in Kafka's server.properties format
     #[arg(short, long, value_name = "FILE")]
@@ -218,7 +197,7 @@ pub(crate) struct ConfigArgs {
     data_dir: Option<PathBuf>,
 }
 
-#[derive(Debug, ClapArgs)]
+#[derive(Debug, clap::Args)]
 pub(crate) struct StartArgs {
     /// Configuration file; same as --config
     #[arg(value_name = "FILE", conflicts_with = "config")]
@@ -239,7 +218,7 @@ pub(crate) struct StartArgs {
     json: bool,
 }
 
-#[derive(Debug, ClapArgs)]
+#[derive(Debug, clap::Args)]
 pub(crate) struct StorageArgs {
     /// Output format
     #[arg(short, long, global = true, value_enum, default_value_t, value_name = "FORMAT")]
@@ -260,15 +239,15 @@ pub(crate) enum StorageCommand {
     Standalone(StandaloneArgs),
     /// Back up the log directories of a running or stopped node
     #[command(after_help = backup::EXAMPLES)]
-    Backup(BackupArgs),
+    Backup(backup::BackupArgs),
     /// Restore log directories from a backup
     #[command(after_help = backup::RESTORE_EXAMPLES)]
-    Restore(RestoreArgs),
+    Restore(backup::RestoreArgs),
     /// Print a random ID for use with --cluster-id
     RandomUuid,
 }
 
-#[derive(Debug, ClapArgs)]
+#[derive(Debug, clap::Args)]
 pub(crate) struct StandaloneArgs {
     #[command(flatten)]
     pub(crate) config: ConfigArgs,
@@ -277,10 +256,10 @@ pub(crate) struct StandaloneArgs {
     pub(crate) execute: bool,
 }
 
-#[derive(Debug, ClapArgs)]
+#[derive(Debug, clap::Args)]
 pub(crate) struct FormatArgs {
     #[command(flatten)]
-    config: ConfigArgs,
+    pub(crate) config: ConfigArgs,
     /// Cluster ID, identical on all nodes; random by default
     #[arg(short = 't', long, value_name = "ID")]
     pub(crate) cluster_id: Option<String>,
@@ -312,7 +291,7 @@ pub(crate) struct FormatArgs {
     pub(crate) features: Vec<(String, String)>,
 }
 
-#[derive(Debug, ClapArgs)]
+#[derive(Debug, clap::Args)]
 pub(crate) struct HealthArgs {
     #[command(flatten)]
     pub(crate) servers: Servers,
@@ -330,8 +309,7 @@ impl StartArgs {
         let Some(dir) = self.secure.clone() else { return Ok(self.options()) };
         let made = secure::prepare(&dir, self.port)?;
         // Command-line overrides take precedence over the directory's settings.
-        let asked = Self { port: None, ..self }.options();
-        Ok(Options { overrides: asked.overrides, ..made })
+        Ok(Options { overrides: Self { port: None, ..self }.options().overrides, ..made })
     }
 
     pub(crate) fn options(self) -> Options {
@@ -357,19 +335,18 @@ impl ConfigArgs {
             || self.overrides.iter().any(|(key, _)| keys.contains(&key.as_str()))
     }
 
-    pub(crate) fn options(&self) -> Options {
+    /// Loads the broker configuration.
+    pub(crate) fn load(&self) -> Outcome<BrokerConfig> {
+        Ok(self.options().load().map_err(failed)?.config)
+    }
+
+    fn options(&self) -> Options {
         Options {
             config: self.config.clone(),
             overrides: self.overrides.clone(),
             data_dir: self.data_dir.clone(),
             format: false,
         }
-    }
-}
-
-impl FormatArgs {
-    pub(crate) fn options(&self) -> Options {
-        self.config.options()
     }
 }
 

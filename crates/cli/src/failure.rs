@@ -3,7 +3,7 @@
 use std::fmt;
 use std::io::{self, IsTerminal, Write};
 
-pub(crate) use ottla_client::failure::{ApiError, Failure, Outcome, check, file_error};
+pub(crate) use ottla_client::failure::{ApiError, Failure, Outcome, check, failed, file_error};
 
 use crate::client::text::{escape, escape_lines};
 

@@ -29,7 +29,7 @@ use std::time::Instant;
 use clap::CommandFactory;
 
 use crate::args::{Args, Command};
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome, failed};
 
 fn main() -> ExitCode {
     let started = Instant::now();
@@ -86,8 +86,4 @@ fn run(command: Command, started: Instant) -> Outcome {
             out.flush()
         }
     }
-}
-
-fn failed(error: impl std::fmt::Display) -> Failure {
-    Failure::Failed(error.to_string())
 }

@@ -14,8 +14,7 @@ use rcgen::{
 };
 use serde_json::json;
 
-use crate::failed;
-use crate::failure::{Outcome, file_error};
+use crate::failure::{Outcome, failed, file_error};
 use crate::time::now_millis;
 
 /// The user that the generated password belongs to.

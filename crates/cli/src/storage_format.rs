@@ -36,7 +36,7 @@ pub(crate) fn levels(
             // Use the requested release's defaults for the other features, not the latest defaults.
             let others = features::FEATURES.iter().map(|feature| feature.name);
             let others = others.filter(|name| ![METADATA_VERSION, KRAFT_VERSION].contains(name));
-            levels.extend(others.map(|name| (name.to_owned(), default_level(name, version))));
+            levels.extend(others.map(|name| (name.to_owned(), level_of(name, version))));
         }
     }
     for (name, level) in requested {
@@ -62,17 +62,9 @@ pub(crate) fn levels(
 
 /// A feature's level in a new cluster with this metadata version, including `kraft.version`.
 pub(crate) fn level_of(name: &str, version: MetadataVersion) -> i16 {
-    if name == KRAFT_VERSION {
-        i16::from(MetadataVersion::from_name("3.9").is_some_and(|since| version >= since))
-    } else {
-        default_level(name, version)
-    }
-}
-
-/// The level a feature has by default in a cluster that starts with a metadata version.
-fn default_level(name: &str, version: MetadataVersion) -> i16 {
     let since = |name| MetadataVersion::from_name(name).is_some_and(|since| version >= since);
     match name {
+        KRAFT_VERSION => i16::from(since("3.9")),
         features::GROUP_VERSION => i16::from(since("4.0-IV0")),
         features::TRANSACTION_VERSION => 2 * i16::from(since("4.0-IV2")),
         features::ELR_VERSION => i16::from(since("4.1-IV0")),
@@ -103,7 +95,7 @@ mod tests {
             let version = MetadataVersion::from_name(release).unwrap();
             let levels = features::FEATURES.iter().map(|feature| feature.name);
             let levels = levels.filter(|name| ![METADATA_VERSION, KRAFT_VERSION].contains(name));
-            let levels: Vec<_> = levels.map(|name| default_level(name, version)).collect();
+            let levels: Vec<_> = levels.map(|name| level_of(name, version)).collect();
             assert_eq!(levels, want, "{release}");
         }
     }

@@ -1,6 +1,7 @@
 //! Parses the command line, and improves clap's errors for unknown arguments.
 
 use std::ffi::{OsStr, OsString};
+use std::io::Write;
 
 use clap::Parser;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
@@ -66,10 +67,7 @@ fn exit_with_usage(mut error: clap::Error, words: &[OsString]) -> ! {
         ErrorKind::MissingSubcommand => {
             let help = words.iter().map(OsString::as_os_str).chain([OsStr::new("-h")]);
             if let Err(help) = Args::try_parse_from(help) {
-                let _ = std::io::Write::write_fmt(
-                    &mut std::io::stderr(),
-                    format_args!("{}", help.render()),
-                );
+                let _ = write!(std::io::stderr(), "{}", help.render());
             }
             std::process::exit(USAGE)
         }
@@ -93,9 +91,8 @@ fn text(error: &clap::Error, kind: ContextKind) -> Option<String> {
 
 /// Drops clap's suggestion unless it fixes a typo: `--port` would get `--format`, which formats disks.
 fn drop_distant_suggestion(error: &mut clap::Error) {
-    let (given, near) =
-        (text(error, ContextKind::InvalidArg), text(error, ContextKind::SuggestedArg));
-    if let (Some(given), Some(near)) = (given, near)
+    if let Some(given) = text(error, ContextKind::InvalidArg)
+        && let Some(near) = text(error, ContextKind::SuggestedArg)
         && !is_typo(&given, &near)
     {
         error.remove(ContextKind::SuggestedArg);

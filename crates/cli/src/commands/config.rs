@@ -1,6 +1,6 @@
 //! `ottla config`: shows and changes the configuration of topics, brokers and other resources.
 
-use clap::{Args as ClapArgs, Subcommand, ValueEnum};
+use clap::{Subcommand, ValueEnum};
 use serde_json::{Value, json};
 
 use super::{Common, with_cluster};
@@ -20,7 +20,7 @@ const EXAMPLES: &str = "Examples:
   ottla config unset topic orders retention.ms
   ottla config list client-metrics            # resource names";
 
-#[derive(Debug, ClapArgs)]
+#[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct ConfigArgs {
     #[command(flatten)]
@@ -114,7 +114,10 @@ impl TypeArg {
 
 pub(crate) fn run(args: ConfigArgs) -> Outcome {
     with_cluster(&args.common, async |cluster, out| match args.command {
-        Command::List { kind, name: None, .. } => names_of(kind, cluster, out).await,
+        Command::List { kind, name: None, .. } => {
+            let names = cluster.list_config_resources(kind.config_type()).await?;
+            out.rows(&["name"], names.iter().map(|name| json!({"name": name})).collect())
+        }
         Command::List { kind, name: Some(name), all, doc } => {
             let resource = kind.resource(&name);
             let entries = cluster.describe_config(&resource, doc).await?;
@@ -177,12 +180,6 @@ async fn change(
     cluster.incremental_alter_configs(&resource, changes).await?;
     let value = json!({"type": resource.kind.label(), "name": name, "settings": changes.len()});
     out.report(&value, || format!("Updated {} setting(s) of {resource}.", changes.len()))
-}
-
-async fn names_of(kind: TypeArg, cluster: &mut Cluster, out: &mut Out) -> Outcome {
-    let names = cluster.list_config_resources(kind.config_type()).await?;
-    let rows = names.into_iter().map(|name| json!({"name": name}));
-    out.rows(&["name"], rows.collect())
 }
 
 fn row(entry: &ConfigEntry) -> Value {

@@ -1,13 +1,12 @@
 //! `ottla debug bundle`: collects state, configuration, metrics and logs in one archive for troubleshooting.
 
 use std::fs::{File, OpenOptions};
-use std::io::{Read, Seek, SeekFrom};
+use std::io::{self, Read, Seek, SeekFrom};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command as Process, Stdio};
 use std::time::SystemTime;
 
-use clap::{Args as ClapArgs, Subcommand};
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use serde_json::Value;
@@ -15,6 +14,7 @@ use serde_json::Value;
 use super::Servers;
 use super::admin_listener::Admin;
 use crate::failure::{Failure, Outcome};
+use crate::io::output::{Format, Out, array};
 
 pub(crate) const EXAMPLES: &str = "\
 The bundle contains the names of topics, groups, users and hosts. It contains no passwords or keys,
@@ -42,7 +42,7 @@ const PARTS: [(&str, &str); 7] = [
 const PAGES: [(&str, &str); 3] =
     [("metrics.txt", "metrics"), ("troubles.json", "troubles"), ("ready.txt", "readyz")];
 
-#[derive(Debug, ClapArgs)]
+#[derive(Debug, clap::Args)]
 pub(crate) struct DebugArgs {
     #[command(flatten)]
     servers: Servers,
@@ -50,14 +50,14 @@ pub(crate) struct DebugArgs {
     command: Command,
 }
 
-#[derive(Debug, Subcommand)]
+#[derive(Debug, clap::Subcommand)]
 enum Command {
     /// Collect state, configuration, metrics and logs in one archive for troubleshooting
     #[command(after_help = EXAMPLES)]
     Bundle(Bundle),
 }
 
-#[derive(Debug, ClapArgs)]
+#[derive(Debug, clap::Args)]
 struct Bundle {
     /// Output file
     #[arg(value_name = "FILE", default_value = "ottla-debug.tar.gz")]
@@ -76,9 +76,8 @@ pub(crate) fn run(args: &DebugArgs) -> Outcome {
     let logs: Vec<Vec<u8>> =
         bundle.logs.iter().map(|log| read_tail(log)).collect::<Outcome<_>>()?;
     let path = &bundle.file;
-    let cannot = |error: std::io::Error| {
-        Failure::Failed(format!("failed to write {}: {error}", path.display()))
-    };
+    let cannot =
+        |error: io::Error| Failure::Failed(format!("failed to write {}: {error}", path.display()));
     // Owner-only permissions: the bundle contains user and host names.
     let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path);
     let mut archive =
@@ -93,18 +92,20 @@ pub(crate) fn run(args: &DebugArgs) -> Outcome {
         header.set_mtime(now.map_or(0, |now| now.as_secs()));
         archive.append_data(&mut header, format!("ottla-debug/{name}"), bytes).map_err(cannot)
     };
+    let run = |words: &str| {
+        let output = run_self(&args.servers, &bundle.admin, words);
+        output.unwrap_or_else(|error| format!("{words}: {error}\n").into_bytes())
+    };
     let mut brokers = Vec::new();
     for (name, words) in PARTS {
-        let output = run_self(&args.servers, &bundle.admin, words);
+        let output = run(words);
         if name == "cluster.json" {
             brokers = ids(&output);
         }
         put(name, &output)?;
     }
     for id in brokers {
-        let output =
-            run_self(&args.servers, &bundle.admin, &format!("config list broker {id} -o json"));
-        put(&format!("broker-{id}.json"), &output)?;
+        put(&format!("broker-{id}.json"), &run(&format!("config list broker {id} -o json")))?;
     }
     for (name, page) in pages(&bundle.admin, &args.servers) {
         put(name, page.unwrap_or_else(|failure| format!("{failure}\n")).as_bytes())?;
@@ -114,19 +115,14 @@ pub(crate) fn run(args: &DebugArgs) -> Outcome {
         put(&format!("log-{}-{name}", index + 1), &without_tokens(bytes))?;
     }
     archive.into_inner().and_then(GzEncoder::finish).map_err(cannot)?;
-    let mut out = crate::io::output::Out::new(crate::io::output::Format::Table);
+    let mut out = Out::new(Format::Table);
     out.line(&format!("Wrote {count} files to {}.", path.display()))?;
     out.flush()
 }
 
 /// Runs an `ottla` subcommand, and returns its output or error message.
-fn run_self(servers: &Servers, admin: &str, words: &str) -> Vec<u8> {
-    let failed = |error: std::io::Error| format!("{words}: {error}\n").into_bytes();
-    let program = match std::env::current_exe() {
-        Ok(program) => program,
-        Err(error) => return failed(error),
-    };
-    let mut command = Process::new(program);
+fn run_self(servers: &Servers, admin: &str, words: &str) -> io::Result<Vec<u8>> {
+    let mut command = Process::new(std::env::current_exe()?);
     command.args(words.split(' ')).stdin(Stdio::null());
     if words.starts_with("doctor") {
         command.args(["--admin", admin]);
@@ -137,17 +133,13 @@ fn run_self(servers: &Servers, admin: &str, words: &str) -> Vec<u8> {
     if let Some(config) = &servers.client_config {
         command.env("OTTLA_CLIENT_CONFIG", config);
     }
-    match command.output() {
-        Ok(done) if done.stdout.is_empty() => done.stderr,
-        Ok(done) => done.stdout,
-        Err(error) => failed(error),
-    }
+    let done = command.output()?;
+    Ok(if done.stdout.is_empty() { done.stderr } else { done.stdout })
 }
 
 fn ids(output: &[u8]) -> Vec<i64> {
     let info: Value = serde_json::from_slice(output).unwrap_or_default();
-    let brokers = info.get("brokers").and_then(Value::as_array).cloned().unwrap_or_default();
-    brokers.iter().filter_map(|broker| broker.get("broker")?.as_i64()).collect()
+    array(&info, "brokers").iter().filter_map(|broker| broker.get("broker")?.as_i64()).collect()
 }
 
 /// Fetches [`PAGES`] by file name, logging in if that adds details.
@@ -161,9 +153,8 @@ fn pages(address: &str, servers: &Servers) -> Vec<(&'static str, Outcome<String>
 }
 
 fn read_tail(path: &Path) -> Outcome<Vec<u8>> {
-    let cannot = |error: std::io::Error| {
-        Failure::NotFound(format!("failed to read {}: {error}", path.display()))
-    };
+    let cannot =
+        |error: io::Error| Failure::NotFound(format!("failed to read {}: {error}", path.display()));
     let mut file = File::open(path).map_err(cannot)?;
     let length = file.metadata().map_err(cannot)?.len();
     file.seek(SeekFrom::Start(length.saturating_sub(LOG_BYTES))).map_err(cannot)?;

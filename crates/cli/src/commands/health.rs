@@ -6,7 +6,7 @@ use serde_json::json;
 
 use crate::args::HealthArgs;
 use crate::client::Cluster;
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome, failed};
 use crate::io::output::Out;
 use crate::runtime::block_on;
 
@@ -26,20 +26,14 @@ pub(crate) fn run(args: &HealthArgs) -> Outcome {
             return out.flush();
         }
         // Every connection failure gets the same exit code, which means "not serving".
-        cluster => cluster.map_err(|failure| Failure::Failed(failure.to_string()))?,
+        cluster => cluster.map_err(failed)?,
     };
-    match cluster.nodes.len() {
-        0 => {
-            let text = "the node responds, but the cluster has no active broker";
-            Err(Failure::Failed(text.to_owned()))
-        }
-        count => {
-            let value =
-                json!({"serving": true, "brokers": count, "controller": cluster.controller});
-            out.report(&value, || {
-                format!("serving: {count} broker(s), controller {}", cluster.controller)
-            })?;
-            out.flush()
-        }
+    let (count, controller) = (cluster.nodes.len(), cluster.controller);
+    if count == 0 {
+        let text = "the node responds, but the cluster has no active broker";
+        return Err(Failure::Failed(text.to_owned()));
     }
+    let value = json!({"serving": true, "brokers": count, "controller": controller});
+    out.report(&value, || format!("serving: {count} broker(s), controller {controller}"))?;
+    out.flush()
 }

@@ -22,7 +22,6 @@ pub(crate) mod user;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::Args as ClapArgs;
 use clap::builder::{OsStringValueParser, TypedValueParser};
 
 use crate::client::{Access, Cluster, Target};
@@ -32,7 +31,7 @@ use crate::properties::Properties;
 use crate::runtime::with_connection;
 
 /// What every command for people takes.
-#[derive(Debug, Clone, ClapArgs)]
+#[derive(Debug, Clone, clap::Args)]
 pub(crate) struct Common {
     #[command(flatten)]
     servers: Servers,
@@ -59,7 +58,7 @@ pub(crate) struct Common {
 }
 
 /// Which cluster, and how it lets this command in.
-#[derive(Debug, Clone, ClapArgs)]
+#[derive(Debug, Clone, clap::Args)]
 pub(crate) struct Servers {
     /// Bootstrap servers [default: localhost:9092, or bootstrap.servers from --client-config]
     #[arg(

@@ -1,6 +1,5 @@
 //! `ottla quota`: lists, sets and removes client quotas.
 
-use clap::{Args as ClapArgs, Subcommand};
 use serde_json::{Map, Value, json};
 
 use super::{Common, with_cluster};
@@ -24,7 +23,7 @@ Examples:
   ottla quota set --user default --client-id batch request_percentage=50
   ottla quota unset --user alice producer_byte_rate";
 
-#[derive(Debug, ClapArgs)]
+#[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct QuotaArgs {
     #[command(flatten)]
@@ -33,7 +32,7 @@ pub(crate) struct QuotaArgs {
     command: Command,
 }
 
-#[derive(Debug, Subcommand)]
+#[derive(Debug, clap::Subcommand)]
 enum Command {
     /// List quotas
     List(EntityArgs),
@@ -55,7 +54,7 @@ enum Command {
     },
 }
 
-#[derive(Debug, ClapArgs)]
+#[derive(Debug, clap::Args)]
 struct EntityArgs {
     /// User name
     #[arg(short, long, value_name = "NAME")]

@@ -9,8 +9,7 @@ use ottla_security::Secret;
 use ottla_security::sasl::Hash;
 use ottla_server::{FirstVoters, Format, Options, RealDisk};
 
-use crate::failed;
-use crate::failure::{Failure, Outcome, file_error};
+use crate::failure::{Failure, Outcome, failed, file_error};
 use crate::scram::{ITERATIONS, credential};
 use crate::secrets::{self, USER, line, write};
 
@@ -52,7 +51,7 @@ fn print_client_settings(dir: &Path) -> Outcome {
         at("confluent-kafka.json"),
         at("kafka-python.json")
     );
-    io::stdout().write_all(text.as_bytes()).map_err(|error| Failure::Failed(error.to_string()))
+    io::stdout().write_all(text.as_bytes()).map_err(failed)
 }
 
 /// Generates the node's secrets and configuration, and formats its data directory.

@@ -4,14 +4,13 @@ use std::io::IsTerminal;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::Args as ClapArgs;
 use ottla_console::api::{Client, Overview, Page};
 use serde_json::{Value, from_value, json};
 
 use super::admin_listener::Admin;
 use crate::client::text::escape;
 use crate::failure::{Failure, Outcome};
-use crate::io::output::{Format, Out, table};
+use crate::io::output::{CLEAR_SCREEN, Format, Out, table};
 use crate::runtime::{block_on, until_signal};
 
 pub(crate) const EXAMPLES: &str =
@@ -24,11 +23,10 @@ Examples:
   ottla top --admin 127.0.0.1:9645
   ottla top --once -o json";
 
-const CLEAR_SCREEN: &str = "\x1b[H\x1b[2J";
 /// The most clients that the table lists.
 const CLIENTS_MAX: usize = 5;
 
-#[derive(Debug, ClapArgs)]
+#[derive(Debug, clap::Args)]
 pub(crate) struct TopArgs {
     /// Admin listener of the node (ottla.admin.listener)
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:9644")]

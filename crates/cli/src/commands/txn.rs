@@ -1,6 +1,5 @@
 //! `ottla txn`: inspects transactions and producers, and aborts hanging transactions.
 
-use clap::{Args as ClapArgs, Subcommand};
 use ottla_protocol::messages::describe_transactions_response::TransactionState;
 use serde_json::{Value, json};
 
@@ -23,7 +22,7 @@ Examples:
   ottla txn describe orders-writer-1
   ottla txn abort orders:0 --start-offset 4711";
 
-#[derive(Debug, ClapArgs)]
+#[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct TxnArgs {
     #[command(flatten)]
@@ -32,7 +31,7 @@ pub(crate) struct TxnArgs {
     command: Command,
 }
 
-#[derive(Debug, Subcommand)]
+#[derive(Debug, clap::Subcommand)]
 enum Command {
     /// List transactional IDs or hanging transactions
     List {
@@ -84,15 +83,15 @@ pub(crate) fn run(args: TxnArgs) -> Outcome {
 }
 
 async fn list(state: Option<String>, cluster: &mut Cluster, out: &mut Out) -> Outcome {
-    let rows =
-        cluster.list_transactions(state, Vec::new()).await?.into_iter().map(|(broker, found)| {
-            json!({
-                "transactional_id": &*found.transactional_id,
-                "coordinator": broker,
-                "producer_id": found.producer_id,
-                "state": &*found.transaction_state,
-            })
-        });
+    let listed = cluster.list_transactions(state, Vec::new()).await?;
+    let rows = listed.into_iter().map(|(broker, found)| {
+        json!({
+            "transactional_id": &*found.transactional_id,
+            "coordinator": broker,
+            "producer_id": found.producer_id,
+            "state": &*found.transaction_state,
+        })
+    });
     out.rows(&["transactional_id", "coordinator", "producer_id", "state"], rows.collect())
 }
 
@@ -100,13 +99,9 @@ async fn describe(ids: &[String], cluster: &mut Cluster, out: &mut Out) -> Outco
     let mut rows = Vec::new();
     for id in ids {
         let found = cluster.describe_transaction(id).await?;
-        let partitions: Vec<_> = found
-            .topics
-            .iter()
-            .flat_map(|topic| {
-                topic.partitions.iter().map(|index| format!("{}:{index}", topic.topic))
-            })
-            .collect();
+        let partitions = found.topics.iter().flat_map(|topic| {
+            topic.partitions.iter().map(|index| format!("{}:{index}", topic.topic))
+        });
         rows.push(json!({
             "transactional_id": id,
             "state": &*found.transaction_state,
@@ -115,7 +110,7 @@ async fn describe(ids: &[String], cluster: &mut Cluster, out: &mut Out) -> Outco
             "timeout": show_duration(found.transaction_timeout_ms.into()),
             "since": since(&found),
             "until": until(&found),
-            "partitions": partitions,
+            "partitions": partitions.collect::<Vec<_>>(),
         }));
     }
     let columns = [
@@ -224,17 +219,13 @@ async fn abort(
         )));
     }
     cluster.abort_transaction(found).await?;
+    let producer = found.producer.producer_id;
     let value = json!({
         "topic": partition.topic,
         "partition": partition.partition,
-        "producer_id": found.producer.producer_id,
+        "producer_id": producer,
         "start_offset": start_offset,
         "aborted": show_millis(now_millis()),
     });
-    out.report(&value, || {
-        format!(
-            "Aborted the transaction of producer {} in {partition}.",
-            found.producer.producer_id
-        )
-    })
+    out.report(&value, || format!("Aborted the transaction of producer {producer} in {partition}."))
 }

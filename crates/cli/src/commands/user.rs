@@ -3,7 +3,6 @@
 use std::io::{self, IsTerminal, Read, Write};
 use std::path::{Path, PathBuf};
 
-use clap::{Args as ClapArgs, Subcommand};
 use ottla_security::Secret;
 use ottla_security::sasl::{Hash, Mechanism};
 use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
@@ -30,7 +29,7 @@ Examples:
 Clients authenticate with sasl.mechanism=SCRAM-SHA-512 or SCRAM-SHA-256. Grant permissions with
 `ottla acl`.";
 
-#[derive(Debug, ClapArgs)]
+#[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct UserArgs {
     #[command(flatten)]
@@ -39,7 +38,7 @@ pub(crate) struct UserArgs {
     command: Command,
 }
 
-#[derive(Debug, Subcommand)]
+#[derive(Debug, clap::Subcommand)]
 enum Command {
     /// List users and their SCRAM mechanisms
     List,
@@ -53,7 +52,7 @@ enum Command {
     },
 }
 
-#[derive(Debug, ClapArgs)]
+#[derive(Debug, clap::Args)]
 struct AddArgs {
     /// User name
     #[arg(value_name = "NAME")]

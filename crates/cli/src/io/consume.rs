@@ -1,6 +1,5 @@
 //! The consumer loop of the commands that read topics, with or without a group.
 
-use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use crate::client::admin::offsets::{IsolationLevel, OffsetSpec};
@@ -8,6 +7,7 @@ use crate::client::consume::{Fetcher, Next, Sink};
 use crate::client::member::Member;
 use crate::client::{Cluster, TopicPartition};
 use crate::failure::{Failure, Outcome};
+use crate::io::offsets_file::Offsets;
 use crate::runtime::until_signal;
 
 /// How long one fetch waits for records.
@@ -57,44 +57,38 @@ pub(crate) async fn read_topics(
     reading: &ReadOptions,
     sink: &mut impl Sink,
 ) -> Outcome {
-    match &reading.group {
-        None => {
-            let partitions = selected_partitions(cluster, reading).await?;
-            let starts = starts(cluster, &partitions, reading.start).await?;
-            let ends = ends(cluster, reading, &partitions).await?;
-            let mut fetcher = Fetcher::new(starts, reading.isolation);
-            expect(sink, &fetcher, ends.as_ref());
-            let mut clock = IdleTimer::new(reading.stop);
-            until_signal(async {
-                while !at_ends(&fetcher, ends.as_ref()) && !clock.is_expired() {
-                    if let Some(ends) = &ends {
-                        fetcher.remove_finished(|partition, at| {
-                            ends.get(partition).is_some_and(|end| at >= *end)
-                        });
-                    }
-                    let next = fetcher.poll(cluster, WAIT, sink).await?;
-                    sink.flush()?;
-                    clock.observe(&fetcher);
-                    if next == Next::Enough {
-                        break;
-                    }
-                }
-                Ok(())
-            })
-            .await
+    if let Some(group) = &reading.group {
+        let mut reader = GroupReader { group, reading, member: None, fetcher: None, ends: None };
+        let done = until_signal(reader.read(cluster, sink)).await;
+        if matches!(done, Err(Failure::Signal(_))) {
+            // The interruption may have left a partly read response on a connection.
+            cluster.disconnect();
         }
-        Some(group) => {
-            let mut reader =
-                GroupReader { group, reading, member: None, fetcher: None, ends: None };
-            let done = until_signal(reader.read(cluster, sink)).await;
-            if matches!(done, Err(Failure::Signal(_))) {
-                // The interruption may have left a partly read response on a connection.
-                cluster.disconnect();
-            }
-            let ended = reader.end(cluster).await;
-            done.and(ended)
-        }
+        return done.and(reader.end(cluster).await);
     }
+    let partitions = selected_partitions(cluster, reading).await?;
+    let starts = starts(cluster, &partitions, reading.start).await?;
+    let ends = ends(cluster, reading, &partitions).await?;
+    let mut fetcher = Fetcher::new(starts, reading.isolation);
+    expect(sink, &fetcher, ends.as_ref());
+    let mut clock = IdleTimer::new(reading.stop);
+    until_signal(async {
+        while !at_ends(&fetcher, ends.as_ref()) && !clock.is_expired() {
+            if let Some(ends) = &ends {
+                fetcher.remove_finished(|partition, at| {
+                    ends.get(partition).is_some_and(|end| at >= *end)
+                });
+            }
+            let next = fetcher.poll(cluster, WAIT, sink).await?;
+            sink.flush()?;
+            clock.observe(&fetcher);
+            if next == Next::Enough {
+                break;
+            }
+        }
+        Ok(())
+    })
+    .await
 }
 
 async fn selected_partitions(
@@ -119,7 +113,7 @@ async fn starts(
     cluster: &mut Cluster,
     partitions: &[TopicPartition],
     start: Start,
-) -> Outcome<BTreeMap<TopicPartition, i64>> {
+) -> Outcome<Offsets> {
     let first = cluster.list_offsets_at(partitions, OffsetSpec::Earliest).await?;
     if start == Start::Earliest {
         return Ok(first);
@@ -129,10 +123,10 @@ async fn starts(
         Start::Time(millis) => {
             cluster.list_offsets_at(partitions, OffsetSpec::Time(millis)).await?
         }
-        _ => BTreeMap::new(),
+        _ => Offsets::new(),
     };
     let position = |partition: &TopicPartition| {
-        let of = |map: &BTreeMap<TopicPartition, i64>| map.get(partition).copied();
+        let of = |map: &Offsets| map.get(partition).copied();
         let (first, last) = (of(&first).unwrap_or(0), of(&last).unwrap_or(0));
         let offset = match start {
             Start::Earliest => first,
@@ -151,7 +145,7 @@ async fn ends(
     cluster: &mut Cluster,
     reading: &ReadOptions,
     partitions: &[TopicPartition],
-) -> Outcome<Option<BTreeMap<TopicPartition, i64>>> {
+) -> Outcome<Option<Offsets>> {
     if reading.stop != Stop::AtEnds {
         return Ok(None);
     }
@@ -160,16 +154,12 @@ async fn ends(
     Ok(Some(found.into_iter().filter_map(|(p, end)| Some((p, end?))).collect()))
 }
 
-fn at_ends(fetcher: &Fetcher, ends: Option<&BTreeMap<TopicPartition, i64>>) -> bool {
-    ends.is_some_and(|ends| {
-        let reached = |(partition, position): (&TopicPartition, &i64)| {
-            ends.get(partition).is_none_or(|end| position >= end)
-        };
-        fetcher.positions.iter().all(reached)
-    })
+fn at_ends(fetcher: &Fetcher, ends: Option<&Offsets>) -> bool {
+    let Some(ends) = ends else { return false };
+    fetcher.positions.iter().all(|(partition, at)| ends.get(partition).is_none_or(|end| at >= end))
 }
 
-fn expect(sink: &mut impl Sink, fetcher: &Fetcher, ends: Option<&BTreeMap<TopicPartition, i64>>) {
+fn expect(sink: &mut impl Sink, fetcher: &Fetcher, ends: Option<&Offsets>) {
     if let Some(ends) = ends {
         let left = ends.iter().map(|(partition, end)| {
             let position = fetcher.positions.get(partition).copied().unwrap_or(*end);
@@ -180,18 +170,14 @@ fn expect(sink: &mut impl Sink, fetcher: &Fetcher, ends: Option<&BTreeMap<TopicP
 }
 
 struct IdleTimer {
-    limit: Option<Duration>,
+    stop: Stop,
     since: Instant,
     last: i64,
 }
 
 impl IdleTimer {
     fn new(stop: Stop) -> Self {
-        let limit = match stop {
-            Stop::Idle(limit) => Some(limit),
-            Stop::AtEnds | Stop::Never => None,
-        };
-        Self { limit, since: Instant::now(), last: -1 }
+        Self { stop, since: Instant::now(), last: -1 }
     }
 
     fn observe(&mut self, fetcher: &Fetcher) {
@@ -203,7 +189,7 @@ impl IdleTimer {
     }
 
     fn is_expired(&self) -> bool {
-        self.limit.is_some_and(|limit| self.since.elapsed() >= limit)
+        matches!(self.stop, Stop::Idle(limit) if self.since.elapsed() >= limit)
     }
 }
 
@@ -213,7 +199,7 @@ struct GroupReader<'a> {
     reading: &'a ReadOptions,
     member: Option<Member>,
     fetcher: Option<Fetcher>,
-    ends: Option<BTreeMap<TopicPartition, i64>>,
+    ends: Option<Offsets>,
 }
 
 impl GroupReader<'_> {
@@ -282,13 +268,9 @@ impl GroupReader<'_> {
     }
 
     async fn commit(&mut self, cluster: &mut Cluster) -> Outcome {
-        match (&self.member, &self.fetcher) {
-            (Some(member), Some(fetcher)) => {
-                let (generation, id) = member.identity();
-                cluster.commit_offsets(self.group, generation, id, &fetcher.positions).await
-            }
-            _ => Ok(()),
-        }
+        let (Some(member), Some(fetcher)) = (&self.member, &self.fetcher) else { return Ok(()) };
+        let (generation, id) = member.identity();
+        cluster.commit_offsets(self.group, generation, id, &fetcher.positions).await
     }
 
     async fn end(mut self, cluster: &mut Cluster) -> Outcome {

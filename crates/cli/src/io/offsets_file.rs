@@ -64,10 +64,10 @@ impl OffsetsFile {
 fn from_csv(text: &str) -> Result<OffsetsFile, String> {
     let (first, rest) = text.split_once('\n').unwrap_or((text, ""));
     // Excel declares the separator in a leading `sep=` line.
-    let told = first.trim().trim_matches('"').strip_prefix("sep=").map(str::as_bytes);
-    if let Some(told) = told {
+    let declared = first.trim().trim_matches('"').strip_prefix("sep=").map(str::as_bytes);
+    if let Some(declared) = declared {
         // Trimming removed the tab from `sep=<tab>`.
-        return separated(rest, told.first().copied().unwrap_or(b'\t'), 1);
+        return separated(rest, declared.first().copied().unwrap_or(b'\t'), 1);
     }
     let mut nearest = None;
     for separator in SEPARATORS {
@@ -101,11 +101,8 @@ fn separated(text: &str, separator: u8, skipped: u64) -> Result<OffsetsFile, Str
         }
         let line = row.position().map_or(0, |position| line_of(text, position)) + skipped;
         let wrong = |why: &str| {
-            let fields: Vec<_> = row.iter().collect();
-            format!(
-                "line {line}: {why}: {}",
-                fields.join(char::from(separator).to_string().as_str())
-            )
+            let fields = row.iter().collect::<Vec<_>>().join(&char::from(separator).to_string());
+            format!("line {line}: {why}: {fields}")
         };
         let columns = match columns {
             Some(columns) => columns,
@@ -133,7 +130,7 @@ fn line_of(text: &str, position: &csv::Position) -> u64 {
 impl Columns {
     /// Finds the columns by their header names, in any order, ignoring unknown ones.
     fn named(row: &StringRecord) -> Option<Self> {
-        let place = |names: &[&str]| {
+        let index_of = |names: &[&str]| {
             row.iter().position(|field| {
                 let letters = field.chars().filter(|letter| letter.is_ascii_alphanumeric());
                 let word = letters.collect::<String>().to_ascii_lowercase();
@@ -141,10 +138,10 @@ impl Columns {
             })
         };
         Some(Self {
-            group: place(&["group", "groupid"]),
-            topic: place(&["topic"])?,
-            partition: place(&["partition"])?,
-            offset: place(&["offset", "newoffset", "to"])?,
+            group: index_of(&["group", "groupid"]),
+            topic: index_of(&["topic"])?,
+            partition: index_of(&["partition"])?,
+            offset: index_of(&["offset", "newoffset", "to"])?,
             width: usize::MAX,
         })
     }
@@ -166,10 +163,9 @@ impl Columns {
     ) -> Result<(Option<&'a str>, TopicPartition, i64), String> {
         let field = |name: &str, at: usize| match row.get(at) {
             // The CSV reader keeps quotes that follow a space, so strip them here.
-            Some(field) if !field.is_empty() => Ok(field
-                .strip_prefix('"')
-                .and_then(|inner| inner.strip_suffix('"'))
-                .unwrap_or(field)),
+            Some(field) if !field.is_empty() => {
+                Ok(field.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')).unwrap_or(field))
+            }
             _ => Err(format!("the {name} is missing")),
         };
         let group = self.group.map(|at| field("group", at)).transpose()?;

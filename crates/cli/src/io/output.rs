@@ -13,6 +13,9 @@ use crate::client::text::{escape, escape_json, escape_lines};
 use crate::client::{TopicPartition, by_topic};
 use crate::failure::{Outcome, output_error};
 
+/// Clears a terminal and moves the cursor to its top.
+pub(crate) const CLEAR_SCREEN: &str = "\x1b[H\x1b[2J";
+
 /// The form of the output.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum)]
 pub(crate) enum Format {
@@ -74,6 +77,16 @@ impl Out {
         if text.ends_with('\n') { self.end_line() } else { self.line("") }
     }
 
+    /// Prints each value with `text` in the table format, and all as one array in JSON or YAML.
+    pub(crate) fn report_each(&mut self, values: &[Value], text: fn(&Value) -> String) -> Outcome {
+        self.report(&values.into(), || values.iter().map(text).collect::<Vec<_>>().join("\n"))
+    }
+
+    /// Prints a line only in the table format.
+    pub(crate) fn note(&mut self, text: &str) -> Outcome {
+        if self.format == Format::Table { self.line(text) } else { Ok(()) }
+    }
+
     pub(crate) fn line(&mut self, text: &str) -> Outcome {
         self.escaped(text)?;
         self.raw(b"\n")?;
@@ -95,7 +108,6 @@ impl Out {
         if self.live { self.flush() } else { Ok(()) }
     }
 
-    /// Hands everything to the operating system.
     pub(crate) fn flush(&mut self) -> Outcome {
         self.to.flush().map_err(|error| output_error(&error))
     }
@@ -154,33 +166,28 @@ pub(crate) fn table(columns: &[&str], rows: &[Value]) -> String {
         all.map(|text| text.chars().count()).max().unwrap_or(0)
     };
     let widths: Vec<usize> = (0..columns.len()).map(width).collect();
-    let right: Vec<bool> = columns
-        .iter()
-        .map(|name| {
-            let mut values = rows.iter().filter_map(|row| row.get(*name));
-            let mut numbers = false;
-            let all = values.all(|value| {
-                numbers |= value.is_number();
-                value.is_number() || value.is_null()
-            });
-            all && numbers
-        })
-        .collect();
+    let is_numeric = |name: &&str| {
+        let mut values =
+            rows.iter().filter_map(|row| row.get(*name)).filter(|value| !value.is_null());
+        values.next().is_some_and(Value::is_number) && values.all(Value::is_number)
+    };
+    let right: Vec<bool> = columns.iter().map(is_numeric).collect();
     let mut text = String::new();
     for row in std::iter::once(&header).chain(&cells) {
         let mut line = String::new();
         for ((cell, width), right) in row.iter().zip(&widths).zip(&right) {
             let pad = " ".repeat(width.saturating_sub(cell.chars().count()));
             let (before, after) = if *right { (pad.as_str(), "") } else { ("", pad.as_str()) };
-            line.push_str(before);
-            line.push_str(cell);
-            line.push_str(after);
-            line.push_str("  ");
+            line.extend([before, cell, after, "  "]);
         }
-        text.push_str(line.trim_end());
-        text.push('\n');
+        text.extend([line.trim_end(), "\n"]);
     }
     text
+}
+
+/// The elements of an array field; empty if there is no such array.
+pub(crate) fn array<'a>(value: &'a Value, field: &str) -> &'a [Value] {
+    value.get(field).and_then(Value::as_array).map_or(&[], Vec::as_slice)
 }
 
 /// Formats a value as a single-line table cell.
@@ -195,10 +202,9 @@ pub(crate) fn cell(value: Option<&Value>) -> String {
             if items.is_empty() { "-".to_owned() } else { items.join(",") }
         }
         Some(Value::Object(members)) => {
-            let members: Vec<_> = members
-                .iter()
-                .map(|(key, value)| format!("{}={}", escape(key), cell(Some(value))))
-                .collect();
+            let member =
+                |(key, value): (&String, _)| format!("{}={}", escape(key), cell(Some(value)));
+            let members: Vec<_> = members.iter().map(member).collect();
             if members.is_empty() { "-".to_owned() } else { members.join(" ") }
         }
         Some(number) => number.to_string(),
@@ -211,11 +217,9 @@ fn yaml(value: &Value, indent: usize, out: &mut String) {
     match value {
         Value::Array(items) if !items.is_empty() => {
             for item in items {
-                out.push_str(&pad);
-                out.push_str("- ");
                 let mut inner = String::new();
                 yaml(item, indent + 2, &mut inner);
-                out.push_str(inner.trim_start_matches(' '));
+                out.extend([&pad, "- ", inner.trim_start_matches(' ')]);
             }
         }
         Value::Object(members) if !members.is_empty() => {

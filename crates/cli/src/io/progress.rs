@@ -45,14 +45,12 @@ impl Progress {
 
     /// A bar for standard input, hidden unless that is a regular file with a known size.
     pub(crate) fn of_input() -> Self {
-        let file = rustix::fs::fstat(std::io::stdin()).ok();
-        let regular = file.filter(|stat| {
-            rustix::fs::FileType::from_raw_mode(stat.st_mode) == rustix::fs::FileType::RegularFile
-        });
-        match regular.and_then(|stat| u64::try_from(stat.st_size).ok()) {
-            Some(size) => Self::of_bytes(size),
-            None => Self::none(),
-        }
+        let stat = rustix::fs::fstat(std::io::stdin()).ok();
+        let regular =
+            stat.filter(|stat| rustix::fs::FileType::from_raw_mode(stat.st_mode).is_file());
+        regular
+            .and_then(|stat| u64::try_from(stat.st_size).ok())
+            .map_or_else(Self::none, Self::of_bytes)
     }
 
     /// Sets the total progress.

@@ -78,13 +78,12 @@ pub(crate) fn from_json(line: &str) -> Result<Line, String> {
             "key" => parsed.record.key = read_bytes(&name, &value)?.map(Cow::Owned),
             "value" => parsed.record.value = read_bytes(&name, &value)?.map(Cow::Owned),
             "headers" => parsed.record.headers = read_headers(&value)?,
-            "partition" if value.is_null() => {}
+            "partition" | "timestamp" if value.is_null() => {}
             "partition" => {
                 let index = value.as_i64().and_then(|index| i32::try_from(index).ok());
                 let index = index.filter(|index| *index >= 0);
                 parsed.partition = Some(index.ok_or_else(|| wrong("a partition number"))?);
             }
-            "timestamp" if value.is_null() => {}
             "timestamp" => {
                 let millis = match &value {
                     Value::String(text) => crate::time::parse_time(text).ok(),
@@ -107,44 +106,36 @@ pub(crate) fn from_json(line: &str) -> Result<Line, String> {
 }
 
 fn read_bytes(name: &str, value: &Value) -> Result<Option<Vec<u8>>, String> {
+    let invalid =
+        || format!("{name}: expected a string, null or {{\"{BASE64}\": \"...\"}}, got {value}");
     match value {
         Value::Null => Ok(None),
         Value::String(text) => Ok(Some(text.clone().into_bytes())),
         Value::Object(members) if members.len() == 1 => {
             let encoded = members.get(BASE64).and_then(Value::as_str);
-            let decoded = encoded.and_then(|text| STANDARD.decode(text).ok());
-            decoded.map(Some).ok_or_else(|| not_bytes(name, value))
+            encoded.and_then(|text| STANDARD.decode(text).ok()).map(Some).ok_or_else(invalid)
         }
-        _ => Err(not_bytes(name, value)),
+        _ => Err(invalid()),
     }
-}
-
-fn not_bytes(name: &str, value: &Value) -> String {
-    format!("{name}: expected a string, null or {{\"{BASE64}\": \"...\"}}, got {value}")
 }
 
 /// Parses headers from `[{"key": ..., "value": ...}, ...]`, or from an object if the keys are unique.
 fn read_headers(value: &Value) -> Result<Vec<RecordHeader<'static>>, String> {
+    let read = |value| read_bytes("headers", value);
     let header = |key: Option<Vec<u8>>, value: Option<Vec<u8>>| {
         let key = key.ok_or("headers: a key is null or missing")?;
         Ok(RecordHeader { key: Cow::Owned(key), value: value.map(Cow::Owned) })
     };
     match value {
         Value::Null => Ok(Vec::new()),
-        Value::Object(members) => members
-            .iter()
-            .map(|(key, value)| {
-                header(Some(key.clone().into_bytes()), read_bytes("headers", value)?)
-            })
-            .collect(),
-        Value::Array(items) => items
-            .iter()
-            .map(|item| {
-                let member =
-                    |name| item.get(name).map_or(Ok(None), |value| read_bytes("headers", value));
-                header(member("key")?, member("value")?)
-            })
-            .collect(),
+        Value::Object(members) => {
+            let member =
+                |(key, value): (&String, _)| header(Some(key.clone().into()), read(value)?);
+            members.iter().map(member).collect()
+        }
+        Value::Array(items) => {
+            items.iter().map(|item| header(read(&item["key"])?, read(&item["value"])?)).collect()
+        }
         other => Err(format!("headers: expected an array or object, got {other}")),
     }
 }

@@ -2,7 +2,6 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
-use clap::Args as ClapArgs;
 use ottla_security::{
     Acl, Ask, Authorizer, Decision, Filter, MATCH, Operation, Reason, Resource, Rules,
 };
@@ -15,7 +14,7 @@ use crate::client::text::{escape, shell_word};
 use crate::failure::Outcome;
 use crate::io::output::Out;
 
-#[derive(Debug, ClapArgs)]
+#[derive(Debug, clap::Args)]
 pub(super) struct Args {
     /// User or principal
     #[arg(value_name = "USER", value_parser = principal)]
@@ -45,12 +44,12 @@ pub(super) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
     let host = args.host.unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED)).to_canonical();
     let resource = Resource::new(args.subject.kind, name);
     let authorizer = Authorizer::default();
-    let mut answers = Vec::new();
+    let mut results = Vec::new();
     for operation in parse_operations(&args.operations, args.subject.kind)? {
         let ask = Ask { principal: &args.user, host, operation, resource };
         let decision = authorizer.decide(&rules, &ask);
         let elsewhere = args.host.is_none().then(|| other_hosts(&found, &ask)).flatten();
-        answers.push((operation, decision, explain(&ask, decision, elsewhere)));
+        results.push((operation, decision, explain(&ask, decision, elsewhere)));
     }
     let value = |(operation, decision, text): &(Operation, Decision<'_>, String)| {
         let rule = match decision.reason {
@@ -64,8 +63,8 @@ pub(super) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
             "why": text,
         })
     };
-    out.report(&json!(answers.iter().map(value).collect::<Vec<_>>()), || {
-        answers.iter().map(|(_, _, text)| format!("{}\n", escape(text))).collect()
+    out.report(&json!(results.iter().map(value).collect::<Vec<_>>()), || {
+        results.iter().map(|(_, _, text)| format!("{}\n", escape(text))).collect()
     })
 }
 
@@ -87,7 +86,7 @@ fn explain(ask: &Ask<'_>, decision: Decision<'_>, elsewhere: Option<&Acl>) -> St
             (format!("{kind} {}", other.name()), format!("{kind} {}", shell_word(other.name())))
         }
     };
-    let asked = format!("{} {operation} {line}", shell_word(user));
+    let missing = format!("{} {operation} {line}", shell_word(user));
     let may = if decision.allowed { "may" } else { "may not" };
     let mut text = format!("{user} {may} {operation} {what}: ");
     text.push_str(&match decision.reason {
@@ -96,26 +95,23 @@ fn explain(ask: &Ask<'_>, decision: Decision<'_>, elsewhere: Option<&Acl>) -> St
         }
         Reason::Rule(acl) => {
             let name = syntax::name(acl).map(|name| format!(" {}", shell_word(&name)));
-            let who = shell_word(syntax::user(&acl.principal));
+            let principal = shell_word(syntax::user(&acl.principal));
             let denied = syntax::operation(acl.operation);
-            let host = if acl.host == "*" {
-                String::new()
-            } else {
-                format!(" --host {}", shell_word(&acl.host))
-            };
+            let host = (acl.host != "*").then(|| format!(" --host {}", shell_word(&acl.host)));
+            let host = host.unwrap_or_default();
             format!(
                 "denied by the ACL \"{}\", which takes precedence over allow ACLs. To remove it, \
-                 run `ottla acl remove {who} {denied} {kind}{}{host} --deny`",
+                 run `ottla acl remove {principal} {denied} {kind}{}{host} --deny`",
                 syntax::describe_acl(acl),
                 name.unwrap_or_default()
             )
         }
         Reason::SuperUser | Reason::NoMatch => {
-            format!("no ACL allows it. To add one, run `ottla acl add {asked}`")
+            format!("no ACL allows it. To add one, run `ottla acl add {missing}`")
         }
         Reason::NoRule => format!(
             "no ACL matches {what}, so access is denied unless the broker has \
-             allow.everyone.if.no.acl.found=true. To add one, run `ottla acl add {asked}`"
+             allow.everyone.if.no.acl.found=true. To add one, run `ottla acl add {missing}`"
         ),
     });
     if let Some(acl) = elsewhere {

@@ -3,9 +3,8 @@
 mod explain;
 mod syntax;
 
-use clap::{Args as ClapArgs, Subcommand};
 use ottla_security::{Acl, Filter, MATCH, Permission};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use self::syntax::{AclRow, ResourceArgs, principal};
 use super::{Common, with_cluster};
@@ -32,7 +31,7 @@ Examples:
   ottla acl remove alice write topic orders
   ottla acl remove alice                          # all ACLs of alice; a dry run without --execute";
 
-#[derive(Debug, ClapArgs)]
+#[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct AclArgs {
     #[command(flatten)]
@@ -41,7 +40,7 @@ pub(crate) struct AclArgs {
     command: Command,
 }
 
-#[derive(Debug, Subcommand)]
+#[derive(Debug, clap::Subcommand)]
 enum Command {
     /// List ACLs, optionally for one user or resource
     List {
@@ -67,7 +66,7 @@ enum Command {
 }
 
 /// A rule in words.
-#[derive(Debug, ClapArgs)]
+#[derive(Debug, clap::Args)]
 struct AddArgs {
     /// User or principal; * matches all users
     #[arg(value_name = "USER", value_parser = principal)]
@@ -81,7 +80,7 @@ struct AddArgs {
     how: HostAndPermission,
 }
 
-#[derive(Debug, ClapArgs)]
+#[derive(Debug, clap::Args)]
 struct HostAndPermission {
     /// Apply only to this IP address or CIDR block
     #[arg(long, value_name = "ADDRESS", default_value = "*")]
@@ -92,7 +91,7 @@ struct HostAndPermission {
 }
 
 /// A user, or a rule.
-#[derive(Debug, ClapArgs)]
+#[derive(Debug, clap::Args)]
 struct RemoveArgs {
     /// User or principal; * is the wildcard principal
     #[arg(value_name = "USER", value_parser = principal)]
@@ -158,7 +157,7 @@ fn show(acls: &[Acl], out: &mut Out) -> Outcome {
             None => rules.push(AclRow::of(acl)),
         }
     }
-    let rows: Vec<Value> = rules.iter().map(AclRow::value).collect();
+    let rows = rules.iter().map(AclRow::value).collect();
     out.rows(&["user", "rule", "operations", "kind", "name", "host"], rows)
 }
 
@@ -195,10 +194,7 @@ async fn remove_all(user: &str, execute: bool, cluster: &mut Cluster, out: &mut 
         cluster.delete_acls(&[filter]).await?;
     }
     show(&found, out)?;
-    if out.format != crate::io::output::Format::Table {
-        return Ok(());
-    }
-    out.line(if execute {
+    out.note(if execute {
         "\nRemoved."
     } else {
         "\nNothing was removed: add --execute to remove these ACLs."

@@ -1,6 +1,5 @@
 //! Converts between ACLs and the `USER OPERATION TYPE NAME` syntax of `ottla acl`.
 
-use clap::Args as ClapArgs;
 use ottla_protocol::Uuid;
 use ottla_security::acl::{CLUSTER_NAME, EVERY_NAME};
 use ottla_security::{Acl, Operation, PatternType, Permission, ResourceType, is_valid_host};
@@ -20,7 +19,7 @@ const KINDS: [(&str, ResourceType); 6] = [
 ];
 
 /// What a rule is about.
-#[derive(Debug, Clone, ClapArgs)]
+#[derive(Debug, Clone, clap::Args)]
 pub(super) struct ResourceArgs {
     /// Resource type: topic, group, txn, cluster, token or user
     #[arg(value_name = "TYPE", value_parser = kind)]
@@ -34,7 +33,7 @@ pub(super) struct ResourceArgs {
 }
 
 /// The same where it may be left out.
-#[derive(Debug, Clone, ClapArgs)]
+#[derive(Debug, Clone, clap::Args)]
 pub(super) struct OptionalResourceArgs {
     /// Resource type: topic, group, txn, cluster, token or user
     #[arg(value_name = "TYPE", value_parser = kind)]
@@ -114,21 +113,16 @@ pub(super) fn user(principal: &str) -> &str {
 
 /// Parses comma-separated operations, which must be valid for the resource type.
 pub(super) fn parse_operations(text: &str, kind: ResourceType) -> Outcome<Vec<Operation>> {
-    let known = |word: &str| {
-        let found = Operation::from_name(word.trim());
-        found
-            .filter(|one| *one == Operation::All || supported_operations(kind).contains(one))
-            .ok_or_else(|| {
-                let all: Vec<_> =
-                    supported_operations(kind).iter().map(|one| operation(one.code())).collect();
-                let all = all.join(", ");
-                Failure::Usage(format!(
-                    "invalid operation {word} for resource type {}; expected one of: all, {all}",
-                    self::word(kind)
-                ))
-            })
+    let supported = supported_operations(kind);
+    let parse = |name: &str| match Operation::from_name(name.trim()) {
+        Some(one) if one == Operation::All || supported.contains(&one) => Ok(one),
+        _ => Err(Failure::Usage(format!(
+            "invalid operation {name} for resource type {}; expected one of: all, {}",
+            word(kind),
+            supported.iter().map(|one| operation(one.code())).collect::<Vec<_>>().join(", ")
+        ))),
     };
-    text.split(',').map(known).collect()
+    text.split(',').map(parse).collect()
 }
 
 /// Builds one ACL per operation from the command-line arguments.

@@ -3,8 +3,8 @@
 use serde_json::{Value, json};
 
 use crate::client::Cluster;
-use crate::failure::{Outcome, check};
-use crate::io::output::{Out, cell, show_bytes, table};
+use crate::failure::{Outcome, check, print_error};
+use crate::io::output::{Out, array, cell, show_bytes, table};
 
 pub(super) async fn run(cluster: &mut Cluster, out: &mut Out) -> Outcome {
     let metadata = cluster.metadata(Some(&[])).await?;
@@ -16,10 +16,7 @@ pub(super) async fn run(cluster: &mut Cluster, out: &mut Out) -> Outcome {
         let (dirs, used) = match stored(cluster, broker.node_id).await {
             Ok((dirs, bytes)) => (dirs, Some(bytes)),
             Err(failure) => {
-                crate::failure::print_error(format_args!(
-                    "ottla: broker {}: {failure}",
-                    broker.node_id
-                ));
+                print_error(format_args!("ottla: broker {}: {failure}", broker.node_id));
                 (0, None)
             }
         };
@@ -43,12 +40,10 @@ pub(super) async fn run(cluster: &mut Cluster, out: &mut Out) -> Outcome {
 }
 
 fn text(value: &Value) -> String {
-    let none = Vec::new();
-    let mut brokers = value.get("brokers").and_then(Value::as_array).unwrap_or(&none).clone();
+    let mut brokers = array(value, "brokers").to_vec();
     for broker in &mut brokers {
-        let bytes = broker.get("bytes").and_then(Value::as_u64);
-        if let (Some(bytes), Some(members)) = (bytes, broker.as_object_mut()) {
-            members.insert("data".into(), show_bytes(bytes).into());
+        if let Some(bytes) = broker["bytes"].as_u64() {
+            broker["data"] = show_bytes(bytes).into();
         }
     }
     let mut text = format!(

@@ -5,12 +5,10 @@ mod info;
 mod reassign;
 mod remove;
 
-use clap::{Args as ClapArgs, Subcommand};
-
 use super::{Common, with_cluster};
 use crate::failure::Outcome;
 
-#[derive(Debug, ClapArgs)]
+#[derive(Debug, clap::Args)]
 pub(crate) struct ClusterArgs {
     #[command(flatten)]
     common: Common,
@@ -18,7 +16,7 @@ pub(crate) struct ClusterArgs {
     command: Command,
 }
 
-#[derive(Debug, Subcommand)]
+#[derive(Debug, clap::Subcommand)]
 enum Command {
     /// Show the brokers, controller quorum and feature levels
     Info,

@@ -62,8 +62,7 @@ fn fetch_certificate(
     stream.set_read_timeout(Some(timeout))?;
     stream.set_write_timeout(Some(timeout))?;
     let provider = Arc::new(ring::default_provider());
-    let verifier =
-        Arc::new(CapturingVerifier { schemes: signature_schemes(), seen: Mutex::default() });
+    let verifier = Arc::new(CapturingVerifier::default());
     let config = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .map_err(io::Error::other)?
@@ -77,16 +76,12 @@ fn fetch_certificate(
     while connection.wants_write() && connection.write_tls(&mut stream).is_ok_and(|sent| sent > 0) {
     }
     let seen = verifier.seen.lock().ok().and_then(|mut seen| seen.take());
-    match seen {
-        Some(certificate) => Ok(Some(certificate)),
-        None => ended.map(|_| None),
-    }
+    if seen.is_some() { Ok(seen) } else { ended.map(|_| None) }
 }
 
 /// Accepts and records any certificate. Aborting the handshake would log a warning on the server.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct CapturingVerifier {
-    schemes: Vec<SignatureScheme>,
     seen: Mutex<Option<CertificateDer<'static>>>,
 }
 
@@ -124,7 +119,7 @@ impl ServerCertVerifier for CapturingVerifier {
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.schemes.clone()
+        signature_schemes()
     }
 }
 

@@ -38,9 +38,7 @@ pub(super) fn check(dirs: &[impl AsRef<Path>]) -> Vec<Finding> {
     for dir in dirs {
         directory(dir.as_ref(), &mut findings);
     }
-    findings.push(memory());
-    findings.push(open_files());
-    findings.push(clock(dirs));
+    findings.extend([memory(), open_files(), clock(dirs)]);
     findings
 }
 
@@ -55,12 +53,10 @@ fn directory(dir: &Path, findings: &mut Vec<Finding>) {
             findings.push(Finding::ok("directory", format!("{name} is writable")));
             times.sort_unstable();
             let at = |part: usize| times.get(part).copied().unwrap_or_default();
-            let (median, worst) = (at(SYNCS / 2), at(SYNCS - 1));
-            let found = format!(
-                "{name}: {:.2} ms median, {:.2} ms worst of {SYNCS}",
-                median.as_secs_f64() * 1000.0,
-                worst.as_secs_f64() * 1000.0
-            );
+            let median = at(SYNCS / 2);
+            let [median_ms, worst_ms] = [median, at(SYNCS - 1)].map(|t| t.as_secs_f64() * 1000.0);
+            let found =
+                format!("{name}: {median_ms:.2} ms median, {worst_ms:.2} ms worst of {SYNCS}");
             findings.push(if is_memory(dir) {
                 let advice = "the directory is in memory (tmpfs); all data is lost when the machine restarts";
                 Finding::warning("fsync", found, advice)
@@ -76,11 +72,8 @@ fn directory(dir: &Path, findings: &mut Vec<Finding>) {
     match RealDisk::default().space(dir) {
         Err(error) => findings.push(Finding::failed("space", format!("{name}: {error}"), NO_DIR)),
         Ok(space) => {
-            let found = format!(
-                "{name}: {} free of {}",
-                show_bytes(space.available),
-                show_bytes(space.total)
-            );
+            let (free, total) = (show_bytes(space.available), show_bytes(space.total));
+            let found = format!("{name}: {free} free of {total}");
             let percent = space.available.saturating_mul(100) / space.total.max(1);
             findings.push(if percent < SPACE_OUT {
                 let advice = "the broker rejects produce requests when the disk is full; free disk space, \
@@ -164,21 +157,19 @@ fn open_files() -> Finding {
 /// Checks the system time against [`CLOCK_LEAST`] and the newest file in the data directories.
 fn clock(dirs: &[impl AsRef<Path>]) -> Finding {
     let now = now_millis();
+    let found = format!("system time is {}", show_millis(now));
     if now < CLOCK_LEAST {
-        return Finding::failed("clock", format!("system time is {}", show_millis(now)), CLOCK);
+        return Finding::failed("clock", found, CLOCK);
     }
     let newest = dirs.iter().filter_map(|dir| newest_file(dir.as_ref())).max();
     let ahead = newest.and_then(|newest| newest.duration_since(SystemTime::now()).ok());
     match ahead.filter(|ahead| *ahead > CLOCK_AHEAD) {
         Some(ahead) => {
             let ahead = show_duration(i64::try_from(ahead.as_millis()).unwrap_or(i64::MAX));
-            let found = format!(
-                "system time is {}, but a file was modified {ahead} in the future",
-                show_millis(now)
-            );
+            let found = format!("{found}, but a file was modified {ahead} in the future");
             Finding::warning("clock", found, CLOCK)
         }
-        None => Finding::ok("clock", format!("system time is {}", show_millis(now))),
+        None => Finding::ok("clock", found),
     }
 }
 

@@ -7,7 +7,6 @@ mod node;
 
 use std::path::PathBuf;
 
-use clap::Args as ClapArgs;
 use ottla_config::{BrokerConfig, keys};
 use serde_json::{Value, json};
 
@@ -30,7 +29,7 @@ Examples:
   ottla doctor -b broker-1:9092
   ottla doctor --config /etc/kafka/server.properties";
 
-#[derive(Debug, ClapArgs)]
+#[derive(Debug, clap::Args)]
 pub(crate) struct DoctorArgs {
     #[command(flatten)]
     common: Common,
@@ -75,20 +74,12 @@ impl Finding {
         Self { verdict: Verdict::Ok, check, found: found.into(), advice: None }
     }
 
-    pub(super) fn warning(
-        check: &'static str,
-        found: impl Into<String>,
-        advice: &'static str,
-    ) -> Self {
-        Self { verdict: Verdict::Warning, check, found: found.into(), advice: Some(advice) }
+    pub(super) fn warning(check: &'static str, found: String, advice: &'static str) -> Self {
+        Self { verdict: Verdict::Warning, check, found, advice: Some(advice) }
     }
 
-    pub(super) fn failed(
-        check: &'static str,
-        found: impl Into<String>,
-        advice: &'static str,
-    ) -> Self {
-        Self { verdict: Verdict::Failed, check, found: found.into(), advice: Some(advice) }
+    pub(super) fn failed(check: &'static str, found: String, advice: &'static str) -> Self {
+        Self { verdict: Verdict::Failed, check, found, advice: Some(advice) }
     }
 
     /// A problem that the node reported; `found` includes the node's own advice.
@@ -110,8 +101,7 @@ impl Finding {
 pub(crate) fn run(args: &DoctorArgs) -> Outcome {
     let mut out = Out::new(args.common.output);
     let mut findings = Vec::new();
-    let loaded = args.config.options().load();
-    let config = loaded.map_err(|error| Failure::Failed(error.to_string()))?.config;
+    let config = args.config.load()?;
     if !args.local {
         let target = args.common.target()?;
         let is_local = target.brokers.iter().any(network::is_loopback);
@@ -152,13 +142,10 @@ pub(super) fn show(findings: &[Finding], out: &mut Out) -> Outcome {
         }
     }
     out.text(&table(&["result", "check", "found"], &rows))?;
-    let advised: Vec<_> = findings
-        .iter()
-        .filter_map(|finding| Some(format!("{}: {}", finding.check, finding.advice?)))
-        .collect();
     if findings.iter().all(|finding| finding.verdict == Verdict::Ok) {
         return out.line("\nAll checks passed.");
     }
     out.line("")?;
-    advised.iter().try_for_each(|line| out.line(line))
+    let mut advice = findings.iter().filter_map(|one| Some((one.check, one.advice?)));
+    advice.try_for_each(|(check, advice)| out.line(&format!("{check}: {advice}")))
 }

@@ -34,10 +34,12 @@ pub(super) async fn check(target: Target) -> Vec<Finding> {
         if target.access.has_tls() {
             findings.extend(certificate::check(address, target.timeout));
         }
-        match dial(address, &target).await {
-            Ok(took) => {
+        // The latency includes the ApiVersions request.
+        let started = Instant::now();
+        match Connection::open(address, target.timeout, &target.access).await.map(drop) {
+            Ok(()) => {
+                findings.push(latency_finding("broker", address, started.elapsed()));
                 reached.push(address.clone());
-                findings.push(latency_finding("broker", address, took));
             }
             Err(failure) => {
                 let advice = advice(&failure, NOT_RUNNING);
@@ -59,23 +61,13 @@ pub(super) async fn check(target: Target) -> Vec<Finding> {
     findings
 }
 
-/// Times a connection, including its ApiVersions request.
-async fn dial(address: &Address, target: &Target) -> Outcome<Duration> {
-    let started = Instant::now();
-    Connection::open(address, target.timeout, &target.access).await?;
-    Ok(started.elapsed())
-}
-
 fn latency_finding(check: &'static str, address: &Address, took: Duration) -> Finding {
     let found = format!("{address} responded in {:.1} ms", took.as_secs_f64() * 1000.0);
     if took < SLOW {
         Finding::ok(check, found)
     } else {
-        Finding::warning(
-            check,
-            found,
-            "the response was slow; check DNS, the network and the broker's load",
-        )
+        let advice = "the response was slow; check DNS, the network and the broker's load";
+        Finding::warning(check, found, advice)
     }
 }
 
@@ -111,7 +103,7 @@ async fn advertised(target: &Target, home: &Address) -> Outcome<Vec<Finding>> {
         });
     }
     if findings.is_empty() {
-        let found = "the cluster has no active broker";
+        let found = "the cluster has no active broker".to_owned();
         findings.push(Finding::failed("advertised", found, NOT_RUNNING));
     }
     Ok(findings)

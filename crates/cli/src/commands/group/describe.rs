@@ -6,7 +6,7 @@ use super::group_not_found;
 use crate::client::Cluster;
 use crate::client::admin::groups::{Group, GroupMember};
 use crate::failure::Outcome;
-use crate::io::output::{Out, cell, partition_lists, table};
+use crate::io::output::{Out, array, cell, partition_lists, table};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
@@ -24,9 +24,7 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
         }
         described.push(value(&group));
     }
-    out.report(&Value::Array(described.clone()), || {
-        described.iter().map(text).collect::<Vec<_>>().join("\n")
-    })
+    out.report_each(&described, text)
 }
 
 fn value(group: &Group) -> Value {
@@ -51,8 +49,7 @@ fn member(member: &GroupMember) -> Value {
 }
 
 fn text(group: &Value) -> String {
-    let none = Vec::new();
-    let members = group.get("members").and_then(Value::as_array).unwrap_or(&none);
+    let members = array(group, "members");
     let mut text = format!(
         "Group:        {}\nType:         {}\nState:        {}\nAssignor:     {}\n\
          Coordinator:  {}\n",

@@ -10,7 +10,7 @@ use crate::client::Cluster;
 use crate::client::admin::groups::Group;
 use crate::client::admin::lag::PartitionLag;
 use crate::failure::{Failure, Outcome};
-use crate::io::output::{Format, Out, cell, table};
+use crate::io::output::{CLEAR_SCREEN, Format, Out, array, cell, table};
 use crate::runtime::until_signal;
 
 pub(crate) const EXAMPLES: &str = "\
@@ -18,8 +18,6 @@ Examples:
   ottla group lag                     # all groups
   ottla group lag audit --watch       # refresh every two seconds
   ottla group lag audit --max 1000    # exit code 1 if the lag exceeds 1000 records";
-
-const CLEAR_SCREEN: &str = "\x1b[H\x1b[2J";
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
@@ -40,7 +38,7 @@ pub(crate) struct Args {
 pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Outcome {
     if !args.watch {
         let values = fetch_lag(args, cluster).await?;
-        show(out, &values)?;
+        out.report_each(&values, text)?;
         return check_max_lag(&values, args.max);
     }
     let every = Duration::try_from_secs_f64(args.interval).map_err(|_| {
@@ -53,7 +51,7 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
             if screen {
                 out.raw(CLEAR_SCREEN.as_bytes())?;
             }
-            show(out, &values)?;
+            out.report_each(&values, text)?;
             out.flush()?;
             tokio::time::sleep(every).await;
         }
@@ -101,16 +99,9 @@ fn value(group: &Group, rows: &[PartitionLag]) -> Value {
     })
 }
 
-fn show(out: &mut Out, values: &[Value]) -> Outcome {
-    out.report(&Value::Array(values.to_vec()), || {
-        values.iter().map(text).collect::<Vec<_>>().join("\n")
-    })
-}
-
 fn text(group: &Value) -> String {
-    let none = Vec::new();
     let member = |name| cell(group.get(name));
-    let partitions = group.get("partitions").and_then(Value::as_array).unwrap_or(&none);
+    let partitions = array(group, "partitions");
     let columns = ["topic", "partition", "committed", "end", "lag", "client_id", "host"];
     let head =
         format!("Group {}: {}, total lag {}\n", member("group"), member("state"), member("lag"));
@@ -120,14 +111,9 @@ fn text(group: &Value) -> String {
 fn check_max_lag(groups: &[Value], max: Option<i64>) -> Outcome {
     let Some(max) = max else { return Ok(()) };
     let lag = |group: &Value| group.get("lag").and_then(Value::as_i64).unwrap_or(0);
-    match groups.iter().find(|group| lag(group) > max) {
-        None => Ok(()),
-        Some(group) => {
-            let name = group.get("group").and_then(Value::as_str).unwrap_or_default();
-            let lag = lag(group);
-            Err(Failure::Failed(format!(
-                "group {name} has a lag of {lag} records, above the maximum of {max}"
-            )))
-        }
-    }
+    let Some(group) = groups.iter().find(|group| lag(group) > max) else { return Ok(()) };
+    let (name, lag) = (group["group"].as_str().unwrap_or_default(), lag(group));
+    Err(Failure::Failed(format!(
+        "group {name} has a lag of {lag} records, above the maximum of {max}"
+    )))
 }

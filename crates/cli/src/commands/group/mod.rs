@@ -6,12 +6,10 @@ mod lag;
 mod list;
 mod reset;
 
-use clap::{Args as ClapArgs, Subcommand};
-
 use super::{Common, with_cluster};
-use crate::failure::Outcome;
+use crate::failure::{Failure, Outcome};
 
-#[derive(Debug, ClapArgs)]
+#[derive(Debug, clap::Args)]
 pub(crate) struct GroupArgs {
     #[command(flatten)]
     common: Common,
@@ -19,7 +17,7 @@ pub(crate) struct GroupArgs {
     command: Command,
 }
 
-#[derive(Debug, Subcommand)]
+#[derive(Debug, clap::Subcommand)]
 enum Command {
     /// List groups
     List(list::Args),
@@ -45,8 +43,6 @@ pub(crate) fn run(args: GroupArgs) -> Outcome {
     })
 }
 
-pub(crate) fn group_not_found(name: &str) -> crate::failure::Failure {
-    crate::failure::Failure::NotFound(format!(
-        "group {name} does not exist; run `ottla group list` to list groups"
-    ))
+pub(crate) fn group_not_found(name: &str) -> Failure {
+    Failure::NotFound(format!("group {name} does not exist; run `ottla group list` to list groups"))
 }

@@ -6,7 +6,7 @@ use crate::client::Cluster;
 use crate::client::admin::reset::{ResetTarget, TopicScope};
 use crate::failure::{Failure, Outcome};
 use crate::io::offsets_file::{file_of, offsets_of};
-use crate::io::output::{Format, Out};
+use crate::io::output::Out;
 
 pub(crate) const EXAMPLES: &str = "\
 Positions:
@@ -66,9 +66,8 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
         })
     });
     out.rows(&["topic", "partition", "from", "to", "note"], rows.collect())?;
-    match (out.format, args.execute) {
-        (Format::Table, true) => out.line("\nOffsets were reset."),
-        (Format::Table, false) => out.line("\nNo offsets were reset: add --execute to reset them."),
-        _ => Ok(()),
+    match args.execute {
+        true => out.note("\nOffsets were reset."),
+        false => out.note("\nNo offsets were reset: add --execute to reset them."),
     }
 }

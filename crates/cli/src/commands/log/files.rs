@@ -28,34 +28,32 @@ pub(super) fn is_known(name: &str) -> bool {
 pub(super) fn dump(path: &Path, name: &str, bytes: Vec<u8>, out: &mut Out) -> Outcome<bool> {
     let base = name.split('.').next().and_then(|base| base.parse().ok()).map(Offset);
     let rows = match (suffix(name), base) {
-        ("index", Some(base)) => Ok((
-            &["offset", "position"][..],
-            offset_index(&bytes, base)
-                .into_iter()
-                .map(|(offset, position)| json!({"offset": offset.0, "position": position}))
-                .collect(),
-        )),
-        ("timeindex", Some(base)) => Ok((
-            &["timestamp", "time", "offset"][..],
-            time_index(&bytes, base)
-                .into_iter()
-                .map(|(time, offset)| {
-                    json!({"timestamp": time.0, "time": show_millis(time.0), "offset": offset.0})
-                })
-                .collect(),
-        )),
-        ("txnindex", _) => txn_index(&bytes, path).map_err(|error| error.to_string()).map(|entries| {
-            let row = |txn: &ottla_storage::AbortedTxn| {
-                json!({
-                    "producer_id": txn.producer_id.0,
-                    "first_offset": txn.first_offset.0,
-                    "last_offset": txn.last_offset.0,
-                    "last_stable_offset": txn.last_stable_offset.0,
-                })
-            };
-            let columns = &["producer_id", "first_offset", "last_offset", "last_stable_offset"][..];
-            (columns, entries.iter().map(row).collect())
-        }),
+        ("index", Some(base)) => {
+            let entries = offset_index(&bytes, base).into_iter();
+            let rows = entries.map(|(offset, at)| json!({"offset": offset.0, "position": at}));
+            Ok((&["offset", "position"][..], rows.collect()))
+        }
+        ("timeindex", Some(base)) => {
+            let entries = time_index(&bytes, base).into_iter().map(|(time, at)| (time.0, at.0));
+            let rows = entries
+                .map(|(ms, at)| json!({"timestamp": ms, "time": show_millis(ms), "offset": at}));
+            Ok((&["timestamp", "time", "offset"][..], rows.collect()))
+        }
+        ("txnindex", _) => {
+            txn_index(&bytes, path).map_err(|error| error.to_string()).map(|entries| {
+                let row = |txn: &ottla_storage::AbortedTxn| {
+                    json!({
+                        "producer_id": txn.producer_id.0,
+                        "first_offset": txn.first_offset.0,
+                        "last_offset": txn.last_offset.0,
+                        "last_stable_offset": txn.last_stable_offset.0,
+                    })
+                };
+                let columns =
+                    &["producer_id", "first_offset", "last_offset", "last_stable_offset"][..];
+                (columns, entries.iter().map(row).collect())
+            })
+        }
         ("snapshot", _) => producer_snapshot(&bytes).map(|states| {
             let columns = &[
                 "producer_id",
@@ -71,10 +69,7 @@ pub(super) fn dump(path: &Path, name: &str, bytes: Vec<u8>, out: &mut Out) -> Ou
         _ => return text(path, &bytes, out),
     };
     match rows {
-        Ok((columns, rows)) => {
-            print(path, columns, rows, out)?;
-            Ok(true)
-        }
+        Ok((columns, rows)) => print(path, columns, rows, out).map(|()| true),
         Err(why) => {
             eprintln!("ottla: {}: {why}", path.display());
             Ok(false)

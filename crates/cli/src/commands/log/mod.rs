@@ -5,7 +5,6 @@ mod segment;
 
 use std::path::{Path, PathBuf};
 
-use clap::{Args as ClapArgs, Subcommand};
 use ottla_storage::dirs::parse_dir_name;
 
 use crate::failure::{Failure, Outcome, file_error};
@@ -24,7 +23,7 @@ Examples:
   ottla log dump /data/__consumer_offsets-12 -r    # decodes keys and values
   ottla log dump /data/__cluster_metadata-0 -r -o json | jq .";
 
-#[derive(Debug, ClapArgs)]
+#[derive(Debug, clap::Args)]
 pub(crate) struct LogArgs {
     /// Output format
     #[arg(short, long, global = true, value_enum, default_value_t, value_name = "FORMAT")]
@@ -33,14 +32,14 @@ pub(crate) struct LogArgs {
     command: Command,
 }
 
-#[derive(Debug, Subcommand)]
+#[derive(Debug, clap::Subcommand)]
 enum Command {
     /// Print the contents of segments, indexes, snapshots and checkpoints
     #[command(after_help = EXAMPLES)]
     Dump(DumpArgs),
 }
 
-#[derive(Debug, ClapArgs)]
+#[derive(Debug, clap::Args)]
 struct DumpArgs {
     /// Files or partition directories
     #[arg(required = true, value_name = "PATH")]
@@ -56,13 +55,6 @@ struct DumpArgs {
     from: i64,
     /// Maximum number of batches to print per segment
     #[arg(short = 'n', long, value_name = "COUNT")]
-    count: Option<u64>,
-}
-
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct DumpOptions {
-    records: bool,
-    from: i64,
     count: Option<u64>,
 }
 
@@ -89,15 +81,11 @@ fn dump(args: &DumpArgs, out: &mut Out) -> Outcome {
     } else {
         Progress::of_bytes(files.iter().map(|(_, len)| len).sum())
     };
-    let options = DumpOptions { records: args.records, from: args.from, count: args.count };
     let mut corrupt = 0;
     for (index, (path, len)) in files.iter().enumerate() {
-        if out.format == Format::Table {
-            let gap = if index > 0 { "\n" } else { "" };
-            out.line(&format!("{gap}{}  {}", path.display(), show_bytes(*len)))?;
-        }
-        let decode = args.decode.unwrap_or_else(|| decode_of(path));
-        if !dump_file(path, decode, options, &mut progress, out)? {
+        let gap = if index > 0 { "\n" } else { "" };
+        out.note(&format!("{gap}{}  {}", path.display(), show_bytes(*len)))?;
+        if !dump_file(path, args, &mut progress, out)? {
             corrupt += 1;
         }
     }
@@ -112,18 +100,17 @@ fn dump(args: &DumpArgs, out: &mut Out) -> Outcome {
 /// Prints one file. Returns false if it is corrupt.
 fn dump_file(
     path: &Path,
-    decode: Decode,
-    options: DumpOptions,
+    args: &DumpArgs,
     progress: &mut Progress,
     out: &mut Out,
 ) -> Outcome<bool> {
+    let decode = args.decode.unwrap_or_else(|| decode_of(path));
     let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
-    let suffix = files::suffix(name);
-    match suffix {
-        "log" => segment::dump(path, decode, options, progress, out),
+    match files::suffix(name) {
+        "log" => segment::dump(path, decode, args, progress, out),
         "checkpoint" if name.len() > 20 && name.starts_with('0') => {
             let decode = if decode == Decode::Plain { Decode::Metadata } else { decode };
-            segment::dump(path, decode, options, progress, out)
+            segment::dump(path, decode, args, progress, out)
         }
         _ => {
             let bytes = std::fs::read(path).map_err(|error| file_error(path, &error))?;

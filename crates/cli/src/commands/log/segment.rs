@@ -4,9 +4,9 @@ use std::path::Path;
 
 use bytes::Bytes;
 use ottla_protocol::records::{BatchHeader, BatchView, LegacyMessage, Record, records};
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
-use super::DumpOptions;
+use super::DumpArgs;
 use crate::client::consume::LIMITS;
 use crate::failure::Outcome;
 use crate::io::output::{Format, Out};
@@ -25,13 +25,13 @@ struct Location<'a> {
 pub(super) fn dump(
     path: &Path,
     decode: Decode,
-    options: DumpOptions,
+    args: &DumpArgs,
     progress: &mut Progress,
     out: &mut Out,
 ) -> Outcome<bool> {
     let mut entries = Entries::open(path)?;
     let mut shown = 0;
-    while options.count.is_none_or(|count| shown < count) {
+    while args.count.is_none_or(|count| shown < count) {
         let location = Location { path, position: entries.position };
         let entry = match entries.next() {
             None => break,
@@ -39,7 +39,7 @@ pub(super) fn dump(
             Some(Err(why)) => return report_corrupt(&location, &why, out),
         };
         let size = entry.len() as u64;
-        match show(&location, entry, decode, options, out)? {
+        match show(&location, entry, decode, args, out)? {
             Ok(true) => shown += 1,
             Ok(false) => {}
             Err(why) => return report_corrupt(&location, &why, out),
@@ -60,32 +60,29 @@ fn show(
     location: &Location<'_>,
     entry: Bytes,
     decode: Decode,
-    options: DumpOptions,
+    args: &DumpArgs,
     out: &mut Out,
 ) -> Outcome<Result<bool, String>> {
-    let batch = match BatchView::parse(&entry) {
-        Ok(batch) => batch,
-        Err(_) => {
-            return match LegacyMessage::parse(&entry) {
-                Ok(message) => legacy(location, &message, out).map(|()| Ok(true)),
-                Err(error) => Ok(Err(error.to_string())),
-            };
-        }
+    let Ok(batch) = BatchView::parse(&entry) else {
+        return match LegacyMessage::parse(&entry) {
+            Ok(message) => legacy(location, &message, out).map(|()| Ok(true)),
+            Err(error) => Ok(Err(error.to_string())),
+        };
     };
     let header = batch.header();
-    if header.last_offset().0 < options.from {
+    if header.last_offset().0 < args.from {
         return Ok(Ok(false));
     }
     let crc = batch.verify_crc();
     if out.format == Format::Table {
         out.line(&batch_line(location, header))?;
-    } else if !options.records {
+    } else if !args.records {
         out.item(&batch_value(location, header))?;
     }
     if let Err(error) = crc {
         return Ok(Err(error.to_string()));
     }
-    if !options.records {
+    if !args.records {
         return Ok(Ok(true));
     }
     let iter = match records(&batch, &LIMITS) {
@@ -97,7 +94,7 @@ fn show(
             Ok(record) => record,
             Err(error) => return Ok(Err(error.to_string())),
         };
-        if record.offset.0 >= options.from {
+        if record.offset.0 >= args.from {
             show_record(location, header, &record, decode, out)?;
         }
     }
@@ -140,28 +137,27 @@ fn show_record(
 }
 
 fn batch_value(location: &Location<'_>, header: &BatchHeader) -> Value {
-    let mut value = Map::new();
-    let mut put = |name: &str, item: Value| value.insert(name.to_owned(), item);
-    put("base_offset", header.base_offset.0.into());
-    put("last_offset", header.last_offset().0.into());
-    put("count", header.records_count.into());
-    put("position", location.position.into());
-    put("size", header.size_in_bytes().into());
-    put("compression", codec(header).into());
-    put("timestamp_type", format!("{:?}", header.timestamp_type()).into());
-    put("base_timestamp", header.base_timestamp.0.into());
-    put("max_timestamp", header.max_timestamp.0.into());
-    put("leader_epoch", header.partition_leader_epoch.0.into());
-    put("producer_id", header.producer_id.0.into());
-    put("producer_epoch", header.producer_epoch.0.into());
-    put("base_sequence", header.base_sequence.into());
-    put("transactional", header.is_transactional().into());
-    put("control", header.is_control().into());
-    put("delete_horizon", header.delete_horizon().map(|time| time.0).into());
-    put("crc", header.crc.into());
-    put("magic", header.magic.into());
-    put("file", location.path.display().to_string().into());
-    Value::Object(value)
+    json!({
+        "base_offset": header.base_offset.0,
+        "last_offset": header.last_offset().0,
+        "count": header.records_count,
+        "position": location.position,
+        "size": header.size_in_bytes(),
+        "compression": codec(header),
+        "timestamp_type": format!("{:?}", header.timestamp_type()),
+        "base_timestamp": header.base_timestamp.0,
+        "max_timestamp": header.max_timestamp.0,
+        "leader_epoch": header.partition_leader_epoch.0,
+        "producer_id": header.producer_id.0,
+        "producer_epoch": header.producer_epoch.0,
+        "base_sequence": header.base_sequence,
+        "transactional": header.is_transactional(),
+        "control": header.is_control(),
+        "delete_horizon": header.delete_horizon().map(|time| time.0),
+        "crc": header.crc,
+        "magic": header.magic,
+        "file": location.path.display().to_string(),
+    })
 }
 
 fn batch_line(location: &Location<'_>, header: &BatchHeader) -> String {
@@ -188,8 +184,7 @@ fn batch_line(location: &Location<'_>, header: &BatchHeader) -> String {
         (header.has_delete_horizon(), "delete-horizon"),
     ] {
         if set {
-            line.push_str("  ");
-            line.push_str(word);
+            line.extend(["  ", word]);
         }
     }
     line

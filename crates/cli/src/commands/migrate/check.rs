@@ -10,7 +10,7 @@ use crate::commands::cluster::health;
 use crate::commands::doctor::{Finding, Verdict, show};
 use crate::commands::{Common, with_cluster};
 use crate::failure::{Failure, Outcome};
-use crate::io::output::{Format, Out};
+use crate::io::output::Out;
 
 pub(super) const EXAMPLES: &str =
     "The check is read-only. It cannot see sensitive settings such as passwords; to check those, run
@@ -39,11 +39,10 @@ pub(super) fn run(common: &Common) -> Outcome {
         findings.push(topics(cluster).await?);
         findings.push(match health::problems(cluster).await? {
             0 => Finding::ok("replicas", "all replicas are in sync"),
-            count => Finding::warning(
-                "replicas",
-                format!("{count} partitions are offline or under-replicated"),
-                HEALTH,
-            ),
+            count => {
+                let found = format!("{count} partitions are offline or under-replicated");
+                Finding::warning("replicas", found, HEALTH)
+            }
         });
         show(&findings, out)?;
         if findings.iter().any(|finding| finding.verdict == Verdict::Failed) {
@@ -57,7 +56,7 @@ pub(super) fn run(common: &Common) -> Outcome {
 async fn versions(cluster: &mut Cluster, quorum: Option<&PartitionData>) -> Outcome<Finding> {
     if quorum.is_none() {
         let found = "the cluster keeps its metadata in ZooKeeper, or is older than Kafka 3.3";
-        return Ok(Finding::failed("version", found, QUORUM));
+        return Ok(Finding::failed("version", found.to_owned(), QUORUM));
     }
     let levels = cluster.finalized_features().await?;
     for (name, level) in &levels {
@@ -90,10 +89,8 @@ async fn settings(cluster: &mut Cluster, id: i32) -> Outcome<Vec<Finding>> {
     Ok(match BrokerConfig::load(None, &given) {
         Err(error) => vec![Finding::failed("settings", format!("{node}: {error}"), SETTINGS)],
         Ok((_, warnings)) if warnings.is_empty() => {
-            vec![Finding::ok(
-                "settings",
-                format!("{node}: {} settings are recognized", given.len()),
-            )]
+            let found = format!("{node}: {} settings are recognized", given.len());
+            vec![Finding::ok("settings", found)]
         }
         Ok((_, warnings)) => warnings
             .iter()
@@ -119,19 +116,16 @@ async fn topics(cluster: &mut Cluster) -> Outcome<Finding> {
 
 /// Prints the migration commands. The quorum leader is last, so that leadership changes only once.
 fn plan(ids: &[i32], quorum: Option<&PartitionData>, out: &mut Out) -> Outcome {
-    if out.format != Format::Table {
-        return Ok(());
-    }
     let leader = quorum.map(|quorum| quorum.leader_id);
     let mut order = ids.to_vec();
     order.sort_by_key(|id| (Some(*id) == leader, *id));
-    out.line("\nRun these commands one at a time, each on the machine of its node:")?;
+    out.note("\nRun these commands one at a time, each on the machine of its node:")?;
     for id in order {
-        out.line(&format!(
+        out.note(&format!(
             "  ottla migrate node {id} --stop 'systemctl stop kafka' --start 'systemctl start ottla'"
         ))?;
     }
-    out.line(
+    out.note(
         "\nThe ottla service must run `ottla start --config /etc/kafka/server.properties` with \
          Kafka's configuration\nfile, log directories and user. To roll back, swap the --stop \
          and --start commands.",

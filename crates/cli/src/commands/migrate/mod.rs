@@ -3,12 +3,10 @@
 mod check;
 mod node;
 
-use clap::{Args as ClapArgs, Subcommand};
-
 use super::Common;
 use crate::failure::Outcome;
 
-#[derive(Debug, ClapArgs)]
+#[derive(Debug, clap::Args)]
 pub(crate) struct MigrateArgs {
     #[command(flatten)]
     common: Common,
@@ -16,7 +14,7 @@ pub(crate) struct MigrateArgs {
     command: Command,
 }
 
-#[derive(Debug, Subcommand)]
+#[derive(Debug, clap::Subcommand)]
 enum Command {
     /// Check that the cluster can be migrated, and print the command for each node
     #[command(after_help = check::EXAMPLES)]

@@ -39,16 +39,15 @@ pub(super) fn run(args: &Args, common: &Common) -> Outcome {
     let mut out = Out::new(common.output);
     block_on(async {
         let node = args.node;
-        let mut say = |text: String| out.text(&text);
         until_signal(health::wait_for(Until::SafeToStop(node), target.clone(), args.wait)).await?;
-        say(format!("Node {node} is safe to stop. Stopping it."))?;
+        out.text(&format!("Node {node} is safe to stop. Stopping it."))?;
         let stopped = Instant::now();
         command(&args.stop)?;
-        say("Starting it.".to_owned())?;
+        out.text("Starting it.")?;
         command(&args.start)?;
         until_signal(health::wait_for(Until::CaughtUp(node), target, args.wait)).await?;
         let took = i64::try_from(stopped.elapsed().as_millis()).unwrap_or(i64::MAX);
-        say(format!("Node {node} caught up after {}.", show_duration(took)))
+        out.text(&format!("Node {node} caught up after {}.", show_duration(took)))
     })?
 }
 
@@ -56,10 +55,8 @@ pub(super) fn run(args: &Args, common: &Common) -> Outcome {
 fn command(text: &str) -> Outcome {
     let status = Command::new("/bin/sh").args(["-c", text]).stdin(Stdio::null()).status();
     let status = status.map_err(|error| Failure::Failed(format!("failed to run sh: {error}")))?;
-    match status.success() {
-        true => Ok(()),
-        false => Err(Failure::Failed(format!(
-            "`{text}` failed with {status}; no further steps were run"
-        ))),
+    if status.success() {
+        return Ok(());
     }
+    Err(Failure::Failed(format!("`{text}` failed with {status}; no further steps were run")))
 }

@@ -13,10 +13,9 @@ use serde_json::{Value, json};
 
 use super::capture::{self, Log};
 use crate::args::ConfigArgs;
-use crate::failed;
-use crate::failure::{Failure, Outcome, file_error};
+use crate::failure::{Failure, Outcome, failed, file_error};
 use crate::io::input::read_manifest;
-use crate::io::output::{Out, show_bytes};
+use crate::io::output::{Out, array, show_bytes};
 use crate::io::progress::Progress;
 use crate::time::{now_millis, show_millis};
 
@@ -61,10 +60,11 @@ pub(crate) struct RestoreArgs {
 }
 
 pub(super) fn backup(args: &BackupArgs, out: &mut Out) -> Outcome {
-    let dirs = directories(&args.config)?;
-    let identity = MetaProperties::read(&RealDisk::default(), first(&dirs)).map_err(failed)?;
+    let dirs = all_dirs(&args.config.load()?);
+    let first = dirs.first().map_or(Path::new(""), PathBuf::as_path);
+    let identity = MetaProperties::read(&RealDisk::default(), first).map_err(failed)?;
     let identity = identity.ok_or_else(|| {
-        let dir = first(&dirs).display();
+        let dir = first.display();
         Failure::NotFound(format!("{dir} is not a log directory: {META_PROPERTIES} is missing"))
     })?;
     make_empty(&args.to)?;
@@ -91,7 +91,7 @@ pub(super) fn backup(args: &BackupArgs, out: &mut Out) -> Outcome {
     let bytes = logs.iter().flat_map(|log| &log.files).map(|segment| segment.len).sum();
     check_space(&args.to, bytes)?;
     let mut progress = Progress::of_bytes(bytes);
-    for (index, _) in dirs.iter().enumerate() {
+    for index in 0..dirs.len() {
         make(&backup_dir(&args.to, index))?;
     }
     for (path, bytes) in files {
@@ -100,17 +100,15 @@ pub(super) fn backup(args: &BackupArgs, out: &mut Out) -> Outcome {
     for log in &logs {
         copy(log, &backup_dir(&args.to, log.dir), &mut progress)?;
     }
-    for (index, _) in dirs.iter().enumerate() {
+    for index in 0..dirs.len() {
         let points = logs.iter().filter(|log| log.dir == index).filter_map(|log| {
             let found = parse_dir_name(&log.name)?;
             Some((found.topic, found.partition, log.recovery_point()?))
         });
         let points: Vec<_> = points.collect();
         let points = points.iter().map(|(topic, index, at)| (topic.as_str(), *index, *at));
-        write(
-            &backup_dir(&args.to, index).join(checkpoint::RECOVERY_POINT),
-            checkpoint::render(points).as_bytes(),
-        )?;
+        let path = backup_dir(&args.to, index).join(checkpoint::RECOVERY_POINT);
+        write(&path, checkpoint::render(points).as_bytes())?;
     }
     progress.finish();
     sync(&disk, &args.to)?;
@@ -136,12 +134,12 @@ pub(super) fn backup(args: &BackupArgs, out: &mut Out) -> Outcome {
 
 pub(super) fn restore(args: &RestoreArgs, out: &mut Out) -> Outcome {
     let manifest = read_manifest(&args.from, MANIFEST)?;
-    let count = manifest.get("directories").and_then(Value::as_array).map_or(0, Vec::len);
+    let count = array(&manifest, "directories").len();
     if count == 0 {
         let path = args.from.join(MANIFEST).display().to_string();
         return Err(Failure::Failed(format!("{path} lists no log directories")));
     }
-    let dirs = directories(&args.config)?;
+    let dirs = all_dirs(&args.config.load()?);
     if dirs.len() != count {
         return Err(Failure::Failed(format!(
             "the backup has {count} log directories, but the configuration has {}; list the same \
@@ -164,9 +162,8 @@ pub(super) fn restore(args: &RestoreArgs, out: &mut Out) -> Outcome {
         // Restore `meta.properties` last, so that no node can start from a partial restore.
         copy_tree(backup_dir, dir, &mut progress)?;
         sync(&disk, dir)?;
-        let identity = fs::read(backup_dir.join(META_PROPERTIES));
-        let identity =
-            identity.map_err(|error| file_error(&backup_dir.join(META_PROPERTIES), &error))?;
+        let path = backup_dir.join(META_PROPERTIES);
+        let identity = fs::read(&path).map_err(|error| file_error(&path, &error))?;
         write(&dir.join(META_PROPERTIES), &identity)?;
         sync(&disk, dir)?;
     }
@@ -177,15 +174,6 @@ pub(super) fn restore(args: &RestoreArgs, out: &mut Out) -> Outcome {
     out.report(&json!({"node": node, "made": made, "directories": names}), || {
         format!("Restored node {node} as of {made} to {}. Start the node.\n", names.join(", "))
     })
-}
-
-fn directories(config: &ConfigArgs) -> Outcome<Vec<PathBuf>> {
-    let loaded = config.options().load().map_err(failed)?;
-    Ok(all_dirs(&loaded.config))
-}
-
-fn first(dirs: &[PathBuf]) -> &Path {
-    dirs.first().map_or(Path::new(""), PathBuf::as_path)
 }
 
 /// The backup's subdirectory for the data directory at `index` in the configuration.

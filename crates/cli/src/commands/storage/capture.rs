@@ -230,12 +230,9 @@ impl Log {
     fn measure(&mut self) -> Outcome<bool> {
         let newest = self.files.iter_mut().rfind(|piece| piece.name.ends_with(".log"));
         let Some(newest) = newest else { return Ok(false) };
-        let len = newest
-            .file
-            .metadata()
-            .map_err(|error| Failure::Failed(format!("{}/{}: {error}", self.name, newest.name)))?;
-        let before = std::mem::replace(&mut newest.len, len.len());
-        Ok(before != newest.len)
+        let failed = |error| Failure::Failed(format!("{}/{}: {error}", self.name, newest.name));
+        let len = newest.file.metadata().map_err(failed)?.len();
+        Ok(std::mem::replace(&mut newest.len, len) != len)
     }
 }
 

@@ -10,8 +10,7 @@ use ottla_storage::dirs::MetaProperties;
 use serde_json::json;
 
 use crate::args::{ConfigArgs, FormatArgs, StandaloneArgs, StorageArgs, StorageCommand};
-use crate::failed;
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome, failed};
 use crate::io::output::Out;
 use crate::scram::parse_add_scram;
 use crate::storage_format::{first_voters, levels};
@@ -35,15 +34,12 @@ pub(crate) fn run(args: StorageArgs) -> Outcome {
 fn format(args: &FormatArgs, out: &mut Out) -> Outcome {
     let levels =
         levels(args.release_version.as_deref(), &args.features).map_err(Failure::Failed)?;
-    let voters = first_voters(
-        args.standalone,
-        args.no_initial_controllers,
-        args.initial_controllers.as_deref(),
-    )
-    .map_err(Failure::Usage)?;
+    let initial = args.initial_controllers.as_deref();
+    let voters = first_voters(args.standalone, args.no_initial_controllers, initial)
+        .map_err(Failure::Usage)?;
     let credentials = args.add_scram.iter().map(|text| parse_add_scram(text));
     let credentials = credentials.collect::<Result<_, _>>().map_err(Failure::Usage)?;
-    let loaded = args.options().load().map_err(failed)?;
+    let config = args.config.load()?;
     let mut what = Format {
         cluster_id: args.cluster_id.clone(),
         voters,
@@ -52,29 +48,26 @@ fn format(args: &FormatArgs, out: &mut Out) -> Outcome {
         credentials,
         controller: None,
     };
-    if let Some(warning) = what.join_existing_quorum(&loaded.config).map_err(failed)? {
+    if let Some(warning) = what.join_existing_quorum(&config).map_err(failed)? {
         eprintln!("ottla: {warning}");
     }
     let (cluster_id, done) =
-        ottla_server::format(&RealDisk::default(), &loaded.config, &what).map_err(failed)?;
+        ottla_server::format(&RealDisk::default(), &config, &what).map_err(failed)?;
     let row = |path: &PathBuf, state: &str| json!({"directory": path.display().to_string(), "cluster": cluster_id.to_string(), "state": state});
     let new = done.new.iter().map(|path| row(path, "formatted"));
     let rows: Vec<_> = new.chain(done.old.iter().map(|path| row(path, "left"))).collect();
     out.report(&rows.into(), || {
-        let new = done
-            .new
-            .iter()
-            .map(|path| format!("Formatted {} for cluster {cluster_id}.\n", path.display()));
-        let old =
-            done.old.iter().map(|path| format!("Skipped {}: already formatted.\n", path.display()));
-        new.chain(old).collect()
+        let new =
+            |path: &PathBuf| format!("Formatted {} for cluster {cluster_id}.\n", path.display());
+        let old = |path: &PathBuf| format!("Skipped {}: already formatted.\n", path.display());
+        done.new.iter().map(new).chain(done.old.iter().map(old)).collect()
     })
 }
 
 fn info(args: &ConfigArgs, out: &mut Out) -> Outcome {
-    let loaded = args.options().load().map_err(failed)?;
+    let config = args.load()?;
     let (mut rows, mut text, mut problems) = (Vec::new(), String::new(), Vec::new());
-    for dir in loaded.config.log_dirs() {
+    for dir in config.log_dirs() {
         match MetaProperties::read(&RealDisk::default(), Path::new(dir)) {
             Ok(Some(meta)) => {
                 let id = meta.directory_id.map(|id| id.to_string());
@@ -100,8 +93,8 @@ fn info(args: &ConfigArgs, out: &mut Out) -> Outcome {
 }
 
 fn standalone(args: &StandaloneArgs, out: &mut Out) -> Outcome {
-    let loaded = args.config.options().load().map_err(failed)?;
-    let found = ottla_server::stand_alone(&loaded.config, args.execute).map_err(failed)?;
+    let config = args.config.load()?;
+    let found = ottla_server::stand_alone(&config, args.execute).map_err(failed)?;
     let voters: Vec<_> = found.voters.iter().map(|id| id.0).collect();
     let summary = json!({
         "node": found.node.0,

@@ -22,7 +22,7 @@ use crate::commands::storage::backup::sync;
 use crate::failure::{Outcome, file_error};
 use crate::io::consume::{ReadOptions, Start, Stop, read_topics};
 use crate::io::input::read_manifest;
-use crate::io::output::{Out, show_bytes};
+use crate::io::output::{Out, array, show_bytes};
 use crate::io::progress::Progress;
 use crate::time::{now_millis, show_millis};
 
@@ -264,8 +264,7 @@ impl Sink for Writer<'_> {
 /// Reads and validates a backup's manifest.
 pub(super) fn manifest(from: &Path) -> Outcome<Value> {
     let manifest = read_manifest(from, MANIFEST)?;
-    let topics = manifest.get("topics").and_then(Value::as_array).into_iter().flatten();
-    for topic in topics {
+    for topic in array(&manifest, "topics") {
         // Topic names become paths, so they must be validated.
         let name = topic.get("topic").and_then(Value::as_str).unwrap_or_default();
         validate_topic_name(name).map_err(crate::failed)?;

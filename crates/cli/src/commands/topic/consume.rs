@@ -70,26 +70,22 @@ pub(crate) async fn run(args: Args, cluster: &mut Cluster, out: &mut Out) -> Out
         partitions: args.partitions,
         start: args.from,
         stop: if args.follow { Stop::Never } else { Stop::AtEnds },
-        isolation: isolation(args.read_committed),
+        isolation: match args.read_committed {
+            true => IsolationLevel::ReadCommitted,
+            false => IsolationLevel::ReadUncommitted,
+        },
         group: args.group,
     };
-    read_topics(cluster, &reading, &mut Printer::new(out, args.count)).await
+    let mut printer = Printer { out, left: args.count, progress: Progress::of_count(0) };
+    read_topics(cluster, &reading, &mut printer).await
 }
 
 pub(crate) async fn tail(args: TailArgs, cluster: &mut Cluster, out: &mut Out) -> Outcome {
-    let reading = ReadOptions {
-        topics: vec![args.topic],
-        partitions: args.partitions,
-        start: Start::Last(args.count.into()),
-        stop: Stop::Never,
-        isolation: isolation(args.read_committed),
-        group: None,
-    };
-    read_topics(cluster, &reading, &mut Printer::new(out, None)).await
-}
-
-const fn isolation(read_committed: bool) -> IsolationLevel {
-    if read_committed { IsolationLevel::ReadCommitted } else { IsolationLevel::ReadUncommitted }
+    let TailArgs { topic, count, partitions, read_committed } = args;
+    let from = Start::Last(count.into());
+    let args =
+        Args { topic, from, follow: true, count: None, partitions, group: None, read_committed };
+    run(args, cluster, out).await
 }
 
 fn start(text: &str) -> Result<Start, String> {
@@ -116,12 +112,6 @@ struct Printer<'a> {
     out: &'a mut Out,
     left: Option<u64>,
     progress: Progress,
-}
-
-impl<'a> Printer<'a> {
-    fn new(out: &'a mut Out, count: Option<u64>) -> Self {
-        Self { out, left: count, progress: Progress::of_count(0) }
-    }
 }
 
 impl Sink for Printer<'_> {

@@ -7,7 +7,7 @@ use crate::client::admin::offsets::OffsetSpec;
 use crate::client::{Cluster, topic_not_found};
 use crate::commands::first_failure;
 use crate::failure::{Failure, Outcome};
-use crate::io::output::{Format, Out};
+use crate::io::output::Out;
 use crate::pattern::Pattern;
 
 pub(super) const EXAMPLES: &str = "Examples:
@@ -47,9 +47,8 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
     let mut rows = Vec::new();
     let mut failures = Vec::new();
     for (topic, done) in cluster.delete_topics(&topics).await? {
-        let missing = done
-            .as_ref()
-            .is_err_and(|error| error.code() == Some(ErrorCode::UnknownTopicOrPartition));
+        let missing =
+            done.as_ref().err().and_then(Failure::code) == Some(ErrorCode::UnknownTopicOrPartition);
         match done {
             Ok(()) => rows.push(json!({"topic": topic, "state": "deleted"})),
             Err(_) if missing && args.if_exists => {
@@ -87,12 +86,8 @@ async fn preview(args: &Args, topics: &[String], cluster: &mut Cluster, out: &mu
         }));
     }
     out.rows(&["topic", "partitions", "offsets", "state"], rows)?;
-    if out.format == Format::Table {
-        out.line("")?;
-        out.line(match args.dry_run {
-            true => "Nothing was deleted.",
-            false => "Nothing was deleted: add --execute to delete these topics.",
-        })?;
-    }
-    Ok(())
+    out.note(match args.dry_run {
+        true => "\nNothing was deleted.",
+        false => "\nNothing was deleted: add --execute to delete these topics.",
+    })
 }

@@ -9,7 +9,7 @@ use crate::client::admin::configs::{ConfigResource, ConfigType};
 use crate::client::admin::offsets::OffsetSpec;
 use crate::client::{Cluster, TopicPartition};
 use crate::failure::Outcome;
-use crate::io::output::{Out, cell, table};
+use crate::io::output::{Out, array, cell, table};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
@@ -31,9 +31,7 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
             own.map(|entry| (entry.name.clone(), entry.value.clone().into())).collect();
         described.push(value(topic, &starts, &ends, settings));
     }
-    out.report(&Value::Array(described.clone()), || {
-        described.iter().map(text).collect::<Vec<_>>().join("\n")
-    })
+    out.report_each(&described, text)
 }
 
 fn value(
@@ -66,14 +64,12 @@ fn value(
 }
 
 fn text(topic: &Value) -> String {
-    let none = Vec::new();
-    let partitions = topic.get("partitions").and_then(Value::as_array).unwrap_or(&none);
     let columns = ["partition", "leader", "epoch", "replicas", "isr", "start_offset", "end_offset"];
     format!(
         "Topic:     {}\nId:        {}\nSettings:  {}\n\n{}",
         cell(topic.get("topic")),
         cell(topic.get("topic_id")),
         cell(topic.get("settings")),
-        table(&columns, partitions)
+        table(&columns, array(topic, "partitions"))
     )
 }

@@ -11,12 +11,10 @@ mod produce;
 mod replicas;
 mod restore;
 
-use clap::{Args as ClapArgs, Subcommand};
-
 use super::{Common, with_cluster};
 use crate::failure::Outcome;
 
-#[derive(Debug, ClapArgs)]
+#[derive(Debug, clap::Args)]
 pub(crate) struct TopicArgs {
     #[command(flatten)]
     common: Common,
@@ -24,7 +22,7 @@ pub(crate) struct TopicArgs {
     command: Command,
 }
 
-#[derive(Debug, Subcommand)]
+#[derive(Debug, clap::Subcommand)]
 enum Command {
     /// List topics
     List(list::Args),

@@ -11,8 +11,7 @@ use serde_json::json;
 use crate::client::Cluster;
 use crate::client::produce::{Producer, ProducerConfig};
 use crate::failure::{Failure, Outcome};
-use crate::io::input::key_value;
-use crate::io::input::{Lines, find_bytes};
+use crate::io::input::{Lines, find_bytes, key_value};
 use crate::io::output::Out;
 use crate::io::progress::Progress;
 use crate::io::record::{Line, from_json};
@@ -81,11 +80,11 @@ pub(crate) enum Codec {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum)]
 enum Acks {
     #[default]
-    All,
+    All = -1,
     #[value(name = "1")]
-    Leader,
+    Leader = 1,
     #[value(name = "0")]
-    None,
+    None = 0,
 }
 
 impl From<Codec> for Compression {
@@ -110,12 +109,7 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
         )),
         other => other,
     })?;
-    let acks = match args.acks {
-        Acks::All => -1,
-        Acks::Leader => 1,
-        Acks::None => 0,
-    };
-    let config = ProducerConfig { compression: args.compression.into(), acks };
+    let config = ProducerConfig { compression: args.compression.into(), acks: args.acks as i16 };
     let mut producer = Producer::new(cluster, config).await?;
     let added = read(args, cluster, &mut producer).await;
     // Records before an invalid line are still sent.

@@ -13,7 +13,7 @@ use crate::client::consume::LIMITS;
 use crate::client::produce::{Producer, ProducerConfig};
 use crate::client::{Cluster, TopicPartition};
 use crate::failure::{Failure, Outcome, check};
-use crate::io::output::Out;
+use crate::io::output::{Out, array};
 use crate::io::progress::Progress;
 use crate::logdump::segment::Entries;
 use crate::runtime::until_signal;
@@ -64,13 +64,11 @@ type OffsetMap = BTreeMap<TopicPartition, BTreeMap<i64, i64>>;
 
 pub(super) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Outcome {
     let manifest = manifest(&args.from)?;
-    let list = |key: &str| manifest.get(key).and_then(Value::as_array).cloned().unwrap_or_default();
-    let (all, groups) = (list("topics"), list("groups"));
+    let (all, groups) = (array(&manifest, "topics"), array(&manifest, "groups"));
     let name_of = |topic: &Value| text(topic, "topic").to_owned();
     for wanted in &args.topics {
         if !all.iter().any(|topic| name_of(topic) == *wanted) {
-            let there: Vec<_> = all.iter().map(name_of).collect();
-            let there = there.join(", ");
+            let there = all.iter().map(name_of).collect::<Vec<_>>().join(", ");
             return Err(Failure::NotFound(format!(
                 "topic {wanted} is not in the backup, which contains {there}"
             )));
@@ -85,7 +83,7 @@ pub(super) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
             "--as requires exactly one topic, but {count} are selected"
         )));
     }
-    let mut offset_map = offset_map(&groups);
+    let mut offset_map = offset_map(groups);
     let there = cluster.all_topics().await?;
     let exists = |name: &str| there.iter().any(|topic| topic.name.as_deref() == Some(name));
     let targets = chosen.iter().map(|topic| args.name.as_deref().unwrap_or(text(topic, "topic")));
@@ -118,7 +116,7 @@ pub(super) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
     progress.finish();
     let moved = match args.name {
         Some(_) => 0,
-        None => commit(cluster, &groups, &offset_map, &chosen).await?,
+        None => commit(cluster, groups, &offset_map, &chosen).await?,
     };
     let value = json!({"topics": chosen.len(), "records": sent, "groups": moved});
     out.report(&value, || {
@@ -137,14 +135,11 @@ fn number(value: &Value, key: &str) -> i64 {
     value.get(key).and_then(Value::as_i64).unwrap_or(0)
 }
 
-fn partition_of(row: &Value) -> TopicPartition {
-    let index = i32::try_from(number(row, "partition")).unwrap_or(-1);
-    TopicPartition::new(text(row, "topic"), index)
-}
-
 fn offsets(group: &Value) -> impl Iterator<Item = (TopicPartition, i64)> {
-    let rows = group.get("offsets").and_then(Value::as_array).into_iter().flatten();
-    rows.map(|row| (partition_of(row), number(row, "offset")))
+    array(group, "offsets").iter().map(|row| {
+        let index = i32::try_from(number(row, "partition")).unwrap_or(-1);
+        (TopicPartition::new(text(row, "topic"), index), number(row, "offset"))
+    })
 }
 
 fn offset_map(groups: &[Value]) -> OffsetMap {

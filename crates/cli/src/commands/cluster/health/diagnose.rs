@@ -74,11 +74,10 @@ async fn directories(
     details: &mut Details,
 ) -> Outcome<Broker> {
     let response = match describe_log_dirs(cluster, broker, wanted).await {
-        Ok(response) => response,
         Err(failure) if super::is_transient(&failure) => {
             return Ok(Broker::Unresponsive(failure.to_string()));
         }
-        Err(failure) => return Err(failure),
+        response => response?,
     };
     check(format_args!("DescribeLogDirs of broker {broker}"), response.error_code, None)?;
     let mut failed = Vec::new();
@@ -142,7 +141,7 @@ fn missing_replica(
     let behind = end(part.leader).zip(end(node)).map(|(leader, here)| (leader - here).max(0));
     let moving = details.moving.get(&part.name);
     let is_present = details.present.get(&node).is_some_and(|all| all.contains(&part.name));
-    let why = match snapshot.nodes.get(&node).and_then(|node| node.broker.as_ref()) {
+    let why = match snapshot.broker(node) {
         None | Some(Broker::Down) => Cause::NodeDown,
         Some(Broker::Unresponsive(_)) => Cause::NoResponse,
         Some(Broker::Up(failed)) if !is_present && !failed.is_empty() => {

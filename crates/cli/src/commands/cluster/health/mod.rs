@@ -55,10 +55,7 @@ pub(super) fn run(args: &Args, common: &Common) -> Outcome {
     let mut out = Out::new(common.output);
     block_on(async {
         let done = match args.wait {
-            None => {
-                let found = take_snapshot(&mut target).await?;
-                report::show(args.node, &found, &mut out)
-            }
+            None => report::show(args.node, &take_snapshot(&mut target).await?, &mut out),
             Some(timeout) => {
                 let started = Instant::now();
                 let until = args.node.map_or(Until::Healthy, Until::SafeToStop);
@@ -155,11 +152,8 @@ pub(in crate::commands) async fn wait_for(
 /// Counts the partitions that lack a leader or replicas.
 pub(in crate::commands) async fn problems(cluster: &mut Cluster) -> Outcome<usize> {
     let snapshot = snapshot::take(cluster).await?;
-    Ok(snapshot
-        .partitions
-        .iter()
-        .filter(|part| part.leader < 0 || !part.missing.is_empty())
-        .count())
+    let parts = snapshot.partitions.iter();
+    Ok(parts.filter(|part| part.leader < 0 || !part.missing.is_empty()).count())
 }
 
 /// Whether the failure is expected while nodes restart.

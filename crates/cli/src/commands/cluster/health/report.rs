@@ -52,19 +52,12 @@ pub(super) fn is_healthy(node: Option<i32>, snapshot: &Snapshot) -> bool {
     }
 }
 
-/// Prints the health report. Returns [`Failure::Failed`] if it found a problem.
+/// Prints the health report of one node or of the cluster. Returns [`Failure::Failed`] if it found a problem.
 pub(super) fn show(node: Option<i32>, snapshot: &Snapshot, out: &mut Out) -> Outcome {
-    match node {
-        Some(node) => show_node(node, snapshot, out),
-        None => show_all(snapshot, out),
-    }
-}
-
-fn show_node(node: i32, snapshot: &Snapshot, out: &mut Out) -> Outcome {
+    let Some(node) = node else { return show_all(snapshot, out) };
     let all = impact(snapshot);
     let Some(impact) = all.get(&node) else {
-        let known: Vec<_> = all.keys().map(ToString::to_string).collect();
-        let known = known.join(", ");
+        let known = all.keys().map(ToString::to_string).collect::<Vec<_>>().join(", ");
         return Err(Failure::NotFound(format!("node {node} does not exist; known nodes: {known}")));
     };
     out.report(&node_value(node, impact, snapshot), || match impact.is_none() {
@@ -72,13 +65,10 @@ fn show_node(node: i32, snapshot: &Snapshot, out: &mut Out) -> Outcome {
         true => format!("Node {node} is safe to stop."),
         false => String::new(),
     })?;
-    match impact.is_none() {
-        true => Ok(()),
-        false => Err(Failure::Failed(format!(
-            "node {node} is not safe to stop: {}",
-            describe_impact(impact)
-        ))),
+    if impact.is_none() {
+        return Ok(());
     }
+    Err(Failure::Failed(format!("node {node} is not safe to stop: {}", describe_impact(impact))))
 }
 
 fn show_all(snapshot: &Snapshot, out: &mut Out) -> Outcome {
@@ -100,10 +90,7 @@ fn show_all(snapshot: &Snapshot, out: &mut Out) -> Outcome {
         let (topics, partitions) = (snapshot.topics, snapshot.partitions.len());
         let mut text =
             format!("{brokers} broker(s), {topics} topic(s), {partitions} partition(s)\n");
-        for problem in &problems {
-            text.push_str(problem);
-            text.push('\n');
-        }
+        text.extend(problems.iter().map(|problem| format!("{problem}\n")));
         text.push_str(&match faults(snapshot).next() {
             None if problems.is_empty() => "The cluster is healthy.\n".to_owned(),
             None => String::new(),
@@ -256,8 +243,7 @@ fn faults_text(snapshot: &Snapshot) -> String {
             "why": group.missing.map_or("no leader elected".to_owned(), |one| reason(one, group.behind)),
         })
     });
-    let rows: Vec<_> = rows.collect();
-    let table = table(&["topic", "partitions", "state", "node", "why"], &rows);
+    let table = table(&["topic", "partitions", "state", "node", "why"], &rows.collect::<Vec<_>>());
     let more = match hidden {
         0 => String::new(),
         _ => format!("and {hidden} more; use --output json to list all\n"),
@@ -300,7 +286,7 @@ fn nodes_text(snapshot: &Snapshot, impacts: &BTreeMap<i32, StopImpact>) -> Strin
 }
 
 fn state_of(node: i32, snapshot: &Snapshot) -> &'static str {
-    match snapshot.nodes.get(&node).and_then(|node| node.broker.as_ref()) {
+    match snapshot.broker(node) {
         Some(Broker::Up(_)) => "up",
         Some(Broker::Down) => "down",
         Some(Broker::Unresponsive(_)) => "no answer",

@@ -98,22 +98,23 @@ impl Snapshot {
             Quorum::Voters(voters) => voters.get(&node).is_none_or(|fault| fault.is_none()),
         };
         let lacks = |part: &Partition| part.missing.iter().any(|missing| missing.node == node);
-        let is_broker = self.nodes.get(&node).is_some_and(|node| node.broker.is_some());
+        let is_broker = self.broker(node).is_some();
         has_vote && (self.is_up(node) || !is_broker) && !self.partitions.iter().any(lacks)
+    }
+
+    /// The state of a broker; `None` for an unknown or controller-only node.
+    pub(super) fn broker(&self, node: i32) -> Option<&Broker> {
+        self.nodes.get(&node)?.broker.as_ref()
     }
 
     /// Whether the broker is running and responding.
     pub(super) fn is_up(&self, node: i32) -> bool {
-        let broker = self.nodes.get(&node).and_then(|node| node.broker.as_ref());
-        matches!(broker, Some(Broker::Up(_)))
+        matches!(self.broker(node), Some(Broker::Up(_)))
     }
 
     /// Whether the broker is fenced or not registered.
     pub(super) fn is_down(&self, node: i32) -> bool {
-        match self.nodes.get(&node) {
-            Some(node) => node.broker == Some(Broker::Down),
-            None => true,
-        }
+        self.nodes.get(&node).is_none_or(|node| node.broker == Some(Broker::Down))
     }
 }
 
@@ -141,10 +142,8 @@ pub(super) async fn take(cluster: &mut Cluster) -> Outcome<Snapshot> {
     let fenced = cluster.list_fenced_brokers().await?;
     let known: BTreeSet<i32> = fenced.into_iter().chain(assigned).collect();
     for id in running.iter().chain(&known).copied() {
-        snapshot.nodes.entry(id).or_default().broker = Some(match running.contains(&id) {
-            true => Broker::Up(Vec::new()),
-            false => Broker::Down,
-        });
+        let broker = if running.contains(&id) { Broker::Up(Vec::new()) } else { Broker::Down };
+        snapshot.nodes.insert(id, Node { broker: Some(broker) });
     }
     snapshot.quorum = quorum(cluster).await?;
     if let Quorum::Voters(voters) = &snapshot.quorum {

@@ -33,12 +33,10 @@ impl StopImpact {
 
 /// The impact of stopping each node on its own. Stopping a node that is already down has none.
 pub(super) fn impact(snapshot: &Snapshot) -> BTreeMap<i32, StopImpact> {
-    let alone = |node: i32| StopImpact {
-        controllers: controllers(snapshot, node),
-        ..StopImpact::default()
-    };
-    let mut all: BTreeMap<i32, StopImpact> =
-        snapshot.nodes.keys().map(|node| (*node, alone(*node))).collect();
+    let mut all: BTreeMap<i32, StopImpact> = BTreeMap::new();
+    for &node in snapshot.nodes.keys() {
+        all.entry(node).or_default().controllers = controllers(snapshot, node);
+    }
     for part in &snapshot.partitions {
         for node in part.isr.iter().filter(|node| !snapshot.is_down(**node)) {
             if let Some(impact) = all.get_mut(node) {

@@ -58,13 +58,11 @@ pub(super) enum Goal {
 pub(super) async fn run(goal: Goal, args: &Args, cluster: &mut Cluster, out: &mut Out) -> Outcome {
     let moves = plan(goal, &current_layout(cluster).await?)?;
     show(&moves, out)?;
-    if moves.is_empty() || !args.execute {
-        let hint = if moves.is_empty() {
-            "No partitions need to be reassigned."
-        } else {
-            "\nNothing was reassigned: add --execute to apply this plan."
-        };
-        return if out.format == Format::Table { out.line(hint) } else { Ok(()) };
+    if moves.is_empty() {
+        return out.note("No partitions need to be reassigned.");
+    }
+    if !args.execute {
+        return out.note("\nNothing was reassigned: add --execute to apply this plan.");
     }
     let mut topics = BTreeSet::new();
     let moved = until_signal(execute_plan(goal, args, cluster, out, &mut topics)).await;
@@ -77,7 +75,7 @@ pub(super) async fn run(goal: Goal, args: &Args, cluster: &mut Cluster, out: &mu
         brokers.and(cluster.clear_topic_throttles(&Vec::from_iter(topics)).await)?;
     }
     moved?;
-    if out.format == Format::Table { out.line("Done.") } else { Ok(()) }
+    out.note("Done.")
 }
 
 /// Reassigns partitions in small batches until the goal is reached.
@@ -126,9 +124,7 @@ async fn execute_plan(
                 *id = one.to;
             }
         }
-        if out.format == Format::Table {
-            out.line(&format!("Reassigning {} of {} partitions.", wanted.len(), moves.len()))?;
-        }
+        out.note(&format!("Reassigning {} of {} partitions.", wanted.len(), moves.len()))?;
         let moving: Vec<_> = wanted.keys().cloned().collect();
         let rate = match (args.rate, &throttle) {
             (Some(rate), _) => rate,
@@ -165,10 +161,10 @@ fn plan(goal: Goal, layout: &Layout) -> Outcome<Vec<Move>> {
 }
 
 fn show(moves: &[Move], out: &mut Out) -> Outcome {
-    if moves.is_empty() && out.format == Format::Table {
+    let is_table = out.format == Format::Table;
+    if moves.is_empty() && is_table {
         return Ok(());
     }
-    let is_table = out.format == Format::Table;
     let rows = moves.iter().map(|one| {
         let bytes = if is_table { json!(show_bytes(one.bytes)) } else { json!(one.bytes) };
         json!({

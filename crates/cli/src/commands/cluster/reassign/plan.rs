@@ -73,11 +73,8 @@ impl Layout {
         self.brokers.remove(&node);
         let mut loads = self.loads();
         let mut moves = Vec::new();
-        let mut here: Vec<_> = self
-            .partitions
-            .iter()
-            .filter(|(_, placement)| placement.replicas.contains(&node))
-            .collect();
+        let mut here: Vec<_> = self.partitions.iter().collect();
+        here.retain(|(_, placement)| placement.replicas.contains(&node));
         // Place large partitions first, so that small ones can even out the rest.
         here.sort_by_key(|(_, placement)| std::cmp::Reverse(placement.bytes));
         for (partition, placement) in here {
@@ -85,12 +82,8 @@ impl Layout {
             let to = destinations.into_iter().min_by_key(|id| loads.get(id).copied().unwrap_or(0));
             let to = to.ok_or_else(|| partition.clone())?;
             *loads.entry(to).or_default() += weight(placement);
-            moves.push(Move {
-                partition: partition.clone(),
-                from: node,
-                to,
-                bytes: placement.bytes,
-            });
+            let bytes = placement.bytes;
+            moves.push(Move { partition: partition.clone(), from: node, to, bytes });
         }
         Ok(moves)
     }
@@ -168,33 +161,24 @@ impl BrokerLoads {
         tally
     }
 
-    fn topic(&mut self, id: i32, topic: &str) -> (&mut usize, &mut usize) {
-        let (all, first) = self.topics.entry(id).or_default().entry(topic.to_owned()).or_default();
-        (all, first)
+    fn topic(&mut self, id: i32, topic: &str) -> &mut (usize, usize) {
+        self.topics.entry(id).or_default().entry(topic.to_owned()).or_default()
     }
 
     fn apply(&mut self, one: &Move, placement: Option<&Placement>) {
         let Some(placement) = placement else { return };
         let leads = usize::from(placement.replicas.first() == Some(&one.from));
-        for (id, is_added) in [(one.from, false), (one.to, true)] {
-            let change = |count: &mut usize, by: usize| {
-                *count = if is_added { *count + by } else { count.saturating_sub(by) };
-            };
-            let here = self.here.entry(id).or_default();
-            if is_added {
-                here.insert(one.partition.clone())
-            } else {
-                here.remove(&one.partition)
-            };
-            let load = self.loads.entry(id).or_default();
-            *load = match is_added {
-                true => load.saturating_add(weight(placement)),
-                false => load.saturating_sub(weight(placement)),
-            };
-            let (all, first) = self.topic(id, &one.partition.topic);
-            change(all, 1);
-            change(first, leads);
-        }
+        self.here.entry(one.from).or_default().remove(&one.partition);
+        let load = self.loads.entry(one.from).or_default();
+        *load = load.saturating_sub(weight(placement));
+        let (all, first) = self.topic(one.from, &one.partition.topic);
+        (*all, *first) = (all.saturating_sub(1), first.saturating_sub(leads));
+
+        self.here.entry(one.to).or_default().insert(one.partition.clone());
+        let load = self.loads.entry(one.to).or_default();
+        *load = load.saturating_add(weight(placement));
+        let (all, first) = self.topic(one.to, &one.partition.topic);
+        (*all, *first) = (*all + 1, *first + leads);
     }
 
     /// Scores how much a move unbalances a topic's replicas and leaders; lower is better. This matters

@@ -90,7 +90,7 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
         out.rows(&COLUMNS, steps.iter().map(Step::value).collect())?;
     }
     if args.dry_run {
-        return if is_table { out.line("\nNothing was changed.") } else { Ok(()) };
+        return out.note("\nNothing was changed.");
     }
     out.flush()?;
     if !raised.is_empty() {
@@ -103,9 +103,8 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
     for step in &steps {
         if let Some([_, to]) = step.min_isr {
             let change = AlterConfigOp::Set(MIN_ISR.to_owned(), to.to_string());
-            cluster
-                .incremental_alter_configs(&ConfigResource::topic(&step.topic), &[change])
-                .await?;
+            let topic = ConfigResource::topic(&step.topic);
+            cluster.incremental_alter_configs(&topic, &[change]).await?;
         }
     }
     match is_table {
@@ -179,12 +178,8 @@ async fn steps(
         let replicas = topic.partitions.iter().map(|part| part.replica_nodes.len());
         let fewest = replicas.min().unwrap_or(0);
         let replicas = [fewest, fewest.max(count)];
-        let mut step = Step {
-            topic: name.to_owned(),
-            partitions: topic.partitions.len(),
-            replicas,
-            min_isr: None,
-        };
+        let partitions = topic.partitions.len();
+        let mut step = Step { topic: name.to_owned(), partitions, replicas, min_isr: None };
         if topic.is_internal {
             let settings = cluster.describe_config(&ConfigResource::topic(name), false).await?;
             let mut own = settings.iter().filter(|entry| entry.is_set(ConfigType::Topic));

@@ -2,13 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::client::TopicPartition;
+pub(super) use crate::client::admin::reassignments::Assignment;
 
 /// The rack of each broker.
 pub(super) type Brokers = BTreeMap<i32, Option<String>>;
-
-/// The current or planned replicas of each partition.
-pub(super) type Assignment = BTreeMap<TopicPartition, Vec<i32>>;
 
 /// Extends each partition that has fewer than `count` replicas. Existing replicas keep their order, so no
 /// leader changes. New ones go to the brokers with the fewest replicas of the topic, preferring unused racks.
@@ -51,6 +48,7 @@ pub(super) fn min_isr(replicas: usize) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::client::TopicPartition;
 
     fn alone(topic: &str, count: i32) -> Assignment {
         (0..count).map(|index| (TopicPartition::new(topic, index), vec![1])).collect()
