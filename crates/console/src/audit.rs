@@ -1,8 +1,6 @@
 //! Audit and log output of the console. Every login result goes through [`session`], and every change through
 //! [`action`].
 
-use std::fmt;
-
 use ottla_broker::observability::audit::{AuditActor, AuditEvent, AuditKind, AuditOutcome};
 use ottla_broker::{Broker, ForwardedClient};
 use ottla_client::text::escape;
@@ -44,23 +42,19 @@ pub(crate) fn session(broker: &Broker, identity: &ForwardedClient, event: Sessio
             detail,
         });
     };
+    let user = describe(identity);
     match event {
         SessionEvent::LoggedIn => {
-            authenticated(AuditOutcome::Success, Some(&*identity.principal), "")
+            authenticated(AuditOutcome::Success, Some(&*identity.principal), "");
+            tracing::info!("{user} logged in to the console");
         }
-        SessionEvent::Rejected(reason) => authenticated(AuditOutcome::Failure, None, reason),
-        SessionEvent::Ended(_) => {}
-    }
-    let actor = Actor(identity);
-    match event {
-        SessionEvent::LoggedIn => tracing::info!("{actor} logged in to the console"),
-        // Unauthenticated clients can cause these. A wrong password is also a health issue, which is logged
-        // once.
         SessionEvent::Rejected(reason) => {
-            tracing::debug!("console authentication failed for {actor}: {reason}");
+            authenticated(AuditOutcome::Failure, None, reason);
+            // Unauthenticated clients can cause this. A wrong password is also a health issue, logged once.
+            tracing::debug!("console authentication failed for {user}: {reason}");
         }
         SessionEvent::Ended(reason) => {
-            tracing::info!("the console session of {actor} ended: {reason}")
+            tracing::info!("the console session of {user} ended: {reason}")
         }
     }
 }
@@ -73,28 +67,19 @@ pub(crate) fn action(
     outcome: Outcome<'_>,
 ) {
     broker.env().audit(&audit_event(identity, action, outcome));
-    let actor = Actor(identity);
+    let user = describe(identity);
     let (verb, done, object) = match action {
         Action::Produce { topic } => ("write", "wrote", format!("a record to topic {topic:?}")),
         Action::ResetOffsets { group, to } => {
             ("reset", "reset", format!("the offsets of group {group:?} to {}", escape(to)))
         }
     };
-    match outcome {
-        Outcome::Succeeded => tracing::info!("{actor} {done} {object} from the console"),
-        Outcome::Denied(reason) => {
-            tracing::info!(
-                "{actor} is not allowed to {verb} {object} from the console: {}",
-                escape(reason)
-            );
-        }
-        Outcome::Failed(reason) => {
-            tracing::info!(
-                "{actor} failed to {verb} {object} from the console: {}",
-                escape(reason)
-            );
-        }
-    }
+    let (failure, reason) = match outcome {
+        Outcome::Succeeded => return tracing::info!("{user} {done} {object} from the console"),
+        Outcome::Denied(reason) => ("is not allowed", reason),
+        Outcome::Failed(reason) => ("failed", reason),
+    };
+    tracing::info!("{user} {failure} to {verb} {object} from the console: {}", escape(reason));
 }
 
 fn audit_event<'a>(
@@ -119,10 +104,6 @@ fn actor<'a>(identity: &ForwardedClient, principal: Option<&'a str>) -> AuditAct
     AuditActor { principal, address: identity.address, listener: "console", client_id: "" }
 }
 
-struct Actor<'a>(&'a ForwardedClient);
-
-impl fmt::Display for Actor<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} at {}", escape(&self.0.principal), self.0.address)
-    }
+fn describe(identity: &ForwardedClient) -> String {
+    format!("{} at {}", escape(&identity.principal), identity.address)
 }

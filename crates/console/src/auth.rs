@@ -135,7 +135,7 @@ impl Authenticator {
             && head.version >= Version::HTTP_11
             && FORWARDED.iter().all(|name| !headers.contains_key(*name));
         if self.is_protected || !is_direct {
-            return Err(ApiError::new(StatusCode::UNAUTHORIZED, self.login_hint()));
+            return Err(ApiError::unauthorized(self.login_hint()));
         }
         Ok(Caller { identity: identity(ANONYMOUS, address), is_logged_in: false, has_token: false })
     }
@@ -149,10 +149,7 @@ impl Authenticator {
         if caller.is_logged_in || self.host.is_own_user(peer, self.port) {
             return Ok(());
         }
-        Err(ApiError::new(
-            StatusCode::UNAUTHORIZED,
-            format!("to read records, {}", self.login_hint()),
-        ))
+        Err(ApiError::unauthorized(format!("to read records, {}", self.login_hint())))
     }
 
     /// Instructions for logging in, as part of a message.
@@ -248,7 +245,7 @@ impl Authenticator {
 
     fn reject(&self, identity: &ForwardedClient, reason: &'static str) -> ApiError {
         audit::session(&self.broker, identity, SessionEvent::Rejected(reason));
-        ApiError::new(StatusCode::UNAUTHORIZED, reason)
+        ApiError::unauthorized(reason)
     }
 
     fn open(&self, session: Session) -> String {

@@ -53,22 +53,13 @@ pub(crate) enum ReportError {
 pub(crate) type ByNode<T> = BTreeMap<i32, Result<T, ReportError>>;
 
 /// Recent samples of all brokers' reports for one [`Query`], oldest first.
+#[derive(Default)]
 struct ReportCache<T> {
     reports: Mutex<VecDeque<(Monotonic, Arc<ByNode<T>>)>>,
     /// Held during a refresh, so that concurrent requests share one refresh.
     refresh_lock: Arc<tokio::sync::Mutex<()>>,
     /// Whether the latest refresh took at least [`SLOW_MS`].
     is_slow: AtomicBool,
-}
-
-impl<T> Default for ReportCache<T> {
-    fn default() -> Self {
-        Self {
-            reports: Mutex::default(),
-            refresh_lock: Arc::default(),
-            is_slow: AtomicBool::default(),
-        }
-    }
 }
 
 /// The latest reports, with earlier ones to compute rates from.
@@ -181,14 +172,11 @@ impl Cluster {
         self.query_all(&Query::Clients).await
     }
 
-    async fn cached<T>(
+    async fn cached<T: DeserializeOwned + Send + Sync + 'static>(
         self: &Arc<Self>,
         cache: fn(&Self) -> &ReportCache<T>,
         query: Query,
-    ) -> Samples<T>
-    where
-        T: DeserializeOwned + Send + Sync + 'static,
-    {
+    ) -> Samples<T> {
         let now = self.broker.env().monotonic();
         if let Some(samples) = cache(self).latest(now, FRESH_MS) {
             return samples;

@@ -25,6 +25,10 @@ impl ApiError {
         Self::new(StatusCode::NOT_FOUND, format!("{what} does not exist"))
     }
 
+    pub(crate) fn unauthorized(message: impl Into<String>) -> Self {
+        Self::new(StatusCode::UNAUTHORIZED, message)
+    }
+
     pub(crate) fn denied(message: impl Into<String>) -> Self {
         Self::new(StatusCode::FORBIDDEN, message)
     }

@@ -155,12 +155,9 @@ async fn serve(
     State(console): State<Arc<Console>>,
     ConnectInfo(peer): ConnectInfo<SocketAddr>,
     request: axum::extract::Request,
-) -> Response {
+) -> Result<Response, ApiError> {
     let (head, body) = request.into_parts();
-    let (body, body_permit) = match read_body(&console, body).await {
-        Ok(read) => read,
-        Err(error) => return error.into_response(),
-    };
+    let (body, body_permit) = read_body(&console, body).await?;
     let request = Request::new(peer, head, body);
     let queue = if request.is_login() { &console.logins } else { &console.requests };
     let permit = Arc::clone(queue).acquire_owned().await;
@@ -170,22 +167,14 @@ async fn serve(
         let runtime = tokio::runtime::Handle::current();
         runtime.block_on(tokio::time::timeout(REQUEST_TIMEOUT, handlers::route(&console, &request)))
     });
-    let result = match work.await {
-        Ok(Ok(result)) => result,
-        Ok(Err(_)) => {
-            Err(ApiError::new(StatusCode::GATEWAY_TIMEOUT, "the cluster did not respond in time"))
-        }
-        Err(_) => Err(ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, "internal error")),
-    };
-    match result {
-        Ok(response) => {
-            let mut headers = HeaderMap::new();
-            headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
-            headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
-            let cookie = response.cookie.and_then(|cookie| HeaderValue::from_str(&cookie).ok());
-            headers.extend(cookie.map(|cookie| (header::SET_COOKIE, cookie)));
-            (headers, response.body + "\n").into_response()
-        }
-        Err(error) => error.into_response(),
-    }
+    let failed = |_| ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, "internal error");
+    let late =
+        |_| ApiError::new(StatusCode::GATEWAY_TIMEOUT, "the cluster did not respond in time");
+    let response = work.await.map_err(failed)?.map_err(late)??;
+    let mut headers = HeaderMap::new();
+    headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    let cookie = response.cookie.and_then(|cookie| HeaderValue::from_str(&cookie).ok());
+    headers.extend(cookie.map(|cookie| (header::SET_COOKIE, cookie)));
+    Ok((headers, response.body + "\n").into_response())
 }

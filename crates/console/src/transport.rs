@@ -29,8 +29,9 @@ use crate::unsupported_peers::UnsupportedPeers;
 /// How long another node may take to respond.
 pub(crate) const PEER_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// The host in the address of the local connection. Its port is 0, which no real listener has.
-const LOCAL_HOST: &str = "this-node";
+/// The host in the bootstrap address, which resolves to the local connection. Its port is 0, which no real
+/// listener has.
+pub(crate) const LOCAL_HOST: &str = "this-node";
 
 /// Opens the Kafka client's connections for one user.
 #[derive(Clone)]
@@ -44,22 +45,14 @@ pub(crate) struct Dialer {
 }
 
 impl Dialer {
-    /// The bootstrap address, which resolves to the local connection.
-    pub(crate) fn bootstrap_address() -> Address {
-        Address { host: LOCAL_HOST.to_owned(), port: 0 }
-    }
-
     /// Connects to this node. Metadata responses on the connection have the inter-broker listener's
     /// addresses.
     fn local(&self) -> LocalConnection {
         let name = self.broker.config().inter_broker_listener().to_owned();
         let advertised = Some(Endpoint { host: LOCAL_HOST.to_owned(), port: 0 });
         let kind = ListenerKind::Broker;
-        LocalConnection::new(
-            &self.broker,
-            &self.identity,
-            Listener { name, kind, advertised, port: 0, gateway: None, sasl: None },
-        )
+        let listener = Listener { name, kind, advertised, port: 0, gateway: None, sasl: None };
+        LocalConnection::new(&self.broker, &self.identity, listener)
     }
 
     /// The broker whose inter-broker listener advertises `address`.

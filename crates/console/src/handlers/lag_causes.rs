@@ -175,13 +175,10 @@ impl Evidence<'_> {
             false => "Consumers with isolation.level=read_committed wait until it ends".to_owned(),
         };
         let age = format_duration(self.now - since);
-        LagCause {
-            cause: "transaction",
-            message: format!(
-                "an open transaction of {owner} has blocked {partition} at offset {start} for \
-                 {age}. {end}"
-            ),
-        }
+        let message = format!(
+            "an open transaction of {owner} has blocked {partition} at offset {start} for {age}. {end}"
+        );
+        LagCause { cause: "transaction", message }
     }
 
     fn throttle(&self, member: &GroupMember) -> Option<LagCause> {
@@ -192,13 +189,9 @@ impl Evidence<'_> {
         };
         let mut clients = self.clients.iter().filter(is_member);
         clients.find(|client| client.throttled_until > self.now - THROTTLED_MS)?;
-        Some(LagCause {
-            cause: "throttle",
-            message: format!(
-                "a quota throttles {}; run `ottla quota list` to see the quotas",
-                name(member)
-            ),
-        })
+        let name = name(member);
+        let message = format!("a quota throttles {name}; run `ottla quota list` to see the quotas");
+        Some(LagCause { cause: "throttle", message })
     }
 
     /// Reports a member that is stuck, or that has most of the group's lag.
@@ -210,11 +203,8 @@ impl Evidence<'_> {
             self.partitions.iter().filter(is_assigned).filter(|entry| entry.lag() > 0).collect();
         let lag: i64 = lagging.iter().map(|entry| entry.lag()).sum();
         let is_in = |commit: &&Commit| {
-            let of = |entry: &&Position| {
-                let partition = &entry.row.partition;
-                (&*partition.topic, partition.partition) == (&*commit.topic, commit.partition)
-            };
-            lagging.iter().any(of)
+            let mut partitions = lagging.iter().map(|entry| &entry.row.partition);
+            partitions.any(|p| p.topic == commit.topic && p.partition == commit.partition)
         };
         let last = self.commits.iter().filter(is_in).map(|commit| commit.at).max();
         let idle = last.map(|last| self.now - last).filter(|idle| *idle >= STUCK_MS);

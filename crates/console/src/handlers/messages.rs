@@ -162,13 +162,9 @@ async fn start_offsets(
 ) -> Handled<Offsets> {
     let from = request.param("from").unwrap_or_default();
     let (kind, value) = from.split_once(':').unwrap_or((from, ""));
-    let number = || -> Handled<i64> {
-        value.parse().map_err(|_| {
-            ApiError::bad_request(format!(
-                "invalid from={from}: expected {kind}:N, where N is a number"
-            ))
-        })
-    };
+    let invalid =
+        |expected: &str| ApiError::bad_request(format!("invalid from={from}: expected {expected}"));
+    let number = || value.parse().map_err(|_| invalid(&format!("{kind}:N, where N is a number")));
     match kind {
         "start" => Ok(starts.clone()),
         "end" => Ok(ends.clone()),
@@ -182,9 +178,7 @@ async fn start_offsets(
             offsets.extend(found);
             Ok(offsets)
         }
-        _ => Err(ApiError::bad_request(format!(
-            "invalid from={from}: expected newest, start, end, offset:N or time:MS"
-        ))),
+        _ => Err(invalid("newest, start, end, offset:N or time:MS")),
     }
 }
 
@@ -327,10 +321,8 @@ impl Search {
             windows.any(|window| window.eq_ignore_ascii_case(needle))
         };
         let (key, value) = (record.key.as_deref(), record.value.as_deref());
-        let in_headers = || {
-            let headers = record.headers.iter();
-            headers.clone().any(|header| has(Some(&header.key)) || has(header.value.as_deref()))
-        };
+        let in_headers =
+            || record.headers.iter().any(|h| has(Some(&h.key)) || has(h.value.as_deref()));
         match self.within.as_str() {
             "key" => has(key),
             "value" => has(value),

@@ -21,7 +21,7 @@ use std::time::Duration;
 use axum::http::StatusCode;
 use axum::http::request::Parts;
 use bytes::Bytes;
-use ottla_client::{Access, Cluster as Kafka, Target};
+use ottla_client::{Access, Address, Cluster as Kafka, Target};
 use ottla_security::{Operation, Resource};
 use percent_encoding::percent_decode_str;
 use serde::Serialize;
@@ -32,7 +32,7 @@ use crate::api::Page;
 use crate::audit::{self, Action, Outcome};
 use crate::auth::Caller;
 use crate::error::ApiError;
-use crate::transport::Dialer;
+use crate::transport::{Dialer, LOCAL_HOST};
 
 /// The timeout of the handlers' Kafka client.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -131,7 +131,7 @@ impl Context<'_> {
         };
         let access = Access::with_connector(std::sync::Arc::new(dialer));
         let target = Target {
-            brokers: vec![Dialer::bootstrap_address()],
+            brokers: vec![Address { host: LOCAL_HOST.to_owned(), port: 0 }],
             timeout: TIMEOUT,
             access: access.into(),
             are_controllers: false,
@@ -158,7 +158,7 @@ impl Context<'_> {
             true => work.await,
             false => {
                 let hint = self.console.authenticator.login_hint();
-                Err(ApiError::new(StatusCode::UNAUTHORIZED, format!("to make changes, {hint}")))
+                Err(ApiError::unauthorized(format!("to make changes, {hint}")))
             }
         };
         guard.report(match &result {
@@ -193,8 +193,8 @@ impl Context<'_> {
 
 /// Authenticates a request and runs its handler. The session handler does its own authentication.
 pub(crate) async fn route(console: &Console, request: &Request) -> Handled<Response> {
-    let (method, path) = (request.head.method.as_str(), request.path.iter().map(String::as_str));
-    let path: Vec<&str> = path.collect();
+    let method = request.head.method.as_str();
+    let path: Vec<&str> = request.path.iter().map(String::as_str).collect();
     if path == ["session"] {
         return session::handle(console, request).await;
     }

@@ -12,16 +12,13 @@ use crate::api::Produced;
 use crate::audit::Action;
 
 /// The request body: the record to produce.
-#[derive(Deserialize)]
+#[derive(Default, Deserialize)]
+#[serde(default)]
 struct Draft {
-    #[serde(default)]
     partition: Option<i32>,
-    #[serde(default)]
     key: Option<String>,
     /// `null` is a tombstone, which deletes the key from a compacted topic.
-    #[serde(default)]
     value: Option<String>,
-    #[serde(default)]
     headers: Vec<(String, String)>,
 }
 

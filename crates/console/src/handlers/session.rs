@@ -19,15 +19,15 @@ struct LogIn {
 
 pub(super) async fn handle(console: &Console, request: &Request) -> Handled<Response> {
     let (broker, authenticator) = (&console.cluster.broker, &console.authenticator);
-    let caller = authenticator.authenticate(request.peer, &request.head);
+    // `GET` and `POST` need no session, but must pass the Host and origin checks.
+    let caller = match authenticator.authenticate(request.peer, &request.head) {
+        Err(error) if error.status != StatusCode::UNAUTHORIZED => Err(error),
+        caller => Ok(caller.ok()),
+    };
     let set_cookie = |cookie| Ok(Response { body: "{}".to_owned(), cookie: Some(cookie) });
     match request.head.method.as_str() {
         "GET" => {
-            // A request with a foreign Host header gets no information; one that only lacks a login does.
-            let caller = match caller {
-                Err(error) if error.status == StatusCode::FORBIDDEN => return Err(error),
-                caller => caller.ok(),
-            };
+            let caller = caller?;
             Ok(respond(Session {
                 node: caller.as_ref().map(|_| broker.node_id().0),
                 cluster: caller.as_ref().map(|_| broker.cluster_id().to_owned()),
@@ -39,12 +39,7 @@ pub(super) async fn handle(console: &Console, request: &Request) -> Handled<Resp
             }))
         }
         "POST" => {
-            // A login needs no session, but must pass the Host and origin checks.
-            if let Err(error) = caller
-                && error.status != StatusCode::UNAUTHORIZED
-            {
-                return Err(error);
-            }
+            caller?;
             let LogIn { user, password, token } = request.json()?;
             let address = request.peer.ip().to_canonical();
             let cookie = match token.is_empty() {

@@ -149,9 +149,7 @@ impl Reader<'_> {
     }
 
     fn take(&mut self, len: usize) -> Option<&[u8]> {
-        let (taken, rest) = self.rest.split_at_checked(len)?;
-        self.rest = rest;
-        Some(taken)
+        self.rest.split_off(..len)
     }
 
     fn bytes(&mut self) -> Option<&[u8]> {

@@ -15,6 +15,7 @@ use std::time::Duration;
 use ottla_client::http;
 use ottla_protocol::ids::Monotonic;
 use parking_lot::Mutex;
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 
 /// The timeout of a registry request. The API request that reads the records waits for it.
@@ -126,10 +127,7 @@ impl Registry {
                         "schema {id} references more than {REFERENCES_MAX} other schemas"
                     ));
                 }
-                let subject = percent_encoding::utf8_percent_encode(
-                    &subject,
-                    percent_encoding::NON_ALPHANUMERIC,
-                );
+                let subject = utf8_percent_encode(&subject, NON_ALPHANUMERIC);
                 let part = self.get(&format!("subjects/{subject}/versions/{version}"))?;
                 parts.push((name, part.schema));
                 pending.push(part.references);
@@ -156,12 +154,9 @@ impl Registry {
 /// Splits `USER:PASSWORD` from a URL, because console users see the URL in error messages.
 fn split_credentials(url: &str) -> (String, Option<String>) {
     let Some((scheme, rest)) = url.split_once("://") else { return (url.to_owned(), None) };
-    let host_ends = rest.find('/').unwrap_or(rest.len());
-    match rest.split_at(host_ends).0.rsplit_once('@') {
-        Some((login, host)) => {
-            let path = rest.get(host_ends..).unwrap_or_default();
-            (format!("{scheme}://{host}{path}"), Some(login.to_owned()))
-        }
+    let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+    match authority.rsplit_once('@') {
+        Some((login, host)) => (format!("{scheme}://{host}{path}"), Some(login.to_owned())),
         None => (url.to_owned(), None),
     }
 }

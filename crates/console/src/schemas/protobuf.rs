@@ -55,19 +55,12 @@ impl Schema {
     /// nested messages.
     fn message(&self, record: &mut &[u8]) -> Option<MessageDescriptor> {
         let count = varint(record)?;
-        let mut indexes = (0..count).map(|_| varint(record)).collect::<Option<Vec<_>>>()?;
+        let indexes = (0..count).map(|_| varint(record)).collect::<Option<Vec<_>>>()?;
         // An empty list is the short form of `[0]`, the first message.
-        if indexes.is_empty() {
-            indexes.push(0);
-        }
-        let (first, inner) = indexes.split_first()?;
+        let (first, inner) = indexes.split_first().unwrap_or((&0, &[]));
         let file = self.pool.get_file_by_name(ROOT_FILE)?;
-        let mut message = file.messages().nth(*first)?;
-        for index in inner {
-            let next = message.child_messages().nth(*index)?;
-            message = next;
-        }
-        Some(message)
+        let outer = file.messages().nth(*first)?;
+        inner.iter().try_fold(outer, |message, index| message.child_messages().nth(*index))
     }
 }
 
@@ -75,8 +68,7 @@ impl Schema {
 fn varint(rest: &mut &[u8]) -> Option<usize> {
     let mut number = 0;
     for shift in [0, 7, 14] {
-        let (byte, after) = rest.split_first()?;
-        *rest = after;
+        let byte = rest.split_off_first()?;
         number |= usize::from(byte & 0x7f) << shift;
         if byte & 0x80 == 0 {
             return (number & 1 == 0).then_some(number >> 1);
