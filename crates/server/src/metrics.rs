@@ -37,6 +37,20 @@ impl Page {
         self.sample(name, &[], value);
     }
 
+    /// Writes a gauge that has one label, with a sample for each value of the label.
+    fn gauge_by(
+        &mut self,
+        name: &str,
+        help: &str,
+        label: &str,
+        samples: impl IntoIterator<Item = (impl AsRef<str>, impl Display)>,
+    ) {
+        self.head(name, "gauge", help);
+        for (text, value) in samples {
+            self.sample(name, &[(label, text.as_ref())], value);
+        }
+    }
+
     fn sample(&mut self, name: &str, labels: &[(&str, &str)], value: impl Display) {
         self.0.push_str(name);
         for (index, (label, text)) in labels.iter().enumerate() {
@@ -109,11 +123,8 @@ fn requests(page: &mut Page, broker: &Broker) {
         }
     }
     let name = "kafka_server_sharegroupmetrics_recordacknowledgements_total";
-    page.head(
-        name,
-        "counter",
-        "Records that share group members acknowledged, by acknowledgement type.",
-    );
+    let help = "Records that share group members acknowledged, by acknowledgement type.";
+    page.head(name, "counter", help);
     for (kind, counter) in ["accept", "release", "reject"].iter().zip(&metrics.acknowledged) {
         page.sample(name, &[("ackType", kind)], counter.get());
     }
@@ -174,11 +185,8 @@ fn listeners(page: &mut Page, status: &NodeStatus) {
     family("ottla_tls_handshakes_failed_total", "counter", help, |c| c.handshakes_failed);
     let help = "Connections closed by an internal error.";
     family("ottla_connection_panics_total", "counter", help, |c| c.panics);
-    let name = "ottla_certificate_days";
-    page.head(name, "gauge", "Days until the certificate of a listener expires.");
-    for (listener, left) in status.keys.days_to_expiry() {
-        page.sample(name, &[("listener", listener)], left);
-    }
+    let help = "Days until the certificate of a listener expires.";
+    page.gauge_by("ottla_certificate_days", help, "listener", status.keys.days_to_expiry());
     let open = status.connections.connections();
     page.gauge("ottla_connections", "Open connections on all listeners.", open);
 }
@@ -186,11 +194,6 @@ fn listeners(page: &mut Page, status: &NodeStatus) {
 /// Renders the usage and throttle time of clients that have a quota.
 fn quotas(page: &mut Page, broker: &Broker) {
     let usage = broker.quotas.usage(broker.env().monotonic());
-    let of = |one: &Usage| match one.quota {
-        Quota::Produce | Quota::Fetch => "kafka_server_quota_byte_rate",
-        Quota::Request => "kafka_server_quota_request_time",
-        Quota::Mutation => "kafka_server_quota_mutation_rate",
-    };
     let mut family = |name: &str, help: &str, value: &dyn Fn(&Usage) -> Option<f64>| {
         page.head(name, "gauge", help);
         for (one, value) in usage.iter().filter_map(|one| Some((one, value(one)?))) {
@@ -200,19 +203,13 @@ fn quotas(page: &mut Page, broker: &Broker) {
             page.sample(name, &labels, value);
         }
     };
-    for (name, help) in [
-        ("kafka_server_quota_byte_rate", "Byte rate of clients with a quota, in bytes per second."),
-        (
-            "kafka_server_quota_request_time",
-            "Request handler time of clients with a quota, in percent of a thread.",
-        ),
-        (
-            "kafka_server_quota_mutation_rate",
-            "Partitions created or deleted per second by clients with a quota.",
-        ),
-    ] {
-        family(name, help, &|one| (of(one) == name).then_some(one.rate));
-    }
+    let rate = |one: &Usage, quotas: &[Quota]| quotas.contains(&one.quota).then_some(one.rate);
+    let help = "Byte rate of clients with a quota, in bytes per second.";
+    family("kafka_server_quota_byte_rate", help, &|one| rate(one, &[Quota::Produce, Quota::Fetch]));
+    let help = "Request handler time of clients with a quota, in percent of a thread.";
+    family("kafka_server_quota_request_time", help, &|one| rate(one, &[Quota::Request]));
+    let help = "Partitions created or deleted per second by clients with a quota.";
+    family("kafka_server_quota_mutation_rate", help, &|one| rate(one, &[Quota::Mutation]));
     let help = "Average throttle time of throttled requests, in milliseconds.";
     family("kafka_server_quota_throttle_time", help, &|one| Some(one.throttle_ms));
 }
@@ -234,21 +231,13 @@ fn transactions(page: &mut Page, broker: &Broker) {
     }
     let help = "Producer ids tracked by the partitions on this broker.";
     page.gauge("kafka_server_replicamanager_produceridcount", help, producers);
-    page.gauge(
-        "kafka_server_replicamanager_partitionswithlatetransactionscount",
-        "Partitions with a transaction open for longer than the maximum timeout.",
-        late,
-    );
-    page.counter(
-        "kafka_server_addpartitionstotxnmanager_verificationfailurerate_total",
-        "Transaction verifications that failed.",
-        broker.metrics.failed_verification.get(),
-    );
-    let name = "ottla_transactional_ids";
-    page.head(name, "gauge", "Transactional ids that this broker coordinates, by state.");
-    for (state, count) in broker.transactional_ids() {
-        page.sample(name, &[("state", state)], count);
-    }
+    let help = "Partitions with a transaction open for longer than the maximum timeout.";
+    page.gauge("kafka_server_replicamanager_partitionswithlatetransactionscount", help, late);
+    let name = "kafka_server_addpartitionstotxnmanager_verificationfailurerate_total";
+    let help = "Transaction verifications that failed.";
+    page.counter(name, help, broker.metrics.failed_verification.get());
+    let help = "Transactional ids that this broker coordinates, by state.";
+    page.gauge_by("ottla_transactional_ids", help, "state", broker.transactional_ids());
 }
 
 /// Renders the metrics that clients push (KIP-714). For example,
@@ -269,11 +258,8 @@ fn clients(page: &mut Page, broker: &Broker) {
         let address = facts.address.ip().to_string();
         let values =
             [&id, &facts.client_id, &facts.software_name, &facts.software_version, &address];
-        let mut labels: Vec<(String, &str)> = OWN
-            .into_iter()
-            .zip(values)
-            .map(|(own, value)| (own.to_owned(), value.as_str()))
-            .collect();
+        let mut labels: Vec<_> =
+            OWN.map(str::to_owned).into_iter().zip(values.map(String::as_str)).collect();
         for (attribute, value) in sample.attributes {
             let attribute = sanitize_name(attribute);
             if labels.iter().all(|(label, _)| *label != attribute) {
@@ -319,11 +305,8 @@ fn process(page: &mut Page) {
     page.gauge("process_threads", "Threads.", process.threads);
     page.gauge("process_open_fds", "Open file descriptors.", process.descriptors);
     let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
-    page.gauge(
-        "process_max_fds",
-        "Maximum number of open file descriptors.",
-        limit.unwrap_or(u64::MAX),
-    );
+    let help = "Maximum number of open file descriptors.";
+    page.gauge("process_max_fds", help, limit.unwrap_or(u64::MAX));
 }
 
 #[cfg(test)]

@@ -12,17 +12,12 @@ use crate::metrics::Page;
 const SERIES_MAX: usize = 10_000;
 
 pub(super) fn render(page: &mut Page, broker: &Broker) {
-    build(page);
+    let help = "Always 1; the label holds the running version.";
+    page.gauge_by("ottla_build_info", help, "version", [(env!("CARGO_PKG_VERSION"), 1)]);
     health_issues(page, broker);
     disks(page, broker);
     logs(page, broker);
     groups(page, broker);
-}
-
-fn build(page: &mut Page) {
-    const NAME: &str = "ottla_build_info";
-    page.head(NAME, "gauge", "Always 1; the label holds the running version.");
-    page.sample(NAME, &[("version", env!("CARGO_PKG_VERSION"))], 1);
 }
 
 fn health_issues(page: &mut Page, broker: &Broker) {
@@ -32,28 +27,22 @@ fn health_issues(page: &mut Page, broker: &Broker) {
         *subjects += 1;
         *cases += issue.count;
     }
-    let (current, cases) = ("ottla_troubles", "ottla_trouble_cases");
-    page.head(current, "gauge", "Active health issues, by cause; /readyz describes them.");
-    for (cause, (subjects, _)) in &causes {
-        page.sample(current, &[("cause", cause)], subjects);
-    }
-    page.head(cases, "gauge", "Occurrences of the active health issues, by cause.");
-    for (cause, (_, count)) in &causes {
-        page.sample(cases, &[("cause", cause)], count);
-    }
+    let help = "Active health issues, by cause; /readyz describes them.";
+    let subjects = causes.iter().map(|(cause, (subjects, _))| (cause, subjects));
+    page.gauge_by("ottla_troubles", help, "cause", subjects);
+    let help = "Occurrences of the active health issues, by cause.";
+    let cases = causes.iter().map(|(cause, (_, cases))| (cause, cases));
+    page.gauge_by("ottla_trouble_cases", help, "cause", cases);
 }
 
 fn disks(page: &mut Page, broker: &Broker) {
     let spaces = broker.disk_usage();
-    let (free, size) = ("ottla_log_directory_free_bytes", "ottla_log_directory_size_bytes");
-    page.head(free, "gauge", "Available disk space of a log directory, in bytes.");
-    for space in &spaces {
-        page.sample(free, &[("directory", &space.path.display().to_string())], space.available);
-    }
-    page.head(size, "gauge", "Size of the file system of a log directory, in bytes.");
-    for space in &spaces {
-        page.sample(size, &[("directory", &space.path.display().to_string())], space.total);
-    }
+    let help = "Available disk space of a log directory, in bytes.";
+    let free = spaces.iter().map(|space| (space.path.display().to_string(), space.available));
+    page.gauge_by("ottla_log_directory_free_bytes", help, "directory", free);
+    let help = "Size of the file system of a log directory, in bytes.";
+    let sizes = spaces.iter().map(|space| (space.path.display().to_string(), space.total));
+    page.gauge_by("ottla_log_directory_size_bytes", help, "directory", sizes);
 }
 
 fn logs(page: &mut Page, broker: &Broker) {
@@ -86,20 +75,19 @@ fn groups(page: &mut Page, broker: &Broker) {
     for shard in broker.groups.look(|shard| shard.groups_by_state()) {
         shard.into_iter().for_each(|(state, count)| *states.entry(state).or_default() += count);
     }
-    let name = "ottla_groups";
-    page.head(name, "gauge", "Groups that this broker coordinates, by state.");
-    for (state, count) in states {
-        page.sample(name, &[("state", state)], count);
-    }
+    page.gauge_by(
+        "ottla_groups",
+        "Groups that this broker coordinates, by state.",
+        "state",
+        states,
+    );
     // Consumer lag. Collect the committed offsets shard by shard and read the partitions afterwards, so that
     // no two locks are held at once.
     let mut committed_offsets = Vec::new();
     broker.groups.look(|shard| {
-        for (group, topic, partition, offset) in shard.committed() {
-            if committed_offsets.len() < SERIES_MAX {
-                committed_offsets.push((group.clone(), topic.clone(), partition, offset));
-            }
-        }
+        let committed = shard.committed().take(SERIES_MAX - committed_offsets.len());
+        committed_offsets
+            .extend(committed.map(|(g, t, index, at)| (g.clone(), t.clone(), index, at)));
     });
     let image = broker.image();
     let lag = |(group, topic, index, offset): (ByteString, ByteString, i32, i64)| {
@@ -124,11 +112,8 @@ fn groups(page: &mut Page, broker: &Broker) {
         page.sample(name, &labels, lag);
     }
     let name = "kafka_consumergroup_lag_seconds";
-    page.head(
-        name,
-        "gauge",
-        "Age of the oldest record that a group has not committed, in seconds.",
-    );
+    let help = "Age of the oldest record that a group has not committed, in seconds.";
+    page.head(name, "gauge", help);
     let now = broker.env().now().wall;
     for (group, topic, index, lag, written) in &lags {
         let age = written.map(|written| now.0.saturating_sub(written.0).max(0) as f64 / 1000.0);

@@ -11,14 +11,7 @@ use ottla_protocol::ids::Monotonic;
 use crate::metrics::Page;
 
 /// The quantiles that Kafka's histograms report.
-const QUANTILES: [(f64, &str); 6] = [
-    (0.5, "0.5"),
-    (0.75, "0.75"),
-    (0.95, "0.95"),
-    (0.98, "0.98"),
-    (0.99, "0.99"),
-    (0.999, "0.999"),
-];
+const QUANTILES: [f64; 6] = [0.5, 0.75, 0.95, 0.98, 0.99, 0.999];
 
 /// Quantiles cover the last one to two windows of this length, so that they reflect the current latency.
 const WINDOW_MS: i64 = 60_000;
@@ -70,11 +63,8 @@ pub(super) fn render(page: &mut Page, broker: &Broker, window: &mut QuantileWind
         }
     }
     window.rotate(read, broker.env().monotonic());
-    page.head(
-        SECONDS,
-        "histogram",
-        "Time from the start of a request until its response is ready, in seconds.",
-    );
+    let help = "Time from the start of a request until its response is ready, in seconds.";
+    page.head(SECONDS, "histogram", help);
     for (request, latency) in &latencies {
         histogram(page, request, &latency.total);
     }
@@ -94,8 +84,8 @@ impl QuantileWindow {
 }
 
 fn summary(page: &mut Page, family: &str, request: &str, all: &Times, recent: &Times) {
-    for (quantile, text) in QUANTILES {
-        let labels = [("request", request), ("quantile", text)];
+    for quantile in QUANTILES {
+        let labels = [("request", request), ("quantile", &quantile.to_string())];
         // A quantile without observations is NaN, as in Prometheus' own summaries.
         page.sample(family, &labels, recent.quantile_ms(quantile).unwrap_or(f64::NAN));
     }

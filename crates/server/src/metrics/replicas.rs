@@ -27,55 +27,32 @@ pub(super) fn render(page: &mut Page, broker: &Broker) {
     let failed = directories.filter(|directory| directory.offline().is_some()).count();
     let fenced = image.brokers().filter(|broker| broker.fenced).count();
     let local = broker.partitions.all().len();
-    for (name, help, value) in [
-        ("server_replicamanager_partitioncount", "Partitions on this broker.", local),
-        ("server_replicamanager_leadercount", "Partitions that this broker leads.", counts.led),
-        (
-            "server_replicamanager_underreplicatedpartitions",
-            "Under-replicated partitions that this broker leads.",
-            counts.under_replicated,
-        ),
-        (
-            "server_replicamanager_underminisrpartitioncount",
-            "Partitions that this broker leads with an ISR below min.insync.replicas.",
-            counts.under_min_isr,
-        ),
-        (
-            "server_replicamanager_atminisrpartitioncount",
-            "Partitions that this broker leads with an ISR at min.insync.replicas.",
-            counts.at_min_isr,
-        ),
-        (
-            "server_replicamanager_offlinereplicacount",
-            "Offline replicas on this broker.",
-            counts.offline,
-        ),
-        ("log_logmanager_offlinelogdirectorycount", "Offline log directories.", failed),
-        ("controller_kafkacontroller_globaltopiccount", "Topics.", image.topics().count()),
-        ("controller_kafkacontroller_globalpartitioncount", "Partitions.", counts.all),
-        (
-            "controller_kafkacontroller_offlinepartitionscount",
-            "Partitions without an available leader.",
-            counts.leaderless,
-        ),
-        (
-            "controller_kafkacontroller_preferredreplicaimbalancecount",
-            "Partitions whose leader is not the preferred replica.",
-            counts.not_preferred,
-        ),
-        (
-            "controller_kafkacontroller_activebrokercount",
-            "Registered brokers that are unfenced.",
-            image.broker_count() - fenced,
-        ),
-        (
-            "controller_kafkacontroller_fencedbrokercount",
-            "Registered brokers that are fenced.",
-            fenced,
-        ),
-    ] {
-        page.gauge(&format!("kafka_{name}"), help, value);
-    }
+    page.gauge("kafka_server_replicamanager_partitioncount", "Partitions on this broker.", local);
+    let help = "Partitions that this broker leads.";
+    page.gauge("kafka_server_replicamanager_leadercount", help, counts.led);
+    let name = "kafka_server_replicamanager_underreplicatedpartitions";
+    let help = "Under-replicated partitions that this broker leads.";
+    page.gauge(name, help, counts.under_replicated);
+    let help = "Partitions that this broker leads with an ISR below min.insync.replicas.";
+    page.gauge("kafka_server_replicamanager_underminisrpartitioncount", help, counts.under_min_isr);
+    let help = "Partitions that this broker leads with an ISR at min.insync.replicas.";
+    page.gauge("kafka_server_replicamanager_atminisrpartitioncount", help, counts.at_min_isr);
+    let help = "Offline replicas on this broker.";
+    page.gauge("kafka_server_replicamanager_offlinereplicacount", help, counts.offline);
+    page.gauge("kafka_log_logmanager_offlinelogdirectorycount", "Offline log directories.", failed);
+    let topics = image.topics().count();
+    page.gauge("kafka_controller_kafkacontroller_globaltopiccount", "Topics.", topics);
+    page.gauge("kafka_controller_kafkacontroller_globalpartitioncount", "Partitions.", counts.all);
+    let help = "Partitions without an available leader.";
+    page.gauge("kafka_controller_kafkacontroller_offlinepartitionscount", help, counts.leaderless);
+    let name = "kafka_controller_kafkacontroller_preferredreplicaimbalancecount";
+    let help = "Partitions whose leader is not the preferred replica.";
+    page.gauge(name, help, counts.not_preferred);
+    let name = "kafka_controller_kafkacontroller_activebrokercount";
+    let help = "Registered brokers that are unfenced.";
+    page.gauge(name, help, image.broker_count() - fenced);
+    let help = "Registered brokers that are fenced.";
+    page.gauge("kafka_controller_kafkacontroller_fencedbrokercount", help, fenced);
     changes(page, broker);
     quorum(page, broker);
 }
@@ -123,36 +100,20 @@ impl Counts {
 /// Renders the ISR change and leader election counters, and the maximum follower lag.
 fn changes(page: &mut Page, broker: &Broker) {
     let metrics = &broker.metrics;
-    for (name, help, counter) in [
-        (
-            "server_replicamanager_isrshrinks",
-            "ISR shrinks of partitions that this broker leads.",
-            &metrics.isr_shrinks,
-        ),
-        (
-            "server_replicamanager_isrexpands",
-            "ISR expansions of partitions that this broker leads.",
-            &metrics.isr_expands,
-        ),
-        (
-            "controller_controllerstats_uncleanleaderelections",
-            "Unclean leader elections in the cluster.",
-            &metrics.unclean_elections,
-        ),
-    ] {
-        page.counter(&format!("kafka_{name}_total"), help, counter.get());
-    }
+    let help = "ISR shrinks of partitions that this broker leads.";
+    page.counter("kafka_server_replicamanager_isrshrinks_total", help, metrics.isr_shrinks.get());
+    let help = "ISR expansions of partitions that this broker leads.";
+    page.counter("kafka_server_replicamanager_isrexpands_total", help, metrics.isr_expands.get());
+    let name = "kafka_controller_controllerstats_uncleanleaderelections_total";
+    let help = "Unclean leader elections in the cluster.";
+    page.counter(name, help, metrics.unclean_elections.get());
     // Kafka's metric is a timer. Ottla elects within a controller command, so it reports only the count.
     let name = "kafka_controller_controllerstats_leaderelectionrateandtimems";
     page.head(name, "summary", "Partition leader elections in the cluster.");
     page.sample(&format!("{name}_count"), &[], metrics.leader_elections.get());
     let name = "kafka_server_replicafetchermanager_maxlag";
-    page.head(
-        name,
-        "gauge",
-        "Maximum lag of a follower replica on this broker, in committed records.",
-    );
-    page.sample(name, &[("clientId", "Replica")], broker.replica_lag());
+    let help = "Maximum lag of a follower replica on this broker, in committed records.";
+    page.gauge_by(name, help, "clientId", [("Replica", broker.replica_lag())]);
 }
 
 /// Renders this node's view of the metadata quorum.
@@ -160,28 +121,13 @@ fn quorum(page: &mut Page, broker: &Broker) {
     // The leader's address is not needed, so the listener name is empty.
     let leader = broker.quorum.leader("");
     let high_watermark = broker.quorum.describe(broker.env().now()).high_watermark;
-    for (name, help, value) in [
-        (
-            "controller_kafkacontroller_activecontrollercount",
-            "1 on the active controller, otherwise 0.",
-            i64::from(leader.id == broker.node_id()),
-        ),
-        (
-            "server_raftmetrics_current_leader",
-            "Node id of the metadata quorum leader; -1 if unknown.",
-            i64::from(leader.id.0),
-        ),
-        (
-            "server_raftmetrics_current_epoch",
-            "Current epoch of the metadata quorum.",
-            i64::from(leader.epoch.0),
-        ),
-        (
-            "server_raftmetrics_high_watermark",
-            "High watermark of the metadata log; -1 if unknown.",
-            high_watermark.0,
-        ),
-    ] {
-        page.gauge(&format!("kafka_{name}"), help, value);
-    }
+    let is_active = u8::from(leader.id == broker.node_id());
+    let help = "1 on the active controller, otherwise 0.";
+    page.gauge("kafka_controller_kafkacontroller_activecontrollercount", help, is_active);
+    let help = "Node id of the metadata quorum leader; -1 if unknown.";
+    page.gauge("kafka_server_raftmetrics_current_leader", help, leader.id.0);
+    let help = "Current epoch of the metadata quorum.";
+    page.gauge("kafka_server_raftmetrics_current_epoch", help, leader.epoch.0);
+    let help = "High watermark of the metadata log; -1 if unknown.";
+    page.gauge("kafka_server_raftmetrics_high_watermark", help, high_watermark.0);
 }
