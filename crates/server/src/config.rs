@@ -108,11 +108,7 @@ const REBALANCE_DELAY: (&str, &str) = ("group.initial.rebalance.delay.ms", "0");
 /// ephemeral, because a custom broker port suggests several nodes on this machine.
 fn packaged_overrides(overrides: &mut Vec<(String, String)>) -> Result<(), StartError> {
     let find = |name: &str| overrides.iter().rev().find(|(key, _)| key == name);
-    let dirs = find("log.dirs").or_else(|| find("log.dir"));
-    let dirs = dirs.map_or_else(
-        || default_data_dir().and_then(|dir| path_to_string(&dir)),
-        |_| Ok(String::new()),
-    )?;
+    let has_dirs = find("log.dirs").is_some() || find("log.dir").is_some();
     let names_delay = find(REBALANCE_DELAY.0).is_some();
     let listeners = find("listeners").map(|(_, listeners)| listeners.clone());
     let names_controller = find("controller.listener.names").is_some();
@@ -131,8 +127,8 @@ fn packaged_overrides(overrides: &mut Vec<(String, String)>) -> Result<(), Start
     if !names_delay {
         overrides.push((REBALANCE_DELAY.0.to_owned(), REBALANCE_DELAY.1.to_owned()));
     }
-    if !dirs.is_empty() {
-        overrides.push(("log.dirs".to_owned(), dirs));
+    if !has_dirs {
+        overrides.push(("log.dirs".to_owned(), path_to_string(&default_data_dir()?)?));
     }
     debug_assert!(PACKAGED.iter().all(|(name, _)| *name != "log.dirs"));
     Ok(())

@@ -23,7 +23,7 @@ use ottla_raft::{
 use ottla_storage::Disk;
 use ottla_storage::dirs::{FormatParams, Formatted, MetaProperties, MetadataDir, format_dirs};
 
-use crate::env::clock::Clock;
+use crate::env::clock::wall_time;
 use crate::env::random_bytes;
 use crate::error::StartError;
 
@@ -54,10 +54,9 @@ pub fn random_uuid() -> Uuid {
 /// The node's log directories and its metadata log directory, without duplicates.
 #[must_use]
 pub fn all_dirs(config: &BrokerConfig) -> Vec<PathBuf> {
-    let mut paths: Vec<PathBuf> = Vec::new();
-    let texts = config.log_dirs().iter().map(String::as_str);
-    for text in texts.chain([config.metadata_log_dir()]) {
-        let path = PathBuf::from(text);
+    let mut paths = Vec::new();
+    let texts = config.log_dirs().iter().map(String::as_str).chain([config.metadata_log_dir()]);
+    for path in texts.map(PathBuf::from) {
         if !paths.contains(&path) {
             paths.push(path);
         }
@@ -129,10 +128,8 @@ pub fn format(
     let cluster_id = format.cluster_id.clone().or(known);
     let cluster_id = cluster_id.unwrap_or_else(|| random_uuid().to_string());
     let voters = first_voters(config, format, directory_id)?;
-    let snapshot = match config.is_controller() {
-        true => Some(bootstrap(format, voters.as_ref())?),
-        false => None,
-    };
+    let snapshot =
+        config.is_controller().then(|| bootstrap(format, voters.as_ref())).transpose()?;
     let params = FormatParams {
         cluster_id: &cluster_id,
         node_id: BrokerId(config.node_id()),
@@ -198,7 +195,7 @@ fn first_voters(
 
 /// Builds a controller's bootstrap snapshot, with the initial feature levels and SCRAM credentials.
 fn bootstrap(format: &Format, voters: Option<&VoterSet>) -> Result<Vec<u8>, StartError> {
-    let now = Clock::start().now().wall;
+    let now = wall_time();
     let levels: Vec<_> = format.levels.iter().map(|(name, level)| (&**name, *level)).collect();
     let version = levels.iter().find(|(name, _)| *name == METADATA_VERSION);
     let version = version.map_or(MetadataVersion::LATEST, |(_, level)| MetadataVersion(*level));

@@ -27,7 +27,7 @@ pub(crate) fn init(config: &BrokerConfig) {
     let layer = layer.log_internal_errors(false);
     let layer = match config.get(keys::OTTLA_LOG_FORMAT) {
         "json" => layer.json().flatten_event(true).boxed(),
-        _ => layer.with_ansi(has_colours()).with_target(false).fmt_fields(EscapedFields).boxed(),
+        _ => layer.with_ansi(use_color()).with_target(false).fmt_fields(EscapedFields).boxed(),
     };
     let (filter, handle) = reload::Layer::new(filter);
     let started = tracing_subscriber::registry().with(layer.with_filter(filter)).try_init();
@@ -44,7 +44,7 @@ fn filter(levels: &str) -> Result<Targets, String> {
 }
 
 /// Whether to color the log: only on a capable terminal, and not with `NO_COLOR` (<https://no-color.org>).
-fn has_colours() -> bool {
+fn use_color() -> bool {
     let is = |name: &str, wanted: fn(&std::ffi::OsStr) -> bool| {
         std::env::var_os(name).is_some_and(|value| wanted(&value))
     };
@@ -54,13 +54,11 @@ fn has_colours() -> bool {
 
 /// Applies a dynamic change of the log levels.
 pub(crate) fn set_levels(directives: &str) {
-    let filter = match filter(directives) {
-        Ok(filter) => filter,
-        Err(error) => {
-            return tracing::warn!("failed to set the log levels {directives:?}: {error}");
-        }
+    let reload = |filter| match FILTER.get() {
+        Some(handle) => handle.reload(filter).map_err(|error| error.to_string()),
+        None => Ok(()),
     };
-    if let Some(Err(error)) = FILTER.get().map(|handle| handle.reload(filter)) {
+    if let Err(error) = filter(directives).and_then(reload) {
         tracing::warn!("failed to set the log levels {directives:?}: {error}");
     }
 }

@@ -334,15 +334,14 @@ fn setup_timeout(config: &BrokerConfig, failed_connects: u32) -> Duration {
 }
 
 fn call_error(error: ClientError) -> CallError {
+    let message = error.to_string();
     match &error {
-        ClientError::Connect { error: cause, .. } if is_unreachable(cause) => {
-            CallError::Refused(error.to_string())
+        ClientError::Connect { error, .. } if is_unreachable(error) => CallError::Refused(message),
+        ClientError::Connect { error, .. } if error.kind() != ErrorKind::TimedOut => {
+            CallError::Disconnected(message)
         }
-        ClientError::Connect { error: cause, .. } if cause.kind() != ErrorKind::TimedOut => {
-            CallError::Disconnected(error.to_string())
-        }
-        ClientError::Io { .. } => CallError::Disconnected(error.to_string()),
-        _ => CallError::NoAnswer(error.to_string()),
+        ClientError::Io { .. } => CallError::Disconnected(message),
+        _ => CallError::NoAnswer(message),
     }
 }
 

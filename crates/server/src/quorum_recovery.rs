@@ -14,7 +14,7 @@ use ottla_raft::{
 use ottla_storage::dirs::{DirsError, LOCK, METADATA_LOG, MetaProperties, QUORUM_STATE, files};
 use ottla_storage::{Disk, OpenMode};
 
-use crate::env::clock::Clock;
+use crate::env::clock::wall_time;
 use crate::env::disk::RealDisk;
 use crate::error::StartError;
 
@@ -91,7 +91,7 @@ pub fn stand_alone(config: &BrokerConfig, execute: bool) -> Result<Standalone, S
     // Write the quorum state first, because the log's epoch must never be ahead of it.
     let state = QuorumState { epoch, leader: None, voted: None };
     files::replace(&disk, &path, state.to_text(1, &alone).as_bytes())?;
-    let place = ControlPlace { base: found.log_end, epoch, timestamp: Clock::start().now().wall };
+    let place = ControlPlace { base: found.log_end, epoch, timestamp: wall_time() };
     let batch = encode_control(&[ControlRecord::Voters(alone)], place);
     let batch = batch.map_err(|error| StartError::Format(error.to_string()))?;
     let (segment, end) = found.segment;
@@ -117,7 +117,8 @@ impl MetadataLog {
         if let Some(snapshot) = of(".checkpoint").last() {
             let parts = snapshot.trim_end_matches(".checkpoint").split_once('-');
             let (end, at) = parts.unwrap_or_default();
-            (log_end, epoch) = (Offset(number(end)), LeaderEpoch(number(at)));
+            (log_end, epoch) =
+                (Offset(end.parse().unwrap_or(0)), LeaderEpoch(at.parse().unwrap_or(0)));
             read(disk, &dir.join(snapshot), |_, found| voters = found.or(voters.take()))?;
         }
         let mut segment = None;
@@ -161,10 +162,6 @@ fn read(
         end += batch.bytes().len() as u64;
     }
     Ok(end)
-}
-
-fn number<T: std::str::FromStr + Default>(text: &str) -> T {
-    text.parse().unwrap_or_default()
 }
 
 fn io(action: &'static str, path: &Path, source: std::io::Error) -> DirsError {

@@ -20,20 +20,19 @@ use tokio::runtime::{Builder, Runtime};
 
 use self::log_loader::{LoadProgress, open_logs};
 use crate::admin::{self, AdminListener};
+use crate::config::{Loaded, Options};
 use crate::env::RealEnv;
 use crate::env::clock::Clock;
 use crate::env::disk::RealDisk;
+use crate::env::job_queues::fatal_exit;
 use crate::error::StartError;
 use crate::format::{self, FirstVoters, all_dirs, auto_format, random_uuid};
-use crate::logging::audit::AuditLog;
-use crate::network::acceptor::BrokerAcceptor;
-use crate::process::descriptors::Descriptors;
-
-use crate::config::{Loaded, Options};
-use crate::env::job_queues::fatal_exit;
 use crate::logging;
+use crate::logging::audit::AuditLog;
 use crate::metrics::latency::QuantileWindow;
+use crate::network::acceptor::BrokerAcceptor;
 use crate::network::listeners::{self, Binding};
+use crate::process::descriptors::Descriptors;
 use crate::process::signals::Signals;
 use crate::process::systemd::ServiceManager;
 use crate::process::usage;
@@ -87,11 +86,8 @@ impl ottla_console::Host for NodeStatus {
     }
 
     fn certificates(&self) -> Vec<(String, i64)> {
-        self.keys
-            .days_to_expiry()
-            .into_iter()
-            .map(|(listener, days)| (listener.to_owned(), days))
-            .collect()
+        let expiries = self.keys.days_to_expiry().into_iter();
+        expiries.map(|(listener, days)| (listener.to_owned(), days)).collect()
     }
 
     fn is_own_user(&self, peer: SocketAddr, port: u16) -> bool {
@@ -212,7 +208,8 @@ impl Node {
         let plan = loaded.formats.then(|| auto_format::plan(loaded, FirstVoters::Configured));
         let bound = listeners::bind(loaded, &keys)?;
         let descriptors = Descriptors::allocate(&config);
-        let advertised_controller = bound.advertised_controller(&config);
+        let advertised_controller =
+            listeners::advertised(config.advertised_controller_listeners(), &bound.controller);
         if let Some(plan) = plan {
             auto_format::execute(&config, plan?, &advertised_controller)?;
         }
@@ -230,7 +227,7 @@ impl Node {
             open_files: OpenFiles::new(descriptors.log_files.try_into().unwrap_or(usize::MAX)),
             config: Arc::clone(&config),
             dirs,
-            advertised: bound.advertised(&config),
+            advertised: listeners::advertised(config.advertised_listeners(), &bound.broker),
             advertised_controller,
         };
         let (broker, mut tasks) = Broker::open(start)?;
@@ -273,9 +270,7 @@ impl Node {
         is_ready.store(true, Ordering::Release);
         let client_budget = listeners::budget(&config);
         let mut served = serve(&broker, &net, bound.broker, &client_budget, runtime, clock)?;
-        if let Some(bound) = controllers {
-            served.append(&mut serve_controllers(bound)?);
-        }
+        served.extend(controllers.map(serve_controllers).transpose()?.unwrap_or_default());
         status.listeners.lock().append(&mut served);
         runtime.spawn(watch_keys(keys, Arc::downgrade(&broker)));
         Ok(Self { broker, env, net, controller, addresses, admin })
@@ -403,14 +398,10 @@ fn serve(
 ) -> Result<Vec<(String, Arc<NetMetrics>)>, StartError> {
     let _in_runtime = runtime.enter();
     let mut metrics = Vec::new();
-    for Binding { listener, socket, settings, mapping_rules } in bound {
+    for Binding { listener, socket, settings, mapping_rules: users } in bound {
         let name = listener.name.clone();
-        let acceptor = Arc::new(BrokerAcceptor {
-            broker: Arc::clone(broker),
-            listener,
-            clock,
-            users: mapping_rules,
-        });
+        let acceptor =
+            Arc::new(BrokerAcceptor { broker: Arc::clone(broker), listener, clock, users });
         let counters = net
             .serve(&name, socket, (settings, budget.clone()), acceptor)
             .map_err(|error| StartError::Listen { listener: name.clone(), error })?;

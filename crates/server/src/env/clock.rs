@@ -27,9 +27,7 @@ impl Clock {
     /// read.
     #[must_use]
     pub fn at(&self, instant: Instant) -> Now {
-        let wall = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-        let wall = Timestamp(i64::try_from(wall.as_millis()).unwrap_or(i64::MAX));
-        Now { monotonic: self.monotonic(instant), wall }
+        Now { monotonic: self.monotonic(instant), wall: wall_time() }
     }
 
     /// Converts an instant to the broker's monotonic time.
@@ -47,6 +45,11 @@ impl Clock {
             Monotonic(micros) => self.zero.checked_add(Duration::from_micros(micros)),
         }
     }
+}
+
+pub(crate) fn wall_time() -> Timestamp {
+    let wall = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+    Timestamp(i64::try_from(wall.as_millis()).unwrap_or(i64::MAX))
 }
 
 #[cfg(test)]

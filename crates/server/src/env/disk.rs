@@ -407,13 +407,7 @@ fn write_rest(
 /// Issues one `pwritev`, and retries it if a signal interrupts it.
 fn write_some(file: &File, parts: &[IoSlice<'_>], position: u64) -> io::Result<usize> {
     let parts = parts.get(..parts.len().min(PARTS_MAX)).unwrap_or(parts);
-    loop {
-        match rustix::io::pwritev(file, parts, position) {
-            Ok(written) => return Ok(written),
-            Err(Errno::INTR) => {}
-            Err(error) => return Err(error.into()),
-        }
-    }
+    Ok(rustix::io::retry_on_intr(|| rustix::io::pwritev(file, parts, position))?)
 }
 
 #[cfg(test)]

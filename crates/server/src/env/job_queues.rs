@@ -82,7 +82,6 @@ struct Shared {
 #[derive(Default)]
 struct State {
     queue: VecDeque<Job>,
-    is_started: bool,
     is_stopped: bool,
     thread: Option<thread::JoinHandle<()>>,
 }
@@ -153,11 +152,8 @@ impl JobQueues {
     }
 
     fn all(&self) -> impl Iterator<Item = &Worker> {
-        [&self.quorum, &self.metadata, &self.background, &self.reports]
-            .into_iter()
-            .chain(&self.data)
-            .chain(&self.reads)
-            .chain(&self.loads)
+        let pools = self.data.iter().chain(&self.reads).chain(&self.loads);
+        [&self.quorum, &self.metadata, &self.background, &self.reports].into_iter().chain(pools)
     }
 }
 
@@ -188,10 +184,9 @@ impl Worker {
     fn start_if_needed(&self, broker: &OnceLock<Weak<Broker>>) {
         let Some(broker) = broker.get() else { return };
         let mut state = self.shared.state.lock();
-        if state.is_started || state.is_stopped || state.queue.is_empty() {
+        if state.thread.is_some() || state.is_stopped || state.queue.is_empty() {
             return;
         }
-        state.is_started = true;
         let (shared, broker) = (Arc::clone(&self.shared), Weak::clone(broker));
         let builder = thread::Builder::new().name(self.name.to_owned()).stack_size(STACK_BYTES);
         match builder.spawn(move || shared.run(&broker)) {
@@ -212,15 +207,8 @@ impl Shared {
 
     fn next(&self) -> Option<Job> {
         let mut state = self.state.lock();
-        loop {
-            if let Some(job) = state.queue.pop_front() {
-                return Some(job);
-            }
-            if state.is_stopped {
-                return None;
-            }
-            self.changed.wait(&mut state);
-        }
+        self.changed.wait_while(&mut state, |state| state.queue.is_empty() && !state.is_stopped);
+        state.queue.pop_front()
     }
 }
 

@@ -86,10 +86,7 @@ impl Timer {
     fn wait(&self) -> bool {
         let mut state = self.state.lock();
         state.ticking_since = None;
-        loop {
-            if state.is_stopped {
-                return false;
-            }
+        while !state.is_stopped {
             if state.next <= self.clock.now().monotonic {
                 state.next = Monotonic::NEVER;
                 state.ticking_since = Some(Instant::now());
@@ -102,5 +99,6 @@ impl Timer {
                 None => self.changed.wait(&mut state),
             }
         }
+        false
     }
 }

@@ -9,11 +9,13 @@ use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use ottla_broker::observability::audit::{AuditEvent, AuditKind, AuditOutcome};
 use parking_lot::{Condvar, Mutex};
 use serde_json::json;
+
+use crate::env::clock::wall_time;
 
 /// The value of `ottla.audit.log.file` that selects standard output.
 const STDOUT: &str = "-";
@@ -148,7 +150,7 @@ impl Shared {
                 (std::mem::take(&mut queue.events), std::mem::take(&mut queue.unreported));
             drop(queue);
             if count > 0 {
-                let gap = json!({"timestamp": now_millis(), "node": self.node_id, "event": "dropped", "count": count});
+                let gap = json!({"timestamp": wall_time().0, "node": self.node_id, "event": "dropped", "count": count});
                 text.push_str(&format!("{gap}\n"));
             }
             if has_failed {
@@ -182,10 +184,9 @@ enum Sink {
 
 impl Sink {
     fn open(path: &str) -> io::Result<Self> {
-        if path == STDOUT {
-            Ok(Self::Stdout)
-        } else {
-            Ok(Self::File(path.into(), open(path.as_ref())?))
+        match path {
+            STDOUT => Ok(Self::Stdout),
+            _ => Ok(Self::File(path.into(), open(path.as_ref())?)),
         }
     }
 
@@ -219,7 +220,7 @@ fn line(event: &AuditEvent<'_>, node_id: i32) -> String {
         _ => "unknown",
     };
     let object = json!({
-        "timestamp": now_millis(),
+        "timestamp": wall_time().0,
         "node": node_id,
         "event": kind,
         "outcome": outcome,
@@ -233,11 +234,6 @@ fn line(event: &AuditEvent<'_>, node_id: i32) -> String {
         "detail": field(event.detail),
     });
     format!("{object}\n")
-}
-
-fn now_millis() -> u64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]

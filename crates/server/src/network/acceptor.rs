@@ -71,12 +71,9 @@ impl Acceptor for BrokerAcceptor {
             broker: Default::default(),
             trail: Default::default(),
         };
-        let connection = Connection::new(Arc::clone(&self.broker), info, Arc::new(NetWake(waker)));
-        Box::new(BrokerConnection {
-            broker: Arc::clone(&self.broker),
-            connection,
-            clock: self.clock,
-        })
+        let broker = Arc::clone(&self.broker);
+        let connection = Connection::new(Arc::clone(&broker), info, Arc::new(NetWake(waker)));
+        Box::new(BrokerConnection { broker, connection, clock: self.clock })
     }
 
     fn refused(&self, peer: SocketAddr, refusal: Refusal) {

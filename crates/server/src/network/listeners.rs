@@ -85,31 +85,16 @@ pub(crate) fn bind(loaded: &Loaded, keys: &TlsKeys) -> Result<Bindings, StartErr
     })
 }
 
-impl Bindings {
-    /// The advertised broker listeners, with empty hosts and zero ports filled in.
-    pub(crate) fn advertised(&self, config: &BrokerConfig) -> Vec<ottla_config::Listener> {
-        fill_in_defaults(config.advertised_listeners(), &self.broker)
-    }
-
-    /// The advertised controller listeners, with empty hosts and zero ports filled in.
-    pub(crate) fn advertised_controller(
-        &self,
-        config: &BrokerConfig,
-    ) -> Vec<ottla_config::Listener> {
-        fill_in_defaults(config.advertised_controller_listeners(), &self.controller)
-    }
-}
-
-fn fill_in_defaults(
+/// The `configured` advertised listeners, with empty hosts and zero ports filled in.
+pub(crate) fn advertised(
     configured: &[ottla_config::Listener],
     bound: &[Binding],
 ) -> Vec<ottla_config::Listener> {
     let mut configured = configured.to_vec();
     for listener in &mut configured {
         let bound = bound.iter().find(|bound| bound.listener.name == listener.name);
-        match bound.map(|bound| bound.listener.port) {
-            Some(port) if listener.server.port == 0 => listener.server.port = port,
-            _ => {}
+        if let Some(bound) = bound.filter(|_| listener.server.port == 0) {
+            listener.server.port = bound.listener.port;
         }
         if listener.server.host.is_empty() {
             listener.server.host = host_name();

@@ -43,10 +43,8 @@ async fn system_resolver(host: String) -> io::Result<Vec<SocketAddr>> {
 }
 
 impl DnsCache {
-    /// Resolves `host`, and returns its addresses with `port`.
-    ///
-    /// # Errors
-    /// The name does not exist, or the lookup fails and no address is cached.
+    /// Resolves `host`, and returns its addresses with `port`. Fails if the name does not exist, or if the
+    /// lookup fails and no address is cached.
     pub(crate) async fn resolve(
         self: &Arc<Self>,
         host: &str,

@@ -29,9 +29,6 @@ pub(crate) struct TokenProviders(Mutex<BTreeMap<String, (Module, Arc<Provider>)>
 
 impl TokenProviders {
     /// The provider for a listener, or `None` if the node creates unsecured tokens itself.
-    ///
-    /// # Errors
-    /// A setting is missing or invalid.
     pub(crate) fn provider(
         &self,
         config: &BrokerConfig,

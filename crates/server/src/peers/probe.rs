@@ -19,8 +19,7 @@ pub(crate) struct Prober {
 }
 
 impl Prober {
-    /// # Errors
-    /// [`CallError::Refused`] only if the socket address that accepted an earlier probe now rejects the
+    /// Returns [`CallError::Refused`] only if the address that accepted an earlier probe now rejects the
     /// connection. A name that does not resolve, or resolves elsewhere, proves nothing about the process.
     pub(crate) async fn probe(&self, dns: &Arc<DnsCache>, to: &Address) -> Result<(), CallError> {
         self.connect(to, dns.resolve(&to.host, to.port).await.unwrap_or_default()).await

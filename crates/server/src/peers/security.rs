@@ -1,7 +1,7 @@
 //! TLS and SASL authentication for connections to other nodes.
 
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use ottla_broker::TrafficClass;
 use ottla_broker::security::login_modules;
@@ -15,6 +15,7 @@ use ottla_security::sasl::Mechanism;
 use ottla_security::sasl::client::Credentials;
 use rustls::ClientConfig;
 
+use crate::env::clock::wall_time;
 use crate::env::random_bytes;
 use crate::peers::oauth::TokenProviders;
 use crate::security::sasl;
@@ -55,9 +56,6 @@ pub(crate) enum AuthenticationError {
 
 impl PeerSecurity {
     /// The security settings of the listener that `line` uses: the controller or the inter-broker listener.
-    ///
-    /// # Errors
-    /// The TLS or SASL settings are missing or invalid.
     pub(crate) fn of(
         config: &BrokerConfig,
         keys: &TlsKeys,
@@ -112,10 +110,9 @@ impl PeerSecurity {
             AuthenticationError::Rejected(error.0)
         };
         let nonce = format!("{:032x}", u128::from_ne_bytes(random_bytes()));
-        let now = SystemTime::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_millis());
-        let nonce_and_time = (nonce, i64::try_from(now).unwrap_or(i64::MAX));
         let (mut login, mut request) =
-            LoginRequests::new(*mechanism, &credentials, nonce_and_time).map_err(rejected)?;
+            LoginRequests::new(*mechanism, &credentials, (nonce, wall_time().0))
+                .map_err(rejected)?;
         loop {
             let response = client.request(&request).await?;
             match login.step(response).map_err(rejected)? {

@@ -45,11 +45,8 @@ impl ServiceManager {
     /// Extends systemd's startup timeout until the returned task is aborted. Log recovery may exceed that
     /// timeout.
     pub(crate) fn extend_timeout(&self, runtime: &Runtime) -> AbortHandle {
-        self.repeat(
-            runtime,
-            format!("EXTEND_TIMEOUT_USEC={}", EXTEND_BY.as_micros()),
-            EXTEND_INTERVAL,
-        )
+        let message = format!("EXTEND_TIMEOUT_USEC={}", EXTEND_BY.as_micros());
+        self.repeat(runtime, message, EXTEND_INTERVAL)
     }
 
     fn repeat(&self, runtime: &Runtime, message: String, every: Duration) -> AbortHandle {

@@ -26,8 +26,7 @@ pub(crate) struct Jwks {
 }
 
 impl Jwks {
-    /// # Errors
-    /// The TLS options of the login module are invalid.
+    /// Fails if the TLS options of the login module are invalid.
     pub(crate) fn new(
         config: &BrokerConfig,
         listener: &str,
@@ -46,9 +45,6 @@ impl Jwks {
     }
 
     /// Fetches the initial keys. As in Kafka, retries end once the maximum backoff has elapsed.
-    ///
-    /// # Errors
-    /// No keys were loaded, so no client could authenticate.
     pub(crate) fn load_first(&self, sasl: &Sasl) -> Result<(), String> {
         let started = Instant::now();
         let mut failures = 0;

@@ -61,10 +61,7 @@ struct LoadedKeys {
 }
 
 impl TlsKeys {
-    /// Loads the keys of all TLS listeners.
-    ///
-    /// # Errors
-    /// A key is unusable, or nodes with these keys would reject each other.
+    /// Loads the keys of all TLS listeners. Fails if one is unusable, or if nodes would reject each other.
     pub(crate) fn open(config: &BrokerConfig) -> Result<Self, StartError> {
         let bound = config.broker_listeners().iter().chain(config.controller_listeners());
         let mut names: Vec<&str> = bound.map(|listener| listener.name.as_str()).collect();
@@ -73,7 +70,10 @@ impl TlsKeys {
         names.extend(peers.iter().filter(|name| !names.contains(name)).collect::<Vec<_>>());
         let mut all = Vec::new();
         for (index, name) in names.into_iter().enumerate() {
-            if has_tls(config, name) {
+            if matches!(
+                config.protocol(name),
+                Some(SecurityProtocol::Ssl | SecurityProtocol::SaslSsl)
+            ) {
                 let entry = ListenerKeys::open(config, name, index < own, peers.contains(&name));
                 all.push(
                     entry.map_err(|error| StartError::Tls(describe_error(config, name, &error)))?,
@@ -91,20 +91,15 @@ impl TlsKeys {
         self.0.iter().find(|entry| entry.listener == name)?.server.clone()
     }
 
-    /// The client configuration for connecting to the listener `name` on other nodes.
-    ///
-    /// # Errors
-    /// The listener did not use TLS at startup, or its settings yield no usable trust store.
+    /// The client configuration for connecting to the listener `name` on other nodes. Fails if the
+    /// listener did not use TLS at startup, or has no usable trust store.
     pub(crate) fn client(&self, name: &str) -> Result<Arc<ClientConfig>, String> {
         let entry = self.0.iter().find(|entry| entry.listener == name);
         let entry = entry.ok_or_else(|| format!("listener {name} did not use TLS at startup"))?;
         entry.state.lock().client.clone()
     }
 
-    /// Validates a listener's keys under a proposed configuration, without applying it.
-    ///
-    /// # Errors
-    /// The new keys are unusable or may not replace the current ones.
+    /// Checks that a listener's keys under a proposed configuration are usable and may replace those in use.
     pub(crate) fn check(&self, config: &BrokerConfig, listener: &str) -> Result<(), String> {
         let is_match = |entry: &&ListenerKeys| entry.listener.eq_ignore_ascii_case(listener);
         let Some(entry) = self.0.iter().find(is_match) else { return Ok(()) };
@@ -289,11 +284,6 @@ fn peer_listeners(config: &BrokerConfig) -> Vec<&str> {
     controllers.into_iter().chain([config.inter_broker_listener()]).collect()
 }
 
-fn has_tls(config: &BrokerConfig, listener: &str) -> bool {
-    use SecurityProtocol::{SaslSsl, Ssl};
-    matches!(config.protocol(listener), Some(Ssl | SaslSsl))
-}
-
 /// Reads a listener's TLS settings, and hashes each key and value that it reads into `seen`.
 fn settings(
     config: &BrokerConfig,
@@ -366,9 +356,6 @@ fn describe_error(config: &BrokerConfig, listener: &str, error: &TlsError) -> St
 
 /// The rules that map client certificates to principals. `None` unless the listener's protocol is SSL,
 /// because SASL determines the principal on SASL_SSL.
-///
-/// # Errors
-/// A rule is malformed.
 pub(crate) fn mapping_rules(
     config: &BrokerConfig,
     listener: &str,
@@ -377,13 +364,13 @@ pub(crate) fn mapping_rules(
     if config.protocol(listener) != Some(SecurityProtocol::Ssl) {
         return Ok(None);
     }
-    let rules = config.listener_text(listener, KEY).map_or(Ok(MappingRules::default()), |rules| {
-        MappingRules::parse(rules).map_err(|error| {
-            let error = TlsError { setting: KEY.to_owned(), problem: error.to_string() };
-            StartError::Tls(describe_error(config, listener, &error))
-        })
-    });
-    rules.map(Some)
+    let rules = config
+        .listener_text(listener, KEY)
+        .map_or(Ok(MappingRules::default()), MappingRules::parse);
+    rules.map(Some).map_err(|error| {
+        let error = TlsError { setting: KEY.to_owned(), problem: error.to_string() };
+        StartError::Tls(describe_error(config, listener, &error))
+    })
 }
 
 #[cfg(test)]

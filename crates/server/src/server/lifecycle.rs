@@ -21,18 +21,14 @@ impl Wake for Unpark {
     }
 }
 
-/// Blocks until the broker reaches `stage`. A node without the broker role does not wait.
-///
-/// # Errors
-/// The controller rejects the broker.
+/// Blocks until the broker reaches `stage`. A node without the broker role does not wait. Fails if the
+/// controller rejects the broker.
 pub(crate) fn wait_for_stage(broker: &Broker, stage: Stage) -> Result<(), StartError> {
     loop {
         let waiter = Waiter::new(Arc::new(Unpark(thread::current())));
         broker.on_stage(&waiter);
         match broker.stage() {
-            Stage::Refused(error) => {
-                return Err(StartError::Broker(ottla_broker::StartError::Refused(error)));
-            }
+            Stage::Refused(error) => return Err(ottla_broker::StartError::Refused(error).into()),
             now if now == stage => return Ok(()),
             _ => thread::park(),
         }
