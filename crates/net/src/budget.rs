@@ -1,6 +1,5 @@
 //! A bound on the memory of received frames (`queued.max.request.bytes`).
 
-use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -90,20 +89,18 @@ impl MemoryBudget {
     fn take(&self, more: usize, has_begun: bool) -> Result<Granted, Waiting> {
         let bytes = if has_begun { more } else { more.min(self.total) };
         let permits = u32::try_from(bytes).unwrap_or(u32::MAX);
-        match self.free.clone().try_acquire_many_owned(permits) {
-            Ok(permit) => Ok(Granted::Bytes(more, permit)),
-            Err(_) => {
-                let free = (bytes <= self.total).then(|| self.free.clone());
-                let overdraft = has_begun.then(|| self.overdraft.clone());
-                Err(Box::pin(async move {
-                    tokio::select! {
-                        biased;
-                        permit = acquire(free, permits) => Granted::Bytes(more, permit),
-                        permit = acquire(overdraft, 1) => Granted::Overdraft(permit),
-                    }
-                }))
-            }
+        if let Ok(permit) = self.free.clone().try_acquire_many_owned(permits) {
+            return Ok(Granted::Bytes(more, permit));
         }
+        let free = (bytes <= self.total).then(|| self.free.clone());
+        let overdraft = has_begun.then(|| self.overdraft.clone());
+        Err(Box::pin(async move {
+            tokio::select! {
+                biased;
+                permit = acquire(free, permits) => Granted::Bytes(more, permit),
+                permit = acquire(overdraft, 1) => Granted::Overdraft(permit),
+            }
+        }))
     }
 }
 

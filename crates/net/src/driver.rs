@@ -4,7 +4,6 @@
 //! and every source of progress (socket, waker, timer, memory, disk) wakes the same task.
 
 use std::collections::VecDeque;
-use std::future::Future;
 use std::panic::AssertUnwindSafe;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -22,7 +21,7 @@ use crate::listener::Settings;
 use crate::log_limit::LogLimit;
 use crate::metrics::{NetMetrics, add};
 use crate::outbox::{Outbox, Written};
-use crate::task::{self, Task};
+use crate::task;
 use crate::transport::Transport;
 use crate::wake::Waker;
 
@@ -160,11 +159,6 @@ impl Driver {
             reason: None,
             _slot: slot,
         }
-    }
-
-    /// The task that serves the connection on the current runtime.
-    pub(crate) fn into_task(self) -> Task {
-        Task::new(self, tokio::runtime::Handle::current().id())
     }
 
     /// Does all that can be done now.
@@ -471,8 +465,7 @@ impl Future for Driver {
         if this.waker.take() || due {
             this.connection.poll(now);
         }
-        let next = this.work(cx, now).and_then(|waits| this.check_deadlines(waits, now));
-        match next {
+        match this.work(cx, now).and_then(|waits| this.check_deadlines(waits, now)) {
             Ok(next) => {
                 this.arm(cx, next, now);
                 Poll::Pending

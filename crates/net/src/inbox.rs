@@ -102,13 +102,10 @@ impl Inbox {
         free: usize,
         cx: &mut Context<'_>,
     ) -> Result<Next, CloseReason> {
-        let len = match self.frame {
-            Some(len) => len,
-            None => match self.begin(max)? {
-                Some(len) => len,
-                None => return Ok(Next::NeedBytes),
-            },
-        };
+        if self.frame.is_none() {
+            self.begin(max)?;
+        }
+        let Some(len) = self.frame else { return Ok(Next::NeedBytes) };
         if len > free && self.poll_budget(len, budget, cx).is_pending() {
             return Ok(Next::NeedBudget);
         }
@@ -136,24 +133,21 @@ impl Inbox {
             ready!(transport.poll_read_ready(cx))?;
         }
         let limit = self.make_room();
-        match read_into(&mut self.buf, limit, |room| transport.poll_read(cx, room)) {
-            Poll::Pending => {
-                if self.frame.is_none() && self.buf.is_empty() {
-                    self.buf = BytesMut::new();
-                    self.allocated = 0;
-                }
-                Poll::Pending
+        let read = read_into(&mut self.buf, limit, |room| transport.poll_read(cx, room));
+        match read {
+            Poll::Pending if self.frame.is_none() && self.buf.is_empty() => {
+                self.buf = BytesMut::new();
+                self.allocated = 0;
             }
-            Poll::Ready(Ok(count)) => {
-                self.adapt(count, limit);
-                Poll::Ready(Ok(count))
-            }
-            Poll::Ready(Err(error)) => Poll::Ready(Err(error)),
+            Poll::Ready(Ok(count)) => self.adapt(count, limit),
+            _ => {}
         }
+        read
     }
 
-    fn begin(&mut self, max: u32) -> Result<Option<usize>, CloseReason> {
-        let Some(size) = self.buf.first_chunk::<SIZE_BYTES>() else { return Ok(None) };
+    /// Begins a frame if its size has arrived.
+    fn begin(&mut self, max: u32) -> Result<(), CloseReason> {
+        let Some(size) = self.buf.first_chunk::<SIZE_BYTES>() else { return Ok(()) };
         let size = i32::from_be_bytes(*size);
         let len = match u32::try_from(size) {
             Ok(len) if len > 0 && len <= max => len as usize,
@@ -166,7 +160,7 @@ impl Inbox {
         } else if self.read_bytes == HEAD {
             self.read_bytes = READ_BYTES_MIN;
         }
-        Ok(Some(len))
+        Ok(())
     }
 
     /// Sees to it that the frame's share covers what was received and some more of it.

@@ -11,7 +11,7 @@ use tokio::sync::Notify;
 use tokio::task::AbortHandle;
 
 use crate::connection::{ConnectionId, Refusal};
-use crate::rates::{Addresses, Buckets, ConnectionRate};
+use crate::rates::{Buckets, ConnectionRate};
 use crate::wake::Waker;
 
 /// Limits on connections. They can change while listeners run.
@@ -69,9 +69,9 @@ struct State {
     per_ip: BTreeMap<IpAddr, u32>,
     /// Connections by listener number.
     per_listener: BTreeMap<usize, u32>,
-    /// How fast they came: by listener number, `usize::MAX` for all.
-    came: Buckets<usize>,
-    came_from: Addresses,
+    /// Connection rates by listener number; [`ALL`] is the broker-wide rate.
+    listener_buckets: Buckets<usize>,
+    ip_buckets: Buckets<IpAddr>,
 }
 
 /// All listeners together, among the buckets of listeners.
@@ -106,14 +106,6 @@ impl Default for ConnectionLimits {
 }
 
 impl ConnectionLimits {
-    fn for_ip(&self, ip: IpAddr) -> u32 {
-        self.per_ip_overrides.get(&ip).copied().unwrap_or(self.per_ip)
-    }
-
-    fn rate_for_ip(&self, ip: IpAddr) -> Option<ConnectionRate> {
-        self.ip_rates.get(&ip).copied().or(self.ip_rate)
-    }
-
     fn of_listener(&self, name: &str) -> ListenerLimits {
         self.listeners.get(name).copied().unwrap_or_default()
     }
@@ -139,17 +131,15 @@ impl Registry {
             && (listener.is_exempt || state.open.len() < state.limits.max as usize)
     }
 
-    /// Counts a connection towards the rates of its listener and of the broker.
-    ///
-    /// # Errors
-    /// It has to wait this long, and then ask again.
+    /// Counts a connection towards the rates of its listener and of the broker. The error is the time to wait
+    /// before the next attempt.
     pub(crate) fn pace(&self, listener: &ListenerKey, now: Instant) -> Result<(), Duration> {
         let mut state = self.state.lock();
-        let State { limits, came, .. } = &mut *state;
+        let State { limits, listener_buckets, .. } = &mut *state;
         let own = limits.of_listener(&listener.name).rate.map(|rate| (listener.number, rate));
         let all = limits.rate.filter(|_| !listener.is_exempt).map(|rate| (ALL, rate));
         for (key, rate) in own.into_iter().chain(all) {
-            came.take(key, rate, now)?;
+            listener_buckets.take(key, rate, now)?;
         }
         Ok(())
     }
@@ -183,10 +173,10 @@ impl Registry {
             return Err(Refusal::Stopping);
         }
         let mut state = self.state.lock();
-        if let Some(rate) = state.limits.rate_for_ip(ip) {
-            state.came_from.take(ip, rate, now).map_err(|pause| Refusal::TooFast { pause })?;
+        if let Some(rate) = state.limits.ip_rates.get(&ip).copied().or(state.limits.ip_rate) {
+            state.ip_buckets.take(ip, rate, now).map_err(|pause| Refusal::TooFast { pause })?;
         }
-        let limit = state.limits.for_ip(ip);
+        let limit = state.limits.per_ip_overrides.get(&ip).copied().unwrap_or(state.limits.per_ip);
         let count = state.per_ip.get(&ip).copied().unwrap_or(0);
         if count >= limit {
             return Err(Refusal::PerIp { limit });

@@ -1,4 +1,4 @@
-//! Accepted TLS connections whose handshake is in progress. The protocol layer sees them only afterwards.
+//! Accepted connections that the protocol layer has not seen yet. With TLS it sees them after the handshake.
 
 use std::future::poll_fn;
 use std::io;
@@ -43,20 +43,27 @@ impl PendingConnection {
     }
 
     async fn establish(mut self, config: Arc<ServerConfig>) -> Option<Task> {
-        let (session, certificate) = match self.handshake(config).await {
-            Ok(established) => established,
+        match self.handshake(config).await {
+            Ok((session, certificate)) => {
+                self.info.certificate = certificate.map(Arc::from);
+                Some(self.into_task(Some(Box::new(session))))
+            }
             Err(error) => {
                 self.failed(&error);
-                return None;
+                None
             }
-        };
+        }
+    }
+
+    /// Hands the connection to the protocol layer. Returns the task that serves it on the current runtime.
+    pub(crate) fn into_task(self, tls: Option<Box<Session>>) -> Task {
         let Self { stream, waker, mut info, shared, slot, acceptor } = self;
-        info.certificate = certificate.map(Arc::from);
         let connection = acceptor.accept(&info, waker.clone());
         info.certificate = None;
         add(&shared.metrics.accepted, 1);
-        let transport = Transport::new(stream, Some(Box::new(session)));
-        Some(Driver::new(transport, waker, connection, info, shared, slot).into_task())
+        let driver =
+            Driver::new(Transport::new(stream, tls), waker, connection, info, shared, slot);
+        Task::new(driver, tokio::runtime::Handle::current().id())
     }
 
     async fn handshake(

@@ -1,7 +1,6 @@
 //! How fast connections may come: of the broker, of a listener, and from one address.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 /// Most addresses that are remembered. Beyond it those that connected little are forgotten, and if
@@ -56,10 +55,7 @@ impl ConnectionRate {
 }
 
 impl<K: Ord + Copy> Buckets<K> {
-    /// Takes a token.
-    ///
-    /// # Errors
-    /// There is none, and nothing was taken; the time to wait.
+    /// Takes a token. If there is none, takes nothing and returns the time to wait as the error.
     pub(crate) fn take(
         &mut self,
         key: K,
@@ -87,9 +83,6 @@ impl<K: Ord + Copy> Buckets<K> {
         }
     }
 }
-
-/// Buckets by address.
-pub(crate) type Addresses = Buckets<IpAddr>;
 
 #[cfg(test)]
 mod tests {

@@ -12,13 +12,12 @@ use tokio::task::JoinHandle;
 
 use crate::budget::MemoryBudget;
 use crate::connection::{Acceptor, ConnectionInfo, Refusal};
-use crate::driver::{Driver, STRANGERS_BYTES, Shared};
+use crate::driver::{STRANGERS_BYTES, Shared};
 use crate::limits::{ConnectionLimits, ListenerKey, Registry};
 use crate::listener::{BoundListener, Settings};
 use crate::log_limit::LogLimit;
 use crate::metrics::{NetMetrics, add};
 use crate::pending::PendingConnection;
-use crate::transport::Transport;
 use crate::wake::Waker;
 
 /// Pause after a failure to accept for lack of descriptors or memory: the error would come back
@@ -137,7 +136,11 @@ impl NetServer {
 impl Accepting {
     async fn run(self) {
         loop {
-            self.wait_for_room().await;
+            let has_room = || self.registry.has_room(&self.key);
+            if !has_room() {
+                self.acceptor.full();
+                self.registry.until(has_room).await;
+            }
             match self.socket.accept().await {
                 Ok((stream, peer)) => {
                     self.pace().await;
@@ -146,15 +149,6 @@ impl Accepting {
                 Err(error) => self.failed(&error).await,
             }
         }
-    }
-
-    async fn wait_for_room(&self) {
-        let has_room = || self.registry.has_room(&self.key);
-        if has_room() {
-            return;
-        }
-        self.acceptor.full();
-        self.registry.until(has_room).await;
     }
 
     /// Waits until a connection that was accepted keeps to `max.connection.creation.rate`.
@@ -177,21 +171,11 @@ impl Accepting {
         let id = slot.id;
         let listener = self.key.name.clone();
         let info = ConnectionInfo { id, peer, local, listener, certificate: None };
-        let shared = self.shared.clone();
-        let task = match &shared.settings.tls {
-            None => {
-                let connection = self.acceptor.accept(&info, waker.clone());
-                add(&self.shared.metrics.accepted, 1);
-                let transport = Transport::new(stream, None);
-                let driver = Driver::new(transport, waker, connection, info, shared, slot);
-                tokio::spawn(driver.into_task())
-            }
-            Some(tls) => {
-                let config = tls.current();
-                let acceptor = Arc::clone(&self.acceptor);
-                let pending = PendingConnection { stream, waker, info, shared, slot, acceptor };
-                tokio::spawn(pending.run(config))
-            }
+        let (shared, acceptor) = (Arc::clone(&self.shared), Arc::clone(&self.acceptor));
+        let pending = PendingConnection { stream, waker, info, shared, slot, acceptor };
+        let task = match &self.shared.settings.tls {
+            None => tokio::spawn(pending.into_task(None)),
+            Some(tls) => tokio::spawn(pending.run(tls.current())),
         };
         self.registry.set_abort(id, task.abort_handle());
     }

@@ -16,22 +16,10 @@ use super::Session;
 pub(crate) enum HandshakeError {
     /// The peer does not speak TLS, or one side does not trust the other.
     #[error("{}", explained(.0))]
-    Tls(rustls::Error),
+    Tls(#[from] rustls::Error),
     /// The socket failed, or the client went away.
     #[error("{0}")]
-    Socket(io::Error),
-}
-
-impl From<rustls::Error> for HandshakeError {
-    fn from(error: rustls::Error) -> Self {
-        Self::Tls(error)
-    }
-}
-
-impl From<io::Error> for HandshakeError {
-    fn from(error: io::Error) -> Self {
-        Self::Socket(error)
-    }
+    Socket(#[from] io::Error),
 }
 
 /// What happened, for somebody who does not know the words of TLS.
