@@ -35,10 +35,10 @@ pub(crate) struct Share {
     overdraft: Option<OwnedSemaphorePermit>,
 }
 
-/// A place in the queue for more.
+/// A queued request for more of the budget.
 pub(crate) type Waiting = Pin<Box<dyn Future<Output = Granted> + Send>>;
 
-/// What the wait was for.
+/// A granted part of the budget, or the permit to exceed it.
 pub(crate) enum Granted {
     Bytes(usize, OwnedSemaphorePermit),
     Overdraft(OwnedSemaphorePermit),
@@ -105,7 +105,7 @@ impl MemoryBudget {
 }
 
 impl Share {
-    /// Bytes covered.
+    /// The frame bytes that the share covers.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }

@@ -1,4 +1,4 @@
-//! A small client: frames out, frames in. What they mean is the caller's business.
+//! A small client: it sends and receives frames without interpreting them.
 
 use std::io::{self, IoSlice};
 use std::net::SocketAddr;
@@ -13,45 +13,45 @@ use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-/// Read from the socket at a time: an answer with a batch of 16 KiB, and its size, takes one system call.
+/// Read from the socket at a time: a response with a batch of 16 KiB, and its size, takes one system call.
 const READ_BYTES: usize = 20 << 10;
 
-/// The same over TLS; `rustls` asks for 4 KiB.
+/// The read size with TLS; `rustls` itself reads only 4 KiB at a time.
 const TLS_READ_BYTES: usize = 64 << 10;
 
-/// Bounds of a client.
+/// The timeouts, size limit and TLS settings of a client.
 #[derive(Debug, Clone)]
 pub struct ClientOptions {
     /// Time for the connection to be made.
     pub connect_timeout: Duration,
-    /// Time for one send, and for one answer.
+    /// Time for one send, and for one response.
     pub request_timeout: Duration,
-    /// The largest answer accepted, in bytes.
+    /// The largest response accepted, in bytes.
     pub response_bytes_max: u32,
-    /// Whom to trust, and what to show: the connection is made over TLS.
+    /// The TLS configuration; `None` for a plaintext connection.
     pub tls: Option<Arc<rustls::ClientConfig>>,
 }
 
 /// Why a client failed. After an error the connection is not usable.
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
-    /// No connection.
+    /// The connection could not be established.
     #[error("failed to connect to {address}: {error}")]
     Connect {
         /// `host:port` as given.
         address: String,
-        /// What happened.
+        /// The socket or TLS error.
         error: io::Error,
     },
-    /// The request could not be sent or the answer not received.
+    /// The request could not be sent or the response not received.
     #[error("connection to {address} failed: {error}")]
     Io {
         /// `host:port` as given.
         address: String,
-        /// What happened; `UnexpectedEof` if the peer closed the connection.
+        /// The socket error; `UnexpectedEof` if the peer closed the connection.
         error: io::Error,
     },
-    /// No answer in time.
+    /// No response in time.
     #[error("no response from {address} within {after:?}")]
     Timeout {
         /// `host:port` as given.
@@ -59,7 +59,7 @@ pub enum ClientError {
         /// The time allowed.
         after: Duration,
     },
-    /// The request or answer is larger than allowed, or its size is negative.
+    /// The request or response is larger than allowed, or its size is negative.
     #[error(
         "the size of a frame to or from {address} is {size} bytes, which is not between 0 and \
          {max}"
@@ -114,7 +114,7 @@ impl Client {
         Self::connect_by(look_up, host, port, options).await
     }
 
-    /// The same for a caller that finds the addresses of `host` in another way.
+    /// Like [`Client::connect`], with the addresses of `host` from `look_up`.
     ///
     /// # Errors
     /// [`ClientError::Connect`].
@@ -156,7 +156,7 @@ impl Client {
         let _ = socket2::SockRef::from(socket).set_linger(Some(Duration::ZERO));
     }
 
-    /// Sends one request, given without its size, and waits for one answer.
+    /// Sends one request, given without its size, and waits for one response.
     ///
     /// # Errors
     /// See [`ClientError`].
@@ -165,7 +165,7 @@ impl Client {
         self.receive().await
     }
 
-    /// Sends one request, given without its size. Answers come in the order of the requests.
+    /// Sends one request, given without its size. Responses come in the order of the requests.
     ///
     /// # Errors
     /// See [`ClientError`].
@@ -186,7 +186,7 @@ impl Client {
         self.checked(sent, after)
     }
 
-    /// Waits for one answer and returns it without its size.
+    /// Waits for one response and returns it without its size.
     ///
     /// # Errors
     /// See [`ClientError`].

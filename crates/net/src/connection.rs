@@ -14,7 +14,7 @@ use crate::Waker;
 /// Numbers the connections of a process, from 1, in order of arrival.
 pub type ConnectionId = u64;
 
-/// One part of an answer; parts are written in order.
+/// One part of a response; parts are written in order.
 #[derive(Clone)]
 pub enum Part {
     /// Bytes from memory.
@@ -34,7 +34,7 @@ pub struct FileSlice {
     pub len: u64,
 }
 
-/// A file that answers are sent from.
+/// A file that responses are sent from.
 pub trait FileSource: Send + Sync + 'static {
     /// The descriptor for `sendfile`; `None` if there is none, then [`FileSource::read_at`] is used.
     fn fd(&self) -> Option<BorrowedFd<'_>>;
@@ -53,14 +53,14 @@ pub trait FileSource: Send + Sync + 'static {
     fn read_at(&self, buf: &mut [u8], position: u64) -> io::Result<usize>;
 }
 
-/// The protocol side of one connection: a state machine fed with frames, asked for answers.
+/// The protocol side of one connection: a state machine fed with frames, asked for responses.
 ///
 /// Called only from the task of that connection, which serves thousands of others on the same
 /// threads: no call may block. Anything that happens elsewhere reaches it through its [`Waker`],
 /// followed by [`Connection::poll`].
 pub trait Connection: Send + 'static {
     /// Whether another frame may be handed over now. `false` stops reading from the socket until a
-    /// later call says otherwise; it is asked again after `frame`, `poll` and every taken answer.
+    /// later call says otherwise; it is asked again after `frame`, `poll` and every taken response.
     fn ready_for_frame(&self) -> bool;
 
     /// The largest frame accepted now, in bytes, if smaller than the listener's limit. For peers
@@ -80,8 +80,8 @@ pub trait Connection: Send + 'static {
     /// Something may have changed: the [`Waker`] was used or [`Connection::deadline`] passed.
     fn poll(&mut self, now: Instant);
 
-    /// Appends the parts of the next answer that may be written (its size included) to `parts`;
-    /// `false` if there is none yet. One answer per call, in the order of the requests.
+    /// Appends the parts of the next response that may be written (its size included) to `parts`;
+    /// `false` if there is none yet. One response per call, in the order of the requests.
     fn take_response(&mut self, parts: &mut VecDeque<Part>) -> bool;
 
     /// The memory of responses that are ready and have not been taken.
@@ -107,7 +107,7 @@ pub trait Connection: Send + 'static {
     /// request, or the end of a throttling pause. While there is one the connection is not idle.
     fn deadline(&self) -> Option<Instant>;
 
-    /// Why this side wants the connection closed. Checked once all answers taken so far are
+    /// Why this side wants the connection closed. Checked once all responses taken so far are
     /// written; no further frame is handed over.
     fn should_close(&self) -> Option<String>;
 
@@ -124,20 +124,20 @@ pub trait Acceptor: Send + Sync + 'static {
     /// A connection was closed right after it was accepted.
     fn refused(&self, _peer: SocketAddr, _why: Refusal) {}
 
-    /// A client did not get as far as a connection: hands were not shaken over TLS.
+    /// A client's TLS handshake failed.
     fn handshake_failed(&self, _peer: SocketAddr, _why: &str) {}
 
     /// `max.connections` is reached: nothing is accepted until a connection is closed.
     fn full(&self) {}
 
-    /// The system refuses connections: descriptors or memory are short.
+    /// Accepting a connection failed, for example for lack of file descriptors or memory.
     fn failed(&self, _error: &io::Error) {}
 }
 
 /// Where a connection comes from.
 #[derive(Debug, Clone)]
 pub struct ConnectionInfo {
-    /// Its number.
+    /// The connection's id.
     pub id: ConnectionId,
     /// The client's address; IPv4 addresses are never in their IPv6 form.
     pub peer: SocketAddr,
@@ -145,8 +145,7 @@ pub struct ConnectionInfo {
     pub local: SocketAddr,
     /// The name of the listener.
     pub listener: Arc<str>,
-    /// The certificate that the client showed and proved to be its own, in DER. It was checked by the
-    /// listener's rules.
+    /// The client's certificate in DER, verified in the handshake under the listener's rules.
     pub certificate: Option<Arc<[u8]>>,
 }
 
@@ -177,7 +176,7 @@ pub enum CloseReason {
         /// The time allowed for a frame of this size.
         after: Duration,
     },
-    /// The client accepted no byte of an answer for too long.
+    /// The client accepted no byte of a response for too long.
     #[error("the client did not read its responses for {0:?}")]
     WriteStalled(Duration),
     /// Nothing was received or sent for `connections.max.idle.ms`.
@@ -194,7 +193,7 @@ pub enum CloseReason {
         /// Bytes that could not be sent.
         missing: u64,
     },
-    /// The disk failed while an answer was sent.
+    /// The disk failed while a response was sent.
     #[error("failed to read a file for a response: {0}")]
     File(io::Error),
     /// The socket failed.

@@ -1,4 +1,4 @@
-//! The task of one connection: reads frames, hands them over, writes answers, keeps deadlines.
+//! The task of one connection: reads frames, hands them over, writes responses, keeps deadlines.
 //!
 //! It is one future polled by hand rather than an async function: its memory is the struct below,
 //! and every source of progress (socket, waker, timer, memory, disk) wakes the same task.
@@ -28,18 +28,18 @@ use crate::wake::Waker;
 /// Bytes received or sent in one poll, before other connections get their turn.
 const POLL_BYTES: usize = 2 << 20;
 /// Rounds of handing over, writing and reading in one poll. A round of small frames is at most one
-/// outbox of answers (32 or 64) or one read buffer of unanswered ones.
+/// outbox of responses (32 or 64) or one read buffer of requests.
 const POLL_ROUNDS: usize = 16;
 /// No other connection waits behind one that has received so many bytes in a poll, or in a frame.
 const LARGE_BYTES: usize = 64 << 10;
 /// The shortest timer. A protocol side that forgets to move a deadline does not spin.
 const TIMER_MIN: Duration = Duration::from_millis(1);
 
-/// Most bytes that the frames of all strangers of a listener hold: those whose largest frame is bounded by
-/// [`Connection::frame_bytes_max`], for they have not authenticated.
-pub(crate) const STRANGERS_BYTES: usize = 16 << 20;
-/// Frames of strangers up to this size are read all the same: a log-in does not wait for who sends a lot.
-const STRANGER_FREE_BYTES: usize = 4 << 10;
+/// The memory budget for the frames of a listener's unauthenticated clients: those whose frame size
+/// [`Connection::frame_bytes_max`] limits.
+pub(crate) const UNAUTHENTICATED_BYTES: usize = 16 << 20;
+/// Frames up to this size bypass that budget, so that a flood of large frames cannot delay authentication.
+const UNAUTHENTICATED_EXEMPT_BYTES: usize = 4 << 10;
 
 /// Unread responses count as large from this size on. A consumer that pauses holds less.
 const LARGE_UNREAD_BYTES: usize = 3 * crate::OUTBOX_BYTES;
@@ -58,14 +58,14 @@ const fn time_under_pressure(seconds: u64, transferred: usize) -> Duration {
 pub(crate) struct Shared {
     pub(crate) settings: Settings,
     pub(crate) budget: MemoryBudget,
-    /// That of clients that have not authenticated.
-    pub(crate) strangers: MemoryBudget,
+    /// The memory budget of unauthenticated clients.
+    pub(crate) unauthenticated_budget: MemoryBudget,
     pub(crate) metrics: Arc<NetMetrics>,
     /// The server is stopping.
     pub(crate) stopping: Arc<AtomicBool>,
-    /// Bytes of answers that clients do not accept.
+    /// Bytes of responses that clients do not accept.
     pub(crate) unread: AtomicUsize,
-    /// Lines about misbehaving peers.
+    /// Limits the log lines about misbehaving peers.
     pub(crate) log: LogLimit,
 }
 
@@ -87,7 +87,7 @@ pub(crate) struct Driver {
     shared: Arc<Shared>,
     inbox: Inbox,
     outbox: Outbox,
-    /// Parts of the answer being taken; empty between calls.
+    /// Parts of the response being taken; empty between calls.
     taken: VecDeque<Part>,
     timer: Option<Pin<Box<Sleep>>>,
     last_active: Instant,
@@ -161,7 +161,7 @@ impl Driver {
         }
     }
 
-    /// Does all that can be done now.
+    /// Reads, handles and writes until blocked, and updates the counters.
     fn work(&mut self, cx: &mut Context<'_>, now: Instant) -> Result<Waits, CloseReason> {
         let mut received = 0;
         let mut written = Written::default();
@@ -243,7 +243,7 @@ impl Driver {
         Ok(Waits::Us)
     }
 
-    /// Hands over frames already received and collects answers.
+    /// Hands over frames already received and collects responses.
     fn hand_over(&mut self, cx: &mut Context<'_>, now: Instant) -> Result<Stopped, CloseReason> {
         loop {
             let stopped = self.hand_over_frames(cx, now);
@@ -273,7 +273,7 @@ impl Driver {
             let of_client = self.connection.frame_bytes_max();
             let (budget, free) = match of_client {
                 u32::MAX => (&self.shared.budget, self.shared.budget.exempt_bytes),
-                _ => (&self.shared.strangers, STRANGER_FREE_BYTES),
+                _ => (&self.shared.unauthenticated_budget, UNAUTHENTICATED_EXEMPT_BYTES),
             };
             let max = of_client.min(self.shared.settings.frame_bytes_max);
             let waited = self.inbox.is_waiting();
@@ -340,7 +340,7 @@ impl Driver {
         Ok(Some(again.max(since + after)))
     }
 
-    /// The earliest moment to look again, or why the connection must be closed now.
+    /// Returns the next deadline, or the reason to close the connection now.
     fn check_deadlines(
         &mut self,
         waits: Waits,
@@ -384,7 +384,7 @@ impl Driver {
             None => self.frame_deadline = None,
         }
         let is_idle = waits == Waits::Bytes && self.connection.deadline().is_none();
-        // A time that no clock reaches is never, too.
+        // An idle timeout that overflows the clock never expires.
         if let Some(idle) = settings.idle.filter(|_| is_idle || waits == Waits::Room)
             && let Some(at) = self.last_active.checked_add(idle)
         {
@@ -396,7 +396,7 @@ impl Driver {
         Ok(next)
     }
 
-    /// Sees to it that the task is woken at `next`, perhaps also earlier.
+    /// Sets the timer to wake the task no later than `next`.
     fn arm(&mut self, cx: &mut Context<'_>, next: Option<Instant>, now: Instant) {
         let Some(next) = next else { return };
         let next = tokio::time::Instant::from_std(next.max(now + TIMER_MIN));
@@ -417,7 +417,7 @@ impl Driver {
         }
     }
 
-    /// One line for what an operator may want to know; a thousand bad peers do not fill the log.
+    /// Logs the close reason. Stalls and file errors are warnings, with a rate limit.
     fn log(&self, reason: &CloseReason) {
         let line = matches!(
             reason,

@@ -46,7 +46,7 @@ pub(crate) struct Inbox {
     waiting: Option<Waiting>,
 }
 
-/// What comes next.
+/// The result of [`Inbox::next`].
 pub(crate) enum Next {
     /// A complete frame.
     Frame(Bytes),
@@ -163,7 +163,7 @@ impl Inbox {
         Ok(())
     }
 
-    /// Sees to it that the frame's share covers what was received and some more of it.
+    /// Grows the frame's share until it covers the whole frame, or more than the received bytes.
     fn poll_budget(&mut self, len: usize, budget: &MemoryBudget, cx: &mut Context<'_>) -> Poll<()> {
         while self.share.bytes() < len && self.share.bytes() <= self.buf.len() {
             let target = len.min(budget.first_share.max(self.share.bytes().saturating_mul(2)));

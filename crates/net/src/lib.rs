@@ -9,15 +9,15 @@
 //! | what | bound | then |
 //! | --- | --- | --- |
 //! | bytes of received frames | [`MemoryBudget`] | the next frame is not read until there is room |
-//! | requests waiting for an answer | [`Connection::ready_for_frame`] | the socket is not read |
-//! | answers not yet accepted by the client | [`OUTBOX_BYTES`] | the socket is not read |
-//! | time to shake hands over TLS | [`HANDSHAKE_MAX`] | the connection is closed |
-//! | time to finish a frame, to accept an answer, to be silent | [`Settings`] | the connection is closed |
+//! | requests waiting for a response | [`Connection::ready_for_frame`] | the socket is not read |
+//! | responses not yet accepted by the client | [`OUTBOX_BYTES`] | the socket is not read |
+//! | time for the TLS handshake | [`HANDSHAKE_MAX`] | the connection is closed |
+//! | time to finish a frame, to accept a response, to be silent | [`Settings`] | the connection is closed |
 //! | time to send a frame or to read a large response while memory is short | 5 s | the connection is closed |
 //! | connections, also per address | [`ConnectionLimits`] | not accepted, or closed at once |
 //! | connections per second, also per address | [`ConnectionLimits`] | not accepted, or closed after a pause |
 //!
-//! What is absent: no knowledge of requests, no disk access other than through [`FileSource`].
+//! The crate does not parse requests, and accesses the disk only through [`FileSource`].
 #![allow(
     clippy::disallowed_methods,
     reason = "this crate is the edge: sockets and timers need the real clock"

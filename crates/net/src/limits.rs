@@ -1,4 +1,4 @@
-//! Who may connect, and who is connected.
+//! Connection limits, and the registry of open connections.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -161,7 +161,7 @@ impl Registry {
         }
     }
 
-    /// Enters a connection from `ip`.
+    /// Registers a connection from `ip`, unless it exceeds a per-IP limit or the server is stopping.
     pub(crate) fn admit(
         self: &Arc<Self>,
         listener: usize,

@@ -16,10 +16,10 @@ pub struct Settings {
     /// `connections.max.idle.ms`: closes a connection on which nothing moves and nothing waits; never
     /// if `None`.
     pub idle: Option<Duration>,
-    /// Closes a connection whose client accepts no byte of an answer for this long, if such clients hold
+    /// Closes a connection whose client accepts no byte of a response for this long, if such clients hold
     /// more than [`Settings::unread_bytes_max`] in memory. Otherwise it is only idle.
     pub write_stall: Duration,
-    /// Bytes of answers that clients may leave unread for longer than [`Settings::write_stall`].
+    /// Bytes of responses that clients may leave unread for longer than [`Settings::write_stall`].
     pub unread_bytes_max: usize,
     /// Time to complete a frame once it has begun, on top of [`Settings::frame_bytes_per_s_min`].
     pub frame_stall: Duration,

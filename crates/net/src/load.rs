@@ -1,9 +1,9 @@
-//! How much a thread has to do for connections: `task.rs` decides by that whether other threads are worth waking.
+//! Measures a thread's connection load, by which `task.rs` decides whether to wake other threads.
 
 use std::cell::Cell;
 use std::time::{Duration, Instant};
 
-/// Nobody queues behind a connection whose last poll took longer. Waking a thread costs some tens of microseconds.
+/// No connection queues behind one whose last poll took longer. Waking a thread costs tens of microseconds.
 const POLL_MAX: Duration = Duration::from_micros(200);
 /// After this time the rest of a queue is given to the runtime.
 const QUEUE_TIME_MAX: Duration = Duration::from_micros(400);
@@ -26,7 +26,7 @@ struct Load {
     /// When the window began, and the time of the polls in it.
     since: Instant,
     worked: Duration,
-    /// Of the window before.
+    /// Whether the thread was busy in the previous window.
     is_busy: bool,
 }
 

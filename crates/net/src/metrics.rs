@@ -40,7 +40,7 @@ pub struct NetCounters {
     pub bytes_out: u64,
     /// Complete frames received.
     pub frames_in: u64,
-    /// Answers taken for sending.
+    /// Responses taken for sending.
     pub responses_out: u64,
     /// Connections closed because of a bad frame size.
     pub bad_frames: u64,

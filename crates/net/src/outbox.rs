@@ -1,4 +1,4 @@
-//! From answers to bytes on a socket: vectored writes, `sendfile`, few packets.
+//! From responses to bytes on a socket: vectored writes, `sendfile`, few packets.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -19,7 +19,7 @@ use crate::connection::{CloseReason, FileSlice, FileSource, Part};
 use crate::tls::{Session, WRITE_BYTES};
 use crate::transport::Transport;
 
-/// Bytes of answers in memory that a connection collects before it writes them; no further frame
+/// Bytes of responses in memory that a connection collects before it writes them; no further frame
 /// is handed over while there are more, or while the client does not accept them.
 pub const OUTBOX_BYTES: usize = 256 << 10;
 
@@ -70,7 +70,7 @@ impl Outbox {
         self.bytes >= OUTBOX_BYTES || self.parts.len() >= SLICES_MAX
     }
 
-    /// Bytes of answers that it holds in memory.
+    /// Bytes of responses that it holds in memory.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
@@ -112,7 +112,7 @@ impl Outbox {
     ) -> Poll<Result<(), CloseReason>> {
         let stream = &transport.stream;
         if let Some(tls) = &mut transport.tls {
-            return self.poll_sealed(cx, stream, tls, quota, written);
+            return self.poll_write_tls(cx, stream, tls, quota, written);
         }
         let files = self.parts.iter().filter(|part| matches!(part, Part::File(_))).take(2).count();
         if files > 1 && !self.started {
@@ -239,8 +239,8 @@ impl Outbox {
         }
     }
 
-    /// The same over TLS: it encrypts the next [`WRITE_BYTES`] only when the socket has accepted the last.
-    fn poll_sealed(
+    /// Writes with TLS. It encrypts the next [`WRITE_BYTES`] only when the socket has accepted the last.
+    fn poll_write_tls(
         &mut self,
         cx: &mut Context<'_>,
         stream: &TcpStream,
@@ -266,12 +266,12 @@ impl Outbox {
                 self.parts.shrink_to(SLICES_MAX);
                 return Poll::Ready(Ok(()));
             }
-            ready!(self.poll_seal(cx, tls, written))?;
+            ready!(self.poll_encrypt(cx, tls, written))?;
         }
     }
 
     /// Encrypts the start of the parts. `Pending` means that their first byte is still on the disk.
-    fn poll_seal(
+    fn poll_encrypt(
         &mut self,
         cx: &mut Context<'_>,
         tls: &mut Session,
@@ -365,7 +365,7 @@ impl Outbox {
         self.warming = Some(tokio::task::spawn_blocking(move || read_through(&slice)));
     }
 
-    /// Waits until that is done, if it was begun.
+    /// Waits for the read that [`Outbox::warm`] started, if any.
     fn poll_warming(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), CloseReason>> {
         let Some(warming) = &mut self.warming else { return Poll::Ready(Ok(())) };
         let done = ready!(Pin::new(warming).poll(cx));
@@ -436,8 +436,8 @@ fn is_resident(file: &Arc<dyn FileSource>, fd: BorrowedFd<'_>, position: u64, le
         let mut byte = [IoSliceMut::new(&mut byte)];
         match rustix::io::preadv2(fd, &mut byte, position + offset, ReadWriteFlags::NOWAIT) {
             Err(Errno::AGAIN) => return false,
-            Err(error) if is_untold(error) => return file.is_in_memory(position, len),
-            // Any other failure shows again, with a proper answer, in `sendfile`.
+            Err(error) if is_nowait_unsupported(error) => return file.is_in_memory(position, len),
+            // Any other failure shows again, with a proper error, in `sendfile`.
             _ => {}
         }
     }
@@ -445,12 +445,12 @@ fn is_resident(file: &Arc<dyn FileSource>, fd: BorrowedFd<'_>, position: u64, le
 }
 
 /// Whether the file system does not tell if a read would wait for the disk, as overlayfs and tmpfs.
-fn is_untold(error: Errno) -> bool {
+fn is_nowait_unsupported(error: Errno) -> bool {
     matches!(error, Errno::OPNOTSUPP | Errno::NOSYS | Errno::INVAL)
 }
 
 /// The bytes of a small slice, if the disk need not be waited for. Whatever else goes wrong shows
-/// again, with a proper answer, when the slice is sent as a file.
+/// again, with a proper error, when the slice is sent as a file.
 fn read_small(slice: &FileSlice) -> Option<Bytes> {
     if slice.len > INLINE_BYTES_MAX {
         return None;
@@ -468,7 +468,7 @@ fn read_now(slice: &FileSlice, buf: &mut [u8]) -> Option<io::Result<usize>> {
     let room = &mut [IoSliceMut::new(buf)];
     match rustix::io::preadv2(fd, room, position, ReadWriteFlags::NOWAIT) {
         Err(Errno::AGAIN) => None,
-        Err(error) if is_untold(error) => {
+        Err(error) if is_nowait_unsupported(error) => {
             file.is_in_memory(position, buf.len() as u64).then(|| file.read_at(buf, position))
         }
         Err(error) => Some(Err(error.into())),

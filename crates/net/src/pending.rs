@@ -90,7 +90,7 @@ impl PendingConnection {
     fn failed(self, error: &HandshakeError) {
         add(&self.shared.metrics.handshakes_failed, 1);
         let (peer, listener) = (self.info.peer, &*self.info.listener);
-        // Who goes away, as monitors that try the port do, is not worth a line.
+        // A client that just disconnects, as port monitors do, causes no warning.
         let line = matches!(error, HandshakeError::Tls(_));
         match line.then(|| self.shared.log.allow(Instant::now())).flatten() {
             Some(left_out) => {

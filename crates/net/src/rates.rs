@@ -1,4 +1,4 @@
-//! How fast connections may come: of the broker, of a listener, and from one address.
+//! Connection creation rate limits for the broker, for a listener and for an IP address.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -19,14 +19,14 @@ pub struct ConnectionRate {
     pub burst_seconds: f64,
 }
 
-/// Tokens that come at a rate; a connection takes one.
+/// A token bucket. Each connection takes one token.
 #[derive(Debug, Clone, Copy)]
 struct Bucket {
     tokens: f64,
     at: Instant,
 }
 
-/// What has come of late: one bucket per key, full where there is none.
+/// A token bucket per key. A missing bucket counts as full.
 #[derive(Debug)]
 pub(crate) struct Buckets<K>(BTreeMap<K, Bucket>);
 

@@ -12,7 +12,7 @@ use tokio::task::JoinHandle;
 
 use crate::budget::MemoryBudget;
 use crate::connection::{Acceptor, ConnectionInfo, Refusal};
-use crate::driver::{STRANGERS_BYTES, Shared};
+use crate::driver::{Shared, UNAUTHENTICATED_BYTES};
 use crate::limits::{ConnectionLimits, ListenerKey, Registry};
 use crate::listener::{BoundListener, Settings};
 use crate::log_limit::LogLimit;
@@ -43,7 +43,7 @@ struct Inner {
 struct Accepting {
     key: ListenerKey,
     socket: TcpListener,
-    /// Connections that wait for their end, because their address connects too fast.
+    /// The number of connections whose close is delayed because their IP address exceeds its rate.
     ending: Arc<AtomicUsize>,
     shared: Arc<Shared>,
     acceptor: Arc<dyn Acceptor>,
@@ -90,7 +90,7 @@ impl NetServer {
         let shared = Shared {
             settings,
             budget,
-            strangers: MemoryBudget::new(STRANGERS_BYTES),
+            unauthenticated_budget: MemoryBudget::new(UNAUTHENTICATED_BYTES),
             metrics: metrics.clone(),
             stopping: registry.stopping.clone(),
             unread: AtomicUsize::new(0),
@@ -109,7 +109,7 @@ impl NetServer {
         Ok(metrics)
     }
 
-    /// Stops: no more connections are accepted; those open write the answers that are ready and
+    /// Stops: no more connections are accepted; those open write the responses that are ready and
     /// close; those that have not done so after `grace` are aborted. Returns how many were.
     pub async fn shutdown(&self, grace: Duration) -> usize {
         let registry = &self.0.registry;

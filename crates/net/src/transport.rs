@@ -12,7 +12,7 @@ use tokio::net::TcpStream;
 
 use crate::tls::Session;
 
-/// What frames come from and answers go to.
+/// A connection's socket and its TLS session, if any.
 pub(crate) struct Transport {
     pub(crate) stream: TcpStream,
     pub(crate) tls: Option<Box<Session>>,
@@ -58,7 +58,7 @@ impl Transport {
             }
             Err(Errno::AGAIN | Errno::INTR) => {
                 (self.defers_read, self.eager_reads) = (false, EAGER_READS);
-                // The kernel tells at once of what has arrived since.
+                // The kernel reports bytes that have arrived since then at once.
                 match receive_low_mark(&self.stream, 1) {
                     Ok(()) => Poll::Pending,
                     Err(error) => Poll::Ready(Err(error)),
@@ -77,7 +77,7 @@ impl Transport {
         }
     }
 
-    /// Receives what the client said. Nothing is the end.
+    /// Reads plaintext from the client. Reading no bytes is the end of the stream.
     pub(crate) fn poll_read(
         &mut self,
         cx: &mut Context<'_>,
@@ -104,7 +104,7 @@ impl Transport {
         self.tls.as_ref().map_or(0, |tls| tls.outgoing.unsent().len())
     }
 
-    /// Why the connection has to end, once all answers are written.
+    /// Why the connection has to end, once all responses are written.
     pub(crate) fn should_close(&self) -> Option<&'static str> {
         let is_used_up = self.tls.as_ref().is_some_and(|tls| tls.is_used_up());
         is_used_up.then_some(
@@ -124,7 +124,7 @@ impl Transport {
     }
 }
 
-/// With how many bytes the kernel says that there is something to read.
+/// Sets `SO_RCVLOWAT`: the number of bytes with which the socket becomes readable.
 fn receive_low_mark(stream: &TcpStream, bytes: libc::c_int) -> io::Result<()> {
     // SAFETY: the descriptor is open as long as `stream`, and the option's value is a `c_int` that lives until
     // the call returns.

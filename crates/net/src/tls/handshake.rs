@@ -1,4 +1,4 @@
-//! The handshake, before anybody else hears of a connection.
+//! The TLS handshake of an accepted connection.
 
 use std::future::poll_fn;
 use std::io;
@@ -11,7 +11,7 @@ use tokio::net::TcpStream;
 
 use super::Session;
 
-/// Why hands were not shaken.
+/// The reason why a TLS handshake failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum HandshakeError {
     /// The peer does not speak TLS, or one side does not trust the other.
@@ -22,7 +22,7 @@ pub(crate) enum HandshakeError {
     Socket(#[from] io::Error),
 }
 
-/// What happened, for somebody who does not know the words of TLS.
+/// Explains a TLS error, with the setting to check where there is one.
 fn explained(error: &rustls::Error) -> String {
     use rustls::{
         AlertDescription as Alert, CertificateError, Error, InvalidMessage, PeerIncompatible,
