@@ -1,4 +1,4 @@
-//! The handshake, before anybody else hears of a connection.
+//! The TLS handshake of an accepted connection.
 
 use std::future::poll_fn;
 use std::io;
@@ -11,30 +11,18 @@ use tokio::net::TcpStream;
 
 use super::Session;
 
-/// Why hands were not shaken.
+/// The reason why a TLS handshake failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum HandshakeError {
     /// The peer does not speak TLS, or one side does not trust the other.
     #[error("{}", explained(.0))]
-    Tls(rustls::Error),
+    Tls(#[from] rustls::Error),
     /// The socket failed, or the client went away.
     #[error("{0}")]
-    Socket(io::Error),
+    Socket(#[from] io::Error),
 }
 
-impl From<rustls::Error> for HandshakeError {
-    fn from(error: rustls::Error) -> Self {
-        Self::Tls(error)
-    }
-}
-
-impl From<io::Error> for HandshakeError {
-    fn from(error: io::Error) -> Self {
-        Self::Socket(error)
-    }
-}
-
-/// What happened, for somebody who does not know the words of TLS.
+/// Explains a TLS error, with the setting to check where there is one.
 fn explained(error: &rustls::Error) -> String {
     use rustls::{
         AlertDescription as Alert, CertificateError, Error, InvalidMessage, PeerIncompatible,
