@@ -9,19 +9,9 @@ use ottla_protocol::ids::Monotonic;
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Timer {
     /// A member of a group (or an id handed out that nobody joined with) has been silent too long.
-    Session {
-        /// The group.
-        group: ByteString,
-        /// The member id.
-        member: ByteString,
-    },
+    Session { group: ByteString, member: ByteString },
     /// A member of a consumer group had to give partitions back by now.
-    Revocation {
-        /// The group.
-        group: ByteString,
-        /// The member id.
-        member: ByteString,
-    },
+    Revocation { group: ByteString, member: ByteString },
     /// The first members of a streams group get their tasks.
     FirstTasks(ByteString),
     /// A share group waits for the states of partitions.
@@ -71,12 +61,19 @@ impl<T: Clone + Ord> Timers<T> {
         self.queue.insert((at, timer));
     }
 
+    /// Sets the deadline of `timer` unless it has one.
+    pub(crate) fn set_if_absent(&mut self, timer: T, at: Monotonic) {
+        if !self.is_set(&timer) {
+            self.set(timer, at);
+        }
+    }
+
     /// Moves the deadline of `timer` to a later time. Returns whether it had one before that.
     pub(crate) fn postpone(&mut self, timer: &T, at: Monotonic) -> bool {
         let known = self.deadlines.get_mut(timer).filter(|deadline| deadline.queued <= at);
-        let is_later = known.is_some();
-        known.into_iter().for_each(|deadline| deadline.at = at);
-        is_later
+        let Some(deadline) = known else { return false };
+        deadline.at = at;
+        true
     }
 
     /// Forgets `timer`.

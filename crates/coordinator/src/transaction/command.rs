@@ -193,30 +193,20 @@ impl TxnResponse {
     pub fn fail(&mut self, error: ErrorCode) {
         let error = coordinator_error(error);
         match self {
-            Self::InitProducerId(r) => {
-                if r.error_code == 0 {
-                    *r = not_initialised(error);
-                }
-            }
+            Self::InitProducerId(r) if r.error_code == 0 => *r = not_initialised(error),
             Self::AddPartitions(own) => set(own, error),
             Self::VerifyPartitions(results) => {
                 results.iter_mut().for_each(|(_, own)| set(own, error));
             }
-            Self::EndTxn(r) => {
-                if r.error_code == 0 {
-                    *r = not_ended(error);
-                }
-            }
+            Self::EndTxn(r) if r.error_code == 0 => *r = not_ended(error),
             Self::DescribeTransactions(described) => {
                 for r in described.iter_mut().filter(|r| r.error_code == 0) {
                     *r = super::list::undescribed(&r.transactional_id, error);
                 }
             }
-            Self::ListTransactions(listed) => {
-                if listed.is_ok() {
-                    *listed = Err(error);
-                }
-            }
+            Self::ListTransactions(listed) if listed.is_ok() => *listed = Err(error),
+            // These already carry an error.
+            Self::InitProducerId(_) | Self::EndTxn(_) | Self::ListTransactions(_) => {}
             Self::MarkerResults | Self::NeedProducerId => {}
         }
     }

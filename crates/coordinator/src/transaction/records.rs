@@ -22,14 +22,8 @@ const FLEXIBLE_VERSION: i16 = 1;
 /// Written at `transaction.version` 0.
 const FIRST_VERSION: i16 = 0;
 
-/// A record as this crate understands it.
-#[derive(Debug)]
-pub(crate) enum Entry {
-    /// The id stands as the value says, or is forgotten.
-    Transaction(ByteString, Option<Transaction>),
-    /// A type that has no meaning here.
-    Unknown,
-}
+/// A transactional id and its state; `None` for a tombstone.
+type Entry = (ByteString, Option<Transaction>);
 
 /// The record of a transactional id.
 pub(crate) fn stored(id: &ByteString, txn: &Transaction, flexible: bool) -> LogRecord {
@@ -63,27 +57,27 @@ pub(crate) fn tombstone(id: &ByteString) -> LogRecord {
     LogRecord { key: key(id), value: None }
 }
 
-/// Reads a record.
-pub(crate) fn parse(record: &LogRecord, offset: Offset) -> Result<Entry, ReplayError> {
+/// Reads a record; `None` if its type is unknown.
+pub(crate) fn parse(record: &LogRecord, offset: Offset) -> Result<Option<Entry>, ReplayError> {
     let Ok(kind) = key_type(&record.key) else {
         let length = record.key.len();
         return Err(ReplayError::ShortKey { topic: TOPIC, offset, length });
     };
     if kind != TransactionLogKey::TYPE {
-        return Ok(Entry::Unknown);
+        return Ok(None);
     }
     let malformed = |reason: String| ReplayError::Malformed { topic: TOPIC, offset, kind, reason };
     let key: TransactionLogKey =
         decode_exact(record.key.slice(2..), 0).map_err(|error| malformed(error.to_string()))?;
     let Some(value) = &record.value else {
-        return Ok(Entry::Transaction(key.transactional_id, None));
+        return Ok(Some((key.transactional_id, None)));
     };
     let (value, _): (TransactionLogValue, _) =
         decode_value(value.clone()).map_err(|error| malformed(error.to_string()))?;
     let txn = read(&value).ok_or_else(|| {
         malformed(format!("invalid transaction state {}", value.transaction_status))
     })?;
-    Ok(Entry::Transaction(key.transactional_id, Some(txn)))
+    Ok(Some((key.transactional_id, Some(txn))))
 }
 
 /// The id of a record of our own.

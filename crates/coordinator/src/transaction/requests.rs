@@ -11,11 +11,11 @@ use super::command::{
     AddPartitions, TopicPartition, TxnResponse, fenced_for_version, not_ended, not_initialised,
 };
 use super::shard::{Out, TransactionShard};
-use super::transition::{Add, End, Ended, Init, Initialised, KIP_890, Rejection, Transaction};
+use super::transition::{
+    Add, End, Ended, Init, Initialised, KIP_890, NO_TIMEOUT_MS, Rejection, Transaction,
+};
 use crate::machine::CommandContext;
 
-/// The timeout of a transaction under two-phase commit (KIP-939): none.
-const NO_TIMEOUT_MS: i32 = i32::MAX;
 /// The first versions that say PRODUCER_FENCED (KIP-588).
 const INIT_FENCED_FROM: i16 = 4;
 const ADD_FENCED_FROM: i16 = 2;
@@ -138,19 +138,12 @@ impl TransactionShard {
         let (id, epoch) = (verify.producer_id, verify.producer_epoch);
         let found =
             self.find(&verify.transactional_id).and_then(|txn| txn.check(id, epoch).map(|()| txn));
-        let result = |partition: &TopicPartition| match found {
-            Ok(txn) if txn.contains(partition) => ErrorCode::None,
-            Ok(_) => ErrorCode::TransactionAbortable,
-            Err(error) => error,
+        let result = |partition: TopicPartition| match found {
+            Ok(txn) if txn.contains(&partition) => (partition, ErrorCode::None),
+            Ok(_) => (partition, ErrorCode::TransactionAbortable),
+            Err(error) => (partition, error),
         };
-        verify
-            .partitions
-            .into_iter()
-            .map(|partition| {
-                let error = result(&partition);
-                (partition, error)
-            })
-            .collect()
+        verify.partitions.into_iter().map(result).collect()
     }
 
     pub(super) fn end_txn(

@@ -9,7 +9,7 @@ use ottla_protocol::ids::{LeaderEpoch, Monotonic, Now, Offset, ProducerEpoch, Pr
 use super::command::{MarkersId, TxnAction, TxnCommand, TxnResponse};
 use super::config::TransactionConfig;
 use super::markers::{Progress, markers};
-use super::records::{self, Entry};
+use super::records;
 use super::state::TransactionState;
 use super::sweep::{TimedOut, Timer};
 use super::transition::{Partitions, Transaction, each, insert};
@@ -150,18 +150,14 @@ impl Machine for TransactionShard {
         offset: Offset,
         _producer: ProducerId,
     ) -> Result<(), ReplayError> {
-        let entry = records::parse(record, offset)?;
-        if let Entry::Transaction(id, _) = &entry {
-            self.changed.push(id.clone());
-        }
-        match entry {
-            Entry::Transaction(id, Some(txn)) => self.apply(&id, txn),
-            Entry::Transaction(id, None) => {
-                self.ids.remove(&id);
-                self.timers.cancel(Timer::Timeout(id.clone()));
-                self.timers.cancel(Timer::Markers(id));
-            }
-            Entry::Unknown => {}
+        let Some((id, txn)) = records::parse(record, offset)? else { return Ok(()) };
+        self.changed.push(id.clone());
+        if let Some(txn) = txn {
+            self.apply(&id, txn);
+        } else {
+            self.ids.remove(&id);
+            self.timers.cancel(Timer::Timeout(id.clone()));
+            self.timers.cancel(Timer::Markers(id));
         }
         Ok(())
     }
@@ -320,10 +316,9 @@ impl TransactionShard {
     fn try_again(&mut self, id: &ByteString, now: Now) {
         let Some(known) = self.ids.get(id) else { return };
         if known.txn.state == TransactionState::Ongoing {
-            let timer = Timer::Timeout(id.clone());
-            if known.txn.expires_at().is_some() && !self.timers.is_set(&timer) {
-                let pause = self.config.abort_interval_ms;
-                self.timers.set(timer, now.monotonic.plus_millis(pause));
+            if known.txn.expires_at().is_some() {
+                let at = now.monotonic.plus_millis(self.config.abort_interval_ms);
+                self.timers.set_if_absent(Timer::Timeout(id.clone()), at);
             }
         } else if known.markers.as_ref().is_some_and(Progress::is_done) {
             self.complete_later(id, now);

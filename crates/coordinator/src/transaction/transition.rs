@@ -15,7 +15,7 @@ const LAST_EPOCH: ProducerEpoch = ProducerEpoch(i16::MAX - 1);
 /// What a client of KIP-890 says of itself in the log.
 pub(crate) const KIP_890: i16 = 2;
 /// The timeout of a transaction that has none (KIP-939).
-const NO_TIMEOUT_MS: i32 = i32::MAX;
+pub(crate) const NO_TIMEOUT_MS: i32 = i32::MAX;
 
 /// The partitions of a transaction.
 pub(crate) type Partitions = BTreeMap<ByteString, BTreeSet<i32>>;
@@ -131,7 +131,8 @@ impl Transaction {
     }
 
     pub(crate) fn contains(&self, wanted: &TopicPartition) -> bool {
-        self.partitions.as_ref().is_some_and(|all| contains(all, wanted))
+        let indexes = self.partitions.as_ref().and_then(|all| all.get(&wanted.topic));
+        indexes.is_some_and(|indexes| indexes.contains(&wanted.partition))
     }
 
     /// InitProducerId of a known id.
@@ -405,10 +406,6 @@ fn repeated(complete: bool) -> Result<Ended, Rejection> {
 
 const fn next(epoch: ProducerEpoch) -> ProducerEpoch {
     ProducerEpoch(epoch.0.saturating_add(1))
-}
-
-pub(crate) fn contains(all: &Partitions, wanted: &TopicPartition) -> bool {
-    all.get(&wanted.topic).is_some_and(|indexes| indexes.contains(&wanted.partition))
 }
 
 /// Adds a partition; the name of a new topic is copied out of its frame.
