@@ -16,6 +16,7 @@ use crate::machine::LogRecord;
 use crate::offsets::{Committed, GroupOffsets};
 use crate::records;
 use crate::shard::GroupShard;
+use crate::share::ShareGroup;
 use crate::streams::{self, StreamsGroup};
 use crate::timers::Timer;
 
@@ -70,18 +71,17 @@ impl GroupShard {
     ) -> Vec<DeletableGroupResult> {
         let mut results = Vec::with_capacity(ids.len());
         for id in ids {
-            let has_members = match (self.groups.get(id), self.consumers.get(id)) {
-                (Some(group), _) => Some(!group.is(GroupState::Empty)),
-                (None, Some(group)) => Some(!group.is_empty()),
-                (None, None) => {
-                    let shares = self.shares.get(id).map(|group| !group.is_empty());
-                    shares.or_else(|| self.streams.get(id).map(|group| !group.is_empty()))
-                }
-            };
-            let error = match has_members {
+            let is_empty = self
+                .groups
+                .get(id)
+                .map(|group| group.is(GroupState::Empty))
+                .or_else(|| self.consumers.get(id).map(ConsumerGroup::is_empty))
+                .or_else(|| self.shares.get(id).map(ShareGroup::is_empty))
+                .or_else(|| self.streams.get(id).map(StreamsGroup::is_empty));
+            let error = match is_empty {
                 None => ErrorCode::GroupIdNotFound,
-                Some(true) => ErrorCode::NonEmptyGroup,
-                Some(false) => {
+                Some(false) => ErrorCode::NonEmptyGroup,
+                Some(true) => {
                     self.delete_group(id, out);
                     ErrorCode::None
                 }

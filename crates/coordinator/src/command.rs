@@ -3,26 +3,23 @@
 use bytestring::ByteString;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::consumer_group_describe_response::DescribedGroup as DescribedConsumerGroup;
+use ottla_protocol::messages::create_topics_request::CreatableTopic;
 use ottla_protocol::messages::delete_groups_response::DeletableGroupResult;
 use ottla_protocol::messages::describe_groups_response::DescribedGroup;
 use ottla_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use ottla_protocol::messages::offset_fetch_response::OffsetFetchResponseGroup;
+use ottla_protocol::messages::share_group_describe_response::DescribedGroup as DescribedShareGroup;
+use ottla_protocol::messages::streams_group_describe_response::DescribedGroup as DescribedStreamsGroup;
 use ottla_protocol::messages::{
     ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, HeartbeatRequest,
     HeartbeatResponse, JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest, LeaveGroupResponse,
     ListGroupsResponse, OffsetCommitRequest, OffsetCommitResponse, OffsetDeleteRequest,
-    OffsetDeleteResponse, SyncGroupRequest, SyncGroupResponse, TxnOffsetCommitRequest,
-    TxnOffsetCommitResponse,
+    OffsetDeleteResponse, ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse,
+    StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse, SyncGroupRequest,
+    SyncGroupResponse, TxnOffsetCommitRequest, TxnOffsetCommitResponse,
 };
 
-use ottla_protocol::messages::share_group_describe_response::DescribedGroup as DescribedShareGroup;
-use ottla_protocol::messages::{ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse};
-
-use ottla_protocol::messages::create_topics_request::CreatableTopic;
-use ottla_protocol::messages::streams_group_describe_response::DescribedGroup as DescribedStreamsGroup;
-use ottla_protocol::messages::{StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse};
-
-use crate::classic::Member;
+use crate::classic::{Member, join_error};
 use crate::consumer::TopicFilter;
 use crate::machine::coordinator_error;
 use crate::offsets::OffsetKey;
@@ -180,12 +177,9 @@ impl Command {
     pub fn refuse(&self, error: ErrorCode) -> Response {
         let code = coordinator_error(error).code();
         match self {
-            Self::JoinGroup(request) => Response::JoinGroup(JoinGroupResponse {
-                error_code: code,
-                member_id: request.member_id.clone(),
-                protocol_name: None,
-                ..Default::default()
-            }),
+            Self::JoinGroup(request) => {
+                Response::JoinGroup(join_error(coordinator_error(error), &request.member_id))
+            }
             Self::SyncGroup(_) => {
                 Response::SyncGroup(SyncGroupResponse { error_code: code, ..Default::default() })
             }
@@ -213,12 +207,7 @@ impl Command {
                 Response::ShareBegun(coordinator_error(error))
             }
             Self::StreamsGroupHeartbeat(_) => {
-                let response = StreamsGroupHeartbeatResponse {
-                    error_code: code,
-                    status: Some(Vec::new()),
-                    ..Default::default()
-                };
-                Response::StreamsGroupHeartbeat(response, Vec::new())
+                Response::StreamsGroupHeartbeat(crate::streams::heartbeat_error(code), Vec::new())
             }
             Self::DescribeStreamsGroups(groups) => Response::DescribeStreamsGroups(
                 groups.iter().map(|id| crate::streams::undescribed(id, code)).collect(),
@@ -272,49 +261,26 @@ impl Response {
             }
         };
         match self {
-            Self::JoinGroup(r) => {
-                if r.error_code == 0 {
-                    let member_id = std::mem::take(&mut r.member_id);
-                    *r = JoinGroupResponse {
-                        error_code: code,
-                        member_id,
-                        protocol_name: None,
-                        ..Default::default()
-                    };
-                }
+            Self::JoinGroup(r) if r.error_code == 0 => {
+                *r = join_error(coordinator_error(error), &r.member_id)
             }
-            Self::SyncGroup(r) => {
-                if r.error_code == 0 {
-                    *r = SyncGroupResponse { error_code: code, ..Default::default() };
-                }
+            Self::SyncGroup(r) if r.error_code == 0 => {
+                *r = SyncGroupResponse { error_code: code, ..Default::default() }
             }
             Self::Heartbeat(r) => set(&mut r.error_code),
             Self::LeaveGroup(r) => {
                 r.members.clear();
                 set(&mut r.error_code);
             }
-            Self::ConsumerGroupHeartbeat(r) => {
-                if r.error_code == 0 {
-                    let error_code = code;
-                    *r = ConsumerGroupHeartbeatResponse { error_code, ..Default::default() };
-                }
+            Self::ConsumerGroupHeartbeat(r) if r.error_code == 0 => {
+                *r = ConsumerGroupHeartbeatResponse { error_code: code, ..Default::default() }
             }
-            Self::ShareGroupHeartbeat(r) => {
-                if r.error_code == 0 {
-                    let error_code = code;
-                    *r = ShareGroupHeartbeatResponse { error_code, ..Default::default() };
-                }
+            Self::ShareGroupHeartbeat(r) if r.error_code == 0 => {
+                *r = ShareGroupHeartbeatResponse { error_code: code, ..Default::default() }
             }
-            Self::StreamsGroupHeartbeat(r, to_create) => {
-                if r.error_code == 0 {
-                    let status = Some(Vec::new());
-                    *r = StreamsGroupHeartbeatResponse {
-                        error_code: code,
-                        status,
-                        ..Default::default()
-                    };
-                    to_create.clear();
-                }
+            Self::StreamsGroupHeartbeat(r, to_create) if r.error_code == 0 => {
+                *r = crate::streams::heartbeat_error(code);
+                to_create.clear();
             }
             Self::DescribeStreamsGroups(groups) => {
                 for group in groups.iter_mut().filter(|group| group.error_code == 0) {
@@ -322,9 +288,7 @@ impl Response {
                 }
             }
             Self::ShareBegun(r) if *r == ErrorCode::None => *r = coordinator_error(error),
-            Self::ShareBegun(_) => {}
             Self::ShareGroup(r) if r.is_ok() => *r = Err(coordinator_error(error)),
-            Self::ShareGroup(_) => {}
             Self::DescribeShareGroups(groups) => {
                 for group in groups.iter_mut().filter(|group| group.error_code == 0) {
                     *group = crate::share::undescribed_share(&group.group_id, code);
@@ -363,6 +327,14 @@ impl Response {
                 set(&mut r.error_code);
             }
             Self::DeleteGroups(results) => results.iter_mut().for_each(|r| set(&mut r.error_code)),
+            // These already carry an error.
+            Self::JoinGroup(_)
+            | Self::SyncGroup(_)
+            | Self::ConsumerGroupHeartbeat(_)
+            | Self::ShareGroupHeartbeat(_)
+            | Self::StreamsGroupHeartbeat(..)
+            | Self::ShareBegun(_)
+            | Self::ShareGroup(_) => {}
         }
     }
 

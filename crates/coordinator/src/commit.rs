@@ -1,8 +1,6 @@
 //! OffsetCommit, TxnOffsetCommit, OffsetFetch and OffsetDelete: decisions over groups and offsets.
 
 use bytestring::ByteString;
-use ottla_protocol::ErrorCode;
-use ottla_protocol::Uuid;
 use ottla_protocol::ids::{Now, Offset, ProducerEpoch, ProducerId};
 use ottla_protocol::messages::offset_delete_response::{
     OffsetDeleteResponsePartition, OffsetDeleteResponseTopic,
@@ -15,6 +13,7 @@ use ottla_protocol::messages::{
     OffsetCommitRequest, OffsetCommitResponse, OffsetDeleteRequest, OffsetDeleteResponse,
     TxnOffsetCommitRequest, TxnOffsetCommitResponse,
 };
+use ottla_protocol::{ErrorCode, Uuid};
 
 use crate::classic::{ClassicGroup, GroupState};
 use crate::command::Output;
@@ -127,10 +126,8 @@ impl GroupShard {
         group: &OffsetFetchRequestGroup,
         require_stable: bool,
     ) -> OffsetFetchResponseGroup {
-        let (id, member) = (&group.group_id, group.member_id.as_ref());
-        let consumers = self.consumers.get(id).map(|g| g.check_fetch(member, group.member_epoch));
-        let streams = self.streams.get(id).map(|g| g.check_fetch(member, group.member_epoch));
-        if let Some(Err(error)) = consumers.or(streams) {
+        let id = &group.group_id;
+        if let Err(error) = self.check_fetch(group) {
             return OffsetFetchResponseGroup {
                 group_id: id.clone(),
                 error_code: error.code(),
@@ -157,35 +154,21 @@ impl GroupShard {
         let topics = match &group.topics {
             Some(topics) => topics
                 .iter()
-                .map(|topic| OffsetFetchResponseTopics {
-                    name: topic.name.clone(),
-                    topic_id: topic.topic_id,
-                    partitions: topic
-                        .partition_indexes
-                        .iter()
-                        .map(|p| one(&topic.name, topic.topic_id, *p))
-                        .collect(),
-                    ..Default::default()
+                .map(|t| {
+                    let partitions =
+                        t.partition_indexes.iter().map(|p| one(&t.name, t.topic_id, *p));
+                    fetched_topic(&t.name, t.topic_id, partitions)
                 })
                 .collect(),
             None => offsets
                 .committed
                 .iter()
-                .filter(|(_, partitions)| partitions.values().any(exists))
-                .map(|(name, partitions)| OffsetFetchResponseTopics {
-                    name: name.clone(),
-                    topic_id: partitions
-                        .values()
-                        .filter(|c| exists(c))
-                        .map(|c| c.topic_id)
-                        .max()
-                        .unwrap_or_default(),
-                    partitions: partitions
-                        .iter()
-                        .filter(|(_, found)| exists(found))
-                        .map(|(partition, _)| one(name, Uuid::ZERO, *partition))
-                        .collect(),
-                    ..Default::default()
+                .filter_map(|(name, partitions)| {
+                    let existing = partitions.iter().filter(|(_, found)| exists(found));
+                    let topic_id = existing.clone().map(|(_, found)| found.topic_id).max()?;
+                    let partitions =
+                        existing.map(|(partition, _)| one(name, Uuid::ZERO, *partition));
+                    Some(fetched_topic(name, topic_id, partitions))
                 })
                 .collect(),
         };
@@ -223,6 +206,18 @@ impl GroupShard {
                 .push(OffsetDeleteResponseTopic { name: topic.name.clone(), partitions: answers });
         }
         response
+    }
+
+    /// Whether a member of a consumer or streams group may read offsets in the epoch that it names.
+    fn check_fetch(&self, request: &OffsetFetchRequestGroup) -> Result<(), ErrorCode> {
+        let (id, epoch) = (&request.group_id, request.member_epoch);
+        let Some(member) = request.member_id.as_ref().filter(|_| epoch >= 0) else { return Ok(()) };
+        let current = self.consumers.get(id).map(|group| group.member_epoch(member));
+        match current.or_else(|| self.streams.get(id).map(|group| group.member_epoch(member))) {
+            Some(None) => Err(ErrorCode::UnknownMemberId),
+            Some(Some(current)) if current != epoch => Err(ErrorCode::StaleMemberEpoch),
+            _ => Ok(()),
+        }
     }
 
     fn check_commit(&self, who: &Committer<'_>, api_version: i16) -> Result<(), ErrorCode> {
@@ -344,6 +339,15 @@ fn expire_timestamp(retention_ms: i64, now: Now) -> i64 {
 /// An offset committed for a topic that was deleted and created again is not this topic's.
 fn same_topic(ours: Uuid, theirs: Uuid) -> bool {
     ours.is_zero() || theirs.is_zero() || ours == theirs
+}
+
+fn fetched_topic(
+    name: &ByteString,
+    topic_id: Uuid,
+    partitions: impl Iterator<Item = OffsetFetchResponsePartitions>,
+) -> OffsetFetchResponseTopics {
+    let partitions = partitions.collect();
+    OffsetFetchResponseTopics { name: name.clone(), topic_id, partitions, ..Default::default() }
 }
 
 fn known_offset(partition: i32, found: &Committed) -> OffsetFetchResponsePartitions {

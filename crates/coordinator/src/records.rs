@@ -15,11 +15,11 @@ use ottla_protocol::messages::{
     OffsetCommitKey, OffsetCommitValue,
 };
 
-use crate::classic::{ClassicGroup, Member};
+use crate::classic::ClassicGroup;
 use crate::consumer::{self, Change};
 use crate::find::CoordinatorKind;
 use crate::machine::LogRecord;
-use crate::offsets::Committed;
+use crate::offsets::{Committed, OffsetKey};
 use crate::share::{ShareGroupChange, share_group_change};
 use crate::streams;
 
@@ -64,31 +64,12 @@ pub enum ReplayError {
 /// A record as this crate understands it.
 #[derive(Debug)]
 pub(crate) enum Entry {
-    Offset {
-        group: ByteString,
-        topic: ByteString,
-        partition: i32,
-        value: Option<OffsetCommitValue>,
-    },
-    Group {
-        group: ByteString,
-        value: Option<GroupMetadataValue>,
-    },
-    /// What a record says about a consumer group.
-    Consumer {
-        group: ByteString,
-        change: Change,
-    },
-    /// What a record says about a share group.
-    Share {
-        group: ByteString,
-        change: ShareGroupChange,
-    },
-    /// What a record says about a streams group.
-    Streams {
-        group: ByteString,
-        change: streams::Change,
-    },
+    Offset(OffsetKey, Option<OffsetCommitValue>),
+    /// A record of a classic group. This and the following variants start with the group id.
+    Group(ByteString, Option<GroupMetadataValue>),
+    Consumer(ByteString, Change),
+    Share(ByteString, ShareGroupChange),
+    Streams(ByteString, streams::Change),
     /// A type that has no meaning here.
     Unknown,
 }
@@ -110,24 +91,19 @@ pub(crate) fn parse(record: &LogRecord, offset: Offset) -> Result<Entry, ReplayE
 fn entry(kind: i16, key: Bytes, value: Option<&Bytes>) -> Result<Entry, DecodeError> {
     Ok(match kind {
         OffsetCommitKey::TYPE | LegacyOffsetCommitKey::TYPE => {
-            let key: OffsetCommitKey = decode_exact(key, 0)?;
-            Entry::Offset {
-                group: key.group,
-                topic: key.topic,
-                partition: key.partition,
-                value: read_value(value)?,
-            }
+            let OffsetCommitKey { group, topic, partition } = decode_exact(key, 0)?;
+            Entry::Offset(OffsetKey { group, topic, partition }, read_value(value)?)
         }
         GroupMetadataKey::TYPE => {
             let key: GroupMetadataKey = decode_exact(key, 0)?;
-            Entry::Group { group: key.group, value: read_value(value)? }
+            Entry::Group(key.group, read_value(value)?)
         }
         _ => match consumer::change(kind, &key, value)? {
-            Some((group, change)) => Entry::Consumer { group, change },
+            Some((group, change)) => Entry::Consumer(group, change),
             None => match share_group_change(kind, &key, value)? {
-                Some((group, change)) => Entry::Share { group, change },
+                Some((group, change)) => Entry::Share(group, change),
                 None => match streams::change(kind, &key, value)? {
-                    Some((group, change)) => Entry::Streams { group, change },
+                    Some((group, change)) => Entry::Streams(group, change),
                     None => Entry::Unknown,
                 },
             },
@@ -135,11 +111,8 @@ fn entry(kind: i16, key: Bytes, value: Option<&Bytes>) -> Result<Entry, DecodeEr
     })
 }
 
-/// The record of a classic group. `assignment` says what each member is assigned.
-pub(crate) fn group_metadata(
-    group: &ClassicGroup,
-    assignment: impl Fn(&Member) -> Bytes,
-) -> LogRecord {
+/// The record of a classic group.
+pub(crate) fn group_metadata(group: &ClassicGroup) -> LogRecord {
     let protocol = group.protocol.clone().unwrap_or_default();
     let members = group.members.iter().map(|(id, member)| MemberMetadata {
         member_id: id.clone(),
@@ -149,7 +122,7 @@ pub(crate) fn group_metadata(
         rebalance_timeout: member.rebalance_ms,
         session_timeout: member.session_ms,
         subscription: member.metadata(&protocol),
-        assignment: assignment(member),
+        assignment: member.assignment.clone(),
         ..Default::default()
     });
     let value = GroupMetadataValue {

@@ -120,19 +120,12 @@ impl Machine for GroupShard {
         }
     }
 
-    #[allow(clippy::too_many_lines, reason = "a table: a handler for each command")]
     fn handle(&mut self, ticket: Ticket, command: Command, ctx: &CommandContext) -> Output {
         let mut out = Output::default();
         let response = match command {
             // These two may complete in a later step.
-            Command::JoinGroup(request) => {
-                self.join(ticket, &request, ctx, &mut out);
-                return out;
-            }
-            Command::SyncGroup(request) => {
-                self.sync(ticket, &request, ctx, &mut out);
-                return out;
-            }
+            Command::JoinGroup(request) => return self.join(ticket, &request, ctx),
+            Command::SyncGroup(request) => return self.sync(ticket, &request, ctx),
             Command::Heartbeat(request) => {
                 let error_code = self.heartbeat(&request, ctx.now, &mut out).code();
                 Response::Heartbeat(HeartbeatResponse { error_code, ..Default::default() })
@@ -259,33 +252,27 @@ impl Machine for GroupShard {
         producer: ProducerId,
     ) -> Result<(), ReplayError> {
         let entry = records::parse(record, offset)?;
-        if let Entry::Group { group, .. }
-        | Entry::Consumer { group, .. }
-        | Entry::Share { group, .. }
-        | Entry::Streams { group, .. } = &entry
+        if let Entry::Group(group, _)
+        | Entry::Consumer(group, _)
+        | Entry::Share(group, _)
+        | Entry::Streams(group, _) = &entry
         {
             self.changed.push(group.clone());
         }
         match entry {
-            Entry::Offset { group, topic, partition, value } => {
-                let key = OffsetKey { group, topic, partition };
-                match value {
-                    Some(value) => {
-                        let id = self.ensure_group(&key.group);
-                        let topic = detach(&key.topic);
-                        let mut committed = Committed::from_value(&value, offset);
-                        self.topics.identify(&topic, &mut committed);
-                        let key = OffsetKey { group: id, topic, partition };
-                        self.offsets.put(key, committed, producer);
-                    }
-                    None => self.offsets.delete(&key),
-                }
+            Entry::Offset(OffsetKey { group, topic, partition }, Some(value)) => {
+                let group = self.ensure_group(&group);
+                let topic = detach(&topic);
+                let mut committed = Committed::from_value(&value, offset);
+                self.topics.identify(&topic, &mut committed);
+                self.offsets.put(OffsetKey { group, topic, partition }, committed, producer);
             }
-            Entry::Group { group, value: Some(value) } => self.replay_group(&group, &value),
-            Entry::Group { group, value: None } => self.forget(&group),
-            Entry::Consumer { group, change } => self.replay_consumer(group, change),
-            Entry::Share { group, change } => self.replay_share(group, change),
-            Entry::Streams { group, change } => self.replay_streams(group, change),
+            Entry::Offset(key, None) => self.offsets.delete(&key),
+            Entry::Group(group, Some(value)) => self.replay_group(&group, &value),
+            Entry::Group(group, None) => self.forget(&group),
+            Entry::Consumer(group, change) => self.replay_consumer(group, change),
+            Entry::Share(group, change) => self.replay_share(group, change),
+            Entry::Streams(group, change) => self.replay_streams(group, change),
             Entry::Unknown => {}
         }
         Ok(())
@@ -402,27 +389,22 @@ impl GroupShard {
         Some(result)
     }
 
-    fn join(
-        &mut self,
-        ticket: Ticket,
-        request: &JoinGroupRequest,
-        ctx: &CommandContext,
-        out: &mut Output,
-    ) {
+    fn join(&mut self, ticket: Ticket, request: &JoinGroupRequest, ctx: &CommandContext) -> Output {
         let timeouts = self.config.session_timeout_ms_min..=self.config.session_timeout_ms_max;
         if self.is_live_consumer_group(&request.group_id)
             && timeouts.contains(&request.session_timeout_ms)
         {
-            return self.join_consumers(ticket, request, ctx, out);
+            return self.join_consumers(ticket, request, ctx);
         }
+        let mut out = Output::default();
         let created = match self.admit(request, ctx.now) {
             Ok(created) => created,
             Err(error) => {
-                let response = join_error(error, &request.member_id);
-                return out.complete(ticket, Response::JoinGroup(response));
+                out.complete(ticket, Response::JoinGroup(join_error(error, &request.member_id)));
+                return out;
             }
         };
-        let new_group = self.with_group(&request.group_id, ctx.now, out, |group, step| {
+        let new_group = self.with_group(&request.group_id, ctx.now, &mut out, |group, step| {
             group.join(step, Join { ticket, request, ctx });
             (created && step.out.records.is_empty())
                 .then(|| (group.id.clone(), records::new_group(group)))
@@ -437,6 +419,7 @@ impl GroupShard {
             out.records.push(record);
             out.undo = Some(GroupUndo(Undo::NewGroup(id)));
         }
+        out
     }
 
     /// Checks what needs no group; makes one for a first member. Returns whether it was made.
@@ -462,32 +445,28 @@ impl GroupShard {
         }
     }
 
-    fn sync(
-        &mut self,
-        ticket: Ticket,
-        request: &SyncGroupRequest,
-        ctx: &CommandContext,
-        out: &mut Output,
-    ) {
+    fn sync(&mut self, ticket: Ticket, request: &SyncGroupRequest, ctx: &CommandContext) -> Output {
+        let mut out = Output::default();
         let unnamed = request.protocol_type.is_none() || request.protocol_name.is_none();
         let error = if ctx.api_version >= SYNC_PROTOCOL_FROM && unnamed {
             ErrorCode::InconsistentGroupProtocol
         } else if request.group_id.is_empty() {
             ErrorCode::InvalidGroupId
         } else if self.is_live_consumer_group(&request.group_id) {
-            let response = self.sync_consumer(request, ctx.now);
-            return out.complete(ticket, Response::SyncGroup(response));
+            out.complete(ticket, Response::SyncGroup(self.sync_consumer(request, ctx.now)));
+            return out;
         } else {
-            let found = self.with_group(&request.group_id, ctx.now, out, |group, step| {
+            let found = self.with_group(&request.group_id, ctx.now, &mut out, |group, step| {
                 group.sync(step, ticket, request);
             });
             if found.is_some() {
-                return;
+                return out;
             }
             ErrorCode::UnknownMemberId
         };
         let response = SyncGroupResponse { error_code: error.code(), ..Default::default() };
         out.complete(ticket, Response::SyncGroup(response));
+        out
     }
 
     fn heartbeat(&mut self, request: &HeartbeatRequest, now: Now, out: &mut Output) -> ErrorCode {
@@ -526,10 +505,8 @@ impl GroupShard {
 
     /// A group that has offsets exists: a "simple" one if there is nothing else.
     fn ensure_group(&mut self, id: &ByteString) -> ByteString {
-        if let Some((own, _)) = self.groups.get_key_value(id) {
-            return own.clone();
-        }
-        let own = self.consumers.get_key_value(id).map(|(own, _)| own);
+        let own = self.groups.get_key_value(id).map(|(own, _)| own);
+        let own = own.or_else(|| self.consumers.get_key_value(id).map(|(own, _)| own));
         let own = own.or_else(|| self.streams.get_key_value(id).map(|(own, _)| own));
         if let Some(own) = own {
             return own.clone();

@@ -85,7 +85,8 @@ pub(crate) struct ClassicGroup {
     pub(crate) initial_delay: Option<(i32, i32)>,
     /// How many members support each protocol.
     supported: BTreeMap<ByteString, usize>,
-    awaiting_joins: usize,
+    /// Members with a parked JoinGroup.
+    pub(super) awaiting_joins: usize,
     awaiting_syncs: usize,
     /// The topics of a consumer group whose metadata could be read.
     subscribed: Option<BTreeSet<ByteString>>,
@@ -202,12 +203,9 @@ impl ClassicGroup {
         instance: Option<&ByteString>,
     ) -> Result<(), ErrorCode> {
         if let Some(instance) = instance {
-            match self.static_members.get(instance) {
-                None => return Err(ErrorCode::UnknownMemberId),
-                Some(current) if **current != *member_id => {
-                    return Err(ErrorCode::FencedInstanceId);
-                }
-                Some(_) => {}
+            let current = self.static_members.get(instance).ok_or(ErrorCode::UnknownMemberId)?;
+            if **current != *member_id {
+                return Err(ErrorCode::FencedInstanceId);
             }
         }
         if self.members.contains_key(member_id) { Ok(()) } else { Err(ErrorCode::UnknownMemberId) }
@@ -230,7 +228,7 @@ impl ClassicGroup {
     pub(crate) fn remove(&mut self, id: &str) -> Option<Member> {
         self.pending_joins.remove(id);
         self.pending_syncs.remove(id);
-        let member = self.take(id)?;
+        let (_, member) = self.take_entry(id)?;
         if let Some(instance) = &member.instance
             && self.static_members.get(instance).is_some_and(|current| **current == *id)
         {
@@ -244,7 +242,7 @@ impl ClassicGroup {
 
     /// Gives the member `old_id` the id `new_id`; it stays leader if it was.
     pub(crate) fn rename(&mut self, old_id: &str, new_id: ByteString) {
-        let Some(member) = self.take(old_id) else { return };
+        let Some((_, member)) = self.take_entry(old_id) else { return };
         if let Some(instance) = &member.instance {
             self.static_members.insert(instance.clone(), new_id.clone());
         }
@@ -298,11 +296,6 @@ impl ClassicGroup {
     /// What counts against the bound on waiting: parked requests and unused member ids.
     pub(crate) fn waiting(&self) -> usize {
         self.awaiting_joins + self.awaiting_syncs + self.pending_joins.len()
-    }
-
-    /// Members with a parked JoinGroup.
-    pub(crate) fn awaiting_joins(&self) -> usize {
-        self.awaiting_joins
     }
 
     /// Whether the join phase has nobody to wait for.
@@ -403,10 +396,6 @@ impl ClassicGroup {
         self.awaiting_joins += usize::from(member.join.is_some());
         self.awaiting_syncs += usize::from(member.sync.is_some());
         self.members.insert(id, member);
-    }
-
-    fn take(&mut self, id: &str) -> Option<Member> {
-        self.take_entry(id).map(|(_, member)| member)
     }
 
     fn take_entry(&mut self, id: &str) -> Option<(ByteString, Member)> {

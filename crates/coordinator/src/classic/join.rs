@@ -11,7 +11,7 @@ use crate::machine::{CommandContext, Ticket};
 use crate::records;
 
 /// From this version on a new dynamic member is first given an id to come back with (KIP-394).
-const MEMBER_ID_REQUIRED_FROM: i16 = 4;
+pub(crate) const MEMBER_ID_REQUIRED_FROM: i16 = 4;
 /// From this version on a returning static leader learns the members and does not assign (KIP-814).
 const SKIP_ASSIGNMENT_FROM: i16 = 9;
 /// The longest part of a client or instance id that goes into a member id, so that the id still
@@ -52,7 +52,7 @@ impl ClassicGroup {
         match self.state {
             GroupState::Empty => true,
             GroupState::PreparingRebalance => {
-                member.is_some_and(|m| m.join.is_some()) || self.awaiting_joins() < size_max
+                member.is_some_and(|m| m.join.is_some()) || self.awaiting_joins < size_max
             }
             GroupState::CompletingRebalance | GroupState::Stable => {
                 member.is_some() || self.members.len() < size_max
@@ -175,7 +175,7 @@ impl ClassicGroup {
             // An old client that saw itself as leader would assign; the group is not rebalancing.
             response.leader = old_leader.unwrap_or_default();
         }
-        step.out.records.push(records::group_metadata(self, |member| member.assignment.clone()));
+        step.out.records.push(records::group_metadata(self));
         step.out.undo = Some(GroupUndo(Undo::StaticMember {
             group: self.id.clone(),
             old_id: old_id.clone(),

@@ -213,7 +213,7 @@ impl ClassicGroup {
         }
         self.next_generation(step.now);
         if self.is(GroupState::Empty) {
-            step.out.records.push(records::group_metadata(self, |_| Default::default()));
+            step.out.records.push(records::group_metadata(self));
         } else {
             self.start_generation(step);
         }
@@ -240,11 +240,8 @@ impl ClassicGroup {
         if self.leader.as_ref().is_some_and(joined) {
             return true;
         }
-        let next = self.members.iter().find(|(_, m)| m.join.is_some()).map(|(id, _)| id.clone());
-        let found = next.is_some();
-        if found {
-            self.leader = next;
-        }
-        found
+        let Some(next) = self.members.keys().find(|id| joined(id)) else { return false };
+        self.leader = Some(next.clone());
+        true
     }
 }

@@ -99,7 +99,7 @@ impl ClassicGroup {
                 member.assignment = assignment;
             }
         }
-        step.out.records.push(records::group_metadata(self, |member| member.assignment.clone()));
+        step.out.records.push(records::group_metadata(self));
         step.out.undo = Some(GroupUndo(Undo::Assignment(self.id.clone())));
     }
 
@@ -158,10 +158,10 @@ impl ClassicGroup {
             let id = instance.and_then(|i| self.static_members.get(i)).cloned();
             let id = id.ok_or(ErrorCode::UnknownMemberId)?;
             self.evict(step, &id);
-        } else if self.pending_joins.contains(&who.member_id) {
-            self.evict(step, &who.member_id);
         } else {
-            self.check_member(&who.member_id, instance)?;
+            if !self.pending_joins.contains(&who.member_id) {
+                self.check_member(&who.member_id, instance)?;
+            }
             self.evict(step, &who.member_id);
         }
         Ok(())

@@ -2,7 +2,6 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
-use std::rc::Rc;
 
 use bytestring::ByteString;
 use ottla_metadata::Image;
@@ -71,6 +70,7 @@ struct GroupUpdate {
 }
 
 /// The answer of a heartbeat, and what follows for the timers.
+#[derive(Default)]
 pub(super) struct Step {
     pub(super) response: ConsumerGroupHeartbeatResponse,
     member_id: ByteString,
@@ -98,7 +98,13 @@ impl GroupShard {
         out: &mut Output,
     ) -> ConsumerGroupHeartbeatResponse {
         let mut records = Vec::new();
-        match self.beat(request, filter, ctx, &mut records) {
+        let step = self.check_heartbeat(request, ctx.api_version).and_then(|()| {
+            if request.member_epoch < JOINING {
+                return self.leave_consumer_group(request, ctx.now, &mut records);
+            }
+            self.join_or_update(&Heartbeat { request, filter, ctx, classic: None }, &mut records)
+        });
+        match step {
             Ok(step) => {
                 out.records = records;
                 self.after_visit(&request.group_id, &step, ctx.now);
@@ -147,20 +153,6 @@ impl GroupShard {
                 self.timers.set(revocation, now.monotonic.plus_millis(millis.into()));
             }
         }
-    }
-
-    fn beat(
-        &self,
-        request: &Request,
-        filter: &TopicFilter,
-        ctx: &CommandContext,
-        records: &mut Vec<LogRecord>,
-    ) -> Result<Step, Rejection> {
-        self.check_heartbeat(request, ctx.api_version)?;
-        if request.member_epoch < JOINING {
-            return self.leave_consumer_group(request, ctx.now, records);
-        }
-        self.join_or_update(&Heartbeat { request, filter, ctx, classic: None }, records)
     }
 
     /// Handles the heartbeat of a member that joins or stays in the group.
@@ -331,16 +323,7 @@ impl GroupShard {
             member_epoch: request.member_epoch,
             ..Default::default()
         };
-        Ok(Step {
-            response,
-            member_id: member_id.clone(),
-            session_ms: None,
-            revocation: None,
-            is_classic: false,
-            is_downgraded,
-            is_seen: false,
-            is_resolved: false,
-        })
+        Ok(Step { response, member_id: member_id.clone(), is_downgraded, ..Step::default() })
     }
 
     /// A member was silent too long, or did not give partitions back in time. Returns whether there is
@@ -515,26 +498,19 @@ fn described_by<'a>(heartbeat: &Heartbeat<'_>, before: Option<&'a Member>) -> Co
     member.client_id = ctx.client_id.clone();
     member.client_host = ctx.client_host.clone();
     member.classic_member_metadata.clone_from(&heartbeat.classic);
-    if request.instance_id.is_some() {
-        member.instance_id.clone_from(&request.instance_id);
-    }
-    if request.rack_id.is_some() {
-        member.rack_id.clone_from(&request.rack_id);
-    }
+    member.instance_id = request.instance_id.clone().or(member.instance_id);
+    member.rack_id = request.rack_id.clone().or(member.rack_id);
     if request.rebalance_timeout_ms != -1 {
         member.rebalance_timeout_ms = request.rebalance_timeout_ms;
     }
-    if request.server_assignor.is_some() {
-        member.server_assignor.clone_from(&request.server_assignor);
-    }
+    member.server_assignor = request.server_assignor.clone().or(member.server_assignor);
     if let Some(names) = &request.subscribed_topic_names {
         member.subscribed_topic_names.clone_from(names);
         member.subscribed_topic_names.sort_unstable();
         member.subscribed_topic_names.dedup();
     }
-    if request.subscribed_topic_regex.is_some() {
-        member.subscribed_topic_regex.clone_from(&request.subscribed_topic_regex);
-    }
+    member.subscribed_topic_regex =
+        request.subscribed_topic_regex.clone().or(member.subscribed_topic_regex);
     Cow::Owned(member)
 }
 
@@ -723,7 +699,7 @@ impl Plan<'_> {
             .map(|(id, member)| MemberSpec {
                 id,
                 instance: member.instance_id.as_ref(),
-                topics: Rc::clone(&lists.of(member)),
+                topics: lists.of(member),
                 target: target_of(id),
             })
             .collect();

@@ -28,17 +28,15 @@ use super::heartbeat::Heartbeat;
 use super::{
     Assigned, ConsumerGroup, MemberAssignment, MemberState, Partitions, TopicFilter, records,
 };
-use crate::classic::{ClassicGroup, GroupState, Member, join_error, left};
+use crate::classic::{ClassicGroup, GroupState, MEMBER_ID_REQUIRED_FROM, Member, join_error, left};
 use crate::command::{Output, Response};
-use crate::machine::{CommandContext, LogRecord, Ticket};
+use crate::machine::{CommandContext, LogRecord, Ticket, detach};
 use crate::records::{PROTOCOL_VERSION_MAX, subscription_of};
 use crate::shard::GroupShard;
 use crate::timers::Timer;
 
 /// The protocol type of consumers.
 const CONSUMER: ByteString = ByteString::from_static("consumer");
-/// From this version on a new dynamic member is first given an id to come back with (KIP-394).
-const MEMBER_ID_REQUIRED_FROM: i16 = 4;
 
 impl GroupShard {
     /// Whether a group has members of the consumer protocol, so that those of the classic one are guests.
@@ -52,8 +50,8 @@ impl GroupShard {
         ticket: Ticket,
         request: &JoinGroupRequest,
         ctx: &CommandContext,
-        out: &mut Output,
-    ) {
+    ) -> Output {
+        let mut out = Output::default();
         let made_here = ByteString::from(Uuid::from_u128(ctx.random).to_string());
         let is_new = request.member_id.is_empty();
         let id = if is_new { &made_here } else { &request.member_id };
@@ -67,6 +65,7 @@ impl GroupShard {
             }
         };
         out.complete(ticket, Response::JoinGroup(response));
+        out
     }
 
     fn join_as_guest(
@@ -186,10 +185,8 @@ impl GroupShard {
         if !joins {
             return ErrorCode::None;
         }
-        let timer = revocation(group_id, id);
-        if !self.timers.is_set(&timer) {
-            self.timers.set(timer, now.monotonic.plus_millis(rebalance_ms.into()));
-        }
+        let deadline = now.monotonic.plus_millis(rebalance_ms.into());
+        self.timers.set_if_absent(revocation(group_id, id), deadline);
         ErrorCode::RebalanceInProgress
     }
 
@@ -212,11 +209,8 @@ impl GroupShard {
                 }
                 Some(Some(_)) => Err(ErrorCode::FencedInstanceId),
                 Some(None) => Err(ErrorCode::UnknownMemberId),
-                None => group
-                    .members
-                    .get_key_value(&member.member_id)
-                    .map(|(id, _)| id)
-                    .ok_or(ErrorCode::UnknownMemberId),
+                None if group.members.contains_key(&member.member_id) => Ok(&member.member_id),
+                None => Err(ErrorCode::UnknownMemberId),
             };
             answers.push(left(member, known.err().unwrap_or(ErrorCode::None)));
             gone.extend(known.ok().filter(|id| !gone.contains(id)));
@@ -238,9 +232,8 @@ impl GroupShard {
     ) -> bool {
         let Some(group) = self.consumers.get(group_id) else { return false };
         let image = self.topics.image();
-        let classic = Some(()).filter(|()| self.config.consumer.may_downgrade);
-        let Some(classic) = classic.and_then(|()| group.downgraded(group_id, gone, &image, now))
-        else {
+        let downgraded = || group.downgraded(group_id, gone, &image, now);
+        let Some(classic) = self.config.consumer.may_downgrade.then(downgraded).flatten() else {
             group.remove(group_id, gone, &image, records);
             return false;
         };
@@ -248,8 +241,7 @@ impl GroupShard {
         let expressions = group.expressions.keys();
         records.extend(expressions.map(|text| records::expression_gone(group_id, text)));
         records.extend(records::group_gone(group_id));
-        let record = crate::records::group_metadata(&classic, |member| member.assignment.clone());
-        records.push(record);
+        records.push(crate::records::group_metadata(&classic));
         true
     }
 
@@ -299,10 +291,9 @@ impl GroupShard {
             };
             records.push(records::member(id, member_id, &value));
             group.apply_member(member_id.clone(), Some(value));
-            currents.push((
-                member_id,
-                MemberAssignment { epoch, previous: epoch, assigned, ..Default::default() },
-            ));
+            let current =
+                MemberAssignment { epoch, previous: epoch, assigned, ..Default::default() };
+            currents.push((member_id, current));
         }
         let names = super::subscription::names(group.members.values(), &group.expressions);
         group.metadata_hash = super::subscription::metadata_hash(&image, &names);
@@ -325,8 +316,7 @@ impl GroupShard {
     }
 
     fn expect_guest(&mut self, group: &ByteString, id: &ByteString, session_ms: i32, now: Now) {
-        let (group, member) = (crate::machine::detach(group), crate::machine::detach(id));
-        let timer = Timer::Session { group, member };
+        let timer = Timer::Session { group: detach(group), member: detach(id) };
         self.timers.set(timer, now.monotonic.plus_millis(session_ms.into()));
     }
 
@@ -419,8 +409,7 @@ impl ConsumerGroup {
 }
 
 fn revocation(group: &ByteString, member: &ByteString) -> Timer {
-    let (group, member) = (crate::machine::detach(group), crate::machine::detach(member));
-    Timer::Revocation { group, member }
+    Timer::Revocation { group: detach(group), member: detach(member) }
 }
 
 /// What a member has, in the words of the classic protocol and the version that the member speaks.

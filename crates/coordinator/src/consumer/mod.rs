@@ -246,18 +246,8 @@ impl ConsumerGroup {
         }
     }
 
-    /// Whether a member may read offsets in the epoch that it names.
-    pub(crate) fn check_fetch(
-        &self,
-        member: Option<&ByteString>,
-        epoch: i32,
-    ) -> Result<(), ErrorCode> {
-        let Some(member) = member.filter(|_| epoch >= 0) else { return Ok(()) };
-        match self.current.get(member) {
-            None => Err(ErrorCode::UnknownMemberId),
-            Some(current) if current.epoch != epoch => Err(ErrorCode::StaleMemberEpoch),
-            Some(_) => Ok(()),
-        }
+    pub(crate) fn member_epoch(&self, member: &str) -> Option<i32> {
+        self.current.get(member).map(|current| current.epoch)
     }
 
     /// Whether a member speaks the classic protocol.

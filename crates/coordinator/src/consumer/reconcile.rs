@@ -6,7 +6,7 @@ use ottla_protocol::messages::consumer_group_heartbeat_request::TopicPartitions;
 
 use super::{Assigned, MemberAssignment, MemberState, Partitions};
 
-/// The inputs of one reconciliation input: the member's target assignment and its heartbeat.
+/// The inputs of one reconciliation step: the member's target assignment and its heartbeat.
 pub(crate) struct Reconciliation<'a> {
     /// The epoch of the target.
     pub(crate) epoch: i32,

@@ -267,14 +267,6 @@ impl Records<'_> {
     }
 }
 
-fn rejected(Rejection(error, message): Rejection) -> ShareGroupHeartbeatResponse {
-    ShareGroupHeartbeatResponse {
-        error_code: error.code(),
-        error_message: Some(message).filter(|message| !message.is_empty()).map(Into::into),
-        ..Default::default()
-    }
-}
-
 fn check(request: &Request) -> Result<(), Rejection> {
     let invalid = |message: &str| Err(Rejection::invalid(message));
     let joins = request.member_epoch == JOINING;
@@ -310,10 +302,9 @@ impl ShareGroup {
             }
             Change::States(Some(value)) => {
                 let sets = |topics: Vec<TopicPartitionsInfo>| -> Partitions {
-                    let topics = topics.into_iter();
-                    topics
-                        .map(|topic| (topic.topic_id, topic.partitions.into_iter().collect()))
-                        .collect()
+                    let set =
+                        |t: TopicPartitionsInfo| (t.topic_id, BTreeSet::from_iter(t.partitions));
+                    topics.into_iter().map(set).collect()
                 };
                 self.initialized = sets(value.initialized_topics);
                 self.initializing = sets(value.initializing_topics);
@@ -387,9 +378,13 @@ impl GroupShard {
         ctx: &CommandContext,
         out: &mut Output,
     ) -> ShareGroupHeartbeatResponse {
-        self.share_beat(request, ctx, out).unwrap_or_else(|rejection| {
+        self.share_beat(request, ctx, out).unwrap_or_else(|Rejection(error, message)| {
             out.records.clear();
-            rejected(rejection)
+            ShareGroupHeartbeatResponse {
+                error_code: error.code(),
+                error_message: (!message.is_empty()).then(|| message.into()),
+                ..Default::default()
+            }
         })
     }
 
@@ -457,7 +452,7 @@ impl GroupShard {
         };
         let (group, member) = (detach(group_id), detach(member_id));
         if outcome.initializes {
-            self.begin_shares_soon(&group, ctx.now);
+            self.timers.set_if_absent(Timer::ShareStates(group.clone()), ctx.now.monotonic);
         }
         if outcome.is_settled
             && let Some(known) = self.shares.get_mut(&group)
@@ -467,13 +462,6 @@ impl GroupShard {
         let timer = Timer::Session { group, member };
         self.timers.set(timer, ctx.now.monotonic.plus_millis(times.session_ms.into()));
         Ok(response)
-    }
-
-    fn begin_shares_soon(&mut self, group: &ByteString, now: Now) {
-        let timer = Timer::ShareStates(group.clone());
-        if !self.timers.is_set(&timer) {
-            self.timers.set(timer, now.monotonic);
-        }
     }
 
     /// Whether there is a group of this id that is no share group.
@@ -680,9 +668,7 @@ impl Step<'_> {
         let mut member =
             before.cloned().unwrap_or_else(|| Member { rack_id: None, ..Default::default() });
         (member.client_id, member.client_host) = (ctx.client_id.clone(), ctx.client_host.clone());
-        if request.rack_id.is_some() {
-            member.rack_id.clone_from(&request.rack_id);
-        }
+        member.rack_id = request.rack_id.clone().or(member.rack_id);
         if let Some(names) = &request.subscribed_topic_names {
             member.subscribed_topic_names.clone_from(names);
             member.subscribed_topic_names.sort_unstable();

@@ -43,6 +43,7 @@ const STATUS_SHUTDOWN: i8 = 4;
 const STATUS_DELAYED: i8 = 5;
 
 /// A member's step, and what follows for the timers.
+#[derive(Default)]
 struct Step {
     response: StreamsGroupHeartbeatResponse,
     to_create: Vec<CreatableTopic>,
@@ -70,12 +71,8 @@ impl GroupShard {
                 (step.response, step.to_create)
             }
             Err(Rejection(error, message)) => {
-                let response = StreamsGroupHeartbeatResponse {
-                    error_code: error.code(),
-                    error_message: Some(message.into()),
-                    status: Some(Vec::new()),
-                    ..Default::default()
-                };
+                let mut response = heartbeat_error(error.code());
+                response.error_message = Some(message.into());
                 (response, Vec::new())
             }
         }
@@ -89,10 +86,7 @@ impl GroupShard {
             self.timers.set(session, at(millis));
         }
         if let Some(millis) = step.delay_ms {
-            let timer = Timer::FirstTasks(group.clone());
-            if !self.timers.is_set(&timer) {
-                self.timers.set(timer, at(millis));
-            }
+            self.timers.set_if_absent(Timer::FirstTasks(group.clone()), at(millis));
         }
         if let Some(known) = self.streams.get_mut(&group) {
             if step.is_settled {
@@ -108,8 +102,7 @@ impl GroupShard {
         let revocation = Timer::Revocation { group, member };
         match step.revocation {
             None => self.timers.cancel(revocation),
-            Some(_) if self.timers.is_set(&revocation) => {}
-            Some(millis) => self.timers.set(revocation, at(millis)),
+            Some(millis) => self.timers.set_if_absent(revocation, at(millis)),
         }
     }
 
@@ -219,15 +212,7 @@ impl GroupShard {
             status: Some(Vec::new()),
             ..Default::default()
         };
-        Ok(Step {
-            response,
-            to_create: Vec::new(),
-            session_ms: None,
-            revocation: None,
-            delay_ms: None,
-            is_settled: false,
-            standbys: None,
-        })
+        Ok(Step { response, ..Step::default() })
     }
 
     /// The initial delay is over: the first members get their tasks.
@@ -292,6 +277,11 @@ impl GroupShard {
     }
 }
 
+/// A StreamsGroupHeartbeat response with only an error code.
+pub(crate) fn heartbeat_error(error_code: i16) -> StreamsGroupHeartbeatResponse {
+    StreamsGroupHeartbeatResponse { error_code, status: Some(Vec::new()), ..Default::default() }
+}
+
 fn check(request: &Request) -> Result<(), Rejection> {
     let invalid = |message| Err(Rejection::invalid(message));
     let is_empty = |text: &Option<ByteString>| text.as_ref().is_some_and(|text| text.is_empty());
@@ -339,9 +329,8 @@ fn check_tasks(request: &Request, topology: &StreamsGroupTopologyValue) -> Resul
     for task in lists.into_iter().flatten().flatten() {
         if !topology.subtopologies.iter().any(|sub| sub.subtopology_id == task.subtopology_id) {
             let id = &task.subtopology_id;
-            return Err(Rejection::invalid(&format!(
-                "Subtopology {id} does not exist in the topology."
-            )));
+            let message = format!("Subtopology {id} does not exist in the topology.");
+            return Err(Rejection::invalid(&message));
         }
     }
     Ok(())
@@ -362,12 +351,8 @@ fn described_by(
         ..Default::default()
     });
     (member.client_id, member.client_host) = (ctx.client_id.clone(), ctx.client_host.clone());
-    if request.instance_id.is_some() {
-        member.instance_id.clone_from(&request.instance_id);
-    }
-    if request.rack_id.is_some() {
-        member.rack_id.clone_from(&request.rack_id);
-    }
+    member.instance_id = request.instance_id.clone().or(member.instance_id);
+    member.rack_id = request.rack_id.clone().or(member.rack_id);
     if request.rebalance_timeout_ms != -1 {
         member.rebalance_timeout_ms = request.rebalance_timeout_ms;
     }
@@ -704,9 +689,8 @@ impl Heartbeat<'_> {
 
     /// Whether nobody else runs a task, and no other member of the same process has a copy.
     fn is_free(&self, id: &ByteString, partition: i32, target: &Assignment) -> bool {
-        let is_active = target.active.get(id).is_some_and(|p| p.contains(&partition));
-        let runs =
-            |tasks: &Assignment| tasks.active.get(id).is_some_and(|p| p.contains(&partition));
+        let runs = |tasks: &Assignment| tasks.runs(id, partition);
+        let is_active = runs(target);
         self.group.current.iter().filter(|(other, _)| Some(*other) != self.known_as).all(
             |(other, has)| {
                 let process = self.group.members.get(other).map(|member| &member.process_id);
@@ -724,8 +708,7 @@ impl Heartbeat<'_> {
             let mut topics: BTreeMap<&ByteString, Vec<i32>> = BTreeMap::new();
             for sub in &self.topology.subtopologies {
                 let Some(tasks) = tasks.get(&sub.subtopology_id) else { continue };
-                let repartitioned = sub.repartition_source_topics.iter().map(|topic| &topic.name);
-                for name in sub.source_topics.iter().chain(repartitioned) {
+                for name in topology::inputs(sub) {
                     let count = fitted.partitions.get(name).copied().unwrap_or(0);
                     topics.entry(name).or_default().extend(tasks.range(..count));
                 }

@@ -17,6 +17,7 @@ use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::{StreamsGroupMemberMetadataValue, StreamsGroupTopologyValue};
 
 pub(crate) use describe::undescribed;
+pub(crate) use heartbeat::heartbeat_error;
 pub(crate) use records::{Change, change, group_gone};
 
 use crate::commit::Committer;
@@ -37,10 +38,14 @@ impl Assignment {
         self.active.is_empty() && self.standby.is_empty()
     }
 
+    /// Whether the task is among the active ones.
+    fn runs(&self, subtopology: &str, partition: i32) -> bool {
+        self.active.get(subtopology).is_some_and(|p| p.contains(&partition))
+    }
+
     fn has(&self, subtopology: &str, partition: i32) -> bool {
-        [&self.active, &self.standby]
-            .into_iter()
-            .any(|tasks| tasks.get(subtopology).is_some_and(|p| p.contains(&partition)))
+        self.runs(subtopology, partition)
+            || self.standby.get(subtopology).is_some_and(|p| p.contains(&partition))
     }
 }
 
@@ -218,16 +223,11 @@ impl StreamsGroup {
     ) -> Result<(), ErrorCode> {
         let Some(current) = self.current.get(who.member_id) else { return Ok(()) };
         let subtopologies = self.topology.iter().flat_map(|topology| &topology.subtopologies);
-        let mut readers = subtopologies.filter(|sub| {
-            let repartitioned = sub.repartition_source_topics.iter().map(|topic| &topic.name);
-            sub.source_topics.iter().chain(repartitioned).any(|name| **name == *topic)
-        });
-        let has = |tasks: &Assignment, id: &ByteString| {
-            tasks.active.get(id).is_some_and(|partitions| partitions.contains(&partition))
-        };
+        let mut readers =
+            subtopologies.filter(|sub| topology::inputs(sub).any(|name| **name == *topic));
         let is_its = readers.any(|sub| {
             let id = &sub.subtopology_id;
-            has(&current.assigned, id) || has(&current.revoking, id)
+            current.assigned.runs(id, partition) || current.revoking.runs(id, partition)
         });
         if who.generation == current.epoch || (who.generation >= current.previous && is_its) {
             Ok(())
@@ -236,18 +236,8 @@ impl StreamsGroup {
         }
     }
 
-    /// Whether a member may read offsets in the epoch that it names.
-    pub(crate) fn check_fetch(
-        &self,
-        member: Option<&ByteString>,
-        epoch: i32,
-    ) -> Result<(), ErrorCode> {
-        let Some(member) = member.filter(|_| epoch >= 0) else { return Ok(()) };
-        match self.current.get(member) {
-            None => Err(ErrorCode::UnknownMemberId),
-            Some(current) if current.epoch != epoch => Err(ErrorCode::StaleMemberEpoch),
-            Some(_) => Ok(()),
-        }
+    pub(crate) fn member_epoch(&self, member: &str) -> Option<i32> {
+        self.current.get(member).map(|current| current.epoch)
     }
 }
 

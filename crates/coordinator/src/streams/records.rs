@@ -170,13 +170,10 @@ pub(crate) fn current(
 
 /// A member that is no longer there.
 pub(crate) fn member_gone(group: &ByteString, id: &ByteString) -> [LogRecord; 3] {
-    let names = || (group.clone(), id.clone());
-    let (group_id, member_id) = names();
-    let current = StreamsGroupCurrentMemberAssignmentKey { group_id, member_id };
-    let (group_id, member_id) = names();
-    let target = StreamsGroupTargetAssignmentMemberKey { group_id, member_id };
-    let (group_id, member_id) = names();
-    let member = StreamsGroupMemberMetadataKey { group_id, member_id };
+    let (group, id) = (|| group.clone(), || id.clone());
+    let current = StreamsGroupCurrentMemberAssignmentKey { group_id: group(), member_id: id() };
+    let target = StreamsGroupTargetAssignmentMemberKey { group_id: group(), member_id: id() };
+    let member = StreamsGroupMemberMetadataKey { group_id: group(), member_id: id() };
     [tombstone(&current), tombstone(&target), tombstone(&member)]
 }
 

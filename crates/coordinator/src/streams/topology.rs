@@ -125,12 +125,16 @@ fn together(sub: &Subtopology, group: &CopartitionGroup) -> BTreeSet<ByteString>
     sources.chain(repartitioned).collect()
 }
 
+/// The source and repartition topics that a subtopology reads.
+pub(crate) fn inputs(sub: &Subtopology) -> impl Iterator<Item = &ByteString> {
+    sub.source_topics.iter().chain(sub.repartition_source_topics.iter().map(|topic| &topic.name))
+}
+
 /// The names of all topics of a topology.
 pub(crate) fn topics(topology: &StreamsGroupTopologyValue) -> BTreeSet<&ByteString> {
     let mut names = BTreeSet::new();
     for sub in &topology.subtopologies {
-        names.extend(&sub.source_topics);
-        names.extend(sub.repartition_source_topics.iter().map(|topic| &topic.name));
+        names.extend(inputs(sub));
         names.extend(sub.state_changelog_topics.iter().map(|topic| &topic.name));
     }
     names
@@ -153,9 +157,7 @@ pub(crate) fn fit(image: &Image, topology: &StreamsGroupTopologyValue) -> Config
     }
     fitted.count_repartitioned(topology);
     for sub in &topology.subtopologies {
-        let repartitioned = sub.repartition_source_topics.iter().map(|topic| &topic.name);
-        let inputs = sub.source_topics.iter().chain(repartitioned);
-        let tasks = inputs.filter_map(|name| fitted.partitions.get(name)).max().copied();
+        let tasks = inputs(sub).filter_map(|name| fitted.partitions.get(name)).max().copied();
         let tasks = tasks.unwrap_or(0);
         fitted.tasks.insert(sub.subtopology_id.clone(), tasks);
         for topic in &sub.state_changelog_topics {
@@ -212,10 +214,7 @@ impl ConfiguredTopology {
         for _ in 0..ROUNDS_MAX {
             let before = self.partitions.clone();
             for sub in &topology.subtopologies {
-                let repartitioned = sub.repartition_source_topics.iter().map(|topic| &topic.name);
-                let inputs: Vec<&ByteString> =
-                    sub.source_topics.iter().chain(repartitioned).collect();
-                let largest = inputs.iter().filter_map(|name| self.partitions.get(*name)).max();
+                let largest = inputs(sub).filter_map(|name| self.partitions.get(name)).max();
                 let Some(largest) = largest.copied() else { continue };
                 for name in sub.repartition_sink_topics.iter().filter(|n| !fixed.contains_key(n)) {
                     let count = self.partitions.entry(name.clone()).or_insert(largest);
