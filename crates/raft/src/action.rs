@@ -252,9 +252,6 @@ impl fmt::Display for Ids {
         if self.0.is_empty() {
             return f.write_str("(none)");
         }
-        for (i, id) in self.0.iter().enumerate() {
-            write!(f, "{}{id}", if i == 0 { "" } else { ", " })?;
-        }
-        Ok(())
+        f.write_str(&self.0.iter().map(ToString::to_string).collect::<Vec<_>>().join(", "))
     }
 }

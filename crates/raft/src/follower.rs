@@ -10,6 +10,7 @@ use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::{BrokerId, LeaderEpoch, Monotonic, Now, Offset};
 
 use crate::action::{Action, VoterSource};
+use crate::membership::VoterHistory;
 use crate::message::{Address, Ask};
 use crate::node::{Quorum, QuorumConfig, Role};
 use crate::progress::{FetchPlace, SnapshotKey};
@@ -360,7 +361,7 @@ impl Quorum {
         self.last_commit = now.wall;
         self.snapshot = SnapshotClock { end: at.end, ..SnapshotClock::default() };
         if let Some(voters) = voters {
-            self.voters.restart(VoterSource::Log(voters));
+            self.voters = VoterHistory::new(VoterSource::Log(voters), None);
         }
         self.link.answered();
     }

@@ -310,7 +310,8 @@ impl Quorum {
             voters: keys().collect(),
             granting: keys().filter(|key| granting.contains(&key.id)).collect(),
         }];
-        let moved = self.moved_voters();
+        // The voters with this node's current endpoints, if the log has others.
+        let moved = self.moved_voter().map(|voter| self.voter_set().with(voter));
         if matches!(self.voters(), VoterSource::Bootstrap(_)) {
             records.push(ControlRecord::KRaftVersion(self.voters().kraft_version()));
         } else if moved.is_none() {
@@ -319,12 +320,6 @@ impl Quorum {
         let voters = moved.unwrap_or_else(|| self.voter_set().clone());
         records.push(ControlRecord::Voters(voters.clone()));
         (records, VoterSource::Log(voters))
-    }
-
-    /// The voters with this node's endpoints as they are now, if the log says otherwise.
-    fn moved_voters(&self) -> Option<VoterSet> {
-        let moved = self.moved_voter()?;
-        Some(self.voter_set().with(moved))
     }
 
     /// This node's entry among the voters as it should be, if the log says otherwise.

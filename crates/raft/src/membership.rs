@@ -113,11 +113,6 @@ impl VoterHistory {
             self.current = before;
         }
     }
-
-    /// A snapshot says who votes.
-    pub(crate) fn restart(&mut self, voters: VoterSource) {
-        *self = Self::new(voters, None);
-    }
 }
 
 impl Quorum {

@@ -85,13 +85,9 @@ impl VoterSet {
     /// The set without the voter of that id.
     #[must_use]
     pub fn without(&self, id: BrokerId) -> Self {
-        Self(
-            self.0
-                .iter()
-                .filter(|(known, _)| **known != id)
-                .map(|(k, v)| (*k, v.clone()))
-                .collect(),
-        )
+        let mut voters = self.0.clone();
+        voters.remove(&id);
+        Self(voters)
     }
 
     /// Whether nobody votes.

@@ -123,7 +123,7 @@ impl Log {
             written => written?,
         };
         for ((_, parsed), batch) in all {
-            self.settle_parsed(position, parsed, batch.payload(), now)?;
+            self.settle(position, parsed, batch.payload(), now)?;
             position += u32::try_from(batch.size()).unwrap_or(0); // Bounded by the segment size.
         }
         Ok(headers.iter().map(|(_, parsed)| self.appended(parsed, false)).collect())
@@ -228,7 +228,7 @@ impl Log {
         }
         let mut position = self.write(&[IoSlice::new(records)], records.len())?;
         for batch in batches(records).flatten() {
-            self.settle(position, &batch, now)?;
+            self.settle(position, batch.header(), batch.records_payload(), now)?;
             position += u32::try_from(batch.size()).unwrap_or(0); // Bounded by the segment size.
         }
         Ok(())
@@ -246,7 +246,7 @@ impl Log {
         let rolled = self.make_room(&run, now)?;
         self.prewrite_abort_entry(&parsed, payload)?;
         let position = self.write(&[IoSlice::new(&placed), IoSlice::new(payload)], run.len)?;
-        self.settle_parsed(position, &parsed, payload, now)?;
+        self.settle(position, &parsed, payload, now)?;
         Ok(self.appended(&parsed, rolled))
     }
 
@@ -405,17 +405,8 @@ impl Log {
         Ok(position)
     }
 
-    fn settle(
-        &mut self,
-        position: u32,
-        batch: &BatchView<'_>,
-        now: Now,
-    ) -> Result<(), StorageError> {
-        self.settle_parsed(position, batch.header(), batch.records_payload(), now)
-    }
-
     /// Takes in a batch that was written at `position` of the active segment.
-    fn settle_parsed(
+    fn settle(
         &mut self,
         position: u32,
         header: &BatchHeader,

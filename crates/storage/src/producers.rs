@@ -438,10 +438,7 @@ impl Producers {
             .iter()
             .find(|&(_, &marker)| marker >= high_watermark)
             .map(|(&first, _)| first);
-        match (open, unreplicated) {
-            (Some(a), Some(b)) => Some(a.min(b)),
-            (a, b) => a.or(b),
-        }
+        open.into_iter().chain(unreplicated).min()
     }
 
     /// The last stable offset just after `txn` is ended, as its abort index entry records it.
@@ -449,10 +446,7 @@ impl Producers {
         let others = self.unreplicated.keys().find(|&&first| first != txn.first_offset).copied();
         let open =
             self.open.iter().map(|&(first, _)| first).find(|&first| first != txn.first_offset);
-        match (open, others) {
-            (Some(a), Some(b)) => a.min(b),
-            (a, b) => a.or(b).unwrap_or(txn.last_offset.plus(1)),
-        }
+        open.into_iter().chain(others).min().unwrap_or(txn.last_offset.plus(1))
     }
 
     /// Forgets ended transactions whose marker is replicated.
@@ -536,10 +530,7 @@ impl Producers {
         bytes
     }
 
-    /// Reads a `.snapshot` file.
-    ///
-    /// # Errors
-    /// Says what is wrong with the bytes.
+    /// Parses a `.snapshot` file.
     pub(crate) fn from_snapshot(bytes: &[u8]) -> Result<Self, String> {
         let short = || {
             format!(

@@ -96,13 +96,8 @@ impl Entry {
 /// What is at the scanner's position.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Step {
-    /// An entry that lies wholly before the end. The scanner has moved past it.
-    Entry {
-        /// Where it starts.
-        position: u32,
-        /// What its header says.
-        entry: Entry,
-    },
+    /// An entry that starts at `position` and lies wholly before the end. The scanner has moved past it.
+    Entry { position: u32, entry: Entry },
     /// The end.
     End,
     /// Bytes that are no entry, or one cut short.

@@ -48,19 +48,18 @@ impl LogReader<'_> {
     /// # Errors
     /// What the disk says.
     pub fn max_timestamp(&self) -> Result<Option<FoundTimestamp>, StorageError> {
-        let mut best: Option<(Timestamp, usize)> = None;
-        for (at, segment) in self.log.segments.iter().enumerate() {
+        let mut best: Option<(Timestamp, &Segment)> = None;
+        for segment in &self.log.segments {
             let largest = segment.largest(self.loc)?.timestamp;
             if segment.size > 0 && best.is_none_or(|(timestamp, _)| largest > timestamp) {
-                best = Some((largest, at));
+                best = Some((largest, segment));
             }
         }
-        let Some((timestamp, at)) = best.filter(|(timestamp, _)| *timestamp >= Timestamp(0)) else {
-            return Ok(None);
-        };
-        match self.log.segments.get(at) {
-            Some(segment) => self.search_segment(segment, timestamp),
-            None => Ok(None),
+        match best {
+            Some((timestamp, segment)) if timestamp >= Timestamp(0) => {
+                self.search_segment(segment, timestamp)
+            }
+            _ => Ok(None),
         }
     }
 

@@ -1,7 +1,6 @@
 //! The part of a cleaning that needs no lock: reading the dirty part, writing new segments.
 
-use std::collections::BTreeMap;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::ops::Range;
 use std::path::PathBuf;
@@ -337,23 +336,12 @@ impl CleanWork {
             self.end_group(&group, &mut output)
         };
         // The output stays with the work in any case: whoever abandons it removes the files.
-        let (same, done) = match copied {
-            Ok(Copied::More) => (false, false),
-            Ok(Copied::Changed) => (false, true),
-            Ok(Copied::Same) => (true, true),
-            Err(error) => {
-                self.phase = Phase::Copy { group, at, output };
-                return Err(error);
-            }
-        };
-        if same {
-            output.remove();
-        } else if done {
-            self.phase = Phase::Ready { group, output };
-        } else {
-            self.phase = Phase::Copy { group, at, output };
+        match copied {
+            Ok(Copied::Same) => output.remove(),
+            Ok(Copied::Changed) => self.phase = Phase::Ready { group, output },
+            Ok(Copied::More) | Err(_) => self.phase = Phase::Copy { group, at, output },
         }
-        Ok(())
+        copied.map(drop)
     }
 
     fn copy_source(

@@ -88,7 +88,7 @@ impl LogDirs {
         let mut opened = Vec::new();
         for (mut dir, meta) in dirs {
             if let Some(meta) = meta {
-                dir.claim(&*disk, meta, fresh_id, path_is(plan.metadata_dir))?;
+                dir.claim(&*disk, meta, fresh_id, plan.metadata_dir)?;
             }
             opened.push(dir);
         }
@@ -235,7 +235,7 @@ impl LogDir {
         disk: &dyn Disk,
         meta: MetaProperties,
         fresh_id: &mut dyn FnMut() -> Uuid,
-        must_work: impl Fn(&Path) -> bool,
+        metadata_dir: &Path,
     ) -> Result<(), DirsError> {
         let claimed = match disk.lock(&self.path.join(LOCK)) {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
@@ -248,7 +248,7 @@ impl LogDir {
             }
         };
         match claimed {
-            Err(error) if must_work(&self.path) || error.is_out_of_files() => Err(error),
+            Err(error) if self.path == metadata_dir || error.is_out_of_files() => Err(error),
             Err(error) => {
                 self.state = DirState::Offline(error.to_string());
                 Ok(())
@@ -270,10 +270,6 @@ impl LogDir {
         self.directory_id = meta.directory_id;
         Ok(())
     }
-}
-
-fn path_is(wanted: &Path) -> impl Fn(&Path) -> bool {
-    move |path| path == wanted
 }
 
 /// Reads and checks what a directory says it is.
