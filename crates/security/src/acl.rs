@@ -130,22 +130,14 @@ pub struct Acl {
 
 impl std::fmt::Display for Acl {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        fn text(name: Option<&'static str>, code: i8) -> String {
-            name.map_or_else(|| code.to_string(), str::to_owned)
+        fn text<T: ToString>(from_code: fn(i8) -> Option<T>, code: i8) -> String {
+            from_code(code).map_or_else(|| code.to_string(), |known| known.to_string())
         }
         let Self { resource_name, principal, host, .. } = self;
-        let permission =
-            text(Permission::from_code(self.permission).map(Permission::name), self.permission);
-        let operation =
-            text(Operation::from_code(self.operation).map(Operation::name), self.operation);
-        let kind = text(
-            ResourceType::from_code(self.resource_type).map(ResourceType::name),
-            self.resource_type,
-        );
-        let pattern = text(
-            PatternType::from_code(self.pattern_type).map(PatternType::name),
-            self.pattern_type,
-        );
+        let permission = text(Permission::from_code, self.permission);
+        let operation = text(Operation::from_code, self.operation);
+        let kind = text(ResourceType::from_code, self.resource_type);
+        let pattern = text(PatternType::from_code, self.pattern_type);
         write!(
             f,
             "{permission} {operation} to {principal} from {host} on {pattern} {kind} {resource_name}"

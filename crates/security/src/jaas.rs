@@ -282,32 +282,16 @@ impl<'a> Tokens<'a> {
         }
     }
 
+    /// Skips whitespace and comments. An unterminated comment extends to the end of the text.
     fn skip_blanks(&mut self) {
         loop {
-            match self.peek() {
-                Some(c) if c.is_whitespace() => {
-                    self.chars.next();
-                }
-                Some('/') => {
-                    let mut ahead = self.chars.clone();
-                    ahead.next();
-                    match ahead.next() {
-                        Some('/') => while self.chars.next().is_some_and(|c| c != '\n') {},
-                        Some('*') => {
-                            let mut last = ' ';
-                            for c in ahead.by_ref() {
-                                if (last, c) == ('*', '/') {
-                                    break;
-                                }
-                                last = c;
-                            }
-                            self.chars = ahead;
-                        }
-                        _ => return,
-                    }
-                }
+            self.chars = self.chars.as_str().trim_start().chars();
+            let after = match self.chars.as_str().split_at_checked(2) {
+                Some(("//", comment)) => comment.split_once('\n'),
+                Some(("/*", comment)) => comment.split_once("*/"),
                 _ => return,
-            }
+            };
+            self.chars = after.map_or("", |(_, rest)| rest).chars();
         }
     }
 
