@@ -11,6 +11,7 @@ pub mod batch;
 pub mod bootstrap;
 mod command;
 mod commands;
+mod compat;
 mod controller;
 mod election;
 pub mod features;

@@ -57,12 +57,6 @@ impl ApiKey {
         })
     }
 
-    /// Whether the latest version must not be advertised.
-    #[must_use]
-    pub fn latest_is_unstable(self) -> bool {
-        self.row().is_some_and(|row| row.latest_unstable)
-    }
-
     /// Whether listeners of brokers answer it.
     #[must_use]
     pub fn on_broker(self) -> bool {

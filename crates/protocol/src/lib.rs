@@ -10,6 +10,7 @@
 
 mod api_key;
 pub mod codec;
+mod compat;
 mod error_code;
 pub mod frame;
 pub mod ids;

@@ -1,6 +1,6 @@
 //! BrokerRegistration: a broker's process starts.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use ottla_protocol::ids::{BrokerId, Offset};
 use ottla_protocol::messages::{BrokerRegistrationRequest, BrokerRegistrationResponse};
@@ -138,22 +138,16 @@ fn registration(request: &BrokerRegistrationRequest, epoch: i64) -> BrokerRegist
         port: listener.port,
         security_protocol: listener.security_protocol,
     });
-    let features: BTreeMap<String, VersionRange> = request
-        .features
-        .iter()
-        .map(|f| {
-            (
-                f.name.to_string(),
-                VersionRange { min: f.min_supported_version, max: f.max_supported_version },
-            )
-        })
-        .collect();
+    let features = request.features.iter().map(|feature| {
+        let (min, max) = (feature.min_supported_version, feature.max_supported_version);
+        (feature.name.to_string(), VersionRange { min, max })
+    });
     BrokerRegistration {
         id: BrokerId(request.broker_id),
         epoch,
         incarnation: request.incarnation_id,
         listeners: listeners.collect(),
-        features,
+        features: features.collect(),
         rack: request.rack.as_ref().map(ToString::to_string),
         fenced: true,
         in_controlled_shutdown: false,

@@ -130,7 +130,7 @@ impl Run for RenewDelegationTokenRequest {
             token.expires = token.max.min(settings.now_ms.saturating_add(period));
             Ok((token.expires, VersionedRecord::v0(token.to_record(&id))))
         });
-        let (error_code, expiry_timestamp_ms, records) = told(renewed);
+        let (error_code, expiry_timestamp_ms, records) = outcome(renewed);
         let response =
             RenewDelegationTokenResponse { error_code, expiry_timestamp_ms, ..Default::default() };
         (records, response)
@@ -150,14 +150,14 @@ impl Run for ExpireDelegationTokenRequest {
             token.expires = token.max.min(at);
             Ok((token.expires, VersionedRecord::v0(token.to_record(&id))))
         });
-        let (error_code, expiry_timestamp_ms, records) = told(expired);
+        let (error_code, expiry_timestamp_ms, records) = outcome(expired);
         let response =
             ExpireDelegationTokenResponse { error_code, expiry_timestamp_ms, ..Default::default() };
         (records, response)
     }
 }
 
-fn told(changed: Result<(i64, VersionedRecord), ErrorCode>) -> (i16, i64, Vec<VersionedRecord>) {
+fn outcome(changed: Result<(i64, VersionedRecord), ErrorCode>) -> (i16, i64, Vec<VersionedRecord>) {
     match changed {
         Ok((at, record)) => (ErrorCode::None.code(), at, vec![record]),
         Err(error) => (error.code(), -1, Vec::new()),

@@ -105,7 +105,7 @@ pub struct Image {
     provenance: Provenance,
     /// Finalized levels by feature name, also of features unknown here.
     features: OrdMap<Arc<str>, i16>,
-    topics: OrdMap<Uuid, Arc<TopicImage>>,
+    pub(crate) topics: OrdMap<Uuid, Arc<TopicImage>>,
     topic_ids: OrdMap<Arc<str>, Uuid>,
     /// Topic names by [`crate::names::collision_key`].
     colliding: OrdMap<Arc<str>, Arc<Vec<Arc<str>>>>,
@@ -153,12 +153,6 @@ impl Image {
     #[must_use]
     pub fn topic_by_id(&self, id: Uuid) -> Option<&TopicImage> {
         self.topics.get(&id).map(Arc::as_ref)
-    }
-
-    /// The topic with this id, to keep.
-    #[must_use]
-    pub fn topic_arc(&self, id: Uuid) -> Option<&Arc<TopicImage>> {
-        self.topics.get(&id)
     }
 
     /// All topics in the order of their names.
@@ -217,9 +211,9 @@ impl Image {
     /// Whether a replica that has everything may be in sync: its broker is active, and has its directory.
     #[must_use]
     pub fn may_join(&self, (topic, index): (Uuid, PartitionIndex), id: BrokerId) -> bool {
-        let partition = self.topic_by_id(topic).and_then(|topic| topic.partition(index));
         let is_active = self.broker(id).is_some_and(BrokerRegistration::is_active);
-        is_active && partition.is_some_and(|partition| !self.has_lost(partition, id))
+        is_active
+            && self.partition(topic, index).is_some_and(|partition| !self.has_lost(partition, id))
     }
 
     /// Whether the broker's replica is in a directory that the broker does not have, or not any more. The
