@@ -1,27 +1,23 @@
 //! Released paths, names and signatures of items that have since moved or changed.
 
-use crate::broker::Call;
-use crate::broker::jobs::JobQueue;
-use crate::log::DiskUsage;
-use crate::observability::health::HealthIssue;
-use bytes::Bytes;
-use ottla_protocol::ids::BrokerId;
-use ottla_rpc::CallError;
-use ottla_rpc::ForwardedClient;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use ottla_config::BrokerConfig;
 use ottla_metadata::{Command, CommandContext};
-use ottla_protocol::ids::{Monotonic, Now};
-use ottla_rpc::{BrokerLiveness, CommandResult};
+use ottla_protocol::ids::{BrokerId, Monotonic, Now};
+use ottla_rpc::{BrokerLiveness, CallError, CommandResult, ForwardedClient};
 use ottla_runtime::wait::{Promise, Waiter};
 use ottla_runtime::{Identity, MetadataCache};
 
 use crate::Broker;
+use crate::broker::Call;
 use crate::broker::adapter::EnvAdapter;
 use crate::broker::env::Env;
-use crate::broker::jobs::Job;
+use crate::broker::jobs::{Job, JobQueue};
+use crate::log::DiskUsage;
+use crate::observability::health::HealthIssue;
 use crate::quorum::{MetadataQuorum, OpenQuorum, QuorumError};
 #[doc(hidden)]
 pub use crate::{

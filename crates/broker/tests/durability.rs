@@ -450,3 +450,21 @@ fn a_node_gives_up_without_its_metadata_or_without_all_its_data() {
         assert_eq!(gave_up.is_some(), why.is_some(), "{failing:?}: {gave_up:?}");
     }
 }
+
+#[test]
+fn dropping_a_broker_closes_a_log_whose_flush_waits_for_a_retry() {
+    let disk = formatted();
+    let node = Node::start(&disk).unwrap();
+    let mut client = node.connect();
+    create(&node, &mut client, "t", 1);
+    produce(&node, &mut client, "t", 0);
+    let id = node.broker.image().topic("t").unwrap().id;
+    let partition = node.broker.partitions.get(id, 0).unwrap();
+    let weak = std::sync::Arc::downgrade(&partition);
+    disk.fail(Fault::on(OpKind::Create).path("*/t-0/*").error(Errno::NoSpace));
+    assert!(partition.request_flush());
+    node.broker.run(ottla_broker::jobs::Job::Flush(partition));
+    assert_eq!(weak.strong_count(), 2, "the registry and the retry hold the partition");
+    drop((client, node));
+    assert_eq!(weak.strong_count(), 0);
+}

@@ -109,28 +109,30 @@ impl Broker {
     #[must_use]
     pub fn health_issues(&self) -> Vec<HealthIssue> {
         self.check_health(self.env().now());
-        self.health.all()
+        self.observability.health.all()
     }
 
     /// Records that a listener rejected or delayed connections.
     pub fn report_rejected_connections(&self, subject: &str, reason: &str) {
-        self.health.record(Cause::Connections, subject, self.env().now(), || reason.to_owned());
+        self.observability
+            .health
+            .record(Cause::Connections, subject, self.env().now(), || reason.to_owned());
     }
 
     /// Raises a health issue for a certificate, or resolves it if `message` is `None`.
     pub fn report_certificate(&self, subject: &str, message: Option<String>) {
-        self.health.update_certificate(subject, message, self.env().now());
+        self.observability.health.update_certificate(subject, message, self.env().now());
     }
 
     /// Records that a listener has no file descriptor left to accept a connection.
     pub fn accept_failed(&self, error: &std::io::Error) {
-        self.health.out_of_files("connections", &error.to_string(), self.env().now());
+        self.observability.health.out_of_files("connections", &error.to_string(), self.env().now());
     }
 
     /// Whether ACLs are enforced.
     #[must_use]
     pub fn has_authorizer(&self) -> bool {
-        self.security.has_authorizer()
+        self.client_state.security.has_authorizer()
     }
 
     /// Whether the ACLs allow a console user's operation.
@@ -143,7 +145,7 @@ impl Broker {
     ) -> bool {
         let host = client.address.to_canonical();
         let request = Ask { principal: &client.principal, host, operation, resource };
-        self.security.authorize(&self.quorum, &self.image(), &request).is_ok()
+        self.client_state.security.authorize(&self.quorum, &self.image(), &request).is_ok()
     }
 
     /// Forwards a console user's request frame to another broker in an Envelope, and passes the response to

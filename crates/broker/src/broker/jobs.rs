@@ -1,9 +1,5 @@
 //! Blocking work, represented as [`Job`] values that the environment runs on background threads.
 
-#[doc(hidden)]
-pub use crate::compat::renamed::Lane;
-pub use crate::log::FLUSH_CHECK_MS;
-
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -19,7 +15,10 @@ use ottla_runtime::wait::Promise;
 use ottla_storage::{ColdRead, DeleteWork};
 
 use crate::Broker;
+#[doc(hidden)]
+pub use crate::compat::renamed::Lane;
 use crate::coordinator::CoordinatorJob;
+pub use crate::log::FLUSH_CHECK_MS;
 use crate::log::LogJob;
 use crate::observability::health::HEALTH_CHECK_INTERVAL_MS;
 use crate::quorum::{Followed, QuorumJob, Step, Until};
@@ -308,7 +307,7 @@ impl Broker {
                 self.logs.check_disk_usage();
                 let now = self.env().now();
                 self.check_health(now);
-                self.audit_log.log_suppressed(now);
+                self.observability.audit_log.log_suppressed(now);
             }
             Job::Clean => self.logs.run_cleaner(),
             Job::Move => self.logs.run_moves(),

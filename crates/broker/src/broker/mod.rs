@@ -10,10 +10,9 @@ mod replica_publisher;
 pub(crate) mod startup;
 mod timers;
 
-pub use adapter::Call;
-
 use std::sync::Arc;
 
+pub use adapter::Call;
 use ottla_protocol::ids::{Monotonic, Now};
 use ottla_replication::{Partitions, ReplicaManager};
 use ottla_rpc::BrokerLiveness;
@@ -23,18 +22,19 @@ use crate::broker::adapter::EnvAdapter;
 use crate::broker::env::Env;
 use crate::broker::jobs::{Due, Job};
 use crate::broker::replica_publisher::ReplicaPublisher;
-use crate::clients::Clients;
 use crate::clients::admission::Admission;
 use crate::clients::auto_topics::AutoTopics;
 use crate::clients::fetch_sessions::FetchSessions;
 use crate::clients::librdkafka::{DisconnectedProducers, FencedBrokers};
 use crate::clients::quotas::Quotas;
 use crate::clients::telemetry::Telemetry;
+use crate::clients::{ClientState, Clients};
 use crate::coordinator::group::Groups;
 use crate::coordinator::transaction::Transactions;
 use crate::coordinator::{Coordinators, internal_topics};
 use crate::lifecycle::NodeLifecycle;
 use crate::log::LogManager;
+use crate::observability::Observability;
 use crate::observability::audit::AuditLog;
 use crate::observability::health::HealthIssues;
 use crate::observability::loggers::Loggers;
@@ -47,9 +47,7 @@ use crate::share::SharePartitionManager;
 pub struct Broker {
     runtime: Arc<EnvAdapter>,
     cache: Arc<MetadataCache>,
-    health: Arc<HealthIssues>,
-    audit_log: Arc<AuditLog>,
-    loggers: Loggers,
+    observability: Observability,
     liveness: Arc<BrokerLiveness>,
     logs: Arc<LogManager>,
     replicas: Arc<ReplicaManager>,
@@ -57,11 +55,7 @@ pub struct Broker {
     shares: SharePartitionManager,
     lifecycle: Arc<NodeLifecycle>,
     publisher: ReplicaPublisher,
-    security: Security,
-    admission: Arc<Admission>,
-    auto_topics: Arc<AutoTopics>,
-    fenced: FencedBrokers,
-    disconnected: DisconnectedProducers,
+    client_state: ClientState,
     /// The metadata quorum and the controller.
     pub quorum: Arc<MetadataQuorum>,
     /// The local replicas.
@@ -117,9 +111,9 @@ impl Broker {
             env: self.env(),
             runtime: &self.runtime,
             cache: &self.cache,
-            health: &self.health,
-            audit_log: &self.audit_log,
-            loggers: &self.loggers,
+            health: &self.observability.health,
+            audit_log: &self.observability.audit_log,
+            loggers: &self.observability.loggers,
             metrics: &self.metrics,
             liveness: &self.liveness,
             quorum: &self.quorum,
@@ -129,11 +123,11 @@ impl Broker {
             coordinators: &self.coordinators,
             shares: &self.shares,
             lifecycle: &self.lifecycle,
-            security: &self.security,
-            admission: &self.admission,
-            auto_topics: &self.auto_topics,
-            fenced: &self.fenced,
-            disconnected: &self.disconnected,
+            security: &self.client_state.security,
+            admission: &self.client_state.admission,
+            auto_topics: &self.client_state.auto_topics,
+            fenced: &self.client_state.fenced,
+            disconnected: &self.client_state.disconnected,
             quotas: &self.quotas,
             clients: &self.clients,
             telemetry: &self.telemetry,
@@ -179,9 +173,14 @@ impl Broker {
 
     /// Updates the health issues that need no disk access.
     fn check_health(&self, now: Now) {
-        self.quotas.report_throttled(&self.health, now);
+        self.quotas.report_throttled(&self.observability.health, now);
         self.logs.report_offline_directories(now);
-        internal_topics::check_health(&self.cache, &self.health, self.quorum.is_alone(), now);
+        internal_topics::check_health(
+            &self.cache,
+            &self.observability.health,
+            self.quorum.is_alone(),
+            now,
+        );
     }
 
     /// Fails pending requests, resigns the leaderships, closes the logs and marks the shutdown as clean.
@@ -200,5 +199,12 @@ impl Broker {
             tracing::warn!("failed to close the metadata log cleanly: {error}");
         }
         self.logs.close_directories();
+    }
+}
+
+impl Drop for Broker {
+    /// Breaks a reference cycle: delayed jobs hold partitions, whose directories hold the owner of the timers.
+    fn drop(&mut self) {
+        drop(self.runtime.timers.drain());
     }
 }

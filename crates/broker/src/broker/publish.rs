@@ -42,7 +42,7 @@ impl Broker {
             self.publisher.apply_delta(&before, &image, &delta);
             *applied = Arc::clone(&image);
         }
-        self.fenced.update(&before, &image, self.env().monotonic());
+        self.client_state.fenced.update(&before, &image, self.env().monotonic());
         self.cache.set_image(Arc::clone(&image));
         if delta.broker_configs && self.logs.unreported_cordoned_dirs(&image).is_some() {
             self.lifecycle.heartbeat_soon();
@@ -68,7 +68,7 @@ impl Broker {
         let config = dynamic_config::with_dynamic(self.cache.static_config(), image);
         let level = config.get(keys::OTTLA_LOG_LEVEL);
         if level != self.config().get(keys::OTTLA_LOG_LEVEL) {
-            self.env().set_log_levels(&self.loggers.change(&[], level));
+            self.env().set_log_levels(&self.observability.loggers.change(&[], level));
         }
         self.cache.set_config(config);
         self.limit_connections();

@@ -25,15 +25,16 @@ use crate::broker::adapter::EnvAdapter;
 use crate::broker::env::Env;
 use crate::broker::jobs::{Due, Job};
 use crate::broker::replica_publisher::ReplicaPublisher;
-use crate::clients::Clients;
 use crate::clients::admission::Admission;
 use crate::clients::fetch_sessions::FetchSessions;
 use crate::clients::librdkafka::{DisconnectedProducers, FencedBrokers};
 use crate::clients::quotas::Quotas;
 use crate::clients::telemetry::Telemetry;
+use crate::clients::{ClientState, Clients};
 use crate::coordinator::Coordinators;
 use crate::lifecycle::NodeLifecycle;
 use crate::log::{FLUSH_CHECK_MS, LogManager, LogManagerDeps, OpenTask};
+use crate::observability::Observability;
 use crate::observability::health::HealthIssues;
 use crate::observability::loggers::Loggers;
 use crate::observability::metrics::Metrics;
@@ -169,8 +170,13 @@ impl Broker {
             health: health.clone(),
             metrics: metrics.clone(),
         });
-        let security = Security::new(&config, &*runtime)?;
-        let admission = Admission::new(runtime.memory());
+        let client_state = ClientState {
+            security: Security::new(&config, &*runtime)?,
+            admission: Admission::new(runtime.memory()),
+            auto_topics: Arc::default(),
+            fenced: FencedBrokers::default(),
+            disconnected: DisconnectedProducers::default(),
+        };
         let lifecycle = NodeLifecycle::new(
             runtime.clone(),
             cache.clone(),
@@ -201,9 +207,11 @@ impl Broker {
             sessions: fetch_sessions(&config, runtime.memory()),
             clients: Clients::default(),
             telemetry: Telemetry::default(),
-            health,
-            audit_log: Arc::default(),
-            loggers: Loggers::default(),
+            observability: Observability {
+                health,
+                audit_log: Arc::default(),
+                loggers: Loggers::default(),
+            },
             runtime,
             cache,
             liveness,
@@ -215,11 +223,7 @@ impl Broker {
             shares,
             lifecycle,
             publisher,
-            security,
-            admission,
-            auto_topics: Arc::default(),
-            fenced: FencedBrokers::default(),
-            disconnected: DisconnectedProducers::default(),
+            client_state,
             metrics,
         })
     }

@@ -14,9 +14,24 @@ pub(crate) mod listener;
 pub mod quotas;
 pub mod telemetry;
 
+use std::sync::Arc;
+
 pub use connection_info::{ConnectionInfo, HeartbeatSource, Software};
 pub use connections::{Client, Clients, ConnectionStats};
 
+use self::admission::Admission;
+use self::auto_topics::AutoTopics;
+use self::librdkafka::{DisconnectedProducers, FencedBrokers};
 #[doc(hidden)]
 #[allow(deprecated, reason = "a released name")]
 pub use crate::compat::renamed::Trail;
+use crate::security::Security;
+
+/// The state that the requests of all clients share, apart from quotas, fetch sessions and telemetry.
+pub(crate) struct ClientState {
+    pub(crate) security: Security,
+    pub(crate) admission: Arc<Admission>,
+    pub(crate) auto_topics: Arc<AutoTopics>,
+    pub(crate) fenced: FencedBrokers,
+    pub(crate) disconnected: DisconnectedProducers,
+}

@@ -1,4 +1,4 @@
-//! The group, transaction and share coordinators of this broker, which share one [`runtime`].
+//! The group, transaction and share coordinators of this broker, which share one `runtime`.
 //!
 //! Lock order: a shard's `state` or `commit_waiter`, then its partition. Responses and actions run after
 //! these are released. The producer id lock is held while a block is requested from the controller. All other

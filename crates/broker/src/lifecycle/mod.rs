@@ -11,10 +11,9 @@ mod heartbeat;
 mod registration;
 mod standalone;
 
-pub use heartbeat::Stage;
-
 use std::sync::Arc;
 
+pub use heartbeat::Stage;
 use ottla_protocol::ids::{Monotonic, Now};
 use ottla_replication::{Partitions, ReplicaManager};
 use ottla_runtime::{MetadataCache, Runtime};

@@ -19,16 +19,13 @@ mod startup;
 mod tests;
 pub mod topic_config;
 
-pub use disk_usage::DiskUsage;
-pub use flusher::FLUSH_CHECK_MS;
-pub(crate) use known_topics::KnownTopics;
-pub(crate) use recovery::directories;
-pub use startup::OpenTask;
-
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+pub use disk_usage::DiskUsage;
+pub use flusher::FLUSH_CHECK_MS;
+pub(crate) use known_topics::KnownTopics;
 use ottla_metadata::{Image, TopicImage};
 use ottla_protocol::ids::Now;
 use ottla_replication::partition::{Directory, Partition, PartitionId};
@@ -38,6 +35,8 @@ use ottla_runtime::{MetadataCache, Scheduler};
 use ottla_storage::dirs::{DirsError, LogDirs};
 use ottla_storage::{ColdRead, DeleteWork, Disk, LogDisk, OpenFiles};
 use parking_lot::Mutex;
+pub(crate) use recovery::directories;
+pub use startup::OpenTask;
 
 use self::cleaner::Cleaner;
 use self::moves::{FutureReplica, Moves};

@@ -1,11 +1,10 @@
 //! The broker's counters since startup. Reads are lock-free, and not atomic across counters.
 
-pub use ottla_replication::partition::Traffic;
-pub use ottla_runtime::Counter;
-
 use std::sync::OnceLock;
 
 use ottla_protocol::ApiKey;
+pub use ottla_replication::partition::Traffic;
+pub use ottla_runtime::Counter;
 
 use super::histogram::{Histogram, Times};
 

@@ -6,3 +6,16 @@ pub mod histogram;
 pub(crate) mod loggers;
 pub mod metrics;
 mod replica_changes;
+
+use std::sync::Arc;
+
+use self::audit::AuditLog;
+use self::health::HealthIssues;
+use self::loggers::Loggers;
+
+/// A node's reporting facilities, apart from its metrics.
+pub(crate) struct Observability {
+    pub(crate) health: Arc<HealthIssues>,
+    pub(crate) audit_log: Arc<AuditLog>,
+    pub(crate) loggers: Loggers,
+}

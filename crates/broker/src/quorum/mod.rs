@@ -5,7 +5,7 @@
 //! commit after an fsync on a majority. Other nodes get their responses at the commit; clients get theirs
 //! after a job on a separate queue has published the image.
 //!
-//! Lock order: `publish_lock`, `step_lock`, `state`, then the status inside [`StateLock`].
+//! Lock order: `publish_lock`, `step_lock`, `state`, then the status inside `StateLock`.
 //! - Publishing takes other components' locks and may flush the log, so those locks precede `step_lock`.
 //! - `state` is released while the log is flushed and while `quorum-state` or a snapshot is written.
 //! - The mutation quota and the rate limits of `decisions` are locked under `state`.
@@ -25,18 +25,16 @@ mod snapshot;
 mod status;
 mod write_health;
 
-pub use drive::Step;
-pub use follow::Followed;
-pub use followers::{LogFetch, LogFound, LogRead, QuorumLeader, SnapshotPiece, Until};
-pub use open::OpenQuorum;
-pub(crate) use open::QuorumDeps;
-pub use ottla_rpc::CommandResult;
-
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+pub use drive::Step;
+pub use follow::Followed;
+pub use followers::{LogFetch, LogFound, LogRead, QuorumLeader, SnapshotPiece, Until};
+pub use open::OpenQuorum;
+pub(crate) use open::QuorumDeps;
 use ottla_config::BrokerConfig;
 use ottla_metadata::batch::{BATCH_BYTES_MAX, BatchPlace, EncodedBatch, encode_batches};
 use ottla_metadata::{
@@ -50,6 +48,7 @@ use ottla_raft::{
     VoterSet,
 };
 use ottla_replication::partition::Directory;
+pub use ottla_rpc::CommandResult;
 use ottla_rpc::{BrokerLiveness, ControllerChannel, PeerClient, Sender};
 use ottla_runtime::wait::{Promise, WaitList};
 use ottla_runtime::{MetadataCache, Scheduler};

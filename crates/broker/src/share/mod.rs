@@ -9,15 +9,12 @@ mod dead_letters;
 mod partition;
 mod sessions;
 
-pub use dead_letters::DeadLetterWork;
-pub(crate) use partition::{AcquireRequest, AcquiredBatches, SharedPartition};
-pub(crate) use sessions::{FINAL_EPOCH, INITIAL_EPOCH, Member, ShareSession, ShareSessions};
-
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
 use bytestring::ByteString;
+pub use dead_letters::DeadLetterWork;
 use ottla_config::GroupConfig;
 use ottla_coordinator::{ShareChange, ShareKey, ShareLimits, ShareStateAsk, ShareStateCommand};
 use ottla_metadata::ConfigResource;
@@ -30,6 +27,8 @@ use ottla_rpc::{ControllerClient, PeerClient, Sender};
 use ottla_runtime::wait::Promise;
 use ottla_runtime::{MetadataCache, Scheduler};
 use parking_lot::Mutex;
+pub(crate) use partition::{AcquireRequest, AcquiredBatches, SharedPartition};
+pub(crate) use sessions::{FINAL_EPOCH, INITIAL_EPOCH, Member, ShareSession, ShareSessions};
 
 use crate::coordinator::Coordinators;
 use crate::log::LogManager;

@@ -24,9 +24,9 @@ use ottla_replication::partition::{
     AppendOutcome, Directory, NodeDirs, Partition, PartitionName, Purpose,
 };
 use ottla_replication::{FollowerFetch, Partitions};
-use ottla_rpc::Address;
 use ottla_rpc::{
-    BrokerLiveness, CommandResult, ControllerClient, OnResponse, PeerClient, Route, Transport,
+    Address, BrokerLiveness, CommandResult, ControllerClient, OnResponse, PeerClient, Route,
+    Transport,
 };
 use ottla_runtime::wait::Promise;
 use ottla_runtime::{Identity, MemoryPlan, MetadataCache, Runtime, Scheduler};

@@ -10,15 +10,14 @@ mod health;
 mod limits;
 mod windows;
 
-pub use limits::Quota;
-pub(crate) use limits::Requester;
-
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 
 use arc_swap::ArcSwap;
+pub use limits::Quota;
+pub(crate) use limits::Requester;
 use ottla_config::{BrokerConfig, keys};
 use ottla_metadata::{Image, MutationQuota, QuotaExceeded};
 use ottla_protocol::ids::Monotonic;

@@ -7,17 +7,16 @@ mod clients;
 mod otlp;
 mod subscriptions;
 
-pub use clients::{Sample, SampleKind};
-pub use subscriptions::ClientFacts;
-pub(crate) use subscriptions::Subscription;
-
 use arc_swap::ArcSwap;
 use bytes::Bytes;
+pub use clients::{Sample, SampleKind};
 use ottla_metadata::Image;
 use ottla_protocol::ids::Monotonic;
 use ottla_protocol::records::{Compression, inflate};
 use ottla_protocol::{ErrorCode, Uuid};
 use parking_lot::Mutex;
+pub use subscriptions::ClientFacts;
+pub(crate) use subscriptions::Subscription;
 
 use self::clients::Clients;
 use self::subscriptions::Subscriptions;

@@ -1,25 +1,24 @@
 //! Reports administrative changes to the process log and the audit log, one line for each resource.
 //!
-//! A controller command is described before it is submitted ([`RequestedChanges`]) and reported when it
+//! A controller command is described before it is submitted (`RequestedChanges`) and reported when it
 //! completes. The process log is rate-limited: beyond the limit, it only gets the number of changes.
 
 mod event;
 mod requested;
 mod results;
 
-pub use event::{AuditActor, AuditEvent, AuditKind, AuditOutcome};
-pub(crate) use requested::RequestedChanges;
-pub(crate) use results::report;
-
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
 use bytestring::ByteString;
+pub use event::{AuditActor, AuditEvent, AuditKind, AuditOutcome};
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::{Monotonic, Now};
 use ottla_runtime::Runtime;
 use parking_lot::Mutex;
+pub(crate) use requested::RequestedChanges;
+pub(crate) use results::report;
 
 use crate::observability::health::quoted;
 

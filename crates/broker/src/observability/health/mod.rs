@@ -6,11 +6,10 @@
 mod cause;
 mod reports;
 
-pub use cause::Cause;
-
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU32, Ordering};
 
+pub use cause::Cause;
 use ottla_protocol::ids::{Monotonic, Now, Timestamp};
 use parking_lot::Mutex;
 

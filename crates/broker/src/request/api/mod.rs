@@ -104,14 +104,13 @@ mod verify;
 mod vote;
 mod write_txn_markers;
 
-pub use ottla_security::Operation;
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
 use ottla_protocol::codec::{DecodeError, Decoder, Message, Request};
 use ottla_protocol::ids::Monotonic;
 use ottla_protocol::{ApiKey, ErrorCode, frame};
+pub use ottla_security::Operation;
 use ottla_security::Resource;
 
 use self::limits::Rejection;
